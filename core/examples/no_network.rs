@@ -27,7 +27,7 @@ fn run(path: &str) -> Result<()> {
             Unmounted::Farewell => return Ok(()),
             // Leadership ended uncleanly, so rejoin with a new node ID.
             Unmounted::Superseded => {}
-            how => return Err(format!("the elector has ended: {how:?}").into()),
+            how => return Err(format!("the elector has stopped: {how:?}").into()),
         }
     }
 }

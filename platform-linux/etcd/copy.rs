@@ -44,7 +44,7 @@ struct Etcd {
 
 pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
     let connected = tokio::time::timeout(CONNECT_TIME, Etcd::connect(source, url)).await;
-    let mut etcd = connected.map_err(|_| format!("{url} has not answered within {CONNECT_TIME:?}"))??;
+    let mut etcd = connected.map_err(|_| format!("{url} did not respond within {CONNECT_TIME:?}"))??;
     let mut out = output().map_err(|error| error.to_string())?;
     let mut print = |record: Copied<'_>| {
         record
@@ -115,7 +115,7 @@ fn remedy(status: &Status, source: &Source) -> &'static str {
     match status.code() {
         Code::OutOfRange => ". A client has compacted etcd during the copy: stop its clients, and copy again",
         _ if status.message().contains("user name") || status.code() == Code::PermissionDenied => {
-            ". Show a certificate with the name of the user root, or run `etcdctl auth disable`"
+            ". Use a client certificate with CN=root, or run `etcdctl auth disable`"
         }
         Code::Aborted if source.cacert.is_none() => ". Is this the client port of etcd? Does it need https?",
         Code::Aborted if source.cert.is_none() => ". Does this etcd need --cert and --key?",
@@ -139,8 +139,8 @@ fn store_lease_id(id: i64) -> u64 {
     let renamed = |_| {
         WARNING.call_once(|| {
             front::warn(format_args!(
-                "the store cannot keep the id {id} of a lease. Each such lease gets a new id, so its client cannot \
-                 keep it alive, and it ends after its time"
+                "lease id {id} is outside the store's range. Such leases get new ids, so their clients \
+                 cannot renew them, and they expire after their TTL"
             ));
         });
         NEW_IDS | (id as u64 % NEW_IDS)
@@ -200,10 +200,10 @@ impl Etcd {
             let bytes = messages
                 .message()
                 .await?
-                .ok_or_else(|| Status::aborted("the answer is empty"))?;
+                .ok_or_else(|| Status::aborted("empty response"))?;
             R::decode(bytes).map_err(|error| transport_error(&error))
         };
-        let late = |_| Status::deadline_exceeded(format!("no answer within {CALL_TIME:?}"));
+        let late = |_| Status::deadline_exceeded(format!("no response within {CALL_TIME:?}"));
         tokio::time::timeout(CALL_TIME, answered).await.map_err(late)?
     }
 

@@ -51,7 +51,7 @@ impl RateLimitedLog {
         window.warnings = window.warnings.saturating_add(1);
         if window.warnings == self.lines_max && self.lines_max > 1 {
             warn(format_args!(
-                "{text}. Further lines like this are suppressed for up to {INTERVAL:?}"
+                "{text}. Similar messages are suppressed for up to {INTERVAL:?}"
             ));
         } else if window.warnings <= self.lines_max {
             warn(text);

@@ -53,7 +53,7 @@ fn main() -> ExitCode {
 
 fn run(job: Job) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("the system grants no event queue: {error}"))?;
+    let runtime = runtime.map_err(|error| format!("cannot create an event queue: {error}"))?;
     let done = match job {
         Job::Serve(settings, target) => runtime.block_on(serve::run(settings, target)),
         Job::Examine(settings) => tls::examine(&settings),

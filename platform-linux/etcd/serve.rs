@@ -39,8 +39,8 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
             ports.push(port.map_err(|error| cannot_listen(url, &error))?);
         }
     }
-    let mut stop =
-        ShutdownSignal::new().map_err(|error| format!("cannot listen to `ostrakon etcd`: {error}"))?;
+    let mut stop = ShutdownSignal::new()
+        .map_err(|error| format!("cannot monitor the parent process, `ostrakon etcd`: {error}"))?;
     let link =
         Link::open(target.device.clone(), target.term, target.layout).map_err(|error| error.to_string())?;
     let gateway = Arc::new(Gateway::new(settings, &target, link));
@@ -85,7 +85,7 @@ fn log_startup(settings: &Settings, target: &Target) {
         let warning = if url.is_local() || has_mtls {
             ""
         } else {
-            ". Without client certificates or users, all who reach it may change all keys"
+            ". Without client certificates or users, anyone who can connect can change any key"
         };
         log(format_args!("serving clients at {url}{warning}"));
     }
@@ -93,7 +93,7 @@ fn log_startup(settings: &Settings, target: &Target) {
     let needed: usize = Limit::Request.needed_for(REQUEST_BYTES_MAX, &target.layout);
     if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < needed {
         log(format_args!(
-            "this store takes requests of {allowed} bytes, and etcd takes 1.5 MiB. {}",
+            "this store limits requests to {allowed} bytes, while etcd allows 1.5 MiB. {}",
             Limit::Request.remedy(&target.layout, needed)
         ));
     }

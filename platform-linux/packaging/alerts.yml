@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. Add this file to rule_files.
 # OstrakonMetricsStale needs node_exporter, and "ostrakon" in the name of each metrics-file.
-# With a scrape and an evaluation every 5 s, a fault of a host raises its alert within 30 s.
+# With a scrape and an evaluation every 5 s, a host failure raises its alert within 30 s.
 groups:
   - name: ostrakon
     rules:
@@ -11,7 +11,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The service is ready on no host. Run `ostrakon status`.
+          summary: The service is not ready on any host. Run `ostrakon status`.
       - alert: OstrakonServiceUnhealthy
         expr: >
           max by (volume) (ostrakon_service_ready - ostrakon_service_healthy) == 1
@@ -19,7 +19,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: The service fails its checks. Run `ostrakon status`.
+          summary: The service is failing its health checks. Run `ostrakon status`.
       - alert: OstrakonNoSuccessor
         expr: >
           min by (volume) (ostrakon_successors and ostrakon_leads == 1) == 0
@@ -27,28 +27,28 @@ groups:
         for: 10s
         labels: {severity: warning}
         annotations:
-          summary: No host could take over. `ostrakon status` says why.
+          summary: No standby can take over. Run `ostrakon status` for the reason.
       - alert: OstrakonNoLeader
         expr: >
           max by (volume) (ostrakon_leads) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: No host leads. Run `ostrakon status`, and read the log of each host.
+          summary: The cluster has no leader. Run `ostrakon status`, and read the log of each host.
       - alert: OstrakonHostImpaired
         expr: >
           max by (volume, instance, part) (max_over_time(ostrakon_impaired{part!="room"}[1m])) == 1
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: A part of this host does not work. The event `impaired` has cause and remedy.
+          summary: A component of this host is impaired. See the `impaired` event for the cause and fix.
       - alert: OstrakonHostUnfit
         expr: >
           max by (volume, instance) (ostrakon_unfit) == 1
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: This host could not take over. Run `ostrakon check` there.
+          summary: This host is unable to take over. Run `ostrakon check` there.
       - alert: OstrakonStoreNearlyFull
         expr: >
           max by (volume) (ostrakon_impaired{part="room"}) == 1
@@ -63,7 +63,7 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: The store refuses puts. Delete keys and compact, or run `ostrakon grow`.
+          summary: The store is full and rejects writes. Delete keys and compact, or run `ostrakon grow`.
       - alert: OstrakonLongMaintenance
         expr: >
           max by (volume) (ostrakon_maintenance) == 1
@@ -77,14 +77,14 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: A fence has failed. Look for the event fence_report.
+          summary: Fencing has failed. See the `fence_report` event in the log.
       - alert: OstrakonDisconnected
         expr: >
           max by (volume, instance) (ostrakon_connected) == 0
         for: 15s
         labels: {severity: warning}
         annotations:
-          summary: This host reaches no server, or ostrakon was stopped there.
+          summary: This host cannot reach a leader, or ostrakon was stopped there.
       - alert: OstrakonMetricsStale
         expr: >
           time() - node_textfile_mtime_seconds{file=~".*ostrakon.*"} > 120
@@ -98,7 +98,7 @@ groups:
         for: 0m
         labels: {severity: critical}
         annotations:
-          summary: A block of the store is damaged. `ostrakon kv verify` says what that costs.
+          summary: The store has a corrupt block. Run `ostrakon kv verify` to see which data is affected.
       - alert: OstrakonOneCopy
         expr: >
           min by (volume) (ostrakon_copies and ostrakon_leads == 1) == 1
@@ -106,11 +106,11 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: The store has one copy, and no sweep makes the second. `ostrakon status` says why.
+          summary: Only one replica is up to date, and no resync is making progress. Run `ostrakon status`.
       - alert: OstrakonCopyHealed
         expr: >
           max by (volume) (delta(ostrakon_healed_blocks[1h])) > 0
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: A damaged block was replaced from the other copy. Check the disks of both hosts.
+          summary: A corrupt block was repaired from the other replica. Check the disks of both hosts.

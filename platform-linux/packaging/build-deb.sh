@@ -1,16 +1,16 @@
 #!/bin/sh
-# build-deb.sh [FOLDER [PROGRAM]]: makes a Debian package in FOLDER (target/debian unless given).
-# Without PROGRAM, makes a release build and packs it. ostrakon-etcd must lie beside PROGRAM.
+# build-deb.sh [DIRECTORY [PROGRAM]]: builds a Debian package in DIRECTORY (default: target/debian).
+# Without PROGRAM, packages a new release build. ostrakon-etcd must be in the same directory as PROGRAM.
 set -eu
 case ${1:-} in
     -h | --help) sed -n 's/^# //p;4q' "$0"; exit ;;
-    -*) echo "$1 is no folder. cargo xtask package [FOLDER] makes the package there" >&2; exit 2 ;;
+    -*) echo "unknown option $1. Usage: cargo xtask package [DIRECTORY]" >&2; exit 2 ;;
 esac
 umask 022
 cd "$(dirname "$0")/../.."
 out=${1:-target/debian}
-command -v dpkg-deb >/dev/null || { echo "dpkg-deb is not there: install the package dpkg" >&2; exit 1; }
-command -v strip >/dev/null || { echo "strip is not there: install the package binutils" >&2; exit 1; }
+command -v dpkg-deb >/dev/null || { echo "dpkg-deb was not found: install the package dpkg" >&2; exit 1; }
+command -v strip >/dev/null || { echo "strip was not found: install the package binutils" >&2; exit 1; }
 program=${2:-}
 if [ -z "$program" ]; then
     cargo build --release --package ostrakon-linux
@@ -42,7 +42,7 @@ notices=$root/usr/share/doc/ostrakon/THIRD-PARTY
 while IFS='|' read -r crate licence source; do
     printf '== %s\n%s\n%s\n\n' "$crate" "$licence" "$source"
     found=$(ls -d "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate" | head -n 1)
-    [ -n "$found" ] || { echo "the source of $crate is not there: cargo fetch" >&2; exit 1; }
+    [ -n "$found" ] || { echo "the source of $crate was not found: run cargo fetch" >&2; exit 1; }
     find "$found" -maxdepth 1 -type f \( -iname 'licen[cs]e*' -o -iname 'copy*' -o -iname 'notice*' \) | sort | xargs -r cat
     echo
 done <"$crates" >"$notices"
@@ -62,7 +62,7 @@ echo '$nrconf{override_rc}{qr(^ostrakon)} = 0;' >"$root/etc/needrestart/conf.d/o
 echo /etc/needrestart/conf.d/ostrakon.conf >"$root/DEBIAN/conffiles"
 cat >"$root/DEBIAN/prerm" <<'PRERM'
 #!/bin/sh
-# A mount must not outlive its unit. An upgrade leaves it running.
+# A node must not outlive its unit. An upgrade leaves it running.
 set -e
 if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
     systemctl stop 'ostrakon@*.service' 'ostrakon-run@*.service' 'ostrakon-etcd@*.service'
@@ -78,8 +78,8 @@ Section: admin
 Priority: optional
 Depends: libc6 (>= $glibc), libgcc-s1
 Suggests: e2fsprogs, fence-agents, psmisc, resource-agents
-Description: leader election of hosts through one shared block device
- Runs a program, or the server of a volume, on exactly one of several hosts
- that see one block device, with no other infrastructure.
+Description: leader election and failover through a shared block device
+ Runs a service or a key-value store on exactly one of several hosts
+ that share a block device, with no other infrastructure.
 CONTROL
 dpkg-deb --root-owner-group --build "$root" "$out/ostrakon_${version}_$architecture.deb"

@@ -45,9 +45,9 @@ impl fmt::Display for CallError {
             Self::Request(error) => error.fmt(f),
             Self::TimedOut(Some(problem)) => write!(f, "timed out, because {problem}"),
             Self::TimedOut(None) => f.write_str("no leader has responded in time: see `ostrakon status`"),
-            Self::Ended => {
-                f.write_str("this client was evicted or has lost its device, and holds nothing any more")
-            }
+            Self::Ended => f.write_str(
+                "this client was evicted or has lost its device, so it no longer holds any resources",
+            ),
         }
     }
 }

@@ -22,7 +22,7 @@ impl fmt::Display for UnsupportedEncoding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "line {}: found another encoding, expected UTF-8 or UTF-16. Save the file as UTF-8",
+            "line {}: unsupported encoding, expected UTF-8 or UTF-16. Save the file as UTF-8",
             self.line
         )
     }

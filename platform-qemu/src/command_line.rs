@@ -133,7 +133,7 @@ impl Settings {
         if settings.watchdog.is_some() && !is_watchdog_valid {
             return Err(BadArgument {
                 word: "watchdog-ms",
-                expected: "fence=lease with it, and a lease-ms no shorter",
+                expected: "fence=lease too, and a lease-ms at least as long",
             });
         }
         Ok(settings)
@@ -155,11 +155,9 @@ impl Settings {
             "fence-timeout-ms" => self.fence_time_max = ms(value)?,
             "watchdog-ms" => self.watchdog = Some(ms(value)?),
             "network-cut-ms" => self.net.down_time_max = ms(value)?,
-            "conformance" => {
-                self.conformance = Some(BlockNo(value.parse().map_err(|_| "the number of a block")?))
-            }
+            "conformance" => self.conformance = Some(BlockNo(value.parse().map_err(|_| "a block number")?)),
             "format" => self.format = Some(quorum_count(value)?),
-            _ => return Err("a key that this image knows"),
+            _ => return Err("a known key"),
         }
         Ok(())
     }
@@ -190,7 +188,7 @@ fn fence(value: &str) -> Result<FenceMode, &'static str> {
 fn server(value: &str) -> Result<SocketAddrV4, &'static str> {
     match value.parse() {
         Ok(SocketAddr::V4(addr)) if addr.port() != 0 && !addr.ip().is_unspecified() => Ok(addr),
-        _ => Err("an IPv4 address and port by which all others reach this node"),
+        _ => Err("an IPv4 address and port that all other nodes can reach"),
     }
 }
 

@@ -43,14 +43,11 @@ pub(crate) fn run(
     loop {
         match test.result() {
             Some(Ok(())) => {
-                info!("the disk keeps what the rules assume: {} requests", requests);
+                info!("the disk passed the conformance test: {} requests", requests);
                 return Ok(Exit::Left);
             }
             Some(Err(violation)) => {
-                error!(
-                    "the disk does not keep what the rules assume: {}",
-                    Debug(&violation)
-                );
+                error!("the disk failed the conformance test: {}", Debug(&violation));
                 return Ok(Exit::NotConforming);
             }
             None => {}

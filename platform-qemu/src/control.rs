@@ -136,12 +136,12 @@ impl Control {
             }
             let line = core::mem::take(&mut self.incoming);
             if core::mem::replace(&mut self.overlong, false) {
-                warning!("control: a line of more than {} bytes", LINE_BYTES);
+                warning!("control: line longer than {} bytes", LINE_BYTES);
                 continue;
             }
             match parse(line.trim()) {
                 Some(command) => return Some(command),
-                None => warning!("control: {} is no order", Debug(&line)),
+                None => warning!("control: unknown command {}", Debug(&line)),
             }
         }
         None

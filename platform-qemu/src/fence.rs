@@ -73,7 +73,7 @@ impl Fencer {
     pub(crate) fn complete(&mut self, victim: Ballot) -> bool {
         let position = self.pending.iter().position(|pending| pending.victim == victim);
         if position.is_none() {
-            warning!("fence: an answer about {}, whom nobody asked for", victim);
+            warning!("fence: unexpected response for {}", victim);
         }
         position.map(|index| self.pending.swap_remove(index)).is_some()
     }

@@ -24,7 +24,7 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
     let mut disk = disk.ok_or_else(|| missing_device("disk"))?;
     disk.disable_interrupts();
     let geometry = Geometry::plan(disk.capacity() / SECTORS_PER_BLOCK, host::CLIENTS as u32);
-    let geometry = geometry.map_err(|_| missing_device("disk with room for a volume"))?;
+    let geometry = geometry.map_err(|_| missing_device("disk large enough for a volume"))?;
     // Require zeros in the blocks before the quorum region, to detect an existing volume. Its leader
     // would keep running alongside the new one.
     let mut block = [0; BLOCK_BYTES];
@@ -49,7 +49,10 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
         Ok(layout) => NewStore::new(&state, layout, checksum::portable).lay_out(&mut block, &mut write),
         Err(needed) => {
             let blocks = geometry.reserved.0 + needed;
-            warning!("the volume gets no store: that needs a disk of {} blocks", blocks);
+            warning!(
+                "formatting without a store, which needs a disk of {} blocks",
+                blocks
+            );
             Ok(())
         }
     };
@@ -58,6 +61,6 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
         error!("cannot write the new volume: {}", why);
         return Err(Exit::DiskLost);
     }
-    info!("has laid out a volume on which {} votes elect", quorum_count);
+    info!("formatted a volume with a quorum of {}", quorum_count);
     Ok(Exit::Left)
 }

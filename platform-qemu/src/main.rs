@@ -47,7 +47,8 @@ use machine::{boot, interrupts, start_info};
 // A simulator build of core can disable safety rules or use insecure keys, so the image must not link it.
 const _: () = assert!(
     !ostrakon_core::safety::FOR_TESTS_ONLY,
-    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
+    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): never use it on a real \
+     device"
 );
 
 /// Address of the first virtio slot of QEMU's `microvm`, size of a slot, and number of slots.
@@ -149,7 +150,7 @@ fn assemble(
 }
 
 fn missing_device(device: &str) -> Exit {
-    error!("this machine has no {}, or it does not come up", device);
+    error!("this machine has no {}, or it failed to start", device);
     Exit::NoDevice
 }
 

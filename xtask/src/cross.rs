@@ -14,15 +14,15 @@ use ostrakon_harness::wait::retry;
 pub(crate) const HELP: &str = "\
 cargo xtask cross [--without-front] [PART …]
 
-Runs the named parts, or all of them. Each needs its target of rustup.
+Runs the named parts, or all of them. Each needs its rustup target.
 
   armv7    32-bit Arm with glibc. Needs gcc-arm-linux-gnueabihf, libc6-dev-armhf-cross and qemu-user-static
   aarch64  static, with musl. Needs gcc-aarch64-linux-gnu, libc6-dev-arm64-cross and qemu-user-static
   x86_64   static, with musl
-  c        the names that the C library exports on RISC-V, aarch64, Cortex-M0 and M4F. Needs
+  c        the symbols that the C library exports on RISC-V, aarch64, Cortex-M0 and M4F. Needs
            gcc-riscv64-unknown-elf, gcc-aarch64-linux-gnu and gcc-arm-none-eabi
 
-The first three build both programs. Then two voters elect, and keep a key when their leader is killed.
+The first three build both programs. Then two voters elect a leader, and a key must survive its crash.
 --without-front leaves out ostrakon-etcd.
 ";
 

@@ -16,13 +16,13 @@ use ostrakon_harness::failure::{During, Failure, Result, exit};
 const HELP: &str = "\
 cargo xtask COMMAND [OPTIONS]
 
-  demo      see it work: a cluster of real processes on one image file. --etcd shows an etcd client
+  demo      run a cluster of real processes on one image file. --etcd shows an etcd client
   test      run the tests, and say what was skipped and why. --all adds the slow ones
   run-qemu  watch bare-metal machines elect, fail over and leave, under QEMU
   run-pico  watch two emulated Raspberry Pi Picos fail over through a shared FRAM
-  ci        check all that must hold before a merge, or single steps of it
+  ci        run all pre-merge checks, or selected steps
 
-cargo xtask help lists the other commands by purpose. cargo xtask COMMAND --help says more about one.
+cargo xtask help lists the other commands by purpose. cargo xtask COMMAND --help describes one.
 ";
 
 const MORE_HELP: &str = "\
@@ -30,9 +30,9 @@ Search for faults, for as long as you like:
   sim       random runs of the simulator, one seed each
   sim-copies  the same for a store with two replicas and a witness
   sim-memory  the same for two boards on a shared FRAM. --table measures their failover
-  model     every interleaving of small worlds
-  fuzz      inputs that break parsers or state machines
-  torture   many faults of real hosts and filesystems
+  model     exhaustive model checking of small clusters
+  fuzz      fuzz the parsers and state machines
+  torture   repeated fault injection on real hosts and filesystems
   faults    partial failures: link, address, disk, process and free space, on leader and standby
   etcd      the etcd gateway: against real etcd, through failovers, under Kubernetes and Patroni
 
@@ -44,7 +44,7 @@ Measure:
 
 Try on other platforms:
   cross     the Linux programs on Arm and with musl, and the C library on more processors
-  firmware  a RISC-V board beside Linux mounts, and a pair without a network, under QEMU
+  firmware  a RISC-V board beside Linux nodes, and a pair without a network, under QEMU
   scsi      fences, leases and watchdogs, with two guests on one iSCSI target
   guests    the Debian package and the manual's setups, on guests with systemd, NFS and iSCSI
 
@@ -104,7 +104,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "release" => Command::new(build("ostrakon-released", false)?),
         "fuzz" => script("tests/fuzz/search.sh"),
         "package" => script("platform-linux/packaging/build-deb.sh"),
-        _ => return Err(Failure::usage(format!("there is no command {name}\n\n{HELP}"))),
+        _ => return Err(Failure::usage(format!("unknown command {name}\n\n{HELP}"))),
     };
     command.args(arguments);
     Ok(command)

@@ -78,31 +78,37 @@ impl ostrakon_error {
             2 => c"null pointer",
             3 => c"memory is not aligned to OSTRAKON_MOUNT_ALIGN",
             4 => c"less memory than OSTRAKON_MOUNT_BYTES(clients)",
-            5 => c"no mount lives in this memory: never started, moved or released",
-            6 => c"a mount lives in this memory already: release it first",
-            7 => c"called out of a callback of the same mount, or from a second task",
-            8 => c"the mount has not ended: unmount or force it and wait for its last event",
-            9 => c"size of the configuration differs: header and library are of different versions",
+            5 => c"no node in this memory: it was never started, or was moved or released",
+            6 => c"this memory already holds a node: release it first",
+            7 => c"called from a callback of the same node, or from a second task",
+            8 => c"the node is still running: unmount or force it, and wait for its last event",
+            9 => c"wrong configuration size: the header and library versions differ",
             10 => c"rid is 0",
-            11 => c"server address: family must be 4 or 6 and the port not 0",
+            11 => c"invalid server address: expected family 4 or 6 and a nonzero port",
             12 => c"transfer_blocks must be from 1 to 128",
-            13 => c"a time of the configuration is 0, or lease_us and write_time_max_us add up to more than 24 days",
-            14 => c"a voter must be able to fence or promise a lease",
+            13 => {
+                c"a configured duration is 0, or lease_us and write_time_max_us add up to more than 24 \
+                days"
+            }
+            14 => c"a voter needs a fence or a lease",
             15 => c"a voter needs memory for at least one client, a plain client for none",
             16 => c"buffer too small",
-            17 => c"a value that none of its enumerators has",
-            18 => c"commands below OSTRAKON_COMMAND_SERVICE are not for services",
+            17 => c"invalid enum value",
+            18 => c"commands below OSTRAKON_COMMAND_SERVICE are reserved",
             19 => c"body longer than OSTRAKON_REQUEST_BYTES",
-            20 => c"too many requests under way, or the mount is leaving",
+            20 => c"too many pending requests, or the node is stopping",
             21 => c"volume: quorum_count or clients_max out of range, or the device is too small",
             22 => c"a service needs all of its callbacks",
-            23 => c"seed is all 0: draw 32 random bytes",
-            24 => c"id or key of the volume is all 0: draw random bytes",
-            25 => c"a function of the platform is null: only guard and entrust may be, and wait for ostrakon_turn",
-            26 => c"the disk failed a request",
-            27 => c"the disk answered after the limit",
-            28 => c"the disk did not return what was written last",
-            _ => c"no error of ostrakon",
+            23 => c"seed is all zeros: use 32 random bytes",
+            24 => c"the volume id or key is all zeros: use random bytes",
+            25 => {
+                c"a platform callback is null: only guard, entrust and, with ostrakon_turn, wait are \
+                optional"
+            }
+            26 => c"a disk request failed",
+            27 => c"a disk request timed out",
+            28 => c"the disk did not return the last data written",
+            _ => c"unknown error code",
         }
     }
 }

@@ -53,7 +53,7 @@ mod volume;
 
 const _: () = assert!(
     !ostrakon_core::safety::FOR_TESTS_ONLY,
-    "core was built for the simulator, with rules that can be left out: no real device may meet it"
+    "core was built for the simulator, where safety rules can be disabled: never use it on a real device"
 );
 
 pub use conformance::*;

@@ -13,15 +13,15 @@ use std::process::{Command, ExitCode};
 use std::{env, io};
 
 const USAGE: &str = "\
-usage: archive [--target TARGET] [--features LIST] [--target-dir FOLDER] OUTPUT
+usage: archive [--target TARGET] [--features LIST] [--target-dir DIR] OUTPUT
 
 Builds the static library of ostrakon-c as the file OUTPUT. Run it in the checkout, or in the crate.
 
-  --target      Rust's name of the target, such as thumbv7em-none-eabi. The default is the host
-  --features    any of kit, store, durable and platform-checksum, with commas between them
-  --target-dir  the folder in which cargo builds. The default is CARGO_TARGET_DIR, or target
+  --target      the Rust target, such as thumbv7em-none-eabi. The default is the host
+  --features    any of kit, store, durable and platform-checksum, separated by commas
+  --target-dir  cargo's build directory. The default is CARGO_TARGET_DIR, or target
 
-The variables CARGO, RUSTC, OSTRAKON_LD and OSTRAKON_OBJCOPY name other tools than those of rustup.";
+The variables CARGO, RUSTC, OSTRAKON_LD and OSTRAKON_OBJCOPY override rustup's tools.";
 
 const CARGO_SETTINGS: &str = include_str!("../cmake/firmware.toml");
 
@@ -101,7 +101,7 @@ fn build(options: &Options) -> Outcome {
     let cfg = rustc_print("cfg", &target_options)?;
     let has = |line: &str| cfg.lines().any(|found| found == line);
     if has("target_vendor=\"apple\"") || has("windows") || has("target_family=\"wasm\"") {
-        eprintln!("warning: the target has no ELF files, so the archive also exports Rust's own routines");
+        eprintln!("warning: the target does not use ELF, so the archive also exports Rust's own routines");
     } else {
         // Bare-metal Arm C libraries lack `.note.GNU-stack`, and GNU ld warns if only some objects have it.
         let drops_stack_note = has("target_arch=\"arm\"") && has("target_os=\"none\"");
@@ -192,7 +192,7 @@ fn run(command: &mut Command) -> Outcome {
     let program = PathBuf::from(command.get_program());
     match command.status().map_err(error_at(&program))? {
         status if status.success() => Ok(()),
-        status => Err(format!("{} has failed ({status})", program.display())),
+        status => Err(format!("{} failed ({status})", program.display())),
     }
 }
 

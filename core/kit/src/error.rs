@@ -85,53 +85,58 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Config(error) => return error.fmt(f),
-            Self::CounterBits(bits) => return write!(f, "a counter of {bits} bits, expected 16 to 64"),
-            Self::CounterFrequency(hz) => return write!(f, "a counter of {hz} Hz, expected at least 100"),
-            Self::SectorBytes(bytes) => return write!(f, "sectors of {bytes} bytes, expected 512 or 4096"),
-            Self::LineSpeed(bits) => return write!(f, "a line of {bits} bit/s, expected at least 9600"),
+            Self::CounterBits(bits) => return write!(f, "the counter has {bits} bits, expected 16 to 64"),
+            Self::CounterFrequency(hz) => return write!(f, "counter rate is {hz} Hz, expected at least 100"),
+            Self::SectorBytes(bytes) => return write!(f, "sector size is {bytes}, expected 512 or 4096"),
+            Self::LineSpeed(bits) => return write!(f, "link speed is {bits} bit/s, expected at least 9600"),
             #[cfg(feature = "kv")]
             Self::StoreFormat(found) => {
-                return write!(f, "the store has format {found}, expected at most 3: import its keys into a volume that is formatted with --store-for-firmware");
+                return write!(f, "the store has format {found}, expected at most 3: import its keys into a \
+                    volume formatted with --store-for-firmware");
             }
             #[cfg(feature = "shared-memory")]
             Self::FenceParamLength(bytes) => {
-                return write!(f, "a fence parameter of {bytes} bytes, expected at most 8 on shared memory: use a slot number");
+                return write!(f, "the fence parameter has {bytes} bytes, expected at most 8 on shared \
+                    memory: use a slot number");
             }
             #[cfg(feature = "shared-memory")]
             Self::SharedMemoryConfig => "shared memory needs the defaults of can_fence, lease, host, boot and server_addr",
-            Self::Buffer => "the disk's buffer is too small, expected 4096 bytes for each of transfer_blocks",
-            Self::NoVoter => "the configuration has no voter, which an elector needs",
-            Self::VoterFeature => "the mount is to vote: enable the feature `voter` of ostrakon-kit",
+            Self::Buffer => "the disk buffer is too small, expected 4096 * transfer_blocks bytes",
+            Self::NoVoter => "an elector needs a voter configuration",
+            Self::VoterFeature => "a voter needs the `voter` feature of ostrakon-kit",
             Self::FenceParam => {
-                "the fence parameter is all zeros or not the board's: let Board::fence_param name this controller"
+                "the fence parameter is all zeros or not the board's: set it in Board::fence_param"
             }
-            Self::Entropy => "the board gave no random bytes, or constant ones: give Board::random or WithRng a hardware source",
-            Self::Lease => "this board cannot enforce a lease: configure none",
-            Self::StillLeads => "the work of an earlier leadership may still run: reset the machine",
+            Self::Entropy => "the RNG failed or returned constant bytes: give Board::random or WithRng a \
+                hardware source",
+            Self::Lease => "this board cannot enforce a lease: disable it",
+            Self::StillLeads => "tasks of an earlier term may still be running: reset the board",
             Self::ClockWrapsTooSoon => {
                 "the counter wraps too soon, expected a period of more than twice the sum of write_time_max, \
                  lease and linger (8 s by default): use a prescaler"
             }
             Self::ClockLost => {
-                "the counter went back, or was not read for half its period: check that it counts up and has \
-                 that many bits, and reset the machine"
+                "the counter went backwards, or was not read for half its period: check its direction and \
+                 width, and reset the board"
             }
-            Self::NoDisk => "the disk does not start, expected a block device that works",
-            Self::ReadOnlyDisk => "the disk refuses writes, expected one that every controller may write",
-            Self::DiskLost => "the disk is lost: it has not worked for longer than a write may take",
+            Self::NoDisk => "cannot initialize the disk: check the device",
+            Self::ReadOnlyDisk => "the disk is read-only: every controller needs write access",
+            Self::DiskLost => "the disk is lost: it was down for longer than the write timeout",
             Self::Address => {
-                "wrong addresses, expected an Ethernet device, unicast addresses and a prefix of at most 32"
+                "invalid network setup, expected an Ethernet device, unicast addresses and a prefix of at \
+                 most 32"
             }
-            Self::NetworkLost => "the network is lost: the card has not worked for too long",
-            Self::SmallDisk => "the disk holds no volume, expected at least 520 KiB: check Driver::sectors",
-            Self::Twin => "the victim has this board's fence parameter, so it is not fenced: give each its own",
-            Self::LinkDown => "the link is down: check the cable, the other controller and the speed of the ports",
+            Self::NetworkLost => "the network is lost: the interface was down for too long",
+            Self::SmallDisk => "the disk is too small, expected at least 520 KiB: check Driver::sectors",
+            Self::Twin => "cannot fence a peer with this board's fence parameter: give each board its own",
+            Self::LinkDown => "the link is down: check the cable, the other controller and the baud rate",
             #[cfg(feature = "kv")]
-            Self::NoVolume => "the volume does not open: see the error of a call to the store",
+            Self::NoVolume => "cannot open the volume: a store call returns the cause",
             #[cfg(feature = "kv")]
-            Self::StoreDamaged => "a block of the store is damaged: verify and repair the store",
+            Self::StoreDamaged => "a store block is corrupt: verify and repair the store",
             #[cfg(feature = "kv")]
-            Self::StoreMismatch => "the store does not fit the memory: declare the sizes that it was formatted with",
+            Self::StoreMismatch => "the store does not fit in memory: declare the sizes it was formatted \
+                with",
             #[cfg(feature = "kv")]
             Self::WriteTime => "a disk request took longer than write_time_max: raise it, or check the disk",
             Self::LinkEchoes => {

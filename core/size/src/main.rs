@@ -25,10 +25,10 @@ thumbv7em it also measures the voter and the plain client with the store, a vote
 serial link, and an elector on shared memory. The programs in Rust use the kit.
 
                      print the table
-  --write [TARGET..] keep it in docs/benchmarks.md: of all targets, or of those named
+  --write [TARGET..] write it to docs/benchmarks.md, for all targets or the named ones
   --check            fail if the elector, the voter or the store for thumbv7em has grown by more than
                      2 % over docs/benchmarks.md, or exceeds its budget
-  --parts TARGET     what takes most: functions, and the deepest chains of calls
+  --parts TARGET     list the largest functions and the deepest call chains
 ";
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
             Ok(())
         }
         _ => {
-            eprintln!("error: size does not know {}\n\n{HELP}", args.join(" "));
+            eprintln!("error: unknown arguments: {}\n\n{HELP}", args.join(" "));
             return ExitCode::from(EXIT_USAGE);
         }
     };
@@ -97,7 +97,7 @@ fn measure(targets: &[&str], variants: &[Variant]) -> Result<Vec<Row>> {
         }
     }
     if rows.is_empty() {
-        println!("SKIPPED everything: no bare target can be built for");
+        println!("SKIPPED everything: no bare-metal target is available");
     }
     print!("{}", table::to_markdown(&rows));
     Ok(rows)

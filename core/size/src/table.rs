@@ -172,7 +172,8 @@ fn violations(rows: &[Row], baseline: &[Row]) -> Vec<String> {
             }
             if found > before + before * GROWTH_PERCENT / 100 {
                 violations.push(format!(
-                    "{name}: {what} grew from {before} to {found} bytes; cargo xtask size --write if that is meant"
+                    "{name}: {what} grew from {before} to {found} bytes; run cargo xtask size --write if \
+                     that is intended"
                 ));
             }
         }

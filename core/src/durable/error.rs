@@ -125,7 +125,7 @@ impl fmt::Display for Error {
             Self::WrongApplication => {
                 "the volume belongs to another application or version: check the device"
             }
-            Self::Evicted => "this client was evicted, and has lost what it held",
+            Self::Evicted => "this client was evicted and lost its resources",
         })
     }
 }
@@ -140,7 +140,7 @@ impl fmt::Display for Problem {
                 "the application's area holds a store or unknown data: use a volume on a blank device"
             }
             Self::VolumeTooSmall => {
-                "the volume is too small for the application: grow it, or format it for fewer clients"
+                "the volume is too small for the application: grow it, or use a new one for fewer clients"
             }
             Self::OtherApplication => {
                 "the leader does not run this application and version: start a voter that does"
@@ -149,7 +149,7 @@ impl fmt::Display for Problem {
                 "the state exceeds this voter's limits: raise state_bytes or message_bytes"
             }
             Self::MemoryTooSmall => {
-                "the server has too little memory: give it memory_bytes for the volume's clients"
+                "the leader has too little memory: give it memory_bytes for the volume's clients"
             }
         })
     }

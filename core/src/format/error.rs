@@ -72,15 +72,15 @@ impl fmt::Display for BlockError {
             Self::Checksum { found, computed } => {
                 write!(
                     f,
-                    "checksum {found:08x}, but its bytes give {computed:08x}: torn or damaged"
+                    "checksum {found:08x}, but computed {computed:08x}: torn write or corruption"
                 )
             }
             Self::Kind { found, expected } => write!(f, "block of kind {found}, expected {expected:?}"),
-            Self::Volume { found } => write!(f, "block of volume {found}"),
+            Self::Volume { found } => write!(f, "block belongs to volume {found}"),
             Self::Misplaced { found, expected } => {
-                write!(f, "block {found} stands at block {expected}: misdirected write")
+                write!(f, "block {found} found at block {expected}: misdirected write")
             }
-            Self::Field { name, found } => write!(f, "field {name} has the impossible value {found}"),
+            Self::Field { name, found } => write!(f, "field {name} has the invalid value {found}"),
         }
     }
 }

@@ -155,10 +155,7 @@ impl fmt::Display for Offer {
             write!(f, "wire versions {oldest} to {newest}")?;
         }
         if features != 0 || needed != 0 {
-            write!(
-                f,
-                " with features {features:#06x}, of which it needs {needed:#06x}"
-            )?;
+            write!(f, " with features {features:#06x} (required: {needed:#06x})")?;
         }
         Ok(())
     }

@@ -132,14 +132,14 @@ impl fmt::Display for WireError {
                 f,
                 "not an ostrakon message (magic {found:04x}, expected {MAGIC:04x})"
             ),
-            Self::Handshake(found) => write!(f, "handshake {found}, this build speaks {HANDSHAKE}"),
+            Self::Handshake(found) => write!(f, "handshake version {found}, expected {HANDSHAKE}"),
             Self::Length(found) => {
                 write!(
                     f,
-                    "impossible length {found} (a frame has {FRAME_BYTES} to {MESSAGE_BYTES_MAX} bytes)"
+                    "invalid length {found} (a frame has {FRAME_BYTES} to {MESSAGE_BYTES_MAX} bytes)"
                 )
             }
-            Self::Field(name) => write!(f, "field {name} has an impossible value"),
+            Self::Field(name) => write!(f, "field {name} has an invalid value"),
         }
     }
 }

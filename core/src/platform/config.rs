@@ -146,10 +146,7 @@ impl core::fmt::Display for ConfigError {
                 write!(f, "{found} blocks in a disk request, expected 1 to {most}")
             }
             Self::ZeroTime(name) => write!(f, "{name} is zero"),
-            Self::QuietTime => write!(
-                f,
-                "the lease and the longest time of a write add up to more than 24 days"
-            ),
+            Self::QuietTime => write!(f, "lease and write_time_max add up to more than 24 days"),
         }
     }
 }

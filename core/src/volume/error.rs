@@ -34,14 +34,39 @@ pub enum OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Blank => f.write_str("the disk reads as blank, and this board may not format it: check the disk and its driver, then reformat it or start a voter that may"),
-            Self::Unfinished => f.write_str("the format is unfinished, and this board may not complete it: reformat the disk, or start a voter that may"),
-            Self::Foreign(at) => write!(f, "block {at} holds foreign data, expected a volume or a blank disk: erase the disk if nobody needs the data"),
-            Self::Corrupt => f.write_str("both copies of the super block are corrupt: restore the disk from a backup, or erase it"),
-            Self::Unreadable(at, error) => write!(f, "cannot read block {at} ({error:?}): check the disk, its size, and that the driver fills the whole buffer"),
-            Self::Unwritable(at, error) => write!(f, "cannot write block {at} and read it back ({error:?}): check the disk and its driver"),
-            Self::FenceFailed => f.write_str("the other board may still write, and its fence has failed: restart that board, and try again"),
-            Self::Version(found) => write!(f, "the volume has format version {found}, expected {VERSION}: use the release that wrote it"),
+            Self::Blank => f.write_str(
+                "the disk reads as blank, and formatting is disabled on this board: \
+                check the disk and driver, then format it",
+            ),
+            Self::Unfinished => f.write_str(
+                "the disk is partly formatted, and formatting is disabled on \
+                this board: reformat it",
+            ),
+            Self::Foreign(at) => write!(
+                f,
+                "block {at} holds foreign data, expected a volume or a blank \
+                disk: erase it only if that data is not needed"
+            ),
+            Self::Corrupt => f.write_str(
+                "both copies of the superblock are corrupt: restore a backup, or \
+                erase the disk (all data is lost)",
+            ),
+            Self::Unreadable(at, error) => write!(
+                f,
+                "cannot read block {at} ({error:?}): check the disk, its size, and that the driver fills the whole buffer"
+            ),
+            Self::Unwritable(at, error) => write!(
+                f,
+                "cannot write block {at} and read it back ({error:?}): check the disk and its driver"
+            ),
+            Self::FenceFailed => f.write_str(
+                "cannot fence the other board, which may still write: restart \
+                it, and try again",
+            ),
+            Self::Version(found) => write!(
+                f,
+                "the volume has format version {found}, expected {VERSION}: use the release that wrote it"
+            ),
             Self::SlotInUse => f.write_str("another board has the same slot: give each board its own"),
         }
     }

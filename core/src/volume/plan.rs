@@ -112,7 +112,7 @@ impl fmt::Display for PlanError {
         match self {
             Self::TooSmall { found, needed } => write!(
                 f,
-                "a volume of {found} blocks is too small: give it at least {needed}"
+                "a volume of {found} blocks is too small: expected at least {needed}"
             ),
             Self::Clients(found) => write!(
                 f,
@@ -121,7 +121,7 @@ impl fmt::Display for PlanError {
             #[cfg(feature = "store")]
             Self::RequestBytes(found) => write!(
                 f,
-                "requests of {found} bytes, expected at most {REQUEST_BYTES_LIMIT}"
+                "request size is {found}, expected at most {REQUEST_BYTES_LIMIT}"
             ),
         }
     }

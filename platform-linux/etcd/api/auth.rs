@@ -53,8 +53,8 @@ async fn save(context: &AuthContext, directory: &Directory) -> Result<()> {
         .await
     {
         Err(Error::OverLimit(Limit::Request)) => Err(Error::Invalid(format!(
-            "all users and roles would have {} bytes, and must fit into one request of the store. Remove some, or \
-             see `ostrakon grow`",
+            "users and roles would take {} bytes, more than the store's request limit. Remove some, or see \
+             `ostrakon grow`",
             bytes.len()
         ))),
         saved => saved,
@@ -129,7 +129,7 @@ pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
             return Err(Error::Outdated);
         }
         store.set_guard(requester, true).await?;
-        log("authentication is on");
+        log("authentication is enabled");
         Ok(())
     };
     as_root(caller, work).await
@@ -143,7 +143,7 @@ pub(crate) async fn disable(caller: &Caller, _: Empty) -> Result<Done> {
                 .store()
                 .set_guard(context.caller.requester(), false)
                 .await?;
-            log("authentication is off");
+            log("authentication is disabled");
             // Best effort: only etcd's auth revision remains to be incremented, and nothing depends on it.
             if let Ok(context) = access::fresh_context(&context.caller).await {
                 let _ = save(
@@ -180,7 +180,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
         _ => {
             let name = printable(String::from_iter(login.name.chars().take(64)));
             WRONG_LOGIN.log(format_args!(
-                "a login as \"{name}\" from {} has failed",
+                "authentication failed for user \"{name}\" from {}",
                 caller.origin
             ));
             return Err(AuthError::Failed.into());
@@ -240,7 +240,7 @@ pub(crate) async fn add_user(caller: &Caller, request: NewUser) -> Result<Done> 
     if request.name.len() > NAME_BYTES_MAX {
         let length = request.name.len();
         return Err(Error::Invalid(format!(
-            "found a name of {length} bytes, expected at most {NAME_BYTES_MAX}"
+            "the name has {length} bytes, expected at most {NAME_BYTES_MAX}"
         )));
     }
     let mut user = User {

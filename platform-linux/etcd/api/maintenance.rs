@@ -93,7 +93,7 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
         }
         _ => {
             return Err(Error::Unimplemented(
-                "an alarm cannot be set by hand. Stop the clients instead",
+                "alarms cannot be activated manually. To prevent writes, stop the clients",
             ));
         }
     };

@@ -184,7 +184,7 @@ impl Error {
             Limit::Request => &LONG_REQUEST,
             _ => &LONG_LIST,
         };
-        log.log(format_args!("a request exceeded a limit of the store: {why}"));
+        log.log(format_args!("a request exceeded a store limit: {why}"));
         Self::OverLimit(limit)
     }
 
@@ -246,12 +246,13 @@ impl Error {
             Self::Outdated => (InvalidArgument, "etcdserver: revision of auth store is old"),
             Self::OldFormat => (
                 FailedPrecondition,
-                "ostrakon: this store has format 2, which cannot keep users or members. Stop ostrakon on all hosts, \
-                 and run `ostrakon upgrade DEVICE`",
+                "ostrakon: this store has format 2, which does not support users or members. Stop ostrakon \
+                 on all hosts, and run `ostrakon upgrade DEVICE`",
             ),
             Self::ResponseLost => (
                 Unknown,
-                "ostrakon: the change was made, but its answer is too long to be sent. Ask for fewer earlier values",
+                "ostrakon: the write was applied, but its response is too large to send. Request fewer \
+                 previous values (prev_kv)",
             ),
             Self::MessageTooLarge { found, allowed } => {
                 return Status::resource_exhausted(format!(

@@ -92,8 +92,11 @@ impl RequestBody {
         bytes_max: usize,
         announced: impl Fn(&[u8]) -> Result<usize>,
     ) -> Result<(Bytes, Claim)> {
-        let too_slow =
-            || Error::Unavailable("memory is short, and the request arrives too slowly".to_owned());
+        let too_slow = || {
+            Error::Unavailable(
+                "the gateway is low on memory, and the request is arriving too slowly".to_owned(),
+            )
+        };
         let read: Result<(Bytes, Claim)> = tokio::select! {
             biased;
             read = self.collect(&caller.account, bytes_max, announced) => read,
@@ -104,7 +107,7 @@ impl RequestBody {
             // An HTTP/1 client reads the response only after it has sent the whole request.
             (Self::Http1(_), Err(Error::TooManyRequests)) => self.discard(bytes_max).await,
             (Self::Http1(_), Err(Error::MessageTooLarge { .. })) => {
-                log_disconnect(caller.origin, "its request is far above --max-request-bytes");
+                log_disconnect(caller.origin, "its request far exceeds --max-request-bytes");
             }
             (Self::Http1(_), Err(Error::Unavailable(reason))) => log_disconnect(caller.origin, reason),
             _ => {}

@@ -80,7 +80,9 @@ impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TlsTimeout => write!(f, "its TLS handshake took more than {TLS_HANDSHAKE_TIMEOUT:?}"),
-            Self::DoesNotRead => f.write_str("memory is short, and this client does not read its responses"),
+            Self::DoesNotRead => {
+                f.write_str("the gateway is low on memory, and this client does not read its responses")
+            }
             Self::Socket(error) => write!(f, "{error}"),
             Self::Http1(error) if error.is_timeout() => write!(f, "it sent no request for {IDLE_TIME:?}"),
             Self::Http1(error) => match error.source() {

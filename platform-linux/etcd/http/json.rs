@@ -56,7 +56,7 @@ fn stream_error(error: &Error) -> Bytes {
 }
 
 fn invalid_json(error: serde_json::Error) -> Error {
-    Error::Invalid(format!("expected an object of JSON: {error}"))
+    Error::Invalid(format!("expected a JSON object: {error}"))
 }
 
 fn strip_bom(bytes: &[u8]) -> &[u8] {

@@ -81,12 +81,12 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
     let is_leader = has_leader && cluster::leader(caller).await == Some(caller.gateway.member.id);
     page.gauge(
         "etcd_server_has_leader",
-        "Whether a leader answers",
+        "Whether a leader is reachable",
         u8::from(has_leader),
     );
     page.gauge(
         "etcd_server_is_leader",
-        "Whether the voter of this front leads",
+        "Whether this gateway's voter is the leader",
         u8::from(is_leader),
     );
     page.label(
@@ -105,7 +105,7 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
     page.label(
         "etcd_cluster_version",
         "cluster_version",
-        "The same, without its last number",
+        "The major and minor etcd version that the gateway implements",
         cluster_version,
     );
     leader_metrics(&mut page, store);
@@ -118,11 +118,15 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
 
 fn leader_metrics(page: &mut Page, store: &Store) {
     let (link, meters) = (&store.link, &store.meters);
-    page.gauge("ostrakon_etcd_term", "The term of the last leader", link.term());
+    page.gauge(
+        "ostrakon_etcd_term",
+        "The term of the last known leader",
+        link.term(),
+    );
     page.counter(
         "etcd_server_leader_changes_seen_total",
         "",
-        "Leaders that this front has reached",
+        "Leader changes seen by this gateway",
         link.leaders_seen.get(),
     );
     page.counter(
@@ -134,19 +138,19 @@ fn leader_metrics(page: &mut Page, store: &Store) {
     page.counter(
         "etcd_network_peer_sent_bytes_total",
         TO_LEADER,
-        "Bytes of requests",
+        "Request bytes sent to the leader",
         meters.traffic.sent_bytes.get(),
     );
     page.counter(
         "etcd_network_peer_received_bytes_total",
         FROM_LEADER,
-        "Bytes of keys and values",
+        "Key and value bytes received from the leader",
         meters.traffic.received_bytes.get(),
     );
     page.histogram(
         "etcd_network_peer_round_trip_time_seconds",
         TO_LEADER,
-        "Time of a question to the leader, who looks at the disk for it",
+        "Round-trip time to the leader, including its leadership check on disk",
         &meters.round_trips,
     );
     for name in [
@@ -156,32 +160,32 @@ fn leader_metrics(page: &mut Page, store: &Store) {
         page.histogram(
             name,
             "",
-            "Time until the leader has confirmed a change as durable",
+            "Latency until the leader acknowledges a write as durable",
             &meters.changes,
         );
     }
     page.counter(
         "ostrakon_etcd_history_scans_total",
         "",
-        "Scans of the history for watches that were behind",
+        "History scans for lagging watches",
         meters.history_scans.get(),
     );
     page.counter(
         "ostrakon_etcd_counted_keys_total",
         "",
-        "Keys that the leader has counted for pages of lists",
+        "Keys counted by the leader for paginated range requests",
         meters.counted_keys.get(),
     );
     let pending = meters.changes_begun.get() - meters.changes_ended.get();
     page.gauge(
         "etcd_server_proposals_pending",
-        "Changes that wait for their answer",
+        "Writes waiting for acknowledgement",
         pending,
     );
     page.counter(
         "etcd_server_proposals_failed_total",
         "",
-        "Changes that have ended without an answer",
+        "Writes that were never acknowledged",
         meters.changes_failed.get(),
     );
 }
@@ -196,7 +200,7 @@ fn store_metrics(page: &mut Page, store: &Store) {
     }
     page.gauge(
         "etcd_server_quota_backend_bytes",
-        "Above this use, puts are refused",
+        "Store quota in bytes, above which puts are rejected",
         usage.used_bytes_max,
     );
     for name in [
@@ -204,22 +208,22 @@ fn store_metrics(page: &mut Page, store: &Store) {
         "etcd_server_proposals_committed_total",
         "etcd_server_proposals_applied_total",
     ] {
-        page.gauge(name, "The newest revision", store.known_revision());
+        page.gauge(name, "The current revision", store.known_revision());
     }
     page.gauge(
         "etcd_debugging_mvcc_compact_revision",
-        "The oldest revision",
+        "The oldest revision that is not compacted",
         usage.oldest,
     );
     page.gauge(
         "ostrakon_etcd_history_bytes",
-        "Bytes of history",
+        "Size of the MVCC history in bytes",
         usage.history_bytes,
     );
     page.counter(
         "ostrakon_etcd_young_revisions_dropped_total",
         "",
-        "Revisions that the leader dropped for lack of space within five minutes",
+        "Revisions less than five minutes old that the leader dropped for lack of space",
         store
             .young_revisions_dropped
             .load(std::sync::atomic::Ordering::Relaxed),
@@ -230,28 +234,24 @@ fn quota_metrics(page: &mut Page, ledger: &Ledger) {
     let used = |resource| ledger.used(resource);
     page.gauge(
         "etcd_debugging_mvcc_watcher_total",
-        "Watches on this front",
+        "Active watches on this gateway",
         used(Resource::Watches),
     );
     page.gauge(
         "ostrakon_etcd_requests",
-        "Requests that are open",
+        "Requests in flight",
         used(Resource::Requests),
     );
-    page.gauge(
-        "ostrakon_etcd_streams",
-        "Streams that are open",
-        used(Resource::Streams),
-    );
+    page.gauge("ostrakon_etcd_streams", "Open streams", used(Resource::Streams));
     page.gauge(
         "ostrakon_etcd_request_bytes",
-        "Bytes of open requests",
+        "Bytes of requests in flight",
         used(Resource::RequestBytes) + used(Resource::StreamBytes),
     );
     let unread = used(Resource::ResponseBytes) + used(Resource::EventBytes);
     page.gauge(
         "ostrakon_etcd_answer_bytes",
-        "Bytes that clients have not read",
+        "Response bytes that clients have not read yet",
         unread,
     );
 }
@@ -269,22 +269,22 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
     page.counter(
         "etcd_network_client_grpc_received_bytes_total",
         "",
-        "Bytes of requests",
+        "Request bytes received from clients",
         traffic.received_bytes.get(),
     );
     page.counter(
         "etcd_network_client_grpc_sent_bytes_total",
         "",
-        "Bytes of responses",
+        "Response bytes sent to clients",
         traffic.sent_bytes.get(),
     );
     let all = stats.calls();
     let each = || ROUTES.iter().map(|route| (labels(route), &all[route.grpc]));
     let name = "grpc_server_started_total";
-    page.head(name, "counter", "Calls that have begun, in gRPC or JSON");
+    page.head(name, "counter", "RPCs started, over gRPC or JSON");
     each().for_each(|(labels, calls)| page.sample(name, &labels, calls.started));
     let name = "grpc_server_handled_total";
-    page.head(name, "counter", "Calls that have ended, in gRPC or JSON");
+    page.head(name, "counter", "RPCs completed, over gRPC or JSON");
     for (labels, calls) in each() {
         for (&code, count) in &calls.ended {
             let code = match Code::from(code) {
@@ -296,11 +296,7 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
         }
     }
     let name = "grpc_server_handling_seconds";
-    page.head(
-        name,
-        "histogram",
-        "Time of calls, without streams and waits for locks",
-    );
+    page.head(name, "histogram", "RPC latency, excluding streams and lock waits");
     for (labels, calls) in each() {
         calls
             .times
@@ -342,6 +338,10 @@ fn process_metrics(page: &mut Page) {
         page.gauge("process_open_fds", "Open files and sockets", files.count());
     }
     if let Some(limit) = getrlimit(Rlimit::Nofile).current {
-        page.gauge("process_max_fds", "The limit of open files and sockets", limit);
+        page.gauge(
+            "process_max_fds",
+            "Maximum number of open files and sockets",
+            limit,
+        );
     }
 }

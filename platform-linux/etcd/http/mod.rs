@@ -118,12 +118,12 @@ impl Server {
         }
         let call = match routes::find(Wire::Grpc, request.uri().path()) {
             _ if !matches!(apis, ServedApis::All | ServedApis::Grpc) => Err(Error::Unimplemented(
-                "this port has no gRPC. Use one of --listen-client-urls",
+                "this port does not serve gRPC. Use one of --listen-client-urls",
             )),
             Ok(_) if request.method() != Method::POST => return Box::pin(ready(wrong_method())),
             Ok(route) => Call::new(self, caller, route, Wire::Grpc, request.headers()),
             Err(Unrouted::Unsupported(remedy)) => Err(Error::Unimplemented(remedy)),
-            Err(Unrouted::Unknown) => Err(Error::Unimplemented("etcd v3 has no such call")),
+            Err(Unrouted::Unknown) => Err(Error::Unimplemented("unknown etcd v3 method")),
         };
         grpc::handle(call, request)
     }
@@ -142,7 +142,7 @@ impl Server {
         {
             return plain(
                 StatusCode::MISDIRECTED_REQUEST,
-                "the header Host has no name of --host-whitelist",
+                "the Host header is not in --host-whitelist",
             );
         }
         let origin = browsers::allowed_origin(&request, &settings.cors);
@@ -167,8 +167,10 @@ impl Server {
     ) -> Result<Response> {
         let path = request.uri().path();
         let lacking = match apis {
-            ServedApis::Grpc => Some("this port has only gRPC. Use one of --listen-client-http-urls"),
-            ServedApis::Probes => Some("this port has only /metrics, /health, /readyz, /livez and /version"),
+            ServedApis::Grpc => Some("this port serves only gRPC. Use one of --listen-client-http-urls"),
+            ServedApis::Probes => {
+                Some("this port serves only /metrics, /health, /readyz, /livez and /version")
+            }
             _ => (!self.gateway.settings.enable_grpc_gateway).then_some("--enable-grpc-gateway is false"),
         };
         match routes::find(Wire::Json, path) {
@@ -184,7 +186,7 @@ impl Server {
             )),
             _ => {
                 let _claim = caller.account.claim(Resource::Requests, 1)?;
-                let why = lacking.unwrap_or("this port speaks etcd v3, below /v3/");
+                let why = lacking.unwrap_or("this port serves the etcd v3 API under /v3/");
                 let probed = probes::handle(&self, &caller, request.uri()).await;
                 Ok(probed.unwrap_or_else(|| plain(StatusCode::NOT_FOUND, why)))
             }

@@ -73,7 +73,7 @@ fn listen_unix(path: &Path) -> io::Result<UnixListener> {
     };
     match path.symlink_metadata() {
         Ok(file) if !file.file_type().is_socket() => {
-            return Err(io::Error::other("this file exists, and is no socket"));
+            return Err(io::Error::other("the file exists and is not a socket"));
         }
         Ok(_) if is_dead() => std::fs::remove_file(path)?,
         _ => {}
@@ -143,7 +143,8 @@ impl Port {
                     tokio::spawn(served.map(|()| drop(permit)));
                 }
                 (Ok((_, origin)), Err(_)) => TOO_MANY.log(format_args!(
-                    "a connection was refused, because {CONNECTIONS_MAX} are open. It came from {origin}"
+                    "refused a connection from {origin}: the limit of {CONNECTIONS_MAX} connections is \
+                     reached"
                 )),
                 (Err(error), _) => {
                     CANNOT_ACCEPT.log(format_args!("cannot accept a connection: {error}"));

@@ -153,12 +153,13 @@ const UNSUPPORTED: &[(&str, &str, &str)] = &[
     (
         "/etcdserverpb.Cluster/",
         "/cluster/member/",
-        "each front enters itself into the list. Start `ostrakon etcd` with its options on a host that sees the device",
+        "gateways add themselves to the member list. To add one, start `ostrakon etcd` on a host with access \
+         to the device",
     ),
     (
         "/etcdserverpb.Maintenance/Downgrade",
         "/maintenance/downgrade",
-        "there is no version of etcd to go back to. See docs/upgrading.md",
+        "etcd's downgrade API does not apply to ostrakon. See docs/upgrading.md",
     ),
 ];
 

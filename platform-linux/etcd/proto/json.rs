@@ -162,16 +162,16 @@ macro_rules! scalar {
 }
 
 scalar!(bool, "true or false", write: bool::to_string, read: Value::as_bool);
-scalar!(u32, "a whole number", write: u32::to_string, read: whole_number);
-scalar!(u64, "a whole number", write: |number| format!("\"{number}\""), read: whole_number);
-scalar!(i64, "a whole number", write: |number| format!("\"{number}\""), read: whole_number);
+scalar!(u32, "an integer", write: u32::to_string, read: whole_number);
+scalar!(u64, "an integer", write: |number| format!("\"{number}\""), read: whole_number);
+scalar!(i64, "an integer", write: |number| format!("\"{number}\""), read: whole_number);
 scalar!(
     String, "a string",
     write: |text| Value::from(text.as_str()).to_string(),
     read: |value| value.as_str().map(str::to_owned)
 );
 scalar!(
-    Bytes, "a string in base64",
+    Bytes, "a base64 string",
     write: |bytes| format!("\"{}\"", BASE64_STANDARD.encode(bytes)),
     read: base64
 );
@@ -245,7 +245,7 @@ mod tests {
         let error = TxnRequest::read(json!({"success": [{"request_put": {"key": 1}}]}), &[]).unwrap_err();
         assert_eq!(
             error,
-            "success: request_put: key: found 1, expected a string in base64"
+            "success: request_put: key: found 1, expected a base64 string"
         );
     }
 

@@ -60,7 +60,7 @@ pub(crate) fn load(
     };
     read().map_err(|error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
-            io::Error::other("the snapshot was cut within its header. Use another copy")
+            io::Error::other("the snapshot is truncated within its header. Use another copy")
         }
         _ => error,
     })
@@ -97,13 +97,13 @@ fn check_length(file: &File, expected: u64, checks_hash: bool) -> io::Result<()>
     let found = file.metadata()?.len();
     if found < expected {
         let why = format!(
-            "the snapshot was cut: found {found} bytes, expected {expected} and a hash. Use another copy"
+            "the snapshot is truncated: found {found} bytes, expected {expected} and a hash. Use another copy"
         );
         return Err(io::Error::other(why));
     } else if checks_hash && found % SECTOR_BYTES != HASH_BYTES as u64 {
         return Err(io::Error::other(
-            "the snapshot does not end with a hash, so it was cut or changed. If it is the file member/snap/db of a \
-             stopped etcd, add --skip-hash-check",
+            "the snapshot does not end with a hash, so it was truncated or modified. If it is the file \
+             member/snap/db of a stopped etcd, add --skip-hash-check",
         ));
     }
     Ok(())
@@ -141,8 +141,7 @@ fn each_of(
 /// Scans the history. Returns the offset and length of each key's latest version (empty if it is
 /// deleted), and the last revision.
 fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
-    let foreign =
-        || io::Error::other("this file of bbolt has no bucket \"key\", expected a snapshot of etcd v3");
+    let foreign = || io::Error::other("this bbolt file has no bucket \"key\", expected an etcd v3 snapshot");
     let (mut locations, mut revision) = (Sorter::default(), 1);
     reader.each(&reader.bucket(schema::KEYS)?.ok_or_else(foreign)?, |item| {
         let (change, Named { name: key }) = (RevisionKey::decode(item.key)?, decode(item.value)?);
@@ -198,7 +197,7 @@ fn users(reader: &Reader<'_>) -> io::Result<Users> {
             bytes += item.key.len() + item.value.len();
             if bytes > LARGE_REQUEST_BYTES_LIMIT {
                 let why = format!(
-                    "no store takes more than {} KiB of users and roles: delete some in etcd",
+                    "users and roles exceed the limit of {} KiB: delete some in etcd",
                     LARGE_REQUEST_BYTES_LIMIT >> 10
                 );
                 return Err(io::Error::other(why));

@@ -67,10 +67,10 @@ impl Alarms {
         change(&mut causes);
         match (was_full, causes.is_full()) {
             (false, true) => warn(
-                "alarm NOSPACE: the store is full, and refuses puts. Delete keys and compact, or give it more room \
+                "alarm NOSPACE: the store is full, and refuses puts. Delete keys and compact, or expand it \
                  with `ostrakon grow`",
             ),
-            (true, false) => log("alarm NOSPACE has ended"),
+            (true, false) => log("alarm NOSPACE is cleared"),
             _ => {}
         }
     }
@@ -112,8 +112,9 @@ impl Alarms {
             && self.causes().corrupt_block.replace(block) != Some(block)
         {
             self.note_corruption(format_args!(
-                "the leader has found block {block} damaged. `ostrakon kv verify` says what that costs. Stop all \
-                 mounts, and run `ostrakon kv repair`"
+                "block {block} of the store is corrupt. `ostrakon kv verify DEVICE` shows which keys a \
+                 repair would lose. To repair, stop all nodes, and run `ostrakon kv repair DEVICE` on one \
+                 host"
             ));
         }
     }

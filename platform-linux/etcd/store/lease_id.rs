@@ -30,7 +30,7 @@ pub(crate) fn chosen(id: i64) -> Result<LeaseId> {
         Some(kept) => Ok(LeaseId(kept as u64)),
         None if id >= 0 && !BAND.contains(&id) => Ok(LeaseId(id as u64)),
         None => Err(Error::Invalid(format!(
-            "found the lease id {id}, which the store cannot keep. Choose one from {} to {}, or give 0",
+            "lease id {id} is outside the store's range. Choose one from {} to {}, or 0 to have one assigned",
             -WIDTH,
             BAND.start - 1
         ))),

@@ -245,8 +245,8 @@ impl Link {
                 }
             };
             let message = match remounted {
-                Ok(()) => format!("the gateway has mounted again: {ended}"),
-                Err(error) => format!("the gateway cannot mount again, and keeps trying: {error}"),
+                Ok(()) => format!("the gateway has rejoined the cluster: {ended}"),
+                Err(error) => format!("the gateway cannot rejoin the cluster, and keeps retrying: {error}"),
             };
             if message != last_message || remount_at.elapsed() > no_leader_time {
                 warn(&message);
@@ -263,10 +263,10 @@ impl Link {
         };
         match (logged, now) {
             _ if logged == now => {}
-            (_, LoggedLeader::Term(term)) => log(format_args!("the leader of term {term} answers")),
+            (_, LoggedLeader::Term(term)) => log(format_args!("the leader of term {term} is reachable")),
             (LoggedLeader::Term(_), _) => {
                 self.leaders_lost.add(1);
-                warn("the leader is lost, and requests wait for the next one");
+                warn("lost the connection to the leader; requests wait for the next leader");
             }
             _ => log("waiting for a leader"),
         }
@@ -277,7 +277,7 @@ impl Link {
         let change = |was: &mut bool| std::mem::replace(was, is_leaderless) != is_leaderless;
         if self.is_leaderless.send_if_modified(change) && is_leaderless {
             warn(format_args!(
-                "no leader has answered for {time:?}: see `ostrakon status`"
+                "no leader has responded for {time:?}: see `ostrakon status`"
             ));
         }
     }

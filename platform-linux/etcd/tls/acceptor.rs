@@ -56,7 +56,7 @@ fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
         ));
     } else if !lacking.is_empty() {
         warn(format_args!(
-            "--cipher-suites: the gateway never offers {}",
+            "--cipher-suites: the gateway does not support {}",
             printable(lacking.join(", "))
         ));
     }
@@ -211,10 +211,12 @@ impl Acceptor {
             match self.options.read() {
                 Ok(renewed) => {
                     *loaded = renewed;
-                    log("the certificates were read again");
+                    log("reloaded the certificates");
                 }
                 Err(why) => {
-                    warn(format_args!("the earlier certificates stay in use: {why}"));
+                    warn(format_args!(
+                        "cannot reload the certificates, so the previous ones stay in use: {why}"
+                    ));
                     (loaded.stamps, loaded.reload_error) = (now, Some(why));
                 }
             }
@@ -259,7 +261,7 @@ impl Acceptor {
             _ => &NO_HANDSHAKE,
         };
         kind.log(format_args!(
-            "no TLS with the client at {peer}: {}",
+            "no TLS session with the client at {peer}: {}",
             explain(refusal)
         ));
         None

@@ -68,11 +68,11 @@ fn check_usable(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), 
     };
     if !certificate.validity().is_valid_at(now) {
         Err(refused(
-            "the certificate or its authority has expired, or is not valid yet",
+            "the certificate or its CA has expired, or is not valid yet",
         ))
     } else if purposes.is_some_and(|purposes| !purposes.value.client_auth && !purposes.value.any) {
         Err(refused(
-            "the certificate is not for clients: its extendedKeyUsage lacks clientAuth",
+            "not a client certificate: its extendedKeyUsage lacks clientAuth",
         ))
     } else if certificate.extensions().iter().any(is_unread) {
         Err(CertificateError::UnhandledCriticalExtension.into())
@@ -184,7 +184,7 @@ impl ClientCertVerifier for Verifier {
         match self.is_for_allowed_host(presented) {
             true => Ok(ClientCertVerified::assertion()),
             false => Err(refused(
-                "the certificate has no name of --client-cert-allowed-hostname in its subjectAltName",
+                "no subjectAltName of the certificate matches --client-cert-allowed-hostname",
             )),
         }
     }

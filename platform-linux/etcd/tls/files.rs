@@ -24,9 +24,8 @@ impl TlsFile<'_> {
     /// Trims each line, because PEM that was copied from YAML is indented.
     fn pem(self) -> Result<String, String> {
         let text = read_text(self.1).map_err(|error| self.error(error))?;
-        let text = text.ok_or_else(|| {
-            self.error("found bytes that are no text, expected PEM. Convert DER with `openssl`")
-        })?;
+        let text =
+            text.ok_or_else(|| self.error("found binary data, expected PEM. Convert DER with `openssl`"))?;
         Ok(String::from_iter(
             text.lines().flat_map(|line| [line.trim(), "\n"]),
         ))
@@ -34,7 +33,8 @@ impl TlsFile<'_> {
 
     pub(super) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, String> {
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.pem()?.as_bytes()).collect();
-        let found = found.map_err(|_| self.error("a certificate is cut or damaged. Copy the file again"))?;
+        let found =
+            found.map_err(|_| self.error("a certificate is truncated or corrupt. Copy the file again"))?;
         let none =
             || self.error("found no certificate, expected one that begins with -----BEGIN CERTIFICATE-----");
         (!found.is_empty()).then_some(found).ok_or_else(none)
@@ -43,11 +43,13 @@ impl TlsFile<'_> {
     pub(super) fn key(self) -> Result<PrivateKeyDer<'static>, String> {
         let text = self.pem()?;
         if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
-            return Err(self.error("the key has a password, expected none. Remove it with `openssl pkey`"));
+            return Err(self.error(
+                "the key is encrypted, which is not supported. Remove its password with `openssl pkey`",
+            ));
         }
         PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
             self.error(
-                "found no whole private key, expected one that begins like -----BEGIN PRIVATE KEY-----",
+                "found no complete private key, expected a PEM block such as -----BEGIN PRIVATE KEY-----",
             )
         })
     }
@@ -64,8 +66,11 @@ impl TlsFile<'_> {
 
     /// The revoked serial numbers in a CRL file. Accepts DER, which etcd uses, and PEM, which openssl writes.
     pub(super) fn revoked(self) -> Result<HashSet<Vec<u8>>, String> {
-        let damaged =
-            || self.error("found no whole list of revoked certificates, expected one as from `openssl crl`");
+        let damaged = || {
+            self.error(
+                "found no complete certificate revocation list, expected one as written by `openssl crl`",
+            )
+        };
         let lists = match self.pem() {
             Ok(text) => CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect(),
             Err(_) => Ok(vec![

@@ -26,7 +26,7 @@ const HTTP2: &[u8] = b"h2";
 
 const HAS_VERSIONS: &str = "ring has ciphers for TLS 1.2 and 1.3";
 
-const KINDS_OF_KEYS: &str = "RSA from 2,048 bits on, P-256, P-384 or Ed25519, and no signature with SHA-1";
+const KINDS_OF_KEYS: &str = "RSA with at least 2,048 bits, P-256, P-384 or Ed25519, and no SHA-1 signature";
 
 // rustls prefers aws-lc for its post-quantum key exchange. ring builds faster, and with fewer tools.
 #[allow(deprecated)]
@@ -42,21 +42,25 @@ pub(crate) fn explain(error: &(dyn std::error::Error + 'static)) -> String {
     match error.downcast_ref() {
         _ if is("UnsupportedCertVersion") => "the certificate has version 1, expected 3. Sign it again with an extension, as with `openssl x509 -req -extfile FILE`"
             .to_owned(),
-        _ if is("CaUsedAsEndEntity") => "the certificate is that of an authority (CA:TRUE). Use one that an authority has signed"
+        _ if is("CaUsedAsEndEntity") => "this is a CA certificate (CA:TRUE). Use a certificate that the CA \
+            has signed"
             .to_owned(),
         _ if is("UnsupportedSignatureAlgorithm") || is("BadSignature") => {
-            format!("a signature in the certificates is wrong, or of another kind. Expected {KINDS_OF_KEYS}")
+            format!("a certificate signature is invalid or uses an unsupported algorithm. Expected \
+                {KINDS_OF_KEYS}")
         }
-        Some(InconsistentKeys(_)) => "the key does not belong to the first certificate".to_owned(),
+        Some(InconsistentKeys(_)) => "the key does not match the first certificate".to_owned(),
         Some(General(text)) if text.contains("private key") => {
-            "found a key of another kind, expected RSA with 2,048 to 4,096 bits, P-256, P-384 or Ed25519".to_owned()
+            "unsupported key type, expected RSA with 2,048 to 4,096 bits, P-256, P-384 or Ed25519".to_owned()
         }
         Some(General(text)) => printable(text),
         Some(NoCertificatesPresented) => format!(
-            "the client has shown no certificate. It needs one from an authority in --trusted-ca-file, with {KINDS_OF_KEYS}"
+            "the client sent no certificate. It needs one signed by a CA in --trusted-ca-file, using \
+             {KINDS_OF_KEYS}"
         ),
         Some(InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "no trusted authority has signed the certificate (UnknownIssuer), or its chain lacks a link".to_owned()
+            "the certificate is not signed by a trusted CA (UnknownIssuer), or an intermediate certificate \
+             is missing".to_owned()
         }
         _ => printable(error.to_string()),
     }

@@ -36,5 +36,6 @@ use ostrakon_harness::aborts;
 // Refuses a test build of core, which can disable safety rules or has insecure keys.
 const _: () = assert!(
     !ostrakon_core::safety::FOR_TESTS_ONLY,
-    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): no real device may meet it"
+    "core was built for the simulator (feature `rules-off`, or `--cfg ostrakon_sim`): never use it on a real \
+     device"
 );

@@ -23,17 +23,17 @@ pub(super) fn run(args: &Args) -> Exit {
     let device = args.device.display();
     let wait = |time: std::time::Duration| {
         let _ = print_line(&format!(
-            "{device}: waiting {:.1} s for the leases in the log to run out",
+            "{device}: waiting {:.1} s for the leases in the election log to expire",
             time.as_secs_f64()
         ));
         std::thread::sleep(time);
     };
     match log::clear(&args.device, wait) {
         Ok(0) => print_line(&format!(
-            "{device}: nothing to do, because the log has at most one entry"
+            "{device}: nothing to do, because the election log has at most one entry"
         )),
         Ok(count) => print_line(&format!(
-            "{device}: removed {count} entries of the log. Start the voters"
+            "{device}: removed {count} entries from the election log. Start the voters"
         )),
         Err(ClearError::Change(error)) => refusal(&args.device, error),
         Err(error) => Exit::Refused.because(format_args!("{device}: {error}")),

@@ -25,7 +25,7 @@ use crate::untrusted::printable_json;
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Part of the volume; all if none is named
+    /// Part of the volume to show [default: all]
     part: Option<Part>,
     /// Print one JSON object instead of text
     #[arg(long)]
@@ -38,13 +38,13 @@ enum Part {
     Super,
     /// The quorum region: votes and election logs
     Quorum,
-    /// Both copies of the mounted-client table
+    /// Both copies of the client table, which lists the registered nodes
     Clients,
-    /// The label, the markers and the roots of the store, if the volume has one
+    /// The store's label, epoch records and checkpoint records, if the volume has a store
     Store,
-    /// The markers, the name and the door of each seat, if the volume has no fence
+    /// Each seat's epoch records and ownership blocks, on a --no-fence volume
     Seats,
-    /// The fence records that an upgraded volume of the first layout has kept
+    /// Fence records that remain after an upgrade from the first on-disk format
     #[value(hide = true)]
     Fences,
 }
@@ -108,7 +108,7 @@ fn exit_status(args: &Args, printed: Exit, error: Option<OfflineError>) -> Exit 
     match error {
         Some(error) => Exit::of(&error).because(match args.part {
             Some(Part::Super) => error.to_string(),
-            _ => format!("{error}: the other parts cannot be found without it"),
+            _ => format!("{error}: the rest of the volume cannot be located without it"),
         }),
         None => printed,
     }
@@ -188,7 +188,7 @@ fn seats(volume: &Volume) -> Result<Value, StoreError> {
                 "number": marker.number,
                 "addr": marker.host.map(|host| host.addr.to_string()),
             }),
-            None => json!({ "block": at.0, "invalid": "it is no valid block of a seat" }),
+            None => json!({ "block": at.0, "invalid": "not a valid seat block" }),
         }));
     }
     Ok(blocks.into())

@@ -35,10 +35,10 @@ use crate::stderr_log::log_error;
 pub(super) struct Args {
     /// Block device, image file, or the name or file of a service
     device: PathBuf,
-    /// Rid of the victim, in hexadecimal. It may begin with a term and a dot, as in the log
+    /// ID (rid) of the node to fence, in hexadecimal. TERM.RID, as shown in the log, is also accepted
     #[arg(value_name = "RID", value_parser = parse_victim)]
     victim: (Option<u64>, Rid),
-    /// Confirm that the victim can no longer write
+    /// Confirm that the former leader can no longer write
     #[arg(long, conflicts_with = "fence")]
     confirmed: bool,
     /// Fence agent: agent:PROGRAM or script:PROGRAM, as for `ostrakon mount`
@@ -73,15 +73,16 @@ pub(super) fn run(args: &Args) -> Exit {
     let (term, rid) = args.victim;
     let Some(victim) = find_leader(&volume, rid) else {
         return Exit::Refused.because(format_args!(
-            "mount {} is not in the election log of {}. Either it never led, or it stopped cleanly, or it was fenced. \
-             `ostrakon status --offline` shows the log",
+            "node {} is not in the election log of {}. Either it was never the leader, or it stopped \
+             cleanly, or it was fenced. `ostrakon status --offline` shows the log",
             rid,
             args.device.display()
         ));
     };
     if let Some(term) = term.filter(|&term| term != victim.ballot.term.0) {
         return Exit::Refused.because(format_args!(
-            "mount {rid} was elected in term {}, expected term {term}. It may be alive: see `ostrakon status --offline`",
+            "node {rid} was elected in term {}, expected term {term}. It may be alive: see \
+             `ostrakon status --offline`",
             victim.ballot.term
         ));
     }
@@ -89,8 +90,8 @@ pub(super) fn run(args: &Args) -> Exit {
     let runtime = RuntimeDir::default_dir();
     if args.confirmed && runtime.confirm_agent_stop(id, rid) {
         return print_line(&format!(
-            "mount {rid} died on this host, and its OCF resource now counts as stopped; the next mount of this host \
-             runs --on-deposed for it"
+            "node {rid} died on this host, and its OCF resource is now recorded as stopped; the next node \
+             to start on this host runs --on-deposed for it"
         ));
     }
     let how = if args.confirmed {
@@ -98,14 +99,14 @@ pub(super) fn run(args: &Args) -> Exit {
     } else {
         match run_agents(args, &volume, &runtime, victim) {
             Ok(how) => how,
-            Err(why) => return Exit::Failed.because(format_args!("mount {} is not fenced: {why}", rid)),
+            Err(why) => return Exit::Failed.because(format_args!("node {} is not fenced: {why}", rid)),
         }
     };
     if matches!(how, How::DeadProcess | How::EarlierBoot) {
         // Record no confirmation: the nodes must still wait for the victim's in-flight writes, and only
         // they know how long those can take.
         return print_line(&format!(
-            "mount {} at {}: {how}; the mounts of this host find that out by themselves",
+            "node {} at {}: {how}; nodes on this host detect this automatically",
             rid, victim.addr
         ));
     }
@@ -114,11 +115,12 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     if runtime.hooked(id, rid).exists() {
         log_error(format_args!(
-            "--on-deposed will not run for mount {rid}. Do its work on this host by hand now, or two hosts may write"
+            "--on-deposed will not run for node {rid}. Run that command manually on this host now, or two \
+             hosts may write at once"
         ));
     }
     print_line(&format!(
-        "mount {} at {}: {how}; the mounts of this host now take it for silent",
+        "node {} at {}: {how}; nodes on this host now treat it as fenced",
         rid, victim.addr
     ))
 }
@@ -168,7 +170,7 @@ fn run_agents(args: &Args, volume: &Volume, runtime: &RuntimeDir, victim: LogEnt
         }
         woken
             .recv()
-            .map_err(|_| "the threads that fence are gone".to_owned())?;
+            .map_err(|_| "the fencing threads exited unexpectedly".to_owned())?;
     }
 }
 

@@ -33,16 +33,17 @@ const INPUT_BYTES_MAX: u64 = 64 * 1024;
 /// or plug, ostrakon_volume, timeout_ms), or takes them as options.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Exit codes:\n  0  done, and for status: on\n  1  not confirmed: take the victim for alive\n  2  for status: off"
+    after_help = "Exit codes:\n  0  success; for status: the node is running\n  1  not confirmed: assume \
+        that the node is still running\n  2  for status: the node is not running"
 )]
 pub(super) struct Args {
-    /// Rid of the mount, in hexadecimal. Without it, standard input is read
+    /// ID (rid) of the node, in hexadecimal. If omitted, parameters are read from standard input
     #[arg(long)]
     rid: Option<String>,
     /// One of off, reboot (the same as off), status, monitor, metadata and validate-all
     #[arg(short = 'o', long)]
     action: Option<String>,
-    /// How long to wait until the process is gone, 10000 if not given
+    /// How long to wait for the process to exit [default: 10000]
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<u64>,
 }
@@ -89,7 +90,7 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
         .rid
         .as_deref()
         .or(victim)
-        .ok_or("no victim: expected ostrakon_rid= or --rid")?;
+        .ok_or("no node to fence: expected ostrakon_rid= or --rid")?;
     let rid = parse_rid(victim)?;
     // A member of one volume must not be able to kill a node of another volume.
     let volume = parameter("ostrakon_volume").map(parse_volume).transpose()?;
@@ -98,15 +99,15 @@ fn run_action(args: &Args) -> Result<ExitCode, String> {
         return match look(&dirs, volume, rid) {
             Found::Alive(_) => Ok(ExitCode::SUCCESS),
             Found::Dead => Ok(ExitCode::from(OFF)),
-            Found::Unknown => Err(format!("mount {rid} has no lock file on this host")),
+            Found::Unknown => Err(format!("node {rid} has no lock file on this host")),
         };
     }
     let limit = timeout(args, parameter("timeout_ms"))?;
     // The fence has succeeded even if printing fails.
     print_line(
         &match kill(&dirs, volume, rid, limit).map_err(|error| error.to_string())? {
-            Killed::Before => format!("mount {rid} was gone already"),
-            Killed::Now(pid) => format!("mount {rid}: process {pid} killed and gone"),
+            Killed::Before => format!("node {rid} had already exited"),
+            Killed::Now(pid) => format!("node {rid}: process {pid} was killed and has exited"),
         },
     );
     Ok(ExitCode::SUCCESS)
@@ -130,7 +131,9 @@ pub(super) fn parse_rid(text: &str) -> Result<Rid, String> {
     u64::from_str_radix(text, 16)
         .ok()
         .and_then(Rid::new)
-        .ok_or_else(|| format!("{text:?} is no rid: expected up to 16 hexadecimal digits, not all 0"))
+        .ok_or_else(|| {
+            format!("{text:?} is not a valid node ID (rid): expected up to 16 hexadecimal digits, not all 0")
+        })
 }
 
 fn parse_volume(text: &str) -> Result<VolumeId, String> {

@@ -35,8 +35,8 @@ pub(super) struct Args {
     /// partitioned minority cannot take over
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=VOTERS_MAX as i64))]
     quorum_count: u16,
-    /// Maximum number of mounted clients. Use 0 for firmware without a network (electors); `ostrakon
-    /// mount` refuses such a volume
+    /// Maximum number of nodes (clients). Use 0 for firmware without a network (electors); `ostrakon mount`
+    /// refuses such a volume
     #[arg(long, value_name = "M", default_value_t = CLIENTS_DEFAULT,
           value_parser = clap::value_parser!(u32).range(..=i64::from(CLIENTS_LIMIT)))]
     clients_max: u32,
@@ -55,7 +55,7 @@ pub(super) struct Args {
     no_fence: bool,
     #[command(flatten)]
     limits: StoreArgs,
-    /// Prepare a card for a firmware pair (kv::Node or OSTRAKON_KV_MEMORY) that declares this
+    /// Prepare a storage card for a firmware pair (kv::Node or OSTRAKON_KV_MEMORY) that declares this
     /// volume_bytes. This sets the store's options and --clients-max
     #[arg(long, value_name = "S", value_parser = parse_size,
           conflicts_with_all = ["clients_max", "no_fence", "store_size", "store_request_max", "store_history", "store_for_linux"])]
@@ -104,14 +104,14 @@ pub(super) struct StoreArgs {
     /// Maximum request size, including keys and values [default: 1/32 of the store up to 1600K, or 1/64
     /// if that is more]
     ///
-    /// It can be up to 10368K, or 1600K for firmware. The log takes eight times as much.
+    /// It can be up to 10368K, or 1600K for firmware. The write-ahead log takes eight times this size.
     #[arg(long, value_name = "S", value_parser = parse_request_size)]
     store_request_max: Option<usize>,
     /// Fixed history size, above which old revisions are compacted [default: the free space; about 1/8
     /// of a store for firmware]
     #[arg(long, value_name = "S", value_parser = parse_size)]
     store_history: Option<u64>,
-    /// Let firmware lead the store (format 3). It needs a fence, is limited to keys of 592 bytes and 128
+    /// Let firmware lead the store (format 3). It needs fencing, is limited to keys of 592 bytes and 128
     /// operations, and is slower if large
     #[arg(long)]
     store_for_firmware: bool,
@@ -184,12 +184,13 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     if options.size.is_none() && !args.device.exists() {
         return Exit::Usage.because(format_args!(
-            "{} does not exist; --size makes a new image file",
+            "{} does not exist; add --size to create a new image file",
             args.device.display()
         ));
     }
     if args.store && args.clients_max == 0 {
-        return Exit::Usage.because("--store needs a server, and a volume with --clients-max 0 has none");
+        return Exit::Usage
+            .because("--store needs networked nodes, which a volume with --clients-max 0 does not allow");
     }
     if args.limits.store_for_firmware && args.limits.store_request_max > Some(REQUEST_BYTES_LIMIT) {
         return Exit::Usage.because(format_args!(
@@ -219,10 +220,11 @@ pub(super) fn run(args: &Args) -> Exit {
                 .collect();
             lines.extend(formatted.exposed.map(|exposed| match exposed {
                 Exposed::Closed => {
-                    format!("{device}: its mode is 0600 now, because it holds the volume's key")
+                    format!("{device}: changed its mode to 0600, because it holds the cluster key")
                 }
                 Exposed::Still => format!(
-                    "WARNING: {device} holds the volume's key, and others may read it: its owner should run `chmod 600`"
+                    "WARNING: {device} holds the cluster key, and other users can read it: its owner should \
+                     run `chmod 600`"
                 ),
             }));
             lines.push(format!(
@@ -236,7 +238,7 @@ pub(super) fn run(args: &Args) -> Exit {
             );
             if args.no_fence {
                 lines.push(format!(
-                    "{device}: no fence; give --seat 1 to the voter of one host, and --seat 2 to the other"
+                    "{device}: no fence; start one host's voter with --seat 1, and the other's with --seat 2"
                 ));
             } else if formatted.store.is_some_and(|layout| layout.is_large()) {
                 lines.push(format!(

@@ -13,7 +13,7 @@ use super::daemon::Daemon;
 /// Write man pages, shell completions, systemd units and a udev rule to a directory.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// The directory, laid out like the root of a system. Made if it does not exist
+    /// Output directory, laid out like a root filesystem. Created if it does not exist
     root: PathBuf,
 }
 

@@ -32,7 +32,7 @@ pub(super) const VOLUME_GIB_MAX: u64 = 33;
 
 /// Expand the store, online or offline.
 ///
-/// Enlarge the block device first, or give --size for files. With replicas, run this once, on either
+/// Enlarge the block device first, or use --size for files. With replicas, run this once, on either
 /// host. Clients of a running store see a short pause. If a running host cannot use the new size,
 /// nothing is changed.
 ///
@@ -55,7 +55,7 @@ pub(super) struct Args {
     limits: StoreArgs,
     #[command(flatten)]
     stopped: Stopped,
-    /// How long to wait for each step of an online growth
+    /// How long to wait for each step of an online resize
     #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = milliseconds(1_000))]
     wait_ms: u64,
 }
@@ -64,7 +64,7 @@ fn parse_volume_size(text: &str) -> Result<u64, String> {
     match parse_size(text)? {
         bytes if bytes <= VOLUME_GIB_MAX << 30 => Ok(bytes),
         _ => Err(format!(
-            "expected at most {VOLUME_GIB_MAX}G, which holds the largest store"
+            "expected at most {VOLUME_GIB_MAX}G, the maximum volume size"
         )),
     }
 }
@@ -102,7 +102,11 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
     let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
     if let Some(layout) = &layout {
         if growth.leaders == Leaders::Linux && !layout.is_large() {
-            return Err("--store-for-linux: a growth keeps the store's format. Leave out this option, or see `ostrakon upgrade --help`".to_owned());
+            return Err(
+                "--store-for-linux: growing does not change the store's format. Omit this option, \
+                or see `ostrakon upgrade --help`"
+                    .to_owned(),
+            );
         }
         check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
     }
@@ -115,15 +119,12 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
         Err(why)
     } else if volume.replica_label().is_some() && !volume.replaces_witness() {
         Err(
-            "this is one replica of a replicated volume. Name the witness or the configuration, and \
-             both replicas grow"
+            "this is one replica of a replicated volume. Specify the witness or the configuration to grow \
+             both replicas"
                 .to_owned(),
         )
     } else if !is_running {
-        Err(
-            "a replicated volume grows online. Start both voters, and leave out --voters-are-stopped"
-                .to_owned(),
-        )
+        Err("a replicated volume grows online. Start both voters, and omit --voters-are-stopped".to_owned())
     } else {
         Ok(layout.is_some())
     }
@@ -149,7 +150,7 @@ fn grow_online(device: &Path, growth: &GrowOptions, step_timeout: Duration) -> R
     Ok(match (has_grown, growth.device_blocks) {
         (true, _) => store,
         (false, Some(_)) => format!("{UNCHANGED}: {store}"),
-        (false, None) => format!("{UNCHANGED}: {store}. Enlarge the device, or give --size for files"),
+        (false, None) => format!("{UNCHANGED}: {store}. Enlarge the device, or add --size for files"),
     })
 }
 

@@ -45,8 +45,8 @@ fn resolve_with(
                 true => Ipv4Addr::LOCALHOST.into(),
                 false => only_address(name, look_up(name)).map_err(|why: String| {
                     Cause::Host.because(format_args!(
-                        "{option} {value}: {why}. Give the IP address by which the other hosts reach this one, or \
-                         correct /etc/hosts or DNS"
+                        "{option} {value}: {why}. Specify the IP address by which the other hosts reach \
+                         this one, or correct /etc/hosts or DNS"
                     ))
                 })?,
             };

@@ -29,7 +29,7 @@ pub(super) enum Command {
     Create {
         #[command(flatten)]
         paths: Paths,
-        /// Create the replica as a new file of this size, such as 2G. Leave it out for a block device
+        /// Create the replica as a new file of this size, such as 2G. Omit it for a block device
         #[arg(long, value_name = "S", value_parser = parse_size)]
         size: Option<u64>,
         /// Overwrite the witness and the replica, even if they contain data
@@ -38,7 +38,7 @@ pub(super) enum Command {
         #[command(flatten)]
         limits: StoreArgs,
     },
-    /// Convert a `format --no-fence` volume to a replicated one. Stop all its mounts first.
+    /// Convert a `format --no-fence` volume to a replicated one. Stop all its nodes first.
     ///
     /// If WITNESS is that volume, its store moves to the replica, and is erased on WITNESS. If the replica is
     /// that volume, it stays in place. If the command is interrupted, run it again.
@@ -47,7 +47,7 @@ pub(super) enum Command {
         paths: Paths,
         #[command(flatten)]
         stopped: Stopped,
-        /// Overwrite a new witness, even if it contains data
+        /// Overwrite the new witness device, even if it contains data
         #[arg(long)]
         force: bool,
     },
@@ -57,11 +57,11 @@ pub(super) enum Command {
         paths: Paths,
         #[command(flatten)]
         stopped: Stopped,
-        /// Move the volume to the device of the witness, and erase the replica
+        /// Move the volume to the witness device, and erase the replica
         #[arg(long)]
         onto_witness: bool,
     },
-    /// Create a new witness, while the store serves. Run this once, on one host.
+    /// Create a new witness while the store stays online. Run this once, on one host.
     Witness {
         #[command(flatten)]
         paths: Paths,
@@ -69,16 +69,18 @@ pub(super) enum Command {
         #[arg(long)]
         force: bool,
     },
-    /// Continue with this replica, after the loss of the up-to-date one or split brain. Stop both voters first.
+    /// Promote this host's replica, after split brain or the loss of the up-to-date one. Stop both voters
+    /// first.
     ///
-    /// The writes that only the lost replica has are gone. The revision grows by at least a billion, so that no
-    /// fencing token is issued twice, and all watches restart. The command first watches the witness for a few
-    /// seconds, and refuses if the other voter runs. If the lost replica returns, it is overwritten, unless it has
-    /// served since or the witness did not show it. The hosts then report split brain.
+    /// Writes that only the other replica has are permanently lost. The revision jumps by at least a billion,
+    /// so that no fencing token is issued twice, and all watches restart. The command first monitors the
+    /// witness for a few seconds, and fails if the other voter is running. If the other replica returns, it
+    /// is overwritten. But if it has served since, or the witness had no record of it, the hosts report split
+    /// brain instead.
     Promote {
         #[command(flatten)]
         paths: Paths,
-        /// Confirm that acknowledged writes may be lost, and that the host of the lost replica is off
+        /// Confirm that acknowledged writes may be lost, and that the other replica's host is powered off
         #[arg(long)]
         accept_loss: bool,
     },
@@ -86,16 +88,17 @@ pub(super) enum Command {
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Paths {
-    /// A block device or a file on NFS that both hosts reach, with 4 MiB. A new witness may be a missing file
+    /// A block device or NFS file of at least 4 MiB that both hosts can access. For a new witness, the file
+    /// need not exist
     witness: PathBuf,
-    /// The file or block device for this host's replica. A configuration supplies it
+    /// The file or block device for this host's replica. Not needed with a configuration
     #[arg(long, value_name = "FILE")]
     copy: PathBuf,
 }
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Stopped {
-    /// Confirm that the voters of both hosts have stopped. A pause is not enough
+    /// Confirm that the voters of both hosts have stopped. Pausing them is not enough
     #[arg(long)]
     voters_are_stopped: bool,
 }
@@ -113,7 +116,7 @@ impl Paths {
         };
         match leader(&self.witness).or_else(|| leader(&self.copy)) {
             Some(addr) => Err(MirrorError::Refused(format!(
-                "{}: the leader at {addr} still runs. Stop both voters first",
+                "{}: the leader at {addr} is still running. Stop both voters first",
                 self.witness.display()
             ))),
             None => Ok(()),
@@ -121,7 +124,8 @@ impl Paths {
     }
 
     fn require_stopped(&self, stopped: &Stopped) -> Result<(), MirrorError> {
-        let why = "a paused voter could overwrite the change. Stop the voters of both hosts, and give --voters-are-stopped";
+        let why = "a paused voter could overwrite the change. Stop the voters of both hosts, and add \
+            --voters-are-stopped";
         self.refuse_leader()?;
         stopped
             .voters_are_stopped
@@ -139,8 +143,8 @@ impl Paths {
     fn warn_if_volatile(&self) {
         if let Some(medium) = Location::of(&self.copy).volatile_medium() {
             log_error(format_args!(
-                "warning: the replica {} is in memory ({medium}), so a reboot erases it. Unless this is a trial, move it \
-                 to a persistent disk",
+                "warning: the replica {} is in memory ({medium}), so a reboot erases it. Unless this is a \
+                 test setup, move it to a persistent disk",
                 self.copy.display()
             ));
         }
@@ -153,25 +157,31 @@ impl Paths {
             done.revisions,
         );
         let mut lines: Vec<String> = vec![format!(
-            "{copy} is the only up-to-date replica now. It has the changes up to revision {old}, and continues at {new}. \
-             Start its voter"
+            "{copy} is now the only up-to-date replica. It has the changes up to revision {old}, and \
+             continues at {new}. Start its voter"
         )];
         lines.extend(done.abandoned_revision.map(|revision| {
             format!(
-                "The other replica is given up, unless it serves again. It was last seen at revision {revision}, and may \
-                 have acknowledged later writes"
+                "The other replica will be overwritten when it reconnects, unless it serves again first. It \
+                 was last seen at revision {revision}, and may have acknowledged later writes"
             )
         }));
         lines.extend((!done.had_witness).then(|| format!(
-            "Warning: {witness} is unreadable or is not its witness, so this command could not check that the other voter \
-             has stopped. Keep that host off until this voter has found the witness. If that is lost, run \
-             `ostrakon mirror witness`"
+            "Warning: {witness} is unreadable or is not this replica's witness, so this command could not \
+             check that the other voter has stopped. Keep that host powered off until this voter has found \
+             the witness. If the witness is lost, run `ostrakon mirror witness`"
         )));
         lines.push(String::from(match done.was_informed {
-            true => "Note: this command cannot ensure rising revisions if the witness was restored, or has missed a promotion",
-            false => "Warning: no witness shows whether the other replica has served standalone or was promoted earlier, \
-                      so this command cannot ensure rising revisions. If it has, the hosts report split brain when they \
-                      meet. To avoid that, delete it before its host starts",
+            true => {
+                "Note: revisions may go backwards if the witness was restored from a backup, or has \
+                missed a promotion"
+            }
+            false => {
+                "Warning: no witness shows whether the other replica has served standalone or was \
+                promoted earlier. If so, revisions may go backwards, and the hosts report split brain \
+                when they reconnect. To avoid split brain, delete the replica on the other host before \
+                its voter starts. Writes that only that replica has are then lost"
+            }
         }));
         lines.join("\n")
     }
@@ -196,7 +206,7 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
         } => {
             if size.is_none() && !paths.copy.exists() {
                 let why = format!(
-                    "{} does not exist. Give --size, such as 2G, to make it",
+                    "{} does not exist. Add --size, such as 2G, to create it",
                     paths.copy.display()
                 );
                 return Err(MirrorError::Refused(why));
@@ -228,7 +238,7 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
             paths.warn_if_volatile();
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             Ok(format!(
-                "volume {}: {copy} has the store, and {witness} is the witness\n{}",
+                "volume {}: {copy} is the first replica, and {witness} is the witness\n{}",
                 state.volume,
                 paths.next_steps()
             ))
@@ -243,13 +253,16 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             Ok(match (onto_witness, had_witness) {
                 (true, _) => format!(
-                    "{witness} is an ordinary volume with free seats. Delete the replicas on both hosts"
+                    "{witness} is now an ordinary volume with unassigned seats, and holds all data. Delete \
+                     the obsolete replicas on both hosts"
                 ),
                 (false, true) => format!(
-                    "{copy} is an ordinary volume with free seats, and {witness} is erased. Delete the other host's replica"
+                    "{copy} is now an ordinary volume with unassigned seats, and {witness} is erased. \
+                     Delete the obsolete replica on the other host"
                 ),
                 (false, false) => format!(
-                    "{copy} is an ordinary volume with free seats. Delete the witness, and the other host's replica"
+                    "{copy} is now an ordinary volume with unassigned seats. Delete the witness, and the \
+                     obsolete replica on the other host"
                 ),
             })
         }
@@ -260,11 +273,11 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
                 .filter(|_| !has_leader)
                 .and_then(|replica| leaderless_advice(&replica, None));
             Ok(format!(
-                "{} is the new witness. It takes effect once both voters have found it and resynced. `ostrakon \
-                 status` shows that{}",
+                "{} is the new witness. It takes effect once both voters have found it and resynced. Check \
+                 the progress with `ostrakon status`{}",
                 paths.witness.display(),
                 advice
-                    .map(|advice| format!("\nNo leader answers. {advice}"))
+                    .map(|advice| format!("\nNo leader responds. {advice}"))
                     .unwrap_or_default()
             ))
         }

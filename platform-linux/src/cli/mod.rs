@@ -66,9 +66,9 @@ Exit codes:
   0  success
   1  system or device error
   2  invalid arguments, or an unsupported combination
-  3  refused: the device contains data, is in use, or has mounted clients
+  3  refused: the device contains data, is in use, or has registered nodes
   4  there is no ostrakon volume, or it cannot be read
-  5  unclean exit: the node was forced to stop, or left its record behind
+  5  unclean exit: the node was forced to stop, or could not deregister from the volume
   6  the service is not running, or is unhealthy";
 
 /// Leader election, fencing and a key-value store for high-availability clusters.
@@ -237,7 +237,7 @@ fn prepare_process() {
 /// Keeps the volume key out of core dumps. Programs that the command executes can still dump core.
 fn forbid_core_dumps() -> Result<(), Exit> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
-        .map_err(|errno| Exit::Failed.because(format_args!("core dumps cannot be switched off: {errno}")))
+        .map_err(|errno| Exit::Failed.because(format_args!("cannot disable core dumps: {errno}")))
 }
 
 fn asks_for_help(words: &[OsString]) -> bool {
@@ -271,7 +271,7 @@ fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> 
     match Cli::try_parse_from(arguments).map(|cli| cli.command) {
         Ok(Command::Run(args)) if file.name().is_some() => args.options(&file),
         _ => Err(Exit::Usage.because(format_args!(
-            "{}: expected a service whose file `ostrakon check` accepts",
+            "{}: expected a service with a valid configuration file: run `ostrakon check`",
             service.display()
         ))),
     }

@@ -72,13 +72,14 @@ use crate::sys::root::Root;
 /// happen. A voter with only a lease cannot take over from a leader without one.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// The name of a configuration in /etc/ostrakon, or its file *.toml. Or a block device or image file
+    /// A configuration name in /etc/ostrakon, a *.toml file, a block device or an image file
     #[arg(value_name = "NAME|DEVICE")]
     device: PathBuf,
     /// Take part in elections, and serve at this address.
     ///
-    /// All other hosts must reach this host by it. Choose a port below 512, because other users and
-    /// the NFS client do not take these. A host name is resolved at startup, and must have exactly one address.
+    /// All other hosts must be able to reach this address. Choose a port below 512, because other users and
+    /// the NFS client do not bind those ports. A host name is resolved at startup, and must have exactly one
+    /// address.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_server_addr)]
     server_addr: Option<SocketAddr>,
     /// Fencing method: agent:PROGRAM, script:PROGRAM, scsi, scsi:volatile or lease.
@@ -97,7 +98,7 @@ pub(super) struct Args {
     /// DEVICE is then the witness. A missing file is created, and resynced from the other host.
     #[arg(long, value_name = "FILE", requires = "seat")]
     copy: Option<PathBuf>,
-    /// This host's address for the replication link [default: the port above --server-addr]
+    /// This host's address for the replication link [default: the --server-addr port plus 1]
     #[arg(long, value_name = "HOST:PORT", requires = "copy", value_parser = parse_server_addr)]
     copy_addr: Option<SocketAddr>,
     /// Maximum size of the store's page cache while this node leads, from 4M to 8G.
@@ -106,17 +107,16 @@ pub(super) struct Args {
     /// Beyond 30M, the cache grows only when reads miss it.
     #[arg(long, value_name = "SIZE", requires = "server_addr", value_parser = parse_store_cache)]
     store_cache: Option<u64>,
-    /// Plug of this host at its power switch or hypervisor.
+    /// This host's plug (outlet or VM name) on its power switch or hypervisor.
     ///
     /// Some agents need it: NAME, plug=NAME, port=NAME or nodename=NAME, at most 40 bytes.
     /// Everything else that an agent needs belongs in the --fence-map of the other hosts.
     #[arg(long, help_heading = help::FENCING, value_name = "STR", value_parser = fence_param)]
     fence_param: Option<FenceParam>,
-    /// File with parameters of fence agents for each host.
+    /// File with per-host fence agent parameters.
     ///
-    /// Other users must not be able to read it. Each line is a server address, a rid or param:TEXT,
-    /// followed by key=value pairs. The first line that matches counts. The pairs of * apply to
-    /// every host.
+    /// Other users must not be able to read it. Each line is a server address, a rid or param:TEXT, followed
+    /// by key=value pairs. The first matching line is used. Pairs on a * line apply to every host.
     #[arg(long, help_heading = help::FENCING, value_name = "FILE")]
     fence_map: Option<PathBuf>,
     /// Timeout for all fence agents together [default: what they declare, at least 30000]
@@ -135,7 +135,7 @@ pub(super) struct Args {
     /// shows.
     #[arg(long, help_heading = help::FENCING, value_name = "DEVICE")]
     watchdog: Option<PathBuf>,
-    /// Use a file in place of the watchdog, with this timeout
+    /// Use a file instead of the watchdog, with this timeout
     #[arg(long, value_name = "MS", hide = true, requires = "watchdog")]
     watchdog_pretend_ms: Option<u64>,
     /// Maximum write latency, the same on all hosts.
@@ -158,10 +158,10 @@ pub(super) struct Args {
     recovery_ms: u64,
     /// Timeout for leaving the cluster.
     ///
-    /// Leaving can be slow while clients remain, or if there is no quorum. After the timeout the node
-    /// exits unacknowledged, and the next leader removes its record. A leader gets the same time again
-    /// to stop serving, and may be fenced if it takes longer. Set this below your service manager's
-    /// kill timeout.
+    /// Leaving can be slow while clients remain, or if there is no quorum. After the timeout the node exits
+    /// without confirmation, and the next leader removes its record. A leader gets the same time again to
+    /// stop serving, and may be fenced if it takes longer. Set this below your service manager's kill
+    /// timeout.
     #[arg(long, help_heading = help::TIMES, value_name = "MS", default_value_t = 25_000, value_parser = milliseconds(1))]
     unmount_timeout_ms: u64,
     /// Shell command to run when this node becomes leader.
@@ -184,11 +184,11 @@ pub(super) struct Args {
     on_connected: Option<String>,
     /// Each shared disk that the service writes to, or "none".
     ///
-    /// May be repeated, and must then name all of them. Before the start and after the end,
-    /// ostrakon checks that these disks have no request under way, and are not in use. --fence scsi
-    /// reserves them. If the volume is a block device, a program or --on-elected needs this option
-    /// or --filesystem, except with a lease alone. On an image file without either option, ostrakon
-    /// waits for every disk of this host.
+    /// May be repeated, and must list all such disks. Before the service starts and after it stops, ostrakon
+    /// checks that these disks have no I/O in flight, and are not in use. --fence scsi reserves them. If the
+    /// volume is a block device, a program or --on-elected needs this option or --filesystem, unless it
+    /// relies only on a lease. On an image file without either option, ostrakon waits for every disk of this
+    /// host.
     #[arg(long, value_name = "DEVICE", requires = "server_addr")]
     disk: Vec<PathBuf>,
     /// Address that the leader must be able to ping, such as the router.
@@ -203,20 +203,20 @@ pub(super) struct Args {
     metrics_file: Option<PathBuf>,
     /// Print events as JSON, one object per line.
     ///
-    /// Each has event, rid, at_ms and, where they apply, term and server_addr.
+    /// Each object has the fields event, rid, at_ms and, where they apply, term and server_addr.
     #[arg(long, help_heading = help::OUTPUT)]
     json: bool,
     /// Make each disk operation take this much longer
     #[arg(long, value_name = "MS", default_value_t = 0, hide = true)]
     io_delay_ms: u64,
-    /// Read what sysfs says of the device from this directory
+    /// Read the device's sysfs attributes from this directory
     #[arg(long, value_name = "FOLDER", hide = true)]
     pretend_sysfs: Option<PathBuf>,
     /// Make each disk operation hang while this file exists. If its text is "writes", only writes
     /// hang. If it is "one write", only the next write hangs
     #[arg(long, value_name = "FILE", hide = true)]
     io_stall_file: Option<PathBuf>,
-    /// The same for the copy
+    /// Make the replica's disk operations hang while this file exists
     #[arg(long, value_name = "FILE", hide = true, requires = "copy")]
     copy_stall_file: Option<PathBuf>,
 }
@@ -246,9 +246,7 @@ fn parse_must_reach(text: &str) -> Result<IpAddr, String> {
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
     match is_for_many || ip.is_unspecified() || ip.is_multicast() {
-        true => Err(
-            "expected the address of one machine that is not link-local, such as the gateway's".to_owned(),
-        ),
+        true => Err("expected a unicast address that is not link-local, such as the router's".to_owned()),
         false => Ok(ip),
     }
 }

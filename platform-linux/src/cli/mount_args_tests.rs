@@ -48,8 +48,8 @@ fn a_voter_without_a_fence_is_refused_with_an_explanation() {
 #[test]
 fn what_cannot_work_is_refused() {
     for (line, word) in [
-        ("--fence lease", "for voters"),
-        ("--fence-param x", "for voters"),
+        ("--fence lease", "only to voters"),
+        ("--fence-param x", "only to voters"),
         ("--server-addr 0.0.0.0:7 --fence lease", "other hosts reach"),
         ("--server-addr [::]:7 --fence lease", "other hosts reach"),
         ("--server-addr 10.0.0.1:0 --fence lease", "other hosts reach"),
@@ -80,31 +80,31 @@ fn what_cannot_work_is_refused() {
         ),
         (
             "--server-addr 10.0.0.1:7 --fence lease --on-elected true",
-            "nothing ends in time",
+            "starts could outlive the lease",
         ),
         (
             "--server-addr 10.0.0.1:7 --fence agent:true --on-elected true",
-            "would go on",
+            "would keep running",
         ),
         ("--server-addr host:7 --fence lease", "expected an IP address"),
         ("--server-addr 10.0.0.1:7 --fence lease --lease-ms 0", "not in"),
         (
             "--server-addr 10.0.0.1:7 --fence agent:true --watchdog /dev/watchdog0",
-            "guards a lease",
+            "only with lease",
         ),
-        ("--watchdog /dev/watchdog0", "guards a lease"),
+        ("--watchdog /dev/watchdog0", "only with lease"),
         (
             "--server-addr 10.0.0.1:7 --fence agent:true --disk /dev/null",
             "no such block device",
         ),
-        ("--fence scsi", "for voters"),
+        ("--fence scsi", "only to voters"),
         (
             "--server-addr 10.0.0.1:7 --fence scsi:volatile --fence lease",
-            "stands alone",
+            "cannot be combined",
         ),
         (
             "--server-addr 10.0.0.1:7 --fence scsi --fence-param a",
-            "has none",
+            "uses none",
         ),
         (
             "--server-addr 10.0.0.1:7 --fence scsi --disk none --on-deposed true",
@@ -112,11 +112,11 @@ fn what_cannot_work_is_refused() {
         ),
         (
             "--server-addr 10.0.0.1:7 --fence scsi --fence lease",
-            "stands alone",
+            "cannot be combined",
         ),
         (
             "--server-addr 10.0.0.1:7 --fence scsi --on-elected true",
-            "ends nothing",
+            "does not stop processes",
         ),
         (
             "--server-addr 10.0.0.1:7 --fence lease --fence-param xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx",

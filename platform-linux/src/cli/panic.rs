@@ -8,7 +8,7 @@ use crate::stderr_log::abort;
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         // The default hook would block if stderr is a full pipe.
-        abort(format_args!("{panic}\nThe process ends. Please report this bug"))
+        abort(format_args!("{panic}\nExiting. Please report this bug"))
     }));
 }
 

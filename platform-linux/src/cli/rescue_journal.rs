@@ -31,7 +31,8 @@ pub(super) fn run(Args { device }: &Args) -> Exit {
     let disk = Disks::Named(vec![device.into()]);
     if disk.carries_other_devices() {
         return Exit::Usage.because(format_args!(
-            "{device} carries other devices; expected the partition, logical volume or multipath device that you will mount"
+            "{device} has partitions or other devices on top of it; expected the partition, logical volume \
+             or multipath device that you will mount"
         ));
     }
     // Drop the page cache, which may hold a superblock from before another host's failed unmount.

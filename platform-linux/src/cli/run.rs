@@ -15,8 +15,8 @@ use crate::setup::Options;
 /// options below, or in a file /etc/ostrakon/NAME.toml with the option names as keys. NAME.host.toml
 /// holds per-host settings. docs/services.md has examples.
 ///
-/// This command mounts the volume as a voter, like `ostrakon mount`, whose man page explains --fence.
-/// When this host is elected, it first fences former leaders. Then it starts the server, runs
+/// This command joins the cluster as a voter, like `ostrakon mount`, whose man page explains --fence.
+/// When this host is elected, it first fences former leaders. Then it starts serving, runs
 /// --on-elected, and starts PROGRAM. When this host no longer leads, or leaves, PROGRAM gets
 /// --stop-signal. If PROGRAM takes too long, it gets SIGKILL. With --fence lease this happens before
 /// the lease expires. Then --on-deposed runs. If ostrakon itself dies, even by SIGKILL, PROGRAM is
@@ -32,11 +32,11 @@ use crate::setup::Options;
 /// kernel could still write to them after the lease. If this user may not create namespaces, PROGRAM
 /// runs without them, and an event says so.
 ///
-/// Name every shared disk of PROGRAM with --filesystem or --disk, or give `--disk none`. --fence scsi
+/// Name every shared disk of PROGRAM with --filesystem or --disk, or use `--disk none`. --fence scsi
 /// stops writes to these disks, and nothing else.
 ///
 /// The environment of PROGRAM contains OSTRAKON_TERM, OSTRAKON_RID, OSTRAKON_DEVICE, OSTRAKON_VOLUME
-/// and OSTRAKON_SERVER_ADDR. PROGRAM gets no other variable OSTRAKON_*. OSTRAKON_TERM is a fencing
+/// and OSTRAKON_SERVER_ADDR. PROGRAM gets no other OSTRAKON_* variable. OSTRAKON_TERM is a fencing
 /// token: each new leader has a higher one, on whichever host. Pass it to the systems that PROGRAM
 /// writes to, and let them refuse lower ones.
 ///

@@ -37,7 +37,8 @@ pub(super) struct Args {
     /// The seat: 1 or 2
     #[arg(value_parser = parse_seat)]
     seat: SeatNumber,
-    /// This host's future voter address. A configuration supplies it, and --io-timeout-ms
+    /// The address that this host's voter will use. With a configuration, this and --io-timeout-ms are read
+    /// from it
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_server_addr)]
     server_addr: SocketAddr,
     /// Confirm that the seat's old voter has exited or its host is off. Pausing it is not enough
@@ -76,14 +77,16 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         )));
     } else if owners[1 - seat.index() as usize].name_of(holder).is_some() {
         return Err(
-            Exit::Refused.because("this host has the other seat already. Each seat needs a host of its own")
+            Exit::Refused.because("this host already has the other seat. Each seat needs a host of its own")
         );
     } else if !args.old_host_is_off {
         return Err(Exit::Refused.because(who_must_be_off(&volume, seat, old).map_err(failed)?));
     }
     // Exclude this host's offline tools, and any local voter that uses the seat or the address.
     if !volume.device().hold(Hold::Shared).is_ok_and(|is_held| is_held) {
-        return Err(Exit::Refused.because("another tool changes the volume. Wait until that has ended"));
+        return Err(
+            Exit::Refused.because("another command is modifying the volume. Wait until it has finished")
+        );
     }
     let lock = RuntimeDir::default_dir().lock_seat(volume.state().volume, seat);
     let lock = lock.map_err(|error| Exit::Failed.because(format_args!("cannot lock the seat: {error}")))?;
@@ -91,7 +94,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         .filter(|lock| lock.last_mount() != LastMount::Hangs)
         .ok_or_else(|| {
             Exit::Refused.because(format_args!(
-                "a process of this host uses seat {seat}. End it first"
+                "a process on this host is using seat {seat}. Stop it first"
             ))
         })?;
     let _port = hold_port(args.server_addr).map_err(|why| Exit::from(why.cause).because(why.why))?;
@@ -103,7 +106,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let writers = seats.writers(seat).map_err(failed)?;
     if let Some(old) = writers.iter().find(|old| is_alive(&volume, old.addr)) {
         return Err(Exit::Refused.because(format_args!(
-            "the voter at {} still leads or is mounted. Switch its host off. If that is done, try again in 10 s",
+            "the voter at {} is still the leader or a cluster member. Power off its host. If it is already \
+             off, try again in 10 s",
             old.addr
         )));
     }
@@ -123,11 +127,13 @@ fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: SeatOwner) -> Result<
     Ok(match old {
         SeatOwner::Nobody => format!("seat {seat} is free. The first voter with --seat {seat} takes it"),
         SeatOwner::Host(_) => format!(
-            "seat {seat} belongs to {old}. If that host {RISK}. Switch it off, and then give --old-host-is-off"
+            "seat {seat} belongs to {old}. If that host {RISK}. Power it off, and then repeat this command \
+             with --old-host-is-off"
         ),
         SeatOwner::Unsettled => format!(
-            "a claim or a hand-over of seat {seat} has not ended. If one of its hosts {RISK}. End ostrakon on each \
-             host that was given this seat, and then give --old-host-is-off. The device names: {}",
+            "an assignment of seat {seat} is incomplete. If one of the hosts involved {RISK}. Stop ostrakon \
+             on every host that was configured with this seat, and then repeat this command with \
+             --old-host-is-off. Hosts recorded on the device: {}",
             writers.join("; ")
         ),
     })

@@ -12,13 +12,13 @@ use crate::offline::{Volume, change};
 
 /// Change the number of votes needed to elect a leader.
 ///
-/// Stop all nodes first, and start none until the command finishes. It fails if a client is mounted, a
+/// Stop all nodes first, and start none until the command finishes. It fails if a node is registered, a
 /// former leader may be alive, or corrupt blocks could hide a node.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device or image file
     device: PathBuf,
-    /// Votes that elect a leader
+    /// Votes needed to elect a leader
     #[arg(value_name = "N", value_parser = clap::value_parser!(u16).range(1..=ostrakon_core::bounds::VOTERS_MAX as i64))]
     count: u16,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub(super) fn run(args: &Args) -> Exit {
     }
     match change::quorum_count(&args.device, args.count) {
         Ok(before) => print_line(&format!(
-            "{}: quorum count {before} is now {}",
+            "{}: quorum count changed from {before} to {}",
             args.device.display(),
             args.count
         )),

@@ -3,7 +3,7 @@
 
 /// Parses a number with a unit, such as `64M`, `10GiB` or `4096`. Units are powers of 1024.
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is no size; expected a number and K, M, G or T, such as 64M");
+    let wrong = || format!("{text:?} is not a valid size; expected a number and K, M, G or T, such as 64M");
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let number: u64 = text[..digits].parse().map_err(|_| wrong())?;
     let unit = text[digits..].trim_end_matches("iB").trim_end_matches('B');

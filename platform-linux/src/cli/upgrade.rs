@@ -45,7 +45,7 @@ pub(super) struct Args {
     /// Convert even if the store then refuses puts until it is expanded
     #[arg(long)]
     allow_full: bool,
-    /// For a volume from before 0.1.0 that names mounts: confirm that ostrakon runs on no host
+    /// For a volume from before 0.1.0 that still lists nodes: confirm that ostrakon is stopped on all hosts
     #[arg(long)]
     confirmed: bool,
     #[command(flatten)]
@@ -96,8 +96,8 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     let layout: Option<Layout> = result.map(|(layout, _)| layout);
     if result.is_some_and(|store| suits_firmware(&store) && !store.0.is_for_firmware()) {
         log_error(format_args!(
-            "{name}: firmware may lead this store, so it gets no format above 3. If only Linux hosts lead it, add \
-             --store-for-linux for format 4"
+            "{name}: firmware may lead this store, so it is not upgraded beyond format 3. If only Linux \
+             hosts lead it, add --store-for-linux for format 4"
         ));
     }
     let scope: &str = match layout {
@@ -106,7 +106,7 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     };
     if !is_converted {
         return Ok(print_line(&format!(
-            "{name} has the newest format{scope} already"
+            "{name} is in the newest format{scope} already"
         )));
     }
     let mut text: String = format!("{name}: converted to the newest format{scope}");
@@ -131,14 +131,14 @@ fn upgrade_volume(path: &Path, args: &Args) -> Result<Upgrade, Exit> {
     let found = match upgrade(path, idle) {
         Ok(volume) => return Ok(volume),
         Err(ChangeError::ServerLive(leader) | ChangeError::EntryLive(leader)) => {
-            format!("leader {leader} has not stopped cleanly, and may still run")
+            format!("leader {leader} has not stopped cleanly, and may still be running")
         }
-        Err(ChangeError::Mounted(count)) => format!("mounted clients: {count}"),
-        Err(ChangeError::Damaged(what)) => format!("{what}, which could hide a mount"),
+        Err(ChangeError::Mounted(count)) => format!("registered nodes: {count}"),
+        Err(ChangeError::Damaged(what)) => format!("{what}, which could hide a running node"),
         Err(error) => return Err(refusal(path, error)),
     };
     Err(Exit::Refused.because(format_args!(
-        "{device}: {found}; expected a volume that all hosts have left. Stop ostrakon on every host. If this message \
-         stays, add --confirmed"
+        "{device}: {found}; expected a volume that all hosts have left. Stop ostrakon on every host. If the \
+         error persists after that, add --confirmed"
     )))
 }

@@ -107,7 +107,7 @@ pub const COMBINATIONS: [Silencing; 7] = [
 const IF_SAME_HOST: Survives = Survives::If("both leaders run on the same host");
 
 const IF_CONFIRMED: Survives =
-    Survives::If("the agent confirms (otherwise the new leader only waits for the lease)");
+    Survives::If("the agent succeeds (otherwise the new leader only waits for the lease)");
 
 impl Silencing {
     /// Whether only one writer is left after this failure of a leader.
@@ -128,23 +128,24 @@ impl Silencing {
             // The device itself rejects late writes, so no agent is needed. But it identifies initiators,
             // not hosts.
             return Survives::If(
-                "each host and each copy of a virtual machine has its own initiator name, no saved memory is \
-                 restored, and all disks of the service are named. The storage must keep keys through a restart \
-                 (scsi:volatile does not check that), and finish each accepted write within --io-timeout-ms. \
-                 Nobody may remove a key or a host at the storage while a barred host could still write. On NVMe \
-                 over Fabrics, no virtual machine may be paused again and again. The filesystem must report \
-                 refused writes, which ext4 may not: see docs/filesystems.md#false-success-of-fsync",
+                "each host and each clone of a virtual machine has its own initiator name, no memory \
+                 snapshot is restored, and all disks of the service are listed. The storage must keep keys \
+                 across a restart (scsi:volatile does not check that), and finish each accepted write within \
+                 --io-timeout-ms. Do not remove a key or a host at the storage while a preempted host could \
+                 still write. On NVMe over Fabrics, no virtual machine may be paused repeatedly. The \
+                 filesystem must report rejected writes, which ext4 may not: see \
+                 docs/filesystems.md#false-success-of-fsync",
             );
         }
         match failure {
             Failure::SeveredDisk if self.lease => {
-                Survives::If("no failed write arrives when the path returns (see docs/storage.md)")
+                Survives::If("no failed write is delivered when the path recovers (see docs/storage.md)")
             }
             Failure::Crash | Failure::SeveredNetwork | Failure::SeveredDisk => Survives::Yes,
             Failure::HeldWrite => match (self.agent, self.lease, self.watchdog) {
                 (_, true, true) | (true, false, _) => Survives::Yes,
                 (true, true, false) => IF_CONFIRMED,
-                (false, ..) => Survives::If("the kernel gives it up within --io-timeout-ms"),
+                (false, ..) => Survives::If("the kernel aborts it within --io-timeout-ms"),
             },
             Failure::FrozenProcess | Failure::FrozenHost => match (self.agent, self.lease, self.watchdog) {
                 (_, true, true) | (true, false, _) => Survives::Yes,
@@ -154,10 +155,10 @@ impl Silencing {
             // The clock and the watchdog of the machine stop too.
             Failure::PausedMachine => match (self.agent, self.lease) {
                 (true, false) => {
-                    Survives::If("the agent acts on the hypervisor, and no saved memory is restored")
+                    Survives::If("the agent acts on the hypervisor, and no memory snapshot is restored")
                 }
                 (true, true) => Survives::If(
-                    "the agent acts on the hypervisor and confirms, and no saved memory is restored",
+                    "the agent acts on the hypervisor and succeeds, and no memory snapshot is restored",
                 ),
                 (false, _) => Survives::No,
             },
@@ -245,22 +246,23 @@ impl fmt::Display for Silencing {
 }
 
 /// A note on programs that run while a host leads.
-const PROGRAMS: &str = "\nWhen a program is killed, the kernel still writes its cache of the program's block devices \
-    and filesystems. An agent and a watchdog also stop these writes. A lease alone does not. So with a lease alone, \
-    `ostrakon run` gives its program no block devices, and --on-elected is refused. A watchdog covers \
-    nothing if another program, such as wdctl, opens it after all processes of ostrakon were killed. \
-    scsi stops these writes too, but ends no program: a barred host may still answer with old data.";
+const PROGRAMS: &str = "\nWhen a program is killed, the kernel still flushes cached writes to the program's \
+    block devices and filesystems. An agent and a watchdog also stop these writes. A lease alone does not. \
+    So with a lease alone, `ostrakon run` gives its program no block devices, and --on-elected is refused. A \
+    watchdog gives no protection if another program, such as wdctl, opens it after all ostrakon processes \
+    were killed. scsi stops these writes too, but not the program: a fenced host may still serve stale data.";
 
 /// The assumptions behind the table.
-const LIMITS: &str = "\nNobody is fenced after a clean stop. The stop waits for writes that the kernel holds back, but it \
-    cannot see all of them: docs/clean-stop.md lists the exceptions. With scsi, the same holds when a host registers \
-    again. A watchdog must reset the host even if the kernel is frozen, which softdog does not. \
-    With every fence, iSCSI and NVMe over Fabrics need the settings in docs/storage.md#lost-paths.";
+const LIMITS: &str = "\nA leader is not fenced after a clean stop. The stop waits for writes queued in the \
+    kernel, but it cannot see all of them: docs/clean-stop.md lists the exceptions. With scsi, the same \
+    applies when a host registers again. A watchdog must reset the host even if the kernel is frozen, which \
+    softdog does not. With every fence, iSCSI and NVMe over Fabrics need the settings in \
+    docs/storage.md#lost-paths.";
 
 /// The whole table, for `--help`.
 pub fn table() -> String {
     let mut text = String::from(
-        "After which failures of a leader another host can take over safely, if all voters use the same --fence:",
+        "Leader failures after which another host can take over safely, if all voters use the same --fence:",
     );
     for silencing in COMBINATIONS {
         text += &format!("\n  {silencing}:\n    {}", silencing.row());
@@ -304,7 +306,7 @@ mod tests {
     fn nothing_covers_restored_memory() {
         for silencing in COMBINATIONS {
             match silencing.survives(Failure::PausedMachine) {
-                Survives::If(condition) => assert!(condition.contains("no saved memory"), "{silencing}"),
+                Survives::If(condition) => assert!(condition.contains("no memory snapshot"), "{silencing}"),
                 other => assert_eq!(other, Survives::No),
             }
         }

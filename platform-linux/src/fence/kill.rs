@@ -66,21 +66,21 @@ impl fmt::Display for KillError {
             Self::Unknown { rid, distrusted } => {
                 write!(
                     f,
-                    "mount {rid} has no lock file on this host: it runs elsewhere, or left something behind, so nobody \
-                     knows whether it is dead"
+                    "node {rid} has no lock file on this host, so it cannot be confirmed dead: it runs \
+                     elsewhere, or did not stop cleanly"
                 )?;
                 distrusted
                     .iter()
-                    .try_for_each(|why| write!(f, "; not believed: {why}"))
+                    .try_for_each(|why| write!(f, "; not trusted: {why}"))
             }
             Self::OtherNamespace(rid) => write!(
                 f,
-                "mount {rid} runs in another pid namespace: run this agent there, or as root outside"
+                "node {rid} runs in another pid namespace: run this agent there, or as root on the host"
             ),
             Self::Os { pid, error } => write!(f, "cannot kill process {pid}: {error}"),
             Self::Lingers { pid, waited } => write!(
                 f,
-                "process {pid} was killed, but after {} ms its last I/O has not ended",
+                "process {pid} was killed, but still has I/O in flight after {} ms",
                 waited.as_millis()
             ),
         }

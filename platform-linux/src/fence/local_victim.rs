@@ -74,8 +74,9 @@ pub(super) fn is_local_address(ip: IpAddr, own: IpAddr) -> bool {
 pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), String> {
     let rid = victim.ballot.rid;
     let runs_elsewhere = format!(
-        "the victim says that it ran on an earlier boot of this host, but it still writes, or wrote after this boot: a copy \
-         of this machine runs elsewhere. Switch that copy off, then confirm it with `ostrakon fence DEVICE {rid} --confirmed`"
+        "the former leader appears to be from an earlier boot of this host, but has written since this boot: \
+         a clone of this machine is running elsewhere. Power the clone off, then confirm that with `ostrakon \
+         fence DEVICE {rid} --confirmed`"
     );
     // This marker file records that an earlier call saw the victim write.
     let note = means.runtime.clone_note(means.volume, rid);
@@ -92,7 +93,7 @@ pub(super) fn await_quiesced(means: &Means, victim: &LogEntry) -> Result<(), Str
         if has_written(&first, &read_writes(&volume, rid)?)? {
             return Err(match std::fs::write(&note, "") {
                 Ok(()) => runs_elsewhere,
-                Err(error) => format!("{runs_elsewhere}; this cannot be noted: {error}"),
+                Err(error) => format!("{runs_elsewhere}; cannot record this: {error}"),
             });
         }
     }
@@ -141,7 +142,10 @@ fn has_written(first: &Writes, now: &Writes) -> Result<bool, String> {
     let newer = || now.iter().filter(|(_, write)| **write > newest);
     let is_sure = newer().any(|(block, _)| first.contains_key(block));
     if !is_sure && newer().next().is_some() {
-        return Err("the victim may still write: its newest block could not be read at first".to_owned());
+        return Err(
+            "the former leader may still be writing: its newest block was unreadable in the first check"
+                .to_owned(),
+        );
     }
     Ok(is_sure)
 }
@@ -159,7 +163,7 @@ fn read_writes(volume: &Volume, rid: Rid) -> Result<Writes, String> {
         .filter(|(_, damage)| matches!(damage, Damage::Unreadable(_)));
     match unreadable.nth(LEFT_OUT_MAX) {
         Some((_, damage)) => Err(format!(
-            "the victim may still write, because the quorum region is {damage}"
+            "the former leader may still be writing, because the quorum region is {damage}"
         )),
         None => Ok(region.blocks.iter().enumerate().filter_map(write).collect()),
     }

@@ -108,26 +108,28 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
         .split_once('=')
         .filter(|(key, value)| !key.is_empty() && !format!("{key}{value}").chars().any(char::is_control));
     // Do not echo the text: it may be part of a password that contains a space.
-    let (spelled, value) = found.ok_or("found a word without key, expected key=value")?;
+    let (spelled, value) = found.ok_or("found a value without a key, expected key=value")?;
     let key = &*keys::normalize(spelled);
     // With another action, exit code 0 would not mean that the victim is off.
     let is_action = ["action", "option", "o"].contains(&key);
     if is_action && !(key == "action" && [OFF, "reboot"].contains(&value)) {
         return Err(format!(
-            "{text:?}: exit code 0 would then not mean that the victim is off; expected action=off, action=reboot, or nothing"
+            "{text:?}: the agent could return exit code 0 while the host is still running; expected \
+             action=off, action=reboot, or nothing"
         ));
     }
     // None of these proves a fence: a power cycle is confirmed as soon as it starts, a missing virtual
     // machine may run elsewhere, and an Azure machine reaches its disks without its network.
     if (key == "method" && value != OFF_THEN_ON) || ["missing_as_off", "network_fencing"].contains(&key) {
         return Err(format!(
-            "{text:?}: exit code 0 would then not mean that the victim is off; leave it out"
+            "{text:?}: the agent could return exit code 0 while the host is still running; remove this \
+             parameter"
         ));
     }
     if key == "port_as_ip" {
         return Err(format!(
-            "{text:?}: the agent would send its password to the address that a victim names as its plug. Write ip=ADDRESS \
-             into the line of each host"
+            "{text:?}: the agent would send its password to any address that a host publishes as its plug. \
+             Add ip=ADDRESS to each host's line"
         ));
     }
     Ok(pair_of(if is_action { key } else { spelled }, value))
@@ -139,8 +141,8 @@ pub(super) fn pair_for_all(text: &str) -> Result<(String, String), String> {
     let (key, value) = pair(text)?;
     if is_plug(&key) {
         return Err(format!(
-            "{text:?}: every fence would switch off this plug, whoever the victim is. Put it into the line of its host of the \
-             --fence-map file, as \"ADDRESS {text}\""
+            "{text:?}: this plug would be powered off no matter which host is fenced. Move it to its host's \
+             line in the --fence-map file, as \"ADDRESS {text}\""
         ));
     }
     Ok((key, value))

@@ -26,7 +26,7 @@ impl Trial {
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
         if let Err(error) = thread.spawn(body) {
             log_error(format_args!(
-                "the fence agents were not tried, because there is no thread: {error}"
+                "the fence agents were not tested: cannot create a thread: {error}"
             ));
         }
         Self(trial)
@@ -42,7 +42,7 @@ pub(super) fn find_problem(means: &Means) -> Option<String> {
     let problem_of = |HostStatus { agent, power, .. }| match power {
         Power::On | Power::NoStatus => None,
         Power::Off => Some(format!(
-            "{agent} says that this host is off, so its parameters belong to another host"
+            "{agent} reports that this host is off, so its parameters belong to another host"
         )),
         Power::Failed(why) => Some(why),
     };

@@ -56,8 +56,8 @@ impl Part {
     ];
 
     /// Cause and remedy for [`SharedDisk`](Self::SharedDisk).
-    pub(crate) const COPIED_DISK: &str = "the disk of this host does not show the leader's writes, so this host \
-        must not lead. The disk is a copy, or lies behind a cache. Attach the leader's disk: see \
+    pub(crate) const COPIED_DISK: &str = "this host's disk does not show the leader's writes, so this host \
+        must not lead. The disk is a copy, or is behind a cache. Attach the leader's disk: see \
         docs/faults.md#a-copied-disk";
 
     /// The name in events and metrics.
@@ -128,8 +128,8 @@ impl Copies {
         Neither is overwritten until you choose one: see `ostrakon status` and docs/two-copies.md#split-brain";
 
     /// Continues a sentence on the permanent loss of the other host.
-    pub(crate) const PROMOTE: &str = "keep that host off, stop the surviving voter, and run \
-        `ostrakon mirror promote --accept-loss` on its host. Writes that only the lost replica has are then gone";
+    pub(crate) const PROMOTE: &str = "keep that host off, stop the surviving voter, and run `ostrakon mirror \
+        promote NAME --accept-loss` on its host. This discards the writes that only the lost replica has";
 
     /// A copy with rounded counters, for deciding whether a change is worth a log line.
     pub(crate) fn coarse(&self) -> Self {

@@ -81,7 +81,7 @@ impl HostOptions {
     pub fn client(volume: Volume, orders: Orders) -> io::Result<Self> {
         if !volume.device().hold(Hold::Shared).map_err(io::Error::other)? {
             return Err(io::Error::other(
-                "a tool is changing the volume: wait until that has ended",
+                "an offline command is modifying the volume: wait until it finishes",
             ));
         }
         Ok(Self {
@@ -113,7 +113,7 @@ pub struct StartError(io::Error);
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the system grants no thread or event queue: {}", self.0)
+        write!(f, "cannot create a thread or event queue: {}", self.0)
     }
 }
 

@@ -216,11 +216,10 @@ impl Shared {
     }
 }
 
-const STALLED: &str =
-    "this leader was held up for longer than its lease: the process ends before it writes again";
+const STALLED: &str = "this leader stalled for longer than its lease: exiting before it can write again";
 
-const HUNG: &str = "a write of this leader hangs in the device for longer than --io-timeout-ms: the process ends. If \
-                    there is a watchdog, it resets the host";
+const HUNG: &str = "a disk write by this leader has been in flight for longer than --io-timeout-ms: exiting. \
+    If there is a watchdog, it will reset the host";
 
 #[cfg(test)]
 mod tests {

@@ -209,7 +209,7 @@ fn run_recorded(
 ) -> Option<String> {
     let Some(command) = &job.command else {
         let error = std::fs::write(hooked?, "").err()?;
-        return Some(format!("cannot note that --on-deposed is due: {error}"));
+        return Some(format!("cannot record that --on-deposed must run: {error}"));
     };
     let run = |note| hook::run(command, job.environment.clone(), note, false);
     let not_started = |why: &str| format!("not started: {why}");

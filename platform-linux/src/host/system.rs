@@ -233,9 +233,9 @@ impl System {
                         device.mirrored().is_none() && device.size().is_ok_and(|size| size == 0);
                     Some(error.to_string())
                 }
-                Outcome::TimedOut { begun: true } => Some("the device does not answer".to_owned()),
+                Outcome::TimedOut { begun: true } => Some("the device does not respond".to_owned()),
                 Outcome::TimedOut { begun: false } => {
-                    Some("not begun in time: earlier requests hang in the device".to_owned())
+                    Some("timed out in the queue: earlier requests are stuck in the device".to_owned())
                 }
             };
             mount.handle_disk(clock::now(), completed.id(), completed.outcome());

@@ -98,34 +98,35 @@ impl fmt::Display for WatchdogError {
             ),
             Self::Harmless(path) => write!(
                 f,
-                "watchdog {}: it stops when its process ends, or only warns, so it resets no host; expected another \
-                 one, such as that of the kernel module softdog",
+                "watchdog {}: it cannot reset the host, because it stops when its process exits, or only \
+                 warns; use another one, such as the softdog kernel module",
                 path.display()
             ),
             Self::StopsOnReboot(path, found) => write!(
                 f,
-                "watchdog {}: the kernel may stop it in a reboot that hangs: {STOP_ON_REBOOT} is {found}, expected 0. \
-                 Add watchdog.stop_on_reboot=0 to the kernel's command line, and reboot",
+                "watchdog {}: the kernel may stop it during a hung reboot: {STOP_ON_REBOOT} is {found}, \
+                 expected 0. Add watchdog.stop_on_reboot=0 to the kernel's command line, and reboot",
                 path.display()
             ),
             Self::Keeper(error) => write!(f, "/bin/sh cannot be started to keep the watchdog open: {error}"),
             Self::ResetDue(note) => write!(
                 f,
-                "an earlier leader of this host ended and may have left something running, so the watchdog has to reset \
-                 this host. If it does not, reboot the host, or make sure that nothing is left and remove {}",
+                "a former leader on this host exited and may have left its service running, so the watchdog \
+                 has to reset this host. If it does not, reboot the host, or make sure that the service has \
+                 stopped completely and remove {}",
                 note.display()
             ),
             Self::Unexplained { state, found } => write!(
                 f,
-                "the watchdog may have to reset this host, so ostrakon does not feed it: {} is {found}, expected \
-                 inactive. Let no other program use the watchdog. In a container, mount the host's /run/ostrakon. If \
-                 the file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
+                "the watchdog may have to reset this host, so ostrakon does not feed it: {} is {found}, \
+                 expected inactive. No other program may use the watchdog. In a container, mount the host's \
+                 /run/ostrakon. If the file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
                 state.display()
             ),
-            Self::Note(error) => write!(f, "the note about the watchdog cannot be written: {error}"),
+            Self::Note(error) => write!(f, "cannot write the watchdog state file: {error}"),
             Self::TooSlow { path, timeout, lease } => write!(
                 f,
-                "watchdog {}: its timeout is {} ms, but the lease is only {} ms. Give --lease-ms {} or more",
+                "watchdog {}: its timeout is {} ms, but the lease is only {} ms. Use --lease-ms {} or more",
                 path.display(),
                 timeout.as_millis_ceil(),
                 lease.as_millis_ceil(),

@@ -75,7 +75,7 @@ impl SharedState {
     }
 
     pub(super) fn end_reason(&self) -> Error {
-        let unexpected = || Error::system("the mount has ended by itself: check the device");
+        let unexpected = || Error::system("the node stopped unexpectedly: check the device");
         self.ended.get().cloned().unwrap_or_else(unexpected)
     }
 }

@@ -42,32 +42,33 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNKNOWN: &str = "a change without an answer may or may not have been made";
+        const UNKNOWN: &str = "an unacknowledged write may or may not have been applied";
         match self {
             Self::Volume(error) => write!(f, "{error}"),
             Self::System(message) => f.write_str(message),
             Self::Store(Failure::Stuck { block, .. }) if *block != Failure::NO_FREE_PAGE => write!(
                 f,
-                "block {block} is damaged, and the store cannot go on. `ostrakon kv verify` says what that costs. Stop \
-                 all mounts, and run `ostrakon kv repair`"
+                "block {block} is corrupt, so the store cannot continue. `ostrakon kv verify DEVICE` shows \
+                 which keys a repair would lose. To repair, stop all nodes, and run `ostrakon kv repair \
+                 DEVICE` on one host"
             ),
             Self::Store(failure) => write!(f, "{failure}"),
             Self::NoServer(time) => write!(
                 f,
-                "no server has answered for {} ms; {UNKNOWN}. See `ostrakon status`",
+                "no leader has responded for {} ms; {UNKNOWN}. See `ostrakon status`",
                 time.as_millis()
             ),
             Self::Evicted => write!(
                 f,
-                "the server has evicted this client, because it was away for too long; {UNKNOWN}"
+                "the leader evicted this client, because it was unreachable for too long; {UNKNOWN}"
             ),
             Self::NoRoom => write!(
                 f,
-                "the filesystem of the image is full, so no leader can write; {UNKNOWN}. Free some room, and reserve \
-                 the whole image with `fallocate`"
+                "the image's filesystem is full, so no leader can write; {UNKNOWN}. Free some space, and \
+                 preallocate the whole image with `fallocate`"
             ),
             Self::Closed => write!(f, "the connection was closed; {UNKNOWN}"),
-            Self::BadAnswer => f.write_str("the server's answer does not fit the request"),
+            Self::BadAnswer => f.write_str("the leader's response does not match the request"),
         }
     }
 }

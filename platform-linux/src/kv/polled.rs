@@ -22,7 +22,7 @@ use crate::host::EmbeddedClient;
 /// - The delay that the last turn returned has elapsed.
 ///
 /// If it is not driven, it looks like a frozen host, and is evicted after the leader's `--recovery-ms`.
-#[must_use = "a connection does nothing without the turns of its mount"]
+#[must_use = "a connection does nothing unless its node is polled"]
 pub struct PolledMount {
     event_loop: Box<EmbeddedClient<Caller>>,
     dispatcher: Dispatcher,

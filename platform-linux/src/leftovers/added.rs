@@ -35,7 +35,7 @@ impl Added {
             hooked.map_or(Ok(()), |hooked| self.write(hooked))?;
             io::Result::Ok(error)
         };
-        watch().unwrap_or_else(|error| Some(format!("its mounts and addresses cannot be noted: {error}")))
+        watch().unwrap_or_else(|error| Some(format!("cannot record its mounts and addresses: {error}")))
     }
 
     pub(super) fn note(hooked: &Path) -> PathBuf {
@@ -65,8 +65,8 @@ impl Added {
         self.addresses.iter().find_map(|&address| match Addresses::now() {
             Ok(now) => now
                 .contains(address)
-                .then(|| format!("address {address} is left")),
-            Err(error) => Some(format!("address {address} may be left: {error}")),
+                .then(|| format!("address {address} is still assigned")),
+            Err(error) => Some(format!("address {address} may still be assigned: {error}")),
         })
     }
 }

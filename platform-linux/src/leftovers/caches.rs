@@ -55,7 +55,7 @@ type StepProgress = BTreeMap<PathBuf, Arc<AtomicBool>>;
 /// Writes back and drops the cache. `PURGE` also drops pages that are mapped or otherwise referenced.
 const FLUSH: CacheStep = CacheStep {
     run: |disk| once(flush, disk),
-    timeout_message: "the kernel's cache of DISK is not written yet",
+    timeout_message: "the kernel's cache of DISK is not flushed yet",
 };
 
 const FLUSH_SHARE: CacheStep = CacheStep {
@@ -65,7 +65,8 @@ const FLUSH_SHARE: CacheStep = CacheStep {
 
 const PURGE: CacheStep = CacheStep {
     run: |disk| once(purge, disk),
-    timeout_message: "the kernel's cache of DISK may still have old data (check the path to this disk, and who uses it)",
+    timeout_message: "the kernel's cache of DISK may still hold stale data (check the path to this disk, and \
+        what is using it)",
 };
 
 /// For a disk that was just found free. Another process may claim it for a moment, to test it.
@@ -76,12 +77,13 @@ const PURGE_FREE: CacheStep = CacheStep {
 
 const AWAIT_READS: CacheStep = CacheStep {
     run: |disk| once(in_flight::await_reads, disk),
-    timeout_message: "DISK may still have a read under way that brings old data (check the path to this disk)",
+    timeout_message: "DISK may still have a read in flight that returns stale data (check the path to this \
+        disk)",
 };
 
 const AWAIT_WRITES: CacheStep = CacheStep {
     run: |disk| once(in_flight::await_writes, disk),
-    timeout_message: "DISK may still have a write under way (check the path to this disk)",
+    timeout_message: "DISK may still have a write in flight (check the path to this disk)",
 };
 
 /// The latest thread for each disk and step. So a disk that hangs holds only one thread for each
@@ -231,8 +233,9 @@ impl Disks {
     pub fn blind_spot(&self) -> Option<&'static str> {
         let has_any = matches!(self, Self::Named(named) if !named.is_empty());
         (has_any && !writers::may_inspect_all()).then_some(
-            "a stop will miss other processes that have a named disk open for writing, because ostrakon may not inspect \
-             them. Give it CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or let --on-deposed fail if a writer is left",
+            "ostrakon may not inspect other processes, so a stop cannot detect those that have a listed disk \
+             open for writing. Give it CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or make --on-deposed fail if \
+             a writer remains",
         )
     }
 
@@ -287,7 +290,8 @@ fn check_free(parts: &BTreeSet<Device>) -> Result<(), NoStart> {
     claimed.retain(|&part| name(part).is_some_and(|node| is_busy(&node)));
     held(&claimed).map_or(Ok(()), |held| {
         Err(NoStart::InUse(format!(
-            "{held}; expected a free disk, because its cache may have old data. See docs/clean-stop.md#start"
+            "{held}; the disk must be unused, because its cache may hold stale data. See \
+             docs/clean-stop.md#start"
         )))
     })
 }

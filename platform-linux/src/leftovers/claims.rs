@@ -32,7 +32,7 @@ pub(crate) fn held(devices: &BTreeSet<Device>) -> Option<String> {
                 Ok(_) | Err(Errno::NXIO | Errno::NODEV | Errno::NOMEDIUM) => return None,
                 Err(Errno::NOENT) if name(device).is_none() => return None,
                 Err(Errno::BUSY) => return Some(format!("{} is still in use", path.display())),
-                Err(errno) => return Some(format!("{} cannot be looked at: {errno}", path.display())),
+                Err(errno) => return Some(format!("cannot inspect {}: {errno}", path.display())),
             }
         }
     })

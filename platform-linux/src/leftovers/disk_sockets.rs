@@ -75,7 +75,7 @@ impl DiskSockets {
             Ok(sockets) => connections
                 .and_then(|connections| self.unsent_by_iscsi(&connections, &sockets))
                 .or_else(|| self.unsent_by_nbd(&sockets)),
-            Err(error) => Some(format!("the sockets of iSCSI and NBD cannot be checked: {error}")),
+            Err(error) => Some(format!("cannot check the iSCSI and NBD sockets: {error}")),
         }
     }
 
@@ -100,7 +100,8 @@ impl DiskSockets {
             socket.queued > 1 && SHUT_DOWN.contains(&socket.state) && outgoing.contains(&socket.own_port)
         })?;
         Some(format!(
-            "a closed connection to port {} may still deliver a write of NBD (check the path to the NBD server)",
+            "a closed connection to port {} may still deliver an NBD write (check the path to the NBD \
+             server)",
             socket.port
         ))
     }

@@ -149,7 +149,7 @@ fn unmount_with(
         return None;
     };
     Some(match noted {
-        Err(error) => format!("{held}, and this cannot be noted: {error}"),
+        Err(error) => format!("{held}, and this cannot be recorded: {error}"),
         Ok(()) => held,
     })
 }

@@ -89,7 +89,8 @@ pub(super) fn uncounted(node: &Path) -> Option<String> {
     let is_hidden = || matches!(open(node, OFlags::empty()), Err(Errno::ACCESS | Errno::PERM));
     (disk.is_uncounted() && !is_hidden()).then(|| {
         format!(
-            "{} counts no requests, so a write could be under way unnoticed. Write 1 to {}/queue/iostats",
+            "{} has I/O statistics disabled, so in-flight writes cannot be detected. Write 1 to \
+             {}/queue/iostats",
             node.display(),
             Sysfs::default().short_path(&disk.0).display()
         )
@@ -203,7 +204,7 @@ impl Requests {
             .into_iter()
             .rfind(|layer| *layer != self.0 && layer.writes_in_background())?;
         Some(format!(
-            "{} is an active RAID, cache, thin pool, snapshot or pvmove, which writes by itself",
+            "{} is an active RAID, cache, thin pool, snapshot or pvmove, which issues its own writes",
             layer.name()
         ))
     }

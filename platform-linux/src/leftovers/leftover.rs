@@ -67,23 +67,26 @@ impl Leftover {
     pub(crate) fn of_dead_node(&self, rid: Rid) -> String {
         let confirm = format!("run `ostrakon fence DEVICE {rid} --confirmed`");
         let rest = match self {
-            Self::Mounted(held) => format!("but a device that its program or hook mounted is left: {held}"),
+            Self::Mounted(held) => {
+                format!("but a device that its program or hook mounted was not released: {held}")
+            }
             Self::NotStopped(why) => {
                 format!(
-                    "and {why}. Another host must fence this one. Or stop the resource by hand, then {confirm}"
+                    "and {why}. Another host must fence this one. Or stop the resource manually, then \
+                     {confirm}"
                 )
             }
-            Self::HookRuns(_) => format!("and {self}: wait until it ends, or end it"),
+            Self::HookRuns(_) => format!("and {self}: wait for it to exit, or kill it"),
             Self::HookFailed(error) => {
-                format!("and --on-deposed failed: {error}. Do its work by hand, then {confirm}")
+                format!("and --on-deposed failed: {error}. Perform its steps manually, then {confirm}")
             }
             Self::NewAddress(_) => format!(
                 "and {self} was added while its program ran. Remove the address. If it is not the program's, {confirm}"
             ),
-            Self::UnknownAddresses(error) => format!("and an address may be left: {error}"),
+            Self::UnknownAddresses(error) => format!("and an address may still be assigned: {error}"),
             _ => return self.to_string(),
         };
-        format!("the victim died on this host, {rest}")
+        format!("the former leader died on this host, {rest}")
     }
 
     /// The message and remedy, if this prevents a node from registering its reservation key.
@@ -93,10 +96,11 @@ impl Leftover {
                 "Reboot this host. If you have closed that device, remove {} instead",
                 note.display()
             ),
-            _ => "End what uses them, or reboot this host".to_owned(),
+            _ => "Stop whatever uses them, or reboot this host".to_owned(),
         };
         format!(
-            "{self}; expected that nothing on this host can write to the disks before it registers. {remedy}"
+            "{self}; this host cannot register its key while anything on it could write to the disks. \
+             {remedy}"
         )
     }
 }
@@ -111,17 +115,17 @@ impl fmt::Display for Leftover {
             | Self::DiskUser(words)
             | Self::Write(words) => f.write_str(words),
             Self::NewAddress(address) => write!(f, "address {address}"),
-            Self::UnknownAddresses(error) => write!(f, "cannot check what the program left: {error}"),
+            Self::UnknownAddresses(error) => write!(f, "cannot check for leftovers of the program: {error}"),
             Self::UnseenMounts => f.write_str("its mounts could not all be checked in time"),
-            Self::Unwatched => f.write_str(
-                "the process that watches the program was killed, so nobody knows what is still mounted",
-            ),
-            Self::HookRuns(process) => write!(f, "its hook still runs as process {process}"),
+            Self::Unwatched => {
+                f.write_str("the program's supervisor was killed, so its filesystems may still be mounted")
+            }
+            Self::HookRuns(process) => write!(f, "its hook is still running as process {process}"),
             Self::OpenDevice(OpenDevice::Seen) => {
-                f.write_str("a device that it opened is still open, perhaps for a write under way")
+                f.write_str("a device that it opened is still open, possibly with a write in flight")
             }
             Self::OpenDevice(OpenDevice::Noted(_)) => f.write_str(
-                "an earlier program of this host left a device open, perhaps for a write under way",
+                "an earlier program on this host left a device open, possibly with a write in flight",
             ),
         }
     }

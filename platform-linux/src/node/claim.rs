@@ -27,8 +27,8 @@ pub(super) fn claim(path: &Path, is_shared: impl Fn() -> bool) -> Result<Option<
             Err(_) if begun.elapsed() < CLAIM_TIME => std::thread::sleep(CLAIM_INTERVAL),
             Err(_) => {
                 return Err(Notice::DeviceInUse(format!(
-                    "something else on this host uses {} too, such as a file system, a volume manager or multipath. Make \
-                     sure that it does not write there",
+                    "something else on this host uses {} too, such as a filesystem, a volume manager or \
+                     multipath. Make sure that it does not write there",
                     path.display()
                 )));
             }

@@ -93,7 +93,7 @@ impl Running {
         let watch = move || {
             if misses_heartbeats(socket, is_ready, &health) {
                 log_error(format_args!(
-                    "the etcd front has hung for {HEARTBEATS_MISSED_MAX} s or more, and is killed"
+                    "the etcd gateway has hung for {HEARTBEATS_MISSED_MAX} s or more; killing it"
                 ));
                 let _ = pidfd_send_signal(process, Signal::KILL);
             }
@@ -203,7 +203,7 @@ impl GatewayProcess {
         }
         state.health.set(Some(GatewayFault::Down));
         log_error(format_args!(
-            "the etcd front has ended ({}), and starts again",
+            "the etcd gateway exited ({}); restarting it",
             describe(status)
         ));
         match Running::start(
@@ -213,14 +213,12 @@ impl GatewayProcess {
         ) {
             Ok(running) => {
                 if let Err(error) = state.running.insert(running).watch(false, state.health.clone()) {
-                    log_error(format_args!(
-                        "a hang of the etcd front would go unnoticed: {error}"
-                    ));
+                    log_error(format_args!("cannot monitor the etcd gateway for hangs: {error}"));
                 }
             }
             Err(error) => {
                 state.restart_failed = true;
-                log_error(format_args!("the etcd front cannot start again: {error}"));
+                log_error(format_args!("cannot restart the etcd gateway: {error}"));
             }
         }
         !state.restart_failed

@@ -113,7 +113,7 @@ pub(crate) fn run(
     application: Option<OwnApplication>,
 ) -> Result<Outcome, Failure> {
     let options = &setup.options;
-    let printer = printer(options).map_err(failed("the events cannot be written"))?;
+    let printer = printer(options).map_err(failed("cannot write the event log"))?;
     if let Some(warning) = options.disks().blind_spot().filter(|_| options.has_workload()) {
         log_error(warning);
     }
@@ -130,7 +130,7 @@ pub(crate) fn run(
         .map(|lease| Guard::start(lease, options.io_timeout, watchdog));
     let guard = guard
         .transpose()
-        .map_err(failed("no thread to guard the lease"))?;
+        .map_err(failed("cannot create the lease guard thread"))?;
     let outcome = Node::new(
         setup,
         warnings,
@@ -153,8 +153,9 @@ pub(crate) fn run_gateway_only(gateway: GatewayProcess) -> Result<Outcome, Failu
         std::thread::current(),
     );
     orders.set_wake(Arc::new(move || waiter.unpark()));
-    handle_signals(orders.clone(), false, None, Some(gateway)).map_err(failed("cannot listen to signals"))?;
-    notify.send("READY=1\nSTATUS=the etcd front runs without a voter");
+    handle_signals(orders.clone(), false, None, Some(gateway))
+        .map_err(failed("cannot install signal handlers"))?;
+    notify.send("READY=1\nSTATUS=the etcd gateway is running without a voter");
     while orders.standing() == Order::Stay {
         notify.send("WATCHDOG=1");
         heartbeat_interval().map_or_else(std::thread::park, std::thread::park_timeout);
@@ -184,7 +185,7 @@ impl Node {
         setup.program.iter().for_each(|program| reporter.watch(program));
         let gateway_health: GatewayHealth = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
         handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)
-            .map_err(failed("cannot listen to signals"))?;
+            .map_err(failed("cannot install signal handlers"))?;
         raise_file_limit();
         Ok(Self {
             setup,

@@ -127,7 +127,7 @@ impl Node {
     fn host_options(&self, volume: Volume, rid: Rid) -> Result<HostOptions, Failure> {
         let (id, geometry) = (volume.state().volume, volume.state().geometry);
         let lock = RuntimeDir::default_dir().lock(id, rid);
-        let lock = lock.map_err(failed("cannot take the lock of this mount"))?;
+        let lock = lock.map_err(failed("cannot acquire this node's lock file"))?;
         lock.note_device(&self.setup.options.device);
         let mut config = self.setup.options.config(rid);
         if let Some(voter) = &mut config.voter {
@@ -202,7 +202,7 @@ impl Node {
         if let (Some(addr), None) = (options.server_addr, &self.carried.health) {
             let check = self_check(self.setup.clone(), param, replicated);
             let network = Network::watch(network_needs(options, addr), self.orders.clone());
-            let network = network.map_err(failed("cannot watch the network"))?;
+            let network = network.map_err(failed("cannot monitor the network"))?;
             let grower = Grower::new(options.device.clone(), options.replica.clone(), &self.orders);
             let own: Voter = Voter {
                 application: self.application.map(|it| it.spec.label().to_string()),
@@ -244,7 +244,8 @@ impl Node {
         barrier: u64,
     ) -> Result<Unmounted, Failure> {
         let reservation = host.means.as_ref().and_then(|means| means.reservation.clone());
-        host.heartbeat = heartbeat().map_err(failed("no thread to watch the loop"))?;
+        host.heartbeat =
+            heartbeat().map_err(failed("cannot create the thread that monitors the event loop"))?;
         let mut service = with_store(Board::default());
         service.backend.memory().cache_size = self.setup.options.cache_size();
         debug_assert!(
@@ -292,7 +293,7 @@ impl Node {
         let mut controller = ExtensionPair(self.carried.write_times.as_mut(), monitors.as_mut());
         let ended = host.run_steered(&mut StoreNews::new(&mut controller), on_event);
         self.carried.ending = host.program_ending().or(self.carried.ending);
-        let how = ended.map_err(failed("waiting for events fails"))?;
+        let how = ended.map_err(failed("cannot wait for events"))?;
         if let Some(seat) = seat.filter(|_| !host.may_write_late()) {
             seat.end_quietly();
         }

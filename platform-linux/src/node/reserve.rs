@@ -83,8 +83,8 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
 fn obstacle(means: &Means, covered: &Covered, has_claim: bool) -> Option<String> {
     if let Some(neighbour) = other_local_mount(means.volume, means.own.ballot.rid) {
         return Some(format!(
-            "mount {neighbour} of this volume, its program or its last write still runs on this host; expected one \
-             mount for each host. End that one first"
+            "node {neighbour} of this volume, its program or its last write is still active on this host; \
+             expected one node per host. Stop that node first"
         ));
     }
     let proof = covered.prove_free(has_claim, notes::open_device(means.volume), means.write_time_max);

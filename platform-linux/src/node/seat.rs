@@ -67,7 +67,7 @@ impl Node {
         let lock = RuntimeDir::default_dir().lock_seat(id, number);
         let lock = lock.map_err(failed("cannot lock the seat"))?.ok_or_else(|| {
             Cause::Unusable.because(format_args!(
-                "--seat {number}: another process of this host uses this seat. End it first"
+                "--seat {number}: another process on this host uses this seat. Stop it first"
             ))
         })?;
         if !self.await_hung_requests(&lock) {
@@ -86,8 +86,8 @@ impl Node {
                 .map_err(of_store)?
         {
             return Err(Cause::Unusable.because(format_args!(
-                "--seat {number}: another host has asked for this seat at the same moment. Give each host a seat of \
-                 its own. If this seat is refused again, the message says how to reassign it"
+                "--seat {number}: another host requested this seat at the same time. Give each host its own \
+                 seat. If this seat is refused again, the error explains how to reassign it"
             )));
         }
         let last = seats.signature(number).map_err(of_store)?;
@@ -96,7 +96,7 @@ impl Node {
             false => clock::std_duration(self.setup.options.io_timeout),
         };
         lock.begin(rid)
-            .map_err(failed("cannot note the mount of the seat"))?;
+            .map_err(failed("cannot record which node holds the seat"))?;
         let signature = seats.sign(number, holder, &mut write_durably).map_err(of_store)?;
         Ok(Some(HeldSeat {
             number,
@@ -112,9 +112,7 @@ impl Node {
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
         while lock.last_mount() == LastMount::Hangs {
             if warn_at.take_if(|at| Instant::now() >= *at).is_some() {
-                log_error(
-                    "a disk request of the last mount with this seat hangs. This mount waits for its end",
-                );
+                log_error("waiting for a hung disk request from the previous node with this seat");
             }
             if !self.keeps_waiting() {
                 return false;

@@ -25,7 +25,7 @@ impl StallWatch {
     pub(super) fn start() -> io::Result<Self> {
         Self::with(TICK, || {
             let time = (TICK * TICKS_MAX).as_secs();
-            abort(format_args!("the loop of this mount has hung for {time} s"))
+            abort(format_args!("this node's event loop has hung for {time} s"))
         })
     }
 

@@ -67,7 +67,8 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Ok(()) | Err(Errno::OPNOTSUPP) => file.sync_all(),
         Err(errno) => Err(io::Error::other(format!(
-            "the volume takes {} KiB, which its filesystem refuses ({errno}). Free some room, or choose a smaller size",
+            "cannot allocate {} KiB for the volume on its filesystem ({errno}). Free some space, or choose \
+             a smaller size",
             bytes >> 10
         ))),
     }
@@ -83,7 +84,7 @@ pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
     }
     match is_short()? {
         true => Err(io::Error::other(format!(
-            "{} cannot be extended in place. Enlarge it to {} MiB first, a file with `truncate`",
+            "{} cannot be extended in place. Enlarge it to {} MiB first (for a file, use `truncate`)",
             device.path().display(),
             bytes.div_ceil(1 << 20)
         ))),

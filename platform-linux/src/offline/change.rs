@@ -41,24 +41,26 @@ impl fmt::Display for ChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Volume(error) => write!(f, "{error}"),
-            Self::Held => f.write_str("a mount on this host holds the device: unmount it first"),
+            Self::Held => f.write_str("an ostrakon node on this host is using the device: stop it first"),
             Self::ServerLive(ballot) => write!(
                 f,
-                "the superblock names server {ballot}, which is running or did not stop cleanly. {STOP_CLEANLY}"
+                "the superblock names leader {ballot}, which is running or did not stop cleanly. \
+                 {STOP_CLEANLY}"
             ),
             Self::EntryLive(ballot) => write!(
                 f,
-                "the election log has the entry of leader {ballot}, which may still be alive. {STOP_CLEANLY}"
+                "the election log still lists leader {ballot}, which may still be alive. {STOP_CLEANLY}"
             ),
             Self::Mounted(count) => write!(
                 f,
-                "mounted clients: {count}, expected none. Unmount them first. If they have crashed, run a voter until \
-                 its log says that it has evicted them"
+                "nodes still registered on the volume: {count}, expected none. Stop them first. If they \
+                 have crashed, run a voter until its log shows that it has evicted them"
             ),
-            Self::Damaged(what) => write!(f, "{what}: mount a voter, which repairs it"),
-            Self::Changed => {
-                f.write_str("another host wrote to the volume meanwhile: do not mount anything during this command, and try again")
-            }
+            Self::Damaged(what) => write!(f, "{what}: start a voter, which repairs the corruption"),
+            Self::Changed => f.write_str(
+                "another host wrote to the volume during this command: keep all nodes \
+                    stopped, and try again",
+            ),
         }
     }
 }
@@ -76,7 +78,7 @@ impl From<OfflineError> for ChangeError {
 /// # Panics
 /// If `count` is 0.
 pub fn quorum_count(path: &Path, count: u16) -> Result<u16, ChangeError> {
-    assert!(count > 0, "somebody has to vote");
+    assert!(count > 0, "the quorum count must be at least 1");
     Ok(change(path, |state| state.quorum_count = count)?.quorum_count)
 }
 
@@ -135,7 +137,7 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     let damaged = region.damaged().count();
     // A seal survives the loss of this many blocks (rule R4).
     if damaged > TORN_MAX {
-        let what = format!("{damaged} blocks of the quorum region are damaged, expected at most {TORN_MAX}");
+        let what = format!("{damaged} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what));
     }
     let mounted = table.records(view.state.unmount_barrier);
@@ -145,7 +147,7 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     }
     if let Some(lost) = table.lost().next() {
         let what = format!(
-            "both copies of a block of the client table are damaged (blocks {} and {})",
+            "both copies of a client table block are corrupt (blocks {} and {})",
             lost.at[0], lost.at[1]
         );
         return Err(ChangeError::Damaged(what));

@@ -45,7 +45,7 @@ pub fn names(path: &Path) -> Vec<String> {
     let stdout = String::from_utf8_lossy(&stdout);
     let marks = stdout.lines().filter_map(|line| line.trim().split_once(' '));
     marks
-        .map(|(name, at)| format!("{name} (its mark at byte {})", at.trim()))
+        .map(|(name, at)| format!("{name} (signature at byte {})", at.trim()))
         .collect()
 }
 

@@ -76,19 +76,21 @@ impl fmt::Display for OfflineError {
             Self::Io { path, block, error } => write!(f, "{}: block {block}: {error}", path.display()),
             Self::NotAVolume(path) if is_configuration(path) => write!(
                 f,
-                "{} looks like a configuration file; expected a device. Give the device that it names. Commands \
-                 also take NAME.toml, and etcd's YAML file goes to --config-file: see docs/configuration.md",
+                "{} looks like a configuration file; expected a device. Specify the device that it \
+                 configures. Commands also take NAME.toml, and --config-file takes etcd's YAML file: see \
+                 docs/configuration.md",
                 path.display()
             ),
             Self::NotAVolume(path) => write!(
                 f,
-                "{} holds no ostrakon volume. If it had one, check its name, its size and its paths. Otherwise stop ostrakon on \
-                 every host, and then format it: see `ostrakon format --help`",
+                "{} holds no ostrakon volume. If it had one, check the device's name, size and storage \
+                 paths. Otherwise stop ostrakon on every host, and then format it: see \
+                 `ostrakon format --help`",
                 path.display()
             ),
             Self::Super { path, .. } if self.needs_upgrade() => write!(
                 f,
-                "{} holds a volume of an earlier format: while nobody is mounted, `ostrakon upgrade {}` converts it",
+                "{} holds a volume in an earlier format: stop all nodes, and run `ostrakon upgrade {}`",
                 path.display(),
                 shell_word(path)
             ),
@@ -102,8 +104,9 @@ impl fmt::Display for OfflineError {
                 expected,
             } => write!(
                 f,
-                "{} has {found} blocks of {BLOCK_BYTES} bytes, but the volume on it takes {expected}: \
-                 the device was truncated, or is not the whole device. If the volume has grown, rescan the device",
+                "{} has {found} blocks of {BLOCK_BYTES} bytes, but the volume on it needs {expected}: the \
+                 device was truncated, or is not the whole device. If the volume has grown, rescan the \
+                 device",
                 path.display()
             ),
         }
@@ -124,14 +127,15 @@ fn is_configuration(path: &Path) -> bool {
 
 fn super_error(error: SuperError, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match error {
-        SuperError::Io(DiskError::TimedOut) => f.write_str("the device does not answer"),
-        SuperError::Io(_) => f.write_str("the device answers with an error"),
+        SuperError::Io(DiskError::TimedOut) => f.write_str("the device does not respond"),
+        SuperError::Io(_) => f.write_str("the device returns an I/O error"),
         SuperError::Invalid([first, second]) => {
             write!(f, "both copies are invalid (first: {first}; second: {second})")
         }
-        SuperError::Medium => f.write_str("the device reports a medium error there"),
+        SuperError::Medium => f.write_str("the device reports a medium error"),
         SuperError::Unsettled => f.write_str(
-            "each reading gives another content: something keeps writing there, or the device loses writes",
+            "every read returns different data: another process keeps writing to the block, or the device \
+             loses writes",
         ),
     }
 }

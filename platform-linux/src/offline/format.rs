@@ -216,32 +216,32 @@ impl fmt::Display for FormatError {
             Self::Volume(error) => write!(f, "{error}"),
             Self::Create { path, error } if error.kind() == std::io::ErrorKind::AlreadyExists => write!(
                 f,
-                "{} exists already, and --size makes a new file: leave out --size to format the existing one, or \
-                 choose another name",
+                "{} already exists, and --size creates a new file: omit --size to format the existing one, \
+                 or choose another name",
                 path.display()
             ),
             Self::Create { path, error } => write!(
                 f,
-                "cannot make {}: {error}{}",
+                "cannot create {}: {error}{}",
                 path.display(),
                 crate::disk::remedy(error)
             ),
             Self::Holds { path, found } => write!(
                 f,
-                "{} holds: {}. Formatting would destroy it; --force does so",
+                "{} holds: {}. Formatting would destroy this data; add --force to overwrite it",
                 path.display(),
                 found.join("; ")
             ),
             Self::InUse(path) => write!(
                 f,
-                "{} is in use on this host by a mount, a file system, a volume manager or another tool: end that \
-                 first, or use --force",
+                "{} is in use on this host by an ostrakon node, a filesystem, a volume manager or another \
+                 tool: release it first. --force formats it anyway, and destroys its data",
                 path.display()
             ),
             Self::TooSmall { found, expected } => write!(
                 f,
-                "{found} blocks of {BLOCK_BYTES} bytes, but the volume takes {expected} ({} KiB): \
-                 use a larger device or a smaller --clients-max",
+                "the device has {found} blocks of {BLOCK_BYTES} bytes, but the volume needs {expected} ({} \
+                 KiB): use a larger device or a smaller --clients-max",
                 expected * BLOCK_BYTES as u64 / 1024
             ),
             Self::StoreTooSmall {
@@ -318,7 +318,7 @@ pub(crate) fn format_within(
     store: Option<(StoreOptions, Leaders)>,
     volume_blocks: Option<u64>,
 ) -> Result<Formatted, FormatError> {
-    assert!(options.quorum_count > 0, "somebody has to vote");
+    assert!(options.quorum_count > 0, "the quorum count must be at least 1");
     let Some(size) = options.size else {
         return format_existing(path, options, store, volume_blocks);
     };
@@ -442,7 +442,7 @@ fn inspect(device: &DeviceFile) -> Result<Vec<String>, IoError> {
     }
     found.extend(content::names(device.path()));
     if found.is_empty() {
-        found.push(format!("unknown data (from byte {first} on)"));
+        found.push(format!("unknown data (starting at byte {first})"));
     }
     Ok(found)
 }
@@ -469,19 +469,22 @@ fn describe_volume(device: &DeviceFile) -> String {
     let state = volume.state();
     let server = match (volume.view().live_server(), state.server_addr) {
         (Some(ballot), Some(addr)) => {
-            format!("server {ballot} at {addr}, which may still write: first make sure that this host is off")
+            format!(
+                "leader {ballot} at {addr}, which may still write: first make sure that its host is \
+                powered off"
+            )
         }
         (Some(ballot), None) => {
-            format!("server {ballot}, which may still write: first make sure that its host is off")
+            format!("leader {ballot}, which may still write: first make sure that its host is powered off")
         }
         (None, _) if state.geometry.has_seats() => {
-            "no fence, so a paused voter may still write: first end the voters of both seats".to_owned()
+            "no fence, so a paused voter may still write: first stop the voters of both seats".to_owned()
         }
-        (None, _) => "no server".to_owned(),
+        (None, _) => "no leader".to_owned(),
     };
     let mounted = Table::read(&volume).records(state.unmount_barrier).count();
     format!(
-        "ostrakon volume {} with quorum count {}, {server}, {mounted} mounted",
+        "ostrakon volume {} with quorum count {}, {server}, registered nodes: {mounted}",
         state.volume, state.quorum_count
     )
 }

@@ -36,12 +36,13 @@ impl fmt::Display for ClearError {
             Self::Change(error) => write!(f, "{error}"),
             Self::NoLease(ballot) => write!(
                 f,
-                "leader {ballot} has promised no lease and was not fenced, so it may still write. Start a voter \
-                 whose fence works: it empties the log by itself"
+                "leader {ballot} has no lease and was not fenced, so it may still write. Start a voter with \
+                 working fencing, which clears the election log automatically"
             ),
-            Self::HasSeats => {
-                f.write_str("the log of a volume without a fence does not fill up: start a voter with a seat")
-            }
+            Self::HasSeats => f.write_str(
+                "the election log of a --no-fence volume does not fill up, and needs no \
+                    clearing: start a voter with a seat",
+            ),
         }
     }
 }
@@ -68,7 +69,7 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     let (mut view, region) = (*volume.view(), Region::read(&volume));
     let damaged = region.damaged().count();
     if damaged > TORN_MAX {
-        let what = format!("{damaged} blocks of the quorum region are damaged, expected at most {TORN_MAX}");
+        let what = format!("{damaged} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what).into());
     }
     let mut entries = region.live_entries(view.silent_up_to());

@@ -67,7 +67,8 @@ pub(crate) fn check_owner(volume: &Volume, own: Label) -> Result<(), String> {
             "{path} belongs to the application {found}; expected {own}. Check the device"
         )),
         None if StoreHead::read(volume).is_some() => Err(format!(
-            "{path} has a key-value store, which takes the space that {own} needs. Format another volume without --store"
+            "{path} has a key-value store, which occupies the space that {own} needs. Format another volume \
+             without --store"
         )),
         _ => Ok(()),
     }
@@ -83,7 +84,8 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
     match first_foreign_block(volume, spec.disk_blocks(geometry.clients_max), Some(torn)) {
         // A leader may have created the state meanwhile.
         Ok(Some(block)) if application_label(volume).is_none() => Err(format!(
-            "block {block} of {} holds unknown data; expected free space for {}. Check the device. `format --force` erases it",
+            "block {block} of {} holds unknown data; expected free space for {}. Check the device. \
+             `format --force` would destroy all data on the volume",
             volume.device().path().display(),
             spec.label()
         )),

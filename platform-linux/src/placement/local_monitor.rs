@@ -109,7 +109,7 @@ impl Watch {
         let saved = self.state.save_directives(&directives);
         if let (Saving::Pending, Err(error)) = (before, &saved) {
             log_error(format_args!(
-                "this host forgets maintenance when it restarts: {error}"
+                "cannot save the maintenance setting, so this host will lose it on restart: {error}"
             ));
         }
         let after = saved.map_or(Saving::Failed, |()| Saving::Done);
@@ -134,7 +134,8 @@ impl Watch {
             .find(|filesystem| filesystem.is_mounted_here());
         if let (false, Some(Filesystem { device, .. })) = (self.mounted_by_hand, mounted) {
             log_error(format_args!(
-                "somebody has mounted {device} on this host. Unmount it before the service runs on another host"
+                "{device} was mounted on this host outside ostrakon. Unmount it before the service runs on \
+                 another host"
             ));
         }
         self.mounted_by_hand = mounted.is_some();

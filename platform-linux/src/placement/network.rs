@@ -265,7 +265,10 @@ impl Sampler {
                     .sample(now, route.unanswered_pings < UNANSWERED_PINGS_MAX, self.grace);
             state.is_route_unstable |= health != LinkHealth::Stable;
             if health == LinkHealth::Lost {
-                let why = format!("{} answers no ping (must-reach). Check the route", route.echo.to);
+                let why = format!(
+                    "{} does not respond to ping (must-reach). Check the route",
+                    route.echo.to
+                );
                 state.lost.entry(Part::Route).or_insert(why);
             }
             if is_due {

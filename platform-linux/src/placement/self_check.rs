@@ -16,8 +16,8 @@ use crate::host::Orders;
 /// A host check that takes longer is assumed to hang on a disk or a filesystem.
 const HANGS_AFTER: Duration = Duration::from_secs(30);
 
-const RISKS_UNKNOWN: &str = "a filesystem or a system tool does not answer, so this host's settings cannot be \
-    checked. Look for a hung mount in `dmesg`";
+const RISKS_UNKNOWN: &str = "a filesystem or a system tool does not respond, so this host's settings cannot \
+    be checked. Look for a hung mount in `dmesg`";
 
 /// A reason is cut to this many characters for other hosts. The host's own log has all of it.
 const REASON_CHARS_MAX: usize = 240;
@@ -210,7 +210,7 @@ impl SelfCheck {
         let texts = |found: &[Reason]| found.iter().map(|reason| reason.text.clone()).collect();
         match &self.host.found {
             _ if now.since(self.idle_at) >= HANGS_AFTER => {
-                Some(vec!["a disk or a filesystem does not answer".to_owned()])
+                Some(vec!["a disk or a filesystem does not respond".to_owned()])
             }
             Some(found) if !found.is_empty() => Some(texts(found)),
             _ => self.fence.found.as_deref().map(texts),
@@ -262,7 +262,7 @@ mod tests {
         let reasons = Arc::default();
         let (mut fitness, _hangs) = (finding(&reasons), reasons.lock().unwrap());
         assert_eq!(fitness.poll(Instant(1), 1, true), None);
-        assert!(fitness.poll(Instant(1) + HANGS_AFTER, 1, true).unwrap()[0].contains("does not answer"));
+        assert!(fitness.poll(Instant(1) + HANGS_AFTER, 1, true).unwrap()[0].contains("does not respond"));
     }
 
     #[test]

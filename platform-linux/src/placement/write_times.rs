@@ -120,7 +120,8 @@ impl WriteTimes {
             self.saving.begin(move || {
                 if let Err(error) = state.save_longer_write_time(longer) {
                     log_error(format_args!(
-                        "this host forgets the io-timeout of the others when it restarts: {error}"
+                        "cannot save the other hosts' io-timeout, so this host will lose it on restart: \
+                         {error}"
                     ));
                 }
             });

@@ -103,7 +103,7 @@ impl RunMonitor {
             }
             Ok((supervisor, before)) => match self.await_exit(supervisor, before) {
                 Ok(end) => end,
-                Err(error) => End::Left(format!("cannot check what the program left: {error}")),
+                Err(error) => End::Left(format!("cannot check for leftovers of the program: {error}")),
             },
         };
         (self.emit)(RunnerEvent::Gone(end));
@@ -224,7 +224,7 @@ impl RunMonitor {
     fn renew_addresses(&self) -> Option<Renewal> {
         let addresses = Some(&self.options.service.addresses).filter(|addresses| !addresses.is_empty())?;
         let fail = |error| {
-            let why = format!("no thread to renew the addresses: {error}");
+            let why = format!("cannot create the address renewal thread: {error}");
             (self.emit)(RunnerEvent::Condition(Condition::Failed(why)));
         };
         Renewal::start(addresses.clone()).map_err(fail).ok()

@@ -74,13 +74,13 @@ impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoNamespaces => {
-                "this user may not make namespaces, so processes and filesystems of the program may be left behind \
-                 unnoticed. Run ostrakon as root, and the program with --user"
+                "this user cannot create namespaces, so leftover processes and mounts of the program may go \
+                 undetected. Run ostrakon as root, and the program with --user"
             }
             Self::NoBlockDevices => {
-                "the program can neither open nor mount block devices: with --fence lease and no --watchdog, the \
-                 kernel could still write to them after the lease. The same holds for a network filesystem: the program \
-                 must not write to one"
+                "the program can neither open nor mount block devices: with --fence lease and no --watchdog, \
+                 the kernel could still write to them after the lease expires. The same applies to a network \
+                 filesystem: the program must not write to one"
             }
         })
     }
@@ -100,9 +100,9 @@ pub enum End {
 impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::InTime => f.write_str("nothing of it is left"),
+            Self::InTime => f.write_str("it has stopped completely"),
             Self::Killed => f.write_str("it had to be killed"),
-            Self::Left(what) => write!(f, "something of it is left: {what}"),
+            Self::Left(what) => write!(f, "it has not stopped completely: {what}"),
         }
     }
 }

@@ -97,7 +97,7 @@ pub(super) fn run(lock: &Path, block_devices: bool, signal: Signal, command: Vec
         Err(error) => {
             // The program may have filled the pipe that this process reports to.
             kill_others();
-            log_error(format_args!("the supervisor of the program fails: {error}"));
+            log_error(format_args!("the program's supervisor failed: {error}"));
             1
         }
     }
@@ -334,7 +334,7 @@ impl Supervisor {
         command.args(arguments).stdin(input);
         let prepared = kernel::disable_io_uring().map_err(|error| {
             io::Error::other(format!(
-                "a sandbox does not let ostrakon refuse io_uring to the program: {error}"
+                "a sandbox prevents ostrakon from blocking io_uring for the program: {error}"
             ))
         });
         let prepared = prepared.and_then(|()| super::reenter_working_dir().map_err(io::Error::other));

@@ -132,7 +132,8 @@ impl FromStr for SupervisorCommand {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
-        let unknown = || format!("order {line:?}: expected start, right, stop or signal with numbers");
+        let unknown =
+            || format!("invalid command {line:?}: expected start, right, stop or signal with numbers");
         let mut words = line.split(' ');
         let verb = words.next().unwrap_or_default();
         let numbers: Result<Vec<u64>, _> = words.map(str::parse).collect();
@@ -179,7 +180,7 @@ impl FromStr for Report {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
-        let unknown = || format!("report {line:?}: expected a report of the supervisor or the steward");
+        let unknown = || format!("invalid report {line:?}: expected a status report from a helper process");
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         match (verb, rest.split_once(' ')) {
             ("failed", _) => Ok(Self::Failed(rest.to_owned())),

@@ -188,28 +188,24 @@ impl Metrics {
         let gauges = [
             (
                 "connected",
-                "Whether this mount is connected to a server.",
+                "Whether this node is connected to a leader.",
                 u64::from(self.connected),
             ),
-            (
-                "leads",
-                "Whether this mount is the server.",
-                u64::from(self.leads),
-            ),
+            ("leads", "Whether this node is the leader.", u64::from(self.leads)),
             (
                 "program_runs",
-                "Whether the program of `ostrakon run` runs here.",
+                "Whether the program managed by `ostrakon run` is running on this host.",
                 u64::from(self.program),
             ),
             (
                 "store_damaged",
-                "Whether this process has met a damaged block of the store.",
+                "Whether this process has found a corrupt store block.",
                 u64::from(self.is_store_damaged || self.is_store_stuck),
             ),
-            ("term", "Term of the server that this mount knew last.", self.term),
+            ("term", "Term of the last leader known to this node.", self.term),
             (
                 "clients_at_recovery",
-                "Clients mounted when this mount last began to serve.",
+                "Clients registered when this node last became leader.",
                 self.clients,
             ),
         ];
@@ -230,7 +226,7 @@ impl Metrics {
         line(
             &mut text,
             format_args!(
-                "# HELP ostrakon_events_total Events told, by name.\n# TYPE ostrakon_events_total counter"
+                "# HELP ostrakon_events_total Events emitted, by name.\n# TYPE ostrakon_events_total counter"
             ),
         );
         for (event, count) in &self.events {
@@ -242,7 +238,7 @@ impl Metrics {
         line(
             &mut text,
             format_args!(
-                "# HELP ostrakon_errors_total Things that went wrong, by kind.\n# TYPE ostrakon_errors_total counter"
+                "# HELP ostrakon_errors_total Errors, by kind.\n# TYPE ostrakon_errors_total counter"
             ),
         );
         for (kind, count) in &self.errors {
@@ -254,7 +250,8 @@ impl Metrics {
         line(
             &mut text,
             format_args!(
-                "# HELP ostrakon_fences_total Fence requests answered, by result.\n# TYPE ostrakon_fences_total counter"
+                "# HELP ostrakon_fences_total Fence requests completed, by result.\n# TYPE \
+                 ostrakon_fences_total counter"
             ),
         );
         for (result, count) in ["failed", "done"].iter().zip(self.fences) {

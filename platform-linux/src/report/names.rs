@@ -67,7 +67,7 @@ mod tests {
         let mut told = Narrator::new(rid, VolumeId([1; 16]), None).describe(&HostEvent::Mount(event));
         names.learn(rid, "db-1");
         names.add_to(&mut told);
-        assert!(told.text.ends_with("7 on db-1, try 1"), "{}", told.text);
+        assert!(told.text.ends_with("7 on db-1, attempt 1"), "{}", told.text);
         assert_eq!(told.fields["victim_node"], "db-1");
     }
 }

@@ -61,7 +61,9 @@ impl Printer {
                 let mut separator = "";
                 for (line, lost) in waiting {
                     if lost > 0 {
-                        log_error(format_args!("{lost} events were lost: nobody read them"));
+                        log_error(format_args!(
+                            "{lost} events were lost: the output was not being read"
+                        ));
                     }
                     let written = write_all(&mut out, &format!("{separator}{line}\n"));
                     // A failed write may have left half a line.
@@ -118,7 +120,7 @@ impl Drop for Printer {
         match self.done.recv_timeout(DRAIN_TIMEOUT) {
             Ok(()) | Err(RecvTimeoutError::Disconnected) => {}
             Err(RecvTimeoutError::Timeout) => {
-                log_error("nobody reads the events; their end is lost");
+                log_error("the event output is not being read; the last events are lost");
             }
         }
     }

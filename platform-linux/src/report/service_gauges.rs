@@ -64,12 +64,12 @@ impl ServiceGauges {
         [
             (
                 "service_ready",
-                "Whether the service runs here, and has become ready.",
+                "Whether the service is running and ready on this host.",
                 (self.health != Health::NotReady).into(),
             ),
             (
                 "service_healthy",
-                "Whether the service is ready here, and its last check was good.",
+                "Whether the service is ready on this host, and passed its last health check.",
                 (self.health == Health::Good).into(),
             ),
             (

@@ -48,7 +48,7 @@ impl VoterGauges {
             ),
             (
                 "store_full",
-                "Whether the store of this leader refuses puts.",
+                "Whether the store on this leader is full and rejects puts.",
                 self.fill.is_some_and(|fill| leads && fill.is_full).into(),
             ),
         ];
@@ -61,7 +61,7 @@ impl VoterGauges {
                 ),
                 (
                     "store_limit_bytes",
-                    "The use above which puts are refused.",
+                    "Store quota in bytes, above which puts are rejected.",
                     fill.used_bytes_max,
                 ),
             ]);
@@ -73,17 +73,13 @@ impl VoterGauges {
             gauges.extend([
                 (
                     "copies",
-                    "Current copies of the store, as far as this host can tell.",
+                    "Up-to-date replicas of the store, as seen from this host.",
                     copies.count.into(),
                 ),
-                (
-                    "swept_percent",
-                    "How much of the second copy a sweep has made.",
-                    resynced.into(),
-                ),
+                ("swept_percent", "Resync progress in percent.", resynced.into()),
                 (
                     "healed_blocks",
-                    "Damaged blocks that this mount has replaced from the other copy.",
+                    "Corrupt blocks that this node has repaired from the other replica.",
                     copies.healed_blocks,
                 ),
             ]);
@@ -94,16 +90,16 @@ impl VoterGauges {
     pub(super) fn counters(&self, labels: &str) -> String {
         const NAME: &str = "ostrakon_store_young_revisions_dropped_total";
         format!(
-            "# HELP {NAME} Revisions dropped for lack of space within five minutes.\n\
-             # TYPE {NAME} counter\n{NAME}{{{labels}}} {}\n",
+            "# HELP {NAME} Revisions less than five minutes old that were dropped for lack of space.\n# TYPE \
+             {NAME} counter\n{NAME}{{{labels}}} {}\n",
             self.young_revisions_dropped
         )
     }
 
     /// The `ostrakon_impaired` gauge, with one series per monitored component.
     pub(super) fn impairments(&self, labels: &str) -> String {
-        let head = "# HELP ostrakon_impaired Whether this part of the host does not work.\n\
-                    # TYPE ostrakon_impaired gauge\n";
+        let head = "# HELP ostrakon_impaired Whether this component of the host is impaired.\n# TYPE \
+            ostrakon_impaired gauge\n";
         let parts = Part::WATCHED
             .into_iter()
             .filter(|part| self.replicas.is_some() || !part.is_of_mirror());

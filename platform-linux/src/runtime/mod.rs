@@ -344,7 +344,7 @@ impl MountLock {
     /// # Errors
     /// If the supervisor has already exited, or the file cannot be written.
     pub fn add_supervisor(&self, pid: u32) -> io::Result<()> {
-        let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("the supervisor has ended"))?;
+        let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("the supervisor has exited"))?;
         let line = format!("{pid} {started}\n");
         self.file.write_all_at(line.as_bytes(), self.own_bytes)?;
         self.file.set_len(self.own_bytes + line.len() as u64)
@@ -410,7 +410,7 @@ fn open_device_note() -> String {
 /// # Errors
 /// If the child is gone, or the file cannot be written.
 pub(crate) fn note_process(path: &Path, pid: u32) -> io::Result<()> {
-    let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("/proc does not show it"))?;
+    let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("the process is not in /proc"))?;
     fs::write(path, format!("{pid} {started}"))
         .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
@@ -458,7 +458,7 @@ fn check_trusted(path: &Path) -> Result<(), String> {
         // In a sticky directory such as /tmp, others cannot move or remove our files.
         let shared = meta.mode() & 0o1000 != 0 && part != path;
         let why = if !meta.is_dir() {
-            "expected a folder, found a link or a file".to_owned()
+            "expected a directory, found a link or a file".to_owned()
         } else if ![0, own].contains(&meta.uid()) {
             format!("belongs to user {}, expected root or user {own}", meta.uid())
         } else if meta.mode() & 0o022 != 0 && !shared {

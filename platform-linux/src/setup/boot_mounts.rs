@@ -56,7 +56,7 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
         } else if is_taken {
             let (source, directory) = (mount.source, mount.directory.display());
             about.risk(
-                format!("{origin} mounts {source} at {directory}, the place of a shared filesystem"),
+                format!("{origin} mounts {source} at {directory}, the mount point of a shared filesystem"),
                 remedy,
             );
         }

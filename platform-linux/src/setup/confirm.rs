@@ -14,35 +14,40 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
     let statements = [
         (
             true,
-            "Only hosts of the cluster can read the device or a copy of it, and reach the voters' port (docs/security.md).",
+            "Only cluster hosts can read the device or a copy of it, and reach the voters' port \
+             (docs/security.md).",
         ),
         (
             is_voter,
-            "The storage ends each write within io-timeout, and keeps its cache off after a restart (docs/storage.md).",
+            "The storage completes or aborts each write within io-timeout, and keeps its write cache \
+             disabled after a restart (docs/storage.md).",
         ),
         (
             is_voter && options.is_on_image(),
-            "The filesystem of the image file, and all below it, keeps each confirmed write in a power cut, and shows it to every host at once (docs/storage.md#shared-disks).",
+            "The image file's filesystem and underlying storage preserve acknowledged writes across a power \
+             failure, and make them visible to all hosts immediately (docs/storage.md#shared-disks).",
         ),
         (
             is_voter,
-            "Each host has the same disk, and no copy of it. This check can see that only while another host leads.",
+            "All hosts use the same disk, not clones of it. This can be checked only while another host is \
+             the leader.",
         ),
         (
             is_voter && has_iscsi(options),
-            "The iSCSI target drops a silent connection within io-timeout (docs/storage.md).",
+            "The iSCSI target drops an unresponsive connection within io-timeout (docs/storage.md).",
         ),
         (
             is_voter,
-            "Nobody restores a host with its old memory, or the volume from a backup.",
+            "No host is ever resumed from a memory snapshot, and the volume is never restored from a disk \
+             backup.",
         ),
         (
             options.seat.is_some(),
-            "No copy of this machine runs with the same address.",
+            "No clone of this machine runs with the same address.",
         ),
         (
             !options.agents().is_empty(),
-            "A real fence has silenced each host once: `ostrakon drill NAME --fence HOST`.",
+            "Fencing has been tested on each host: `ostrakon drill NAME --fence HOST`.",
         ),
         (
             options.is_scsi(),
@@ -50,7 +55,7 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
         ),
         (
             options.volatile_disks() == crate::fence::Volatile::Accepted,
-            "All hosts are off whenever the storage starts, also after a crash.",
+            "All hosts are powered off whenever the storage starts, including after a crash.",
         ),
         (
             options.watchdog.is_some(),
@@ -62,11 +67,12 @@ pub(crate) fn left_to_operator(options: &Options) -> Vec<&'static str> {
         ),
         (
             options.has_workload(),
-            "The service writes only to the named shared disks, its stop ends all that it has started, and only ostrakon starts it (docs/clean-stop.md).",
+            "The service writes only to the configured shared disks, stopping it ends all its processes, \
+             and only ostrakon starts it (docs/clean-stop.md).",
         ),
         (
             has_user && !options.data_disks().is_empty(),
-            "The user of the service has the same number on each host.",
+            "The service's user has the same UID on every host.",
         ),
     ];
     statements

@@ -23,11 +23,12 @@ const OPEN_TIMEOUTS: u32 = 8;
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// The remedy for a disk that is missing.
-pub(super) const FIND_DISK: &str =
-    "If `lsblk` shows the disk, and only its name is missing, run `udevadm trigger --subsystem-match=block`";
+pub(super) const FIND_DISK: &str = "If `lsblk` shows the disk, and only its link in /dev is missing, run \
+     `udevadm trigger --subsystem-match=block`";
 
 /// The remedy if lease fencing is used with a driver that retries writes forever.
-const NO_SETTING: &str = "No setting changes that. Give --watchdog too, or use a fence agent without a lease";
+const NO_SETTING: &str =
+    "No setting limits this driver's retries. Add --watchdog, or use a fence agent without a lease";
 
 impl Options {
     /// Opens the volume with a timeout, so that a hung device causes an error. Also returns the block
@@ -54,7 +55,7 @@ impl Options {
         });
         started.map_err(|error| {
             Cause::Host.because(format_args!(
-                "no thread to open the device: {error}. Raise the limit of tasks"
+                "cannot create a thread to open the device: {error}. Raise the task limit"
             ))
         })?;
         let limit = clock::std_duration(self.io_timeout) * OPEN_TIMEOUTS;
@@ -66,7 +67,7 @@ impl Options {
                 Err(RecvTimeoutError::Timeout) if begun.elapsed() < limit => {}
                 Err(_) => {
                     return Err(Cause::Host.because(format_args!(
-                        "{} does not answer within {} ms",
+                        "{} does not respond within {} ms",
                         self.device.display(),
                         limit.as_millis()
                     )));
@@ -137,7 +138,7 @@ fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Resu
         });
     if !held.map_err(failed)? {
         return Err(Cause::Unusable.because(format_args!(
-            "{} is in use by a tool that changes it (format, set-quorum-count). Wait until that has ended",
+            "{} is in use by an offline command (format, set-quorum-count). Wait until it has finished",
             path.display()
         )));
     }
@@ -148,8 +149,8 @@ fn open_now(path: &Path, access: Access, test_device: TestDeviceOptions) -> Resu
     let volume = Volume::on(device).map_err(failed)?;
     if volume.state().geometry.is_for_electors() {
         return Err(Cause::Unusable.because(format_args!(
-            "{} was formatted with --clients-max 0, for firmware without a network. Such a volume has no \
-             server to connect to. Use another device",
+            "{} was formatted with --clients-max 0, for firmware without a network. Linux nodes cannot join \
+             such a volume. Use another device",
             path.display()
         )));
     }
@@ -167,7 +168,7 @@ pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
     for disk in options.named_disks.iter().flatten() {
         let option = format!("--disk {}", disk.display());
         match options.root.disk(disk).is_some() {
-            true => about.good(format!("{option}: the device is there")),
+            true => about.good(format!("{option}: the device exists")),
             false => about.refuse(
                 Cause::Host,
                 format!("{option}: no such block device; expected a name from /dev/disk/by-id, or \"none\""),
@@ -184,9 +185,9 @@ fn disks_are_named(options: &Options, findings: &mut Findings) {
     if writes && options.disks() == Disks::All && !options.is_on_image() {
         findings.about(Topic::Disk).refuse(
             Cause::Options,
-            "the service names no disk, and ostrakon checks only named disks for a filesystem that is still \
-             mounted",
-            "Give --disk (`disk` in a service file) for each shared disk that it writes to, or `--disk none`",
+            "the service has no disks configured, and ostrakon checks only configured disks for filesystems \
+             that are still mounted",
+            "Use --disk (`disk` in a service file) for each shared disk that it writes to, or `--disk none`",
         );
     }
 }
@@ -207,9 +208,9 @@ fn sysfs(options: &Options, findings: &mut Findings) {
         findings.about(Topic::Sysfs).refuse(
             Cause::Unusable,
             "/sys/dev/block is missing or empty; expected the kernel's list of block devices. Without it, \
-             nobody can tell whether a write is under way",
-            "Mount /sys, or give Podman --security-opt unmask=/sys/dev/block. On an image file, a service \
-             without disks can have --disk none",
+             ostrakon cannot detect in-flight writes",
+            "Mount /sys, or run Podman with --security-opt unmask=/sys/dev/block. On an image file, a \
+             service without disks can use --disk none",
         );
     }
 }
@@ -220,17 +221,17 @@ fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
         about.refuse(
             Cause::Unusable,
             format!("{path} is read-only on this host, but a voter must write to it"),
-            format!("Run `blockdev --setrw {path}`, or leave out --server-addr for a plain client"),
+            format!("Run `blockdev --setrw {path}`, or omit --server-addr for a plain client"),
         );
     }
     if let Some(layer) = &stack.private_layer {
         about.refuse(
             Cause::Unusable,
             format!(
-                "{path} uses {layer}, which belongs to a RAID, DRBD, cache, thin pool or loop device of \
-                 this host. Hosts could then see different data, and two could lead"
+                "{path} uses {layer}, which belongs to a RAID, DRBD, cache, thin pool or loop device on \
+                 this host. Hosts could then see different data, and elect two leaders"
             ),
-            "Use the shared disk itself",
+            "Use the shared disk directly",
         );
     }
 }
@@ -241,8 +242,12 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     let Some(disk) = stack.slower_than(limit) else {
         if let Some(disk) = stack.unknown_driver().filter(|_| options.is_lease_alone()) {
             about.warn(
-                format!("--fence lease may not hold on {}: {}", disk.name, disk.patience()),
-                "Limit the time of a write on the machine that provides the disk, or give --watchdog too",
+                format!(
+                    "--fence lease may be unsafe on {}: {}",
+                    disk.name,
+                    disk.patience()
+                ),
+                "Limit the write timeout on the machine that provides the disk, or add --watchdog",
             );
             return about.log_as(Notice::SlowDisk {
                 disk: disk.clone(),
@@ -252,7 +257,7 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
         if stack.disks.is_empty() {
             return;
         }
-        return about.good("the kernel shows no timeout of the volume above --io-timeout-ms");
+        return about.good("the kernel reports no timeout above --io-timeout-ms for the volume");
     };
     let text = format!(
         "{}: {}, but other hosts wait for only --io-timeout-ms ({})",
@@ -268,12 +273,13 @@ fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     // A hung write can outlive the lease, unless a watchdog resets the host. A fence agent does not help,
     // because the next leader falls back on the lease if the agent fails.
     if options.is_lease_alone() {
-        let text = format!("--fence lease cannot hold on {text}");
+        let text = format!("--fence lease is unsafe on {text}");
         return about.refuse(Cause::Host, text, shorter_writes(stack, disk, limit));
     }
     about.warn(
         text,
-        "Nothing, if you accept that a write that hangs has this host fenced or reset: see docs/storage.md",
+        "No action is needed if you accept that a hung write gets this host fenced or reset: see \
+         docs/storage.md",
     );
     about.log_as(Notice::SlowDisk {
         disk: disk.clone(),
@@ -298,13 +304,13 @@ fn data_disks_under_lease(options: &Options, findings: &mut Findings) {
         if let Some(disk) = stack.disks.iter().find(|disk| disk.never_times_out()) {
             about.refuse(
                 Cause::Host,
-                format!("--fence lease cannot hold on {}", on(disk)),
+                format!("--fence lease is unsafe on {}", on(disk)),
                 NO_SETTING,
             );
         } else if let Some(disk) = stack.slower_than(options.io_timeout).or(stack.unknown_driver()) {
             about.warn(
-                format!("--fence lease may not hold on {}", on(disk)),
-                "Limit the time of a write to --io-timeout-ms, or give --watchdog too",
+                format!("--fence lease may be unsafe on {}", on(disk)),
+                "Limit the disk's write timeout to --io-timeout-ms, or add --watchdog",
             );
         }
     }
@@ -316,8 +322,8 @@ fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
         return NO_SETTING.to_owned();
     }
     if stack.disks.iter().any(|disk| disk.needs_long_waits) {
-        return "Do not shorten the iSCSI timeouts with multipath: see docs/storage.md#lost-paths. Give --watchdog \
-                too, or use a fence agent without a lease"
+        return "Do not shorten the iSCSI timeouts with multipath: see docs/storage.md#lost-paths. Add \
+            --watchdog, or use a fence agent without a lease"
             .to_owned();
     }
     let (settings, needed) = stack.advice(limit);
@@ -331,5 +337,5 @@ fn shorter_writes(stack: &Stack, disk: &Disk, limit: Duration) -> String {
     if let Some(time) = disk.write_time() {
         text += &format!("or --io-timeout-ms {} on all hosts, ", time.as_millis_ceil());
     }
-    text + "or give --watchdog too, or use a fence agent without a lease"
+    text + "or add --watchdog, or use a fence agent without a lease"
 }

@@ -23,7 +23,7 @@ pub(super) fn read(options: &Options, disk: &Path, findings: &mut Findings) -> O
     let report = |why| {
         findings.about(Topic::Disk).no_failover(
             format!("{} cannot be read: {why}", disk.display()),
-            "Repair the path to this disk. `dmesg` has the kernel's errors",
+            "Repair the path to this disk. Check `dmesg` for kernel errors",
         );
     };
     head.map_err(report).ok()

@@ -38,12 +38,14 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
         match hold_port(addr) {
             Ok(_) => about.good(format!("this host can listen at {addr}")),
             Err(failure) if failure.cause == Cause::Unusable && runs_here => {
-                about.good(format!("{addr} is taken, and ostrakon runs on this host"));
+                about.good(format!(
+                    "{addr} is in use, as expected while ostrakon runs on this host"
+                ));
             }
             Err(failure) => about.refuse_error(
                 failure.cause,
                 failure.why,
-                "Compare it with `ip address`, and run ostrakon as root",
+                "Check the address against `ip address`, and run ostrakon as root",
             ),
         }
     }
@@ -60,13 +62,13 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             options.lease_time,
         ) {
             Ok(()) => about.good(format!(
-                "{} is a watchdog, and a reboot does not stop it",
+                "{} is a watchdog, and stays armed during a reboot",
                 path.display()
             )),
             Err(error) => about.refuse_error(
                 Cause::Host,
                 error,
-                "Choose a free one from /sys/class/watchdog, or run `modprobe softdog`",
+                "Choose an unused watchdog from /sys/class/watchdog, or run `modprobe softdog`",
             ),
         }
     }
@@ -112,7 +114,7 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
     {
         findings.about(Topic::Files).refuse(
             Cause::Host,
-            format!("a mount cannot take its lock: {why}"),
+            format!("the node cannot create its lock file: {why}"),
             "Set OSTRAKON_RUNTIME_DIR to a directory that only this user can write to",
         );
     }
@@ -162,7 +164,8 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
             disk.display(),
             mount.path.display()
         );
-        let remedy = "Unmount it. If another host has served meanwhile, switch this host off instead";
+        let remedy = "Unmount it. If another host has run the service since, power off this host \
+            instead, to avoid stale writes";
         if options.is_scsi() {
             about.refuse(Cause::Unusable, text, remedy);
         } else if options.has_workload() && !runtime.has_hooked() {
@@ -180,16 +183,16 @@ fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Find
     match may_write(written) {
         _ if path.is_dir() => about.refuse(
             Cause::Host,
-            format!("{option}: this is a folder"),
-            "Name a file in it",
+            format!("{option}: this is a directory"),
+            "Specify a file in that directory",
         ),
-        Ok(()) => about.good(format!("{option} can be written")),
+        Ok(()) => about.good(format!("{option} is writable")),
         Err(error) => {
             let make = shell_line(&["mkdir", "-p", &directory_of(path).to_string_lossy()]);
             about.refuse(
                 Cause::Host,
                 format!("{option} cannot be written: {error}"),
-                format!("Run `{make}`, and let this user write there"),
+                format!("Run `{make}`, and make the directory writable for this user"),
             );
         }
     }

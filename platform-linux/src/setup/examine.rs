@@ -74,8 +74,10 @@ impl Setup {
         dry_run::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
             let format: String = super::recovery::format_command(options);
-            let remedy =
-                format!("Compare the name with `lsblk`. A new device for two hosts needs `{format}`, once");
+            let remedy = format!(
+                "Check the device name with `lsblk`. To set up a new device for two hosts, run \
+                    `{format}` once"
+            );
             let why = failure.why.replace(
                 "format it: see `ostrakon format --help`",
                 &format!("run `{format}` (for two hosts)"),

@@ -14,7 +14,11 @@ pub(super) fn examine_agents(options: &Options, findings: &mut Findings) {
     for agent in options.agents() {
         match agent.check() {
             Ok(()) => about.good(format!("{agent} is installed")),
-            Err(why) => about.refuse_error(Cause::Host, why, "The package fence-agents has the usual agents"),
+            Err(why) => about.refuse_error(
+                Cause::Host,
+                why,
+                "Install the package fence-agents, which provides the common agents",
+            ),
         }
     }
 }
@@ -23,7 +27,10 @@ pub(super) fn open_map(options: &Options, findings: &mut Findings) -> Option<Fen
     let path = options.fence_map.as_deref()?;
     let (mut about, map) = (findings.about(Topic::FenceMap), FenceMap::open(path));
     match &map {
-        Ok(_) => about.good(format!("{} is valid, and closed to other users", path.display())),
+        Ok(_) => about.good(format!(
+            "{} is valid, and inaccessible to other users",
+            path.display()
+        )),
         Err(error) => about.refuse_error(
             Cause::Host,
             format!("--fence-map {error}"),
@@ -39,7 +46,11 @@ pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings:
     let (agents, mut about) = (options.agents(), findings.about(Topic::FenceAgent));
     let chain = Chain::new(&agents, map);
     if let Err(why) = chain.check() {
-        about.refuse_error(Cause::Host, why, "Correct that on every host: see docs/fences.md");
+        about.refuse_error(
+            Cause::Host,
+            why,
+            "Correct the fence configuration on every host: see docs/fences.md",
+        );
     }
     let needed = || Duration::from_secs(chain.time_needed().as_secs());
     let time = options.fence_timeout.unwrap_or_else(needed);
@@ -77,15 +88,15 @@ pub(super) fn examine_reservations(options: &Options, findings: &mut Findings) {
 fn report_reservations(volatile: Result<Option<String>, String>, findings: &mut Findings) {
     let mut about = findings.about(Topic::Reservations);
     match volatile {
-        Ok(None) => about.good("a reservation can cover each disk"),
+        Ok(None) => about.good("every disk can be protected by a persistent reservation"),
         Ok(Some(why)) => about.refuse(
             Cause::Options,
             format!(
-                "--fence scsi: {why}; expected a disk that keeps its reservations. A barred host could \
+                "--fence scsi: {why}; expected a disk that keeps its reservations. A fenced host could \
                  write again"
             ),
-            "Use a fence agent, or a lease with a watchdog. If you will always switch all hosts off before \
-             the storage starts, give --fence scsi:volatile",
+            "Use a fence agent, or a lease with a watchdog. If you will always power off all hosts before \
+             the storage starts, use --fence scsi:volatile",
         ),
         Err(why) => about.refuse_error(
             Cause::Host,

@@ -42,9 +42,7 @@ fn access_gap(report: &GatewayReport, options: &Options) -> Option<String> {
 fn examine_access(report: &GatewayReport, gap: Option<String>, about: &mut TopicFindings<'_>) {
     match report.fault.as_ref().or(gap.as_ref()) {
         Some(why) => about.no_failover_error(why, "Correct that file"),
-        None => {
-            about.good("the gateway is installed, and the files that its options name have valid content")
-        }
+        None => about.good("the gateway is installed, and its configured files are valid"),
     }
     for why in report.risk.iter().chain(&report.warnings) {
         about.warn_error(why, "Correct that file");
@@ -83,7 +81,11 @@ impl GatewaySetup {
                         &mut about,
                     );
                 }
-                Err(why) => about.refuse_error(Cause::Host, why, "Correct that file, or its option"),
+                Err(why) => about.refuse_error(
+                    Cause::Host,
+                    why,
+                    "Correct the file, or the option that refers to it",
+                ),
             }
         }
         let layout = volume
@@ -91,27 +93,27 @@ impl GatewaySetup {
             .and_then(|volume| StoreHead::read(volume)?.layout());
         for &(option, limit, asked) in &self.limits {
             if let Some(warning) = layout.and_then(|layout| limit.warning(option, asked, &layout)) {
-                about.warn_error(warning, "Lower it");
+                about.warn_error(warning, "Lower this option");
             }
         }
         for note in &self.notes {
-            about.warn_error(note, "Leave it out");
+            about.warn_error(note, "Remove this option");
         }
         let runs_here = dry_run::runs_here(options, volume.map(|volume| volume.state().volume));
         for (option, addr) in &self.listeners {
             let taken = format!("{option}: another program listens at {addr}");
             let end_it =
-                "Unless that is this front, end it or choose another port. `ss -tanp` names the program";
+                "Unless that is this gateway, stop it or choose another port. `ss -tanp` shows the program";
             match TcpListener::bind(addr) {
-                Ok(_) => about.good(format!("the gateway could listen at {addr}")),
+                Ok(_) => about.good(format!("the gateway can listen at {addr}")),
                 Err(error) if error.kind() != ErrorKind::AddrInUse => about.refuse(
                     Cause::Host,
                     format!("{option}: the gateway cannot listen at {addr}: {error}"),
                     "Choose an address from `ip address`",
                 ),
-                Err(_) if runs_here => {
-                    about.good(format!("{addr} is in use, and the voter runs on this host"))
-                }
+                Err(_) if runs_here => about.good(format!(
+                    "{addr} is in use, as expected while the voter runs on this host"
+                )),
                 Err(_) if options.is_voter() => about.refuse(Cause::Host, taken, end_it),
                 Err(_) => about.warn(taken, end_it),
             }

@@ -30,7 +30,7 @@ use crate::sys::bounded;
 const WITNESS_TIME: Duration = Duration::from_secs(1);
 
 /// The option's name in messages. It mentions the default, because most voters do not set it.
-pub(crate) const COPY_ADDR: &str = "--copy-addr (by default the port above --server-addr)";
+pub(crate) const COPY_ADDR: &str = "--copy-addr (by default the --server-addr port plus 1)";
 
 const CONNECT_TIME: Duration = Duration::from_millis(300);
 
@@ -65,22 +65,26 @@ pub(super) fn open_either(options: &Options, replica: &Path) -> Result<Volume, F
     let own = open(replica, limit)
         .ok()
         .filter(|volume| volume.replica_label().is_some());
-    match (open(witness, if own.is_some() { WITNESS_TIME } else { limit }), own) {
+    match (
+        open(witness, if own.is_some() { WITNESS_TIME } else { limit }),
+        own,
+    ) {
         (Ok(volume), _) if volume.is_witness() => Ok(volume),
         (Ok(volume), _) if volume.replica_label().is_some() => Err(Cause::Options.because(format_args!(
-            "{} is a replica; expected the witness. Name the witness first, and pass the replica to --copy",
+            "{} is a replica; expected the witness. Specify the witness first, and pass the replica to \
+             --copy",
             witness.display()
         ))),
         (Ok(_), _) => Err(Cause::Options.because(format_args!(
-            "--copy is for a replicated volume, but {} is an ordinary volume. Leave out --copy, or stop all \
+            "--copy is for a replicated volume, but {} is an ordinary volume. Omit --copy, or stop all \
              nodes and run `ostrakon mirror convert`",
             witness.display()
         ))),
         (Err(_), Some(own)) => Ok(own),
         (Err(why), None) => Err(Cause::NoVolume.because(format_args!(
-            "this host has no readable replica, and the witness cannot be read: {}. Check that both filesystems are \
-             mounted. If both are lost, `ostrakon status` on the other host says how to recover. For a new \
-             store, see `ostrakon mirror create --help`",
+            "this host has no readable replica, and the witness cannot be read: {}. Check that both \
+             filesystems are mounted. If both are lost, `ostrakon status` on the other host shows how to \
+             recover. For a new store, see `ostrakon mirror create --help`",
             why.to_string().split(". ").next().unwrap_or_default()
         ))),
     }
@@ -127,7 +131,8 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 "{} belongs to a replicated volume, where each voter keeps a replica",
                 options.device.display()
             ),
-            "Name the witness, and give --copy FILE and --seat. Leave out --server-addr for a plain client",
+            "Specify the witness as the device, with --copy FILE and --seat. Omit --server-addr for a plain \
+             client",
         ),
     }
     true
@@ -201,7 +206,7 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
         Some(addr) if seat_conflict(volume, other(seat), options.replica_addr()).is_some() => about.refuse(
             Cause::Unusable,
             format!("--seat {seat}: the running voter at {addr} already has this seat"),
-            "The other seat is in use too. Leave out --seat, --copy and --server-addr for a plain client. To \
+            "The other seat is in use too. Omit --seat, --copy and --server-addr for a plain client. To \
              replace that host instead, stop its voter",
         ),
         Some(addr) => about.refuse(
@@ -225,7 +230,7 @@ pub(super) fn examine_witness_medium(options: &Options, about: &mut TopicFinding
     {
         about.risk(
             format!("the witness {path} is in memory ({medium}), so a reboot erases it"),
-            "Create one on a third machine: see docs/two-copies.md#when-a-part-fails",
+            "Create a witness on a third machine: see docs/two-copies.md#when-a-part-fails",
         );
     }
 }
@@ -249,7 +254,7 @@ pub(super) fn examine_for_check(
             advise_new_witness(options, &roster, findings);
         }
         None => findings.about(Topic::Copy).warn(
-            "no leader answers, so this host cannot tell whether the replicas are in sync",
+            "no leader responds, so this host cannot tell whether the replicas are in sync",
             super::recovery::leaderless_advice(volume, options.replica.as_deref()).unwrap_or_default(),
         ),
     }
@@ -281,7 +286,7 @@ fn examine_port_and_paths(
             findings.about(Topic::Port).refuse_error(
                 failure.cause,
                 failure.why,
-                "Compare it with `ip address`",
+                "Check the address against `ip address`",
             );
         }
         _ => findings
@@ -304,7 +309,7 @@ pub(super) fn examine_separation(options: &Options, replica: &Path, findings: &m
         findings.about(Topic::Witness).risk_if(
             !is_trial,
             "the replica and the witness share a filesystem, which is a single point of failure",
-            "Unless this is a trial, put the witness on a third machine",
+            "Unless this is a test setup, put the witness on a third machine",
         );
     }
 }
@@ -338,7 +343,7 @@ fn examine_roster(roster: &Roster, own: Option<SocketAddr>, findings: &mut Findi
             roster.name_of(voter)
         };
         for (_, why) in voter.impaired.iter().filter(|(part, _)| part.is_of_mirror()) {
-            let (text, remedy) = why.split_once(". ").unwrap_or((why, "See its log"));
+            let (text, remedy) = why.split_once(". ").unwrap_or((why, "See that host's log"));
             about.no_failover(format!("on {host}, {text}"), remedy);
         }
     }

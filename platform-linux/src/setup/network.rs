@@ -24,13 +24,13 @@ pub(super) fn may_ping(options: &Options, findings: &mut Findings) {
             about.refuse(
                 Cause::Options,
                 format!("--must-reach {ip}: this host has that address itself, so it would always answer"),
-                "Name a machine that is no voter, such as the gateway",
+                "Specify a machine that is not a voter, such as the router",
             );
         } else if let Err(error) = Echo::open(ip) {
             about.refuse(
                 Cause::Host,
-                format!("--must-reach {ip}: this process may not ping ({error})"),
-                "Give it CAP_NET_RAW, or add its group to the sysctl net.ipv4.ping_group_range",
+                format!("--must-reach {ip}: this process is not permitted to ping ({error})"),
+                "Grant it CAP_NET_RAW, or add its group to the sysctl net.ipv4.ping_group_range",
             );
         }
     }
@@ -59,7 +59,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
         .map(|addr| addr.ip())
         .filter(|ip| !ip.is_loopback());
     match own.and_then(link_of) {
-        Some(link) if link.has_carrier => about.good(format!("{} has a link", link.name)),
+        Some(link) if link.has_carrier => about.good(format!("the link of {} is up", link.name)),
         Some(link) => about.no_failover(
             format!("{}, the interface of --server-addr, has no link", link.name),
             "Check its cable and the switch",
@@ -69,10 +69,10 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     for echo in options.must_reach.iter().filter_map(|&ip| Echo::open(ip).ok()) {
         let option = format!("--must-reach {}", echo.to);
         match replies_to_ping(echo) {
-            true => about.good(format!("{option}: the address answers")),
+            true => about.good(format!("{option}: the address responds to ping")),
             false => about.no_failover(
-                format!("{option}: the address answers no ping"),
-                "Repair the way there, or name a machine that answers pings",
+                format!("{option}: the address does not respond to ping"),
+                "Check the route to it, or specify a machine that responds to ping",
             ),
         }
     }
@@ -97,35 +97,48 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
         // Without a leader on another host there is no proof: a host sees its own writes on a clone too.
         return match named.is_some_and(sends_challenge) {
-            true => about.good("this host leads, so only a check on another host can show that the disk is shared"),
+            true => about.good(
+                "this host is the leader, so only a check on another host can show that \
+                the disk is shared",
+            ),
             false => about.warn(
-                format!("no leader answers, so it was not checked that the hosts reach each other and share {device}"),
-                "This is expected before the first start. Check again when a host leads",
+                format!(
+                    "no leader responds, so this check cannot verify that the hosts reach each other \
+                    and share {device}"
+                ),
+                "This is expected before the first start. Check again once a leader is elected",
             ),
         };
     };
     let client = AdminClient::of(&options.device);
-    let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a copy");
+    let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a clone");
     let reply: Result<Option<LeaderReply>, String> = client.query();
     match &reply {
         Ok(Some(reply)) => match reply.shares_disk {
-            Some(true) => about.good(format!("the leader at {addr} answers, and {device} shows its writes")),
-            Some(false) => about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), ""),
+            Some(true) => about.good(format!(
+                "the leader at {addr} responds, and {device} shows its writes"
+            )),
+            Some(false) => {
+                about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), "")
+            }
             None => about.warn(
-                format!("the client table is damaged, {unknown}"),
-                "`ostrakon dump` names the blocks. Check the device",
+                format!("the client table is corrupt, {unknown}"),
+                "`ostrakon dump` lists the affected blocks. Check the device",
             ),
         },
         Ok(None) if client.no_reply.get() == NoReplyReason::TableFull => about.warn_error(
-            format!("the leader at {addr} cannot be asked, because {}", NoReplyReason::TABLE_FULL),
+            format!(
+                "the leader at {addr} cannot be queried, because {}",
+                NoReplyReason::TABLE_FULL
+            ),
             "",
         ),
         Ok(None) => about.warn(
-            format!("the leader at {addr} does not answer, {unknown}"),
-            "If that voter runs, open its port for this host, and compare the disks of both hosts. If not, check \
-             again when a host leads",
+            format!("the leader at {addr} does not respond, {unknown}"),
+            "If that voter is running, open its port to this host, and check that both hosts use the same \
+             disk. If not, check again once a leader is elected",
         ),
-        Err(why) => about.warn(format!("the leader cannot be asked: {why}"), "Check again"),
+        Err(why) => about.warn(format!("the leader cannot be queried: {why}"), "Check again"),
     }
     if let Some(roster) = reply.ok().flatten().and_then(|reply| reply.roster) {
         examine_own_report(&roster, options.server_addr, findings);

@@ -22,11 +22,13 @@ pub(crate) fn hold_port_of(option: &str, addr: SocketAddr) -> Result<OwnedFd, Fa
              hosts can reach"
         )),
         ErrorKind::PermissionDenied => Cause::Host.because(format_args!(
-            "{option} {addr}: this user may not listen there ({error}); expected a port of 1024 or more"
+            "{option} {addr}: this user is not permitted to listen there ({error}); expected a port of 1024 \
+             or more"
         )),
         ErrorKind::AddrInUse => Cause::Unusable.because(format_args!(
-            "{option} {addr}: another program or another voter of this host has this port. End it, or choose \
-             another port. `ss -tanp` names the program. Only root can take a port below 1024"
+            "{option} {addr}: another program or another voter on this host already has this port open. \
+             Stop it, or choose another port. `ss -tanp` shows the program. Only root can bind a port below \
+             1024"
         )),
         _ => Cause::Host.because(format_args!("{option} {addr}: cannot listen there: {error}")),
     })

@@ -10,7 +10,7 @@ use super::{Findings, Options, Topic};
 use crate::fence::{HostStatus, Means, Power};
 
 const CORRECT_MAP: &str =
-    "Give the right address, password and plug in a fence map (--fence-map), on all hosts";
+    "Set the correct address, password and plug in a fence map (--fence-map), on all hosts";
 
 /// Queries the status of this host, and of each host in the fence map.
 pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findings) {
@@ -23,7 +23,7 @@ pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findin
     let needs_agent = options.lease().is_none();
     let own = chain.status_of(config.volume, &config.own, config.time_max);
     if let Some(line) = config.missing_line() {
-        let text = "--fence-map lacks this host, so other hosts cannot fence it";
+        let text = "--fence-map has no entry for this host, so other hosts cannot fence it";
         add_problem(
             &mut about,
             needs_agent && own.is_empty(),
@@ -49,8 +49,8 @@ pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findin
         add_problem(
             &mut about,
             needs_agent && has_lines,
-            "--fence-map names no other host",
-            "Give each host a line: its address, and then its plug= or ip=",
+            "--fence-map lists no other host",
+            "Add a line for each host: its address, followed by its plug= or ip=",
         );
     }
     for statuses in others.values() {
@@ -107,25 +107,25 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
         .all(|status| matches!(status.power, Power::Failed(_)));
     for HostStatus { host, agent, power } in statuses {
         match power {
-            Power::On => about.good(format!("{agent} says that {host} is on")),
+            Power::On => about.good(format!("{agent} reports that {host} is on")),
             Power::NoStatus => about.good(format!(
-                "{agent} has no status for {host}, so only a drill tests it"
+                "{agent} cannot report the power status of {host}, so only a drill can test it"
             )),
             // This agent would falsely confirm a fence, even if the others work.
             Power::Off if known == Known::Running => {
                 about.no_failover(
-                    format!("{agent} says that {host} is off, but it runs"),
+                    format!("{agent} reports that {host} is off, but it is running"),
                     CORRECT_MAP,
                 );
             }
             Power::Off => about.warn(
-                format!("{agent} says that {host} is off"),
-                "If that host runs, correct its plug in the fence map, on all hosts",
+                format!("{agent} reports that {host} is off"),
+                "If that host is running, correct its plug in the fence map, on all hosts",
             ),
             Power::Failed(why) => add_problem(
                 about,
                 needs_agent && all_fail,
-                &format!("no status of {host}: {why}"),
+                &format!("cannot get the power status of {host}: {why}"),
                 CORRECT_MAP,
             ),
         }

@@ -116,8 +116,9 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
         // A witness that is newer than the last pairing cannot confirm a replica.
         (Label::Witness(id), Some(head)) if head.witness != id => by_replica(head),
         (Label::Witness(_), _) if are_both_out_of_date(&view) => format!(
-            "The witness shows no up-to-date replica, as after a restore or a disk failure. Start both voters, and \
-             read their logs. If the newest data is permanently lost, stop both, and choose one replica{}",
+            "The witness shows no up-to-date replica, as after a restore or a disk failure. Start both \
+             voters, and read their logs. If the newest data is permanently lost, stop both, and choose one \
+             replica to keep. Writes that only the other one has are then lost{}",
             split_brain::choices(volume.device().path(), &view, &local)
         ),
         (Label::Witness(_), _) => match local[..] {
@@ -193,7 +194,7 @@ fn by_witness(view: &WitnessView) -> String {
         .flatten()
         .all(|card| card.newest == Default::default())
     {
-        "Start the voter of the host that has the first replica".to_owned()
+        "Start the voter on the host where the first replica was created".to_owned()
     } else {
         format!(
             "The host that had the up-to-date replica cannot use it: see its log. If that replica is \

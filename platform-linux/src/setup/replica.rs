@@ -51,17 +51,21 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
     {
         about.refuse(
             Cause::Host,
-            format!("--copy {path}: there is no such device, and no directory for such a file"),
+            format!("--copy {path}: no such device, and no directory in which to create a replica file"),
             "Mount its filesystem, or create the directory",
         );
     } else if is_new && is_only_current {
         about.refuse(
             Cause::Unusable,
-            format!("seat {seat} has the only up-to-date replica, but {path} is {}", content.description()),
             format!(
-                "Correct --copy, or mount its filesystem. If its disk is now in the other host, use --seat {seat} there \
-                 and --seat {} here. If it is permanently lost, stop the other host's voter, and run \
-                 `mirror promote --accept-loss` there. Writes that only this replica had are then gone",
+                "seat {seat} has the only up-to-date replica, but {path} is {}",
+                content.description()
+            ),
+            format!(
+                "Correct --copy, or mount its filesystem. If its disk is now in the other host, use --seat \
+                 {seat} there and --seat {} here. If it is permanently lost, stop the other host's voter, \
+                 and run `mirror promote --accept-loss` there, with that host's configuration name or \
+                 paths. Writes that only this replica had are then lost",
                 other(seat)
             ),
         );

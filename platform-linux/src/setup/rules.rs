@@ -16,7 +16,7 @@ use crate::program::service::{Address, Launch, Ready, Service};
 /// The shortest share of --fence-timeout-ms that an agent may have.
 const AGENT_TIME_MIN: Duration = Duration::from_millis(100);
 
-const WATCHDOG_OR_AGENT: &str = "Give --watchdog too, or a fence agent without a lease";
+const WATCHDOG_OR_AGENT: &str = "Add --watchdog, or use a fence agent without a lease";
 
 pub(super) fn apply(options: &Options, findings: &mut Findings) {
     let mut rules = Rules {
@@ -34,7 +34,7 @@ pub(super) fn apply(options: &Options, findings: &mut Findings) {
     rules.voter();
     rules.lease();
     if rules.all_hold {
-        findings.about(Topic::Options).good("the options fit together");
+        findings.about(Topic::Options).good("the options are consistent");
     }
 }
 
@@ -59,19 +59,20 @@ impl Rules<'_> {
         let has_filesystem = !parts.filesystems.is_empty();
         self.refuse_if(
             parts.launch != Launch::Exec && parts.health.ready == Ready::Notify,
-            "--ready notify: an agent or unit is ready when its start has ended",
-            "Leave it out",
+            "--ready notify does not apply to an OCF agent or systemd unit, which is ready once its start \
+             action completes",
+            "Remove this option",
         );
         self.refuse_if(
             parts.launch != Launch::Exec && service.user.is_some(),
-            "--user: an agent or unit chooses its own user",
-            "Leave it out",
+            "--user does not apply to an OCF agent or systemd unit, which sets its own user",
+            "Remove this option",
         );
         self.refuse_if(
             parts.launch.is_open_agent() && has_filesystem,
-            "--filesystem with --ocf: a daemon of the host, such as docker, would not see the filesystem, \
-             and would write to the local disk",
-            "If the agent starts its processes itself, write contained = true in [program], or give \
+            "--filesystem with --ocf: a host daemon, such as docker, would not see the filesystem, and \
+             would write to the local disk",
+            "If the agent starts its processes itself, set contained = true in [program], or use \
              --ocf-contained. Otherwise mount with on-elected and on-deposed",
         );
         if let Some(client) = daemon_client(&service.command) {
@@ -81,7 +82,7 @@ impl Rules<'_> {
                     "--filesystem with {client}: its daemon would not see the filesystem, and would write \
                      to the local disk"
                 ),
-                "Start it in a systemd unit, and give --unit. See docs/services.md#containers",
+                "Start it in a systemd unit, and use --unit. See docs/services.md#containers",
             );
         }
     }
@@ -91,25 +92,25 @@ impl Rules<'_> {
         let options = self.options;
         self.refuse_if(
             !options.is_voter(),
-            "run needs --server-addr and --fence, because PROGRAM runs only on the host that leads, and \
-             only a voter can lead",
-            "With a service file, server-addr belongs in NAME.host.toml",
+            "run needs --server-addr and --fence, because PROGRAM runs only on the leader, and only a voter \
+             can lead",
+            "With a service file, set server-addr in NAME.host.toml",
         );
         self.refuse_if(
             options.is_scsi() && service.launch != Launch::Exec,
-            "--unit or --ocf with --fence scsi: what they start could outlive ostrakon, and write when \
-             this host registers again",
-            "Give PROGRAM instead, or --fence agent:PROGRAM",
+            "--unit or --ocf with --fence scsi: their processes could outlive ostrakon, and write when this \
+             host registers its reservation key again",
+            "Specify PROGRAM instead, or --fence agent:PROGRAM",
         );
         self.refuse_if(
             options.is_scsi() && options.disks() == Disks::All,
-            "--fence scsi without data disks: a reservation protects only the disks that are named",
-            "Name all shared disks of the service with --filesystem or --disk, or give `--disk none`",
+            "--fence scsi without data disks: a reservation protects only the configured disks",
+            "List all shared disks of the service with --filesystem or --disk, or use `--disk none`",
         );
         self.refuse_if(
             options.is_lease_alone() && !service.filesystems.is_empty(),
             "--filesystem with --fence lease and no --watchdog: the kernel could write to the filesystem \
-             after the lease",
+             after the lease expires",
             WATCHDOG_OR_AGENT,
         );
         self.refuse_if(
@@ -126,8 +127,8 @@ impl Rules<'_> {
         let hooks = [&options.on_elected, &options.on_deposed, &options.on_connected];
         self.refuse_if(
             options.lacks_fence && (options.service.is_some() || hooks.iter().any(|hook| hook.is_some())),
-            "a voter without a fence runs no program, service or hook: an earlier leader may still run beside it, \
-             which only the store can bear",
+            "a voter without fencing cannot run a program, service or hook: a former leader may still be \
+             running, which is safe only for the store",
             "Use `ostrakon mount` or `ostrakon etcd` without hooks. A service needs a volume of its own, with --fence",
         );
         self.refuse_if(
@@ -135,16 +136,16 @@ impl Rules<'_> {
                 && (!options.fences.is_empty()
                     || options.fence_param.is_some()
                     || options.named_disks.is_some()),
-            "--fence, --fence-param and --disk are not for a volume with seats, where nobody is fenced",
-            "Give either these or --seat",
+            "--fence, --fence-param and --disk do not apply to a volume with seats, which uses no fencing",
+            "Use either these options or --seat",
         );
         let is_usable = |addr: SocketAddr| {
             addr.port() > 0 && !addr.ip().is_unspecified() && Some(addr) != options.server_addr
         };
         self.refuse_if(
             options.replica.is_some() && !options.replica_addr().is_some_and(is_usable),
-            "the other replica needs an address and a port of its own to reach this one",
-            "Give --copy-addr with an address of this host, and another port than that of --server-addr",
+            "the replication link needs an address that the other host can reach, and a port of its own",
+            "Set --copy-addr to an address of this host, with a different port from --server-addr",
         );
         // A link-local address needs an interface index, which differs on the other host.
         let is_link_local =
@@ -152,7 +153,7 @@ impl Rules<'_> {
         self.refuse_if(
             options.replica_addr().is_some_and(is_link_local),
             "the other replica cannot reach this one at a link-local address",
-            "Give --copy-addr with another address of this host, such as one from fd00::/8",
+            "Set --copy-addr to another address of this host, such as one from fd00::/8",
         );
     }
 
@@ -163,24 +164,24 @@ impl Rules<'_> {
         }
         self.refuse_if(
             options.fences.len() > 1,
-            "--fence scsi stands alone: it cannot be combined with another --fence",
-            "Leave out the others",
+            "--fence scsi cannot be combined with another --fence",
+            "Remove the other --fence options",
         );
         self.refuse_if(
             options.on_elected.is_some(),
-            "--fence scsi ends nothing that --on-elected has started on the old host",
-            "Give --fence agent:PROGRAM instead, or leave out --on-elected",
+            "--fence scsi does not stop processes that --on-elected started on the fenced host",
+            "Use --fence agent:PROGRAM instead, or omit --on-elected",
         );
         self.refuse_if(
             options.on_deposed.is_some() && options.disks() != Disks::All,
-            "--on-deposed with --fence scsi and data disks: the command could outlive a barred mount, and \
-             write when this host registers again",
-            "Leave out --on-deposed, or give --fence agent:PROGRAM instead",
+            "--on-deposed with --fence scsi and data disks: the command could outlive a fenced node, and \
+             write when this host registers its reservation key again",
+            "Omit --on-deposed, or use --fence agent:PROGRAM instead",
         );
         self.refuse_if(
             options.fence_param.is_some(),
-            "--fence-param is for fence agents, and --fence scsi has none",
-            "Leave it out",
+            "--fence-param is for fence agents, and --fence scsi uses none",
+            "Remove this option",
         );
     }
 
@@ -188,13 +189,15 @@ impl Rules<'_> {
         let options = self.options;
         self.refuse_if(
             options.on_elected.is_some() && options.is_lease_alone(),
-            "--on-elected with --fence lease alone: nothing ends in time what the command has started",
-            "Give --watchdog too, or use `ostrakon run`",
+            "--on-elected with --fence lease alone: processes that the command starts could outlive the \
+             lease",
+            "Add --watchdog, or use `ostrakon run`",
         );
         self.refuse_if(
             options.on_elected.is_some() && options.on_deposed.is_none() && options.unit().is_none(),
-            "--on-elected alone: what the command starts would go on when another host leads",
-            "Give a command that ends it with --on-deposed, or `--on-deposed true` if it starts nothing",
+            "--on-elected without --on-deposed: whatever the command starts would keep running after a \
+             failover",
+            "Add an --on-deposed command that stops it, or `--on-deposed true` if it starts nothing",
         );
     }
 
@@ -204,15 +207,15 @@ impl Rules<'_> {
         let can_fence = !options.fences.is_empty() || options.fence_param.is_some();
         self.refuse_if(
             can_fence && !options.is_voter() && options.service.is_none(),
-            "--fence and --fence-param are for voters",
-            "Give --server-addr too, or leave them out for a plain client",
+            "--fence and --fence-param apply only to voters",
+            "Add --server-addr, or omit them for a plain client",
         );
         self.refuse_if(
             options.is_voter() && options.fences.is_empty() && !options.lacks_fence,
-            "a voter needs --fence, which says how earlier leaders are kept from writing",
-            "Give --fence agent:PROGRAM for a fence agent, --fence scsi for a disk with reservations, or \
-             --fence lease for hosts without either. `ostrakon mount --help` says what each covers. A \
-             volume from `format --no-fence` needs --seat instead. For a plain client, leave out --server-addr",
+            "a voter needs --fence, which selects how former leaders are prevented from writing",
+            "Use --fence agent:PROGRAM for a fence agent, --fence scsi for a disk with reservations, or \
+             --fence lease for hosts without either. `ostrakon mount --help` explains what each covers. A \
+             volume from `format --no-fence` needs --seat instead. For a plain client, omit --server-addr",
         );
         if let Some(addr) = options.server_addr {
             self.refuse_if(
@@ -226,13 +229,13 @@ impl Rules<'_> {
         }
         self.refuse_if(
             AGENT_TIME_MIN.times(agents) > options.fence_time(),
-            "--fence-timeout-ms is too short for so many agents: expected at least 100 for each",
-            "Raise it, or leave it out",
+            "--fence-timeout-ms is too short for this many agents: expected at least 100 ms per agent",
+            "Raise it, or omit it to use the default",
         );
         self.refuse_if(
             options.fence_map.is_some() && agents == 0,
-            "--fence-map is for fence agents",
-            "Give --fence agent:PROGRAM or script:PROGRAM too",
+            "--fence-map applies only to fence agents",
+            "Add --fence agent:PROGRAM or script:PROGRAM",
         );
     }
 
@@ -240,15 +243,16 @@ impl Rules<'_> {
         let options = self.options;
         self.refuse_if(
             options.watchdog.is_some() && options.lease().is_none(),
-            "--watchdog guards a lease",
-            "Give --fence lease too, or leave out --watchdog",
+            "--watchdog works only with lease fencing",
+            "Add --fence lease, or omit --watchdog",
         );
         if let (Some(service), Some(lease)) = (&options.service, options.lease()) {
             let takeover_delay = clock::std_duration(lease + options.io_timeout);
             self.refuse_if(
                 !service.parts.addresses.is_empty() && takeover_delay < Address::LINGERS,
                 format_args!(
-                    "--address: two hosts could have it at once, because it expires only after {:?}",
+                    "--address: two hosts could hold the floating IP at once, because it takes {:?} to \
+                     expire on a failed host",
                     Address::LINGERS
                 ),
                 "Make --lease-ms plus --io-timeout-ms at least that long",

@@ -31,10 +31,11 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
             return about.refuse(
                 Cause::Options,
                 format!(
-                    "{device} was formatted with --no-fence. An earlier leader may still run there, which only the \
-                     store can bear. So its voters take no --fence, and run no program, service or hook"
+                    "{device} was formatted with --no-fence. A former leader may keep running on such a \
+                     volume, which is safe only for the store, so its voters cannot use --fence or run a \
+                     program, service or hook"
                 ),
-                "Give --seat 1 or --seat 2 in place of --fence. A service needs a volume of its own",
+                "Use --seat 1 or --seat 2 instead of --fence. A service needs a volume of its own",
             );
         }
         (false, true) => {
@@ -43,25 +44,25 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 format!(
                     "--seat is for a volume without a fence, but {device} was formatted without --no-fence"
                 ),
-                "Give --fence in place of --seat, or move the keys to a new volume: see docs/backup.md",
+                "Use --fence instead of --seat, or move the keys to a new volume: see docs/backup.md",
             );
         }
         _ => {}
     }
     let Some((seat, holder)) = options.seat() else {
-        const ONLY_VOTES: &str = "this voter has no seat, so it votes and never leads";
+        const ONLY_VOTES: &str = "this voter has no seat, so it can vote but cannot become leader";
         match Seats::owners(volume) {
             Ok(None) => {}
             Ok(Some(owners)) if !owners.contains(&SeatOwner::Nobody) => about.good(ONLY_VOTES),
             Ok(Some([SeatOwner::Host(_), _])) => {
-                about.warn(ONLY_VOTES, "Give --seat 2, unless another host will have it")
+                about.warn(ONLY_VOTES, "Use --seat 2, unless another host will use it")
             }
             Ok(Some([_, SeatOwner::Host(_)])) => {
-                about.warn(ONLY_VOTES, "Give --seat 1, unless another host will have it")
+                about.warn(ONLY_VOTES, "Use --seat 1, unless another host will use it")
             }
             _ => about.warn(
                 ONLY_VOTES,
-                "Give --seat 1 or --seat 2, unless two other hosts will have them",
+                "Use --seat 1 or --seat 2, unless two other hosts will use them",
             ),
         }
         return;
@@ -82,7 +83,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 seat_command(options, seat, holder)
             ),
         ),
-        Ok(None) => about.good(format!("seat {seat} is that of this host, or is free")),
+        Ok(None) => about.good(format!("seat {seat} belongs to this host, or is free")),
         Ok(Some((why, remedy))) => about.refuse(Cause::Unusable, why, remedy),
         Err(error) => about.refuse_error(
             Cause::NoVolume,
@@ -122,14 +123,14 @@ fn refusal(
     let (own, index) = (SeatOwner::Host(holder), seat.index() as usize);
     let other = SeatNumber::ALL[1 - index];
     let hand_over = format!(
-        "switch the old host off, and run `{}` here",
+        "power off the old host, and run `{}` here",
         seat_command(options, seat, holder)
     );
     match (owners[index], owners[1 - index]) {
         (owner, _) if owner.name_of(holder).is_some() => None,
         (_, owner) if owner.name_of(holder).is_some() => Some((
-            format!("--seat {seat}: this host has seat {other} already"),
-            format!("Give --seat {other}"),
+            format!("--seat {seat}: this host already has seat {other}"),
+            format!("Use --seat {other}"),
         )),
         (SeatOwner::Nobody, _) => None,
         (SeatOwner::Host(recorded), _) if recorded.addr == holder.addr && holder.host == HostId(0) => Some((
@@ -143,12 +144,12 @@ fn refusal(
         )),
         (owner, SeatOwner::Nobody) => Some((
             format!("--seat {seat}: this seat belongs to {owner}, but this host is {own}"),
-            format!("Give --seat {other}, which is free. To replace a host instead, {hand_over}"),
+            format!("Use --seat {other}, which is free. To replace a host instead, {hand_over}"),
         )),
         (owner, _) => Some((
             format!("--seat {seat}: this seat belongs to {owner}, but this host is {own}"),
             format!(
-                "For a voter that never leads, leave out --seat. To replace a host or its address, {hand_over}"
+                "For a voter that never leads, omit --seat. To replace a host or its address, {hand_over}"
             ),
         )),
     }

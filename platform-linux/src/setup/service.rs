@@ -48,14 +48,16 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
         );
         let mut about = findings.about(Topic::Filesystem);
         if volume.is_some() && device.canonicalize().ok() == volume {
-            let text = format!("{option}: this is ostrakon's own device");
+            let text = format!("{option}: this is the device of the ostrakon volume");
             about.refuse(Cause::Options, text, "Use another disk or partition for the data");
         } else if options.on_elected.is_some() && !device.exists() {
             // The hook may activate a volume group.
-            about.good(format!("{option}: the device is left to --on-elected"));
+            about.good(format!(
+                "{option}: the device does not exist yet; --on-elected is expected to activate it"
+            ));
         } else if !has_leftovers {
             match filesystem.check_device() {
-                Ok(()) => about.good(format!("{option}: the device is there, and not mounted")),
+                Ok(()) => about.good(format!("{option}: the device exists, and is not mounted")),
                 Err(why) => {
                     about.refuse_error(Cause::Host, format!("{option}: {why}"), super::device::FIND_DISK)
                 }
@@ -63,12 +65,12 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
         }
         let (mut about, directory) = (findings.about(Topic::MountPoint), &filesystem.directory);
         match filesystem.check_directory(&all[..index]) {
-            Ok(()) => about.good(format!("{directory} can take the mount")),
+            Ok(()) => about.good(format!("the mount point {directory} exists")),
             Err(_) => about.refuse(
                 Cause::Host,
-                format!("{option}: {directory} is no folder"),
+                format!("{option}: {directory} is not a directory"),
                 format!(
-                    "Make it on every host: `{}`",
+                    "Create it on every host: `{}`",
                     shell_line(&["mkdir", "-p", directory])
                 ),
             ),
@@ -84,7 +86,7 @@ fn addresses(service: &Service, findings: &mut Findings) {
             Err(why) => about.refuse_error(
                 Cause::Host,
                 format!("--address {address}: {why}"),
-                "Compare the address and its interface with `ip address`",
+                "Check the address and its interface against `ip address`",
             ),
         }
     }
@@ -93,11 +95,14 @@ fn addresses(service: &Service, findings: &mut Findings) {
 fn user(name: &str, findings: &mut Findings) -> Option<User> {
     let (mut about, found) = (findings.about(Topic::User), User::find(name));
     match &found {
-        Ok(_) => about.good(format!("--user {name}: this host has the user")),
+        Ok(_) => about.good(format!("--user {name}: the user exists on this host")),
         Err(why) => about.refuse_error(
             Cause::Host,
             format!("--user {name}: {why}"),
-            format!("Make `{}` work", shell_line(&["getent", "passwd", name])),
+            format!(
+                "Make sure that `{}` succeeds",
+                shell_line(&["getent", "passwd", name])
+            ),
         ),
     }
     found.ok()
@@ -106,11 +111,14 @@ fn user(name: &str, findings: &mut Findings) -> Option<User> {
 fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User> {
     let (mut about, found) = (findings.about(Topic::User), User::with_group(user, name));
     match &found {
-        Ok(_) => about.good(format!("--group {name}: this host has the group")),
+        Ok(_) => about.good(format!("--group {name}: the group exists on this host")),
         Err(why) => about.refuse_error(
             Cause::Host,
             format!("--group {name}: {why}"),
-            format!("Make `{}` work", shell_line(&["getent", "group", name])),
+            format!(
+                "Make sure that `{}` succeeds",
+                shell_line(&["getent", "group", name])
+            ),
         ),
     }
     found.ok()
@@ -128,7 +136,9 @@ fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, fin
                 .iter()
                 .any(|shared| program.starts_with(&shared.directory))
             {
-                about.good(format!("{name} is left to the shared filesystem"));
+                about.good(format!(
+                    "{name} was not checked, because it is on the shared filesystem"
+                ));
             } else if let Some(path) = find_program(program) {
                 about.good(format!("{} is executable", path.display()));
             } else {
@@ -136,7 +146,7 @@ fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, fin
                 about.refuse(
                     Cause::Host,
                     text,
-                    "Install it on every host, or give its whole path",
+                    "Install it on every host, or specify its absolute path",
                 );
             }
         }
@@ -145,7 +155,7 @@ fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, fin
             None => about.refuse(
                 Cause::Host,
                 format!("--ocf: there is no agent {}", ocf.path().display()),
-                "The package resource-agents has the usual ones",
+                "Install the package resource-agents, which provides the common agents",
             ),
         },
         Launch::Unit(name) => unit::examine(options, name, has_leftovers, findings),
@@ -164,15 +174,15 @@ pub(super) fn has_namespaces(options: &Options, service: &Service, findings: &mu
 }
 
 pub(crate) fn report_namespaces(options: &Options, granted: &std::io::Result<bool>, findings: &mut Findings) {
-    const LACK: &str = "this user may not make namespaces";
+    const LACK: &str = "this user is not permitted to create namespaces";
     const AS_ROOT: &str = "Run ostrakon as root, and PROGRAM with --user";
     let mut about = findings.about(Topic::Namespaces);
     match granted {
         Ok(true) => about.good("the program gets its own namespaces"),
         Err(error) => about.refuse(
             Cause::Host,
-            format!("cannot make namespaces for PROGRAM: {error}"),
-            "Raise the limit of tasks, or free memory",
+            format!("cannot create namespaces for PROGRAM: {error}"),
+            "Raise the task limit, or free memory",
         ),
         Ok(false) if !options.filesystems().is_empty() => about.refuse(
             Cause::Host,
@@ -181,13 +191,13 @@ pub(crate) fn report_namespaces(options: &Options, granted: &std::io::Result<boo
         ),
         Ok(false) if options.is_scsi() => about.refuse(
             Cause::Host,
-            format!("--fence scsi: {LACK}, so processes of PROGRAM could outlive a barred mount"),
+            format!("--fence scsi: {LACK}, so processes of PROGRAM could outlive a fenced node"),
             AS_ROOT,
         ),
         Ok(false) if options.is_lease_alone() && !options.is_on_image() => about.refuse(
             Cause::Host,
             format!("--fence lease: {LACK}, so processes of PROGRAM could outlive the lease"),
-            format!("{AS_ROOT}, or give a fence agent without a lease"),
+            format!("{AS_ROOT}, or use a fence agent without a lease"),
         ),
         Ok(false) => {}
     }

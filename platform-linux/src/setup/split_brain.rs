@@ -46,8 +46,9 @@ impl<'a> LocalReplica<'a> {
 /// How to end split brain. `witness` is the device that was named.
 pub(super) fn advice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>]) -> String {
     format!(
-        "To end the split brain, stop both voters, the leader first, and choose one replica. The writes that only the \
-         other one has are lost. To export them, or to avoid the outage, see docs/two-copies.md#split-brain{}",
+        "To resolve the split brain, stop both voters, the leader first, and choose one replica to keep. \
+         Writes that only the other one has are then lost. To export them, or to avoid the outage, see \
+         docs/two-copies.md#split-brain{}",
         choices(witness, view, local)
     )
 }
@@ -59,7 +60,7 @@ pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<
         let seen: Option<&History> =
             (view.latest(seat)).or(local.iter().find_map(|it| it.histories.rival.as_ref()));
         let revision: String = (here.map(|it| it.revision).or(seen.map(|it| it.position.revision))).map_or(
-            "whose last revision `status` shows on its host".to_owned(),
+            "whose last revision is shown by `status` on its host".to_owned(),
             |it| format!("at revision {it}"),
         );
         let ip: Option<IpAddr> = view

@@ -36,7 +36,7 @@ impl TrialWrite {
     pub(super) fn examine(&self, options: &Options, findings: &mut Findings) {
         let (mut about, path) = (findings.about(Topic::Volume), options.device.display());
         if !options.device.exists() {
-            return about.no_failover(format!("{path} is gone"), FIND_DISK);
+            return about.no_failover(format!("{path} no longer exists"), FIND_DISK);
         }
         let (trial, own, limit) = (
             self.clone(),
@@ -47,7 +47,8 @@ impl TrialWrite {
         {
             about.no_failover(
                 format!("{path} cannot be written: {why}"),
-                "Repair the path to this disk, and let this host write to it. `dmesg` has the kernel's errors",
+                "Repair the path to this disk, and grant this host write access. Check `dmesg` for kernel \
+                 errors",
             );
         }
     }

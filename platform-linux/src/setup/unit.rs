@@ -28,11 +28,11 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
         Ok(shown) if shown.value("LoadState") == "loaded" => shown,
         Ok(_) => {
             return refuse(
-                "systemd has no such unit, or has masked it",
+                "systemd has no such unit, or it is masked",
                 "Install or unmask it on every host",
             );
         }
-        Err(why) => return refuse(&why, "On a host without systemd, give PROGRAM instead"),
+        Err(why) => return refuse(&why, "On a host without systemd, specify PROGRAM instead"),
     };
     let (is_enabled, quoted) = (
         shown.value("UnitFileState").starts_with("enabled"),
@@ -40,58 +40,67 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
     );
     if is_enabled {
         refuse(
-            "systemd starts this unit on every host",
+            "the unit is enabled, so systemd would start it on every host",
             &format!("Run `systemctl disable --now {quoted}`, and remove whatever else enables it"),
         );
     }
     examine_stop(&shown, &mut refuse);
     if !has_leftovers && !["inactive", "failed"].contains(&shown.value("ActiveState")) {
         refuse(
-            "it already runs on this host, so it could run on two hosts",
+            "it is already running on this host, so it could run on two hosts",
             &format!("Unless ostrakon has started it, run `systemctl stop {quoted}`"),
         );
     }
     let starters = units(&shown, &["TriggeredBy", "WantedBy", "RequiredBy", "UpheldBy"]);
     if !is_enabled && !starters.is_empty() {
         about.risk(
-            format!("--unit {unit}: {starters} can start it on a host that does not lead"),
+            format!("--unit {unit}: {starters} can start it on a host that is not the leader"),
             "Disable that socket, timer or unit, or remove its dependency",
         );
     }
-    about.otherwise(format!("{unit} is disabled, and its stop ends its processes"));
+    about.otherwise(format!(
+        "{unit} is disabled, and stopping it ends all its processes"
+    ));
 }
 
 fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {
     let of = |key| shown.value(key);
     if !of("Id").ends_with(".service") {
         refuse(
-            "expected a service. The stop of another kind of unit does not wait for the processes",
-            "Name the service that writes",
+            "expected a service unit. Stopping any other type of unit does not wait for processes to exit",
+            "Specify the service unit that writes to the shared disk",
         );
     }
     let parts = units(shown, &["ConsistsOf", "PropagatesStopTo"]);
     if !parts.is_empty() {
         refuse(
-            &format!("its stop does not wait for its parts ({parts}), so they could run on two hosts"),
-            "Name the part that writes",
+            &format!(
+                "stopping it does not wait for its dependent units ({parts}), so they could run on \
+                two hosts"
+            ),
+            "Specify the dependent unit that writes to the shared disk",
         );
     }
     if let mode @ ("process" | "none") = of("KillMode") {
         refuse(
-            &format!("with KillMode={mode}, processes outlive the stop, and could run on two hosts"),
+            &format!(
+                "with KillMode={mode}, processes keep running after the unit stops, and could run \
+                on two hosts"
+            ),
             "Set KillMode=mixed with `systemctl edit`",
         );
     }
     if of("Type") == "oneshot" && !of("ExecStop").is_empty() && of("ExecStopPost").is_empty() {
         refuse(
-            "systemd skips its ExecStop if the start fails or is interrupted, so its work could run on two hosts",
-            "Make that command an ExecStopPost",
+            "systemd skips its ExecStop if the start fails or is interrupted, so the service could run on \
+             two hosts",
+            "Move that command to ExecStopPost",
         );
     }
     if of("CollectMode") == "inactive-or-failed" {
         refuse(
-            "with CollectMode=inactive-or-failed, systemd forgets that a stop has failed",
-            "Remove it",
+            "with CollectMode=inactive-or-failed, systemd keeps no record of a failed stop",
+            "Remove that setting from the unit",
         );
     }
 }

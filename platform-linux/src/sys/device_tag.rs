@@ -47,7 +47,7 @@ pub(crate) fn resolve(name: &str) -> Result<String, String> {
         [] => Ok(link),
         [device] => Ok(device.to_owned()),
         ref all => Err(format!(
-            "{name} is on {}; expected one device. Name it by its path",
+            "{name} is on {}; expected one device. Specify it by path",
             all.join(" and ")
         )),
     }

@@ -226,7 +226,10 @@ pub(crate) fn as_user(command: &mut Command, uid: Uid, gid: Gid, groups: Vec<Gid
 
 /// The signal with this number, to be sent to another program.
 pub(crate) fn signal_for_others(number: i32) -> Signal {
-    assert!(matches!(number, 1..=31 | 34..=64), "{number} is no signal");
+    assert!(
+        matches!(number, 1..=31 | 34..=64),
+        "{number} is not a signal number"
+    );
     // SAFETY: the number is that of a signal. This process neither blocks nor handles it by this value,
     // so its C library is not disturbed.
     unsafe { Signal::from_raw_unchecked(number) }

@@ -160,7 +160,7 @@ fn repeat_if_interrupted(mut dump: impl FnMut() -> Result<Replies, Errno>) -> io
         }
     }
     Err(io::Error::other(
-        "the network of this host changes faster than it can be read",
+        "this host's network configuration kept changing while it was being read",
     ))
 }
 
@@ -276,7 +276,7 @@ mod tests {
             dump_of(&tries[..1])
                 .unwrap_err()
                 .to_string()
-                .contains("changes faster")
+                .contains("kept changing")
         );
     }
 

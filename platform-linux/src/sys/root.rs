@@ -119,8 +119,8 @@ impl Root {
             Some(status) if status.success() => Ok(CommandOutput(
                 String::from_utf8_lossy(&output.stdout).trim().to_owned(),
             )),
-            Some(_) => Err(format!("{name} fails: {}", output.message())),
-            None => Err(format!("{name} does not answer within {COMMAND_TIMEOUT:?}")),
+            Some(_) => Err(format!("{name} failed: {}", output.message())),
+            None => Err(format!("{name} did not finish within {COMMAND_TIMEOUT:?}")),
         }
     }
 }

@@ -72,7 +72,7 @@ impl Nic {
         // SAFETY: the buffer is static, and is not accessed until `next_received` reclaims it.
         match unsafe { self.raw.receive_begin(&mut self.incoming[index].0) } {
             Ok(token) => self.rx_in_flight[index] = Some(token),
-            Err(error) => warn!("net: the queue takes no frame to receive into: {error:?}"),
+            Err(error) => warn!("net: cannot queue a receive buffer: {error:?}"),
         }
     }
 
@@ -87,7 +87,7 @@ impl Nic {
                 Ok((header, length)) if header + length <= FRAME_BYTES => {
                     return Some((index, header..header + length));
                 }
-                other => warn!("net: a frame that cannot be: {other:?}"),
+                other => warn!("net: invalid frame: {other:?}"),
             }
             self.post_rx_buffer(index);
         }
@@ -123,7 +123,7 @@ impl Nic {
         // SAFETY: the buffer is static, and is not accessed until `reclaim_sent` reclaims it.
         match unsafe { self.raw.transmit_begin(&frame[..header + length]) } {
             Ok(token) => self.tx_in_flight[index] = Some((token, header + length)),
-            Err(error) => warn!("net: the queue takes no frame: {error:?}"),
+            Err(error) => warn!("net: cannot queue a frame: {error:?}"),
         }
     }
 }

@@ -28,36 +28,36 @@ pub(super) fn report_event(event: &Event, control: &mut Control) {
         }};
     }
     match event {
-        Event::Started => tell!(started(), "mounts the disk"),
+        Event::Started => tell!(started(), "joins the cluster"),
         Event::Connected { server, addr } => {
             let at: &dyn Display = addr.as_ref().map_or(&"itself", |addr| addr);
             tell!(
                 connected(server.term, server.rid, at),
-                "is connected to server {}.{} ({})"
+                "is connected to leader {}.{} ({})"
             );
         }
         Event::Disconnected { server } => {
-            tell!(disconnected(server.term, server.rid), "has lost server {}.{}")
+            tell!(disconnected(server.term, server.rid), "has lost leader {}.{}")
         }
         Event::PlainClient => tell!(plain_client(), "is a plain client: there are enough voters"),
-        Event::VoterAfterAll => tell!(voter(), "is a voter now: a place was free"),
+        Event::VoterAfterAll => tell!(voter(), "is now a voter"),
         Event::Asking { votes, needed } => tell!(
             asking(votes, needed),
-            "reaches no server, and has {} of {} votes to replace it"
+            "cannot reach a leader; votes: {}, needed: {}"
         ),
-        Event::Elected(ballot) => tell!(elected(ballot.term), "has won the votes for term {}"),
-        Event::Sealed(ballot) => tell!(sealed(ballot.term), "is on the disk as the winner of term {}"),
+        Event::Elected(ballot) => tell!(elected(ballot.term), "is elected for term {}"),
+        Event::Sealed(ballot) => tell!(sealed(ballot.term), "has recorded term {} on disk"),
         Event::GaveUp { ballot, why } => tell!(
             gave_up(ballot.term, Debug(why)),
             "gives up its candidacy for term {}: {}"
         ),
         Event::Fencing { victim, attempt } => tell!(
             fencing(victim.term, victim.rid, attempt),
-            "asks for the fence of {}.{}, attempt {}"
+            "is fencing {}.{}, attempt {}"
         ),
         Event::Silenced { victim, how } => tell!(
             silenced(victim.term, victim.rid, Debug(how)),
-            "knows that {}.{} writes no more: {}"
+            "knows that {}.{} can no longer write: {}"
         ),
         Event::FenceFailed { victim, attempt } => tell!(
             fence_failed(victim.term, victim.rid, attempt),
@@ -68,7 +68,7 @@ pub(super) fn report_event(event: &Event, control: &mut Control) {
             "serves as the leader of term {} at {}"
         ),
         Event::Recovered { clients } => {
-            tell!(recovered(clients), "waits for no earlier client; {} are mounted")
+            tell!(recovered(clients), "has finished recovery with {} clients")
         }
         Event::Superseded { ballot, by } => tell!(
             superseded(ballot.term, by.term, by.rid),
@@ -76,14 +76,14 @@ pub(super) fn report_event(event: &Event, control: &mut Control) {
         ),
         Event::StoppedServing { ballot, clean } => tell!(
             stopped_serving(ballot.term, clean),
-            "serves term {} no more; the stop is on the disk: {}"
+            "stops serving term {}; clean stop: {}"
         ),
         Event::ClientEvicted(rid) => tell!(client_evicted(rid), "evicts {}, which was fenced or is missing"),
-        Event::Evicted => tell!(evicted(), "was evicted while it did not answer"),
-        Event::Unmounting => tell!(unmounting(), "begins to leave"),
+        Event::Evicted => tell!(evicted(), "was evicted while unresponsive"),
+        Event::Unmounting => tell!(unmounting(), "is shutting down"),
         Event::WaitingForQuorum { votes, needed } => tell!(
             waiting_for_quorum(votes, needed),
-            "needs a server to leave, and has {} of {} votes"
+            "needs a leader to shut down, and has {} of {} votes"
         ),
         Event::Unmounted(how) => tell!(unmounted(Debug(how)), "has left: {}"),
         Event::Fault(fault) => {

@@ -97,7 +97,7 @@ pub(crate) fn run(
     let mount = mount.map_err(report)?;
     let (control, rid) = (&mut kit.board().control, mount.rid());
     control.write_line(format_args!("hello {rid} {}", settings.name));
-    info!("mount {}", rid);
+    info!("node {}", rid);
     loop {
         let outcome = kit.turn_mount(mount);
         let host = kit.board();
@@ -115,7 +115,7 @@ impl Host {
     /// Reports and returns the exit code. If the node should rejoin, resets the machine instead.
     fn end(&mut self, outcome: Result<Unmounted, Exit>) -> Exit {
         let Some(exit) = outcome.map_or_else(Some, Exit::after) else {
-            info!("begins anew");
+            info!("restarting");
             self.control.drain(DRAIN_ATTEMPTS);
             reset();
         };
@@ -123,11 +123,7 @@ impl Host {
         self.control
             .write_line(format_args!("event exit {exit:?} {stack}"));
         self.control.drain(DRAIN_ATTEMPTS);
-        info!(
-            "ends: {}; {} bytes of stack were used at most",
-            Debug(&exit),
-            stack
-        );
+        info!("exiting: {}; peak stack use: {} bytes", Debug(&exit), stack);
         exit
     }
 }
@@ -178,9 +174,9 @@ impl Board for Host {
                 Command::Failed(victim) => (victim, FenceOutcome::Failed),
                 Command::Unmount => return Some(KitOrder::Unmount),
                 Command::Force => return Some(KitOrder::Force),
-                Command::Panic => panic!("ordered on the control line"),
+                Command::Panic => panic!("requested on the control line"),
                 Command::Hang => {
-                    warning!("stands still: ordered on the control line");
+                    warning!("hanging, as requested on the control line");
                     loop {
                         interrupts::halt_forever();
                     }

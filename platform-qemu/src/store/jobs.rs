@@ -239,7 +239,7 @@ impl Reports {
         // Only an error message can overflow, and truncating it is acceptable.
         let _ = write!(report, "{verb} {} {rest}", Printable(key));
         if let Err(report) = self.0.push_back(report) {
-            warning!("store: no room to report: {}", report);
+            warning!("store: report dropped, queue full: {}", report);
         }
     }
 

@@ -94,7 +94,7 @@ pub(crate) fn poll(
 ) -> bool {
     while let Some(notice) = service.backend.poll_notice() {
         match notice {
-            Notice::Recovered { revision, .. } => info!("store: serves from revision {}", revision),
+            Notice::Recovered { revision, .. } => info!("store: serving from revision {}", revision),
             problem => warning!("store: {}", Debug(&problem)),
         }
     }

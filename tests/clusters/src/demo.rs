@@ -6,24 +6,24 @@ use ostrakon_harness::failure::Result;
 
 use super::story::{Fault, Machine, Story};
 
-/// Shows a cluster of real processes on one image file below the target folder.
+/// Shows a cluster of real processes on one image file in the target directory.
 ///
-/// Three voters and two plain clients mount the image, and elect a server. The server is killed,
+/// Three voters and two non-voting clients share the image, and elect a leader. The leader is killed,
 /// and later its successor is frozen. Then one voter leaves, and after it all the others. `ostrakon
 /// status` and `ostrakon dump` verify each step on the device. After the build this takes less than
-/// half a minute. The exit code is 0 only if every step held.
+/// half a minute. The exit code is 0 only if every step passed.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Show something else: two hosts serve an etcd client, and each leader in turn fails
+    /// Run the etcd demo: two hosts serve an etcd client, and each leader in turn fails
     #[arg(long)]
     pub(crate) etcd: bool,
-    /// Show something else: the store has two copies, and each host in turn loses its disk
+    /// Run the replication demo: the store has two replicas, and each host in turn loses its disk
     #[arg(long, conflicts_with = "etcd")]
     pub(crate) copies: bool,
-    /// Keep the folder with the image and the stderr of each mount
+    /// Keep the directory with the image and each node's stderr
     #[arg(long)]
     keep: bool,
-    /// Print every event of every mount at the end
+    /// Print every event of every node at the end
     #[arg(long)]
     verbose: bool,
 }
@@ -31,13 +31,13 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn begin(&self, cluster: &mut Cluster) {
         if self.keep {
-            println!("Everything is kept in {}", cluster.keep_folder().display());
+            println!("Files are kept in {}", cluster.keep_folder().display());
         }
     }
 
     pub(crate) fn end(&self, cluster: &Cluster) {
         if self.verbose {
-            println!("\nEvery event:\n{}", cluster.tail(usize::MAX));
+            println!("\nAll events:\n{}", cluster.tail(usize::MAX));
         }
     }
 }
@@ -65,10 +65,10 @@ fn play(story: &mut Story) -> Result<()> {
         story.add(name, Machine::Linux, votes)?;
     }
     story.elect(
-        "First election: three voters on a fresh volume, two votes elect",
+        "First election: three voters on a new volume, with a quorum of two",
         0..3,
     )?;
-    story.elect("Two plain clients mount: they only need a server", 3..5)?;
+    story.elect("Two non-voting clients join and connect to the leader", 3..5)?;
     let killed = story.fail_over(Fault::Kill, true)?;
     story.comes_back(&killed)?;
     let frozen = story.fail_over(Fault::Freeze, true)?;

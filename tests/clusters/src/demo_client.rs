@@ -49,7 +49,8 @@ impl Client {
 
     pub(crate) fn sum_up(&self) {
         println!(
-            "\nNo request failed. Each of the {} puts happened once, and its watch reported it. {:.1} s in all.",
+            "\nNo request failed. Each of the {} puts was applied once, and its watch reported it. Total \
+             time: {:.1} s.",
             self.puts,
             self.started.elapsed().as_secs_f32()
         );
@@ -123,8 +124,8 @@ fn call(addr: SocketAddr, path: &str, request: &Value) -> Result<Answers> {
 impl Answers {
     fn line(&mut self) -> Result<String> {
         let line = self.0.next();
-        line.ok_or_else(|| Failure::new("the front has closed the connection"))?
-            .during("reading from the front")
+        line.ok_or_else(|| Failure::new("the gateway has closed the connection"))?
+            .during("reading from the gateway")
     }
 
     fn next(&mut self) -> Result<Value> {

@@ -20,7 +20,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 fn play(hosts: &mut Mirrored, client: &mut Client) -> Result<()> {
-    println!("\n1. Two hosts run `ostrakon etcd`. Each has a copy of the store, and both reach a witness");
+    println!("\n1. Two hosts run `ostrakon etcd`. Each has a replica of the store, and both reach a witness");
     hosts.create("64M")?;
     narrate(hosts, client, Mark::START)?;
     for (number, [before, after]) in (2..).zip(ACTS) {
@@ -29,13 +29,13 @@ fn play(hosts: &mut Mirrored, client: &mut Client) -> Result<()> {
         let mut watch = client.watch(1 - leader, hosts.addr(1 - leader))?;
         client.put(&hosts.cluster, before, &mut watch)?;
         client.say(&format!(
-            "host{leader}, the leader, is killed, and its copy is deleted"
+            "host{leader}, the leader, is killed, and its replica is deleted"
         ));
         hosts.kill(leader)?;
         hosts.delete(leader, Device::Copy)?;
         client.put(&hosts.cluster, after, &mut watch)?;
         client.say(&format!(
-            "host{leader} starts again with the same command, and no file"
+            "host{leader} restarts with the same command, without a replica"
         ));
         let mark = hosts.cluster.log().mark();
         hosts.boot(leader)?;
@@ -57,7 +57,7 @@ fn narrate(hosts: &Mirrored, client: &Client, from: Mark) -> Result<()> {
         match (copies["swept_percent"].as_u64(), copies["count"].as_u64()) {
             (Some(percent), _) => client.say_at(
                 record.seen,
-                &format!("host{leader} fills the other copy: {percent}%"),
+                &format!("host{leader} resyncs the other replica: {percent}%"),
             ),
             (_, Some(2)) => client.say_at(record.seen, "both replicas are in sync"),
             _ => {}

@@ -26,8 +26,8 @@ enum Command {
     Faults(faults::Options),
     RunQemu(run_qemu::Options),
     /// Plays the script of run-qemu with the RISC-V board of platform-qemu/firmware and two Linux
-    /// mounts. Then plays the scripts of `run-qemu --pair` and `run-qemu --serial`. For other
-    /// mixtures, use `run-qemu --firmware N`.
+    /// nodes. Then plays the scripts of `run-qemu --pair` and `run-qemu --serial`. For other
+    /// combinations, use `run-qemu --firmware N`.
     Firmware {
         /// Lint the firmware first, as CI does
         #[arg(long)]

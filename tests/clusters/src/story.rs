@@ -72,13 +72,13 @@ impl Fault {
         match self {
             Self::Kill => ["The leader is killed (SIGKILL)", "is killed"],
             Self::Freeze => [
-                "The leader freezes (SIGSTOP): connections stay open, nothing answers",
+                "The leader freezes (SIGSTOP): connections stay open, but it does not respond",
                 "is frozen",
             ],
             Self::Pause => ["The leader's machine is paused, and its clock too", "is paused"],
             Self::Panic => ["The leader panics", "panics"],
-            Self::Disk => ["The leader's disk answers nothing any more", "has lost its disk"],
-            Self::Network => ["The leader's network cable is pulled out", "has lost its network"],
+            Self::Disk => ["The leader's disk stops responding", "has lost its disk"],
+            Self::Network => ["The leader's network cable is unplugged", "has lost its network"],
         }
     }
 }
@@ -146,7 +146,7 @@ impl Story {
     }
 
     pub(crate) fn verified(&self, sentence: &str) {
-        println!("      ok on the device: {sentence}");
+        println!("      verified on disk: {sentence}");
     }
 
     pub(crate) fn took(&mut self, what: &str, took: Duration) {
@@ -159,12 +159,12 @@ impl Story {
             text if text.contains('\n') => failure,
             text => self.cluster.failed(&text),
         })?;
-        println!("\nWhat took how long:");
+        println!("\nTimings:");
         for (what, took) in &self.timings {
             println!("  {what:58} {:>8.1} ms", took.as_secs_f64() * 1e3);
         }
         let all = self.started.elapsed().as_secs_f32();
-        println!("\nEvery step was verified on the device. {all:.1} s in all.");
+        println!("\nEvery step was verified on the device. Total time: {all:.1} s.");
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl Story {
         host.mounts += 1;
         let name = match host.mounts {
             1 => host.name.clone(),
-            count => format!("{} (mount {count})", host.name),
+            count => format!("{} (run {count})", host.name),
         };
         let mount = match &self.qemu {
             Some(qemu) => qemu.start(&mut self.cluster, number, host, &name)?,
@@ -196,10 +196,10 @@ impl Story {
     pub(crate) fn leader(&self) -> Result<(usize, Ballot)> {
         let status = self.cluster.status()?;
         let ballot = status.server.clone();
-        let ballot = ballot.ok_or_else(|| Failure::new("the device names no server"))?;
+        let ballot = ballot.ok_or_else(|| Failure::new("the device names no leader"))?;
         let mount = self.cluster.by_rid(&ballot.rid);
         let host = mount.and_then(|id| self.hosts.iter().position(|host| host.mount == Some(id)));
-        let host = host.ok_or_else(|| self.cluster.failed(&format!("a server of others: {status:?}")))?;
+        let host = host.ok_or_else(|| self.cluster.failed(&format!("unknown leader: {status:?}")))?;
         Ok((host, ballot))
     }
 
@@ -211,10 +211,10 @@ impl Story {
         for host in hosts {
             mounts.push(self.switch_on(host)?);
             let Host { name, addr, .. } = &self.hosts[host];
-            let role = addr.map_or("a plain client".to_owned(), |addr| {
-                format!("a voter that would serve at {addr}")
+            let role = addr.map_or("a non-voting client".to_owned(), |addr| {
+                format!("a voter at {addr}")
             });
-            self.say(Instant::now(), &format!("{name} mounts, {role}"));
+            self.say(Instant::now(), &format!("{name} joins as {role}"));
         }
         let (serving, connected) = self.cluster.wait_settled(&mounts, from)?;
         self.narrate(serving.mount, from);
@@ -248,9 +248,9 @@ impl Story {
         self.strike(host, fault)?;
         meanwhile(self)?;
         let (name, term) = (&self.hosts[host].name, ballot.term);
-        self.say(moment, &format!("{name}, server of term {term}, {done}"));
+        self.say(moment, &format!("{name}, leader of term {term}, {done}"));
         let mount = self.hosts[host].mount.take();
-        let mount = mount.ok_or_else(|| Failure::new("the leader is not mounted"))?;
+        let mount = mount.ok_or_else(|| Failure::new("the leader is not running"))?;
         let (serving, connected) = self.cluster.wait_settled(&self.everyone(), from)?;
         self.narrate(serving.mount, from);
         self.say(connected, "all others are connected to it");
@@ -327,8 +327,8 @@ impl Story {
         let (from, moment) = (self.cluster.log().mark(), Instant::now());
         let mount = self.switch_on(lost.host)?;
         let connected = self.cluster.wait_connected(&[mount], from)?;
-        self.say(connected, &format!("{name} is connected, with a new rid"));
-        self.took(&format!("{name} mounts again"), connected - moment);
+        self.say(connected, &format!("{name} is connected, with a new node ID"));
+        self.took(&format!("{name} rejoins"), connected - moment);
         self.still_serves(&before)?;
         self.verify_mounted()
     }
@@ -339,7 +339,7 @@ impl Story {
         ensure(*before == after, || {
             format!("{before:?} served before, {after:?} serves now")
         })?;
-        self.verified("the server is the one it was");
+        self.verified("the leader has not changed");
         Ok(())
     }
 
@@ -369,7 +369,7 @@ impl Story {
             // super block.
             let (_, now) = self.leader()?;
             ensure(now == leader, || {
-                format!("after the thaw the device names {now:?} as server")
+                format!("after the thaw the device names {now:?} as leader")
             })?;
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -388,7 +388,7 @@ impl Story {
             },
         )?;
         ensure(bytes_before == self.outside_region(&after)?, || {
-            "something outside the quorum region was written while nobody had a reason to".to_owned()
+            "unexpected write outside the quorum region".to_owned()
         })?;
         let said = self
             .cluster
@@ -396,7 +396,7 @@ impl Story {
             .find(from, |record| (record.mount == *mount).then(|| record.clone()));
         let runs = self.cluster.get(*mount).is_running();
         ensure(said.is_none() && !runs, || {
-            format!("{name} was fenced and goes on: {said:?}")
+            format!("{name} was fenced but keeps running: {said:?}")
         })?;
         self.verified(&format!("{name} has written nothing since"));
         Ok(())
@@ -429,7 +429,7 @@ impl Story {
             (record.mount != mount && record.event.kind == Kind::Disconnected).then(|| record.clone())
         });
         ensure(disturbed.is_none(), || {
-            format!("it lost its server when another left: {disturbed:?}")
+            format!("it lost its leader when another node left: {disturbed:?}")
         })?;
         self.still_serves(&before)?;
         self.verify_mounted()
@@ -437,7 +437,7 @@ impl Story {
 
     /// All hosts leave. A voter stays until the others can spare it.
     pub(crate) fn all_leave(&mut self) -> Result<()> {
-        self.act("Everybody leaves, the last quorum through the unmount barrier");
+        self.act("All nodes leave; the last voters shut down together");
         let status = self.cluster.status()?;
         let barrier = status.unmount_barrier;
         let (leader, _) = self.leader()?;
@@ -452,7 +452,7 @@ impl Story {
             ensure(stays, || format!("{name} left although it was needed"))?;
             self.say(
                 Instant::now(),
-                &format!("{name} is told to leave, and stays: the others need its vote"),
+                &format!("{name} is asked to leave, but waits: the others need its vote"),
             );
             self.verify_mounted()?;
         }
@@ -466,10 +466,7 @@ impl Story {
         for host in there {
             self.gone(host)?;
         }
-        self.took(
-            "all others leave, and with them the last quorum",
-            moment.elapsed(),
-        );
+        self.took("all remaining nodes leave", moment.elapsed());
         let status = self.cluster.status()?;
         let at_rest = status.clients.is_empty() && status.server_addr.is_none() && status.server.is_none();
         ensure(at_rest && status.unmount_barrier == barrier + 1, || {
@@ -479,7 +476,7 @@ impl Story {
             )
         })?;
         self.verified(&format!(
-            "barrier {}, no server, no address, nobody mounted",
+            "the clean shutdown is recorded (barrier {}); no leader and no nodes remain",
             barrier + 1
         ));
         Ok(())
@@ -492,7 +489,7 @@ impl Story {
         } = &mut self.hosts[number];
         let mount = mount
             .take()
-            .ok_or_else(|| Failure::new(format!("{name} is not mounted")))?;
+            .ok_or_else(|| Failure::new(format!("{name} is not running")))?;
         let clean = if *machine == Machine::Linux { 0 } else { EXIT_LEFT };
         let status = self.cluster.get_mut(mount).wait_exit(PATIENCE)?;
         ensure(status.code() == Some(clean), || {
@@ -511,7 +508,7 @@ impl Story {
         let found = voters.find(|&(number, _)| number != leader);
         found
             .map(|(number, _)| number)
-            .ok_or_else(|| Failure::new("no voter but the leader is mounted"))
+            .ok_or_else(|| Failure::new("no voter but the leader is running"))
     }
 
     /// Checks that the device names this mount as server, at its address, and everything up to its
@@ -533,11 +530,11 @@ impl Story {
                 && above
         });
         ensure(right && status.server_addr == addr && addr.is_some(), || {
-            format!("expected {name} ({rid}) as server after {silent:?}; the device shows {status:?}")
+            format!("expected {name} ({rid}) as leader after {silent:?}; the device shows {status:?}")
         })?;
         let (term, silent) = (serving.event.term.unwrap_or_default(), status.silent_up_to.term);
         self.verified(&format!(
-            "{name} is the server of term {term}, silent up to term {silent}"
+            "{name} is the leader of term {term}; leaders up to term {silent} can no longer write"
         ));
         Ok(())
     }
@@ -551,16 +548,22 @@ impl Story {
             .map(|id| self.cluster.rid(id))
             .collect();
         let rids = rids?;
-        self.cluster
-            .wait_status(PATIENCE, "exactly those who are mounted", |status| {
+        self.cluster.wait_status(
+            PATIENCE,
+            "the client table to list exactly the running nodes",
+            |status| {
                 status
                     .clients
                     .iter()
                     .map(|client| client.rid.clone())
                     .collect::<BTreeSet<_>>()
                     == rids
-            })?;
-        self.verified(&format!("{} are recorded as mounted, nobody else", rids.len()));
+            },
+        )?;
+        self.verified(&format!(
+            "the client table lists exactly the {} running nodes",
+            rids.len()
+        ));
         Ok(())
     }
 

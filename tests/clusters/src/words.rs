@@ -23,38 +23,38 @@ pub(crate) fn deed(cluster: &Cluster, record: &Record) -> Option<String> {
         mount.map_or("an earlier host", |mount| host(cluster, mount))
     };
     let number = |field: &str| event.object[field].as_u64().unwrap_or_default();
-    let votes = || format!("{} of {} votes", number("votes"), number("needed"));
+    let votes = || format!("votes: {}, needed: {}", number("votes"), number("needed"));
     let term = number("term");
     Some(match event.text("event")? {
-        "started" => "mounts the disk".to_owned(),
+        "started" => "joins the cluster".to_owned(),
         "connected" if event.text("server_rid") == event.rid.as_deref() => return None,
         "connected" => format!("is connected to {}", other("server_rid")),
-        "disconnected" => format!("has lost its server {}", other("server_rid")),
-        "asking" => format!("reaches no server, and has {} to replace it", votes()),
-        "elected" => format!("has won the votes for term {term}"),
-        "sealed" => "is on the disk as the winner, for every host to see".to_owned(),
+        "disconnected" => format!("has lost its leader {}", other("server_rid")),
+        "asking" => format!("cannot reach a leader, and calls an election ({})", votes()),
+        "elected" => format!("is elected for term {term}"),
+        "sealed" => "has recorded its election on disk, where every host can see it".to_owned(),
         "gave_up" => format!("gives up its candidacy for term {term}"),
         "fencing" => format!(
-            "has {} fenced, so that it cannot write any more",
+            "is fencing {}, so that it can no longer write",
             other("victim_rid")
         ),
         "fenced" => format!("knows that {} is fenced", other("victim_rid")),
-        "silenced" => format!("knows that {} writes no more", other("victim_rid")),
-        "fence_failed" => format!("could not fence {}, and tries again", other("victim_rid")),
+        "silenced" => format!("knows that {} can no longer write", other("victim_rid")),
+        "fence_failed" => format!("could not fence {}, and retries", other("victim_rid")),
         "serving" => format!("serves as the leader of term {term}"),
         "leading" => format!("leads in term {term}"),
-        "following" => format!("hears the heartbeat of {} on the disk", other("server_rid")),
-        "no_heartbeat" => "hears no heartbeat any more".to_owned(),
-        "stepped_down" => "leads no more".to_owned(),
-        "switched_off" => "is cut off by the power switch".to_owned(),
+        "following" => format!("sees the heartbeat of {} on the disk", other("server_rid")),
+        "no_heartbeat" => "no longer sees a heartbeat".to_owned(),
+        "stepped_down" => "steps down".to_owned(),
+        "switched_off" => "is powered off by the power switch".to_owned(),
         "superseded" => format!("is replaced by {}", other("by_rid")),
-        "stopped_serving" => "serves no more".to_owned(),
+        "stopped_serving" => "stops serving".to_owned(),
         "client_evicted" => format!("evicts {}, which was fenced or is missing", other("client")),
-        "evicted" => "was evicted while it did not answer".to_owned(),
-        "plain_client" => "is a plain client: there are enough voters".to_owned(),
-        "voter" => "is a voter now: a place was free".to_owned(),
-        "unmounting" => "begins to leave".to_owned(),
-        "waiting_for_quorum" => format!("needs a server to leave: {}", votes()),
+        "evicted" => "was evicted while unresponsive".to_owned(),
+        "plain_client" => "is a non-voting client: the voter limit is reached".to_owned(),
+        "voter" => "is now a voter: a slot became free".to_owned(),
+        "unmounting" => "is shutting down".to_owned(),
+        "waiting_for_quorum" => format!("needs a leader to shut down ({})", votes()),
         "unmounted" => "has left".to_owned(),
         "error" => format!("reports: {}", event.text("message").unwrap_or_default()),
         _ => return None,
@@ -66,11 +66,11 @@ pub(crate) fn role(records: &[&Record], votes: bool) -> &'static str {
     let known = records.iter().rev().find_map(|record| {
         let event = &record.event;
         Some(match event.text("event")? {
-            "started" => "mounts",
+            "started" => "joins",
             "connected" if event.text("server_rid") == event.rid.as_deref() => "serves",
             "connected" if votes => "voter",
             "connected" => "client",
-            "disconnected" | "gave_up" | "stopped_serving" | "superseded" => "has no server",
+            "disconnected" | "gave_up" | "stopped_serving" | "superseded" => "has no leader",
             "asking" => "asks for votes",
             "elected" | "sealed" | "fenced" | "silenced" => "is elected",
             "fencing" | "fence_failed" => "fences",

@@ -126,7 +126,7 @@ impl Chassis<'_> {
             ["type", "y", ..] => self.fence_for(slot, "y")?,
             ["fence", term, rid, ..] => self.fence_for(slot, &format!("done {term} {rid}"))?,
             // On a starved host a call may time out. The next boot repeats it.
-            _ if line.contains("not acknowledged") || line.contains("no leader has served") => {
+            _ if line.contains("not acknowledged") || line.contains("timed out waiting for a leader") => {
                 self.boards[slot] = None;
                 self.switch_on(slot)?;
             }

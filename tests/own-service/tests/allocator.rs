@@ -167,7 +167,7 @@ fn voter_without_the_application_hands_over() {
     await_status("only votes");
     first.expect_unchallenged_end();
     await_status("does not run the volume's application, allocator version 1");
-    await_status("its application does not serve");
+    await_status("its application is not serving");
     let _second: Mount = voter(&bench);
     assert_eq!(call(&client, "next"), "2");
 }
@@ -293,6 +293,6 @@ fn status_is_down_if_the_leader_is_unaware_of_the_application() {
     overwrite(&bench, at, area);
     wait::until("the fault", || {
         String::from_utf8_lossy(&bench.run(&["status", "IMAGE"]).stdout)
-            .contains("its application does not serve")
+            .contains("its application is not serving")
     });
 }

@@ -42,12 +42,12 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "sources",
-        about: "imports only from lower floors, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
+        about: "imports only from lower layers, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
         run: sources::check,
     },
     Step {
         name: "manual",
-        about: "links and names of pages lead somewhere, no guide is too long, and the README names the right Rust",
+        about: "no broken links, no guide is too long, and the README names the right Rust version",
         run: || rust_version::check().and_then(|()| manual::check()),
     },
     Step {
@@ -72,17 +72,17 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "big-endian",
-        about: "core's tests of bytes pass on an emulated big-endian machine",
+        about: "core's encoding tests pass on an emulated big-endian machine",
         run: big_endian,
     },
     Step {
         name: "qemu",
-        about: "the bare image has no lints, and clusters of it work under QEMU",
+        about: "the bare-metal image passes clippy, and clusters of it work under QEMU",
         run: || check("run-qemu"),
     },
     Step {
         name: "firmware",
-        about: "the example firmware of a RISC-V board works beside Linux mounts, as a pair without a network, with a serial line, and with the store",
+        about: "the example firmware of a RISC-V board works with Linux nodes, as a pair without a network, with a serial line, and with the store",
         run: || check("firmware"),
     },
     Step {
@@ -102,12 +102,12 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "api",
-        about: "the released Rust interface holds, and released examples compile and lead the volumes of their guides",
+        about: "the released Rust API is intact, and released examples compile and run on their guides' volumes",
         run: || with_skips(&mut program("release", &["api", "guides"])?),
     },
     Step {
         name: "pico",
-        about: "the Pico example has no lints, fits its flash budget, and fails over on two emulated boards",
+        about: "the Pico example passes clippy, fits its flash budget, and fails over on two emulated boards",
         run: crate::pico::check,
     },
     Step {
@@ -187,7 +187,7 @@ pub(crate) fn help() -> String {
 
 fn step(name: &str) -> Result<&'static Step> {
     let found = STEPS.iter().find(|step| step.name == name);
-    found.ok_or_else(|| Failure::usage(format!("there is no step {name}\n\n{}", help())))
+    found.ok_or_else(|| Failure::usage(format!("unknown step {name}\n\n{}", help())))
 }
 
 /// Runs the steps. Then prints how each went, and what it could not check on this machine.

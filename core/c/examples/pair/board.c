@@ -147,14 +147,14 @@ void reset(void) {
     bus = OPEN("bus.img", MODE_UPDATE); /* Only fram.c needs it. */
     entropy = OPEN("/dev/urandom", MODE_READ);
     if ((intptr_t)disk < 0) {
-        log_text("cannot open shared.img: start QEMU in the folder of the volume");
+        log_text("cannot open shared.img: start QEMU in the volume's directory");
         board_halt(1);
     }
     board_halt(main());
 }
 
 static void fault(void) {
-    log_text("a fault of the processor");
+    log_text("CPU fault");
     board_halt(1);
 }
 

@@ -55,7 +55,7 @@ void apply_setting(const char *key, const char *value) {
 }
 
 static void end_line(void) {
-    if (typed.length == sizeof typed.text || entered.length > 0) log_text("the line is too long, or too early");
+    if (typed.length == sizeof typed.text || entered.length > 0) log_text("line too long, or console busy");
     else entered = typed;
     typed = (console_line){0};
 }
@@ -125,6 +125,6 @@ int stop_button(void) {
 }
 
 void ostrakon_platform_panic(const uint8_t *file, size_t length, uint32_t line) {
-    log_number("a bug of ostrakon in line ", line);
+    log_number("ostrakon panic at line ", line);
     board_halt(1);
 }

@@ -126,7 +126,7 @@ static void a_plain_mount_tells_a_failing_disk_from_a_blank_one(void) {
         OK(ostrakon_kit_init_mount(memory.start, memory.bytes, 0, &board, &cable, &kit));
         OK(ostrakon_kit_start(kit, &config));
         for (const uint64_t end = now + 2000000; now < end; now += 1000) OK(ostrakon_kit_turn(kit, &sleep_us, NULL));
-        assert(strstr(log_text, fails ? "cannot be read" : "no valid super block"));
+        assert(strstr(log_text, fails ? "cannot read the superblock" : "no valid superblock"));
         FAILS(ostrakon_kv_delete(kit, "k"), KIT_ERROR_WRONG_KIND);
     }
 }
@@ -223,7 +223,7 @@ static void keys_are_read_written_and_watched(void) {
     expect_change(watch, OSTRAKON_KV_CHANGE_RESET, "");
     OK(ostrakon_kv_unwatch(kit, watch));
     FAILS(ostrakon_kv_unwatch(kit, watch), KV_ERROR_NO_SUCH_WATCH);
-    while (!strstr(log_text, "status: no spare could take over")) OK(ostrakon_kv_wait(kit, 100000));
+    while (!strstr(log_text, "status: no standby can take over")) OK(ostrakon_kv_wait(kit, 100000));
 }
 
 static void report(void *key, const ostrakon_kv_damage *damage) {

@@ -108,7 +108,7 @@ async fn controller(slot: &'static Slot, is_elector: bool) {
                 true => run_elector(slot, &mut buffer).await,
                 false => run_voter(slot, &mut buffer).await.map_err(StartError::Kit),
             };
-            println!("{}: ends with {end:?}", slot.name);
+            println!("{}: stops with {end:?}", slot.name);
         };
         // Simulates a hardware reset by cancelling the firmware.
         select(slot.until_reset(), firmware).await;

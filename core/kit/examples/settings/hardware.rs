@@ -198,7 +198,7 @@ fn read_console() {
             _ => println!("expected `set KEY VALUE` or `reset`"),
         }
     }
-    halt("the console has ended");
+    halt("the console was closed");
 }
 
 pub(crate) async fn input() -> Input {
@@ -225,7 +225,7 @@ pub(crate) fn log(error: kv::Error) {
 }
 
 pub(crate) fn reset(outcome: Result<Unmounted, kv::Error>) {
-    halt(&format!("the node has ended: {outcome:?}"));
+    halt(&format!("the node has stopped: {outcome:?}"));
 }
 
 fn halt(reason: &str) -> ! {

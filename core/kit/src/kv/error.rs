@@ -87,42 +87,47 @@ impl fmt::Display for Error {
             Self::Volume(error) => return error.fmt(f),
             Self::StoreFormat(found) => return crate::Error::StoreFormat(*found).fmt(f),
             Self::KeyLength { found } => {
-                return write!(f, "a key of {found} bytes, expected 1 to {KEY_BYTES_MAX}");
+                return write!(f, "the key has {found} bytes, expected 1 to {KEY_BYTES_MAX}");
             }
             Self::ValueLength { found, max } => {
                 return write!(
                     f,
-                    "a value of {found} bytes, expected at most {max} (value_bytes)"
+                    "the value has {found} bytes, expected at most {max} (value_bytes)"
                 );
             }
             Self::BufferTooSmall { needed } => {
                 return write!(f, "the buffer is too small, expected {needed} bytes");
             }
             Self::TooManySteps { found } => {
-                return write!(f, "a transaction of {found} steps, expected at most {STEPS_MAX}");
+                return write!(
+                    f,
+                    "the transaction has {found} steps, expected at most {STEPS_MAX}"
+                );
             }
             Self::TransactionLength { found, max } => {
                 return write!(
                     f,
-                    "a transaction of {found} bytes, expected at most {max}: raise value_bytes before you format"
+                    "the transaction has {found} bytes, expected at most {max}: raise value_bytes before you \
+                     format"
                 );
             }
             Self::NoCall => "no call is in progress: begin one",
-            Self::Stopped(_) => "the node has unmounted: reset the machine to start again",
+            Self::Stopped(_) => "the node has stopped: reset the board to restart it",
             Self::DiskTooSmall => "the disk is smaller than volume_bytes: declare a smaller volume",
             Self::VolumeMismatch => {
-                "the volume does not fit the memory or this request: keep to the sizes that it was formatted with, or see docs/firmware/cards.md"
+                "the volume does not fit the declared memory or this request: use the sizes it was formatted \
+                 with, or see docs/firmware/cards.md"
             }
             Self::TooManyWatches => "all watches are in use: end one, or declare more",
-            Self::Busy => "too many calls are under way: try again later",
-            Self::Unavailable => "no leader has served the call in time: check the link and the fence",
+            Self::Busy => "too many pending calls: try again later",
+            Self::Unavailable => "timed out waiting for a leader: check the link and the fence",
             Self::OutcomeUnknown => {
                 "the write was not acknowledged: read the key to see whether it was applied"
             }
-            Self::Interrupted => "the call was interrupted: begin it again",
+            Self::Interrupted => "the call was interrupted: retry it",
             Self::Full => "the store is full: delete keys",
-            Self::Damaged => "the store is damaged: repair it, or else make a factory reset",
-            Self::PeerParam => "peer is empty or this controller, expected the other's fence parameter",
+            Self::Damaged => "the store is corrupt: repair it, or erase all keys with a factory reset",
+            Self::PeerParam => "peer must be the other controller's fence parameter",
             Self::NoMaintenance => "maintenance is off: use Options::with_maintenance on both controllers",
         })
     }

@@ -202,7 +202,7 @@ impl<
             let sizes = Sizes::declared(VOLUME_BYTES, VALUE_BYTES, WATCHES);
             assert!(
                 sizes.pages == PAGES && sizes.calls == CALLS && sizes.bytes == BYTES,
-                "name the type through kv::memory!"
+                "declare the type with kv::memory!"
             );
             sizes
         };

@@ -106,20 +106,61 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kit(error) => error.fmt(f),
-            Self::Bus(error) => write!(f, "a transfer failed ({error:?}): check the chip, and that the driver resets a peer that holds the bus"),
-            Self::AreaTooSmall { found } => write!(f, "the area has {found} bytes, expected at least {AREA_BYTES_MIN}: use a larger range or chip"),
-            Self::ChipTooSmall { found, needed } => write!(f, "the chip has {found} bytes, but the area ends at {needed}: use a lower range or a larger chip"),
-            Self::Aliased { offset } => write!(f, "the label appears at the wrong offset {offset}: check the chip's size and the driver's addressing"),
-            Self::Foreign { offset } => write!(f, "byte {offset} holds foreign data, expected a blank or formatted area: check the chip's size, then choose another range or erase it"),
-            Self::OtherArea { start, end } => write!(f, "the chip was formatted with the range {start}..{end}: use that range on both boards, or erase it"),
-            Self::Version { found } => write!(f, "the chip has layout version {found}, expected {VERSION}: run the firmware that wrote it"),
-            Self::LabelCorrupt => f.write_str("one end of the area was overwritten: stop what else writes there, then copy the 24-byte label (OSTRFRAM...) from the other end"),
-            Self::Unwritable { offset } => write!(f, "the write at offset {offset} cannot be read back: check the chip's size and write protection"),
-            Self::NotLeader => f.write_str("this board is not the leader: save on the active board"),
-            Self::Deposed => f.write_str("the leadership ended during the save: load to see whether it took effect"),
-            Self::Stale => f.write_str("the chip has settings that this board has not loaded: load, then save again"),
-            Self::TooLong { found, capacity } => write!(f, "settings of {found} bytes, expected at most {capacity}"),
-            Self::BufferTooSmall { needed } => write!(f, "the buffer is too small, expected at least {needed} bytes"),
+            Self::Bus(error) => write!(
+                f,
+                "a transfer failed ({error:?}): check the chip, and that the driver resets a peer that holds the bus"
+            ),
+            Self::AreaTooSmall { found } => write!(
+                f,
+                "the area has {found} bytes, expected at least {AREA_BYTES_MIN}: use a larger range or chip"
+            ),
+            Self::ChipTooSmall { found, needed } => write!(
+                f,
+                "the chip has {found} bytes, but the area ends at {needed}: use a lower range or a larger chip"
+            ),
+            Self::Aliased { offset } => write!(
+                f,
+                "the label appears at the wrong offset {offset}: check the chip's size and the driver's addressing"
+            ),
+            Self::Foreign { offset } => write!(
+                f,
+                "byte {offset} holds foreign data, expected a blank or \
+                formatted area: check the chip's size, then use another range, or erase it and lose that \
+                data"
+            ),
+            Self::OtherArea { start, end } => write!(
+                f,
+                "the chip was formatted with the range \
+                {start}..{end}: use it on both boards, or erase the chip (settings are lost)"
+            ),
+            Self::Version { found } => write!(
+                f,
+                "the chip has layout version {found}, expected {VERSION}: run the firmware that wrote it"
+            ),
+            Self::LabelCorrupt => f.write_str(
+                "one end of the area was overwritten: stop the other writer, \
+                then copy the 24-byte label (OSTRFRAM...) from the other end",
+            ),
+            Self::Unwritable { offset } => write!(
+                f,
+                "the write at offset {offset} cannot be read back: check the chip's size and write protection"
+            ),
+            Self::NotLeader => f.write_str("this board is not the leader: save on the leader"),
+            Self::Deposed => f.write_str(
+                "leadership was lost during the save: load to see whether it took \
+                effect",
+            ),
+            Self::Stale => {
+                f.write_str("the chip has settings that this board has not loaded: load, then save again")
+            }
+            Self::TooLong { found, capacity } => write!(
+                f,
+                "the settings have {found} bytes, expected at \
+                most {capacity}"
+            ),
+            Self::BufferTooSmall { needed } => {
+                write!(f, "the buffer is too small, expected at least {needed} bytes")
+            }
             Self::SettingsCorrupt => f.write_str("the settings are corrupt: save new ones"),
             Self::Busy => f.write_str("the settings kept changing during the load: try again"),
         }

@@ -357,7 +357,7 @@ impl<'a, const SOCKETS: usize> Connections<'_, 'a, SOCKETS> {
         if !socket.may_send() || (free_bytes >= message.len() && socket.send_slice(message).is_ok()) {
             return Ok(());
         }
-        warn!("net: {conn:?} takes nothing any more");
+        warn!("net: send buffer full, closing {conn:?}");
         socket.abort();
         self.table.roles[index] = SocketRole::Lingering;
         Err(Closed)

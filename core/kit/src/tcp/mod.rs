@@ -92,8 +92,8 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         };
         self.state = Some(link_state(works));
         match (works, self.down_since) {
-            (false, None) => warn!("net: the card does not work"),
-            (true, Some(_)) => info!("net: the card works again"),
+            (false, None) => warn!("net: the interface is down"),
+            (true, Some(_)) => info!("net: the interface is up"),
             _ => {}
         }
         self.down_since = (!works).then(|| self.down_since.unwrap_or(now));

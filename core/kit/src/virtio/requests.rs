@@ -97,7 +97,7 @@ impl<D: Device> Requests<D> {
 
     pub(super) fn submit(&mut self, now: Instant, request: DiskRequest) {
         let Some(slot) = self.free_slot() else {
-            return log::warn!("disk: a request came without a buffer, and is dropped");
+            return log::warn!("disk: dropped a request without a buffer");
         };
         let id = request.id();
         self.slots[slot] = match request {
@@ -145,7 +145,7 @@ impl<D: Device> Requests<D> {
                     );
                 }
                 Slot::InFlight(Some(id), transfer, deadline) if now >= deadline => {
-                    log::warn!("disk: no answer in time for block {}", transfer.first);
+                    log::warn!("disk: timeout at block {}", transfer.first);
                     *slot = Slot::InFlight(None, transfer, deadline);
                     on_complete(id, DiskOutcome::Failed(DiskError::TimedOut));
                 }

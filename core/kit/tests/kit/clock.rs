@@ -56,7 +56,7 @@ fn a_counter_that_cannot_work_is_refused() {
     assert_eq!(error(32, 0), Some(Error::CounterFrequency(0)));
     assert_eq!(
         error(32, 99).unwrap().to_string(),
-        "a counter of 99 Hz, expected at least 100"
+        "counter rate is 99 Hz, expected at least 100"
     );
 }
 

@@ -472,14 +472,14 @@ fn errors_say_what_was_found_and_what_was_expected() {
                 found: BlockNo(3),
                 expected: BlockNo(4),
             },
-            "block 3 stands at block 4: misdirected write",
+            "block 3 found at block 4: misdirected write",
         ),
         (
             BlockError::Field {
                 name: Field::Kind,
                 found: 9,
             },
-            "field kind has the impossible value 9",
+            "field kind has the invalid value 9",
         ),
     ];
     for (error, text) in table {
@@ -487,7 +487,7 @@ fn errors_say_what_was_found_and_what_was_expected() {
     }
     assert_eq!(
         BlockError::Volume { found: VOLUME }.to_string(),
-        format!("block of volume {VOLUME}")
+        format!("block belongs to volume {VOLUME}")
     );
     let torn = BlockError::Checksum {
         found: 1,
@@ -495,6 +495,6 @@ fn errors_say_what_was_found_and_what_was_expected() {
     };
     assert_eq!(
         torn.to_string(),
-        "checksum 00000001, but its bytes give 000000ab: torn or damaged"
+        "checksum 00000001, but computed 000000ab: torn write or corruption"
     );
 }

@@ -263,20 +263,16 @@ fn wire_errors_say_what_was_found_and_what_was_expected() {
         ),
         (
             WireError::Handshake(HANDSHAKE + 1),
-            "handshake 2, this build speaks 1",
+            "handshake version 2, expected 1",
         ),
         (
             WireError::Field(Field::Status),
-            "field status has an impossible value",
+            "field status has an invalid value",
         ),
     ] {
         assert_eq!(error.to_string(), text);
     }
-    assert!(
-        WireError::Length(7)
-            .to_string()
-            .starts_with("impossible length 7 ")
-    );
+    assert!(WireError::Length(7).to_string().starts_with("invalid length 7 "));
 }
 
 #[test]
@@ -292,11 +288,11 @@ fn an_offer_reads_as_what_it_offers() {
         (offer(1, 3, 0, 0), "wire versions 1 to 3"),
         (
             offer(1, 1, 6, 0),
-            "wire version 1 with features 0x0006, of which it needs 0x0000",
+            "wire version 1 with features 0x0006 (required: 0x0000)",
         ),
         (
             offer(1, 1, 0, 4),
-            "wire version 1 with features 0x0000, of which it needs 0x0004",
+            "wire version 1 with features 0x0000 (required: 0x0004)",
         ),
     ] {
         assert_eq!(offer.to_string(), text);

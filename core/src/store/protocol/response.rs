@@ -167,25 +167,27 @@ impl fmt::Display for Failure {
             Self::TooLong(max) => write!(f, "the request is too long: this volume allows {max} bytes"),
             Self::Full => f.write_str("the store is full: delete keys and compact, or expand it"),
             Self::Compacted(oldest) => write!(f, "the revision was compacted: the oldest one is {oldest}"),
-            Self::STALE => f.write_str("the private values have changed: read them again"),
+            Self::STALE => f.write_str("the store's metadata has changed: read it again"),
             Self::Future(newest) => write!(f, "the revision does not exist yet: the newest one is {newest}"),
-            Self::NoSuchLease => f.write_str("no such lease: it has ended, or never existed"),
-            Self::TooManyWatches => f.write_str("the server has no room for another watch: end one first"),
+            Self::NoSuchLease => f.write_str("no such lease: it has ended or never existed"),
+            Self::TooManyWatches => f.write_str("too many watches on the leader: cancel one first"),
             Self::Damaged(block) => write!(
                 f,
-                "block {} of the store is damaged: stop all mounts, and run `ostrakon kv repair`",
+                "block {} of the store is corrupt: stop all nodes, and run `ostrakon kv repair DEVICE` on \
+                 one host. Keys in that block are lost",
                 block.0
             ),
             Self::Stuck {
                 block: Self::NO_FREE_PAGE,
                 ..
             } => f.write_str(
-                "the store has no free page to apply its log: stop all nodes, and run `ostrakon kv repair`",
+                "the store has no free page to replay its log: stop all nodes, and run `ostrakon kv repair \
+                 DEVICE` on one host",
             ),
             Self::Stuck { block, revision } => write!(
                 f,
-                "block {} of the store is damaged, and the store cannot go on: stop all mounts, and run \
-                 `ostrakon kv repair`. Until then, revision {revision} can be read",
+                "block {} of the store is corrupt, so writes fail; revision {revision} can be read. Stop all \
+                 nodes, and run `ostrakon kv repair DEVICE` on one host, which may lose keys",
                 block.0
             ),
         }

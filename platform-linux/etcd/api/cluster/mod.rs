@@ -42,7 +42,7 @@ pub(crate) async fn keep_registered(caller: &Caller) {
                 let why = error.status().message().to_owned();
                 if std::mem::replace(&mut last_warning, why) != last_warning {
                     warn(format_args!(
-                        "this front cannot enter itself into the list of members: {last_warning}"
+                        "cannot add this gateway to the member list: {last_warning}"
                     ));
                 }
             }
@@ -56,7 +56,7 @@ async fn register(caller: &Caller) -> Result<()> {
     let next = with_this_gateway(caller, &registry.members);
     if next.all.len() > MEMBERS_MAX {
         return Err(Error::Invalid(format!(
-            "it has {MEMBERS_MAX} members. Remove some with `etcdctl member remove`"
+            "the list already has {MEMBERS_MAX} members. Remove some with `etcdctl member remove`"
         )));
     } else if next != registry.members {
         caller
@@ -118,7 +118,7 @@ pub(crate) async fn remove(caller: &Caller, MemberName { id }: MemberName) -> Re
             Err(Error::Outdated) => continue,
             saved => saved?,
         }
-        log(format_args!("member {id:x} was removed from the list"));
+        log(format_args!("member {id:x} was removed from the member list"));
         return Ok(response(caller, &records));
     }
 }
@@ -137,7 +137,7 @@ pub(crate) async fn move_leader(caller: &Caller, request: MoveLeaderRequest) -> 
     context.rights().demand_root()?;
     if !context.registry.stamp.has_values() {
         return Err(Error::Unimplemented(
-            "a store of format 2 has no list of members. Run `ostrakon move`, or see `ostrakon upgrade`",
+            "store format 2 has no member list. Run `ostrakon move`, or see `ostrakon upgrade`",
         ));
     } else if leader(caller).await != Some(caller.gateway.member.id) {
         return Err(Error::NotLeader);

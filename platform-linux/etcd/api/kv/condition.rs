@@ -31,7 +31,7 @@ impl Condition {
     /// Validates a compare. `None` if it is always true.
     pub(super) fn check(compare: Compare, key_bytes: usize) -> Result<Option<Self>> {
         demand_key(&compare.key)?;
-        let unknown = |error| Error::Invalid(format!("a compare has an {error}"));
+        let unknown = |error| Error::Invalid(format!("invalid compare: {error}"));
         let relation = match CompareResult::try_from(compare.result).map_err(unknown)? {
             CompareResult::Equal => Relation::Equal,
             CompareResult::NotEqual => Relation::NotEqual,

@@ -94,7 +94,8 @@ impl Txn {
         Error::check_limit(Limit::List, longest, layout)?;
         if *parts > PARTS_MAX {
             let why = format!(
-                "expected at most {PARTS_MAX} compares and operations on all levels. Split the transaction"
+                "expected at most {PARTS_MAX} compares and operations, including nested ones. Split the \
+                 transaction"
             );
             return Err(Error::logged_over_limit(Limit::List, why));
         }

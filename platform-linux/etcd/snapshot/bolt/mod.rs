@@ -60,14 +60,17 @@ impl Meta {
             transaction: u64_at(body, 48),
         };
         if u32_at(body, 0) != MAGIC || u64_at(body, 56) != fnv1a(&body[..56]) {
-            Err(corrupt("the checksum of its header does not match"))
+            Err(corrupt("header checksum mismatch"))
         } else if u32_at(body, 4) != VERSION {
             let found = u32_at(body, 4);
             Err(io::Error::other(format!(
-                "found version {found} of bbolt's format, expected {VERSION}"
+                "found bbolt format version {found}, expected {VERSION}"
             )))
         } else if !(512..=1 << 20).contains(&meta.page_bytes) {
-            Err(corrupt(format_args!("its pages have {} bytes", meta.page_bytes)))
+            Err(corrupt(format_args!(
+                "invalid page size of {} bytes",
+                meta.page_bytes
+            )))
         } else {
             Ok(meta)
         }
@@ -87,7 +90,7 @@ impl Meta {
 }
 
 pub(super) fn corrupt(what: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("the snapshot is damaged: {what}. Use another copy"))
+    io::Error::other(format!("the snapshot is corrupt: {what}. Use another copy"))
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

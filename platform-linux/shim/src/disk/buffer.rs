@@ -24,7 +24,7 @@ impl AlignedBuffer {
     /// leave others waiting for it.
     pub fn blocks(count: usize) -> Self {
         let memory = MmapMut::map_anon(count * BLOCK_BYTES)
-            .unwrap_or_else(|error| abort(format_args!("no memory for a buffer: {error}. The process ends")));
+            .unwrap_or_else(|error| abort(format_args!("cannot allocate a buffer: {error}. Exiting")));
         assert!(
             memory.as_ptr().align_offset(BLOCK_BYTES) == 0,
             "a page is a block or several"

@@ -61,11 +61,14 @@ impl fmt::Display for IoError {
         match *self {
             Self::Os(errno @ (Errno::STALE | Errno::ACCESS)) => write!(f, "{errno}{}", remedy(&errno.into())),
             Self::Os(errno) => write!(f, "{}", io::Error::from(errno)),
-            Self::Medium => write!(f, "the device cannot read this place, and can read others"),
+            Self::Medium => write!(
+                f,
+                "medium error: this block is unreadable, but others can be read"
+            ),
             Self::Short { found, expected } => {
                 write!(
                     f,
-                    "{found} bytes moved, expected {expected}: the device ends before that"
+                    "{found} bytes transferred, expected {expected}: reached the end of the device"
                 )
             }
         }

@@ -18,7 +18,7 @@ pub(super) struct Ring {
 
 impl Ring {
     pub(super) fn new(_: Arc<dyn BlockIo>, _: &Registry, _: Token) -> io::Result<Self> {
-        let why = "ostrakon has no io_uring on this kind of processor";
+        let why = "ostrakon does not support io_uring on this CPU architecture";
         Err(io::Error::new(io::ErrorKind::Unsupported, why))
     }
 

@@ -149,14 +149,16 @@ impl Disk {
     pub fn patience(&self) -> String {
         let time = match self.write_time() {
             Some(time) => format!("{} s", time.0.div_ceil(SECOND.0)),
-            None => "ever".to_owned(),
+            None => "an unlimited time".to_owned(),
         };
         match &self.driver {
-            Driver::TimesOut => format!("the kernel may go on with a write for {time}"),
-            Driver::NeverTimesOut(driver) => format!("the driver {driver} may go on with a write for ever"),
+            Driver::TimesOut => format!("the kernel may keep a write in flight for {time}"),
+            Driver::NeverTimesOut(driver) => {
+                format!("the driver {driver} may keep a write in flight indefinitely")
+            }
             Driver::Unknown(driver) => {
                 format!(
-                    "the driver {driver} is not known to give up, and may go on with a write for any time"
+                    "the driver {driver} has no known timeout, and may keep a write in flight indefinitely"
                 )
             }
         }
@@ -257,12 +259,13 @@ fn multipath(device: &BlockDevice, table: DmTableReader<'_>) -> Option<KernelTim
     let instructions = match table(&name) {
         Some(table) if !table.contains("queue_if_no_path") => return None,
         Some(_) => format!(
-            "`no_path_retry fail` for {name} in /etc/multipath.conf, then `multipath -r` (it keeps writes while no path is left)"
+            "`no_path_retry fail` for {name} in /etc/multipath.conf, then `multipath -r` (it queues writes \
+             while all paths are down)"
         ),
         None => format!(
-            "the right to run `dmsetup table {name}`, which says whether it keeps writes while no path is left. For a service, run \
-             `systemctl edit` and add under [Service]: CapabilityBoundingSet=CAP_SYS_ADMIN and \
-             DeviceAllow=/dev/mapper/control rw"
+            "permission to run `dmsetup table {name}`, which shows whether it queues writes while all paths \
+             are down. For a service, run `systemctl edit` and add under [Service]: \
+             CapabilityBoundingSet=CAP_SYS_ADMIN and DeviceAllow=/dev/mapper/control rw"
         ),
     };
     Some(KernelTimeout {

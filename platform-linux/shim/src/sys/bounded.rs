@@ -33,7 +33,7 @@ pub fn call<T: Send + 'static>(
     let timed_out = || {
         io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("no answer within {} ms", limit.as_millis()),
+            format!("no response within {} ms", limit.as_millis()),
         )
     };
     if pending()
@@ -53,7 +53,7 @@ pub fn call<T: Send + 'static>(
     });
     if let Err(error) = started {
         pending().remove(&entry);
-        return Err(io::Error::other(format!("no thread: {error}")));
+        return Err(io::Error::other(format!("cannot create a thread: {error}")));
     }
     receive.recv_timeout(limit).map_err(|_| timed_out())
 }

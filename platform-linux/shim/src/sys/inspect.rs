@@ -88,7 +88,8 @@ pub fn retry_on_shortage<'a, T, E: SyscallError>(
         };
         if begun.elapsed() >= SHORTAGE_TIME_MAX {
             abort(format_args!(
-                "{}: {error}. The process ends, because it cannot check this host. Raise the limit of open files, or free memory",
+                "{}: {error}. Exiting, because this host cannot be checked. Raise the open file limit, or \
+                 free memory",
                 path.display()
             ));
         }

@@ -101,7 +101,7 @@ pub(super) fn refuse(Failure { cause, why }: &Failure) -> Exit {
             "level": "refusal",
             "topic": Topic::Options,
             "message": why,
-            "remedy": "Correct that, and check again",
+            "remedy": "Correct the error, and check again",
             "blocks_fail_over": true,
         });
         let document =

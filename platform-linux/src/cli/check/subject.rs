@@ -88,8 +88,8 @@ impl Subject {
         );
         if known.is_none() {
             unit.warn(format!(
-                "no setting names an etcd gateway or a program, so this was checked only for {}. If that is not the \
-                 intended unit, add listen-client-urls or [program]",
+                "the configuration has neither an etcd gateway nor a program, so it was checked only for \
+                 {}. If that is not the intended unit, add listen-client-urls or [program]",
                 unit.name
             ));
         }

@@ -172,13 +172,14 @@ pub enum TlsVersion {
 #[non_exhaustive]
 #[allow(missing_docs)]
 pub struct Source {
-    /// Copy the keys and leases of the etcd at this URL, in place of a file. Stop its clients first
+    /// Copy the keys and leases of the etcd cluster at this URL, instead of reading a file. Stop its clients
+    /// first
     #[arg(long, value_name = "URL", conflicts_with_all = ["file", "edited"])]
     pub from_etcd: Option<Url>,
-    /// CA certificates that verify that etcd (PEM). Required for https
+    /// CA certificates for verifying the source etcd (PEM). Required for https
     #[arg(long, value_name = "FILE", requires = "from_etcd")]
     pub cacert: Option<PathBuf>,
-    /// Client certificate to present to that etcd (PEM)
+    /// Client certificate to present to the source etcd (PEM)
     #[arg(long, value_name = "FILE", requires_all = ["cacert", "key"])]
     pub cert: Option<PathBuf>,
     /// Private key of the client certificate (PEM)
@@ -240,8 +241,8 @@ impl Args {
             .check_urls()
             .and_then(|()| self.front.check_tls().map_err(str::to_owned))?;
         if !mount.is_voter() && (mount.metrics_file.is_some() || mount.on_connected.is_some()) {
-            let why = "--metrics-file and --on-connected are for the voter. Give --server-addr too, or read the \
-                       front's /metrics";
+            let why = "--metrics-file and --on-connected apply only to a voter. Add --server-addr, or \
+                read the gateway's /metrics";
             return Err(why.to_owned());
         }
         Ok(())
@@ -313,15 +314,15 @@ impl Settings {
             let is_same =
                 |(_, other): (_, &Url)| url.covers(other, is_dual_stack) || other.covers(url, is_dual_stack);
             let why = if url.addr().is_none() && url.path().is_none() {
-                "expected an IP address or localhost. Give names to --advertise-client-urls"
+                "expected an IP address or localhost. Use host names only in --advertise-client-urls"
             } else if is_open && !self.allow_plain_http {
-                "everybody who reaches this port could read and change all keys, or read the passwords of users. \
-                 Use 127.0.0.1, or https with --cert-file, --key-file and --trusted-ca-file. Or give \
-                 --allow-plain-http"
+                "anyone who can reach this port could read and change all keys, or read user passwords. Use \
+                 127.0.0.1, or https with --cert-file, --key-file and --trusted-ca-file. To accept the \
+                 risk, add --allow-plain-http"
             } else if url.scheme.has_tls() && self.cert_file.is_none() {
                 "an https URL needs --cert-file and --key-file"
             } else if self.listeners().take(index).any(is_same) {
-                "another URL has the same address and port. Give each its own"
+                "another URL has the same address and port. Use a different one for each URL"
             } else {
                 continue;
             };
@@ -340,24 +341,24 @@ impl Settings {
         let has_tls = self.listeners().any(|(_, url)| url.scheme.has_tls());
         let has_authorities = self.trusted_ca_file.is_some();
         Err(if self.cert_file.is_some() && !has_tls {
-            "--cert-file would protect nothing, because each URL begins with http://. Give --listen-client-urls an \
-             https URL"
+            "--cert-file would have no effect, because each URL begins with http://. Use an https URL in \
+             --listen-client-urls"
         } else if self.client_cert_auth
             && !self
                 .listeners()
                 .any(|(option, url)| option != METRICS_OPTION && url.scheme.has_tls())
         {
-            "--client-cert-auth would protect nothing, because no URL for clients has TLS. Give --listen-client-urls \
-             an https URL"
+            "--client-cert-auth would have no effect, because no client URL uses TLS. Use an https URL in \
+             --listen-client-urls"
         } else if self.client_cert_auth && !has_authorities {
-            "--client-cert-auth needs --trusted-ca-file, with the authorities of the clients' certificates"
+            "--client-cert-auth needs --trusted-ca-file, with the CAs that sign client certificates"
         } else if !has_authorities
             && (self.client_crl_file.is_some()
                 || !self.client_cert_allowed_hostname.is_empty()
                 || !self.client_cert_allowed_cn.is_empty())
         {
-            "--client-crl-file and lists of allowed names need --trusted-ca-file. Without it, clients show no \
-             certificate"
+            "--client-crl-file and lists of allowed names need --trusted-ca-file. Without it, clients \
+             present no certificate"
         } else if self.tls_min_version > self.tls_max_version {
             "--tls-min-version is above --tls-max-version"
         } else {
@@ -411,7 +412,7 @@ impl Source {
     pub(in crate::cli) fn check(&self) -> Result<(), String> {
         match (self.from_etcd.as_ref().map(|url| url.scheme), &self.cacert) {
             (Some(Scheme::Https), None) => {
-                Err("an https URL needs --cacert, with the authority of etcd's certificate")
+                Err("an https URL needs --cacert, with the CA that signed etcd's certificate")
             }
             (Some(Scheme::Http), Some(_)) => {
                 Err("--cacert is for an https URL, but --from-etcd has an http URL")

@@ -50,7 +50,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Key>, String> {
     let keys = match read_text(path) {
         Ok(Some(text)) => parse(&text),
         Ok(None) => {
-            Err("found another encoding, expected UTF-8 or UTF-16. Save the file as UTF-8".to_owned())
+            Err("found an unsupported encoding, expected UTF-8 or UTF-16. Save the file as UTF-8".to_owned())
         }
         Err(error) => Err(error.to_string()),
     };

@@ -71,8 +71,12 @@ pub struct Target {
 pub fn begin() -> Result<Job, Exit> {
     cli::prepare_process();
     cli::forbid_core_dumps()?;
-    let by_hand =
-        || Exit::Usage.because("this program is a part of `ostrakon etcd`: see `ostrakon etcd --help`");
+    let by_hand = || {
+        Exit::Usage.because(
+            "this program is started by `ostrakon etcd`, and cannot be run directly: \
+            see `ostrakon etcd --help`",
+        )
+    };
     let pause_ms = std::env::var(node::PAUSE_VARIABLE)
         .ok()
         .and_then(|text| text.parse().ok());

@@ -34,11 +34,14 @@ const SWITCHES: &str = "\
 const REASONS: [(&str, &str); 4] = [
     (
         "data-dir",
-        "the keys are on the device, and `kv import` brings those of etcd",
+        "the keys are stored on the volume, and `kv import` migrates existing etcd data",
     ),
-    ("peer-", "the hosts know one another by the key on the device"),
+    (
+        "peer-",
+        "hosts authenticate each other with the cluster key on the volume",
+    ),
     ("quota-", "the size of the store is its quota"),
-    ("enable-v2", "there is no API v2"),
+    ("enable-v2", "the v2 API is not supported"),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,14 +70,15 @@ pub(super) fn refusal(name: &str, value: &str, has_certificate: bool) -> Option<
     let is_on = super::args::parse_switch(value) != Ok(false);
     match name {
         "auto-tls" if is_on && !has_certificate => Some(
-            "the gateway does not generate certificates. Create one with `openssl req -x509`, and give --cert-file and --key-file",
+            "the gateway does not generate certificates. Create one with `openssl req -x509`, and use \
+             --cert-file and --key-file",
         ),
         "auth-token" if value != "simple" => Some(
-            "the gateway has its own token type, valid on every endpoint. Leave this option out, and set \
-             the time with --auth-token-ttl",
+            "the gateway has its own token type, valid on every endpoint. Remove this option, and set the \
+             token lifetime with --auth-token-ttl",
         ),
         "proxy" if is_on => Some(
-            "the gateway is not a v2 proxy. Leave this option out. Without --server-addr, a gateway runs alone",
+            "the gateway is not a v2 proxy. Remove this option. To run only a gateway, omit --server-addr",
         ),
         _ => None,
     }

@@ -150,7 +150,8 @@ pub(super) fn check_gateway_files(
 }
 
 fn installed_gateway() -> Result<Command, String> {
-    let own = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
+    let own = std::env::current_exe()
+        .map_err(|error| format!("cannot determine the path of this executable: {error}"))?;
     let path = own.with_file_name(GATEWAY_PROGRAM);
     if !path.exists() {
         return Err(format!(

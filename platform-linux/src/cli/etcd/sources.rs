@@ -193,7 +193,7 @@ impl Joiner {
                     words = rest;
                     value
                 }
-                _ => return Err(format!("--{name} lacks its value")),
+                _ => return Err(format!("--{name} requires a value")),
             };
             let given = GivenOption {
                 name: name.to_owned(),
@@ -223,11 +223,11 @@ impl Joiner {
         {
             let conflict: String = format!("--{name} is given twice with different values");
             self.joined.notes.push(match is_list {
-                true => format!("{conflict}: both count, whereas etcd takes only the last. Give it once"),
+                true => format!("{conflict}: both apply, whereas etcd uses only the last. Specify it once"),
                 false if RESTRICTING.contains(&name) => {
                     return Err(format!("{conflict}, and restricts access. Remove one of them"));
                 }
-                false => format!("{conflict}, and the last one counts. Remove the other"),
+                false => format!("{conflict}, and the last one takes effect. Remove the other"),
             });
         }
         self.joined
@@ -253,7 +253,8 @@ impl Joiner {
             let label = format!("{} ({}:{})", printable(&key.option), path.display(), key.line);
             if key.in_client_security && !is_gateway_option(&key.option) && !key.value.is_empty() {
                 return Err(format!(
-                    "{label}: the gateway does not know this key, which may restrict access. Correct or remove it"
+                    "{label}: the gateway does not recognize this key, which may restrict access. Correct \
+                     or remove it"
                 ));
             }
             self.take(GivenOption {
@@ -289,7 +290,7 @@ impl Joiner {
                 ));
             }
             Some(first) => self.joined.notes.push(format!(
-                "{label} has no effect, because {} counts first",
+                "{label} has no effect, because {} takes precedence",
                 first.label
             )),
             None => {
@@ -322,13 +323,13 @@ impl Joiner {
         if !labels.is_empty() {
             let reasons = String::from_iter(reasons.iter().map(|reason| format!("; {reason}")));
             self.joined.notes.push(format!(
-                "these options of etcd have no effect here: {}{reasons}",
+                "these etcd options have no effect here: {}{reasons}",
                 labels.join(", ")
             ));
         }
         if !self.unknown.is_empty() {
             self.joined.notes.push(format!(
-                "these are no options of etcd, and have no effect: {}",
+                "these are not etcd options, and have no effect: {}",
                 self.unknown.join(", ")
             ));
         }
@@ -425,7 +426,7 @@ mod tests {
             ("DEVICE", "ETCD_AUTH_TOKEN=jwt,ttl=1m", "--auth-token-ttl"),
             ("--trusted-ca-file=a --trusted-ca-file=b", "", "given twice"),
             ("--auto-tls", "", "does not generate certificates"),
-            ("--trusted-ca-file --seat 1", "", "lacks its value"),
+            ("--trusted-ca-file --seat 1", "", "requires a value"),
             ("--config-file /nonexistent", "", "No such file"),
         ] {
             let why = joined(line, variables).unwrap_err();

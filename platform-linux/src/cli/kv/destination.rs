@@ -37,10 +37,12 @@ impl Destination {
         if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(io::Error::other("expected a regular file, or a new name"));
         } else if path.exists() && resolve(device).is_ok_and(|device| device == path) {
-            return Err(io::Error::other("this is the volume itself: choose another file"));
+            return Err(io::Error::other(
+                "the output file is the volume itself: choose another file",
+            ));
         } else if Content::of(&path, None).is_ok_and(|content| content.belongs_to_volume()) {
             return Err(io::Error::other(
-                "this is a volume, a replica or a witness: choose another file",
+                "the output file is a volume, a replica or a witness: choose another file",
             ));
         }
         let mut builder = tempfile::Builder::new();

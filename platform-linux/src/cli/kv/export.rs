@@ -32,7 +32,7 @@ pub(in crate::cli) struct Export {
     /// Skip corrupt blocks and list them. The exit code is then 10, and the export can be imported
     #[arg(long)]
     salvage: bool,
-    /// Write to this file. An older file is replaced only by a complete export
+    /// Write to this file. An existing file is replaced only by a complete export
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -55,7 +55,8 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
     let is_stale = salvaged.is_some() && args.volume.open()?.is_out_of_date();
     if is_stale {
         eprintln!(
-            "ostrakon: this replica is stale, so the export may lack changes. The other host's replica has them"
+            "ostrakon: this replica is out of date, so the export may lack recent changes. The other host's \
+             replica has them"
         );
     }
     Ok(if lost_blocks == 0 && !is_stale {
@@ -99,7 +100,7 @@ fn export_from_leader(args: &Export, writer: &mut Out) -> Result<usize, CommandE
                     format!("key {} is", printable(key))
                 });
                 // Unlike `log_error`, this blocks on a slow reader: every loss must be reported.
-                eprintln!("ostrakon: block {block} is damaged: {what} left out");
+                eprintln!("ostrakon: block {block} is corrupt: {what} omitted from the export");
             }
             _ => {}
         }
@@ -130,7 +131,7 @@ fn users_in(draft: &Draft, source: &Source<'_>) -> Result<(Users, bool), Command
     };
     let is_of_users = |loss: &&Loss| matches!(loss, Loss::Private(USERS_SLOT) | Loss::PrivateValues);
     let loss = draft.losses.iter().find(is_of_users);
-    loss.inspect(|loss| eprintln!("ostrakon: left out: {loss}"));
+    loss.inspect(|loss| eprintln!("ostrakon: not exported: {loss}"));
     Ok((users, loss.is_none()))
 }
 
@@ -156,7 +157,7 @@ fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandEr
     let lost = Vec::from_iter(survey.flaws.iter().filter(|flaw| flaw.kind.loses_data()));
     lost.iter().for_each(|flaw| {
         eprintln!(
-            "ostrakon: block {} is damaged, and left out: {}",
+            "ostrakon: block {} is corrupt, and was skipped: {}",
             flaw.block, flaw.kind
         )
     });
@@ -165,7 +166,7 @@ fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandEr
         .iter()
         .filter(|loss| matches!(loss, Loss::Value(_) | Loss::LongKeys(_) | Loss::ChangesAfter(_)))
     {
-        eprintln!("ostrakon: left out: {loss}");
+        eprintln!("ostrakon: not exported: {loss}");
     }
     writer
         .begin(draft.revision(), &users_in(&draft, &source)?.0)

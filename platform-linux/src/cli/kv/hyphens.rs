@@ -33,11 +33,11 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
     }
     let remedy = match command.get_name() {
         "txn" => "For such a value, use put-stdin",
-        "lock" => "The name of a lock cannot begin with a hyphen",
+        "lock" => "A lock name cannot begin with a hyphen",
         _ => REMEDY,
     };
     Err(format!(
-        "found -h, -V, --help or --version beside other arguments, and did nothing; expected such an option alone. {remedy}"
+        "-h, -V, --help and --version cannot be combined with other arguments, so nothing was done. {remedy}"
     ))
 }
 
@@ -54,7 +54,7 @@ pub(super) fn value_from_input() -> Result<Vec<u8>, CommandError> {
         return read_value();
     };
     let ambiguity = format!(
-        "{} was taken for an option, and standard input has no value. {REMEDY}",
+        "{} was parsed as an option, and standard input has no value. {REMEDY}",
         printable(option.as_encoded_bytes())
     );
     if fstat(io::stdin())
@@ -64,7 +64,7 @@ pub(super) fn value_from_input() -> Result<Vec<u8>, CommandError> {
     }
     let value = read_value()?;
     if value.is_empty() {
-        log_error(format_args!("the key gets an empty value: {ambiguity}"));
+        log_error(format_args!("storing an empty value: {ambiguity}"));
     }
     Ok(value)
 }

@@ -34,7 +34,7 @@ impl Selection {
     }
 }
 
-/// Print the value of a key, or list keys in their order.
+/// Print the value of a key, or list keys in sorted order.
 ///
 /// A single value is printed byte for byte, unless it goes to a terminal. A list has one line for
 /// each key: the key, a tab and the value, with control characters escaped.
@@ -50,7 +50,7 @@ pub(in crate::cli) struct Get {
     /// Read at most this many keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Print no values
+    /// Print only the keys, without their values
     #[arg(long)]
     keys_only: bool,
     /// Print only the number of keys
@@ -140,7 +140,7 @@ pub(in crate::cli) struct Watch {
     /// Start at this revision instead of the next one
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
-    /// Before each change, print the earlier version of the key
+    /// Before each change, print the previous version of the key
     #[arg(long)]
     previous: bool,
     /// Exit after this many changes

@@ -21,7 +21,7 @@ const TIME_MS_MAX: u64 = 10 * 365 * 86_400_000;
 const RENEWALS: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Grant, renew, end and list leases. A key with a lease is deleted when the lease ends.
+/// Grant, renew, revoke and list leases. A key with a lease is deleted when the lease ends.
 #[derive(clap::Subcommand, Debug)]
 pub(in crate::cli) enum Command {
     /// Create a lease and print its ID.
@@ -39,7 +39,7 @@ pub(in crate::cli) enum Command {
     KeepAlive {
         #[command(flatten)]
         one: One,
-        /// Keep renewing until interrupted, or until the lease is gone
+        /// Keep renewing until interrupted, or until the lease expires or is revoked
         #[arg(long)]
         until_ended: bool,
     },
@@ -56,14 +56,14 @@ pub(in crate::cli) enum Command {
 pub(in crate::cli) struct One {
     #[command(flatten)]
     target: Target,
-    /// The id that `grant` has printed
+    /// Lease ID, as printed by `grant`
     #[arg(value_parser = parse_lease)]
     id: LeaseId,
 }
 
 pub(super) fn parse_lease(text: &str) -> Result<LeaseId, String> {
     let id = u64::from_str_radix(text, 16).map(LeaseId);
-    id.map_err(|_| format!("{text:?} is no lease; expected the id that `kv lease grant` has printed"))
+    id.map_err(|_| format!("{text:?} is not a lease ID; expected an ID as printed by `kv lease grant`"))
 }
 
 /// Parses `--id`. Rejects 0, and the IDs that are reserved for the session leases of nodes.
@@ -129,7 +129,7 @@ fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandE
     match output.finish()?.has_failed_compare {
         true => Err(CommandError::Because(
             Exit::Refused,
-            format!("lease {} exists: choose another id", lease_name(id)),
+            format!("lease {} already exists: choose another ID", lease_name(id)),
         )),
         false => Ok(Exit::Done),
     }
@@ -145,7 +145,7 @@ fn keep_alive(One { target, id }: &One) -> Result<Exit, CommandError> {
             Err(Error::Store(Failure::NoSuchLease)) => {
                 return Err(CommandError::Because(
                     Exit::Refused,
-                    format!("lease {} has ended", lease_name(*id)),
+                    format!("lease {} has expired or was revoked", lease_name(*id)),
                 ));
             }
             other => _ = other?,

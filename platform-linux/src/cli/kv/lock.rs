@@ -34,12 +34,12 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 
 const EXIT_CODES: &str = "\
 Exit codes: that of PROGRAM, or 128 plus the signal that ended it. Otherwise:
-  1  an error of the system or the device, or PROGRAM cannot be started
-  2  the command line is wrong
+  1  system or device error, or PROGRAM cannot be started
+  2  invalid arguments
   3  refused: the store is full
   4  there is no ostrakon volume, or it has no store
-  7  another client has the lock, with --no-wait
-  8  no server has answered in time, and PROGRAM was not started
+  7  another client holds the lock, with --no-wait
+  8  no leader responded in time, and PROGRAM was not started
   9  the lock was lost or could not be confirmed, and PROGRAM was killed";
 
 /// Run a program while holding a distributed lock.
@@ -58,7 +58,7 @@ pub(in crate::cli) struct Args {
     /// The name of the lock
     #[arg(value_name = "LOCK")]
     name: OsString,
-    /// Do not wait if another client has the lock
+    /// Do not wait if another client holds the lock
     #[arg(long)]
     no_wait: bool,
     /// TTL of the lock. PROGRAM survives a failover of up to 3/4 of this time, but no longer than
@@ -67,7 +67,7 @@ pub(in crate::cli) struct Args {
     /// If the holder dies, the lock stays held for the full TTL.
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = milliseconds(1_000))]
     lease_ms: u64,
-    /// Tie the lock to this command's mount: it is released on unmount or eviction, and PROGRAM is
+    /// Tie the lock to this command's cluster membership: it is released on exit or eviction, and PROGRAM is
     /// killed after 0.9 s without a leader
     #[arg(long, conflicts_with = "lease_ms")]
     with_mount: bool,
@@ -141,7 +141,9 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     if !matches!(ended, Ok(Err(_)))
         && let Err(error) = lock.release(&session)
     {
-        log_error(format_args!("the lock stays until it expires: {error}"));
+        log_error(format_args!(
+            "cannot release the lock, so it stays held until it expires: {error}"
+        ));
     }
     let program = args.program[0].display();
     match ended.map_err(|error| CommandError::failed(&format!("cannot run {program}"), &error))? {
@@ -187,7 +189,8 @@ fn explain_wait(store: &Connection, key: &[u8]) -> Result<(), Error> {
     let name = printable(key);
     match store.get(key)? {
         Some(entry) if entry.lease == LeaseId::NONE => log_error(format_args!(
-            "the key {name} has no lease, so it is no lock. It blocks this command until you delete it with `kv del`"
+            "the key {name} has no lease, so it is not a lock. It blocks this command until you delete it \
+             with `kv del`"
         )),
         Some(entry) if io::stderr().is_terminal() => {
             log_error(format_args!(
@@ -220,7 +223,7 @@ fn run_program(
     let mut slot = signal_target.slot();
     let (mut holder, mut child) = match Holder::start(program, until) {
         Err(_) if clock::now() >= until => {
-            return Ok(Err("its lock could have expired before its start".to_owned()));
+            return Ok(Err("its lock may have expired before it started".to_owned()));
         }
         started => started?,
     };
@@ -253,7 +256,9 @@ fn supervise(
             Ok(LockEvent::Ended(_)) if clock::now() >= until => break,
             Ok(LockEvent::Ended(status)) => return status.map(Ok),
             Ok(LockEvent::Confirmed(_)) if !holder.has_keeper()? => {
-                return Ok(Err("the process that watches its deadline has ended".to_owned()));
+                return Ok(Err(
+                    "the process that enforces its lock's deadline has exited".to_owned()
+                ));
             }
             Ok(LockEvent::Confirmed(Ok(Some(later)))) => {
                 until = until.max(later);

@@ -87,8 +87,9 @@ impl Volume {
         started.map_err(|error| CommandError::failed("cannot start a thread", &error))?;
         let late = |_| {
             let (device, time) = (self.device.display(), self.timeout_ms);
-            let why =
-                format!("{device} has not answered for {time} ms, and nothing was changed. Check the device");
+            let why = format!(
+                "{device} has not responded for {time} ms, and nothing was changed. Check the device"
+            );
             CommandError::Because(Exit::NoServer, why)
         };
         Ok(result
@@ -127,7 +128,7 @@ impl Volume {
         let connection = self.with_timeout(move |device| Connection::open_with_timeout(device, timeout))?;
         let session = Session(Arc::new(connection));
         let listens = handle_signals(session.share(), intercept);
-        listens.map_err(|error| CommandError::failed("cannot listen to signals", &error))?;
+        listens.map_err(|error| CommandError::failed("cannot install signal handlers", &error))?;
         Ok(session)
     }
 }
@@ -144,7 +145,12 @@ fn layout_of(volume: &offline::Volume) -> Result<Option<Layout>, Error> {
 }
 
 pub(super) fn reject_format_1(layout: Layout) -> Result<Layout, CommandError> {
-    let why = || format!("a store of format 1 cannot do this: {}", limits::UPGRADE);
+    let why = || {
+        format!(
+            "a store of format 1 does not support this operation: {}",
+            limits::UPGRADE
+        )
+    };
     (layout.version() >= 2)
         .then_some(layout)
         .ok_or_else(|| CommandError::Because(Exit::Refused, why()))
@@ -238,8 +244,9 @@ impl CommandError {
                 std::thread::park();
             },
             Self::Request(error @ Error::Store(Failure::NoStore)) => Exit::NoVolume.because(format_args!(
-                "{error}. `ostrakon status --offline` shows which. If the volume holds no application's data, you \
-                 can add a store: stop all nodes, and run `ostrakon grow --store`"
+                "{error}. `ostrakon status --offline` shows whether the volume has a store. If the volume \
+                 holds no application's data, you can add a store: stop all nodes, and run \
+                 `ostrakon grow --store`"
             )),
             Self::Request(error) => exit_of(&error).because(error),
             Self::BrokenPipe(exit) => exit,
@@ -267,7 +274,8 @@ pub(super) fn read_value() -> Result<Vec<u8>, CommandError> {
         .read_to_end(&mut value);
     read.map_err(|error| CommandError::failed("cannot read the value from standard input", &error))?;
     if value.len() == LARGE_REQUEST_BYTES_LIMIT {
-        let why = format!("the value is too long: no store takes {LARGE_REQUEST_BYTES_LIMIT} bytes or more");
+        let why =
+            format!("the value is too long: no store accepts {LARGE_REQUEST_BYTES_LIMIT} bytes or more");
         return Err(CommandError::Because(Exit::Refused, why));
     }
     Ok(value)

@@ -42,12 +42,12 @@ struct Branches([Vec<Vec<OsString>>; 2]);
 const BRANCHES: [(&str, &str); 2] = [
     (
         "then",
-        "An operation if all conditions hold: put KEY VALUE, put-stdin KEY, get KEY, get-prefix KEY, del KEY \
-         or del-prefix KEY. A VALUE that begins with a hyphen needs put-stdin. May be repeated",
+        "An operation to apply if all conditions hold: put KEY VALUE, put-stdin KEY, get KEY, get-prefix \
+         KEY, del KEY or del-prefix KEY. A VALUE that begins with a hyphen needs put-stdin. May be repeated",
     ),
     (
         "else",
-        "An operation if a condition does not hold. May be repeated",
+        "An operation to apply if a condition does not hold. May be repeated",
     ),
 ];
 
@@ -105,7 +105,7 @@ fn byte_slices(arguments: &[OsString]) -> Vec<&[u8]> {
 }
 
 fn compare<'a>(&[field, key, relation, operand]: &[&'a [u8]; 4]) -> Result<Compare<'a>, String> {
-    let unknown = |word, expected| format!("--if has `{}`; expected {expected}", printable(word));
+    let unknown = |word, expected| format!("--if: found `{}`; expected {expected}", printable(word));
     let text = String::from_utf8_lossy(operand);
     let number = || text.parse().map_err(|_| unknown(operand, "a number"));
     Ok(Compare {
@@ -148,8 +148,8 @@ fn operations<'a>(list: &'a [Vec<OsString>], input: &'a [u8], lease: LeaseId) ->
         [b"del", key] => Ok(delete(Keys::One(key))),
         [b"del-prefix", key] => Ok(delete(Keys::Prefix(key))),
         _ => Err(format!(
-            "`{}` is no whole operation; expected put KEY VALUE, or put-stdin, get, get-prefix, del or \
-             del-prefix with a KEY",
+            "`{}` is not a complete operation; expected put KEY VALUE, or put-stdin, get, get-prefix, del \
+             or del-prefix with a KEY",
             printable(words.join(&b' '))
         )),
     };

@@ -40,7 +40,8 @@ pub(in crate::cli) struct RepairArgs {
     args: Args,
     #[command(flatten)]
     stopped: Stopped,
-    /// The voters' maximum write latency. After a crash of a --no-fence volume, the command waits this long
+    /// The voters' maximum write latency. After a leader crash on a --no-fence volume, the command waits this
+    /// long
     #[arg(long, value_name = "MS", default_value_t = 4_000, value_parser = milliseconds(50))]
     io_timeout_ms: u64,
 }
@@ -110,7 +111,7 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             }
             Verified::Changing { pages, flaws } => {
                 args.report(&flaws, &[]);
-                skipped = ", without those that clients wrote meanwhile";
+                skipped = ", excluding pages written during the scan";
                 (pages, flaws, false)
             }
         };
@@ -119,8 +120,8 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
         0 if lacks_pages => (
             Exit::Failed,
             format!(
-                "no block is damaged, but a leader cannot free the pages that the log needs. Stop all mounts, and run \
-                 {}`ostrakon kv repair`, which loses no key",
+                "no block is corrupt, but a leader cannot free enough pages to replay the write-ahead log. \
+                 Stop all nodes, and run {}`ostrakon kv repair`, which loses no keys",
                 if volume.mirror().is_some() {
                     "`ostrakon mirror undo`, and then "
                 } else {
@@ -132,10 +133,12 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
         _ if volume.mirror().is_some() => (
             Exit::Failed,
             format!(
-                "damaged blocks: {damaged}. Let both hosts run: the scrub repairs them within a day. If the other \
-                 replica is intact and in sync, deleting this one is faster. If both are corrupt, stop the other \
-                 voter and then this one, and run `ostrakon mirror undo`, `ostrakon kv repair` and \
-                 `ostrakon mirror convert`"
+                "corrupt blocks: {damaged}. Keep both hosts running: the scrub repairs the blocks within a \
+                 day. If the other host's replica is intact and in sync, it is faster to stop this host's \
+                 voter, delete this replica, and restart the voter. If both replicas are corrupt, stop the \
+                 other host's voter and then this host's, and run `ostrakon mirror undo`, \
+                 `ostrakon kv repair` and `ostrakon mirror convert` on this host. That repair discards any \
+                 unrecoverable data listed above"
             ),
         ),
         _ if flaws
@@ -144,12 +147,18 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
         {
             (
                 Exit::Failed,
-                format!("damaged copies: {damaged}. `ostrakon kv repair` can wait for your next stop"),
+                format!(
+                    "corrupt redundant blocks: {damaged}. No data is lost, so `ostrakon kv repair` \
+                    can wait until you next stop all nodes"
+                ),
             )
         }
         _ => (
             Exit::Failed,
-            format!("damaged blocks: {damaged}. Stop all mounts, and run `ostrakon kv repair`"),
+            format!(
+                "corrupt blocks: {damaged}. Stop all nodes, and run `ostrakon kv repair` on one \
+                host. The repair permanently discards any unrecoverable data listed above"
+            ),
         ),
     };
     args.print(
@@ -183,10 +192,10 @@ pub(super) fn repair(
     )?;
     let (exit, message) = match (was_damaged, has_lost) {
         (false, _) => (Exit::Done, "the store is whole, and needs no repair"),
-        (true, false) => (Exit::Done, "the store is whole again, and nothing is lost"),
+        (true, false) => (Exit::Done, "the store was repaired, and no data was lost"),
         (true, true) => (
             Exit::Salvaged,
-            "the store is whole again, but what is named above is lost",
+            "the store was repaired, but the data listed above is lost",
         ),
     };
     args.print(

@@ -37,19 +37,19 @@ pub(in crate::cli) struct Args {
     /// How long a link, this host's address or a --must-reach address may be down
     #[arg(long, value_name = "MS", default_value_t = ms(Address::CARRIER_DELAY), value_parser = milliseconds(0))]
     carrier_delay_ms: u64,
-    /// Start, monitor and stop this OCF resource agent in place of PROGRAM
+    /// Start, monitor and stop this OCF resource agent instead of PROGRAM
     #[arg(long, value_name = "PROVIDER:AGENT")]
     ocf: Option<Ocf>,
-    /// A parameter of the agent. May be repeated
+    /// A parameter for the OCF agent. May be repeated
     #[arg(long, value_name = "NAME=VALUE", requires = "ocf", value_parser = parse_parameter)]
     ocf_parameter: Vec<(String, String)>,
-    /// Promise that the agent starts its processes itself, as pgsql does.
+    /// Declare that the OCF agent starts its processes itself, as pgsql does.
     ///
-    /// It must not ask a daemon of the host, such as systemd, docker or libvirt, and must not set
-    /// up anything in the kernel.
+    /// It must not delegate to a host daemon, such as systemd, docker or libvirt, and must not set up
+    /// anything in the kernel.
     #[arg(long, requires = "ocf")]
     ocf_contained: bool,
-    /// Start, monitor and stop this systemd unit in place of PROGRAM.
+    /// Start, monitor and stop this systemd unit instead of PROGRAM.
     ///
     /// The unit runs outside the namespaces of the service, so the host mounts the filesystems.
     /// Needs a fence agent or a watchdog.
@@ -58,7 +58,7 @@ pub(in crate::cli) struct Args {
     /// Run PROGRAM and --check as this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Run PROGRAM and --check with this main group
+    /// Run PROGRAM and --check with this primary group
     #[arg(long, value_name = "NAME", conflicts_with_all = ["ocf", "unit"])]
     group: Option<String>,
     /// Environment variable for PROGRAM and --check. May be repeated
@@ -67,7 +67,7 @@ pub(in crate::cli) struct Args {
     /// How readiness is detected
     #[arg(long, help_heading = help::HEALTH, value_enum, value_name = "SIGN", default_value = "check")]
     ready: Ready,
-    /// Startup timeout. Default: 300000, or as --ocf advises.
+    /// Startup timeout. Default: 300000, or what the OCF agent recommends.
     ///
     /// Allow for crash recovery. Mounting the filesystems beforehand gets the same time, but at least 5
     /// s.
@@ -80,19 +80,18 @@ pub(in crate::cli) struct Args {
     check: Option<String>,
     /// Interval between health checks.
     ///
-    /// These also fail the service if an error has made a --filesystem read-only.
+    /// A check also fails if an error has made a --filesystem read-only.
     #[arg(long, help_heading = help::HEALTH, value_name = "MS", default_value_t = ms(Health::default().interval), value_parser = milliseconds(10))]
     check_interval_ms: u64,
-    /// Health check timeout. Default: 10000, or as --ocf advises
+    /// Health check timeout. Default: 10000, or what the OCF agent recommends
     #[arg(long, help_heading = help::HEALTH, value_name = "MS", value_parser = milliseconds(10))]
     check_timeout_ms: Option<u64>,
-    /// Consecutive failed checks after which the service has failed
+    /// Consecutive failed checks after which the service is considered failed
     #[arg(long, help_heading = help::HEALTH, value_name = "N", default_value_t = Health::default().fall, value_parser = clap::value_parser!(u32).range(1..))]
     check_fall: u32,
-    /// The action after a failure.
+    /// What to do when the service fails.
     ///
-    /// The service fails if PROGRAM ends by itself, with any exit code. It also fails if its checks
-    /// fail.
+    /// The service fails if PROGRAM exits on its own, with any exit code. It also fails if its checks fail.
     #[arg(long, help_heading = help::PLACEMENT, value_enum, value_name = "POLICY", default_value = "resign")]
     pub(in crate::cli) on_exit: OnExit,
     /// Ban the service from this host after this many failures. 0 means no limit; with a service file
@@ -115,13 +114,13 @@ pub(in crate::cli) struct Args {
     /// There is no automatic failback.
     #[arg(long, help_heading = help::PLACEMENT, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_node)]
     preferred_nodes: Vec<String>,
-    /// How long PROGRAM may take to end in a planned stop. Default: 10000, or as --ocf advises.
+    /// How long PROGRAM may take to exit in a planned stop. Default: 10000, or what the OCF agent recommends.
     ///
     /// If another host is taking over, PROGRAM has at most 2 s plus --io-timeout-ms, because the
     /// new leader then fences this host.
     #[arg(long, value_name = "MS", value_parser = milliseconds(0))]
     stop_timeout_ms: Option<u64>,
-    /// Signal that stops PROGRAM, usually one of these
+    /// Signal that stops PROGRAM. Common choices
     #[arg(long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalParser)]
     stop_signal: AnySignal,
     /// The program and its arguments
@@ -166,10 +165,10 @@ fn parse_parameter(text: &str) -> Result<(String, String), String> {
 fn parse_variable(text: &str) -> Result<(String, String), String> {
     let (name, value) = parse_parameter(text)?;
     if name.is_empty() || name.contains(char::is_whitespace) || text.contains('\0') {
-        return Err("expected NAME=VALUE, with no blank in the name and no NUL".to_owned());
+        return Err("expected NAME=VALUE, with no whitespace in the name and no NUL".to_owned());
     }
     if name.starts_with("OSTRAKON_") || name == "NOTIFY_SOCKET" {
-        return Err("ostrakon sets such a variable itself; expected another name".to_owned());
+        return Err("this variable name is reserved for ostrakon; expected another name".to_owned());
     }
     Ok((name, value))
 }
@@ -218,7 +217,7 @@ impl Args {
             _ => {
                 return Err(
                     "expected exactly one of PROGRAM, --ocf and --unit. In a service file these are exec, \
-                            ocf and unit of [program]. Only a service of addresses alone needs none"
+                     ocf and unit in [program]. A service with only floating IPs needs none"
                         .to_owned(),
                 );
             }

@@ -65,7 +65,8 @@ impl Cluster {
             .unwrap_or_else(|| may_have_service(&device));
         let orders = Orders::default();
         let listens = node::handle_signals(orders.clone(), false, None, None);
-        listens.map_err(|error| Exit::Failed.because(format_args!("cannot listen to signals: {error}")))?;
+        listens
+            .map_err(|error| Exit::Failed.because(format_args!("cannot install signal handlers: {error}")))?;
         Ok(Self {
             name: argument.display().to_string(),
             device,

@@ -58,7 +58,7 @@ pub(in crate::cli) enum Command {
     Maintenance {
         #[command(flatten)]
         common: Common,
-        /// End the maintenance. A service that does not run is started
+        /// End maintenance mode, and start the service if it is not running
         #[arg(long)]
         off: bool,
     },
@@ -71,7 +71,7 @@ pub(in crate::cli) enum Command {
 
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Common {
-    /// The name of the service or unit in /etc/ostrakon, its file, or its device
+    /// A configuration name in /etc/ostrakon, a configuration file, or a device
     service: PathBuf,
     /// How long to wait for the result. The command stays in effect afterwards
     #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = crate::cli::mount_args::milliseconds(1_000))]
@@ -90,18 +90,19 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
     let cluster = Cluster::of(&common.service)?;
     if !cluster.has_service && !matches!(command, Command::Move { .. }) {
         return Err(Exit::Usage.because(format_args!(
-            "{} runs no service, and this command is for services. `ostrakon move` lets another host lead",
+            "{} runs no service, and this command applies only to services. To transfer leadership, use \
+             `ostrakon move`",
             cluster.name
         )));
     }
     let is_replicated = cluster.open_for_control()?.mirror().is_some();
     let wait_limit = Duration::from_millis(common.wait_ms);
     let follow = |decide: &mut dyn FnMut(&Bulletin) -> Step| {
-        let mut timeout = (Exit::Down, "no server answers");
+        let mut timeout = (Exit::Down, "no leader responds");
         let result = cluster.follow_status(None, wait_limit, |snapshot| {
             timeout = (
                 Exit::Failed,
-                "the result has not come yet. The order stays in force: see `ostrakon status`",
+                "timed out waiting for the result. The command stays in effect: see `ostrakon status`",
             );
             decide(&snapshot.bulletin)
         })?;
@@ -155,9 +156,11 @@ fn switch_over(cluster: &Cluster, host: Option<&str>, timeout: Duration, is_repl
         (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),
         (Err(error), _) => Err(error.into()),
         (Ok(_), None) => Ok(()),
-        (Ok(None), Some(resynced)) => resynced.map_err(|why| format!("that host already leads, but {why}")),
+        (Ok(None), Some(resynced)) => {
+            resynced.map_err(|why| format!("that host is already the leader, but {why}"))
+        }
         (Ok(Some(_)), Some(_)) => replicas::await_in_sync(cluster, timeout)
-            .map_err(|why| format!("the leader has moved, but {why}")),
+            .map_err(|why| format!("leadership has moved, but {why}")),
     }
     .map_err(|why| (Exit::Failed, why))
 }
@@ -174,7 +177,7 @@ fn send_directive(
             (true, Some(_)) => await_saving(bulletin),
             (false, Some(server)) if server == bulletin.leader => Progress::Done(Err((
                 Exit::Failed,
-                "another command has replaced this order".to_owned(),
+                "another command has superseded this one".to_owned(),
             ))),
             // Send at least once, to supersede an older directive stored on a host that is down.
             _ => {
@@ -197,7 +200,7 @@ fn await_saving(bulletin: &Bulletin) -> Step {
         return Progress::Done(Ok(()));
     };
     let why = format!(
-        "the order is in force, but {} cannot save it, and forgets it at a restart. The log of that host says why",
+        "the command is in effect, but {} cannot save it, and will lose it at a restart. See that host's log",
         host.node
     );
     Progress::Done(Err((Exit::Failed, why)))
@@ -207,10 +210,10 @@ pub(super) fn find_host<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(Mount
     match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
         [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
-            "the leader hears no host {name}; expected one of those above"
+            "no host named {name} is connected to the leader; expected one of those above"
         )),
         _ => Err(format!(
-            "several hosts are called {name}. Give each its own --node"
+            "several hosts are called {name}. Set a unique --node on each"
         )),
     }
 }
@@ -224,8 +227,8 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_connected: bool)
         Err(_) if was_connected => return Progress::Done(Ok(())),
         Err(why) => {
             let why = format!(
-                "this is noted, but not confirmed: {why}. Check the name. If {node} is another host, run the \
-                 command there. If this host has another name, give --node with that one"
+                "the setting was saved on this host, but not confirmed: {why}. Check the name. If {node} is \
+                 another host, run the command there. If this host has a different name, pass that to --node"
             );
             return Progress::Done(Err((Exit::Failed, why)));
         }

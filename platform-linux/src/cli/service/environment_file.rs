@@ -52,7 +52,10 @@ impl EnvironmentFile {
                         format!("a quote in {name} is not closed, so systemd skips all later lines. Close it")
                     });
                     unclosed.or(continues_comment.then(|| {
-                        format!("systemd before version 254 skips {name}, because the comment above ends with a backslash. Remove that")
+                        format!(
+                            "systemd before version 254 skips {name}, because the comment above ends \
+                            with a backslash. Remove the backslash"
+                        )
                     }))
                 }
                 _ if is_comment || entry.trim_start_matches('\u{feff}').trim().is_empty() => None,

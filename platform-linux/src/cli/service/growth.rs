@@ -113,7 +113,7 @@ fn require_growth_support(roster: &Roster) -> Result<(), AttemptEnd> {
         .find(|voter| !voter.grows)
         .map_or(Ok(()), |old| {
             Err(AttemptEnd::Refused(format!(
-                "{} runs a release before 0.6.0, which cannot follow a growth. Upgrade it first",
+                "{} runs a release before 0.6.0, which does not support online growth. Upgrade it first",
                 roster.name_of(old)
             )))
         })
@@ -125,7 +125,8 @@ fn shortfall(sizes: &[Size]) -> Option<AttemptEnd> {
     let (large, expected) = sizes.iter().max_by_key(|size| size.1)?;
     (found + GROWTH_STEP_BLOCKS <= *expected).then(|| {
         AttemptEnd::Refused(format!(
-            "the storage has {} MiB on {small}, but {} MiB on {large}. Enlarge or rescan it on {small}, or give --size",
+            "the storage has {} MiB on {small}, but {} MiB on {large}. Enlarge or rescan it on {small}, or \
+             add --size",
             found / GROWTH_STEP_BLOCKS,
             expected / GROWTH_STEP_BLOCKS
         ))
@@ -167,8 +168,9 @@ impl Coordinator<'_> {
             (planned, _) => planned?.first().ok_or(AttemptEnd::LeaderLost)?.1,
         };
         if is_replicated {
-            replicas::await_running_resync(self.cluster, self.request.step_timeout)
-                .map_err(|why| AttemptEnd::Refused(format!("a growth needs both replicas in sync: {why}")))?;
+            replicas::await_running_resync(self.cluster, self.request.step_timeout).map_err(|why| {
+                AttemptEnd::Refused(format!("growing the store needs both replicas in sync: {why}"))
+            })?;
         }
         // A file gets the size that was asked for, unless the store would leave much of it unused.
         let blocks: u64 = goal.blocks.min(needed + GROWTH_STEP_BLOCKS);
@@ -198,12 +200,15 @@ impl Coordinator<'_> {
             .map_err(AttemptEnd::Failed)?;
         let roster: Roster = reply.and_then(|reply| reply.roster).ok_or_else(|| {
             AttemptEnd::Refused(
-                "the volume is in use, but no leader answers. Start its voters, or stop them cleanly for an offline growth"
+                "the volume is in use, but no leader responds. Start its voters, or stop them cleanly to \
+                 grow it offline"
                     .to_owned(),
             )
         })?;
         if !is_complete(&roster) && self.volume.mirror().is_none() {
-            log_error("a voter does not answer. It can lead again only if its host sees the new size");
+            log_error(
+                "a voter does not respond. It can become leader again only if its host sees the new size",
+            );
         }
         require_growth_support(&roster)
     }

@@ -19,7 +19,7 @@ pub(in crate::cli) fn describe(
     process: &ProcessSettings,
 ) -> String {
     let service = &options.service;
-    let mut steps = vec!["make sure that the last leader writes no more".to_owned()];
+    let mut steps = vec!["make sure that the previous leader can no longer write".to_owned()];
     steps.extend(
         service
             .filesystems
@@ -71,7 +71,10 @@ fn start(options: &ProgramOptions) -> String {
 fn readiness(health: &Health) -> Option<String> {
     let sign = match health.ready {
         Ready::Notify => "READY=1",
-        Ready::Check => health.check.as_ref().map(|_| "the first good check")?,
+        Ready::Check => health
+            .check
+            .as_ref()
+            .map(|_| "the first successful health check")?,
     };
     Some(format!(
         "wait for {sign}, for at most {}",
@@ -99,14 +102,15 @@ fn health(options: &ProgramOptions) -> String {
         ..
     } = &options.service.health;
     let interval = format_duration(*interval);
-    let check = check
-        .as_ref()
-        .map(|check| format!("`{check}` every {interval}; {fall} failed checks in a row are a failure"));
-    let monitor = (options.service.launch != Launch::Exec).then(|| format!("its monitor every {interval}"));
+    let check = check.as_ref().map(|check| {
+        format!("`{check}` every {interval}; {fall} failed checks in a row count as a service failure")
+    });
+    let monitor =
+        (options.service.launch != Launch::Exec).then(|| format!("its monitor action every {interval}"));
     let all = Vec::from_iter(monitor.into_iter().chain(check));
     match all.is_empty() {
         true if options.command.is_empty() => "no check".to_owned(),
-        true => "no check, so a program that hangs is not noticed".to_owned(),
+        true => "no check, so a hung program is not detected".to_owned(),
         false => all.join(", and "),
     }
 }
@@ -114,14 +118,14 @@ fn health(options: &ProgramOptions) -> String {
 fn failure(on_exit: OnExit, policy: &Policy) -> String {
     let action = match on_exit {
         OnExit::Resign => "another host takes over",
-        OnExit::Restart => "this host starts the service again",
-        OnExit::Leave => "this host leaves",
+        OnExit::Restart => "this host restarts the service",
+        OnExit::Leave => "this host leaves the cluster",
     };
     let time: Duration = clock::std_duration(policy.failure_time);
     match policy.failure_limit {
-        None => format!("{action}, however often"),
+        None => format!("{action}, with no failure limit"),
         Some(limit) => format!(
-            "{action}. After {limit} failures this host does not try for {}",
+            "{action}. After {limit} failures the service is banned from this host for {}",
             format_duration(time)
         ),
     }
@@ -141,12 +145,14 @@ fn preference(policy: &Policy) -> String {
 fn disks(disks: &Disks) -> String {
     match disks {
         Disks::All => {
-            "every disk of this host is checked at each start and stop. Name them with --disk".to_owned()
+            "every disk of this host is checked at each start and stop. List the shared disks with \
+             --disk"
+                .to_owned()
         }
         Disks::Named(named) if named.is_empty() => "the service writes to no shared disk".to_owned(),
         Disks::Named(named) => {
             let names = Vec::from_iter(named.iter().map(|disk| disk.display().to_string()));
-            format!("the service writes to no shared disk but {}", names.join(", "))
+            format!("the service writes to no shared disk except {}", names.join(", "))
         }
     }
 }

@@ -42,7 +42,7 @@ fn await_roster(
         .with_long_timeout()
         .await_roster(timeout, until)?;
     seen.and_then(|seen| seen.roster)
-        .ok_or_else(|| "no leader answers".to_owned())
+        .ok_or_else(|| "no leader responds".to_owned())
 }
 
 fn why_degraded(roster: &Roster) -> String {

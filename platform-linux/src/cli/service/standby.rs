@@ -44,7 +44,9 @@ pub(super) fn set(
         Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,
         None => {
             save_locally()?;
-            show::print_line(&format!("noted on this host only, in case it is {node}"));
+            show::print_line(&format!(
+                "saved on this host only; the setting applies if this host is {node}"
+            ));
             return Ok((node.to_owned(), false));
         }
     }
@@ -76,8 +78,10 @@ fn send(cluster: &Cluster, (host, node): (MountId, &str), on: bool, timeout: Dur
     })?;
     let why = match result {
         Some(Ok(())) => return Ok(()),
-        Some(Err(why)) => format!("{node} cannot save the order: {why}"),
-        None => format!("{node} has not confirmed the order. Look at `ostrakon status`, and try again"),
+        Some(Err(why)) => format!("{node} cannot save the standby setting: {why}"),
+        None => {
+            format!("{node} has not confirmed the standby setting. Check `ostrakon status`, and try again")
+        }
     };
     Err(Exit::Failed.because(printable(why)))
 }
@@ -91,7 +95,8 @@ fn await_notice(cluster: &Cluster, node: &str, on: bool) -> Result<(), Exit> {
     match cluster.await_status(NOTICE_TIME, |snapshot| has_noticed(snapshot, node, on))? {
         Some(snapshot) if has_noticed(&snapshot, node, on) => Ok(()),
         _ => Err(Exit::Failed.because(format_args!(
-            "the order has not reached {node}, because that host or the leader runs release 0.1.0. Run the command on {node}"
+            "the standby setting has not reached {node}, because that host or the leader runs release \
+             0.1.0. Run the command on {node}"
         ))),
     }
 }

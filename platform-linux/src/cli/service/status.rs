@@ -43,7 +43,7 @@ pub(in crate::cli) fn run(service: &Path, options: StatusOptions) -> Result<Exit
         if !options.json && cluster.device != service {
             let name = printable(&cluster.name);
             show::print_line(&format!(
-                "{name}: {UNKNOWN}. The cluster may still be serving: ask another host"
+                "{name}: {UNKNOWN}. The cluster may still be serving: check from another host"
             ));
         }
     })

@@ -106,7 +106,7 @@ impl UnitFile {
     /// The positional argument: a device, or the name of a service.
     pub(in crate::cli) fn subject(&self) -> Result<&Path, String> {
         let index = daemon::subject_index(&self.arguments)
-            .ok_or_else(|| format!("{}: {ARGUMENTS} names no device", self.path.display()))?;
+            .ok_or_else(|| format!("{}: {ARGUMENTS} specifies no device", self.path.display()))?;
         Ok(Path::new(&self.arguments[index]))
     }
 }

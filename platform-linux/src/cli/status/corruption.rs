@@ -29,7 +29,8 @@ pub(in crate::cli) fn advice(volume: &Volume) -> Option<String> {
     } else if StoreHead::read(volume).is_some_and(is_corrupt) {
         "the store has corrupt blocks. Run `ostrakon kv verify`"
     } else if Table::read(volume).lost().next().is_some() || matches!(volume.view().copies, Copies::Only(_)) {
-        "the client table or a superblock is corrupt. `ostrakon dump` names the blocks. Check the device"
+        "the client table or a superblock is corrupt. `ostrakon dump` lists the affected blocks. Check the \
+         device"
     } else {
         return None;
     };

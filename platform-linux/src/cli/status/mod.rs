@@ -35,17 +35,17 @@ use crate::untrusted::{printable, printable_json};
 /// For a DEVICE, the on-disk state follows, and the verdict does not affect the exit code.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
-    /// The name of a service or unit in /etc/ostrakon, or its file. Or a block device or image
-    /// file. The default is everything in /etc/ostrakon
+    /// A configuration name in /etc/ostrakon, a configuration file, a block device or an image file [default:
+    /// all configurations in /etc/ostrakon]
     #[arg(value_name = "NAME|DEVICE")]
     device: Option<PathBuf>,
-    /// Show the service of this DEVICE, which has no service file
+    /// Show the service that runs on DEVICE, if it has no service file
     #[arg(long)]
     service: bool,
     /// Also exit with 6 if no other host could take over
     #[arg(long)]
     require_successor: bool,
-    /// Only read the DEVICE, and do not ask its leader
+    /// Only read the DEVICE, and do not query its leader
     #[arg(long, requires = "device", conflicts_with_all = ["service", "require_successor"])]
     offline: bool,
     /// Print one JSON object instead of text
@@ -108,12 +108,12 @@ fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: boo
     let is_live = status["server"]["live"] == true;
     let has_leader = is_live && status["server_addr"].is_string() || volume.mirror().is_some();
     let health = match is_offline {
-        true => Err("the leader was not asked (--offline)".to_owned()),
+        true => Err("the leader was not queried (--offline)".to_owned()),
         false if is_live && status["clients_max"] == 0 => {
-            Err("electors have no network, and cannot be asked".to_owned())
+            Err("firmware electors have no network, and cannot be queried".to_owned())
         }
         false => Health::check(&name, &file, volume, &AdminClient::of(device))
-            .map_err(|why| format!("the leader cannot be asked: {}", printable(why))),
+            .map_err(|why| format!("the leader cannot be queried: {}", printable(why))),
     };
     let (verdict, text, leader) = match health {
         Ok(health) => {
@@ -202,11 +202,11 @@ fn text(status: &Value) -> String {
                 string_of(&status["mirror"]["device_is"])
             ),
             Value::Null => format!(
-                "silent        up to term {}, rid {}",
+                "silent        leaders up to term {}, rid {}, can no longer write",
                 status["silent_up_to"]["term"],
                 string_of(&status["silent_up_to"]["rid"])
             ),
-            _ => "fence         none: the voters of two seats lead".to_owned(),
+            _ => "fence         none: only the two voters with a seat can lead".to_owned(),
         },
         format!("votes needed  {}", status["quorum_count"]),
         format!("barrier       {}", status["unmount_barrier"]),
@@ -223,7 +223,7 @@ fn text(status: &Value) -> String {
     ];
     lines.extend(items(&status["clients"]).iter().map(client_line));
     lines.push(format!(
-        "voters seen   {}, now or earlier",
+        "voters seen   {}, past or present",
         items(&status["voters_seen"]).len()
     ));
     lines.extend(items(&status["voters_seen"]).iter().map(|voter| {
@@ -236,7 +236,8 @@ fn text(status: &Value) -> String {
         )
     }));
     lines.push(format!(
-        "election log  leaders: {}; the highest is in {} of {REGION_BLOCKS} blocks, and {SEAL_BLOCKS} seal it",
+        "election log  leaders: {}; the latest is recorded in {} of {REGION_BLOCKS} blocks, and \
+         {SEAL_BLOCKS} are needed to seal it",
         items(&status["log"]).len(),
         status["carried_by"]
     ));
@@ -255,7 +256,7 @@ fn text(status: &Value) -> String {
     );
     lines.extend(usage_warning(&status["store"]));
     lines.push(format!(
-        "disk          all of this was read in {:.1} ms",
+        "disk          on-disk state read in {:.1} ms",
         status["read_ms"].as_f64().unwrap_or_default()
     ));
     for damaged in items(&status["damaged"]) {
@@ -267,7 +268,8 @@ fn text(status: &Value) -> String {
     }
     if status["clients_lost_blocks"] != json!(0) {
         lines.push(format!(
-            "lost          {} blocks of the client table have no valid copy: their clients are unknown",
+            "lost          {} blocks of the client table have no valid copy: the nodes listed in them are \
+             unknown",
             status["clients_lost_blocks"]
         ));
     }
@@ -291,14 +293,14 @@ fn usage_warning(store: &Value) -> Option<String> {
 fn server_line(status: &Value) -> String {
     let server = &status["server"];
     if server.is_null() {
-        return "none, and there never was one".to_owned();
+        return "none has been elected yet".to_owned();
     }
     let who = format!("{} since term {}", string_of(&server["rid"]), server["term"]);
     match (server["live"] == json!(true), status["server_addr"].as_str()) {
         (true, Some(addr)) => format!("{who}, at {addr}"),
         (true, None) if status["clients_max"] == json!(0) => format!("{who}, an elector without a network"),
-        (true, None) => format!("{who}, does not listen yet"),
-        (false, _) => format!("none; the last was {who}, and is gone"),
+        (true, None) => format!("{who}, not listening yet"),
+        (false, _) => format!("none; the last was {who}, which is no longer active"),
     }
 }
 
@@ -307,8 +309,8 @@ fn seat_line(seat: &Value, status: &Value) -> String {
     let role = match status["leader"]["leader_answers"].as_bool() {
         _ if !is_server || seat["addr"].is_null() => "",
         Some(true) => ": the leader",
-        Some(false) => ": the last leader, which does not answer",
-        None => ": the leader, unless it has died",
+        Some(false) => ": the last leader, which does not respond",
+        None => ": the last known leader",
     };
     format!(
         "seat {}        {}{role}",
@@ -322,9 +324,9 @@ fn store_line(store: &Value) -> Option<String> {
     let kib = |bytes: &Value| bytes.as_u64().unwrap_or_default().div_ceil(1024);
     Some(match (label, root) {
         (Value::Null, _) => {
-            super::advice::complete("its label cannot be used; `ostrakon kv verify` says why")
+            super::advice::complete("its label cannot be used; `ostrakon kv verify` shows why")
         }
-        (_, Value::Null) => "it has no valid root".to_owned(),
+        (_, Value::Null) => "it has no valid checkpoint record".to_owned(),
         _ => format!(
             "{} KiB in format {}; limits: key {} bytes, request {} bytes, {} operations; \
              last checkpoint: {} of {} KiB used, revision {}, generation {}",
@@ -367,11 +369,11 @@ fn entry_line(entry: &Value, status: &Value) -> String {
         "fenced"
     } else if is_server && items(&status["log"]).last() == Some(entry) {
         match status["leader"]["leader_answers"].as_bool() {
-            Some(false) => "has led, and does not answer",
+            Some(false) => "last leader, not responding",
             _ => "leads",
         }
     } else {
-        "not silenced"
+        "not fenced"
     };
     format!(
         "  {}  term {}, at {}: {state}",

@@ -52,7 +52,7 @@ pub(super) fn lines(mirror: &Value) -> Vec<String> {
         let meaning = match copy["standing"].as_str() {
             _ if mirror["split_brain"] == true => "diverged from the other replica (split brain)",
             Some("alone") => "standalone: the only up-to-date replica",
-            Some("paired") => "in sync when its host last wrote here",
+            Some("paired") => "in sync as of its host's last update",
             _ => "out of date",
         };
         let at = copy["addr"]

@@ -152,7 +152,7 @@ fn document(command: Command, parents: &str) -> Command {
         .map(|first| first.get_id().clone());
     command.mut_args(|argument| match argument.get_help() {
         Some(help) if Some(argument.get_id()) == volume.as_ref() => {
-            let help: String = format!("{help}. Or the name or file of a configuration");
+            let help: String = format!("{help}. Or a configuration name or file");
             argument.value_name(value_name).help(help)
         }
         _ => argument,

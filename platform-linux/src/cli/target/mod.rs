@@ -25,7 +25,8 @@ pub(super) use names::expand;
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Target {
-    /// The name of a configuration in /etc/ostrakon, or its file. Or a block device, image file or witness
+    /// A configuration name in /etc/ostrakon, a configuration file, a block device, an image file or a
+    /// witness
     #[arg(value_name = "NAME|DEVICE")]
     device: PathBuf,
     /// This host's replica, if DEVICE is a witness
@@ -56,7 +57,7 @@ fn is_undone(device: &Path, replica: &Path) -> bool {
 pub(super) fn refuse_replicated(device: &Path) -> Result<(), Exit> {
     if Volume::open(device, Access::Read).is_ok_and(|volume| volume.mirror().is_some()) {
         return Err(Exit::Refused.because(format_args!(
-            "{} belongs to a replicated volume. Name the witness, and pass this host's replica to --copy",
+            "{} belongs to a replicated volume. Specify the witness, and pass this host's replica to --copy",
             device.display()
         )));
     }

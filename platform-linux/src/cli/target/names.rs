@@ -91,7 +91,7 @@ fn configuration(line: &Line<'_>, argument: &Path) -> Result<Option<Configured>,
         };
     }
     let (name, file): (String, String) = (shell_word(argument), shell_word(file));
-    let choice: String = format!("Write ./{name} for the file, or {file} for the configuration");
+    let choice: String = format!("Use ./{name} for the file, or {file} for the configuration");
     let (is_path, overwrites): (bool, bool) = match (line.operand(), line.value("copy")) {
         // With a path, --copy is required.
         (Operand::Mirror, None) => (false, line.command == "mirror create"),
@@ -104,7 +104,7 @@ fn configuration(line: &Line<'_>, argument: &Path) -> Result<Option<Configured>,
     };
     if is_path {
         log_error(format_args!(
-            "warning: {name} is taken as a file in the working directory. {choice}"
+            "warning: {name} is interpreted as a file in the working directory. {choice}"
         ));
         Ok(None)
     } else if overwrites && line.has("force") {

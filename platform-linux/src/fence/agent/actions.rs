@@ -42,8 +42,9 @@ impl AgentCall {
         let (victim, need) = (self.host.addr.ip(), agent.time_needed(&self.pairs));
         if let Some(left) = agent.cache.interrupted.record(victim, begun, need, &result) {
             return Err(format!(
-                "{agent} says \"already off\" after a try that was interrupted, and the victim may still run. That \
-                 answer counts in {} s. Give the agent more time, with --fence-timeout-ms or its own parameters",
+                "{agent} reports \"already off\" after an interrupted attempt, but the host may still be \
+                 running. That result will be trusted in {} s. Give the agent more time, with \
+                 --fence-timeout-ms or its own parameters",
                 left.as_secs() + 1
             ));
         }

@@ -21,9 +21,9 @@ pub(super) enum AgentKind {
 }
 
 const KEYS: AgentKind = AgentKind::NoFence(
-    "it confirms also for a host that has never registered a key. For reservations, use --fence scsi",
+    "it reports success even for a host that has never registered a key. For reservations, use --fence scsi",
 );
-const PING: AgentKind = AgentKind::NoFence("it takes the result of a test of the network for a fence");
+const PING: AgentKind = AgentKind::NoFence("it only tests the network, and reports the result as a fence");
 const NOVA: AgentKind = AgentKind::NoFence("it only tells OpenStack that a host is down");
 
 /// Known agents: name prefix after `fence_`, a parameter that identifies the agent if renamed, and kind.
@@ -31,7 +31,7 @@ const KNOWN: [(&str, Option<&str>, AgentKind); 16] = [
     (
         "ack_manual",
         None,
-        AgentKind::NoFence("it asks a person, who can use `fence --confirmed`"),
+        AgentKind::NoFence("it relies on manual confirmation; use `fence --confirmed` for that"),
     ),
     ("brocade", None, AgentKind::Switch),
     ("cisco_mds", None, AgentKind::Switch),
@@ -46,7 +46,7 @@ const KNOWN: [(&str, Option<&str>, AgentKind); 16] = [
     (
         "rcd_serial",
         None,
-        AgentKind::NoFence("it cannot see whether its reset has worked"),
+        AgentKind::NoFence("it cannot verify that its reset succeeded"),
     ),
     ("sanbox2", None, AgentKind::Switch),
     ("sbd", Some("sbd_path"), AgentKind::Sbd),
@@ -54,7 +54,7 @@ const KNOWN: [(&str, Option<&str>, AgentKind); 16] = [
     (
         "skalar",
         None,
-        AgentKind::NoFence("it takes a machine for off while its hypervisor does not answer"),
+        AgentKind::NoFence("it reports a machine as off when its hypervisor is unreachable"),
     ),
 ];
 

@@ -142,14 +142,14 @@ impl fmt::Display for AgentError {
             }
             Self::TimedOut { agent, limit, stderr } => (
                 stderr.as_str(),
-                write!(f, "{agent}: no answer within {} ms, killed", limit.as_millis()),
+                write!(f, "{agent}: no response within {} ms, killed", limit.as_millis()),
             ),
         };
         result?;
         if said.is_empty() {
             return Ok(());
         }
-        write!(f, "; it says: {said}")
+        write!(f, "; its output: {said}")
     }
 }
 
@@ -174,15 +174,17 @@ impl FenceAgent {
         let parameters: Pairs = parts.map(pair_for_all).collect::<Result<_, _>>()?;
         if let Some((key, _)) = parameters.iter().find(|(key, _)| is_secret(key)) {
             return Err(format!(
-                "{key}=: every user of this host can read a command line. Put it into the --fence-map file, as \"* {key}=...\""
+                "{key}=: every user of this host can read a command line. Put it in the --fence-map file, as \
+                 \"* {key}=...\""
             ));
         }
         let arguments: Vec<String> = words.collect();
         let name = file_name(program);
         if name.starts_with(PREFIX) && !arguments.is_empty() {
             return Err(format!(
-                "{name} with options reads no standard input: it would always act on the host that these options name. \
-                 Give key=value pairs instead: agent:{program},key=value, or in the --fence-map file"
+                "{name} ignores standard input when it has options, so it would always fence the host that \
+                 they name. Use key=value pairs instead: agent:{program},key=value, or in the --fence-map \
+                 file"
             ));
         }
         Ok(Self {
@@ -283,7 +285,8 @@ impl FenceAgent {
     pub(super) fn check_kind(&self) -> Result<(), String> {
         match self.kind() {
             AgentKind::NoFence(why) => Err(format!(
-                "{self} is no fence: {why}. Expected an agent that switches the victim off: see docs/fences.md"
+                "{self} cannot be used for fencing: {why}. Expected an agent that powers the host off: see \
+                 docs/fences.md"
             )),
             _ => Ok(()),
         }
@@ -301,7 +304,7 @@ impl FenceAgent {
             if self.program.contains('/') {
                 ""
             } else {
-                ", in any folder of PATH"
+                ", in any directory of PATH"
             }
         ))
     }

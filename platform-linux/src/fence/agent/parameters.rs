@@ -42,7 +42,8 @@ impl FenceAgent {
                     |pair: &&(String, String)| self.key(&pair.0) == self.key(key) && pair.1 != *value;
                 if let Some((other, _)) = pairs.iter().find(is_other) {
                     return Err(format!(
-                        "{other}= and {key}= are one parameter of {self}, but have different values. Remove one"
+                        "{other}= and {key}= are the same parameter of {self}, but have different values. \
+                         Remove one"
                     ));
                 }
                 pairs.push((key.clone(), value.clone()));
@@ -50,7 +51,8 @@ impl FenceAgent {
         }
         if self.kind() == AgentKind::Switch && keys::value(&pairs, "action") == Some("reboot") {
             return Err(format!(
-                "action=reboot: {self} would connect a victim again that still runs. Leave it out for this agent"
+                "action=reboot: {self} would reconnect a fenced host that is still running. Omit it for this \
+                 agent"
             ));
         }
         let only_prints = |key: &&str| {
@@ -59,8 +61,8 @@ impl FenceAgent {
         };
         if let Some(key) = ["help", "version"].into_iter().find(only_prints) {
             return Err(format!(
-                "{key}=: {self} would only print its {key}, and confirm without a fence. Remove it, or write the \
-                 parameter's full name, such as snmp_version="
+                "{key}=: {self} would only print its {key}, and report success without fencing. Remove it, \
+                 or write the parameter's full name, such as snmp_version="
             ));
         }
         Ok(pairs)

@@ -130,7 +130,7 @@ fn an_agent_that_would_not_read_who_the_victim_is_is_refused() {
         "/usr/sbin/fence_virt --verbose",
     ] {
         let error = FenceAgent::parse(line).unwrap_err();
-        assert!(error.contains("reads no standard input"), "{error}");
+        assert!(error.contains("ignores standard input"), "{error}");
     }
 }
 

@@ -97,7 +97,7 @@ impl<'a> Chain<'a> {
         let host = *parties.victim;
         let claim = PublishedPlug::of(published(&host.fence_param));
         failures.extend(claim.refused.iter().map(|part| {
-            format!("ignored {part:?}, which the victim published: a host may publish only its plug")
+            format!("ignored {part:?}, which the fence target published: a host may publish only its plug")
         }));
         // Resolve all parameters first, so that only usable agents get a share of the time.
         let mut calls = Vec::new();
@@ -131,7 +131,7 @@ impl<'a> Chain<'a> {
                 remedy = Some(line_to_add(self.map, section.name(), host.addr.ip()));
             }
         }
-        failures.extend(remedy.map(|remedy| format!("the plug of the victim is not known: {remedy}")));
+        failures.extend(remedy.map(|remedy| format!("the fence target's plug is unknown: {remedy}")));
         None
     }
 
@@ -157,8 +157,9 @@ impl<'a> Chain<'a> {
         let params = self.map_params(sections, agent, parties.victim)?;
         if !agent.is_kill() && parties.would_fence_self(section.find(parties.own), &params) {
             return Err(format!(
-                "{agent} was not asked, because the victim has the address or the plug of this host, which would be \
-                 switched off. If the victim left something behind here, reboot this host. If it runs elsewhere, {}",
+                "{agent} was not run, because the fence target has this host's address or plug, so this host \
+                 would be powered off. If the target ran here and did not stop cleanly, reboot this host. If \
+                 it runs elsewhere, {}",
                 line_to_add(self.map, section.name(), parties.victim.ballot.rid)
             ));
         }
@@ -175,7 +176,10 @@ impl<'a> Chain<'a> {
         let section = sections.of(agent);
         section.find(host).ok_or_else(|| {
             let remedy = line_to_add(self.map, section.name(), host.addr.ip());
-            format!("no line for the victim at {}: {remedy}", host.addr)
+            format!(
+                "the fence map has no line for the host at {}: {remedy}",
+                host.addr
+            )
         })
     }
 

@@ -83,9 +83,9 @@ impl Chain<'_> {
             for (line, params) in lines {
                 let begun = Instant::now();
                 let power = match params {
-                    Ok(_) if timeouts == TIMEOUTS_MAX => Power::Failed(format!(
-                        "{agent}: not asked, because it gave no answer for other hosts"
-                    )),
+                    Ok(_) if timeouts == TIMEOUTS_MAX => {
+                        Power::Failed(format!("{agent}: skipped, because it timed out for other hosts"))
+                    }
                     Ok(params) => self.power(&sections, agent, &params, (volume, host_of(line)), limit),
                     Err(why) => Power::Failed(why),
                 };

@@ -109,7 +109,7 @@ fn the_line_of_a_host_wins_under_every_alias() {
     assert!(rack.fences());
     assert_eq!(rack.log(), ["action=off ip=own plug=\" 1\""]);
     let rack = Rack::new("10.0.0.2 ip=a ipaddr=b").agent("x", "", "");
-    rack.expect_refusal("line 1: ip= and ipaddr= are one parameter");
+    rack.expect_refusal("line 1: ip= and ipaddr= are the same parameter");
 }
 
 #[test]
@@ -173,13 +173,18 @@ fn an_agent_whose_success_proves_nothing_is_refused_and_never_asked() {
         ("fence_x", r#"<action name="reboot"/>"#),
     ] {
         let rack = Rack::new("*").agent(name, metadata, "");
-        assert!(rack.means.agents[0].check().unwrap_err().contains("is no fence"));
+        assert!(
+            rack.means.agents[0]
+                .check()
+                .unwrap_err()
+                .contains("cannot be used for fencing")
+        );
         assert!(!rack.fences() && rack.log().is_empty(), "{name} {metadata}");
     }
     assert!(FenceAgent::parse("env fence_scsi").unwrap().check().is_err());
     assert!(Rack::new("*").agent("fence_brocade", &unfences, "").fences());
     let rack = Rack::new("* action=reboot").agent("fence_brocade", &unfences, "");
-    rack.expect_refusal("connect a victim again");
+    rack.expect_refusal("reconnect a fenced host");
 }
 
 #[test]
@@ -262,7 +267,11 @@ fn every_host_of_the_map_is_tried_with_every_agent() {
     let can_fence = |addr| chain.can_fence(&rack.means.own, &victim(addr, ""));
     assert_eq!(can_fence("10.0.0.2:7"), Ok(()));
     assert!(can_fence("10.0.0.3:7").unwrap_err().contains("[pdu] in"));
-    assert!(can_fence("10.0.0.1:8").unwrap_err().contains("plug of this host"));
+    assert!(
+        can_fence("10.0.0.1:8")
+            .unwrap_err()
+            .contains("this host's address or plug")
+    );
     assert_eq!(rack.log().len(), 2);
 }
 
@@ -316,7 +325,12 @@ fn an_agent_behind_a_launcher_is_the_same_agent() {
         assert_eq!(rack.log(), calls);
     }
     let with_options = FenceAgent::parse("env fence_scsi -o off").unwrap();
-    assert!(with_options.check().unwrap_err().contains("is no fence"));
+    assert!(
+        with_options
+            .check()
+            .unwrap_err()
+            .contains("cannot be used for fencing")
+    );
 }
 
 #[test]

@@ -63,8 +63,8 @@ impl Chain<'_> {
             return Ok(());
         };
         let why = format!(
-            "{agent} would switch off the same machine as for line {first}, because it ignores what differs. Give each host \
-             its own plug, or the ip= of its own BMC"
+            "{agent} would power off the same machine as for line {first}, because it ignores the parameters \
+             that differ. Give each host its own plug, or the ip= of its own BMC"
         );
         Err(self.at_line(Some(second), &why))
     }
@@ -107,7 +107,7 @@ impl Chain<'_> {
                     needed.as_secs(),
                     time_max.as_millis()
                 ),
-                remedy: "Leave out --fence-timeout-ms, or raise it",
+                remedy: "Omit --fence-timeout-ms, or raise it",
             });
         }
         for agent in self
@@ -116,7 +116,7 @@ impl Chain<'_> {
             .filter(|it| it.effect() == FenceEffect::Storage)
         {
             warnings.push(FenceWarning {
-                text: format!("{agent} cuts a port, and ends no program"),
+                text: format!("{agent} only disables a port, so programs on the fenced host keep running"),
                 remedy: "Reboot a fenced host before you enable its port",
             });
         }
@@ -141,11 +141,10 @@ impl Chain<'_> {
         let mut warnings: Vec<FenceWarning> = Vec::new();
         for agent in self.agents {
             let (problem, remedy) = match agent.effect() {
-                FenceEffect::Nothing => ("switches nothing off", "Use another agent for real data"),
-                FenceEffect::Crashed if self.agents.len() == 1 => (
-                    "confirms only after a crash of the kernel",
-                    "Add an agent that switches the power",
-                ),
+                FenceEffect::Nothing => ("does not power anything off", "Use another agent in production"),
+                FenceEffect::Crashed if self.agents.len() == 1 => {
+                    ("succeeds only after a kernel crash", "Add a power fencing agent")
+                }
                 FenceEffect::Storage | FenceEffect::Crashed | FenceEffect::Power => continue,
             };
             let text = format!("{agent} {problem}");

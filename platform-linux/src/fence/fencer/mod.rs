@@ -219,7 +219,7 @@ impl Fencer {
             return self.report(victim.ballot, MethodResult::done(How::Operator));
         }
         if methods.is_empty() {
-            let why = "this host has no fence agent, and the victim does not run on this host";
+            let why = "this host has no fence agent, and the fence target does not run on this host";
             return self.report(victim.ballot, MethodResult::failed(why));
         }
         for method in methods {
@@ -287,7 +287,7 @@ impl Fencer {
             // Core waits for every result, so report one even after a panic: a program that links this
             // crate may unwind.
             let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&means, &victim)));
-            let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fence has panicked"));
+            let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fencing thread panicked"));
             let restart = tried.restart.take();
             let answer = Completion {
                 victim: victim.ballot,
@@ -307,7 +307,7 @@ impl Fencer {
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
         if let Err(error) = thread.spawn(body) {
-            let why = format!("no thread to fence from: {error}");
+            let why = format!("cannot create the fencing thread: {error}");
             self.report(victim.ballot, MethodResult::failed(why));
         }
     }
@@ -375,7 +375,8 @@ fn await_exit(means: &Means, victim: &LogEntry) -> MethodResult {
     while local_victim::classify(means, victim) != VictimState::Dead {
         if Instant::now() >= deadline {
             return MethodResult::failed(format!(
-                "the victim's process on this host is still there: end it with `ostrakon fence-kill --rid {}`",
+                "the former leader's process is still running on this host: kill it with `ostrakon \
+                 fence-kill --rid {}`",
                 victim.ballot.rid
             ));
         }
@@ -407,8 +408,8 @@ fn preempt(means: &Means, victim: &LogEntry) -> MethodResult {
             return await_earlier_boot(means, victim);
         }
         return MethodResult::failed(
-            "the victim ran on this host, which cannot bar itself: start another host, or reboot this one. If it ran \
-             elsewhere, give each host its own /etc/machine-id",
+            "the former leader ran on this host, which cannot fence itself: start another host, or reboot \
+             this one. If it ran elsewhere, give each host its own /etc/machine-id",
         );
     }
     if barred != PreemptOutcome::Aborted {

@@ -44,7 +44,7 @@ fn no_agent_is_asked_to_switch_off_this_host() {
     let folder = tempfile::tempdir().unwrap();
     let asks = |means: &Means, victim: LogEntry| {
         let report = fence(means.clone(), &FenceRequest { victim, attempt: 1 });
-        let refused = report.failures.iter().any(|why| why.contains("was not asked"));
+        let refused = report.failures.iter().any(|why| why.contains("was not run"));
         assert_eq!(refused, report.how.is_none(), "{report:?}");
         !refused
     };

@@ -129,9 +129,9 @@ pub(super) fn line_to_add(map: Option<&FenceMap>, section: Option<&str>, who: im
     let file = match (map, section) {
         (Some(FenceMap(path)), Some(section)) => format!("[{section}] in {}", path.display()),
         (Some(FenceMap(path)), None) => path.display().to_string(),
-        (None, _) => "a file of mode 600, and name that with --fence-map".to_owned(),
+        (None, _) => "a file with mode 600, and pass that file with --fence-map".to_owned(),
     };
-    format!("add the line \"{who} plug=NAME\", or what else your agent needs to find that host, to {file}")
+    format!("add the line \"{who} plug=NAME\", or whatever your agent needs to identify that host, to {file}")
 }
 
 impl Sections {
@@ -155,8 +155,9 @@ impl Sections {
             return Ok(sections);
         };
         let why = format!(
-            "the same ip= and plug as in line {first}, for another host: an agent would switch off the wrong one. Give each host \
-             its own. If it is one host, write its addresses into one line, separated by commas"
+            "the same ip= and plug as in line {first}, for another host: an agent would power off the wrong \
+             one. Give each host its own. If it is one host, write its addresses on one line, separated by \
+             commas"
         );
         Err((second, why))
     }
@@ -172,8 +173,8 @@ impl Sections {
                 pairs,
             }),
             Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
-                "a second section {name:?}, expected one. For a second device of one agent, choose another name, and add \
-                 ,section=NAME to that agent"
+                "duplicate section {name:?}. For a second device with the same agent, choose another name, \
+                 and add ,section=NAME to that agent"
             )),
             Parsed::Section(name) => {
                 self.0.push(Section {
@@ -212,8 +213,8 @@ impl Section {
         let hides = |earlier: &&Line| earlier.selector.shadows(&line.selector) && earlier.pairs != line.pairs;
         if let Some(earlier) = self.lines.iter().find(hides) {
             return Err(format!(
-                "this line would not count, because line {} is for the same host. Join the two. If this one is for another \
-                 agent, write [AGENT] in a line before it",
+                "this line would be ignored, because line {} is for the same host. Merge the two. If this \
+                 one is for another agent, put an [AGENT] line before it",
                 earlier.number
             ));
         }

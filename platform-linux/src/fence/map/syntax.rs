@@ -14,7 +14,7 @@ use crate::fence::params::{Pairs, PublishedPlug, pair, pair_for_all, published};
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
 const NO_KEY: &str =
-    "found a word without key, expected key=value. Put a value with blanks into quotes: plug=\"db 2\"";
+    "found a value without a key, expected key=value. Quote values that contain spaces: plug=\"db 2\"";
 
 pub(super) enum Parsed {
     Nothing,
@@ -96,7 +96,7 @@ pub(super) fn add(pairs: &mut Pairs, (key, value): (String, String)) -> Result<(
     match pairs.iter().find(|pair| pair.0 == key) {
         None => pairs.push((key, value)),
         Some(pair) if pair.1 == value => {}
-        Some(_) => return Err(format!("{key}= has two values, expected one. Remove the other")),
+        Some(_) => return Err(format!("{key}= has two values, expected one. Remove one")),
     }
     Ok(())
 }
@@ -120,7 +120,7 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
     let mut later = value.split([',', ';']).skip(1);
     if keys::names_machine(key) && later.any(|part| part.is_empty() || part.contains('=')) {
         return Err(format!(
-            "found a comma or semicolon after the value of {key}=, expected blanks between pairs"
+            "found a comma or semicolon after the value of {key}=, expected spaces between pairs"
         ));
     }
     Ok((value.to_owned(), rest))
@@ -179,8 +179,9 @@ impl HostSelector {
             // A word with = may be a password that slipped into this line.
             let found = text.split_once('=').map_or(text, |(key, _)| key);
             format!(
-                "{found:?}: expected an address as in --server-addr, a rid of 16 hexadecimal digits, param:TEXT, *, or \
-                 [AGENT] alone in its line. For a host, write its IP address and not its name. A comment begins with #"
+                "{found:?}: expected an address as in --server-addr, a rid of 16 hexadecimal digits, \
+                 param:TEXT, *, or [AGENT] on its own line. For a host, write its IP address and not its \
+                 name. A comment begins with #"
             )
         })
     }

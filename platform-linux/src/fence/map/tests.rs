@@ -121,22 +121,25 @@ fn one_host_may_have_several_addresses_and_lines() {
 fn what_is_wrong_is_told_with_its_line() {
     for (text, why) in [
         ("10.0.0.1 plug=1\nhost-7 plug=2", "line 2: \"host-7\""),
-        ("10.0.0.1 password=a secret", "line 1: found a word without key"),
+        (
+            "10.0.0.1 password=a secret",
+            "line 1: found a value without a key",
+        ),
         (
             "10.0.0.1 plug=1\n10.0.0.1:7 password=x",
-            "line 2: this line would not count",
+            "line 2: this line would be ignored",
         ),
         (
             "param:a plug=1\nparam:a plug=2",
-            "line 2: this line would not count",
+            "line 2: this line would be ignored",
         ),
         ("* ip=a\n* ip=b", "line 2: ip= has two values"),
         ("10.0.0.1 plug=1 plug=2", "plug= has two values"),
         ("10.0.0.1 plug=\"db ip=a", "begins with a quote"),
         ("10.0.0.1 plug= ip=a", "has no value"),
-        ("10.0.0.1 ip=a,plug=1", "blanks between pairs"),
-        ("10.0.0.1 ip=a; plug=1", "blanks between pairs"),
-        ("[a]\n[a]", "line 2: a second section"),
+        ("10.0.0.1 ip=a,plug=1", "spaces between pairs"),
+        ("10.0.0.1 ip=a; plug=1", "spaces between pairs"),
+        ("[a]\n[a]", "line 2: duplicate section"),
         ("10.0.0.1 plug=1,2\n10.0.0.2 port=2 delay=5", "line 2: the same"),
         (
             "10.0.0.1 ip=a plug=1\n10.0.0.2 plug=1\n* ipaddr=a",

@@ -37,7 +37,7 @@ impl WriteCache {
         path: &BlockDevice,
         ask: impl Fn(ModeSense) -> CacheStatus,
     ) -> Result<(), String> {
-        let failed = |error| format!("asking {} for its write cache: {error}", path.name());
+        let failed = |error| format!("cannot query the write cache of {}: {error}", path.name());
         let is_on = refresh_layers(path, self.is_on(ask).map_err(failed)?)?;
         self.was_on.store(is_on, Ordering::Relaxed);
         Ok(())
@@ -84,8 +84,8 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
         // A rescan tries other ways to detect a cache. If it finds none either, assume that there is none.
         refresh(path).map_err(|error| {
             format!(
-                "{} does not describe its write cache, and a scan failed ({error}); expected a writable /sys. See \
-                 docs/storage.md#write-caches",
+                "{} does not report its write cache, and a rescan failed ({error}); expected a writable \
+                 /sys. See docs/storage.md#write-caches",
                 path.name()
             )
         })?;
@@ -111,7 +111,8 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
             ));
         }
         log_error(format_args!(
-            "{disk} has a volatile write cache that the kernel did not know. The kernel now flushes {device}"
+            "{disk} has a volatile write cache that the kernel had not detected. The kernel now flushes \
+             {device}"
         ));
     }
     Ok(true)
@@ -146,7 +147,9 @@ fn reload(name: &str) -> io::Result<()> {
     // Other tables may be incomplete. That of an encrypted disk shows zeros in place of its key.
     let is_plain = |line: &str| matches!(line.split(' ').nth(2), Some("linear" | "striped" | "multipath"));
     if table.is_empty() || !table.lines().all(is_plain) {
-        return Err(io::Error::other("it is no plain volume or multipath device"));
+        return Err(io::Error::other(
+            "it is not a plain logical volume or multipath device",
+        ));
     }
     // With a pipe, dmsetup could load half a table if this process is killed.
     let input = File::from(memfd_create("table", MemfdFlags::CLOEXEC)?);
@@ -238,7 +241,7 @@ mod tests {
             (Some(true), "through", "through", Some("not flush sda")),
             (Some(true), "back", "through", Some("not flush dm-0")),
             (Some(false), "through", "through", None),
-            (None, "through", "through", Some("a scan failed")),
+            (None, "through", "through", Some("a rescan failed")),
             (None, "back", "through", Some("not flush dm-0")),
         ] {
             let sys = sysfs(lower, upper);

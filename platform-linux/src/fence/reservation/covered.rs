@@ -58,7 +58,7 @@ impl Covered {
             let (name, found) = (unit.top.name(), Unit::why_volatile(&paths_of(unit, limit), limit));
             if let Some(why) = found.map_err(|why| not_reservable(&name, &why))? {
                 return Ok(Some(format!(
-                    "{name} may forget a fence when the storage restarts ({why})"
+                    "{name} may lose its reservations, and so undo a fence, when the storage restarts ({why})"
                 )));
             }
         }
@@ -163,8 +163,8 @@ fn check_owner(unit: &Layout, note: &Path, owner: &Path, volume: VolumeId) -> Re
         return Ok(());
     }
     Err(format!(
-        "the volume {} has used {} on this host; expected disks that belong to one volume. Use another \
-         disk. If nothing of that volume runs any more, remove {}",
+        "volume {} has already used {} on this host, and volumes cannot share a disk. Use another disk. If \
+         that volume is no longer in use, remove {}",
         owner.display(),
         unit.top.name(),
         note.display()

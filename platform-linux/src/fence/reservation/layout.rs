@@ -43,7 +43,8 @@ pub(super) fn below(devices: &[PathBuf]) -> Result<Vec<Layout>, String> {
 
 fn device_at(path: &Path) -> Result<BlockDevice, String> {
     inspect::metadata(path).map_err(|error| error.to_string())?;
-    let number = devices::block_device(path).ok_or("expected a block device: a file has no reservations")?;
+    let number =
+        devices::block_device(path).ok_or("expected a block device: files do not support reservations")?;
     Ok(BlockDevice::of(number))
 }
 
@@ -74,8 +75,8 @@ impl Layout {
         let known = paths.iter().find_map(identify);
         let (protocol, id) = known.ok_or_else(|| {
             format!(
-                "{disk} leads to no disk with reservations; expected a SCSI or NVMe disk with a world-wide name. Check its \
-                 paths, or choose another fence"
+                "{disk} is not backed by a disk that supports reservations; expected a SCSI or NVMe disk \
+                 with a world-wide name. Check its paths, or choose another fence"
             )
         })?;
         if let Some(layer) = top
@@ -84,8 +85,8 @@ impl Layout {
             .find(|layer| layer.has_host_local_state())
         {
             return Err(format!(
-                "{disk} carries {}, a RAID, cache or thin pool that writes even when this host does not lead; expected \
-                 only partitions and plain volumes. Use other disks, or a fence agent",
+                "{disk} holds {}, a RAID, cache or thin pool that writes even when this host does not lead; \
+                 expected only partitions and plain volumes. Use other disks, or a fence agent",
                 layer.name()
             ));
         }
@@ -121,8 +122,8 @@ impl Layout {
                 continue;
             };
             return Err(format!(
-                "{disk} is a disk of tgt, which lets a barred host erase blocks; expected {remedy}. docs/reservations.md has a \
-                 udev rule"
+                "{disk} is exported by tgt, which lets a fenced host erase blocks; expected {remedy}. \
+                 docs/reservations.md has a udev rule"
             ));
         }
         Ok(())
@@ -234,8 +235,8 @@ mod tests {
         sys.write("dm-2/dm/name", "pool_tdata");
         for (device, words) in [
             ("sda", "one path of the multipath device dm-0"),
-            ("dm-1", "vda leads to no disk with reservations"),
-            ("sdc/sdc1", "sdc carries dm-2"),
+            ("dm-1", "vda is not backed by a disk that supports reservations"),
+            ("sdc/sdc1", "sdc holds dm-2"),
         ] {
             let why = sys.units(&[device]).unwrap_err();
             assert!(why.contains(words), "{why}");

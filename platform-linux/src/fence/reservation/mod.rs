@@ -129,7 +129,7 @@ impl Reservation {
             volatile,
             limit,
         )
-        .map_err(|why| format!("{why}. Reservations may be left: see docs/reservations.md#keys-by-hand"))
+        .map_err(|why| format!("{why}. Reservations may remain: see docs/reservations.md#keys-by-hand"))
     }
 
     fn take_on(
@@ -170,8 +170,8 @@ impl Reservation {
     pub fn mismatch(&self, other: &LogEntry) -> Option<String> {
         (other.fence_param != self.param()).then(|| {
             format!(
-                "the voter at {} has other disks or another fence: it has published \"{}\", expected \"{}\". Give all \
-                 voters the same --fence and the same disks",
+                "the voter at {} uses different disks or a different fence: it has published \"{}\", \
+                 expected \"{}\". Give all voters the same --fence and the same disks",
                 other.addr,
                 printable(published(&other.fence_param)),
                 printable(published(&self.param()))
@@ -184,7 +184,9 @@ impl Reservation {
         self.mismatch(victim).map_or(Ok(()), Err)?;
         let key = Key::of(victim);
         if key == self.key {
-            return Err("the victim has the key of this mount: start this mount again".to_owned());
+            return Err(
+                "the former leader has the same reservation key as this node: restart this node".to_owned(),
+            );
         }
         // The victim first, so that a host that cannot reach a disk fails before it bars uninvolved voters.
         let all = self.on_each_unit(|unit| unit.bar(key))?;
@@ -257,7 +259,7 @@ impl Reservation {
     }
 
     fn detect_loss(&self) -> Option<String> {
-        let refused = || "the volume has refused a write of this host".to_owned();
+        let refused = || "the volume rejected a write from this host".to_owned();
         let found = self.units.iter().find_map(Unit::detect_loss);
         found.or_else(|| self.has_conflict.load(Ordering::Relaxed).then(refused))
     }
@@ -268,7 +270,7 @@ impl Reservation {
         let now = layout::below(&self.covered.devices).ok()?;
         let tops = |units: &[Layout]| Vec::from_iter(units.iter().map(|unit| unit.top.clone()));
         if tops(&now) != tops(&self.covered.units) {
-            return Some("the volume or the data is on other disks now".to_owned());
+            return Some("the volume or the data has moved to other disks".to_owned());
         }
         for (unit, layout) in self.units.iter().zip(&now) {
             unit.set_paths(paths_of(layout, self.limit));

@@ -148,7 +148,7 @@ fn read_report(
     let read = |format: Format| {
         let mut answer = vec![0; REPORT_ENTRIES * format.entry_bytes];
         ask([answer.len() as u32 / 4 - 1, format.word], &mut answer)?;
-        decode(&answer, format).ok_or_else(|| CommandError::Other("its answer makes no sense".to_owned()))
+        decode(&answer, format).ok_or_else(|| CommandError::Other("invalid response".to_owned()))
     };
     match read(EXTENDED) {
         Err(CommandError::Unsupported) => read(SHORT),

@@ -45,10 +45,10 @@ pub(super) enum CommandError {
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::System(error) => write!(f, "the system does not pass the command on: {error}"),
+            Self::System(error) => write!(f, "command passthrough failed: {error}"),
             Self::Conflict => f.write_str("reservation conflict"),
-            Self::Unsupported => f.write_str("the device does not know this command (illegal request)"),
-            Self::Attention => f.write_str("unit attention, again and again"),
+            Self::Unsupported => f.write_str("the device does not support this command (illegal request)"),
+            Self::Attention => f.write_str("repeated UNIT ATTENTION"),
             Self::Other(message) => f.write_str(message),
         }
     }
@@ -138,7 +138,7 @@ impl Scsi {
         let mut answer = vec![0; usize::from(ANSWER_BYTES)];
         let bytes = request.bytes(ANSWER_BYTES);
         retry_on_attention(|| passthrough::receive(self.running()?, &bytes, &mut answer, self.node.limit))?;
-        decode(&answer).ok_or_else(|| CommandError::Other("its answer makes no sense".to_owned()))
+        decode(&answer).ok_or_else(|| CommandError::Other("invalid response".to_owned()))
     }
 
     fn query_cache(&self, form: ModeSense) -> cache::CacheStatus {

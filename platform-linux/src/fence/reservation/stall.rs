@@ -35,7 +35,7 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
     }
     let (disk, found, limit) = (disk.name(), longest.as_millis(), limit.as_millis());
     Err(format!(
-        "{disk} may carry out a write {found} ms after its host was barred; expected at most {limit} ms. Give \
+        "{disk} may apply a write {found} ms after its host was fenced; expected at most {limit} ms. Set \
          --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"
     ))
 }

@@ -69,7 +69,7 @@ fn a_fence_bars_every_path_to_every_disk_and_the_victim_cannot_strike_back() {
     assert!(
         old.bar(&second)
             .unwrap_err()
-            .contains("barred from the device itself")
+            .contains("itself been fenced from the device")
     );
     old.leave();
     assert!(san.is_barred(0));
@@ -91,7 +91,7 @@ fn a_victim_whose_key_returns_after_a_power_loss_is_barred_again() {
         assert!(!san.is_barred(0));
     };
     cut_power();
-    for (fails, words) in [(true, "Switch that host off"), (false, "barred again")] {
+    for (fails, words) in [(true, "Power that host off"), (false, "fenced again")] {
         san.data().state().fails = fails;
         new.check();
         let report = new.next_forgotten().unwrap();
@@ -230,14 +230,14 @@ fn one_path_shows_that_a_disk_lacks_aptpl_and_no_path_is_an_error() {
     let ask = || Unit::why_volatile(&disk.paths(&PATHS[0]), Duration::from_secs(10));
     disk.state().lacks_aptpl = true;
     disk.state().down.insert(PATHS[0][0]);
-    assert_eq!(ask(), Ok(Some("it has no APTPL")));
+    assert_eq!(ask(), Ok(Some("it does not support APTPL")));
     disk.state().down.insert(PATHS[0][1]);
     assert!(ask().unwrap_err().contains("the path is down"));
 }
 
 #[test]
 fn a_volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
-    for (is_lio, why) in [(true, "LIO"), (false, "no APTPL")] {
+    for (is_lio, why) in [(true, "LIO"), (false, "not support APTPL")] {
         let disk = Disk::new("data");
         disk.state().is_lio = is_lio;
         disk.state().lacks_aptpl = !is_lio;
@@ -319,7 +319,7 @@ fn a_host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
 fn a_refused_write_counts_as_a_lost_registration() {
     let (_, reservation) = San::new().mount(0);
     reservation.note_conflict();
-    assert!(reservation.detect_loss().unwrap().contains("refused a write"));
+    assert!(reservation.detect_loss().unwrap().contains("rejected a write"));
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn a_victim_with_other_disks_is_not_fenced() {
     let san = San::new();
     let (first, _) = san.mount(0);
     let fewer = register(&mut entry(1), &[&san.0[0]], &PATHS[1]).unwrap();
-    assert!(fewer.bar(&first).unwrap_err().contains("has other disks"));
+    assert!(fewer.bar(&first).unwrap_err().contains("uses different disks"));
     assert!(fewer.bar(&entry(0)).is_err(), "a victim with another fence");
     let twice = register(&mut entry(1), &[san.data(), &san.0[0], san.data()], &PATHS[1]);
     assert_eq!(twice.unwrap().bar(&first), Ok(PreemptOutcome::Removed));
@@ -561,7 +561,7 @@ fn a_host_does_not_register_while_a_loop_device_uses_a_data_disk() {
 fn what_has_no_reservations_is_refused_with_the_reason() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (path, words) in [
-        (file.path(), "a file has no reservations"),
+        (file.path(), "files do not support reservations"),
         (Path::new("/dev/null"), "expected a block device"),
         (Path::new("/nonexistent"), "No such file"),
     ] {

@@ -60,7 +60,7 @@ impl Unit {
             keys(path)?;
             Ok(why_volatile(persists(path)?, path))
         };
-        let mut found = Err("no path answers".to_owned());
+        let mut found = Err("no path responds".to_owned());
         for (_, answer) in query_all(paths, limit, ask) {
             found = answer;
             if found.is_ok() {
@@ -106,15 +106,16 @@ impl Unit {
             (None, _) => {}
             (Some(why), Volatile::Refused) => return Err(why.to_owned()),
             (Some(why), Volatile::Accepted) => log_error(format_args!(
-                "--fence scsi:volatile: a restart of {} may undo a fence ({why}). Switch all hosts off before the \
-                 storage starts",
+                "--fence scsi:volatile: a restart of {} may undo a fence ({why}). Power off all hosts before \
+                 the storage starts",
                 self.name
             )),
         }
         if let Some(other) = held(first)?.filter(|held| !has_our_type(held)) {
             return Err(format!(
-                "somebody else holds a reservation of scope and type {:#04x} with the key {:016x}: if that is a leftover, clear \
-                 it with `sg_persist --out --clear` or `nvme resv-release`",
+                "the disk has a foreign reservation with scope and type {:#04x} and key {:016x}: only if no \
+                 other software uses the disk, clear it with `sg_persist --out --clear` or `nvme \
+                 resv-release`, which lets all hosts write (see docs/reservations.md#keys-by-hand)",
                 other.scope_and_type, other.key
             ));
         }
@@ -139,12 +140,12 @@ impl Unit {
             }
         }
         if !keys(path)?.contains(&self.key) {
-            return Err("it does not keep a registration".to_owned());
+            return Err("the device did not keep the registration".to_owned());
         }
         match held(path)? {
             Some(held) if has_our_type(&held) => Ok(()),
             held => Err(format!(
-                "it holds {held:?}, expected type {WRITE_EXCLUSIVE_REGISTRANTS_ONLY}"
+                "its reservation is {held:?}, expected type {WRITE_EXCLUSIVE_REGISTRANTS_ONLY}"
             )),
         }
     }
@@ -219,7 +220,7 @@ impl Unit {
         let barred = self.remove(&*path, victim, self.victims_commands)?;
         match held(&*path)? {
             Some(held) if has_our_type(&held) => Ok(barred),
-            Some(held) => Err(format!("somebody else reserved the device: {held:?}")),
+            Some(held) => Err(format!("the device has a foreign reservation: {held:?}")),
             // Without a reservation the victim could write until now, so do not report `Aborted`.
             None => self.reserve(&*path).map(|()| PreemptOutcome::Removed),
         }
@@ -243,7 +244,10 @@ impl Unit {
         }
         let barred = self.preempt(path, victim, commands)?;
         match keys(path)?.contains(&victim) {
-            true => Err(format!("the device keeps the key {:016x}", victim.0)),
+            true => Err(format!(
+                "key {:016x} is still registered after it was preempted",
+                victim.0
+            )),
             false => Ok(barred),
         }
     }
@@ -272,7 +276,7 @@ impl Unit {
         let (check, name) = (self.path_check(), self.name.clone());
         let ask = move |path: &dyn UnitPath| match check(path).and_then(|()| path.held()) {
             Err(CommandError::Conflict) => Some(format!(
-                "the path {} has no registration: this host was barred, or the path is new",
+                "the path {} has no registration: this host was fenced, or the path is new",
                 path.name()
             )),
             Ok(None) => Some(format!("{name} has lost its reservation")),
@@ -338,7 +342,7 @@ impl Unit {
         for path in &paths {
             if let Err(why) = self.unregister(&**path, self.key) {
                 // The next mount of this host removes the key.
-                log_error(format_args!("this host's key stays: {why}"));
+                log_error(format_args!("cannot unregister this host's key: {why}"));
             }
         }
     }
@@ -374,7 +378,7 @@ impl Unit {
 
     /// The paths that answer. There is at least one.
     fn responsive_paths(&self) -> Result<Vec<Path>, String> {
-        let (mut paths, mut why) = (Vec::new(), "no path answers".to_owned());
+        let (mut paths, mut why) = (Vec::new(), "no path responds".to_owned());
         for (path, answer) in self.query_all(|path| path.keys()) {
             match answer {
                 Ok(_) => paths.push(path),
@@ -387,13 +391,13 @@ impl Unit {
     /// Commits this mount to fencing, and returns the first path that confirms its registration.
     fn fencing_path(&self) -> Result<Path, String> {
         if !self.commit_to(KeyUse::Fence) {
-            return Err("this mount is leaving".to_owned());
+            return Err("this node is shutting down".to_owned());
         }
-        let (confirm, mut why) = (self.confirmation(), "no path answers".to_owned());
+        let (confirm, mut why) = (self.confirmation(), "no path responds".to_owned());
         for (path, answer) in self.query_all(move |path| path.reserve_out(confirm)) {
             why = match answer {
                 Ok(()) => return Ok(path),
-                Err(CommandError::Conflict) => "this host was barred from the device itself".to_owned(),
+                Err(CommandError::Conflict) => "this host has itself been fenced from the device".to_owned(),
                 Err(error) => with_context(&path.name(), &error),
             };
         }
@@ -455,19 +459,19 @@ where
 fn persists(path: &dyn UnitPath) -> Result<bool, String> {
     match path.capabilities() {
         Ok(able) if able.registrants_only == Some(false) => {
-            Err("it has no reservations that let only registrants write".to_owned())
+            Err("it does not support Write Exclusive, Registrants Only reservations".to_owned())
         }
         Ok(able) => Ok(able.persists),
         // Older devices support reservations, but not this command.
         Err(CommandError::Unsupported) => Ok(false),
-        Err(error) => Err(with_context("asking for its capabilities", &error)),
+        Err(error) => Err(with_context("querying its capabilities", &error)),
     }
 }
 
 fn why_volatile(persists: bool, path: &dyn UnitPath) -> Option<&'static str> {
     match persists {
-        true => path.is_lio().then_some("it is Linux's target LIO"),
-        false => Some("it has no APTPL"),
+        true => path.is_lio().then_some("it is a Linux LIO target"),
+        false => Some("it does not support APTPL"),
     }
 }
 

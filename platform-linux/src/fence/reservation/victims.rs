@@ -38,11 +38,12 @@ impl Victims {
         let keys = unit.keys();
         for (key, addr) in victims.into_iter().filter(|(key, _)| keys.contains(key)) {
             let outcome = match unit.bar(key) {
-                Ok(_) => "That host is barred again".to_owned(),
-                Err(why) => format!("Switch that host off, because the new fence failed: {why}"),
+                Ok(_) => "That host has been fenced again".to_owned(),
+                Err(why) => format!("Power that host off, because fencing it again failed: {why}"),
             };
             self.state().reports.push_back(format!(
-                "{} has forgotten the fence of the host at {addr}, which may have written. Check the data. {outcome}",
+                "{} has lost the fence against the host at {addr}, which may have written since. Check the \
+                 data. {outcome}",
                 unit.name
             ));
         }

@@ -139,8 +139,8 @@ fn describe_corruption(block: u64, drive: &Drive) -> String {
 
 fn describe_mismatch(block: u64) -> String {
     format!(
-        "block {block} differs between the replicas, or its reads time out, so both versions are kept. Take a \
-         backup, run `ostrakon kv verify` on each host, and replace the disk that is wrong"
+        "block {block} differs between the replicas, or its reads time out, so both versions are kept. Take \
+         a backup, run `ostrakon kv verify` on each host, and replace the faulty disk"
     )
 }
 
@@ -148,7 +148,7 @@ fn describe_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
     let path = drive.path.display();
     match (trouble, &drive.error) {
         (ReplicaTrouble::Slow, _) => {
-            format!("the replica {path} needs more than a second for a request. Check its disk")
+            format!("the replica {path} takes more than a second per request. Check its disk")
         }
         (ReplicaTrouble::Vanished, None) => {
             format!(
@@ -158,12 +158,13 @@ fn describe_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
         (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
         (ReplicaTrouble::Foreign, _) => {
             format!(
-                "something has overwritten the replica {path}. Delete it, and this voter creates a new one"
+                "something has overwritten the replica {path}. If the other replica is up to date, delete \
+                 this one on its host: its contents are lost, and the voter resyncs a new one"
             )
         }
         (_, error) => format!(
             "the replica {path} cannot be used: {}. Repair or replace its disk. This voter keeps retrying",
-            error.as_deref().unwrap_or("opening it does not finish")
+            error.as_deref().unwrap_or("opening it hangs")
         ),
     }
 }
@@ -171,7 +172,7 @@ fn describe_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
 fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obstacle>) -> String {
     const RISK: &str = "The store stops if the other host fails too";
     let path = drive.path.display();
-    // A new witness counts only after both hosts have used it.
+    // A new witness cannot break a tie until both hosts have used it.
     let renewal = |advice: &'static str| -> &'static str {
         match obstacle {
             Some(Obstacle::Unconfirmed | Obstacle::NeedsPeer) => {
@@ -182,14 +183,14 @@ fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obs
     };
     match trouble {
         WitnessTrouble::Fails => format!(
-            "the witness {path} cannot be used: {}. {RISK}. Bring it back. {}",
-            drive.error.as_deref().unwrap_or("it does not answer"),
+            "the witness {path} cannot be used: {}. {RISK}. Restore access to it. {}",
+            drive.error.as_deref().unwrap_or("it does not respond"),
             renewal("If both hosts have lost it, run `ostrakon mirror witness`")
         ),
         WitnessTrouble::Invalid => {
             format!(
                 "{path} is corrupt, or is not the witness of this replica. {RISK}. Check the path. {}",
-                renewal("If it is right, run `ostrakon mirror witness`")
+                renewal("If it is correct, run `ostrakon mirror witness`")
             )
         }
         WitnessTrouble::NotShared => format!(
@@ -197,13 +198,11 @@ fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obs
              file, without a cache"
         ),
         WitnessTrouble::Slow => {
-            format!(
-                "the witness {path} needs more than 0.25 s for a request. Check its server and the network"
-            )
+            format!("the witness {path} takes more than 0.25 s per request. Check its server and the network")
         }
         WitnessTrouble::Unnamed => {
             format!(
-                "the witness {path} counts only after both hosts have used it together. {RISK}. Check it on the other host"
+                "the witness {path} cannot break a tie until both hosts have used it together. {RISK}. Check it on the other host"
             )
         }
     }
@@ -215,8 +214,8 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
         Degraded::Peer => format!(
             "{peer} is not connected. Start its voter, and open the port of --copy-addr between the hosts"
         ),
-        Degraded::PeerReplica => format!("the replica of {peer} fails or is slow. See its log"),
-        Degraded::OwnReplica => "the replica of this host fails or is slow".to_owned(),
+        Degraded::PeerReplica => format!("the replica of {peer} is failing or slow. See its log"),
+        Degraded::OwnReplica => "this host's replica is failing or slow".to_owned(),
         Degraded::Split => Copies::SPLIT_BRAIN.to_owned(),
         Degraded::Current => {
             "neither replica is up to date. Check --copy on both hosts. If the up-to-date one is \
@@ -225,11 +224,11 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
         }
         Degraded::Resync => "a resync is about to begin".to_owned(),
         Degraded::Stalled(Stall::Link) => format!(
-            "{STALLED} the link to {peer} connects and then breaks. Check the MTU, packet loss and bandwidth between \
-             the hosts, and whether that voter keeps restarting"
+            "{STALLED} the link to {peer} keeps disconnecting. Check the MTU, packet loss and bandwidth \
+             between the hosts, and whether that voter keeps restarting"
         ),
         Degraded::Stalled(Stall::Peer) => {
-            format!("{STALLED} {peer} fails or responds too slowly. Check its disk and the link's bandwidth")
+            format!("{STALLED} {peer} is failing or too slow. Check its disk and the link's bandwidth")
         }
         Degraded::Stalled(Stall::OwnDisk) => {
             format!("{STALLED} the leader cannot read its replica. Check its disk with `dmesg`")
@@ -239,7 +238,7 @@ fn describe_degraded(cause: Degraded, peer: &str) -> String {
 
 fn describe_obstacle(obstacle: Obstacle, replicas: Redundancy, peer: &str) -> String {
     match (obstacle, replicas) {
-        (Obstacle::Copy, _) => "its replica fails or is slow".to_owned(),
+        (Obstacle::Copy, _) => "its replica is failing or slow".to_owned(),
         (Obstacle::Behind, Redundancy::One(Degraded::Current)) => "its replica is out of date".to_owned(),
         (
             Obstacle::Behind | Obstacle::Outclaimed,
@@ -292,7 +291,7 @@ fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&st
         Redundancy::Resyncing(percent) if is_stopping && !is_behind => (
             1,
             Some(percent),
-            "the leader finishes the resync before it stops".to_owned(),
+            "the leader is finishing the resync before it stops".to_owned(),
         ),
         Redundancy::Resyncing(percent) => (1, Some(percent), "a resync is running".to_owned()),
         Redundancy::One(cause) => (1, None, describe_degraded(cause, &peer)),

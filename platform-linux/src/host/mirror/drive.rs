@@ -220,7 +220,7 @@ impl Drive {
                 Outcome::Failed(error) => {
                     (self.error, has_failed) = (Some(error.to_string()), pool.stuck() == 0)
                 }
-                Outcome::TimedOut { .. } => self.error = Some("it does not answer".to_owned()),
+                Outcome::TimedOut { .. } => self.error = Some("it does not respond".to_owned()),
             }
             mirror.handle_transfer(now, self.device, completed.id(), completed.outcome());
             pool.release(completed);
@@ -265,7 +265,7 @@ impl Drive {
                 mirror.handle_opened(now, self.device);
             }
             Err(error) => {
-                self.error = Some(format!("the system grants no thread: {error}"));
+                self.error = Some(format!("cannot create a thread: {error}"));
                 let _ = self.reopen.send(REOPEN_PAUSE);
             }
         }

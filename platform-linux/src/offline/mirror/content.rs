@@ -103,20 +103,22 @@ impl Content {
 
     /// Why the voter of this seat cannot use a path with this content as its replica.
     pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
-        const REPLACE: &str = "If its data is not needed, delete the file or zero the device. The voter then \
-                               creates a new replica there";
+        const REPLACE: &str = "If its data is not needed, delete the file or zero the device on this \
+            host. The voter then creates a new replica there";
         let path = path.display();
         match *self {
             Self::Missing | Self::Blank => None,
-            Self::Replica(found, label) if found == identity => label.seat.filter(|&own| own != seat).map(|own| {
-                format!(
-                    "{path} is the replica of seat {own}, but this voter has --seat {seat}. If the disks were swapped, use \
-                     --seat {own} here and --seat {seat} on the other host. If this is a clone of the other host's \
-                     replica, delete the file or zero the device"
-                )
-            }),
+            Self::Replica(found, label) if found == identity => {
+                label.seat.filter(|&own| own != seat).map(|own| {
+                    format!(
+                        "{path} is the replica of seat {own}, but this voter has --seat {seat}. If the disks \
+                     were swapped, use --seat {own} here and --seat {seat} on the other host. If this is a \
+                     clone of the other host's replica, delete the file or zero the device on this host"
+                    )
+                })
+            }
             Self::Replica(found, _) if found.volume == identity.volume => Some(format!(
-                "{path} is a replica from another `mirror convert` than the witness. {REPLACE}"
+                "the replica {path} and the witness come from different runs of `mirror convert`. {REPLACE}"
             )),
             _ => Some(format!(
                 "{path} is {}; expected a replica of the volume {}, a blank device or no file. {REPLACE}",
@@ -129,7 +131,8 @@ impl Content {
 
 fn in_use(path: &Path) -> MirrorError {
     MirrorError::Refused(format!(
-        "{} is in use on this host, or a request of its last user still hangs. Stop that voter or tool first",
+        "{} is in use on this host, or the last process that used it still has hung I/O. Stop that voter or \
+         tool first",
         path.display()
     ))
 }
@@ -178,7 +181,7 @@ pub(super) fn create_if_missing(path: &Path) -> Result<()> {
         return Ok(());
     } else if path.starts_with("/dev") && !path.starts_with("/dev/shm") {
         return Err(MirrorError::Refused(format!(
-            "{} does not exist. Compare the name with `lsblk`",
+            "{} does not exist. Check the device name with `lsblk`",
             path.display()
         )));
     }
@@ -252,7 +255,8 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
             require_capacity(&device, blocks)
         }
         found if found < blocks => Err(MirrorError::Refused(format!(
-            "{} was truncated to {found} of its {blocks} blocks. If the other replica is up to date, delete this one",
+            "{} was truncated to {found} of its {blocks} blocks. If the other host's replica is up to date, \
+             delete this file, and a resync recreates it",
             path.display()
         ))),
         _ => Ok(()),

@@ -149,12 +149,14 @@ fn open_witness(path: &Path, replica: &Path, volume: Option<VolumeId>, force: bo
     };
     let name = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     if name(path) == name(replica) {
-        let why = "the witness and the replica are the same file. The witness belongs on a third machine";
+        let why = "the witness and the replica are the same file. Put the witness on a third machine";
         return Err(MirrorError::Refused(why.to_owned()));
     } else if !is_free {
-        let hint = matches!(content, Content::Volume(_)).then_some(", and `mirror convert` keeps its keys");
+        let hint = matches!(content, Content::Volume(_))
+            .then_some(". To replicate that volume and keep its keys, use `mirror convert` instead");
         return Err(MirrorError::Refused(format!(
-            "{} is {}; expected a blank device, or no file. --force overwrites it{}",
+            "{} is {}; expected a blank device, or a new file name. --force overwrites it and destroys its \
+             contents{}",
             path.display(),
             content.description(),
             hint.unwrap_or_default()
@@ -301,8 +303,9 @@ pub(crate) fn convert_devices(witness: &Path, replica: &Path, force: bool) -> Re
         }
         (one, other) => {
             return Err(MirrorError::Refused(format!(
-                "{} is {}, and {} is {}; expected an ordinary volume in one place, and room in the other. \
-                 If a replica has lost its witness, see `ostrakon mirror witness --help`",
+                "{} is {}, and {} is {}; expected an ordinary volume at one path, and a blank device or a \
+                 new file name at the other. If a replica has lost its witness, see \
+                 `ostrakon mirror witness --help`",
                 witness.display(),
                 one.description(),
                 replica.display(),
@@ -352,11 +355,13 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     witness::probe(witness)?;
     let why = match Content::of(witness, None)? {
         Content::Witness(found, Some(_)) if found == identity => Some(
-            "is a witness of this replica already. If `ostrakon status` says that it is damaged, give --force",
+            "is already a witness of this replica. If `ostrakon status` reports it as corrupt, add --force \
+             to recreate it",
         ),
         Content::Witness(found, Some(_)) if found.volume == identity.volume => Some(
-            "is the witness of another `mirror convert` than this replica. If this replica is the older one, delete \
-             it. Otherwise give --force",
+            "is a witness from a different run of `mirror convert` than this replica. If this host's \
+             replica is from the older run, delete it, which discards its data. Otherwise add --force to \
+             overwrite the witness",
         ),
         _ => None,
     };

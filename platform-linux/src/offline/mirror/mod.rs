@@ -85,10 +85,10 @@ struct BelongsToMirror;
 impl fmt::Display for BelongsToMirror {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "it belongs to a replicated volume, and this command needs an ordinary volume. Before a repair, let \
-             both hosts run, because the other replica may repair the damage. Otherwise stop the other voter and \
-             then this one, run `ostrakon mirror undo`, repeat this command for the replica, and run \
-             `ostrakon mirror convert`",
+            "the device belongs to a replicated volume, and this command needs an ordinary volume. Before a \
+             repair, let both hosts run, because the other replica may repair the corruption. Otherwise \
+             stop the other host's voter and then this host's. Then, on this host, run \
+             `ostrakon mirror undo`, repeat this command for the replica, and run `ostrakon mirror convert`",
         )
     }
 }

@@ -89,16 +89,18 @@ fn refusal(held: &LockedReplica, accepts_loss: bool) -> Option<String> {
     let path = held.volume.device().path().display();
     if needs_no_promotion(held) {
         Some(format!(
-            "{path} is the only up-to-date replica already, as far as this host can tell. Start its voter. If the \
-             witness does not show an earlier promotion of the other replica, revisions can go backwards, and the hosts \
-             report split brain when they meet. With --accept-loss, this command records that this replica is kept"
+            "{path} is already the only up-to-date replica, as far as this host can tell. Start its voter. \
+             If the other replica was promoted earlier and the witness has no record of that, revisions can \
+             go backwards, and the hosts report split brain when they reconnect. With --accept-loss, this \
+             command records that this replica is kept"
         ))
     } else if let Some(why) = held.volume.inconsistency() {
         Some(why)
     } else if !accepts_loss {
         Some(format!(
-            "{path} may lack writes that the other replica has acknowledged. If you give that replica up, and its host is \
-             off, give --accept-loss"
+            "{path} may lack writes that the other replica has acknowledged, and a promotion loses them \
+             permanently. To proceed, power off the other host, and repeat this command on this host with \
+             --accept-loss"
         ))
     } else {
         None
@@ -123,12 +125,13 @@ fn require_silent_peer(witness: &Path, held: &LockedReplica) -> Result<()> {
     ) {
         Heartbeat::Absent => Ok(()),
         Heartbeat::Seen => Err(MirrorError::Refused(format!(
-            "the voter of seat {seat}, at {}, is still running: it has just written to the witness. Restore the network \
-             between the hosts. To give up its replica instead, stop that voter first",
+            "the voter of seat {seat}, at {}, is still running: it has just written to the witness. Restore \
+             the network between the hosts. To discard its replica instead, stop that voter first",
             card.addr.ip()
         ))),
         Heartbeat::Unknown => Err(MirrorError::Refused(format!(
-            "{} became unreadable while this command watched it for the other voter. Nothing has changed. Try again",
+            "{} became unreadable while this command was monitoring it for the other voter's heartbeat. \
+             Nothing has changed. Try again",
             witness.display()
         ))),
     }

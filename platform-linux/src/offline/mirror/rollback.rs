@@ -35,12 +35,13 @@ impl Volume {
         match saved_blocks(self.device(), identity, &label) {
             Some(Ok(_)) => None,
             Some(Err(error)) => Some(format!(
-                "{path} cannot be promoted: its resync is unfinished, and its undo file is unusable ({error}). Put that \
-                 file back, or let the other host finish the resync"
+                "{path} cannot be promoted: its resync is unfinished, and its undo file is unusable \
+                 ({error}). Restore that file, or let the other host finish the resync"
             )),
             None => Some(format!(
-                "{path} cannot be promoted: its resync is unfinished, and has no undo file. Let the other host finish \
-                 the resync. If its replica is lost, restore a backup, or try `ostrakon kv export --salvage`"
+                "{path} cannot be promoted: its resync is unfinished, and has no undo file. Let the other \
+                 host finish the resync. If that host's replica is lost, restore a backup, or try \
+                 `ostrakon kv export --salvage`"
             )),
         }
     }

@@ -164,7 +164,7 @@ impl LockedReplica {
                 _ if self.has_diverged() => {
                     "Resolve the split brain first: see docs/two-copies.md#split-brain"
                 }
-                true => "Start the voter of this host alone, and stop it when it leads",
+                true => "Start only this host's voter, wait until it is the leader, and stop it again",
                 false => "Run this command on the other host",
             };
             return Err(MirrorError::Refused(format!(
@@ -312,13 +312,14 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
     let is_own = matches!(found, Some(Content::Witness(found, _)) if found == held.identity);
     if found == Some(Content::Volume(held.identity.volume)) {
         return Err(MirrorError::Refused(format!(
-            "{} is this volume already, as an ordinary one. If an interrupted `mirror undo` has made it, only \
-             delete the replicas on both hosts",
+            "{} already holds this volume in unreplicated form. If an interrupted `mirror undo` wrote it, \
+             the only remaining step is to delete the replicas on both hosts",
             witness.display()
         )));
     } else if onto_witness && !is_own {
         return Err(MirrorError::Refused(format!(
-            "{} is not the witness of this replica. Leave out --onto-witness, or run `ostrakon mirror witness` first",
+            "{} is not the witness of this replica. Omit --onto-witness, or run `ostrakon mirror witness` \
+             first",
             witness.display()
         )));
     }

@@ -46,21 +46,26 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ChangesAfter(revision) => write!(f, "the changes after revision {revision}"),
-            Self::Value(key) => write!(f, "key {}, whose value lacks a part", printable(key)),
+            Self::Value(key) => write!(f, "key {}, whose value is incomplete", printable(key)),
             Self::LongKeys(prefix) => {
-                write!(f, "the keys in that page that begin with {}", printable(prefix))
+                write!(
+                    f,
+                    "the keys in the corrupt page that begin with {}",
+                    printable(prefix)
+                )
             }
             Self::LeaseTime(id) => write!(
                 f,
-                "the time of lease {:x}, which now lasts until `kv lease revoke`",
+                "the TTL of lease {:x}, which now never expires; end it with `kv lease revoke`",
                 id.0
             ),
-            Self::Leases => f.write_str("the leases in that page that have no key left, if there were any"),
-            Self::Private(slot) => write!(f, "private value {slot}, with users or members of the etcd front"),
-            Self::PrivateValues => {
-                f.write_str("the users and members of the etcd front in that page, if there were any")
-            }
-            Self::History => f.write_str("the history: older revisions count as compacted"),
+            Self::Leases => f.write_str("any leases in the corrupt page that have no remaining keys"),
+            Self::Private(slot) => write!(
+                f,
+                "internal record {slot}, which holds users or members of the etcd gateway"
+            ),
+            Self::PrivateValues => f.write_str("any etcd gateway users and members in the corrupt page"),
+            Self::History => f.write_str("the history: older revisions are treated as compacted"),
         }
     }
 }

@@ -69,31 +69,39 @@ impl fmt::Display for FlawKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match (self, self.keys()) {
             (_, Some(([], None))) => "all keys",
-            (_, Some((from, None))) => return write!(f, "the keys from \"{}\" on", printable(from)),
+            (_, Some((from, None))) => return write!(f, "the keys from \"{}\" onward", printable(from)),
             (_, Some((from, Some(below)))) => {
                 return write!(
                     f,
-                    "the keys from \"{}\" on and below \"{}\"",
+                    "the keys from \"{}\" up to but excluding \"{}\"",
                     printable(from),
                     printable(below)
                 );
             }
-            (Self::Header, _) => "a marker, or a copy of the label or of a root; it costs no key",
-            (Self::ClosedLabel, _) => "the label, because `upgrade` or `grow` was interrupted; run it again",
+            (Self::Header, _) => {
+                "an epoch record, or one copy of the store label or of a checkpoint \
+                record; no keys are lost"
+            }
+            (Self::ClosedLabel, _) => {
+                "the store label, left incomplete by an interrupted `upgrade` or \
+                `grow`; run that command again"
+            }
             (Self::Label, _) => {
-                "the label; it costs no key, but needs `kv repair`, after which `kv usage` may show \
-                 other limits"
+                "the store label; no keys are lost, but the store needs `kv repair`, after which `kv usage` \
+                 may show different limits"
             }
             (Self::FirstCheckpoint, _) => {
-                "the first root of a leader; it costs no key, but needs `kv repair`"
+                "a leader's first checkpoint record; no keys are lost, but the store needs `kv repair`"
             }
-            (Self::Checkpoint, _) => "the newest root, with the history",
-            (Self::Map, _) => "the map of used pages; it costs no key, but needs `kv repair`",
-            (Self::LogCopy, _) => "one of two copies of a log block; it costs no key",
-            (Self::Log, _) => "the log, with the last changes",
-            (Self::Inner, _) => "an inner page of the tree; it costs no key, but needs `kv repair`",
+            (Self::Checkpoint, _) => "the latest checkpoint record, and the revision history",
+            (Self::Map, _) => "the page allocation map; no keys are lost, but the store needs `kv repair`",
+            (Self::LogCopy, _) => "one of two copies of a write-ahead log block; no keys are lost",
+            (Self::Log, _) => "the write-ahead log, which holds the latest changes",
+            (Self::Inner, _) => "an inner B+tree page; no keys are lost, but the store needs `kv repair`",
             (Self::Rows(..), _) => "a page with history, leases, users or parts of long keys or values",
-            (Self::Reported, _) => "a page, as a leader has found; `kv verify` names its keys",
+            (Self::Reported, _) => {
+                "a page that a leader reported as corrupt; `kv verify` lists the affected keys"
+            }
         };
         f.write_str(text)
     }

@@ -194,19 +194,20 @@ pub(crate) fn online_obstacle(layout: &Layout) -> Option<String> {
     const OFFLINE: &str = "Stop all nodes, and repeat this command";
     if !layout.is_large() && layout.is_for_firmware() {
         Some(format!(
-            "the store is for firmware, which cannot follow an online growth. {OFFLINE}"
+            "the store is formatted for firmware, which does not support online growth. {OFFLINE}"
         ))
     } else if !layout.is_large() {
         Some(format!(
-            "the store has format {}, and only format 4 grows online. Stop all nodes, and run `{}` once. \
-             A store on one disk can also grow offline as it is",
+            "the store has format {}, and only format 4 grows online. Stop all nodes, and run `{}` once. A \
+             store on one disk can also grow offline without an upgrade",
             layout.version(),
             upgrade_to_format_4(layout)
         ))
     } else if layout.online_growths() == ONLINE_GROWTHS_MAX {
         Some(format!(
-            "the store has grown online {ONLINE_GROWTHS_MAX} times, and only an offline growth frees the old logs. {OFFLINE}; \
-             with replicas, between `ostrakon mirror undo` and `mirror convert`"
+            "the store has grown online {ONLINE_GROWTHS_MAX} times, and only growing it offline frees the \
+             old write-ahead logs. {OFFLINE}; with replicas, do so between `ostrakon mirror undo` and \
+             `mirror convert`"
         ))
     } else {
         None
@@ -232,9 +233,9 @@ pub(crate) fn plan_online(
     } else if options.blocks(&geometry) < base.blocks() {
         Err(match store.planned {
             Some(_) => {
-                format!("an interrupted growth to {mib} MiB must be completed. Ask for at least that size")
+                format!("an interrupted resize to {mib} MiB must be completed. Specify at least that size")
             }
-            None => format!("the volume has {mib} MiB already, and cannot shrink"),
+            None => format!("the volume is already {mib} MiB, and cannot shrink"),
         })
     } else if options
         .with_encoding_margin()
@@ -242,7 +243,7 @@ pub(crate) fn plan_online(
         .is_some_and(|bytes| bytes < base.request_bytes())
     {
         Err(format!(
-            "the request limit is {} bytes, and only an offline growth can lower it. Leave out --store-request-max",
+            "the request limit is {} bytes, and can only be lowered offline. Omit --store-request-max",
             base.request_bytes()
         ))
     } else {
@@ -250,7 +251,7 @@ pub(crate) fn plan_online(
             match (&error, worthwhile_mib(&base, &geometry, options)) {
                 (StoreError::GrownTooLittle(_), Some(mib)) => {
                     format!(
-                        "{error}. For a step that mostly adds capacity, run `ostrakon grow --size {mib}M`"
+                        "{error}. To make most of the added space usable, run `ostrakon grow --size {mib}M`"
                     )
                 }
                 _ => error.to_string(),
@@ -288,27 +289,27 @@ pub(crate) fn remarks(old: &Layout, new: &Layout, volume: &Volume) -> Vec<String
     let mut remarks: Vec<String> = Vec::new();
     if new.blocks() > old.blocks() && yield_percent(old, new) < MOST_PERCENT {
         let mut text: String = format!(
-            "this step of {:.0} MiB added only {:.1} MiB of capacity, because each online growth needs a new \
+            "growing by {:.0} MiB added only {:.1} MiB of capacity, because each online resize needs a new \
              write-ahead log",
             mib((new.blocks() - old.blocks()) * BLOCK_BYTES as u64),
             gain(old, new)
         );
         if let Some(size) = worthwhile_mib(new, &volume.state().geometry, StoreOptions::default()) {
-            text += &format!(". Take larger steps, next at least `ostrakon grow --size {size}M`");
+            text +=
+                &format!(". Grow in larger steps; next time, use at least `ostrakon grow --size {size}M`");
         }
         let reclaimable: f64 = new
             .grown(new.blocks(), new)
             .map_or(0.0, |packed| gain(new, &packed));
         if reclaimable >= 1.0 {
-            text +=
-                &format!(". An offline growth reclaims {reclaimable:.0} MiB: see docs/growing.md#offline");
+            text += &format!(". Growing offline reclaims {reclaimable:.0} MiB: see docs/growing.md#offline");
         }
         remarks.push(text);
     }
     if is_held_back(new) && !new.has_default_request_bytes() {
         remarks.push(
-            "the request limit is below the default for this size, which leaves more capacity. It catches up in \
-             a larger step, or with --store-request-max"
+            "the request limit is below the default for this size, which leaves more capacity. To raise it, \
+             grow in a larger step, or use --store-request-max"
                 .to_owned(),
         );
     }

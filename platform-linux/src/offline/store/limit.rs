@@ -10,7 +10,7 @@ use ostrakon_core::store::{
 use super::growth_yield::as_chosen;
 
 /// The remedy for what the formats before 3 cannot do.
-pub(crate) const UPGRADE: &str = "stop all mounts, and run `ostrakon upgrade`";
+pub(crate) const UPGRADE: &str = "stop all nodes, and run `ostrakon upgrade`";
 
 /// The store's encoding of a transaction exceeds etcd's by at most 9 bytes per compare and 16 per
 /// operation in each branch, and by its header.

@@ -101,7 +101,7 @@ pub(crate) enum StoreError {
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const RESTORE: &str = "import your last export into a new volume";
+        const RESTORE: &str = "import your latest backup into a new volume, which loses all later writes";
         match self {
             Self::Change(error) => write!(f, "{error}"),
             Self::Plan(error) => write!(f, "{error}"),
@@ -109,21 +109,34 @@ impl fmt::Display for StoreError {
             Self::NoStore => f.write_str("the volume has no store. If it holds no application's data either, you can add one: stop all nodes, and run `ostrakon grow --store`"),
             Self::ApplicationState(label) => write!(f, "the volume holds the state of the application {label}; expected free space. Use another volume for the store. --force would destroy that state"),
             Self::ForeignData(block) => write!(f, "block {block} holds unlabeled data: old contents of the device, or an application's own format; expected free space. Use another volume for the store, or add --force to destroy that data"),
-            Self::NoLabel => write!(f, "all copies of the store's label are damaged, or are of a later release: use that release, or {RESTORE}"),
+            Self::NoLabel => write!(f, "all copies of the store label are corrupt, or were written by a \
+                later release: use that release, or {RESTORE}"),
             Self::Unrecoverable(block) => write!(f, "the newest state of the store is unknown, because block {block} and its copy cannot be used: {RESTORE}"),
-            Self::NeedsRepair(block) => write!(f, "block {block} is damaged: stop all nodes, and run `ostrakon kv repair` first"),
+            Self::NeedsRepair(block) => write!(f, "block {block} is corrupt: stop all nodes, and run \
+                `ostrakon kv repair` first. `kv verify` shows in advance which data the repair would \
+                discard"),
             Self::NeedsUpgrade => f.write_str("the store has format 1, which cannot grow: stop all nodes, and run `ostrakon upgrade` first"),
             Self::NotForFirmware => f.write_str("the store has format 4, which firmware cannot lead: import its keys into a volume that is formatted with --store-for-firmware"),
             Self::RequestNeedsUpgrade => f.write_str("requests above 1600K need store format 4: stop all nodes, and run `ostrakon upgrade --store-for-linux` first"),
             Self::RequestNotForFirmware => f.write_str("a store for firmware allows requests of at most 1600K: lower --store-request-max"),
-            Self::ForElectors => f.write_str("a store needs a server, and a volume with --clients-max 0 has none"),
-            Self::GrownTooLittle(bytes) => write!(f, "the store changes only if it gains room, and its log must move for that: enlarge the device to at least {} MiB", bytes.div_ceil(1 << 20)),
-            Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could write over the change. End the voter on the hosts of both seats, or switch them off. Then give --voters-are-stopped"),
-            Self::OnWitness => f.write_str("this is a witness, which holds no data of the store. Name the copy of this host instead"),
+            Self::ForElectors => f.write_str("a store needs networked nodes, which a volume with \
+                --clients-max 0 does not allow"),
+            Self::GrownTooLittle(bytes) => write!(f, "too little additional space: the store must \
+                relocate its write-ahead log to grow, so enlarge the device to at least {} \
+                MiB", bytes.div_ceil(1 << 20)),
+            Self::MayBePaused => f.write_str("the volume has no fence, so a paused voter could overwrite \
+                this change. Stop the voters of both seats, or power off their hosts. Then add \
+                --voters-are-stopped"),
+            Self::OnWitness => f.write_str("this is a witness, which holds no store data. Specify this \
+                host's replica instead"),
             Self::UnfinishedReset => f.write_str("a factory reset of this store is unfinished: start the firmware, which completes it"),
-            Self::ExceedsQuota { usage, quota } => write!(f, "in format 4 the keys would count as {} KiB, and the quota is {}, so the store would refuse puts: delete keys first, or add --allow-full and grow the store afterwards", usage.div_ceil(1024), quota >> 10),
-            Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten in place: run `ostrakon kv export --salvage`, which needs none, and import that into a new volume"),
-            Self::LeftClosed(cause) => write!(f, "{cause}. No key is lost, but the nodes may be unable to open the store until you run this command again"),
+            Self::ExceedsQuota { usage, quota } => write!(f, "in format 4 the keys would use {} KiB, and \
+                the quota is {} KiB, so the store would refuse puts: delete keys first, or add \
+                --allow-full and grow the store afterwards", usage.div_ceil(1024), quota >> 10),
+            Self::NoFreePages => f.write_str("the store has too few free pages to be rewritten in place: \
+                run `ostrakon kv export --salvage`, and import the output into a new volume"),
+            Self::LeftClosed(cause) => write!(f, "{cause}. No keys are lost, but the nodes may be unable \
+                to open the store until you run this command again"),
         }
     }
 }

@@ -203,7 +203,8 @@ impl ActivePeriod {
                 }
             }
             Err(error) if self.scans == 0 => log_error(format_args!(
-                "the connections of the service cannot be listed, so clients may hang after a failover: {error}. Run `modprobe tcp_diag`"
+                "cannot list the service's connections, so clients may hang after a failover: {error}. Run \
+                 `modprobe tcp_diag`"
             )),
             Err(_) => {}
         }

@@ -89,7 +89,7 @@ impl ClonedDisk {
                     .and_then(|()| record.map_or(Ok(()), |_| StateDir::set_trusted(volume, None)));
                 if let Err(error) = saved {
                     log_error(format_args!(
-                        "this host cannot note whether its disk is a copy: {error}"
+                        "cannot record whether this host's disk is a copy: {error}"
                     ));
                 }
             });

@@ -73,7 +73,7 @@ impl GatewayHealth {
         Some(match self.shared().fault? {
             GatewayFault::Down => {
                 "the etcd gateway is down, so its host serves no clients. Its voter keeps restarting it: \
-                 `journalctl -u 'ostrakon*'` there names the cause"
+                 `journalctl -u 'ostrakon*'` there shows the cause"
             }
             GatewayFault::Frozen => {
                 "the etcd gateway does not respond, so its host serves no clients. Its voter will restart it"

@@ -116,7 +116,7 @@ impl Grower {
         let is_repeated: bool = self.begun.replace((id, next)) == Some((id, next));
         (is_repeated || mount.service().store().grow(next).is_err()).then(|| {
             refused(
-                "the store has abandoned the growth. See this host's log, and run `ostrakon kv verify`"
+                "the store expansion was aborted. See this host's log, and run `ostrakon kv verify`"
                     .to_owned(),
             )
         })

@@ -53,10 +53,10 @@ use super::successors::SuccessorWatch;
 use super::{Board, CloneRecord, Member, MountId, NodeService, SelfCheckFn, ServiceSnapshot, VoterMount};
 use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steer, Steering};
 
-const NO_STORE_MEMORY: &str = "the system refuses the memory for the store. Raise the limits of memory and of \
-    locked memory, or lower --store-cache. This node tries again";
-const STORE_UNREADABLE: &str = "the store cannot be opened, because one of its first blocks is unreadable. Check \
-    the device. This leader tries again";
+const NO_STORE_MEMORY: &str = "cannot allocate memory for the store. Raise the memory and locked-memory \
+    limits, or lower --store-cache. This node keeps retrying";
+const STORE_UNREADABLE: &str = "the store cannot be opened, because one of its first blocks is unreadable. \
+    Check the device. This leader keeps retrying";
 
 /// How often the roster is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -64,7 +64,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many risks a voter reports to the others. Its log has all of them.
 const RISKS_MAX: usize = 3;
 
-const DISK_REMEDY: &str = "Repair the path to it: `dmesg` has the kernel's errors";
+const DISK_REMEDY: &str = "Repair the path to it: `dmesg` shows the kernel's errors";
 
 /// The health of one voter. It survives remounts.
 #[derive(Debug)]
@@ -549,7 +549,7 @@ impl HealthMonitor {
 
 fn describe_disk_trouble(trouble: DiskTrouble) -> String {
     let how = match trouble {
-        DiskTrouble::Hangs => "does not answer",
+        DiskTrouble::Hangs => "does not respond",
         DiskTrouble::Slow => "is slow",
         _ => "fails",
     };

@@ -41,7 +41,7 @@ pub(crate) enum NoReplyReason {
 
 impl NoReplyReason {
     pub(crate) const TABLE_FULL: &str =
-        "its client table is full. End a client, or format a volume with a higher --clients-max";
+        "its client table is full. Stop a client, or move to a new volume with a higher --clients-max";
 }
 
 /// Queries and commands the cluster on one device. Each session blocks.

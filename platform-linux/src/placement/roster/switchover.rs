@@ -79,11 +79,10 @@ impl AdminClient<'_> {
         let reply = self.await_view(arrival, |view| view.move_target(name).is_ok());
         let Some(reply) = reply.map_err(MoveError::Failed)? else {
             return Err(refused(&match self.no_reply.get() {
-                NoReplyReason::TableFull => format!(
-                    "the leader cannot be asked, because {}",
-                    NoReplyReason::TABLE_FULL
-                ),
-                _ => "no server answers".to_owned(),
+                NoReplyReason::TableFull => {
+                    format!("cannot query the leader, because {}", NoReplyReason::TABLE_FULL)
+                }
+                _ => "no leader responds".to_owned(),
             }));
         };
         match (self.subject, &reply.roster) {
@@ -164,7 +163,7 @@ impl AdminClient<'_> {
             Some(_) => Err(failed(
                 "the switchover did not finish in time, and may still complete",
             )),
-            None => Err(refused("no server answers")),
+            None => Err(refused("no leader responds")),
         })
     }
 
@@ -180,7 +179,7 @@ impl AdminClient<'_> {
                 Err(failed(&reply.view().why_handed_back(target, name)))
             }
             Some(_) => Ok(()),
-            None => Err(failed("the new leader has stopped answering")),
+            None => Err(failed("the new leader has stopped responding")),
         }
     }
 }

@@ -161,12 +161,15 @@ impl fmt::Display for Blocker<'_> {
             Self::Maintenance => f.write_str(
                 "the service is in maintenance. To end that, run `ostrakon maintenance SERVICE --off`",
             ),
-            Self::ManualMount(node) => write!(f, "{node} has mounted the data by hand: unmount it there"),
+            Self::ManualMount(node) => write!(
+                f,
+                "{node} has mounted the data outside ostrakon: unmount it there"
+            ),
             Self::RejectsClients(gap) => gap.fmt(f),
             Self::Degraded(replicas) => replicas.fmt(f),
             Self::NoQuorum { votes, quorum, .. } => write!(
                 f,
-                "nobody can be elected after this leader: the quorum is {quorum}, and {votes} of the other hosts can \
+                "no new leader could be elected: the quorum is {quorum}, and {votes} of the other hosts can \
                  vote. Repair or add a voter"
             ),
         }

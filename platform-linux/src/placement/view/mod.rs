@@ -198,7 +198,10 @@ impl<'a> ClusterView<'a> {
             Some(blocker) => format!(": {blocker}"),
             None => ". See its log, and `ostrakon status`".to_owned(),
         };
-        format!("the previous host still leads, because {name} did not take over, or has handed back{cause}")
+        format!(
+            "the previous host still leads, because {name} did not take over, or has handed back \
+            leadership{cause}"
+        )
     }
 
     /// Why this follower would not take over if the leader died now.
@@ -236,7 +239,7 @@ impl<'a> ClusterView<'a> {
         let host = match (name, self.standbys().min_by_key(severity)) {
             (Some(name), _) => self.find(name)?,
             (None, Some(best)) => best,
-            (None, None) => return Err(format!("the leader hears no other host that may {job}")),
+            (None, None) => return Err(format!("the leader sees no other host that can {job}")),
         };
         match self.host_blocker(host).filter(Blocker::blocks_move) {
             Some(blocker) if !host.leads || matches!(blocker, Blocker::Ineligible(_)) => {
@@ -255,10 +258,10 @@ impl<'a> ClusterView<'a> {
         match named[..] {
             [&host] => Ok(host),
             [] => Err(format!(
-                "the leader hears no host {name}; expected a name or an address from `ostrakon status`"
+                "the leader sees no host {name}; expected a name or an address from `ostrakon status`"
             )),
             _ => Err(format!(
-                "several hosts are called {name}. Give the address and port of one"
+                "several hosts are named {name}. Specify the address and port of one"
             )),
         }
     }

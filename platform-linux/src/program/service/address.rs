@@ -73,7 +73,7 @@ impl Address {
             Some(_) => "from DHCP or a router",
         };
         Err(io::Error::other(format!(
-            "this host has this address {how}; expected an address that no host has"
+            "this host already has this address {how}; a floating IP must not be assigned to any host"
         )))
     }
 

@@ -49,9 +49,10 @@ pub(super) fn watch(addresses: &[Address]) -> io::Result<()> {
             match &conflict {
                 _ if conflict.is_some() == *before => {}
                 Some(mac) => log_error(format_args!(
-                    "another machine ({mac}) answers for {address}, so clients may reach the wrong one. Remove the address there"
+                    "another machine ({mac}) is using {address}, so clients may reach the wrong one. Remove \
+                     the address there"
                 )),
-                None => log_error(format_args!("no other machine answers for {address} any more")),
+                None => log_error(format_args!("the address conflict for {address} is resolved")),
             }
             *before = conflict.is_some();
         }

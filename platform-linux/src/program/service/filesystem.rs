@@ -66,7 +66,10 @@ impl Filesystem {
             .iter()
             .any(|other| directory.starts_with(&other.directory));
         if !is_nested && !directory.is_dir() {
-            return Err(format!("{} is no folder. Make it on every host", self.directory));
+            return Err(format!(
+                "{} is not a directory. Create it on every host",
+                self.directory
+            ));
         }
         Ok(())
     }
@@ -101,7 +104,7 @@ impl Filesystem {
             return Err(failed(stderr.lines().next().unwrap_or(&mount.status.to_string())));
         }
         match self.device_at_mount_point() == before {
-            true => Err(failed("mount did nothing")),
+            true => Err(failed("`mount` succeeded, but mounted nothing")),
             false => Ok(()),
         }
     }
@@ -150,7 +153,7 @@ pub(super) fn watch(
     if filesystems.is_empty() {
         return Ok(());
     }
-    let cannot = |error| format!("cannot watch the filesystems: {error}");
+    let cannot = |error| format!("cannot monitor the filesystems: {error}");
     let table = MountWatch::open().map_err(cannot)?;
     let mounted = Vec::from_iter(
         filesystems
@@ -202,8 +205,8 @@ impl FromStr for Filesystem {
             |option: &&String| matches!(option.split('=').next(), Some("loop" | "offset" | "sizelimit"));
         if let Some(option) = options.iter().find(makes_loop) {
             return Err(format!(
-                "the option {option} makes a loop device, which keeps the disk open, so no stop would be clean; \
-                 expected a partition or a logical volume"
+                "the option {option} creates a loop device, which keeps the disk open and prevents a clean \
+                 stop; expected a partition or a logical volume"
             ));
         }
         Ok(Self {

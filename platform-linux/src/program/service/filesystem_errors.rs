@@ -61,7 +61,7 @@ impl FilesystemErrors {
 fn check(filesystems: &[Filesystem]) -> Result<(), String> {
     match filesystems.iter().find(|each| stays_failed(&each.directory)) {
         Some(failed) => Err(format!(
-            "{} was mounted for writing, but refuses writes: see the kernel's log",
+            "{} was mounted read-write, but refuses writes: see the kernel's log",
             failed.directory
         )),
         None => Ok(()),

@@ -65,7 +65,7 @@ impl Head {
         open(device.as_ref(), flags)
             .map_err(io::Error::from)
             .and_then(|disk| File::from(disk).read_exact_at(head.bytes_mut(), offset))
-            .map_err(|error| format!("a read has failed: {error}"))?;
+            .map_err(|error| format!("read failed: {error}"))?;
         Ok(Self(head))
     }
 
@@ -139,7 +139,9 @@ fn rescue(device: &str) -> Result<(), String> {
     }
     // The purge before a start cannot drop every page.
     if real.superblock() != Head::read(device, 0, OFlags::empty())?.superblock() {
-        return Err("end its readers, which keep a stale superblock in the kernel's cache".to_owned());
+        return Err(
+            "stop the processes that read it, which keep a stale superblock in the kernel's cache".to_owned(),
+        );
     }
     if may_lose_journal(device, &real) {
         mark_for_recovery(device).map_err(|why| {
@@ -161,6 +163,6 @@ fn mark_for_recovery(device: &str) -> Result<(), String> {
     // `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache.
     match Head::read(device, 0, OFlags::DIRECT)?.needs_recovery() {
         true => Ok(()),
-        false => Err("the disk has not changed".to_owned()),
+        false => Err("its write did not reach the disk".to_owned()),
     }
 }

@@ -87,7 +87,7 @@ impl Ocf {
         let level = self.check_level().parse().unwrap_or(0);
         // Some agents end with an error after they have printed everything.
         Timeouts::parse(&String::from_utf8_lossy(&output.stdout), level)
-            .map_err(|error| format!("is no XML: {error}"))
+            .map_err(|error| format!("is not valid XML: {error}"))
     }
 
     fn check_level(&self) -> String {
@@ -217,9 +217,9 @@ pub(super) fn check_status(action: Action, status: ExitStatus) -> Result<(), Str
     let meaning = match status.code() {
         Some(DEGRADED) if action != Action::Stop => return Ok(()),
         Some(2) => "a parameter is wrong for this host",
-        Some(3) => "the agent lacks this action",
-        Some(4) => "a privilege is missing",
-        Some(5) => "something is not installed",
+        Some(3) => "the agent does not implement this action",
+        Some(4) => "insufficient privileges",
+        Some(5) => "a required component is not installed",
         Some(6) => "a parameter is wrong or missing",
         Some(7) => "not running",
         Some(PROMOTED | FAILED_PROMOTED | DEGRADED_PROMOTED) => "promoted, which ostrakon does not support",

@@ -31,8 +31,8 @@ impl Service {
         // An agent may fail without the shared disks, so an error proves nothing.
         if run_within(probe, time, || false).is_ok_and(ocf::is_active) {
             return Err(format!(
-                "--ocf: the resource of {} already runs on this host, so it could run on two hosts. Stop it, and let \
-                 nothing but ostrakon start it",
+                "--ocf: the resource of {} already runs on this host, so it could run on two hosts. Stop it, \
+                 and let only ostrakon start it",
                 ocf.path().display()
             ));
         }

@@ -57,7 +57,7 @@ pub(super) fn report(report: &Report) {
 
 fn serve(service: &Service, program: impl Iterator<Item = OsString>) -> Result<u8, String> {
     let signals = Signals::new([SIGCHLD, SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH]);
-    let mut signals = signals.map_err(|error| format!("cannot listen to signals: {error}"))?;
+    let mut signals = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
     let prepared = prepare(service);
     // The signal has also reached `mount`, which then fails.
     if signals.pending().any(|signal| signal == SIGTERM) {
@@ -83,8 +83,8 @@ fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
     let ((in_progress, ended), time) = (mpsc::channel(), service.mount_time());
     let devices = Vec::from_iter(service.filesystems.iter().map(|each| &*each.device));
     let step = match &devices[..] {
-        [] => "the preparation of the service".to_owned(),
-        devices => format!("the mount of {}", devices.join(", ")),
+        [] => "preparing the service".to_owned(),
+        devices => format!("mounting {}", devices.join(", ")),
     };
     let watch = move || {
         if ended.recv_timeout(time) == Err(RecvTimeoutError::Timeout) {
@@ -95,7 +95,7 @@ fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
     };
     thread::Builder::new()
         .spawn(watch)
-        .map_err(|error| format!("no thread to watch the mounts: {error}"))?;
+        .map_err(|error| format!("cannot create the filesystem monitor thread: {error}"))?;
     Ok(in_progress)
 }
 
@@ -125,7 +125,7 @@ fn prepare(service: &Service) -> Result<(), String> {
             .map_err(|error| format!("address {address} cannot be added: {error}"))?;
     }
     conflict::watch(&service.addresses)
-        .map_err(|error| format!("no thread to watch the addresses: {error}"))?;
+        .map_err(|error| format!("cannot create the address monitor thread: {error}"))?;
     report(&Report::Prepared);
     Ok(())
 }
@@ -149,7 +149,7 @@ fn run_in_foreground(
     let offer = || NotifySocket::offer_to(&mut command, uid);
     let notify = (service.health.ready == Ready::Notify).then(offer).transpose();
     let (notify, _socket_dir) = notify
-        .map_err(|error| format!("no socket for NOTIFY_SOCKET: {error}"))?
+        .map_err(|error| format!("cannot create NOTIFY_SOCKET: {error}"))?
         .unzip();
     let child = command
         .args(program)
@@ -183,7 +183,7 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
         Err(why) => Report::NotStopped(why),
         Ok(()) if is_start_over || !may_escape => Report::Stopped,
         Ok(()) => {
-            Report::NotStopped("the start of the program was killed, and may still take effect".to_owned())
+            Report::NotStopped("the program's start action was killed, and may still take effect".to_owned())
         }
     });
     if stop_requested {
@@ -195,7 +195,7 @@ fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
 
 fn check_action(service: &Service, action: Action, ended: Result<ExitStatus, String>) -> Result<(), String> {
     let result = ended.and_then(|status| service.launch.check_status(action, status));
-    result.map_err(|why| format!("the {} of the program {why}", action.verb()))
+    result.map_err(|why| format!("the program's {} action {why}", action.verb()))
 }
 
 fn watch_health(service: &Service, notify: Option<Arc<NotifySocket>>) -> Result<(), String> {
@@ -205,5 +205,5 @@ fn watch_health(service: &Service, notify: Option<Arc<NotifySocket>>) -> Result<
             thread::Builder::new().spawn(move || health::watch(&service, notify.as_deref(), &errors))
         })
         .map(drop)
-        .map_err(|error| format!("no thread for the checks: {error}"))
+        .map_err(|error| format!("cannot create the health check thread: {error}"))
 }

@@ -38,7 +38,7 @@ impl User {
                 gid: gid.to_owned(),
                 home: home.to_owned(),
             }),
-            _ => Err("this host has no such user. Add it, with the same number on every host".to_owned()),
+            _ => Err("this host has no such user. Add it, with the same UID on every host".to_owned()),
         }
     }
 
@@ -96,7 +96,7 @@ impl User {
 pub(crate) fn find_group(group: &str) -> Result<Gid, String> {
     let found: String = lookup("getent", "group", group)?;
     let gid: Option<&str> = found.split(':').nth(2);
-    number(gid.ok_or("this host has no such group. Add it, with the same number on every host")?)
+    number(gid.ok_or("this host has no such group. Add it, with the same GID on every host")?)
         .map(Gid::from_raw)
 }
 
@@ -115,5 +115,5 @@ fn lookup(program: &str, what: &str, name: &str) -> Result<String, String> {
 /// Parses a uid or gid. Rejects `u32::MAX`, which the kernel takes as "unchanged", and so as root.
 fn number(text: &str) -> Result<u32, String> {
     let number = text.parse().ok().filter(|&number| number != u32::MAX);
-    number.ok_or(format!("found {text:?}, expected the number of a user or group"))
+    number.ok_or(format!("found {text:?}, expected a numeric UID or GID"))
 }

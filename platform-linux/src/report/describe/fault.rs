@@ -18,70 +18,74 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
         }
         Fault::DamagedBlock(at) => (
             "damaged_block",
-            format!("block {at} of the quorum region is damaged"),
+            format!("block {at} of the quorum region is corrupt"),
         ),
         Fault::AbsurdTerm(at) => (
             "absurd_term",
-            format!("block {at} has an impossible term; the block is ignored"),
+            format!("block {at} has an invalid term; the block is ignored"),
         ),
         Fault::LogFull => (
             "log_full",
-            "the election log is full: nobody can be elected before leaders in it are fenced. Voters that can fence do that by themselves. With leases only, see `ostrakon clear-log --help`".to_owned(),
+            "the election log is full: no leader can be elected until the former leaders in it are fenced. \
+             Voters that can fence do that automatically. With leases only, see `ostrakon clear-log \
+             --help`"
+                .to_owned(),
         ),
         Fault::LogAlmostFull => (
             "log_almost_full",
-            "the election log is almost full: this mount does not become a candidate. If nobody is elected, see `ostrakon clear-log --help`".to_owned(),
+            "the election log is almost full, so this node will not become a candidate. If no leader is \
+             elected, see `ostrakon clear-log --help`"
+                .to_owned(),
         ),
         Fault::TooManyVoters { active } => (
             "too_many_voters",
-            format!("{active} voters are active already; this mount does not vote"),
+            format!("{active} voters are already active; this node will not vote"),
         ),
         Fault::TableDamaged(at) => (
             "table_damaged",
             format!(
-                "both copies of block {at} of the client table are damaged; the server writes them again, \
-                 and admits their clients again"
+                "both copies of block {at} of the client table are corrupt; the leader rewrites them and \
+                 readmits their clients"
             ),
         ),
         Fault::TableTooLarge { volume, memory } => (
             "table_too_large",
-            format!(
-                "the volume has places for {volume} clients, but this mount has memory for only {memory}"
-            ),
+            format!("the volume allows {volume} clients, but this node has memory for only {memory}"),
         ),
         Fault::CannotListen(addr) => ("cannot_listen", format!("cannot listen at {addr}")),
-        Fault::Refused(status) => ("refused", format!("the server refused this mount: {status:?}")),
+        Fault::Refused(status) => ("refused", format!("the leader rejected this node: {status:?}")),
         Fault::ServerSpeaks(offer) => (
             "server_speaks",
             format!(
-                "the server speaks {offer}, this mount {}: both hosts need the same release",
+                "the leader supports {offer}, but this node supports {}: both hosts need the same release",
                 Offer::OURS
             ),
         ),
         Fault::PeerSpeaks(offer) => (
             "peer_speaks",
             format!(
-                "a client speaks {offer}, this server {}: it was turned away",
+                "rejected a client that supports {offer}; this leader supports {}",
                 Offer::OURS
             ),
         ),
         Fault::Impostor(rid) => (
             "impostor",
             format!(
-                "a peer that knows the volume's key claimed to be mount {rid}, and was refused. Find out which host it is. If it has \
-                 only a copy of the device, it is shut out when another server is elected"
+                "rejected a peer that has the volume's key and claimed to be node {rid}. Find out which host \
+                 it is. If it has only a clone of the device, it loses access when another leader is elected"
             ),
         ),
         Fault::Unproven(addr) => (
             "unproven",
             format!(
-                "the program at {addr} has not proved that it knows the volume's key: it hangs, is not ostrakon, or serves another volume. \
-                 Or the disk of this host is an old copy"
+                "the peer at {addr} did not authenticate with the volume's key: it is hung, is not ostrakon, \
+                 or serves another volume, or this host's disk is an old copy"
             ),
         ),
         Fault::LeaseRanOut => (
             "lease_ran_out",
-            "the device could not be read within the lease; requests wait until it can be read"
+            "the lease expired because the device could not be read in time; requests wait until it is \
+             readable"
                 .to_owned(),
         ),
         Fault::ClockWentBack => (
@@ -90,10 +94,12 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
         ),
         Fault::RidInUse => (
             "rid_in_use",
-            "another host writes under this rid, perhaps a clone of this machine; this mount ends".to_owned(),
+            "another host, perhaps a clone of this machine, is writing with this node's ID (rid); this node \
+             is stopping"
+                .to_owned(),
         ),
         Fault::SeatTaken => ("seat_taken", store::SEAT_TAKEN.to_owned()),
-        Fault::DiskTrouble(trouble) => ("disk_trouble", format!("the shared disk is in trouble: {trouble:?}")),
+        Fault::DiskTrouble(trouble) => ("disk_trouble", format!("shared disk problem: {trouble:?}")),
         Fault::DiskNotShared { .. } => ("disk_not_shared", Part::COPIED_DISK.to_owned()),
         other => ("other", format!("{other:?}")),
     }

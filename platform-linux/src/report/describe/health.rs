@@ -12,25 +12,25 @@ pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
         return new_description("impaired", json!({ "part": part.name(), "message": why }), why);
     }
     let text = match part {
-        Part::Link => "the link is back",
-        Part::Address => "the address is back",
-        Part::Route => "each address of must-reach answers again",
+        Part::Link => "the link is up again",
+        Part::Address => "the address is assigned again",
+        Part::Route => "all must-reach addresses respond again",
         Part::Disk => "the shared disk works again",
         Part::SharedDisk => "the disk shows the leader's writes again",
         Part::Room => "the store has free space again, or this host no longer leads",
-        Part::Copy => "the copy works again",
+        Part::Copy => "the replica works again",
         Part::Witness => "the witness works again",
         Part::Store => "this host can open the store again, or no longer leads",
         Part::Gateway => "the etcd gateway runs again",
         Part::Port => "no host reports this host's ports as unreachable any more",
         Part::Setup => "this host's setup no longer puts data at risk",
-        Part::Other => "the part works again",
+        Part::Other => "the component works again",
     };
     new_description("restored", json!({ "part": part.name() }), text)
 }
 
 pub(super) fn fill(fill: Option<Fill>) -> Description {
-    let text = fill.map_or("the store does not serve here".to_owned(), |fill| {
+    let text = fill.map_or("this host does not serve the store".to_owned(), |fill| {
         format!("{}% of the store is used", fill.percent())
     });
     new_description("store_fill", json!({ "fill": fill }), text)
@@ -73,15 +73,12 @@ pub(super) fn of_core(event: &Event) -> Option<Description> {
         Event::HandingOver => new_description(
             "handing_over",
             json!({ "to": "any other host" }),
-            "to a host that has its network and can serve",
+            "to a host whose network works and that can serve",
         ),
         Event::Spares(spares) => new_description(
             "spares",
             json!({ "ready": spares.ready, "voting": spares.voting, "unknown": spares.unknown, "needed": spares.needed }),
-            format!(
-                "other voters that are ready: {} of {}",
-                spares.ready, spares.needed
-            ),
+            format!("standby voters ready: {} of {}", spares.ready, spares.needed),
         ),
         _ => return None,
     })

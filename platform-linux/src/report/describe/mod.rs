@@ -128,7 +128,7 @@ impl Narrator {
             Event::Started => new_description(
                 "started",
                 json!({ "volume": self.volume.to_string(), "voter": self.server_addr.is_some() }),
-                format!("mount {} of volume {}", self.rid, self.volume),
+                format!("node {} on volume {}", self.rid, self.volume),
             ),
             Event::Connected { .. }
             | Event::Disconnected { .. }
@@ -154,7 +154,7 @@ impl Narrator {
             Event::Connected { server, addr } => {
                 let addr = addr.or(self.server_addr).map(|addr| addr.to_string());
                 let text = format!(
-                    "server {server}{}",
+                    "leader {server}{}",
                     addr.as_ref().map_or(String::new(), |addr| format!(" at {addr}"))
                 );
                 new_description(
@@ -166,7 +166,7 @@ impl Narrator {
             Event::Disconnected { server } => new_description(
                 "disconnected",
                 json!({ "term": server.term.0, "server_rid": server.rid.to_string() }),
-                format!("server {server}"),
+                format!("leader {server}"),
             ),
             Event::VoterAfterAll => new_description(
                 "voter",
@@ -176,7 +176,7 @@ impl Narrator {
             _ => new_description(
                 "plain_client",
                 json!({}),
-                "the voter limit is reached; this node is a plain client",
+                "the voter limit is reached; this node is a plain (non-voting) client",
             ),
         }
     }
@@ -186,7 +186,7 @@ impl Narrator {
             Event::Asking { votes, needed } => new_description(
                 "asking",
                 json!({ "votes": votes, "needed": needed }),
-                format!("no leader is reachable; {votes} of {needed} votes"),
+                format!("no leader is reachable; votes: {votes}, needed: {needed}"),
             ),
             Event::Elected(ballot) => {
                 self.ballot = Some(*ballot);
@@ -201,7 +201,10 @@ impl Narrator {
                 new_description(
                     "sealed",
                     json!({ "term": ballot.term.0 }),
-                    format!("term {}: no later candidate can miss this one", ballot.term),
+                    format!(
+                        "term {}: the election result is on disk, visible to all later candidates",
+                        ballot.term
+                    ),
                 )
             }
             Event::GaveUp { ballot, why } => {
@@ -254,7 +257,7 @@ impl Narrator {
         let mut text = format!("leader {victim}");
         if let Some(attempt) = attempt {
             value["attempt"] = json!(attempt);
-            text += &format!(", try {attempt}");
+            text += &format!(", attempt {attempt}");
         }
         if let Some(how) = how {
             value["how"] = json!(how);
@@ -273,7 +276,7 @@ impl Narrator {
             Event::Recovered { clients } => new_description(
                 "recovered",
                 json!({ "term": self.term(), "clients": clients }),
-                format!("clients mounted: {clients}"),
+                format!("registered clients: {clients}"),
             ),
             Event::Superseded { ballot, by } => new_description(
                 "superseded",
@@ -296,7 +299,7 @@ impl Narrator {
             Event::ClientEvicted(rid) => new_description(
                 "client_evicted",
                 json!({ "term": self.term(), "client": rid.to_string() }),
-                format!("client {rid} was fenced, or did not return in time"),
+                format!("client {rid} was fenced, or did not reconnect in time"),
             ),
             other => unreachable!("{other:?} is no event of a server"),
         }
@@ -318,7 +321,7 @@ fn describe_leaving(event: &Event) -> Description {
         Event::WaitingForQuorum { votes, needed } => new_description(
             "waiting_for_quorum",
             json!({ "votes": votes, "needed": needed }),
-            format!("leaving needs a leader, but there is no quorum: {votes} of {needed} votes"),
+            format!("a clean shutdown needs a leader, but there is no quorum: {votes} of {needed} votes"),
         ),
         Event::Unmounted(how) => {
             let name = unmounted(*how);
@@ -365,11 +368,11 @@ const fn unmounted(how: Unmounted) -> &'static str {
 fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
     match why {
         GaveUp::TooFewVotes => ("too_few_votes", None, "not enough votes in time".to_owned()),
-        GaveUp::Higher(by) => ("higher", Some(by), format!("candidate {by} is higher")),
+        GaveUp::Higher(by) => ("higher", Some(by), format!("candidate {by} has a higher ballot")),
         GaveUp::Overtaken => (
             "overtaken",
             None,
-            "another leader has served meanwhile".to_owned(),
+            "another leader took over in the meantime".to_owned(),
         ),
         GaveUp::FenceRefused(by) => (
             "fence_refused",
@@ -383,7 +386,11 @@ fn gave_up(why: GaveUp) -> (&'static str, Option<Ballot>, String) {
         ),
         GaveUp::ServerReached => ("server_reached", None, "a leader is reachable".to_owned()),
         GaveUp::Unmounting => ("unmounting", None, "leaving".to_owned()),
-        GaveUp::ServerFailed => ("server_failed", None, "the server could not start".to_owned()),
+        GaveUp::ServerFailed => (
+            "server_failed",
+            None,
+            "this node could not start as leader".to_owned(),
+        ),
     }
 }
 
@@ -393,7 +400,8 @@ fn describe_notice(notice: &Notice) -> Description {
             "page_cache",
             json!({ "device": path.display().to_string() }),
             format!(
-                "{}: the file system has no O_DIRECT. If several hosts use this file, the file system must keep their caches consistent",
+                "{}: the filesystem does not support O_DIRECT. If several hosts use this file, the \
+                 filesystem must keep their caches coherent",
                 path.display()
             ),
         ),
@@ -420,8 +428,9 @@ fn describe_notice(notice: &Notice) -> Description {
             "volatile_cache",
             json!({ "disk": disk }),
             format!(
-                "{disk} has a volatile write cache: a loss of power may destroy data that hosts have read. Turn the cache off at \
-                 the storage or the hypervisor, not in /sys: `ostrakon check` says how"
+                "{disk} has a volatile write cache: a power failure may destroy data that hosts have already \
+                 read. Turn the cache off at the storage or the hypervisor, not in /sys: `ostrakon check` \
+                 shows how"
             ),
         ),
         Notice::SetUp(warning) => {
@@ -435,7 +444,7 @@ fn describe_notice(notice: &Notice) -> Description {
         Notice::NotFenceable(why) => new_description(
             "not_fenceable",
             json!({ "message": why }),
-            format!("other hosts could not fence this one: {why}"),
+            format!("other hosts would be unable to fence this one: {why}"),
         ),
         Notice::FenceForgotten(what) => {
             new_description("fence_forgotten", json!({ "message": what }), what.clone())
@@ -443,7 +452,7 @@ fn describe_notice(notice: &Notice) -> Description {
         Notice::Unregistered(why) => new_description(
             "unregistered",
             json!({ "message": why }),
-            format!("{why}; this host leaves, and then registers and mounts again"),
+            format!("{why}; this node will leave the cluster, register again and rejoin"),
         ),
         Notice::DiskError { request, words } => new_description(
             "disk_error",
@@ -473,8 +482,8 @@ fn describe_notice(notice: &Notice) -> Description {
             "settling",
             json!({ "wait_ms": time.as_millis_ceil() }),
             format!(
-                "nothing is started for {} ms (--io-timeout-ms): the storage may still apply an in-flight write of the \
-                 fenced leader",
+                "delaying the start by {} ms (--io-timeout-ms): the storage may still apply an in-flight \
+                 write of the fenced leader",
                 time.as_millis_ceil()
             ),
         ),
@@ -507,7 +516,7 @@ fn describe_report(report: &FenceReport) -> Description {
     let failures = report.failures.join("; ").lines().collect::<Vec<_>>().join(" / ");
     let text = match &how {
         Some(how) if failures.is_empty() => format!("leader {}: {how}", report.victim),
-        Some(how) => format!("leader {}: {how}; before that: {failures}", report.victim),
+        Some(how) => format!("leader {}: {how}; earlier failures: {failures}", report.victim),
         None => format!("leader {} is not fenced: {failures}", report.victim),
     };
     new_description(

@@ -17,13 +17,13 @@ pub(super) fn describe(notice: &Notice) -> Description {
         Notice::Eligibility(Some(why)) => new_description(
             "ineligible",
             json!({ "message": why }),
-            format!("this host does not run the service: {why}"),
+            format!("this host is not eligible to run the service: {why}"),
         ),
         Notice::Maintenance(on) => new_description(
             "maintenance",
             json!({ "on": on }),
             if *on {
-                "the service is left alone until `ostrakon maintenance SERVICE --off`"
+                "the service is unmanaged until `ostrakon maintenance SERVICE --off`"
             } else {
                 "has ended"
             },
@@ -33,10 +33,10 @@ pub(super) fn describe(notice: &Notice) -> Description {
             let (own, longest) = (own.as_millis_ceil(), longest.as_millis_ceil());
             let text = match own < longest {
                 true => format!(
-                    "this host has an io-timeout of {own} ms, and another voter of {longest} ms. The longer one counts \
-                     after a fence. Give all hosts the same"
+                    "io-timeout is {own} ms on this host, but {longest} ms on another voter. The longer one \
+                     applies after a fence. Set the same value on all hosts"
                 ),
-                false => format!("no voter of this server has a longer io-timeout than {own} ms"),
+                false => format!("no voter of this leader has an io-timeout above {own} ms"),
             };
             new_description(
                 "io_timeout",
@@ -47,15 +47,15 @@ pub(super) fn describe(notice: &Notice) -> Description {
         Notice::Host(rid, node) => new_description(
             "host",
             json!({ "host_rid": rid.to_string(), "host_node": node }),
-            format!("{node} has mount {rid}"),
+            format!("{node} runs node {rid}"),
         ),
         Notice::Fitness(reasons) if reasons.is_empty() => {
-            new_description("fit", json!({}), "this host could take over again")
+            new_description("fit", json!({}), "this host is able to take over again")
         }
         Notice::Fitness(reasons) => new_description(
             "unfit",
             json!({ "reasons": reasons }),
-            format!("this host could not take over: {}", reasons.join("; ")),
+            format!("this host would be unable to take over: {}", reasons.join("; ")),
         ),
         Notice::Successors(nodes) => {
             let who = if nodes.is_empty() {

@@ -14,10 +14,10 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
             format!("process {pid}, term {}", ballot.term),
         ),
         RunnerEvent::Condition(Condition::Launched) => {
-            new_description("program_launched", json!({}), "the start has succeeded")
+            new_description("program_launched", json!({}), "the start action succeeded")
         }
         RunnerEvent::Condition(Condition::Healthy) => {
-            new_description("program_ready", json!({}), "the service works")
+            new_description("program_ready", json!({}), "the service is ready")
         }
         RunnerEvent::Condition(Condition::Failing(why) | Condition::Failed(why)) => {
             new_description("check_failed", json!({ "message": why }), why.clone())
@@ -25,7 +25,7 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
         RunnerEvent::Stopping(ballot) => new_description(
             "program_stopping",
             json!({ "term": ballot.term.0 }),
-            format!("asked to end, in term {}", ballot.term),
+            format!("stop requested in term {}", ballot.term),
         ),
         RunnerEvent::Ended(ending) => {
             let (code, signal) = match *ending {
@@ -40,7 +40,7 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
         }
         RunnerEvent::Unmounting(devices) => {
             let devices = Vec::from_iter(devices.iter().map(|device| device.display().to_string()));
-            let text = format!("the kernel writes its cache of {}", devices.join(", "));
+            let text = format!("flushing the kernel's cache of {}", devices.join(", "));
             new_description("program_unmounting", json!({ "devices": devices }), text)
         }
         RunnerEvent::Gone(end) => {

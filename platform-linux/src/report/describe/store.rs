@@ -8,15 +8,15 @@ use serde_json::json;
 use super::{Description, new_description};
 
 pub(super) const SEAT_TAKEN: &str =
-    "the seat of this voter was given to another host, so it cannot serve. End this voter";
+    "this voter's seat was reassigned to another host, so it cannot lead. Stop this voter";
 
 pub(super) fn describe_refused_ring(error: &str) -> Description {
     new_description(
         "io_uring_refused",
         json!({ "message": error }),
         format!(
-            "the system refuses io_uring: {error}. The store uses threads, which take about twice the CPU \
-             time. io_uring needs Linux 5.19, kernel.io_uring_disabled = 0, and no seccomp filter against it"
+            "io_uring is unavailable: {error}. The store uses threads, which take about twice the CPU time. \
+             io_uring needs Linux 5.19, kernel.io_uring_disabled = 0, and no seccomp filter that blocks it"
         ),
     )
 }
@@ -41,29 +41,29 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
         Notice::LacksMemory(_) => new_description(
             "store_off",
             json!({ "why": "no_memory" }),
-            "the system refuses the memory for the store: raise the limits of memory and of locked memory. \
-             This node tries again",
+            "cannot allocate memory for the store: raise the memory and locked-memory limits. This node \
+             keeps retrying",
         ),
         Notice::NoLabel => new_description(
             "store_off",
             json!({ "why": "no_label" }),
-            "the label of the store is damaged or of another release, or `upgrade` or `grow` was \
-             interrupted: `ostrakon kv verify` says which",
+            "the store's label is corrupt or from another release, or `upgrade` or `grow` was interrupted: \
+             `ostrakon kv verify` shows which",
         ),
         Notice::Unreadable(block) => new_description(
             "store_off",
             json!({ "why": "unreadable", "block": block.0 }),
             format!(
-                "block {block} cannot be read or is damaged, so no store can be opened: check the device. This leader \
-                 tries again"
+                "block {block} is unreadable or corrupt, so the store cannot be opened: check the device. \
+                 This leader keeps retrying"
             ),
         ),
         Notice::Unwritable(block) => new_description(
             "store_off",
             json!({ "why": "unwritable", "block": block.0 }),
             format!(
-                "block {block} cannot be written, so requests wait. This leader tries again. If the error stays, \
-                 stop all mounts, and copy the volume to a sound device"
+                "block {block} cannot be written, so requests wait. This leader keeps retrying. If the error \
+                 persists, stop all nodes, and copy the volume to a healthy disk"
             ),
         ),
         Notice::HasMirror => new_description(
@@ -88,14 +88,15 @@ pub(super) fn describe_store(notice: Notice, age: Duration) -> Description {
             "store_stuck",
             json!({ "block": block.0, "revision": revision }),
             format!(
-                "{}. This leader tries the block again",
+                "{}. This leader keeps retrying the block",
                 Failure::Stuck { block, revision }
             ),
         ),
         Notice::Superseded => new_description(
             "store_superseded",
             json!({}),
-            "another leader uses the store, or a marker block is damaged; this leader stops",
+            "another leader has taken over the store, or an epoch record is corrupt; this leader is stepping \
+             down",
         ),
     }
 }

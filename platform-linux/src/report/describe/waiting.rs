@@ -11,25 +11,29 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::Device(error) => (
             "device",
             json!({}),
-            format!("the device fails: {error}; this mount continues when it answers"),
+            format!("the device is failing: {error}; this node will continue when it recovers"),
         ),
         Wait::SuperBlock => (
             "super_block",
             json!({}),
-            "no copy of this volume's superblock can be read; if the device was reformatted, restart this node; if \
-             both copies are lost, stop all mounts and format the device".to_owned(),
+            "no copy of this volume's superblock can be read; check the path to the device. If it was \
+             reformatted, restart this node. If both copies are lost, stop all nodes and reformat from one \
+             host, which erases all keys: run your original `format` command with --force (see `ostrakon \
+             format --help`)"
+                .to_owned(),
         ),
         Wait::Fence { victim, attempts } => (
             "fence",
             json!({ "victim_rid": victim.rid.to_string(), "victim_term": victim.term.0, "attempts": attempts }),
             match attempts {
                 0 => format!(
-                    "leader {victim} may be alive, and this host has no agent to fence it; start this mount again with \
-                     the agent that other hosts have"
+                    "leader {victim} may be alive, and this host has no agent to fence it; restart this node \
+                     with the fence agent that the other hosts use"
                 ),
                 _ => format!(
-                    "leader {victim} is not fenced yet, in try {attempts}; if this lasts, repair what the event \
-                     fence_report names, or make sure that its host is off and run `ostrakon fence DEVICE {} --confirmed`",
+                    "leader {victim} is not fenced yet (attempt {attempts}); if this persists, fix the error \
+                     in the fence_report event, or make sure that its host is off and run `ostrakon fence \
+                     DEVICE {} --confirmed`. Confirming a host that is still running can corrupt data",
                     victim.rid
                 ),
             },
@@ -44,12 +48,13 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
             json!({ "server_rid": server.rid.to_string(), "server_addr": addr.to_string(), "term": server.term.0 }),
             match waiting.voter {
                 true => format!(
-                    "server {server} at {addr} does not answer here, and no successor serves yet. If that server runs, \
-                     check the network. If not, wait for the election and the fence. After slow I/O, the election \
-                     can take minutes"
+                    "leader {server} at {addr} is unreachable from this host, and there is no new leader \
+                     yet. If it is still running, check the network. If not, wait for the election and the \
+                     fence. After slow I/O, the election can take minutes"
                 ),
                 false => format!(
-                    "server {server} at {addr} does not answer; check the network, or start a voter that takes over"
+                    "leader {server} at {addr} does not respond; check the network, or start a voter that \
+                     can take over"
                 ),
             },
         ),
@@ -62,20 +67,22 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
             "hook",
             json!({ "hook": occasion.name() }),
             format!(
-                "--on-{} still runs, and everything else waits for it; if it hangs, stop ostrakon on this host, and \
-                 another one takes over",
+                "--on-{} is still running, and blocks this node; if it hangs, stop ostrakon on this host so \
+                 that another host takes over",
                 occasion.name()
             ),
         ),
         Wait::Others => (
             "others",
             json!({}),
-            "the last voters of a volume leave together, and after all plain clients, such as an etcd gateway or a watch; \
-             stop the others too".to_owned(),
+            "the last voters of a volume shut down together, after all non-voting clients such as an etcd \
+             gateway or a watch; stop the others too"
+                .to_owned(),
         ),
     };
     if waiting.leaving {
-        text += ". A second signal leaves at once; the next server then removes the record of this mount";
+        text += ". A second signal forces an immediate exit; the next leader then removes this node from the \
+            client table";
     }
     let mut description = new_description("waiting", json!({ "for": kind }), text);
     let fields = &mut description.fields;
@@ -109,7 +116,12 @@ mod tests {
         };
         let votes = Wait::Votes { votes: 1, needed: 2 };
         for (wait, voter, kind, word) in [
-            (Wait::Device("gone".to_owned()), true, "device", "when it answers"),
+            (
+                Wait::Device("gone".to_owned()),
+                true,
+                "device",
+                "when it recovers",
+            ),
             (
                 fence(3),
                 true,
@@ -122,7 +134,7 @@ mod tests {
                 server.clone(),
                 true,
                 "server",
-                "If that server runs, check the network. If not, wait",
+                "If it is still running, check the network. If not, wait",
             ),
             (server, false, "server", "start a voter"),
             (Wait::Voter, false, "voter", "--server-addr"),
@@ -146,7 +158,11 @@ mod tests {
                 told.text
             );
             waiting.leaving = true;
-            assert!(describe(&waiting).text.contains("second signal leaves at once"));
+            assert!(
+                describe(&waiting)
+                    .text
+                    .contains("second signal forces an immediate exit")
+            );
         }
     }
 }

@@ -47,15 +47,15 @@ pub(in crate::setup) fn examine(options: &Options, findings: &mut Findings) {
         if signature.devices() > disks.len() as u64 {
             about.risk(
                 format!(
-                    "the filesystem of {node} has {} devices, but only {} are named",
+                    "the filesystem on {node} spans {} devices, but only {} are configured",
                     signature.devices(),
                     disks.len()
                 ),
-                "Name each of them with --disk, also that of its journal",
+                "List each of them with --disk, including any external journal device",
             );
         }
         about.otherwise(format!(
-            "{node} answers a read, and holds nothing that is known to lose data"
+            "{node} is readable, and its contents pose no known risk of data loss"
         ));
     }
 }
@@ -77,7 +77,8 @@ pub(in crate::setup) fn mountable(
             if_blank,
             format!("--filesystem {node}: the device holds no filesystem"),
             Some(
-                "Correct the name. If the disk is new, make the filesystem on one host, with mkfs.xfs"
+                "Correct the device name. If the disk is new, create the filesystem on one host, with \
+                 mkfs.xfs"
                     .to_owned(),
             ),
         );
@@ -98,7 +99,7 @@ pub(in crate::setup) fn mountable(
         .filter(|kind| !fits(kind))
     {
         about.no_failover(
-            format!("--filesystem {node}: the device holds {found}, but the type is {kind}"),
+            format!("--filesystem {node}: the device holds {found}, but the configured type is {kind}"),
             format!("Correct the device, or set the type to {found}"),
         );
     }
@@ -106,9 +107,9 @@ pub(in crate::setup) fn mountable(
 
 fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
     let remedy = match options.is_scsi() || options.lease().is_some() {
-        true => "Use XFS, or a fence agent that switches the host off, without a lease",
+        true => "Use XFS, or a fence agent that powers the host off, without a lease",
         false => {
-            "Use XFS, or write `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
+            "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
         }
     };
     let is_set = |key, value: &str| {
@@ -121,7 +122,10 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
     if options.is_scsi() || options.lease().is_some() || !queues {
         about.risk_if(
             options.is_scsi() || options.lease().is_some(),
-            format!("{node} holds an ext4, whose fsync can succeed after the disk has refused the write"),
+            format!(
+                "{node} holds an ext4 filesystem, whose fsync can succeed after the disk has \
+                rejected the write"
+            ),
             remedy,
         );
     }
@@ -140,7 +144,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         options.filesystems().iter().any(|each| each.device == node) || calls(options, "rescue-journal");
     if calls(options, "mount") && !is_rescued {
         about.warn(
-            format!("a command of the service mounts {node}, which can discard its journal"),
+            format!("one of the service's commands mounts {node}, which can discard its journal"),
             format!(
                 "Use --filesystem, or run `{}` before the mount",
                 shell_line(&["ostrakon", "rescue-journal", node])
@@ -152,7 +156,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
         .find(|tool| calls(options, tool))
     {
         about.warn(
-            format!("the service runs {tool}, which empties the journal of {node} even if its replay fails"),
+            format!("the service runs {tool}, which discards the journal of {node} even if its replay fails"),
             "Remove that command, and let the kernel replay the journal",
         );
     }
@@ -196,11 +200,19 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings
     };
     match Vec::from_iter(answer.0.split_whitespace())[..] {
         [group, "1"] if is_allowed(root, group) => about.risk(
-            format!("the volume group {group} activates itself, so a standby misses changes, and could mount old data"),
+            format!(
+                "the volume group {group} has autoactivation enabled, so a standby misses metadata \
+                changes, and could mount stale data"
+            ),
             remedy(group),
         ),
-        [group, _] => about.good(format!("the volume group {group} does not activate itself")),
-        _ => about.warn(format!("lvm does not tell whether the volume group of {node} activates itself"), remedy("GROUP")),
+        [group, _] => about.good(format!("the volume group {group} has autoactivation disabled")),
+        _ => about.warn(
+            format!(
+                "cannot determine from lvm whether the volume group of {node} has autoactivation enabled"
+            ),
+            remedy("GROUP"),
+        ),
     }
 }
 
@@ -219,10 +231,13 @@ fn is_allowed(root: &Root, group: &str) -> bool {
 fn raid(root: &Root, node: &str, about: &mut TopicFindings<'_>) {
     // mdadm reads only the first such line.
     match root.settings(&MDADM_SETTINGS, "AUTO").first() {
-        Some(line) if line.starts_with("-all") => about.good("mdadm assembles only the RAIDs that mdadm.conf lists"),
+        Some(line) if line.starts_with("-all") => {
+            about.good("mdadm assembles only the arrays that mdadm.conf lists")
+        }
         _ => about.risk(
-            format!("{node} belongs to a RAID that each host may assemble at its boot"),
-            "Write `AUTO -all` in mdadm.conf, with an ARRAY line for each local RAID only, and rebuild the initramfs",
+            format!("{node} belongs to a RAID array that each host may assemble at boot"),
+            "Put `AUTO -all` in mdadm.conf, with an ARRAY line for each local array only, and rebuild the \
+             initramfs",
         ),
     }
 }

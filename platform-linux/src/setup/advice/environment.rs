@@ -15,7 +15,7 @@ const STOP_MARGIN: Duration = Duration::from_secs(20);
 
 /// Warns if the service could keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
-    const POWER: &str = "Use a fence agent that switches the host off";
+    const POWER: &str = "Use a fence agent that powers the host off";
     let (service, mut about) = (options.service.as_ref(), findings.about(Topic::FenceAgent));
     let outlives =
         options.unit().is_some() || service.is_some_and(|service| service.parts.launch.is_open_agent());
@@ -28,15 +28,15 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
             about.risk_if(is_shared, "ostrakon fence-kill cannot fence another host", POWER);
         } else if outlives && agent.effect() == FenceEffect::Storage {
             about.risk(
-                format!("the unit or resource goes on after a fence by {agent}"),
+                format!("the unit or OCF resource keeps running after {agent} cuts off its disk access"),
                 POWER,
             );
         }
     }
     if let Some(client) = service.and_then(|service| rules::daemon_client(&service.command)) {
         findings.about(Topic::Program).risk(
-            format!("{client} has a daemon start the service, and ostrakon cannot end that"),
-            "Start it in a systemd unit, and give --unit. See docs/services.md#containers",
+            format!("{client} starts the service through a daemon, so ostrakon cannot stop it"),
+            "Start it in a systemd unit, and use --unit. See docs/services.md#containers",
         );
     }
 }
@@ -46,7 +46,7 @@ pub(super) fn privileges(setup: &Setup, findings: &mut Findings) {
     let (options, mut about) = (&setup.options, findings.about(Topic::Rights));
     if options.unit().is_none() && setup.program.as_ref().is_some_and(|program| !program.namespaces) {
         about.warn(
-            "PROGRAM gets no namespaces, so its processes could outlive it",
+            "PROGRAM has no namespaces of its own, so its child processes could outlive it",
             "Run ostrakon as root, and PROGRAM with --user",
         );
     }
@@ -66,14 +66,14 @@ pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
     );
     if lacks("mount") {
         about.no_failover(
-            "mount is missing, and the start of the service needs it",
+            "the mount command is missing, and is needed to start the service",
             "Install the package mount",
         );
     }
     for (tool, package) in [("findmnt", "util-linux"), ("fuser", "psmisc")] {
         if options.unit().is_some() && lacks(tool) {
             about.risk(
-                format!("{tool} is missing, and the stop of the service needs it"),
+                format!("{tool} is missing, and is needed to stop the service"),
                 format!("Install the package {package}"),
             );
         }
@@ -110,7 +110,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
             let may_appear: bool = options.named_disks.iter().flatten().next().is_some();
             about.add(
                 if may_appear { Level::Warning } else { Level::Risk },
-                format!("{option}: {first} is no program of this host"),
+                format!("{option}: {first} is not an executable program on this host"),
                 Some("Install it on every host, and make it executable".to_owned()),
             );
         }
@@ -129,7 +129,7 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
     {
         about.warn(
             "--check is empty, so the service always counts as healthy",
-            "Give a command, or leave it out",
+            "Specify a command, or remove the option",
         );
     }
     let Launch::Ocf(ocf) = &service.parts.launch else {
@@ -140,8 +140,8 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
         Err(_) if !ocf.path().exists() => return,
         Err(why) => {
             return about.warn(
-                format!("--ocf: the agent advises no timeouts, because its meta-data {why}"),
-                "Set ready-timeout and stop-timeout yourself",
+                format!("--ocf: the agent recommends no timeouts, because its meta-data {why}"),
+                "Set ready-timeout and stop-timeout explicitly",
             );
         }
     };
@@ -152,8 +152,8 @@ pub(super) fn health(options: &Options, findings: &mut Findings) {
     ] {
         if let Some((given, advised)) = given.zip(advised).filter(|(given, advised)| given < advised) {
             about.warn(
-                format!("{option} is {given:?}, but the agent advises at least {advised:?}"),
-                "Leave it out",
+                format!("{option} is {given:?}, but the agent recommends at least {advised:?}"),
+                "Remove this option",
             );
         }
     }
@@ -169,7 +169,7 @@ pub(in crate::setup) fn address_conflicts(options: &Options, findings: &mut Find
     {
         if let Ok(Some(rival)) = address.conflicting_mac() {
             findings.about(Topic::Address).warn(
-                format!("--address {address}: the machine {rival} answers for it"),
+                format!("--address {address}: the machine {rival} already uses this address"),
                 "Remove the address there, or choose a free one",
             );
         }
@@ -190,22 +190,25 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
         );
         if options.is_lease_alone() {
             about.risk(
-                format!("the kernel could write to the share {path} after the lease"),
-                format!("{hide}. Otherwise give --watchdog too"),
+                format!("the kernel could write to the share {path} after the lease expires"),
+                format!("{hide}. Otherwise add --watchdog"),
             );
         } else if share.filesystem_has("soft") || share.filesystem_has("softerr") {
             about.risk(
-                format!("the share {path} is soft, so a stop can miss its writes"),
+                format!("the share {path} is soft-mounted, so writes may outlive the service"),
                 format!("{hide}. Otherwise mount it with `hard`"),
             );
         } else {
             about.warn(
-                format!("a stop waits for the share {path}, and this host is fenced if its server is down"),
+                format!(
+                    "stopping the service waits for the share {path}, so this host is fenced if the \
+                    file server is down"
+                ),
                 format!("{hide}. Otherwise add RequiresMountsFor={path}"),
             );
         }
     }
-    about.otherwise("no stop has to wait for a network filesystem");
+    about.otherwise("stopping the service does not depend on a network filesystem");
 }
 
 /// Warns if systemd's stop timeout is shorter than a clean stop may take.
@@ -240,7 +243,8 @@ pub(super) fn stop_time(options: &Options, findings: &mut Findings) {
     if limit < needed {
         about.warn(
             format!(
-                "systemd kills {unit} after {} s, but a stop may take {seconds} s. This host is then fenced",
+                "systemd kills {unit} after {} s, but stopping may take {seconds} s. This host would then \
+                 be fenced",
                 limit.as_secs()
             ),
             format!(
@@ -249,7 +253,7 @@ pub(super) fn stop_time(options: &Options, findings: &mut Findings) {
             ),
         );
     }
-    about.otherwise(format!("systemd leaves {unit} enough time to stop"));
+    about.otherwise(format!("systemd allows {unit} enough time to stop"));
 }
 
 pub(super) fn metrics(options: &Options, findings: &mut Findings) {
@@ -260,10 +264,10 @@ pub(super) fn metrics(options: &Options, findings: &mut Findings) {
     {
         findings.about(Topic::Files).warn(
             format!(
-                "--metrics-file {}: node_exporter ignores this name",
+                "--metrics-file {}: node_exporter ignores this file name",
                 path.display()
             ),
-            format!("Name it {}", path.with_extension("prom").display()),
+            format!("Rename it to {}", path.with_extension("prom").display()),
         );
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn network(options: &Options, findings: &mut Findings) {
     if addr.ip().is_loopback() {
         about.warn(
             format!("--server-addr {addr}: no other host can reach this address"),
-            "Choose another one from `ip address`",
+            "Choose another address from the output of `ip address`",
         );
     }
     if addr.port() >= SAFE_PORTS_END {
@@ -63,12 +63,16 @@ pub(super) fn network(options: &Options, findings: &mut Findings) {
 pub(super) fn identity(options: &Options, findings: &mut Findings) {
     let (root, mut about) = (&options.root, findings.about(Topic::Machine));
     if host_id_from(&root.path("/etc/machine-id")) == HostId(0) {
-        about.warn("/etc/machine-id has no id, so this host cannot tell that an earlier leader ran before its reboot", "Run `systemd-machine-id-setup`");
+        about.warn(
+            "/etc/machine-id contains no ID, so after a reboot this host cannot recognize a \
+            former leader as its own",
+            "Run `systemd-machine-id-setup`",
+        );
     }
     // An OpenVZ host has both directories, and its containers only the first.
     if root.has("/proc/vz") && !root.has("/proc/bc") {
         about.risk(
-            "OpenVZ makes up boot ids, so a restart of this container looks like a reboot",
+            "OpenVZ generates artificial boot IDs, so a restart of this container looks like a reboot",
             "Run the voter outside the container",
         );
     }
@@ -84,8 +88,14 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     {
         about.warn(
             match options.lacks_fence {
-                true => "this container has its own folder for locks, so a restart cannot wait for a write that hangs",
-                false => "this container has its own folder for locks, so each restart of a leader needs a fence",
+                true => {
+                    "this container has a private lock directory, so after a restart the node cannot \
+                    wait for its earlier hung writes"
+                }
+                false => {
+                    "this container has a private lock directory, so every restart of a leader \
+                    triggers a fence"
+                }
             },
             format!(
                 "Start it with `--init --volume /run/ostrakon:{}`",
@@ -107,7 +117,7 @@ pub(super) fn clock(options: &Options, findings: &mut Findings) {
     let rates = root.settings(&["/etc/chrony/conf.d", "/etc/chrony.d", file], "maxslewrate");
     let mut about = findings.about(Topic::Clock);
     match rates.last().and_then(|rate| rate.parse::<f64>().ok()) {
-        Some(rate) if rate <= SLEW_RATE_MAX => about.good("chrony keeps the speed of the clock"),
+        Some(rate) if rate <= SLEW_RATE_MAX => about.good("chrony's slew rate is low enough for leases"),
         _ => about.risk(
             "chrony may slow the clock down so much that a lease lasts too long",
             format!("Add `maxslewrate {SLEW_RATE_MAX}` to {file}, and restart chrony"),
@@ -148,12 +158,16 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
         format!("the hypervisor's fence agent{examples}"),
     );
     if options.lease().is_some() {
-        about.warn(format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"), format!("Replace the lease by {agent}"));
+        about.warn(format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"), format!("Replace \
+            the lease with {agent}"));
     }
     if options.is_scsi() && !super::has_iscsi(options) {
         about.warn(
-            format!("--fence scsi: {this}, and may share its initiator with others, or be paused in a write"),
-            format!("Log in with iSCSI from inside the machine, or use {agent}"),
+            format!(
+                "--fence scsi: {this}, and may share its initiator with other guests, or be paused \
+                during a write"
+            ),
+            format!("Log in with iSCSI from inside the guest, or use {agent}"),
         );
     }
     let is_for_hardware = |each: &&FenceAgent| {
@@ -164,13 +178,15 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     };
     for each in options.agents().iter().filter(is_for_hardware) {
         about.warn(
-            format!("{each} switches real machines, but {this}, and may move to another one"),
+            format!(
+                "{each} controls the power of physical hosts, but {this}, and may migrate to another one"
+            ),
             format!("Unless the BMC is virtual too, use {agent}"),
         );
     }
     about.otherwise(match options.lacks_fence {
         true => format!("{this}, and seats do not rely on its clock"),
-        false => format!("{this}, and its fence does not rely on its clock"),
+        false => format!("{this}, and its fencing method does not rely on its clock"),
     });
 }
 
@@ -184,7 +200,7 @@ pub(super) fn sleep(options: &Options, findings: &mut Findings) {
     let can_sleep = root.has("/run/systemd/system") && !root.text("/sys/power/state").is_empty();
     if can_sleep && !is_masked && !options.is_scsi() && !options.lacks_fence {
         findings.about(Topic::Machine).warn(
-            "this host may be suspended, and would wake up as a second leader",
+            "this host may be suspended, and would resume as a second leader",
             "Run `systemctl mask sleep.target`",
         );
     }
@@ -211,17 +227,21 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
         && (is_on("RuntimeWatchdogUSec") || is_on("RebootWatchdogUSec"))
     {
         about.risk(
-            format!("systemd may feed {}, and so prevent a reset", path.display()),
-            "Write RuntimeWatchdogSec=off and RebootWatchdogSec=off in /etc/systemd/system.conf, and run `systemctl daemon-reexec`",
+            format!(
+                "systemd may keep feeding the watchdog {}, which would prevent a reset",
+                path.display()
+            ),
+            "Set RuntimeWatchdogSec=off and RebootWatchdogSec=off in /etc/systemd/system.conf, and run \
+             `systemctl daemon-reexec`",
         );
     }
     if name(path) == "watchdog" && root.has("/sys/module/ipmi_watchdog") {
         about.warn(
             format!(
-                "{} may belong to ipmi_watchdog, which a reboot stops",
+                "{} may belong to ipmi_watchdog, which is disarmed during a reboot",
                 path.display()
             ),
-            "Name another one, such as /dev/watchdog0",
+            "Use another watchdog, such as /dev/watchdog0",
         );
     }
     if root.text(format!("/sys/class/watchdog/{}/identity", device(path))) == "Software Watchdog" {
@@ -243,8 +263,8 @@ pub(super) fn name_service(setup: &Setup, findings: &mut Findings) {
         let is_address = device.contains(':') || device.parse::<Ipv4Addr>().is_ok();
         if !is_address && !known.clone().any(|name| name.eq_ignore_ascii_case(&device)) {
             findings.about(Topic::FenceMap).warn(
-                format!("a fence through {device} fails while DNS does"),
-                "Write its IP address after ip=, or add the name to /etc/hosts on all hosts",
+                format!("the fence device {device} is unreachable whenever DNS is down"),
+                "Set ip= to its IP address, or add the name to /etc/hosts on all hosts",
             );
         }
     }
@@ -263,7 +283,7 @@ pub(super) fn passwords(options: &Options, findings: &mut Findings) {
         .any(|mount| mount.path == Path::new("/proc") && hiding.iter().any(|how| mount.filesystem_has(how)))
     {
         findings.about(Topic::FenceAgent).warn(
-            format!("{agent} shows its password to all users of this host"),
+            format!("{agent} exposes its password to all users of this host"),
             "If other people use this host, mount /proc with hidepid=invisible, or use fence_redfish",
         );
     }

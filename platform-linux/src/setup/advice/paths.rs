@@ -64,7 +64,7 @@ pub(super) fn names(options: &Options, findings: &mut Findings) {
         if disk.multipath_above().is_some() {
             about.risk(
                 format!("{shown} is only one path of a multipath device"),
-                "Name the device in /dev/mapper that `multipath -l` shows for it",
+                "Use the device in /dev/mapper that `multipath -l` shows for it",
             );
         } else if inspect::name(&node) == disk.name()
             && let Some(link) = root
@@ -73,8 +73,8 @@ pub(super) fn names(options: &Options, findings: &mut Findings) {
                 .find(|link| root.disk(link).as_ref() == Some(&disk))
         {
             about.warn(
-                format!("{shown} may be another disk after a reboot"),
-                format!("Name it {}", link.display()),
+                format!("{shown} may refer to a different disk after a reboot"),
+                format!("Use {} instead", link.display()),
             );
         }
     }
@@ -92,15 +92,13 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
             );
         } else if is_down {
             about.risk(
-                format!("the path {name} is {state}, so a stop of the service may have this host fenced"),
+                format!("the path {name} is {state}, so stopping the service may get this host fenced"),
                 "Repair the path before you move or stop the service",
             );
         }
         if options.has_workload() && disk.attribute_is("queue/iostats", "0") {
             about.risk(
-                format!(
-                    "the kernel counts no requests of {name}, so nobody can tell whether a write is under way"
-                ),
+                format!("I/O statistics are disabled for {name}, so ostrakon cannot detect in-flight writes"),
                 format!("Run `echo 1 >/sys/block/{name}/queue/iostats`"),
             );
         }
@@ -115,7 +113,7 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
         }
     }
     if !disks.is_empty() {
-        about.otherwise("no path is down, and none shows a timeout that lets a write arrive late");
+        about.otherwise("no storage path is down, and none reports a timeout that allows delayed writes");
     }
 }
 
@@ -129,14 +127,18 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
         DROP_TIME_OF_TGT
     };
     if limit <= drop_time {
-        about.risk_if(!options.lacks_fence,
-            format!("--io-timeout-ms: the target of {name} may take writes from a silent connection for {drop_time} s or more"),
-            format!("Give all hosts an io-timeout of at least {} s", drop_time + 1),
+        about.risk_if(
+            !options.lacks_fence,
+            format!(
+                "--io-timeout-ms: the target of {name} may accept writes from an unresponsive \
+                connection for {drop_time} s or more"
+            ),
+            format!("Set io-timeout to at least {} s on all hosts", drop_time + 1),
         );
     }
     if is_scst {
         about.warn(
-            format!("{name} is on SCST, which may accept a new login while an old write is under way"),
+            format!("{name} is on SCST, which may accept a new login while an old write is in flight"),
             "Use another target: see docs/storage.md#lost-paths",
         );
     }
@@ -153,17 +155,19 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
     if let Some(time) = recovery.filter(|&time| time < least) {
         about.risk(
             format!(
-                "multipath repeats a write of {name} after {time} s, when its first copy may still arrive"
+                "multipath retries a write to {name} after {time} s, while the original write may still \
+                 arrive"
             ),
             format!(
-                "Write `fast_io_fail_tmo {least}` in /etc/multipath.conf, and run `multipathd reconfigure`"
+                "Set `fast_io_fail_tmo {least}` in /etc/multipath.conf, and run `multipathd reconfigure`"
             ),
         );
     }
     if let Some(time) = recovery.filter(|&time| options.watchdog.is_some() && time >= limit) {
         about.warn(
-            format!("a change of paths takes more than {time} s, so the loss of {name} can reset this host"),
-            "Make io-timeout longer than that change, and the lease three times as long: see docs/storage.md#lost-paths",
+            format!("a path failover takes more than {time} s, so the loss of {name} can reset this host"),
+            "Make io-timeout longer than a path failover, and the lease three times as long: see \
+             docs/storage.md#lost-paths",
         );
     }
     let retries = root
@@ -172,7 +176,7 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
         .map(|each| each.join("max_retries"));
     for file in retries.filter(|file| root.text(file) == "0") {
         about.risk(
-            format!("{name} has no retries, so multipath repeats a failed write at once"),
+            format!("{name} has retries disabled, so multipath resends a failed write immediately"),
             format!(
                 "Run `echo 5 >{}`, and remove the udev rule that sets it",
                 file.display()
@@ -196,16 +200,18 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
             shell_line(&node)
         );
         match records.values(TIME_TO_WAIT).flat_map(str::parse::<u64>).min() {
-            Some(time) if time >= limit => about.good(format!("a new login at {target} waits for {time} s")),
+            Some(time) if time >= limit => {
+                about.good(format!("an iSCSI reconnect to {target} waits for {time} s"))
+            }
             Some(time) => about.risk_if(
                 !options.lacks_fence,
                 format!(
-                    "a new login at {target} waits for only {time} s, but an old write may take {limit} s"
+                    "a reconnect to {target} waits only {time} s, but an earlier write may take {limit} s"
                 ),
                 remedy,
             ),
             None => about.warn(
-                format!("iscsiadm does not tell how long a new login at {target} waits"),
+                format!("cannot determine from iscsiadm how long a reconnect to {target} waits"),
                 remedy,
             ),
         }
@@ -227,7 +233,7 @@ pub(super) fn foreign_keys(options: &Options, findings: &mut Findings) {
             .any(|disk| disk.multipath_above().is_some())
     {
         findings.about(Topic::Reservations).risk(
-            "multipathd has a reservation_key, so it could register a barred host again",
+            "multipathd has a reservation_key, so it could register a fenced host again",
             "Remove that line for these disks from /etc/multipath.conf or /etc/multipath/conf.d",
         );
     }

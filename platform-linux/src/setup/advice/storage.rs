@@ -35,7 +35,7 @@ pub(in crate::setup) fn write_caches(options: &Options, stack: &Stack, findings:
             } else {
                 Level::Risk
             },
-            format!("{disk} has a volatile write cache, so a power cut of the storage can lose writes"),
+            format!("{disk} has a volatile write cache, so a storage power failure can lose writes"),
             Some(turn_cache_off(options, &disk)),
         );
         about.log_as(Notice::VolatileCache(disk));
@@ -61,7 +61,7 @@ fn turn_cache_off(options: &Options, name: &str) -> String {
         || ["vd", "xvd"].iter().any(|start| name.starts_with(start));
     match name {
         _ if is_virtual => AT_THE_HYPERVISOR.to_owned(),
-        _ if name.starts_with("loop") => "Name the image file itself, or a shared disk".to_owned(),
+        _ if name.starts_with("loop") => "Use the image file directly, or a shared disk".to_owned(),
         _ if disk.as_ref().is_some_and(|disk| disk.iscsi_session().is_some()) => {
             "Turn the cache off at the target, and log in again: see docs/storage.md#shared-disks".to_owned()
         }
@@ -86,12 +86,10 @@ pub(in crate::setup) fn scheduler(options: &Options, volume: &Volume, findings: 
             None => {}
             Some("none") => about.good(format!("{name} has no I/O scheduler")),
             Some(other) => about.warn(
+                format!("{name} uses the I/O scheduler {other}, so one hung request can stall the store"),
                 format!(
-                    "{name} has the I/O scheduler {other}, so one request that hangs can hold back the store"
-                ),
-                format!(
-                    "Run `echo none >/sys/block/{name}/queue/scheduler`, and keep that with a udev rule: see \
-                     docs/storage.md#the-io-scheduler"
+                    "Run `echo none >/sys/block/{name}/queue/scheduler`, and make it persistent with a udev \
+                     rule: see docs/storage.md#the-io-scheduler"
                 ),
             ),
         }

@@ -146,12 +146,12 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
     )];
     needs.extend(variable("TMPDIR").map(|path| {
         NeededFile::new("TMPDIR", path, FileUsage::Scratch)
-            .optional("snapshots and other work with temporary files fail")
+            .optional("snapshots and other operations that need temporary files fail")
     }));
     if options.is_voter() {
         needs.push(
             NeededFile::new("the state directory", &state.join("ostrakon"), FileUsage::Scratch)
-                .optional("a reboot loses what this host has learned about its cluster"),
+                .optional("this host's saved cluster state is lost at reboot"),
         );
     }
     // The undo file of a block device is in the state directory.
@@ -164,11 +164,11 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
             NeededFile::new("the undo file", undo.as_ref(), FileUsage::Create)
                 .optional("this replica cannot be promoted during a resync"),
             NeededFile::new(
-                "the mount records",
+                "the mount point records",
                 &state.join("ostrakon-mounts"),
                 FileUsage::Scratch,
             )
-            .optional("a missing mount below the replica may go unnoticed"),
+            .optional("a missing mount of the replica's filesystem may go unnoticed"),
         ]);
     }
     needs

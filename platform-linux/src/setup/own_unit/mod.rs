@@ -131,12 +131,12 @@ impl OwnUnit {
             about.refuse(
                 Cause::Host,
                 format!(
-                    "systemd will not start {name}, because {} of its {setting}= does not exist",
+                    "systemd will not start {name}, because the path {} in its {setting}= does not exist",
                     path.display()
                 ),
                 match path.starts_with("/run") {
-                    true => "Name /run itself, because a reboot empties it",
-                    false => "Create that path, or put - before it",
+                    true => "Specify /run itself, because its subdirectories are lost at reboot",
+                    false => "Create that path, or prefix it with - to make it optional",
                 },
             );
         }
@@ -170,7 +170,10 @@ impl OwnUnit {
             obstacles
         };
         let Some(obstacles) = is_root.then(|| credentials.run(find_problems)).flatten() else {
-            return about.warn(unchecked, "That needs root, and a unit without User=");
+            return about.warn(
+                unchecked,
+                "This requires running as root, in a unit without User=",
+            );
         };
         obstacles
             .iter()
@@ -204,20 +207,22 @@ impl OwnUnit {
         };
         let Some((real, is_denied)) = need.probe() else {
             return problem(
-                "may lack access to it, but the path hangs. Check again when it responds",
+                "may lack access to this path, which could not be checked because it hangs. Check again \
+                 when it responds",
                 false,
             );
         };
         if mounts.visibility(&real) == Visibility::Replaced {
             return problem(
-                "sees another directory here, which was not checked. Start the unit, and read its log",
+                "sees a different directory at this path, which was not checked. Start the unit, and read \
+                 its log",
                 false,
             );
         }
         if is_denied && !reassigned.iter().any(|directory| real.starts_with(directory)) {
             let why: String = format!(
-                "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that to the user or the \
-                 group root, and let root enter each directory above it",
+                "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that \
+                 permission to the user or group root, with search permission on all parent directories",
                 if need.usage == FileUsage::Read {
                     "read"
                 } else {
@@ -248,7 +253,7 @@ impl OwnUnit {
     /// Why the sandbox hides this path or makes it read-only. `real` is the path without symlinks.
     fn path_problem(&self, need: &NeededFile, real: &Path, mounts: &Mounts) -> Option<String> {
         if need.path.is_relative() && !self.properties.is_on("WorkingDirectory") {
-            return Some("resolves a relative path from /. Give an absolute path".to_owned());
+            return Some("resolves a relative path from /. Specify an absolute path".to_owned());
         }
         // A symbolic link must be visible too.
         let visibility: Visibility = match mounts.visibility(&need.path) {
@@ -284,7 +289,7 @@ fn dry_run_start(options: &Options) -> Result<(), Failure> {
         .find(is_forbidden)
     {
         return Err(Cause::Host.because(format_args!(
-            "it may not listen at {addr}. Allow CAP_NET_BIND_SERVICE with `systemctl edit`"
+            "it is not permitted to listen at {addr}. Allow CAP_NET_BIND_SERVICE with `systemctl edit`"
         )));
     }
     let (setup, mut findings) = Setup::examine(options.clone());

@@ -371,7 +371,7 @@ impl Row {
             CertificateOfClientsRejected => return Some(Sign::Degraded(victim, "setup", "trusted-ca-file")),
             WitnessBesideReplica => return Some(Sign::Degraded(victim, "setup", "share a filesystem")),
             UndoBlocked => return Some(Sign::Degraded(victim, "setup", "the undo file")),
-            HookGone => return Some(Sign::Degraded(victim, "setup", "is no program")),
+            HookGone => return Some(Sign::Degraded(victim, "setup", "is not an executable")),
             WitnessHangs | WitnessLost => return Some(Sign::Degraded(victim, "witness", "witness impaired")),
             PutOnStandby | Maintenance => return Some(Sign::NoSuccessor),
             DiskWritesHang if (self.program, self.victim) == (Program::Run, Victim::Leader) => return None,

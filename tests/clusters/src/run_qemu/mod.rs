@@ -32,43 +32,43 @@ use switch::Switch;
 /// Without a terminal, or with --script, it runs a script. One leader is switched off, the next is
 /// paused by QEMU, and the next frozen by SIGSTOP. Others panic, lose their disk or lose their
 /// network. If all hosts are images, they also put, get, watch and lock keys of the store. At the
-/// end all unmount. `ostrakon status` and `ostrakon dump` verify each step on the device. The exit
-/// code is 0 only if every step held.
+/// end all shut down. `ostrakon status` and `ostrakon dump` verify each step on the device. The exit
+/// code is 0 only if every step passed.
 #[derive(Parser, Clone, Copy)]
 pub(crate) struct Options {
-    /// Images that vote
+    /// Number of bare-metal voters
     #[arg(long, default_value_t = 3)]
     voters: usize,
-    /// Images that are plain clients
+    /// Number of bare-metal non-voting clients
     #[arg(long, default_value_t = 2)]
     clients: usize,
-    /// Linux mounts that vote, on the same disk and network
+    /// Number of Linux voters, on the same disk and network
     #[arg(long, default_value_t = 0)]
     linux: usize,
-    /// Linux mounts that are plain clients
+    /// Number of non-voting Linux clients
     #[arg(long, default_value_t = 0)]
     linux_clients: usize,
     /// RISC-V boards, which vote
     #[arg(long = "firmware", default_value_t = 0)]
     boards: usize,
-    /// In place of all these: two RISC-V boards that have no network card
+    /// Run instead: two RISC-V boards that have no network card
     #[arg(long, conflicts_with_all = ["voters", "clients", "linux", "linux_clients", "boards", "fence"])]
     pair: bool,
-    /// In place of all these: two RISC-V boards that vote, with only a serial line between them
+    /// Run instead: two RISC-V boards that vote, with only a serial line between them
     #[arg(long, conflicts_with_all = ["voters", "clients", "linux", "linux_clients", "boards", "fence", "pair", "items"])]
     serial: bool,
-    /// In place of all these: the settings application on two RISC-V boards. A script takes it from a
+    /// Run instead: the settings application on two RISC-V boards. A script takes it from a
     /// blank disk through a failover and a factory reset
     #[arg(long, exclusive = true)]
     settings: bool,
-    /// In place of all these: two RISC-V boards that share only a 32 KiB FRAM. A script takes them from
+    /// Run instead: two RISC-V boards that share only a 32 KiB FRAM. A script takes them from
     /// a blank chip through a power failure and a hung bus
     #[arg(long, exclusive = true)]
     fram: bool,
-    /// How voters silence earlier leaders
+    /// How voters fence former leaders
     #[arg(long, default_value = "line")]
     fence: Fence,
-    /// Run the script, also in a terminal
+    /// Run the script, even in a terminal
     #[arg(long)]
     script: bool,
     /// Leave the faults out of the script
@@ -77,7 +77,7 @@ pub(crate) struct Options {
     /// In the script, first put this many more keys into the store, and read them at the end
     #[arg(long, default_value_t = 0, conflicts_with_all = ["linux", "linux_clients", "boards", "pair"])]
     items: usize,
-    /// Keep the folder with the image file and the log of each machine
+    /// Keep the directory with the image file and the log of each machine
     #[arg(long)]
     keep: bool,
     /// Run the lints, the conformance test and the scripts of CI
@@ -208,7 +208,7 @@ pub(crate) fn run(mut options: Options) -> Result<()> {
     }
     demand(
         (1..=16).contains(&(options.voters + options.linux + options.boards)) && options.clients <= 32,
-        || "expected 1 to 16 voters, boards and Linux mounts counted, and at most 32 clients".to_owned(),
+        || "expected 1 to 16 voters, including boards and Linux nodes, and at most 32 clients".to_owned(),
     )?;
     demand(options.boards == 0 || options.fence == Fence::Line, || {
         "--firmware with --fence lease: the firmware can fence only by its control line".to_owned()
@@ -310,7 +310,7 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
     let ostrakon = ostrakon.transpose()?.unwrap_or_default();
     let mut cluster = Cluster::unformatted(&ostrakon, &target_folder(), "run-qemu")?;
     if options.keep {
-        println!("Everything is kept in {}", cluster.keep_folder().display());
+        println!("Files are kept in {}", cluster.keep_folder().display());
     }
     let voters = options.voters + options.linux + options.boards;
     let quorum = if voters == 2 { 1 } else { voters / 2 + 1 };
@@ -338,7 +338,7 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
 }
 
 fn script(story: &mut Story, options: Options) -> Result<()> {
-    story.elect("All hosts are switched on", 0..story.hosts.len())?;
+    story.elect("All hosts are powered on", 0..story.hosts.len())?;
     store::put_items(story, options.items)?;
     if !options.only_election && options.voters + options.linux + options.boards > 1 {
         let (lost, ledger) = if options.has_only_images() {
@@ -370,7 +370,7 @@ fn script(story: &mut Story, options: Options) -> Result<()> {
             }
         }
         if let Some(ledger) = ledger {
-            story.act("The store has survived all these leaders");
+            story.act("The store has survived all these failovers");
             ledger.verify_values(story)?;
         }
     }
@@ -391,7 +391,7 @@ fn break_down(story: &mut Story, fault: Fault, expected: i32, words: &str) -> Re
         })?;
         story.say(
             Instant::now(),
-            &format!("it said {words:?}, and ended with status {code}"),
+            &format!("it logged {words:?}, and exited with status {code}"),
         );
     }
     story.comes_back(&lost)
@@ -439,7 +439,7 @@ fn evict(story: &mut Story) -> Result<()> {
     Qemu::monitor(&story.cluster, mount, "cont")?;
     story.cluster.wait_event(mount, Kind::Started, from)?;
     story.cluster.wait_connected(&[mount], from)?;
-    story.say(Instant::now(), "it goes on, and mounts again with a new rid");
+    story.say(Instant::now(), "it resumes, and rejoins with a new node ID");
     story.still_serves(&leader)?;
     story.verify_mounted()
 }

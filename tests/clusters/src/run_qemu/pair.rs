@@ -17,7 +17,7 @@ pub(super) const TIMES: &str = "silence-ms=2000";
 const CALM: Duration = Duration::from_secs(3);
 
 pub(super) fn script(story: &mut Story, only_election: bool) -> Result<()> {
-    story.act("Two boards without a network card are switched on");
+    story.act("Two boards without a network card are powered on");
     let (from, moment) = (story.cluster.log().mark(), Instant::now());
     story.switch_on(0)?;
     story.switch_on(1)?;
@@ -41,17 +41,14 @@ pub(super) fn script(story: &mut Story, only_election: bool) -> Result<()> {
 
 /// While nothing fails, no board reports anything and the super block stays as it is.
 fn stay_calm(story: &mut Story) -> Result<()> {
-    story.act("Nothing fails, and the leader stays");
+    story.act("Without a failure, the leader does not change");
     let (before, from) = (story.cluster.status()?, story.cluster.log().mark());
     std::thread::sleep(CALM);
     let (after, events) = (story.cluster.status()?, story.cluster.log().since(from));
     ensure(events.is_empty() && before == after, || {
         format!("expected no change of {before:?}; found {after:?} and {events:?}")
     })?;
-    story.verified(&format!(
-        "the super block has not changed in {} s",
-        CALM.as_secs()
-    ));
+    story.verified(&format!("the superblock has not changed in {} s", CALM.as_secs()));
     Ok(())
 }
 
@@ -109,7 +106,7 @@ fn last_leaves(story: &mut Story) -> Result<()> {
     ensure(status.server.is_none(), || {
         format!("expected no leader; the device shows {status:?}")
     })?;
-    story.verified("nobody leads");
+    story.verified("there is no leader");
     Ok(())
 }
 
@@ -131,10 +128,10 @@ fn verify_leader(story: &Story, predecessor: Option<&Ballot>) -> Result<()> {
     })?;
     let (name, term, silent) = (&story.hosts[host].name, ballot.term, silent.term);
     story.verified(&format!(
-        "{name} is the leader of term {term}, silent up to term {silent}"
+        "{name} is the leader of term {term}; leaders up to term {silent} can no longer write"
     ));
     one_leads_at_a_time(&story.cluster.log().since(Mark::START))?;
-    println!("      ok in the events: {name} led only when no other board could lead");
+    println!("      verified in the event log: {name} led only when no other board could lead");
     Ok(())
 }
 

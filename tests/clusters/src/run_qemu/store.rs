@@ -41,7 +41,7 @@ pub(super) fn across_power_cut(story: &mut Story) -> Result<(Lost, Ledger)> {
         others.iter().try_for_each(put)
     })?;
 
-    story.act("The store has survived its leader");
+    story.act("The store has survived the failover");
     for &host in &others {
         let key = key(story, host);
         let revision = hear(story, host, from, &format!("put {key}"))?;
@@ -63,7 +63,7 @@ fn item(number: usize) -> (String, String) {
 /// The last host puts this many items.
 pub(super) fn put_items(story: &mut Story, items: usize) -> Result<()> {
     if items > 0 {
-        story.act(&format!("An image puts {items} items into the store"));
+        story.act(&format!("A node puts {items} items into the store"));
     }
     for (key, value) in (0..items).map(item) {
         ask(story, story.hosts.len() - 1, &format!("put {key} {value}"), "put")?;
@@ -74,7 +74,7 @@ pub(super) fn put_items(story: &mut Story, items: usize) -> Result<()> {
 /// The first host reads each item.
 pub(super) fn verify_items(story: &mut Story, items: usize) -> Result<()> {
     if items > 0 {
-        story.act(&format!("An image reads the {items} items"));
+        story.act(&format!("A node reads the {items} items"));
     }
     for (key, value) in (0..items).map(item) {
         let found = get(story, 0, &key)?;
@@ -87,7 +87,7 @@ pub(super) fn verify_items(story: &mut Story, items: usize) -> Result<()> {
 
 impl Ledger {
     fn begin(story: &mut Story, leader: usize, watcher: usize) -> Result<Self> {
-        story.act("The images use the store: put, get, watch and lock");
+        story.act("The nodes use the store: put, get, watch and lock");
         let mut ledger = Self {
             watcher,
             watched_from: ask(story, watcher, &format!("watch {PREFIX}"), "watching")?,
@@ -136,7 +136,8 @@ impl Ledger {
                 .insert(revision, format!("deleted {LOCK} {revision}"));
         }
         let name = &story.hosts[self.watcher].name;
-        let sentence = format!("the dead leader's lock was freed, and {name} took it with token {token}");
+        let sentence =
+            format!("the dead leader's lock was released, and {name} acquired it with token {token}");
         story.say(Instant::now(), &sentence);
         Ok(())
     }
@@ -172,10 +173,7 @@ impl Ledger {
                 format!("the store has answered {found:?}, expected {expected:?}")
             })?;
         }
-        story.say(
-            Instant::now(),
-            "each key in the store has the value that was put last",
-        );
+        story.say(Instant::now(), "each key in the store has the last value written");
         Ok(())
     }
 }

@@ -103,9 +103,9 @@ impl Table<'_> {
                 self.frozen[host] = false;
                 if key == 'p' {
                     self.story.switch_on(host)?;
-                    "is switched off and on"
+                    "is power-cycled"
                 } else {
-                    "has no power any more. Press p to switch it on"
+                    "has lost power. Press p to switch it on"
                 }
             }
             // Without the clock, a machine does not notice the pause.
@@ -121,13 +121,13 @@ impl Table<'_> {
                     Qemu::monitor(&self.story.cluster, mount, "cont")?;
                 }
                 self.frozen[host] = false;
-                "goes on"
+                "resumes"
             }
             'u' => {
                 self.story.unmount(host)?;
-                "is told to leave"
+                "is asked to shut down"
             }
-            _ => "is chosen. The line above says what the keys do",
+            _ => "is selected. The keys are listed above",
         })
     }
 

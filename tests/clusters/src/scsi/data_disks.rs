@@ -29,7 +29,7 @@ const NO_NVME_RESERVATIONS: u8 = 7;
 
 pub(super) fn single_path(lab: &mut Lab) -> Result<()> {
     prepare(lab, "prepare ext4")?;
-    refuses_volatile_disk(&mut lab.guests[0], "it has no APTPL")?;
+    refuses_volatile_disk(&mut lab.guests[0], "it does not support APTPL")?;
     lead(&mut lab.guests[0])?;
     refusals(&mut lab.guests[1])?;
     follow(&mut lab.guests[1])?;
@@ -70,14 +70,14 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
     first.must("use_nvme host")?;
     second.must("use_nvme host")?;
     start(first)?;
-    first.wait("Give --io-timeout-ms 22250")?;
+    first.wait("Set --io-timeout-ms 22250")?;
     first.must("limit=22250")?;
     second.must("limit=22250")?;
     first.start(&RUN.replace(":volatile", ""))?;
-    first.wait("it has no APTPL")?;
+    first.wait("it does not support APTPL")?;
     lead(first)?;
     first.must("echo 9000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
-    first.wait("Give --io-timeout-ms 23375")?;
+    first.wait("Set --io-timeout-ms 23375")?;
     first.must("! wait $main && echo 8000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
     println!("  host 1 did not vote while a write could stall for too long");
     lead(first)?;
@@ -91,7 +91,7 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
 /// Only the data disk shows that the target is LIO. So `--fence scsi` accepts the volume alone.
 pub(super) fn volatile_data(lab: &mut Lab) -> Result<()> {
     let [first, _] = prepare_lio(lab, LIO_COMPANY + 1)?;
-    refuses_volatile_disk(first, "it is Linux's target LIO")?;
+    refuses_volatile_disk(first, "it is a Linux LIO target")?;
     first.start(
         "run /dev/volume --fence scsi --disk none -- sh -c 'echo TERM=$OSTRAKON_TERM; exec sleep 999'",
     )?;
@@ -149,7 +149,7 @@ pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
     second.wait("DURABLE")?;
     let mut restore_key = |leader: &mut Guest| {
         first.must(&format!("{SET_KEY} $key"))?;
-        leader.wait("That host is barred again")?;
+        leader.wait("That host has been fenced again")?;
         cannot_write(first, "data")
     };
     restore_key(second)?;
@@ -298,14 +298,14 @@ fn refusals(guest: &mut Guest) -> Result<()> {
     let limit = "$(echo /sys/block/sdb/device/scsi_disk/*/max_write_same_blocks)";
     guest.must(&format!("echo 8 >{limit}"))?;
     start(guest)?;
-    guest.wait("sdb is a disk of tgt")?;
+    guest.wait("sdb is exported by tgt")?;
     guest.must(&format!("echo 0 >{limit}"))?;
     guest.must("dmsetup --noudevsync create pool_tdata --table '0 8 linear /dev/sdb 0'")?;
     start(guest)?;
-    guest.wait("sdb carries dm-0")?;
+    guest.wait("sdb holds dm-0")?;
     guest.must("dmsetup --noudevsync remove pool_tdata")?;
     guest.start("run /dev/volume --fence scsi:volatile --disk none -- true")?;
-    guest.wait("has other disks")?;
+    guest.wait("uses different disks")?;
     guest.must("kill $!; wait $!")
 }
 
@@ -341,7 +341,7 @@ fn bar_frozen_leader(lab: &mut Lab, paths: &[&str]) -> Result<()> {
     first.run("sync")?;
     paths.iter().try_for_each(|path| cannot_write(first, path))?;
     first.must("kill -CONT $main")?;
-    first.wait("is still in use; expected that nothing")?;
+    first.wait("is still in use; this host cannot register")?;
     paths.iter().try_for_each(|path| cannot_write(first, path))?;
     println!("  host 1 was barred and went on; it did not register while its filesystem was mounted");
 

@@ -130,7 +130,7 @@ fn a_refusal_keeps_the_next_leader_from_serving_until_a_fence_is_confirmed() {
             .map(str::to_owned)
     };
     assert!(
-        entry().is_some_and(|line| line.ends_with(": not silenced")),
+        entry().is_some_and(|line| line.ends_with(": not fenced")),
         "{:?}",
         entry()
     );
@@ -151,7 +151,7 @@ fn a_victim_that_the_map_does_not_know_is_not_fenced_before_it_is_mended() {
         report["failures"][0]
             .as_str()
             .unwrap()
-            .contains("no line for the victim"),
+            .contains("no line for the host"),
         "{report}"
     );
     fs::write(&map, "* username=fence\n").unwrap();
@@ -183,7 +183,7 @@ fn an_agent_that_takes_this_host_for_off_is_told_of_when_a_mount_starts() {
         told["message"]
             .as_str()
             .unwrap()
-            .contains("says that this host is off"),
+            .contains("reports that this host is off"),
         "{told}"
     );
     let asked = fs::read_to_string(named.with_file_name("asked")).unwrap();
@@ -540,7 +540,10 @@ mod timed {
         let report = second.wait("fence_report");
         assert_eq!(report["done"], json!(false), "{report}");
         assert!(
-            report["failures"][0].as_str().unwrap().contains("still writes"),
+            report["failures"][0]
+                .as_str()
+                .unwrap()
+                .contains("has written since this boot"),
             "{report}"
         );
         // The copy writes no block any more, but nobody has undone its first command.

@@ -118,7 +118,7 @@ fn a_leader_without_a_lease_is_not_taken_for_silent() {
     fill_log(&bench, 0, 0);
     let before = std::fs::read(bench.image()).unwrap();
     let (_, error) = bench.expect(3, &["clear-log", "IMAGE"]);
-    assert!(error.contains("promised no lease"), "{error}");
+    assert!(error.contains("has no lease"), "{error}");
     assert!(std::fs::read(bench.image()).unwrap() == before);
 }
 

@@ -61,7 +61,7 @@ fn one_file_serves_the_daemon_and_the_commands() {
         ("etcd", "ostrakon-etcd@a", listen_key()),
     ] {
         let (bench, file) = configured(&keys);
-        says(&bench, 0, &["check", &file], "no leader answers");
+        says(&bench, 0, &["check", &file], "no leader responds");
         let mut node = Mount::start(bench.command(&[daemon, "--seat", "1", &file]));
         node.wait("store_ready");
         until("a working store", || {
@@ -93,7 +93,7 @@ fn check_reports_the_settings_that_the_unit_would_ignore() {
             2,
             "a.conf:1: systemd skips",
         ),
-        ("ETCD_CLIENT_CERT_AUTH=true", 2, "would protect nothing"),
+        ("ETCD_CLIENT_CERT_AUTH=true", 2, "would have no effect"),
         (
             &format!("OSTRAKON_ARGS={}", bench.image().display()),
             0,

@@ -45,7 +45,7 @@ fn a_lease_that_the_time_outs_of_the_disk_outlast_is_refused_until_they_are_set(
     let lease = [&voter[..], &["--fence", "lease"]].concat();
     let (_, error) = bench.expect(1, &lease);
     assert!(
-        error.contains("sda: the kernel may go on with a write for 190 s"),
+        error.contains("sda: the kernel may keep a write in flight for 190 s"),
         "{error}"
     );
     let commands: Vec<_> = error
@@ -241,8 +241,8 @@ fn check_asks_a_resource_agent() {
     };
     let good = check(&advice("9s"), "7");
     for (words, found) in [
-        ("advises at least 10s", check(&advice("10s"), "7")),
-        ("advises no timeouts", check("<", "7")),
+        ("recommends at least 10s", check(&advice("10s"), "7")),
+        ("recommends no timeouts", check("<", "7")),
         ("already runs", check(&advice("9s"), "0")),
     ] {
         assert!(found.contains(words) && !good.contains(words), "{words}: {found}");

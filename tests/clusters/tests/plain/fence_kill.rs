@@ -29,12 +29,12 @@ fn a_mount_is_on_then_killed_then_off() {
     let rid = victim.rid();
     bench.expect(0, &["fence-kill", "--rid", &rid, "--action", "status"]);
     let (said, _) = bench.expect(0, &["fence-kill", "--rid", &rid]);
-    assert!(said.contains("killed and gone"), "{said}");
+    assert!(said.contains("killed and has exited"), "{said}");
     assert_eq!(victim.end().signal(), Some(9));
     bench.expect(2, &["fence-kill", "--rid", &rid, "--action", "status"]);
     let (said, _) = bench.expect(0, &["fence-kill", "--rid", &rid]);
     assert!(
-        said.contains("gone already"),
+        said.contains("already exited"),
         "fencing again is done at once: {said}"
     );
 }
@@ -107,7 +107,7 @@ fn a_frozen_mount_is_killed_too() {
 fn a_mount_that_nobody_here_knows_is_not_said_to_be_dead() {
     let bench = Bench::formatted("1");
     let (_, error) = bench.expect(1, &["fence-kill", "--rid", "00000000deadbeef"]);
-    assert!(error.contains("nobody knows whether it is dead"), "{error}");
+    assert!(error.contains("cannot be confirmed dead"), "{error}");
 }
 
 /// The lock file of a mount that [`Bench::client`] has started.

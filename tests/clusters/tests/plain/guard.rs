@@ -65,7 +65,7 @@ fn a_watchdog_that_is_none_or_too_slow_is_refused() {
     assert!(error.contains("not a watchdog"), "{error}");
     let agent = ["--fence", "agent:true", "--watchdog", "/dev/null"];
     let (_, error) = bench.expect(2, &[&own, &agent[..]].concat());
-    assert!(error.contains("guards a lease"), "{error}");
+    assert!(error.contains("only with lease"), "{error}");
 }
 
 /// These leaders must renew a short lease in time.

@@ -53,8 +53,8 @@ fn a_leader_reports_its_store_as_impaired_until_it_gets_the_memory() {
     while !bench
         .run(&["status", "IMAGE"])
         .stdout
-        .windows(18)
-        .any(|text| text == b"refuses the memory")
+        .windows(22)
+        .any(|text| text == b"cannot allocate memory")
     {
         voter.wait("store_off");
     }

@@ -40,7 +40,7 @@ fn one_voter_serves_a_client_and_both_leave() {
     assert_eq!(status["clients"].as_array().unwrap().len(), 2);
 
     let (_, error) = bench.expect(3, &["set-quorum-count", "IMAGE", "2"]);
-    assert!(error.contains("unmount it first"), "{error}");
+    assert!(error.contains("stop it first"), "{error}");
     let (_, error) = bench.expect(3, &["format", "IMAGE", "--quorum-count", "1"]);
     assert!(error.contains("in use"), "{error}");
 

@@ -128,7 +128,11 @@ fn a_line_that_means_a_local_file_never_reaches_the_configured_volume() {
         "format /etc/ostrakon/disk.toml --size 8M --quorum-count 1",
         "image",
     );
-    says(0, "set-quorum-count disk 2", "image: quorum count 1 is now 2");
+    says(
+        0,
+        "set-quorum-count disk 2",
+        "image: quorum count changed from 1 to 2",
+    );
     says(0, "mirror create pair --size 8M", "store with room");
     for line in ["mirror witness pair", "mirror witness pair --copy replica"] {
         fs::remove_file(&witness).unwrap();
@@ -155,7 +159,7 @@ fn a_line_that_means_a_local_file_never_reaches_the_configured_volume() {
         "set-quorum-count disk 3",
         "mirror create pair --copy other --size 8M --force",
     ] {
-        says(0, line, "is taken as a file");
+        says(0, line, "is interpreted as a file");
     }
     says(
         0,
@@ -163,6 +167,6 @@ fn a_line_that_means_a_local_file_never_reaches_the_configured_volume() {
         "pair is the new witness",
     );
     says(0, "format new.conf --size 8M --quorum-count 1", "new.conf");
-    says(0, "set-quorum-count new.conf 2", "is now 2");
+    says(0, "set-quorum-count new.conf 2", " to 2");
     assert!(before == contents());
 }

@@ -34,7 +34,7 @@ fn a_new_volume_says_what_it_was_made_for() {
     }
     let (text, _) = bench.expect(0, &["status", "IMAGE"]);
     assert!(
-        text.contains("votes needed  2") && text.contains("none, and there never was one"),
+        text.contains("votes needed  2") && text.contains("none has been elected yet"),
         "{text}"
     );
 }
@@ -46,7 +46,7 @@ fn an_image_file_is_for_its_owner_alone_because_it_holds_the_key() {
     assert_eq!(mode(), 0o600);
     fs::set_permissions(bench.image(), fs::Permissions::from_mode(0o644)).unwrap();
     let (text, _) = bench.expect(0, &["format", "IMAGE", "--quorum-count", "1", "--force"]);
-    assert!(text.contains("mode is 0600 now"), "{text}");
+    assert!(text.contains("its mode to 0600"), "{text}");
     assert_eq!(mode(), 0o600);
 }
 
@@ -152,7 +152,7 @@ fn format_names_what_it_would_destroy() {
         );
     }
     let (_, error) = bench.expect(3, &["format", "IMAGE", "--quorum-count", "1"]);
-    assert!(error.contains("swap (its mark at byte 0xff6)"), "{error}");
+    assert!(error.contains("swap (signature at byte 0xff6)"), "{error}");
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn an_existing_file_is_never_made_anew() {
             "--force",
         ],
     );
-    assert!(error.contains("exists already"), "{error}");
+    assert!(error.contains("already exists"), "{error}");
     assert_eq!(fs::read(bench.image()).unwrap(), b"precious");
 }
 
@@ -269,7 +269,7 @@ fn a_truncated_volume_is_an_error_that_says_by_how_much() {
     for command in ["status", "mount"] {
         let (_, error) = bench.expect(4, &[command, "IMAGE"]);
         assert!(
-            error.contains("has 100 blocks") && error.contains("takes 2048"),
+            error.contains("has 100 blocks") && error.contains("needs 2048"),
             "{error}"
         );
     }
@@ -308,7 +308,7 @@ fn both_copies_lost_is_an_error_with_both_reasons() {
     );
     let (out, error) = bench.expect(4, &["dump", "IMAGE"]);
     assert_eq!(out.matches("INVALID").count(), 2, "{out}");
-    assert!(error.contains("other parts cannot be found"), "{error}");
+    assert!(error.contains("rest of the volume cannot be located"), "{error}");
 }
 
 #[test]
@@ -352,7 +352,7 @@ fn a_region_of_garbage_never_panics_anything() {
     assert_eq!(bench.status()["damaged"].as_array().unwrap().len(), 64 + 6);
     bench.expect(0, &["dump", "IMAGE"]);
     let (_, error) = bench.expect(3, &["set-quorum-count", "IMAGE", "2"]);
-    assert!(error.contains("damaged"), "{error}");
+    assert!(error.contains("corrupt"), "{error}");
 }
 
 #[test]
@@ -361,7 +361,7 @@ fn the_quorum_count_is_changed_in_both_copies() {
     bench.expect(2, &["set-quorum-count", "IMAGE", "0"]);
     bench.expect(2, &["set-quorum-count", "IMAGE", "70000"]);
     let (said, _) = bench.expect(0, &["set-quorum-count", "IMAGE", "3"]);
-    assert!(said.contains("1 is now 3"), "{said}");
+    assert!(said.contains("from 1 to 3"), "{said}");
     let status = bench.status();
     assert_eq!(status["quorum_count"], json!(3));
     assert!(status["super_seq"].as_u64() >= Some(2));

@@ -164,7 +164,7 @@ fn a_standby_reaches_another_host() {
         0,
         "standby  may take over",
     );
-    pair.expect("b", &["standby", "--node", "c"], 1, "noted on this host only");
+    pair.expect("b", &["standby", "--node", "c"], 1, "saved on this host only");
 }
 
 #[test]
@@ -267,9 +267,14 @@ fn a_drill_visits_each_host_and_fences_only_with_consent() {
     pair.expect("a", &["drill"], 0, "is back on a");
     b.wait("program_started");
     pair.write("agent.a", &a.pid().as_raw_pid().to_string());
-    pair.expect("b", &["drill", "--fence", "a"], 3, "was not yes");
+    pair.expect("b", &["drill", "--fence", "a"], 3, "drill was not confirmed");
     pair.expect("a", &["drill", "--fence", "a", "--yes"], 3, "is this host");
-    pair.expect("b", &["drill", "--fence", "a", "--yes"], 0, "a has gone silent");
+    pair.expect(
+        "b",
+        &["drill", "--fence", "a", "--yes"],
+        0,
+        "a has stopped responding",
+    );
     assert_eq!(a.end().code(), None);
 }
 
@@ -301,7 +306,7 @@ fn a_drill_finds_a_plug_that_is_not_the_hosts() {
         "a",
         &["drill", "--fence", "b", "--yes"],
         1,
-        "confirmed, but b still answers",
+        "confirmed, but b still responds",
     );
     pair.write("map", pair.read("map").lines().nth(1).unwrap());
     pair.expect("b", &["drill", "--fence", "a", "--yes"], 3, "no line for");

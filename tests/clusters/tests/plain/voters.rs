@@ -108,7 +108,7 @@ fn status_move_and_drill_take_the_file_of_a_unit() {
     seats.says(0, &["status", &unit], ": degraded\n");
     seats.says(0, &["status", &unit], "no other host can take over");
     seats.says(6, &["status", &unit, "--require-successor"], "No host is known");
-    seats.says(3, &["move", &unit], "hears no other host");
+    seats.says(3, &["move", &unit], "sees no other host");
     let mut second = seats.start(2, "IMAGE");
     first.wait("successors");
     until("a successor", || {
@@ -120,7 +120,7 @@ fn status_move_and_drill_take_the_file_of_a_unit() {
     });
     seats.says(0, &["status", &unit], ": healthy\n");
     seats.says(0, &["status", "IMAGE", "--offline"], ": unknown\n");
-    seats.says(3, &["move", &unit, "nobody"], "hears no host nobody");
+    seats.says(3, &["move", &unit, "nobody"], "sees no host nobody");
     seats.says(2, &["standby", &unit], "runs no service");
     seats.says(
         0,
@@ -171,9 +171,9 @@ fn status_tells_a_frozen_leader_from_a_live_one_and_keeps_its_exit_code() {
         seats.0.json(&["status", "IMAGE", "--json"])["leader"]["works"] == true
     });
     leader.signal(Signal::STOP);
-    seats.says(0, &["status", "IMAGE"], "has led, and does not answer");
+    seats.says(0, &["status", "IMAGE"], "last leader, not responding");
     seats.says(0, &["status", "IMAGE"], ": down\n");
-    seats.says(6, &["status", &seats.unit_file("")], "does not answer");
+    seats.says(6, &["status", &seats.unit_file("")], "does not respond");
     assert!(
         seats
             .0
@@ -187,7 +187,7 @@ fn status_tells_a_frozen_leader_from_a_live_one_and_keeps_its_exit_code() {
 fn check_takes_the_options_of_the_front() {
     let seats = Seats::new();
     let url = format!("--listen-client-urls=http://{}", free_addr());
-    seats.says(0, &["check", &seats.unit_file(&url)], "the gateway could listen");
+    seats.says(0, &["check", &seats.unit_file(&url)], "the gateway can listen");
     let tls = format!(
         "{} --cert-file /no/such.pem --key-file /no/such.key",
         url.replace("http:", "https:")

@@ -42,7 +42,7 @@ fn a_client_waits_for_a_voter_and_a_voter_for_votes() {
     expect(&mut client, "voter", "--server-addr");
     let length = heard.recv(&mut bytes).unwrap();
     assert!(bytes[..length].starts_with(b"STATUS=waiting there is no leader"));
-    let told = expect(&mut voter, "votes", "A second signal leaves at once");
+    let told = expect(&mut voter, "votes", "A second signal forces an immediate exit");
     assert_eq!((&told["votes"], &told["needed"]), (&json!(1), &json!(2)));
     let again = expect(&mut client, "voter", "--server-addr");
     assert!(again["seconds"].as_u64() >= Some(20), "{again}");
@@ -104,7 +104,7 @@ fn a_mount_that_leaves_names_the_fence_that_fails_and_the_device_that_is_gone() 
         json!(first.rid())
     );
     std::fs::write(&stall, "").unwrap();
-    expect(&mut second, "device", "the device fails");
+    expect(&mut second, "device", "the device is failing");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_voter_that_is_outvoted_names_the_leader_that_it_cannot_reach() {
     let told = expect(
         &mut cut_off,
         "server",
-        "If that server runs, check the network. If not, wait",
+        "If it is still running, check the network. If not, wait",
     );
     assert_eq!(told["server_rid"], json!(leader.rid()));
     assert_eq!(told["server_addr"], json!(lan.addr(0).to_string()));

@@ -108,7 +108,11 @@ fn a_service_on_a_block_device_must_name_its_disks() {
     ] {
         let line = format!("{command} IMAGE --server-addr {} {options}", free_addr());
         let (_, error) = device.bench.expect(code, &Vec::from_iter(line.split(' ')));
-        assert_eq!(error.contains("names no disk"), code == 2, "{line}: {error}");
+        assert_eq!(
+            error.contains("no disks configured"),
+            code == 2,
+            "{line}: {error}"
+        );
     }
 }
 

@@ -456,6 +456,6 @@ fn a_named_disk_that_cannot_be_opened_may_be_in_use() {
     voter.wait("hook");
     voter.signal(Signal::TERM);
     let error = voter.wait("hook")["error"].to_string();
-    assert!(error.contains("cannot be looked at"), "{error}");
+    assert!(error.contains("cannot inspect"), "{error}");
     assert_eq!(voter.end().code(), Some(5));
 }

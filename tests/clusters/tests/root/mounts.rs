@@ -200,7 +200,7 @@ fn rescue_journal_refuses_a_folder_and_a_disk_that_is_in_use() {
     );
     stage.wait_for("runs");
     let (_, error) = stage.bench.expect(3, &["rescue-journal", disk]);
-    assert!(error.contains("expected a free disk"), "{error}");
+    assert!(error.contains("the disk must be unused"), "{error}");
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn nothing_starts_while_another_namespace_has_a_named_disk_mounted() {
         let refusal = host.wait(event).to_string();
         assert_eq!(host.end().code(), Some(5), "the next leader must fence this host");
         other.wait().unwrap();
-        assert!(refusal.contains("expected a free disk"), "{refusal}");
+        assert!(refusal.contains("the disk must be unused"), "{refusal}");
         assert_eq!(stage.said(), ["mounted"]);
     }
 }

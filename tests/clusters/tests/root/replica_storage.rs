@@ -246,9 +246,9 @@ fn a_hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
         (0, "kv export WITNESS --output backup", ""),
         (0, "status WITNESS", "leads in term"),
         (1, "check WITNESS", "the witness"),
-        (1, "dump WITNESS", "no answer within"),
-        (1, "grow WITNESS --voters-are-stopped", "no answer within"),
-        (1, "mirror witness WITNESS --copy COPY", "no answer within"),
+        (1, "dump WITNESS", "no response within"),
+        (1, "grow WITNESS --voters-are-stopped", "no response within"),
+        (1, "mirror witness WITNESS --copy COPY", "no response within"),
     ] {
         pair.says(code, line, expected);
     }

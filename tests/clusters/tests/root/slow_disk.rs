@@ -22,7 +22,7 @@ fn a_disk_to_which_the_kernel_writes_for_too_long_is_named() {
     let mut disk = File::options().write(true).open(&stage.disks[0]).unwrap();
     disk.write_all(&vec![0; 60_000_000]).unwrap();
     host.signal(Signal::TERM);
-    let left = format!("the kernel's cache of {} is not written yet", stage.disks[0]);
+    let left = format!("the kernel's cache of {} is not flushed yet", stage.disks[0]);
     assert_eq!(host.wait("program_gone")["left"], json!(left));
     stage.throttle(0, false);
     assert_eq!(host.end().code(), Some(5));

@@ -94,7 +94,7 @@ fn a_shortage_of_file_descriptors_does_not_end_the_wait_for_a_write() {
         command("prlimit", &["--pid", &pid, limit]).expect("the host still waits");
     }
     let gone = host.wait("program_gone");
-    assert!(gone["left"].to_string().contains("a write under way"), "{gone}");
+    assert!(gone["left"].to_string().contains("a write in flight"), "{gone}");
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
     host.wait("program_started");
     stage.wait_for("runs");
     fs::write(&file, "0\n").unwrap();
-    assert_left(host, "counts no requests");
+    assert_left(host, "has I/O statistics disabled");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_lasting_shortage_of_file_descriptors_ends_the_process() {
     command("prlimit", &["--pid", &pid, "--nofile=3", "--core=0"]).unwrap();
     assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));
     let said = fs::read_to_string(stage.path("said")).unwrap();
-    assert!(said.contains("Raise the limit of open files"), "{said}");
+    assert!(said.contains("Raise the open file limit"), "{said}");
 }
 
 /// Starts a host that sees no process with more rights than its own, as in the unit `ostrakon@`.
@@ -386,7 +386,7 @@ fn a_closed_socket_with_data_is_no_clean_stop_on_a_host_with_nbd() {
     stage.wait_for("runs");
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let _socket = failed_connection(&server);
-    assert_left(host, "a write of NBD");
+    assert_left(host, "an NBD write");
 }
 
 /// The mount ends by this signal while a socket holds a write. The next mount of the same host must

@@ -25,12 +25,18 @@ fn each_host_of_the_map_is_asked_for() {
     for (finding, spoil) in [
         ("refusal fence_map: --fence-map", "chmod 644 map"),
         ("warning fence_map: DNS", "echo '* ip=pdu.invalid' >>map"),
-        ("blocks fence_status: lacks this host", "map ''"),
+        ("blocks fence_status: no entry for this host", "map ''"),
         ("blocks fence_status: no other host", "sed -i /^192/d map"),
-        ("blocks fence_status: no status of 127", "sed -i s/0a/1a/ map"),
-        ("blocks fence_status: is off, but it runs", "sed -i s/0a/2a/ map"),
         (
-            "blocks fence_status: no status of 192.0.2.3",
+            "blocks fence_status: cannot get the power status of 127",
+            "sed -i s/0a/1a/ map",
+        ),
+        (
+            "blocks fence_status: is off, but it is running",
+            "sed -i s/0a/2a/ map",
+        ),
+        (
+            "blocks fence_status: cannot get the power status of 192.0.2.3",
             "sed -i s/0c/1c/ map",
         ),
         ("warning fence_status: 192.0.2.2 is off", "sed -i s/0b/2b/ map"),
@@ -40,7 +46,7 @@ fn each_host_of_the_map_is_asked_for() {
     host.sh("sed -i s/0c/1c/ map");
     for second in ["lease", "script:true"] {
         host.differs(
-            "blocks fence_status: no status",
+            "blocks fence_status: cannot get the power status",
             &format!("{MAPPED} [|--fence {second}]"),
         );
     }
@@ -84,15 +90,15 @@ fn agents_that_do_not_suit() {
         "--fence ['agent:ostrakon fence-kill'|script:true]",
     );
     host.differs(
-        "warning fence_agent: switches nothing",
+        "warning fence_agent: does not power anything off",
         "--fence agent:@/sbin/fence_[dummy|ipmilan]",
     );
     host.differs(
-        "warning fence_agent: goes on after",
+        "warning fence_agent: keeps running after",
         "--fence agent:@/sbin/fence_brocade [--unit a|-- true]",
     );
     host.changes(
-        "warning fence_agent: shows its password",
+        "warning fence_agent: exposes its password",
         "--fence agent:@/sbin/fence_ipmilan",
         "mounted /proc proc rw",
         "mounted /proc proc rw,hidepid=invisible",
@@ -150,7 +156,7 @@ fn a_watchdog_is_examined_without_opening_it() {
     let systemd =
         |time| format!(r"says systemctl 'WatchdogDevice=/dev/watchdog3\nRebootWatchdogUSec={time}'");
     host.changes(
-        "warning watchdog: systemd may feed",
+        "warning watchdog: systemd may keep feeding",
         WATCHED,
         &systemd("10min"),
         &systemd("0"),

@@ -19,7 +19,11 @@ fn settings_of_the_machine() {
             "printf %032d 1 >etc/machine-id",
         ),
         ("warning machine: OpenVZ", "mkdir -p proc/vz", "mkdir proc/bc"),
-        ("warning machine: folder for locks", "touch .dockerenv", &shared),
+        (
+            "warning machine: private lock directory",
+            "touch .dockerenv",
+            &shared,
+        ),
         (
             "warning machine: sleep.target",
             "mkdir -p run/systemd/system etc/systemd/system; put sys/power/state mem",
@@ -101,7 +105,7 @@ fn files_that_a_mount_writes() {
         ":",
         "mkdir b",
     );
-    host.differs("refusal files: is a folder", "--events @/b[|/log] -- true");
+    host.differs("refusal files: is a directory", "--events @/b[|/log] -- true");
     host.differs("warning files: node_exporter", "--metrics-file @/m.[txt|prom]");
     host.changes("refusal files: its lock", LEASE, "chmod 777 .", "chmod 700 .");
 }

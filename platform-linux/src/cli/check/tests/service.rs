@@ -22,7 +22,7 @@ fn the_parts_that_the_options_name() {
             "--filesystem /a=@/[none|dev] -- true",
         ),
         (
-            "refusal filesystem: own device",
+            "refusal filesystem: device of the ostrakon volume",
             "--filesystem @/dev/[sda|sdb]=/b -- true",
         ),
         (
@@ -34,9 +34,9 @@ fn the_parts_that_the_options_name() {
             "--address 127.0.0.9/8@[none|lo] -- true",
         ),
         ("refusal disk: no such block", "--disk @/dev/[none|sdb]"),
-        ("refusal disk: names no disk", "[|--disk none] -- true"),
+        ("refusal disk: no disks configured", "[|--disk none] -- true"),
         ("warning program: is empty", "--check '[ |true]' -- true"),
-        ("warning program: has a daemon", "-- [virsh|true]"),
+        ("warning program: through a daemon", "-- [virsh|true]"),
         (
             "warning program: --check",
             "--check '[@/none|/bin/sh] -q' -- true",
@@ -155,7 +155,7 @@ fn a_program_that_needs_namespaces() {
     assert!(!is_refused(SERVICE, false));
     let (mut findings, failure) = (Findings::default(), Err(std::io::ErrorKind::OutOfMemory.into()));
     crate::setup::report_namespaces(&host.options(SERVICE), &failure, &mut findings);
-    assert!(findings.accept().unwrap_err().why.contains("cannot make"));
+    assert!(findings.accept().unwrap_err().why.contains("cannot create"));
 }
 
 /// Capabilities belong to a thread, so other tests keep theirs.

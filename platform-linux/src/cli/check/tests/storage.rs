@@ -32,7 +32,7 @@ fn the_volume_and_its_device() {
         );
     }
     host.differs(
-        "warning write_time: may not hold",
+        "warning write_time: may be unsafe",
         "--fence lease [|--watchdog @/w]",
     );
     host.sh("fact sda/device/timeout 30");
@@ -85,7 +85,7 @@ fn paths_and_their_time_outs() {
     host.sh("session targetname iqn.a; multipath");
     let wait = |time| format!("says iscsiadm 'node.session.iscsi.DefaultTime2Wait = {time}'");
     for (words, spoil, mend) in [
-        ("does not tell", ":", &*wait(2)),
+        ("cannot determine", ":", &*wait(2)),
         ("DefaultTime2Wait --value 8", &*wait(7), &wait(8)),
         (
             "fast_io_fail_tmo 8",
@@ -93,7 +93,7 @@ fn paths_and_their_time_outs() {
             "session recovery_tmo 8",
         ),
         (
-            "no retries",
+            "retries disabled",
             "fact sdb/device/scsi_disk/0/max_retries 0",
             "fact sdb/device/scsi_disk/0/max_retries 5",
         ),
@@ -117,7 +117,7 @@ fn paths_and_their_time_outs() {
         );
     }
     host.differs(
-        "warning paths: silent connection",
+        "warning paths: unresponsive connection",
         "--disk @/dev/dm-0 --io-timeout-ms [7000|8000]",
     );
     host.differs(
@@ -211,12 +211,12 @@ fn what_else_a_data_disk_holds() {
         ),
         ("warning content: 2 devices", "bytes 0 XFSB", r"bytes 55 '\04'"),
         (
-            "warning activation: lvm does not tell",
+            "warning activation: cannot determine from lvm",
             "fact sdb/dm/uuid LVM-1",
             "rm -r sys/devices/sdb/dm",
         ),
         (
-            "warning activation: lvm does not tell",
+            "warning activation: cannot determine from lvm",
             "bytes 512 LABELONE",
             "says lvm 'data 0'",
         ),
@@ -226,7 +226,7 @@ fn what_else_a_data_disk_holds() {
             "says lvm 'data 0'",
         ),
         (
-            "warning activation: activates itself",
+            "warning activation: autoactivation enabled, so",
             &lvm("echo data/a"),
             &lvm("echo system"),
         ),

@@ -51,18 +51,19 @@ pub(super) fn check_users(users: &Users, layout: Layout) -> Result<(), CommandEr
     match users.is_empty() || layout.has_private_values() {
         true => check_request(needed, layout),
         false => Err(format!(
-            "a store of format {} cannot keep it: {}",
+            "a store of format {} cannot hold it: {}",
             layout.version(),
             limits::UPGRADE
         )),
     }
-    .map_err(|why| refused(format!("the input has a list of users: {why}")))
+    .map_err(|why| refused(format!("cannot import the user list: {why}")))
 }
 
 pub(super) fn check_capacity(needed: u64, available: u64) -> Result<(), CommandError> {
     let why = || {
         format!(
-            "the keys need at least {} KiB, but this store has room for {}: format a larger one, or use `ostrakon grow --size SIZE`",
+            "the keys need at least {} KiB, but this store has room for {} KiB: format a larger one, or use \
+             `ostrakon grow --size SIZE`",
             needed.div_ceil(1024),
             available >> 10
         )
@@ -164,8 +165,8 @@ impl OverQuota {
         }
         let verb: &str = if self.is_exact { "will" } else { "may" };
         log_error(format_args!(
-            "the keys need {} KiB, and the quota is {}. They are restored, but the store {verb} refuse puts until you \
-             delete keys or grow it",
+            "the keys need {} KiB, and the quota is {} KiB. They are restored, but the store {verb} refuse \
+             puts until you delete keys or grow it",
             self.needed.div_ceil(1024),
             self.quota >> 10
         ));

@@ -59,7 +59,7 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Co
     let (mut users, mut buffer) = (Users::default(), Vec::<u8>::new());
     let broken = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
-            failed("the input could not be read to its end, so nothing was imported")
+            failed("the input could not be read completely, so nothing was imported")
         }
         _ => failed(error),
     };
@@ -88,8 +88,9 @@ fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, Co
             Copied::End { revision, newest } => {
                 if newest > revision {
                     log_error(format_args!(
-                        "etcd still has clients that write: the copy has revision {revision}, and lacks {} later \
-                         ones. Before you move, stop these clients, and copy again into a new volume",
+                        "clients are still writing to etcd: the import is at revision {revision}, and lacks \
+                         {} later revisions. Before you migrate, stop these clients, and import again into \
+                         a new volume",
                         newest - revision
                     ));
                 }

@@ -41,7 +41,7 @@ use input::Content;
 pub(in crate::cli) struct Args {
     #[command(flatten)]
     target: Target,
-    /// The file. Without it, or with -, standard input is read
+    /// File to import. If omitted or -, standard input is read
     file: Option<PathBuf>,
     /// Import into a non-empty store, overwriting keys of the same name.
     ///
@@ -73,15 +73,15 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let done = prepare(&store, &mut content, args.force, layout)?;
     let (keys, left_out, has_leases) = (content.index.count(), content.left_out, content.origin.has_leases);
     let expired = loader::put_all(&store, content, done, layout).inspect_err(|_| {
-        log_error("the import is not complete: remove the cause, and repeat it with --force");
+        log_error("the import is incomplete: fix the cause, and repeat the import with --force");
     })?;
     let (keys, leased) = (keys - expired, left_out + expired);
     Ok(print_line(&match args.target.json {
         true => json!({ "type": "imported", "keys": keys, "left_out": leased }).to_string(),
         false if has_leases => {
-            format!("keys imported: {keys}; left out because their lease has ended: {leased}")
+            format!("keys imported: {keys}; skipped because their lease has expired: {leased}")
         }
-        false => format!("keys imported: {keys}; left out because they had a lease: {leased}"),
+        false => format!("keys imported: {keys}; skipped because they had a lease: {leased}"),
     }))
 }
 
@@ -91,18 +91,20 @@ const fn refused(why: String) -> CommandError {
 
 fn check_origin(args: &Args, content: &Content) -> Result<(), CommandError> {
     if content.origin.is_changed && !args.edited {
-        let why = "the checksum does not match: the export was changed or damaged. If you have changed it, add --edited";
+        let why = "the checksum does not match: the export was edited or is corrupt. If you edited it, \
+            add --edited";
         return Err(CommandError::Because(Exit::Failed, why.to_owned()));
     }
     if content.origin.lost_blocks > 0 {
         log_error(format_args!(
-            "this export was salvaged, and may lack keys; damaged blocks: {}",
+            "this export was salvaged, and may lack keys; corrupt blocks: {}",
             content.origin.lost_blocks
         ));
     }
     if content.values.are_all_empty() && content.index.count() > 0 {
         log_error(
-            "no key has a value. If etcdctl had --keys-only, repeat the import without that, and with --force",
+            "all imported values are empty. If you ran etcdctl with --keys-only, run it without that \
+             option, and import again with --force",
         );
     }
     Ok(())
@@ -110,10 +112,10 @@ fn check_origin(args: &Args, content: &Content) -> Result<(), CommandError> {
 
 fn check_stored_users(stored: &Users, new: &Users, force: bool) -> Result<(), CommandError> {
     let why = if stored.is_enforced && !new.is_enforced {
-        "the store has authentication on, and the input has it off. To open the store to everybody, run \
-         `ostrakon kv disable-auth` first"
+        "authentication is enabled in the store, but disabled in the input. To allow unauthenticated access \
+         to the store, run `ostrakon kv disable-auth` first"
     } else if !force && !stored.is_empty() && stored != new {
-        "the store has other users, expected none; --force replaces them"
+        "the store already has different users; --force replaces them with those in the input"
     } else {
         return Ok(());
     };
@@ -136,8 +138,8 @@ fn prepare(
     let first = store.txn(&[], &[Op::Range(first)], &[])?;
     let (is_empty, mut done) = (first.entries.is_empty(), 0);
     if !is_empty && !force {
-        let why = "the store has keys, expected an empty one; --force imports all the same, and finishes an import \
-                   that was interrupted";
+        let why = "the store is not empty; --force imports anyway, overwriting keys of the same name, \
+            and also completes an interrupted import";
         return Err(refused(why.to_owned()));
     } else if !is_empty {
         content.may_use_reserve = !capacity::check_beside_keys(store, &mut content.index, layout)?;
@@ -159,12 +161,13 @@ fn prepare(
             store.advance(revision::after(original, clock::unix_ms())?)?
         }
         Some(_) => log_error(format_args!(
-            "a store of format 1 may repeat the fencing tokens of the original: {}",
+            "a store of format 1 may reissue fencing tokens that the source has already issued: {}",
             limits::UPGRADE
         )),
-        None if is_empty => {
-            log_error("the input names no revision, so fencing tokens do not go on above earlier ones")
-        }
+        None if is_empty => log_error(
+            "the input has no revision, so new fencing tokens may be lower than those that the \
+                source issued",
+        ),
         None => {}
     }
     // Restore the users before any key, so that no key is ever unprotected.

@@ -59,7 +59,7 @@ impl<R: Read> Read for Limited<'_, R> {
         let length = self.input.read(buffer)?;
         let endless = || {
             io::Error::other(format!(
-                "found {} MiB without a whole key, more than any store takes",
+                "read {} MiB without finding a complete entry, which exceeds the limit of any store",
                 OBJECT_BYTES_MAX >> 20
             ))
         };

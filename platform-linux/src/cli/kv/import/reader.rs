@@ -13,7 +13,8 @@ use crate::cli::kv::lease::parse_lease;
 use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
 
-const KINDS: &str = "expected an export, a snapshot of etcd, lines such as {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
+const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
+    {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";
 
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Record {
@@ -65,15 +66,15 @@ pub(super) fn read(
         step(&mut stage, &mut origin, &object, in_kvs)?.map_or(Ok(()), &mut take)
     });
     read.map_err(|error| match (error.classify(), &stage) {
-        (Category::Eof, _) => format!("line {}: the input ends too early: it was cut", error.line()),
-        (Category::Syntax, Stage::Start) => format!("found no JSON ({error}); {KINDS}"),
-        (Category::Syntax, _) => format!("the JSON is damaged: {error}"),
+        (Category::Eof, _) => format!("line {}: the input is truncated", error.line()),
+        (Category::Syntax, Stage::Start) => format!("the input is not JSON ({error}); {KINDS}"),
+        (Category::Syntax, _) => format!("invalid JSON: {error}"),
         (Category::Data | Category::Io, _) => error.to_string(),
     })?;
     match stage {
         Stage::Start => Err(format!("the input is empty; {KINDS}")),
         Stage::Users(_) | Stage::Export(_) => {
-            Err("the export ends too early: it was cut, and lacks its line with the checksum".to_owned())
+            Err("the export is truncated: its final checksum line is missing".to_owned())
         }
         Stage::Plain(_) | Stage::End => Ok(origin),
     }
@@ -95,10 +96,7 @@ fn step(
                 Some((VERSION_WITHOUT_USERS, revision)) => Stage::export(revision, &origin.users),
                 Some((VERSION_WITH_USERS, revision)) => Stage::Users(revision),
                 _ => {
-                    return Err(
-                        "expected the first line of an export of this release, or of an earlier one"
-                            .to_owned(),
-                    );
+                    return Err("expected an export header from this release or an earlier one".to_owned());
                 }
             };
         }
@@ -128,18 +126,21 @@ fn step(
                 .flatten()
                 .map(|(name, _)| name.as_str());
             if let Some(name) = names.find(|name| !["header", "count", "more"].contains(name)) {
-                return Err(format!("{KINDS}; found another answer, with \"{name}\""));
+                return Err(format!(
+                    "{KINDS}; found a different etcdctl response, with \"{name}\""
+                ));
             }
             let (found, counted) = (std::mem::take(keys), object["count"].as_u64().unwrap_or(0));
             if object["more"] == true || (found == 0 && counted > 0) {
                 return Err(format!(
-                    "ask etcdctl without --limit and --count-only: its answer has {found} of {counted} keys"
+                    "the etcdctl output has only {found} of {counted} keys: run etcdctl without --limit and \
+                     --count-only"
                 ));
             }
             origin.revision = origin.revision.max(object["header"]["revision"].as_u64());
         }
         Stage::Plain(_) if has("crc32c") => {
-            return Err("the export lacks its first line: found its last one".to_owned());
+            return Err("the export has a checksum line, but its header line is missing".to_owned());
         }
         Stage::Plain(keys) => {
             *keys += 1;
@@ -151,7 +152,11 @@ fn step(
             }
             .map(Some);
         }
-        Stage::End => return Err("import one export at a time: found more behind its last line".to_owned()),
+        Stage::End => {
+            return Err(
+                "found more data after the export's last line: import one export at a time".to_owned(),
+            );
+        }
     }
     Ok(None)
 }

@@ -62,8 +62,8 @@ impl Repeats {
         self.count += 1;
         self.allowance = self.allowance.checked_sub(weight).ok_or_else(|| {
             format!(
-                "the input has repeated its keys at least {} times, and may be endless. If it has an end, save it as a \
-                 file, and import that",
+                "the input has repeated its keys at least {} times, and may be endless. If it is finite, \
+                 save it as a file, and import that",
                 self.count
             )
         })?;

@@ -28,13 +28,13 @@ pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
         return Ok(clock);
     } else if original > REVISION_MAX - GAP {
         return Err(refused(format!(
-            "the input has the revision {original}, expected at most {}",
+            "the input has revision {original}, expected at most {}",
             REVISION_MAX - GAP
         )));
     }
     log_error(
-        "the clock of this host does not fit the revision of the input, so another restore of it may repeat \
-         fencing tokens. Check `date`",
+        "cannot derive a revision above the input's from this host's clock, so restoring the same input \
+         again may repeat fencing tokens. Check `date`",
     );
     let later = (original + GAP).saturating_add(clock);
     Ok(if later <= REVISION_MAX {

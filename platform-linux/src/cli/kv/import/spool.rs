@@ -13,7 +13,7 @@ use crate::kv::LeaseId;
 const WRITE_BYTES: usize = 256 << 10;
 
 pub(super) fn failed(error: io::Error) -> CommandError {
-    CommandError::failed("cannot keep the keys in a temporary file under TMPDIR", &error)
+    CommandError::failed("cannot buffer the keys in a temporary file under TMPDIR", &error)
 }
 
 /// The lease that a key stays attached to.

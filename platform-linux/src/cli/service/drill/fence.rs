@@ -55,14 +55,15 @@ impl<'a> Target<'a> {
         let effects = Vec::from_iter(options.agents().iter().map(|agent| agent.effect()));
         if effects.is_empty() || effects.contains(&FenceEffect::Storage) {
             return Err(refused(
-                "the fence of this service leaves its victim running; expected agents that switch a host off"
+                "this service's fencing method leaves the fenced host running; the drill needs fence agents \
+                 that power it off"
                     .to_owned(),
             ));
         }
         if !yes {
             print_progress(format!(
-                "This switches {node} off, with everything that runs there. If plugs are swapped, another machine goes \
-                 off, perhaps this one. Fence {node}? [y/N]"
+                "This powers off {node}, and everything that runs on it. If plugs are swapped, another \
+                 machine loses power, possibly this one. Fence {node}? [y/N]"
             ));
             let answer = std::io::stdin()
                 .lines()
@@ -70,7 +71,7 @@ impl<'a> Target<'a> {
                 .and_then(Result::ok)
                 .unwrap_or_default();
             if !["y", "yes"].contains(&&*answer.trim().to_lowercase()) {
-                return Err(refused("the answer was not yes".to_owned()));
+                return Err(refused("the drill was not confirmed".to_owned()));
             }
         }
         Ok(Self { node, setup })
@@ -110,7 +111,7 @@ impl<'a> Target<'a> {
             .await_status(RETURN_TIME, is_ready)?
             .filter(is_ready);
         drill.cluster.fail_if_interrupted()?;
-        let before = before.ok_or_else(|| refused("a host has come or gone during the drill".to_owned()))?;
+        let before = before.ok_or_else(|| refused("a host joined or left during the drill".to_owned()))?;
         check_stable(&before.bulletin).map_err(refused)?;
         let is_confirmed = switch_off(&config, victim, node);
         let has_answered = drill.cluster.await_status(SILENCE_TIME, |_| false)?.is_some();
@@ -141,7 +142,7 @@ fn check_stable(bulletin: &Bulletin) -> Result<(), String> {
     } else if bulletin.heir().is_some() {
         Err("the service is about to move".to_owned())
     } else if !bulletin.works() {
-        Err("the service does not work".to_owned())
+        Err("the service is not healthy".to_owned())
     } else {
         Ok(())
     }
@@ -194,20 +195,22 @@ fn evaluate(
     let others = Vec::from_iter(others.map(|(_, host)| &*host.node)).join(", ");
     match (is_confirmed, is_silent(victim)) {
         _ if !others.is_empty() => Err(format!(
-            "the fence of {node} has silenced {others}. Two hosts could write at once: correct the fence map or the cables now"
+            "fencing {node} took down {others}. Two hosts could write at once: correct the fence map or the \
+             cables now"
         )),
         (true, true) => Ok(format!(
-            "{node} has gone silent, and no other host has. Switch {node} on again"
+            "{node} has stopped responding, and no other host was affected. Power {node} on again"
         )),
         (true, false) => Err(format!(
-            "the fence was confirmed, but {node} still answers. Another machine may be off. Two hosts could write at \
-             once: correct the fence map or the cables now"
+            "fencing was confirmed, but {node} still responds. Another machine may have been powered off. \
+             Two hosts could write at once: correct the fence map or the cables now"
         )),
         (false, true) => Err(format!(
-            "{node} has gone silent, but no agent has confirmed that. Repair the fence"
+            "{node} has stopped responding, but no fence agent reported success. Fix the fencing \
+             configuration"
         )),
         (false, false) => Err(format!(
-            "{node} was not fenced, and still answers. Repair the fence"
+            "{node} was not fenced, and still responds. Fix the fencing configuration"
         )),
     }
 }
@@ -224,7 +227,7 @@ mod tests {
             change(&mut bulletin);
             check_stable(&bulletin).unwrap_err()
         };
-        assert!(refusal(|_| {}).contains("does not work"));
+        assert!(refusal(|_| {}).contains("is not healthy"));
         assert!(refusal(|it| it.directives.maintenance = true).contains("maintenance"));
         assert!(refusal(|it| it.target = Some(1)).contains("about to move"));
         assert!(refusal(|it| it.hosts.entry(1).or_default().mounted_by_hand = true).contains("mount"));
@@ -243,11 +246,11 @@ mod tests {
         };
         assert!(verdict(Some(&[0, 2]), true).is_ok());
         for (after, confirmed, words) in [
-            (Some(&[0, 1][..]), true, "silenced h2"),
-            (Some(&[0]), true, "silenced h2"),
-            (None, true, "silenced h0"),
-            (Some(&[0, 1, 2]), true, "h1 still answers"),
-            (Some(&[0, 2]), false, "no agent has confirmed"),
+            (Some(&[0, 1][..]), true, "took down h2"),
+            (Some(&[0]), true, "took down h2"),
+            (None, true, "took down h0"),
+            (Some(&[0, 1, 2]), true, "h1 still responds"),
+            (Some(&[0, 2]), false, "no fence agent reported success"),
         ] {
             assert!(verdict(after, confirmed).unwrap_err().contains(words), "{words}");
         }

@@ -34,13 +34,13 @@ const RETURN_TIME: Duration = Duration::from_secs(10);
 /// under /ostrakon/drill/, which is read back through the next leader and deleted at the end.
 ///
 /// With --fence, the drill tests the fence agent instead: it moves the service off HOST, powers HOST
-/// off, and verifies that the right host went silent. If plugs are swapped, another machine loses
+/// off, and verifies that the right host went down. If plugs are swapped, another machine loses
 /// power. Run it once per host, from a different host.
 #[derive(clap::Args, Debug)]
 pub(in crate::cli) struct Args {
-    /// The name of the service or unit in /etc/ostrakon, its file, or its device
+    /// A configuration name in /etc/ostrakon, a configuration file, or a device
     service: PathBuf,
-    /// Really fence this host, after confirmation. Requires a service file
+    /// Test fencing by powering off HOST, after confirmation. Requires a service file
     #[arg(long, value_name = "HOST")]
     fence: Option<String>,
     /// Do not ask for confirmation
@@ -77,7 +77,7 @@ pub(in crate::cli) fn run(args: &Args) -> Result<(), Exit> {
     show::print_line(&(health.text() + "\n"));
     match (target, health.view().snapshot) {
         _ if !health.works() => {
-            Err(Exit::Down.because("the cluster is not serving. Repair that before a drill"))
+            Err(Exit::Down.because("the cluster is not serving. Restore it before you run a drill"))
         }
         (Some(target), Some(snapshot)) => target.fence(&drill, snapshot, &health.view()),
         (Some(_), None) => Err(Exit::Usage.because("--fence needs a service, and this cluster runs none")),
@@ -174,7 +174,7 @@ impl Drill {
                     .await_view(self.timeout, works)?
                     .filter(|it| works(&it.view()));
                 reply.ok_or("the service was not ready there within --wait-ms")?;
-                "it already leads".to_owned()
+                "it is already the leader".to_owned()
             }
             Some(Switchover {
                 begun,
@@ -191,7 +191,7 @@ impl Drill {
         };
         if let (Some(key), Some(_)) = (key, moved) {
             key.write()?;
-            times += ", and the key of the last leader was read back there";
+            times += ", and the previous leader's test key was read back there";
         }
         let activity: Option<Activity> = self.observe(name)?;
         print_progress(format!("move to {name}: {times}{}", self.await_replicas()?));

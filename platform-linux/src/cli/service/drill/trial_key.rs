@@ -29,7 +29,7 @@ impl TrialKey {
         let value = entropy::rid().to_string();
         match self.store.put(self.key.as_bytes(), value.as_bytes()) {
             Ok(_) => Ok(value),
-            Err(error) => Err(format!("the key {} cannot be written: {error}", self.key)),
+            Err(error) => Err(format!("the test key {} cannot be written: {error}", self.key)),
         }
     }
 
@@ -37,11 +37,11 @@ impl TrialKey {
         match self.store.get(self.key.as_bytes()) {
             Ok(Some(entry)) if entry.value == value.as_bytes() => Ok(()),
             Ok(_) => Err(format!(
-                "the new leader lacks the last write of {}. The hosts do not share one disk: stop the clients, and \
-                 see docs/storage.md#shared-disks",
+                "the new leader lacks the last write of {}. The hosts do not share the same disk: stop the \
+                 clients, and see docs/storage.md#shared-disks",
                 self.key
             )),
-            Err(error) => Err(format!("the key {} cannot be read: {error}", self.key)),
+            Err(error) => Err(format!("the test key {} cannot be read: {error}", self.key)),
         }
     }
 }
@@ -49,7 +49,10 @@ impl TrialKey {
 impl Drop for TrialKey {
     fn drop(&mut self) {
         if let Err(error) = self.store.delete(Keys::One(self.key.as_bytes())) {
-            print_progress(format!("the key {} may be left: {error}", self.key));
+            print_progress(format!(
+                "the test key {} may not have been deleted: {error}",
+                self.key
+            ));
         }
     }
 }

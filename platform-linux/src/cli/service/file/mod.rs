@@ -65,7 +65,8 @@ impl ServiceFile {
         // NAME.conf is a systemd environment file, which a daemon does not read itself.
         let rest: String = match entry_exists(&Path::new(CONFIG_DIR).join(format!("{name}.conf"))) {
             true => format!(
-                "{name}.conf counts only in a unit, through a line OSTRAKON_ARGS=... without `export`"
+                "{name}.conf is used only by a systemd unit, through a line OSTRAKON_ARGS=... without \
+                 `export`"
             ),
             false => format!("There is no {name}.conf either, and {name} is not a device"),
         };
@@ -322,7 +323,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let found = fs::metadata(path).map_err(named)?;
     if found.mode() & 0o022 != 0 || ![0, rustix::process::geteuid().as_raw()].contains(&found.uid()) {
         return Err(format!(
-            "{0}: another user can change this file, and could so run any command. Run `chown root {0}; chmod go-w {0}`",
+            "{0}: another user can change this file, and could use it to run any command. Run \
+             `chown root {0}; chmod go-w {0}`",
             path.display()
         ));
     }
@@ -398,11 +400,11 @@ fall = 2
         for (text, error) in [
             (
                 "\nfense = 1",
-                "pg.toml:2: unknown key \"fense\" at this place (general keys stand above all tables); expected one of: device, server-addr, fence,",
+                "pg.toml:2: unknown key \"fense\" here (top-level keys must come before all tables); expected one of: device, server-addr, fence,",
             ),
             (
                 "[check]\n\nintervall = 1",
-                "pg.toml:3: unknown key \"intervall\" at this place (general keys stand above all tables); expected one of: exec, interval",
+                "pg.toml:3: unknown key \"intervall\" here (top-level keys must come before all tables); expected one of: exec, interval",
             ),
             ("[check]\ninterval = 5", "pg.toml:2: expected a time, such as"),
             ("[program]\nexec = \"a b\"", "pg.toml:2: expected a list"),
@@ -427,7 +429,7 @@ fall = 2
                 "pg.toml:2: found a no-break or invisible space",
             ),
             ("node = “a”", "pg.toml:1: found a typographic quote"),
-            ("```toml", "pg.toml:1: found the frame of a code block"),
+            ("```toml", "pg.toml:1: found a Markdown code fence"),
             ("[filesystem]", "pg.toml:1: expected [[filesystem]]"),
             ("\n\ndevice = /dev/a", "pg.toml:3: "),
         ] {

@@ -75,7 +75,7 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
 fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
     let start = text.get(..offset)?.rfind('\n').map_or(0, |end| end + 1);
     if text[start..].starts_with("```") {
-        return Some("found the frame of a code block, expected a key. Remove this line");
+        return Some("found a Markdown code fence, expected a key. Remove this line");
     }
     text[start..]
         .chars()
@@ -187,7 +187,10 @@ impl Parser<'_> {
         let keys: String = keys.join(", ");
         self.error(
             at,
-            format!("unknown key {key:?} at this place (general keys stand above all tables); expected one of: {keys}"),
+            format!(
+                "unknown key {key:?} here (top-level keys must come before all tables); expected one \
+                of: {keys}"
+            ),
         )
     }
 
@@ -299,7 +302,7 @@ impl Parser<'_> {
             DeValue::Boolean(truth) => Ok(truth.to_string()),
             other => Err(self.error(
                 value,
-                format!("expected a text or a whole number, found: {}", other.type_str()),
+                format!("expected a string or an integer, found: {}", other.type_str()),
             )),
         }
     }

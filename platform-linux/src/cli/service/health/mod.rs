@@ -187,10 +187,10 @@ impl<'a> Health<'a> {
         // A leader before 0.8.0 does not know that it lacks the application.
         let lacks_application: bool = self.has_application && leader.application.is_none();
         match leader.store {
-            None if leader.is_application_down || lacks_application => Some("its application does not serve"),
-            None if self.has_store => Some("its store does not serve: see its log"),
+            None if leader.is_application_down || lacks_application => Some("its application is not serving"),
+            None if self.has_store => Some("its store is not serving: see its log"),
             Some(fill) if fill.is_full => Some("its store is full"),
-            _ if self.view().has_lost_all_gateways() => Some("no voter's etcd gateway serves"),
+            _ if self.view().has_lost_all_gateways() => Some("no voter's etcd gateway is serving"),
             _ => None,
         }
     }

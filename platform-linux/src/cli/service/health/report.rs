@@ -109,8 +109,9 @@ impl Health<'_> {
         match (self.findings(), &self.leader) {
             (findings, LeaderStatus::None | LeaderStatus::Unresponsive(_)) if findings.is_empty() => {
                 vec![format!(
-                    "the quorum is {}. Check that enough voters are running, each with its disk and its links. On each \
-                 host, run `ostrakon status` and `journalctl -u 'ostrakon*' -p warning`",
+                    "the quorum is {}. Check that enough voters are running, each with a working disk and \
+                     network. On each host, run `ostrakon status` and \
+                     `journalctl -u 'ostrakon*' -p warning`",
                     self.volume.state().quorum_count
                 )]
             }
@@ -140,7 +141,7 @@ impl Health<'_> {
         let mut rows = vec![HEADINGS.map(str::to_owned)];
         rows.extend(view.hosts.iter().map(|&host| row(&view, host)));
         for [node, addr] in self.missing_hosts(&view) {
-            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not heard"].map(printable));
+            rows.push([&*node, &addr, NO_VALUE, NO_VALUE, "not connected"].map(printable));
         }
         let line = |row: &[String; 5]| {
             let columns =
@@ -162,7 +163,7 @@ impl Health<'_> {
         }
         if self.works() && view.has_service() && !view.service_works() {
             advice.push(
-                "the leader answers, but the service does not work. See the log of each host".to_owned(),
+                "the leader responds, but the service is not healthy. See the log of each host".to_owned(),
             );
         }
         let missing = self.missing_hosts(&view);
@@ -170,7 +171,10 @@ impl Health<'_> {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that an up-to-date ostrakon runs there")
         }));
         advice.extend(self.other_leaders.iter().map(|addr| {
-            format!("{addr} leads too. If that lasts, the hosts have different disks: see docs/faults.md#a-copied-disk")
+            format!(
+                "{addr} also claims to be the leader. If this persists, the hosts have different \
+                disks: see docs/faults.md#a-copied-disk"
+            )
         }));
         if view.leader().is_some() && view.standbys().next().is_none() && missing.is_empty() {
             advice
@@ -226,7 +230,7 @@ impl Health<'_> {
             blocker
                 .map(|it| match it {
                     Blocker::Ineligible(Obstacle::Standby) => format!(
-                        "on standby. To end that, run `ostrakon standby NAME --off --node {}`",
+                        "on standby. To make it eligible again, run `ostrakon standby NAME --off --node {}`",
                         shell_word(host.node())
                     ),
                     _ => it.to_string(),
@@ -259,7 +263,8 @@ impl Health<'_> {
         let warnings = [
             (
                 host.voter.is_none(),
-                "its disk and network are unchecked. That needs ostrakon 0.4.0 or later, there and on the leader",
+                "its disk and network are not monitored. Monitoring needs ostrakon 0.4.0 or later, there \
+                 and on the leader",
             ),
             (
                 namesakes.count() > 1,
@@ -267,15 +272,16 @@ impl Health<'_> {
             ),
             (
                 report.is_unfenceable,
-                "it could not be fenced when it started. See its log",
+                "its startup check found that it cannot be fenced. See its log",
             ),
             (
                 differs,
-                "it started with another service file than this host has now. Sync the files, and restart ostrakon there",
+                "it started with a service file that differs from this host's current one. Sync the files, \
+                 and restart ostrakon there",
             ),
             (
                 matches!(report.activity, Activity::Failing(_)),
-                "the service fails its check. See its log",
+                "the service fails its health check. See its log",
             ),
             (
                 report.failures > 0
@@ -313,7 +319,7 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
             report
                 .last_failure
                 .iter()
-                .map(|why| format!("failures: {}, the last: {why}", report.failures)),
+                .map(|why| format!("failures: {}, latest: {why}", report.failures)),
         );
     }
     state.extend(

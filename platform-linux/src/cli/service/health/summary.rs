@@ -39,17 +39,17 @@ impl Health<'_> {
                 text + &successors(&view)
             }
             (LeaderStatus::Answers(addr, reply), None) if reply.lacks_admin => format!(
-                "the leader at {addr} answers, in term {}. It does not report who could take over: {}",
+                "the leader at {addr} responds, in term {}. It does not report who could take over: {}",
                 reply.server.term,
                 LeaderReply::LACKS_ADMIN
             ),
             (LeaderStatus::Answers(addr, reply), None) => format!(
-                "the leader at {addr} answers, in term {}. It does not report who could take over",
+                "the leader at {addr} responds, in term {}. It does not report who could take over",
                 reply.server.term
             ),
             (LeaderStatus::TableFull(addr), _) => {
                 format!(
-                    "the leader at {addr} is alive, but cannot be asked, because {}",
+                    "the leader at {addr} is alive, but cannot be queried, because {}",
                     NoReplyReason::TABLE_FULL
                 )
             }
@@ -69,25 +69,28 @@ impl Health<'_> {
             victims.find_map(|it| Some((it, RuntimeDir::default_dir().unfenced(state.volume, it.ballot)?)));
         match (failure, &self.leader) {
             (Some((victim, why)), _) => format!(
-                "blocked, because this host cannot fence the leader at {}: {why}. Repair the fence. Or make sure that the \
-                 leader's host is off, and run `ostrakon fence {} {} --confirmed`",
+                "blocked, because this host cannot fence the leader at {}: {why}. Fix the fencing \
+                 configuration. Or make sure that the leader's host is powered off, and run \
+                 `ostrakon fence {} {} --confirmed` on this host. A false confirmation can cause split \
+                 brain",
                 victim.addr,
                 shell_word(self.name),
                 victim.ballot
             ),
             (None, LeaderStatus::Unresponsive(addr)) if live_entries.len() > 1 => {
-                format!("the leader at {addr} does not answer, and a failover has begun but not finished")
+                format!("the leader at {addr} does not respond, and a failover has begun but not finished")
             }
             (None, LeaderStatus::Unresponsive(addr)) => format!(
-                "the leader at {addr} does not answer. It is dead or cut off, and no other host has taken over. The \
-                 log of each host says why"
+                "the leader at {addr} does not respond. It is down or unreachable, and no other host has \
+                 taken over. See each host's log"
             ),
             (None, LeaderStatus::Unreachable(addr)) => {
                 format!(
-                    "the leader at {addr} is alive, but does not answer this host. Retry, and check the network"
+                    "the leader at {addr} is alive, but does not respond this host. Retry, and check the \
+                     network"
                 )
             }
-            _ => "no host leads".to_owned(),
+            _ => "there is no leader".to_owned(),
         }
     }
 
@@ -113,7 +116,9 @@ impl Health<'_> {
             (Activity::Idle, _) if bulletin.directives.maintenance || manual_mount.is_some() => {
                 "stopped".to_owned()
             }
-            (Activity::Idle, Some(_)) if target.is_none() => "stopped, because no host may run it".to_owned(),
+            (Activity::Idle, Some(_)) if target.is_none() => {
+                "stopped, because no host is eligible to run it".to_owned()
+            }
             (Activity::Idle, _) => "about to start".to_owned(),
             (Activity::Settling, _) => format!("about to start on {}, which {}", host.node, host.activity),
             (activity, _) => format!(
@@ -123,7 +128,7 @@ impl Health<'_> {
             ),
         };
         text.extend((host.activity != Activity::Idle).then(|| successors(&view)));
-        text.extend(target.map(|heir| format!("; moves to {}", heir.node)));
+        text.extend(target.map(|heir| format!("; moving to {}", heir.node)));
         text.extend(bulletin.directives.maintenance.then_some("; in maintenance"));
         text.extend(manual_mount.map(|host| format!("; {}", Blocker::ManualMount(&host.node))));
         printable(text)

@@ -43,7 +43,7 @@ fn use_both_copies(hosts: &mut Mirrored) -> Result<()> {
     (0..2).try_for_each(|host| hosts.boot(host))?;
     hosts.wait_for_two_copies()?;
     has_town(hosts, 1, "Athens")?;
-    says(hosts, 0, 3, &format!("mirror undo {STOPPED}"), "still runs")?;
+    says(hosts, 0, 3, &format!("mirror undo {STOPPED}"), "is still running")?;
     hosts.stop(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
     hosts.stop(0)?;
@@ -98,14 +98,14 @@ fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
         1,
         3,
         "mount WITNESS VOTER",
-        "from another `mirror convert`",
+        "different runs of `mirror convert`",
     )?;
     says(
         &hosts,
         1,
         3,
         "mirror witness WITNESS --copy COPY",
-        "If this replica is the older one",
+        "replica is from the older run",
     )?;
     hosts.delete(1, Device::Copy)?;
     (0..2).try_for_each(|host| hosts.boot(host))?;
@@ -137,11 +137,11 @@ fn no_command_changes_one_device_alone() -> Result<()> {
         ),
         (3, "mirror create other --copy COPY", "--force"),
         (3, "mirror create other --copy other --size 16M", "the same file"),
-        (3, "mirror create other --copy missing", "Give --size"),
+        (3, "mirror create other --copy missing", "Add --size"),
         (
             3,
             "mirror witness WITNESS --copy COPY",
-            "a witness of this replica already",
+            "already a witness of this replica",
         ),
         (
             3,
@@ -151,7 +151,7 @@ fn no_command_changes_one_device_alone() -> Result<()> {
         (
             3,
             "mirror promote WITNESS --copy COPY --accept-loss",
-            "the only up-to-date replica already",
+            "already the only up-to-date replica",
         ),
         (1, "kv export WITNESS --output COPY", "choose another file"),
         (
@@ -159,14 +159,14 @@ fn no_command_changes_one_device_alone() -> Result<()> {
             "seat WITNESS 1 --server-addr 127.0.0.1:1 --old-host-is-off",
             "the seat follows the replica",
         ),
-        (3, "format WITNESS --quorum-count 1", "would destroy it"),
-        (3, "format COPY --quorum-count 1", "would destroy it"),
+        (3, "format WITNESS --quorum-count 1", "would destroy this"),
+        (3, "format COPY --quorum-count 1", "would destroy this"),
         (2, "mount COPY VOTER", "expected the witness"),
         (2, "mount WITNESS VOTER --copy-addr [fe80::1%1]:341", "link-local"),
         (
             2,
             "mount WITNESS --seat 1 --server-addr 127.0.0.1:1",
-            "give --copy FILE",
+            "with --copy FILE",
         ),
     ] {
         says(&hosts, 0, code, line, expected)?;

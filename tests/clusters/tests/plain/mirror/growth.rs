@@ -25,7 +25,7 @@ fn nothing_grows_unless_both_replicas_can() -> Result<()> {
     replica.and_then(|replica| replica.set_len(32 << 20)).unwrap();
     let before: [u64; 2] = replica_mib(&hosts);
     says(&hosts, leader, 3, "grow WITNESS", "Enlarge or rescan it on")?;
-    says(&hosts, leader, 3, "grow COPY", "Name the witness")?;
+    says(&hosts, leader, 3, "grow COPY", "Specify the witness")?;
     hosts.stop(1 - leader)?;
     has_town(&hosts, leader, "Athens")?;
     says(

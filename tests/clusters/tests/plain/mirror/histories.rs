@@ -32,7 +32,7 @@ fn keep(hosts: &mut Mirrored, kept: usize) -> Result<()> {
         "run on this host: `ostrakon mirror promote /",
     )?;
     kill_both(hosts)?;
-    says(hosts, kept, 0, PROMOTE, "is given up")?;
+    says(hosts, kept, 0, PROMOTE, "will be overwritten")?;
     [kept, 1 - kept]
         .into_iter()
         .try_for_each(|host| hosts.boot(host))?;

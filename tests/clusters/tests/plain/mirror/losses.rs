@@ -67,7 +67,7 @@ fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
         restored,
         10,
         "kv export COPY --salvage",
-        "this replica is stale",
+        "this replica is out of date",
     )?;
     hosts.boot(current)?;
     hosts.wait_for_two_copies()?;
@@ -82,7 +82,13 @@ fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
     hosts.start(0)?;
     hosts.boot(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
-    says(&hosts, 1, 2, "kv export WITNESS --salvage", "Name the copy")?;
+    says(
+        &hosts,
+        1,
+        2,
+        "kv export WITNESS --salvage",
+        "Specify this host's replica",
+    )?;
     hosts.run(1, "mirror witness WITNESS --copy COPY")?;
     let leader = hosts.wait_for_two_copies()?;
     hosts.kill(leader)?;
@@ -244,7 +250,7 @@ mod slow {
             "in use on this host",
         )?;
         hosts.kill(old)?;
-        says(&hosts, old, 3, promote, "give --accept-loss")?;
+        says(&hosts, old, 3, promote, "with --accept-loss")?;
         hosts.run(old, &format!("{promote} --accept-loss"))?;
         // The lost copy returns first, and still says that it is the only one.
         start_in_vain(&mut hosts, current)?;
@@ -278,7 +284,7 @@ mod slow {
         assert!(hosts.run(leader, "kv get WITNESS long").is_err());
         will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
         says(&hosts, leader, 1, "check WITNESS", "of the store is corrupt")?;
-        says(&hosts, leader, 1, "kv verify COPY", "Let both hosts run")?;
+        says(&hosts, leader, 1, "kv verify COPY", "Keep both hosts running")?;
         hosts.start(1 - leader)?;
         hosts.wait_for_two_copies()?;
         will_say(&hosts, leader, 0, "kv get WITNESS long", &long)

@@ -112,7 +112,7 @@ mod slow {
         says(&hosts, 0, 3, "move WITNESS", "no other host")?;
         let status = hosts.status(0)?;
         let stay = format!("move WITNESS {}", status["server_addr"].as_str().unwrap());
-        says(&hosts, 0, 1, &stay, "already leads, but")?;
+        says(&hosts, 0, 1, &stay, "already the leader, but")?;
         hosts.start(1)?;
         hosts.wait_for(0, Mark::START, "copies", |copies| {
             copies["swept_percent"].is_u64() || copies["count"] == 2

@@ -403,7 +403,7 @@ fn what_cannot_work_is_refused() {
         (
             1,
             &["mount", "IMAGE", "--server-addr", &addr, "--fence", "scsi"],
-            "a file has no reservations",
+            "files do not support reservations",
         ),
         (
             2,

@@ -205,7 +205,7 @@ mod slow {
             if has_other_key {
                 store.put(b"other", b"").unwrap();
             }
-            site.complains(3, &import, "finishes an import");
+            site.complains(3, &import, "completes an interrupted import");
             site.says(0, &format!("{import} --force"));
             let export = site.says(0, "kv export IMAGE");
             let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));

@@ -51,7 +51,7 @@ fn a_growth_that_cannot_work_changes_nothing_and_says_what_to_do() {
         ("--size 9M", "enlarge the device to at least"),
         (
             "--size 16M --store-request-max 64K",
-            "only an offline growth can lower it",
+            "can only be lowered offline",
         ),
     ] {
         site.complains(3, &format!("grow IMAGE {options}"), expected);

@@ -43,7 +43,7 @@ fn the_puts_of_a_leader_whose_roots_are_lost_come_back() {
         }
     }
     stop_with(&mut site, &killed);
-    assert!(site.says(1, "kv verify IMAGE").contains("root"));
+    assert!(site.says(1, "kv verify IMAGE").contains("checkpoint record"));
     site.leader = site.bench.voter(&[]);
     site.complains(1, "kv put IMAGE next x", "kv repair");
     site.leader.expect_unchallenged_end();
@@ -84,7 +84,7 @@ fn a_repair_keeps_the_guard_and_names_a_private_value_that_lacks_a_part() {
         .filter(|block| is_of(block, Kind::StoreLog))
         .for_each(|block| block.fill(0));
     fs::write(site.bench.image(), bytes).unwrap();
-    assert!(site.says(10, "kv repair IMAGE").contains("private value 0"));
+    assert!(site.says(10, "kv repair IMAGE").contains("internal record 0"));
     site.leader = site.bench.voter(&[]);
     let store = site.connect();
     let status = store.status().unwrap();

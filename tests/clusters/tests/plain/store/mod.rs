@@ -177,9 +177,9 @@ fn keys_are_put_read_compared_watched_deleted_and_leased() {
                town/b --else get town/a";
     assert_eq!(site.says(0, txn), "");
     assert_eq!(site.says(7, txn), "town/a\tAthens\n");
-    site.complains(2, "kv txn IMAGE --then put town/a", "no whole operation");
+    site.complains(2, "kv txn IMAGE --then put town/a", "not a complete operation");
     let halves = "kv txn IMAGE --then put town/a --then get get town/a";
-    site.complains(2, halves, "no whole operation");
+    site.complains(2, halves, "not a complete operation");
     let mut unread = site.bench.command(&words("kv get IMAGE missing --json"));
     let status = unread.stdout(std::io::pipe().unwrap().1).status().unwrap();
     assert_eq!(status.code(), Some(7));
@@ -224,7 +224,7 @@ fn a_volume_without_a_store_or_a_server_is_named() {
     let (bench, unserved) = (Bench::formatted("1"), Bench::empty());
     unserved.expect(0, &words("format IMAGE --size 8M --quorum-count 1 --store"));
     let said = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
-    assert!(said.contains("no server has answered for 1000 ms"), "{said}");
+    assert!(said.contains("no leader has responded for 1000 ms"), "{said}");
     for line in ["kv put IMAGE a 1", "lock IMAGE a -- true"] {
         let said = bench.expect(4, &words(line)).1;
         let advice: String = format!("`ostrakon grow {} --store`", bench.image().display());
@@ -416,10 +416,10 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
         }
         image.sync_all().unwrap();
     });
-    site.complains(1, "kv export IMAGE", "is damaged");
+    site.complains(1, "kv export IMAGE", "is corrupt");
     site.leader.wait("store_damaged");
     let (export, said) = site.bench.expect(10, &words("kv export IMAGE --salvage"));
-    assert!(said.contains("left out: key hit,"), "{said}");
+    assert!(said.contains("not exported: key hit,"), "{said}");
     assert!(
         export.contains("\n{\"key\":\"spared\",\"value\":\"1\"}\n{\"keys\":2,\"lost_blocks\":1,"),
         "{export}"
@@ -427,7 +427,7 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
     let imported = Site::new().feed("kv import IMAGE", export.as_bytes());
     let said = String::from_utf8_lossy(&imported.stderr);
     assert!(
-        imported.status.success() && said.contains("damaged blocks: 1"),
+        imported.status.success() && said.contains("corrupt blocks: 1"),
         "{said}"
     );
 }

@@ -79,17 +79,17 @@ fn voters_refuse_programs_hooks_and_fences_and_say_why() {
         "mount IMAGE --server-addr ADDR0 --seat 1 --on-elected true --on-deposed true",
         "mount IMAGE --server-addr ADDR0 --on-connected true",
     ] {
-        pair.says(2, line, "which only the store can bear");
+        pair.says(2, line, "safe only for the store");
     }
     pair.says(
         2,
         "mount IMAGE --server-addr ADDR0 --seat 1 --fence lease",
-        "nobody is fenced",
+        "uses no fencing",
     );
     pair.says(2, "mount IMAGE --server-addr ADDR0 --seat 3", "expected 1 or 2");
     pair.says(0, "status IMAGE", "seat 1        no host yet");
     pair.says(0, "dump IMAGE seats", "seat=2");
-    pair.says(6, "move IMAGE", "no host leads");
+    pair.says(6, "move IMAGE", "there is no leader");
     pair.says(3, "seat IMAGE 1 --server-addr ADDR0", "seat 1 is free");
     pair.says(
         3,
@@ -118,7 +118,7 @@ fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
     pair.says(
         3,
         "mount IMAGE --server-addr ADDR1 --seat 1",
-        "Give --seat 2, which is free",
+        "Use --seat 2, which is free",
     );
     let other = pair.start(1, 2);
     pair.says(0, "kv put IMAGE town Delphi", "");
@@ -128,9 +128,9 @@ fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
         "this seat belongs to ADDR0",
     );
     let hand_over = "seat IMAGE 1 --server-addr ADDR2 --io-timeout-ms 100";
-    pair.says(3, hand_over, "give --old-host-is-off");
+    pair.says(3, hand_over, "with --old-host-is-off");
     let hand_over = format!("{hand_over} --old-host-is-off");
-    pair.says(3, &hand_over, "a process of this host uses seat 1");
+    pair.says(3, &hand_over, "a process on this host is using seat 1");
     let mut elsewhere = pair
         .cluster
         .tool()
@@ -147,14 +147,14 @@ fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
     assert!(
         String::from_utf8(said)
             .unwrap()
-            .contains("still leads or is mounted")
+            .contains("still the leader or a cluster member")
     );
 
     pair.stop(old);
     pair.says(
         3,
         "mount IMAGE --server-addr ADDR0 --seat 2",
-        "has seat 1 already",
+        "already has seat 1",
     );
     let begun = Instant::now();
     pair.says(
@@ -278,11 +278,11 @@ fn a_store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     pair.stop(voter);
     pair.says(1, "kv verify IMAGE", "damaged");
     for (line, done) in [
-        ("kv repair IMAGE", "nothing is lost"),
+        ("kv repair IMAGE", "no data was lost"),
         ("grow IMAGE", "store with room"),
-        ("set-quorum-count IMAGE 1", "is now 1"),
+        ("set-quorum-count IMAGE 1", "from 1 to 1"),
     ] {
-        pair.says(3, line, "give --voters-are-stopped");
+        pair.says(3, line, "add --voters-are-stopped");
         pair.says(0, &format!("{line} --voters-are-stopped"), done);
     }
     pair.says(0, "kv verify IMAGE", "the store is whole");
@@ -313,8 +313,8 @@ fn repairs_corrupt_seat_records_after_a_crash() {
     .unwrap();
     pair.says(3, REPAIR, "is running or did not stop cleanly");
     drop(paused);
-    pair.says(3, "kv repair IMAGE", "give --voters-are-stopped");
-    pair.says(0, REPAIR, "nothing is lost");
+    pair.says(3, "kv repair IMAGE", "add --voters-are-stopped");
+    pair.says(0, REPAIR, "no data was lost");
     pair.says(
         0,
         "seat IMAGE 1 --server-addr ADDR0 --old-host-is-off --io-timeout-ms 50",

@@ -52,10 +52,10 @@ fn a_damaged_leaf_is_shown_and_repaired() {
     until("the metric", || {
         fs::read_to_string(&metrics).unwrap().lines().any(is_set)
     });
-    assert!(site.says(1, "kv verify IMAGE").contains("below \"k0009"));
+    assert!(site.says(1, "kv verify IMAGE").contains("excluding \"k0009"));
     site.leader.expect_unchallenged_end();
 
-    assert!(site.says(10, "kv repair IMAGE").contains("below \"k0009"));
+    assert!(site.says(10, "kv repair IMAGE").contains("excluding \"k0009"));
     assert!(!site.says(0, "status IMAGE").contains("damaged"));
     site.leader = site.bench.voter(&[]);
     let left: u32 = site
@@ -121,7 +121,7 @@ fn an_image_is_allocated_and_clients_hear_of_holes_in_a_full_filesystem() {
         .arg(binary_under_test())
         .arg(free_addr());
     let said = processes::output(command.env("OSTRAKON_RUNTIME_DIR", &folder).current_dir(&folder)).unwrap();
-    assert!(said.contains("the filesystem of the image is full"), "{said}");
+    assert!(said.contains("the image's filesystem is full"), "{said}");
 }
 
 /// The test must see the lease within a second of its renewal.

@@ -85,12 +85,16 @@ fn a_client_that_waits_for_a_dead_host_gets_a_reset_from_the_next() {
 fn neither_a_rival_for_an_address_nor_a_short_loss_of_the_link_stops_the_service() {
     let addresses = ["10.77.0.100/24", "fd77::100/64"];
     let Some(mut site) = site(&addresses) else { return };
-    let has_rival = |more| site.order(1, "check", more).unwrap().contains("answers for it");
+    let has_rival = |more| {
+        site.order(1, "check", more)
+            .unwrap()
+            .contains("already uses this")
+    };
     assert!(has_rival(&[]) && !has_rival(&["--address=10.77.0.101/24@eth0"]));
     site.start(1).unwrap();
     for address in addresses {
         eventually(&site, address, || {
-            site.log(1).contains(&format!(") answers for {address}"))
+            site.log(1).contains(&format!(") is using {address}"))
         });
     }
     site.lan.sever(1).unwrap();

@@ -164,7 +164,7 @@ fn a_service_that_fails_everywhere_stays_down_with_the_reason_until_a_cleanup() 
     fs::remove_file(&link).unwrap();
     fs::write(site.folder().join("sick"), "").unwrap();
     let status = site.await_status(0, |status| {
-        says(status, "no host may run it") && status["hosts"][1].is_object()
+        says(status, "no host is eligible to run it") && status["hosts"][1].is_object()
     });
     let hosts = status.unwrap()["hosts"].to_string();
     assert!(
@@ -241,12 +241,12 @@ fn status_warns_of_a_host_that_cannot_be_fenced_and_of_a_changed_file() {
     let (file, status) = (site.folder().join("b/test.toml"), || {
         site.order(1, "status", &[]).unwrap()
     });
-    assert!(status().contains("could not be fenced"));
+    assert!(status().contains("found that it cannot be fenced"));
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("# A comment.\n{text}")).unwrap();
-    assert!(!status().contains("another service file"));
+    assert!(!status().contains("service file that differs"));
     fs::write(&file, text.replace("fall = 2", "fall = 3")).unwrap();
-    assert!(status().contains("another service file"));
+    assert!(status().contains("service file that differs"));
     let (_, why) = refusal(&site, "check", &["--server-addr", "10.77.0.2:7000"]);
     assert!(why.contains("no such address"), "{why}");
 }
@@ -263,7 +263,7 @@ fn status_warns_if_the_other_hosts_are_no_quorum() {
     assert!(
         site.order(0, "status", &[])
             .unwrap()
-            .contains("nobody can be elected")
+            .contains("no new leader could be elected")
     );
 }
 
@@ -282,7 +282,7 @@ fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
     assert!(
         site.order(0, "standby", &[])
             .unwrap()
-            .contains("no host may run it")
+            .contains("no host is eligible to run it")
     );
     assert!(!site.disks[0].is_in_use() && !site.has_address(0).unwrap());
     assert!(
@@ -327,7 +327,7 @@ fn a_service_is_not_reported_as_stopped_while_its_hook_runs() {
     eventually(&site, "no hook", || site.folder().join("hook").exists());
     assert!(says(&site.await_status(1, |_| true).unwrap(), "stopping"));
     fs::remove_file(site.folder().join("hook")).unwrap();
-    site.await_status(1, |status| says(status, "stopped, because no host may"))
+    site.await_status(1, |status| says(status, "stopped, because no host is eligible"))
         .unwrap();
 }
 
@@ -539,13 +539,13 @@ fn what_cannot_work_is_refused_with_file_line_and_remedy() {
                 "--lease-ms=900",
             ],
             2,
-            "two hosts could have it at once",
+            "could hold the floating IP at once",
         ),
         (&["--unit", "x"], 2, "exactly one of"),
         (
             &["--address", "10.77.0.1/24@eth0"],
             1,
-            "this host has this address permanently",
+            "this host already has this address permanently",
         ),
         (
             &["--address", "10.77.0.9/24@eth7"],

@@ -53,7 +53,7 @@ fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
 fn begin_move(site: &Site, host: usize) {
     eventually(site, "no leader", || {
         let output = site.ask(host, "move", &["--wait-ms", "1000"]).unwrap();
-        !String::from_utf8_lossy(&output.stderr).contains("no server answers")
+        !String::from_utf8_lossy(&output.stderr).contains("no leader responds")
     });
 }
 
@@ -102,7 +102,7 @@ fn the_start_of_an_ocf_agent_is_waited_for_or_else_the_stop_is_not_clean() {
     assert!(!site.log(1).contains("program_stopping"), "{}", site.failed(""));
     fs::remove_file(folder.join("slow-start-b")).unwrap();
     eventually(&site, "no move", || actions().contains("start a"));
-    assert!(site.log(1).contains("nothing of it is left"));
+    assert!(site.log(1).contains("it has stopped completely"));
 
     let status = site.await_status(1, |status| says(status, "on a")).unwrap();
     let mut hosts = status["hosts"].as_array().unwrap().iter();
@@ -131,7 +131,7 @@ fn only_a_contained_agent_gets_filesystems_and_its_start_may_time_out_without_a_
     site.start(1).unwrap();
     eventually(&site, "no end", || site.log(1).contains("program_gone"));
     assert!(
-        site.log(1).contains("nothing of it is left"),
+        site.log(1).contains("it has stopped completely"),
         "{}",
         site.failed("")
     );
@@ -181,7 +181,7 @@ fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
     site.settled().unwrap();
     site.ask(1, "move", &["--wait-ms", "1000"]).unwrap();
     eventually(&site, "a clean stop", || site.log(0).contains("not stepped down"));
-    assert!(site.log(0).contains("the stop of the program ended with"));
+    assert!(site.log(0).contains("the program's stop action ended with"));
     eventually(&site, "no fence", || site.log(1).contains("fencing"));
 }
 

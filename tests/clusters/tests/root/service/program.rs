@@ -85,7 +85,7 @@ fn a_mount_that_hangs_fails_the_service() {
         .unwrap();
     let log = String::from_utf8_lossy(&ended.stderr);
     assert!(
-        log.contains("DATA took longer than 5s") && log.contains("nothing of it is left"),
+        log.contains("DATA took longer than 5s") && log.contains("it has stopped completely"),
         "{log}"
     );
 }

@@ -92,7 +92,7 @@ async fn an_excess_request_is_refused_before_its_transfer_and_a_stalled_one_yiel
             .map(|response| Box::pin(error_message(response))),
     )
     .await;
-    assert!(failure.contains("arrives too slowly"), "{failure}");
+    assert!(failure.contains("arriving too slowly"), "{failure}");
     assert!(!front.log().contains("was disconnected"), "{}", front.log());
 }
 

@@ -81,5 +81,5 @@ async fn damage_that_no_request_of_the_front_has_met_raises_the_alarm_too() {
             .1
             .contains("ALARM CORRUPT")
     );
-    front.wait_for_log("the leader has found block");
+    front.wait_for_log("of the store is corrupt. `ostrakon kv verify");
 }

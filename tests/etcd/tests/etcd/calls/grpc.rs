@@ -217,7 +217,7 @@ mod timed {
         let bench = store("8M");
         let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
         let client = front.client().await;
-        front.wait_for_log("no leader has answered");
+        front.wait_for_log("no leader has responded");
         let (all, other) = (frame(false, b""), frame(false, b"\n\x01x"));
         let (check, watch) = (
             || request("grpc.health.v1.Health/Check"),

@@ -66,7 +66,7 @@ async fn keys_leases_and_the_queue_of_a_lock_are_copied_above_the_old_revision()
     etcdctl("etcdctl user add ann:word");
     let said = bench.expect(3, &import).1;
     assert!(
-        said.contains("the store has keys") && said.contains("has users"),
+        said.contains("the store is not empty") && said.contains("has users"),
         "{said}"
     );
 

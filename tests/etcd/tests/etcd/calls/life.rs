@@ -25,7 +25,7 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
         ("127.0.0.1:1".to_owned(), "http://"),
         ("http://db.example:1".to_owned(), "an IP address"),
         ("https://127.0.0.1:1".to_owned(), "needs --cert-file"),
-        (format!("http://127.0.0.1:1 {files}"), "would protect nothing"),
+        (format!("http://127.0.0.1:1 {files}"), "would have no effect"),
         (
             format!("https://127.0.0.1:1 {files} --client-cert-auth=true"),
             "needs --trusted-ca-file",
@@ -42,10 +42,13 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
             format!(
                 "http://127.0.0.1:1 --listen-metrics-urls https://127.0.0.1:2 {files} --client-cert-auth"
             ),
-            "no URL for clients has TLS",
+            "no client URL uses TLS",
         ),
-        ("http://127.0.0.1:1 --fence lease".to_owned(), "for voters"),
-        ("http://127.0.0.1:1 --metrics-file m".to_owned(), "for the voter"),
+        ("http://127.0.0.1:1 --fence lease".to_owned(), "only to voters"),
+        (
+            "http://127.0.0.1:1 --metrics-file m".to_owned(),
+            "only to a voter",
+        ),
         (
             "http://127.0.0.1:1 --auto-tls".to_owned(),
             "does not generate certificates",
@@ -166,9 +169,9 @@ fn a_front_logs_each_change_of_its_leader() {
     let front = Front::alone(&bench, &[]);
     front.wait_for_log("waiting for a leader");
     let voter = bench.voter(&[]);
-    front.wait_for_log("the leader of term 1 answers");
+    front.wait_for_log("the leader of term 1 is reachable");
     voter.signal(Signal::KILL);
-    front.wait_for_log("the leader is lost");
+    front.wait_for_log("lost the connection to the leader");
     assert_eq!(
         front.log().matches("Z etcd: ").count(),
         front.log().lines().count()
@@ -204,7 +207,7 @@ async fn an_evicted_front_mounts_again_and_its_watches_lose_nothing() {
     voter.wait("client_evicted");
     bench.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
     kill_process(process, Signal::CONT).unwrap();
-    front.wait_for_log("has mounted again");
+    front.wait_for_log("has rejoined the cluster");
     client.put("a", "after").await;
     for revision in 2..=4 {
         assert_eq!(
@@ -239,7 +242,7 @@ mod timed {
         let bench = store("8M");
         let mut front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
         let client = front.client().await;
-        front.wait_for_log("no leader has answered");
+        front.wait_for_log("no leader has responded");
         assert_eq!(
             client.get("health").await,
             (
@@ -289,7 +292,7 @@ mod timed {
         front.wait_for_log("the leader of term");
         let mut watch = client.watch(json!({ "key": encoded("a") })).await;
         voter.signal(Signal::KILL);
-        front.wait_for_log("the leader is lost");
+        front.wait_for_log("lost the connection to the leader");
         kill_process(front.process(), Signal::STOP).unwrap();
         let pause = tokio::time::sleep(std::time::Duration::from_secs(5));
         let _next = bench.voter(&[]);

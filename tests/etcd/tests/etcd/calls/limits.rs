@@ -83,7 +83,7 @@ fn a_connection_after_the_last_one_is_closed() {
         assert!(is_served(open.last().unwrap()));
     }
     assert!(!is_served(&connect()));
-    front.wait_for_log("a connection was refused");
+    front.wait_for_log("refused a connection");
     open.pop();
     find("a place is free", || is_served(&connect()).then_some(()));
 }

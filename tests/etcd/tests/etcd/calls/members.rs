@@ -130,7 +130,7 @@ mod timed {
         let bench = store("8M");
         let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
         let client = front.client().await;
-        front.wait_for_log("no leader has answered");
+        front.wait_for_log("no leader has responded");
         let status = client.call("maintenance/status", json!({})).await;
         assert!(
             number(&status["dbSize"]) > 0 && number(&status["dbSizeQuota"]) > 0 && status["leader"].is_null(),

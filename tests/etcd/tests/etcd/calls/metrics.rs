@@ -50,7 +50,7 @@ async fn four_elections_raise_an_alert_and_three_do_not() {
     let (client, mut values) = (front.client().await, Vec::new());
     for term in 1..=5 {
         let voter = bench.voter(&[]);
-        front.wait_for_log(&format!("the leader of term {term} answers"));
+        front.wait_for_log(&format!("the leader of term {term} is reachable"));
         values.push(client.metric(ELECTIONS).await.to_string());
         voter.signal(Signal::KILL);
     }

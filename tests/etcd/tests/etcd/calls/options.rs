@@ -125,7 +125,7 @@ fn a_socket_replaces_no_other_file() {
     let bench = store("8M");
     let url = format!("unix://{}", bench.image().display());
     let (_, error) = bench.expect(1, &["etcd", "IMAGE", "--listen-client-urls", &url]);
-    assert!(error.contains("is no socket"), "{error}");
+    assert!(error.contains("is not a socket"), "{error}");
 }
 
 #[tokio::test]

@@ -133,11 +133,11 @@ fn a_wrong_file_is_named_with_its_fault() {
     for (cert, key, words) in [
         ("missing", "server.key", "No such file"),
         ("server.key", "server", "found no certificate"),
-        ("server", "server", "found no whole private key"),
-        ("server", "ca.key", "does not belong"),
-        ("server", "locked.key", "has a password"),
+        ("server", "server", "found no complete private key"),
+        ("server", "ca.key", "does not match"),
+        ("server", "locked.key", "is encrypted"),
         ("der", "server.key", "expected PEM"),
-        ("cut", "cut.key", "cut or damaged"),
+        ("cut", "cut.key", "truncated or corrupt"),
     ] {
         let files = ["--cert-file", &papers.path(cert), "--key-file", &papers.path(key)];
         let (_, error) = bench.expect(

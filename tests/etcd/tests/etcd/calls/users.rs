@@ -198,7 +198,7 @@ async fn users_that_do_not_fit_are_refused_and_the_earlier_ones_stay() {
         (
             "auth/role/add",
             json!({ "name": "r".repeat(1 << 20) }),
-            "must fit into one request",
+            "more than the store's request limit",
         ),
         (
             "auth/user/add",
@@ -259,7 +259,7 @@ async fn a_store_of_format_2_works_as_before_and_says_how_to_get_users() {
             "{path}"
         );
     }
-    assert!(!front.log().contains("list of members"), "{}", front.log());
+    assert!(!front.log().contains("member list"), "{}", front.log());
 }
 
 /// These tokens expire within seconds.
