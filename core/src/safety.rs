@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_rule_has_a_name_of_its_own() {
+    fn rule_names_are_unique() {
         for (index, rule) in Rule::ALL.iter().enumerate() {
             assert!(
                 Rule::ALL[..index].iter().all(|other| other.name() != rule.name()),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ordinary_build_cannot_leave_a_rule_out() {
+    fn production_build_cannot_disable_rules() {
         assert!(FOR_TESTS_ONLY || Rule::ALL.iter().all(|&rule| holds(rule)));
     }
 }

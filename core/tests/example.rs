@@ -87,7 +87,7 @@ fn formatted(by: &str, name: &str) -> String {
 }
 
 #[test]
-fn a_peer_that_core_turns_away_sees_the_end_of_its_connection() {
+fn rejected_peer_sees_connection_close() {
     let (image, port) = (formatted("two_controllers", "closed"), free_port());
     let controller = Controller::start(&image, port);
     controller.expect("ACTIVE");
@@ -99,7 +99,7 @@ fn a_peer_that_core_turns_away_sees_the_end_of_its_connection() {
 }
 
 #[test]
-fn the_second_controller_is_active_when_the_first_was_killed() {
+fn second_controller_takes_over_after_kill() {
     let image = &formatted("two_controllers", "killed");
     let first = Controller::start(image, free_port());
     first.expect("ACTIVE");
@@ -112,7 +112,7 @@ fn the_second_controller_is_active_when_the_first_was_killed() {
 }
 
 #[test]
-fn the_fence_spares_a_later_process_with_the_id_of_its_victim() {
+fn fence_does_not_kill_process_with_reused_pid() {
     let mut later = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
     // The victim was started when this machine booted.
     let victim = format!("{}.0", later.id());
@@ -123,7 +123,7 @@ fn the_fence_spares_a_later_process_with_the_id_of_its_victim() {
 }
 
 #[test]
-fn without_a_network_a_frozen_controller_is_killed_and_the_other_one_is_active() {
+fn frozen_controller_is_fenced_without_network() {
     let image = &formatted("no_network", "frozen");
     let first = Controller::run("no_network", &[image]);
     first.expect("ACTIVE");

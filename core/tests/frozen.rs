@@ -48,7 +48,7 @@ fn leader() -> Ballot {
 }
 
 #[test]
-fn every_block_of_version_1_is_read_as_it_was_meant() {
+fn decodes_every_block_of_version_1_image() {
     assert_eq!(
         VERSION, 1,
         "a new version needs a frozen image of its own, and this one must still be read"
@@ -201,7 +201,7 @@ impl Platform for Alone<'_> {
 }
 
 #[test]
-fn a_mount_takes_a_volume_of_version_1_over_from_its_dead_leader() {
+fn takes_over_version_1_volume_from_dead_leader() {
     // In pieces of one block, as firmware reads, and whole, as Linux does.
     for transfer_blocks in [1, 64] {
         let mut image = image();

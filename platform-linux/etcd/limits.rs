@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn greedy_connections_leave_each_other_one_its_share() {
+    fn greedy_connections_cannot_starve_others() {
         for resource in [
             Resource::Requests,
             Resource::Streams,
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_response_that_is_ready_counts_against_a_slow_reader() {
+    fn only_response_that_is_ready_counts_against_slow_reader() {
         let account: Arc<Account> = Account::new(Arc::default());
         let claims: [Claim; 3] = [
             Resource::RequestBytes,
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_queue_behind_an_unread_response_count_against_its_client() {
+    fn requests_that_queue_behind_unread_response_count_against_its_client() {
         let account: Arc<Account> = Account::new(Arc::default());
         let _queued: Claim = account.claim(Resource::StreamBytes, MIB).unwrap();
         assert!(!account.holds_much(Direction::ToClient));

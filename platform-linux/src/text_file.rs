@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn another_encoding_is_refused_with_its_line_except_in_a_comment() {
+    fn rejects_unsupported_encoding_outside_comments() {
         assert_eq!(decode(b" # M\xfcller\na").as_deref(), Ok(" # M\u{fffd}ller\na"));
         assert_eq!(decode(b"a\rb=M\xfcller"), Err(UnsupportedEncoding { line: 2 }));
         assert_eq!(

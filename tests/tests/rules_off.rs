@@ -60,8 +60,9 @@ fn noticed_without(rule: Rule) -> Option<Wrong> {
 }
 
 /// Storms need no story: most of them overflow the log. Odd seeds have electors.
+/// Covers safety rule R12.
 #[test]
-fn r12_overflow_recovery() {
+fn election_stalls_without_overflow_recovery() {
     let _turn = TURN.lock();
     switch_off(Rule::OverflowRecovery);
     let stalls = |seed: u64| {
@@ -84,7 +85,7 @@ macro_rules! rules_off {
         })*
 
         #[test]
-        fn every_rule_is_left_out_once() {
+        fn every_rule_has_a_disabled_rule_test() {
             let left_out = [$(Rule::$rule,)* Rule::OverflowRecovery];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();
             assert_eq!(kept, BY_EXHAUSTIVE_SEARCH);
@@ -93,24 +94,24 @@ macro_rules! rules_off {
 }
 
 rules_off! {
-    r2_one_write OneWrite
-    r3_one_ballot OneBallot
-    r3_no_void_after_claim NoVoidAfterClaim
-    r4_seal Seal
-    r5_abort Abort
-    r6_check_silent CheckSilent
-    r7_silence Silence
-    r7_silence_all SilenceAll
-    r7_fence_confirmed FenceConfirmed
-    r7_stop_in_both StopInBoth
-    r8_read_again ReadAgain
-    r8_copy_order CopyOrder
-    r7_silence_named SilenceNamed
-    r8_one_copy_is_enough OneCopyIsEnough
-    r9_stop_reads StopReads
-    r9_stop_last StopLast
-    r9_stop_after_platform StopAfterPlatform
-    lease_look_ends_with_super LookEndsWithSuper
-    lease_within_right WithinRight
-    lease_stop_within_right StopWithinRight
+    simulation_fails_with_concurrent_writes_per_voter OneWrite
+    simulation_fails_with_multiple_ballots_per_voter OneBallot
+    simulation_fails_if_ballot_is_voided_after_claim NoVoidAfterClaim
+    simulation_fails_without_seal Seal
+    simulation_fails_without_abort_on_higher_ballot Abort
+    simulation_fails_without_superseded_ballot_check CheckSilent
+    simulation_fails_without_fencing Silence
+    simulation_fails_without_fencing_all_predecessors SilenceAll
+    simulation_fails_without_fence_confirmation FenceConfirmed
+    simulation_fails_if_clean_stop_needs_only_one_copy StopInBoth
+    simulation_fails_without_reread_before_claim ReadAgain
+    simulation_fails_without_superblock_write_order CopyOrder
+    simulation_fails_without_fencing_superblock_leader SilenceNamed
+    simulation_fails_if_update_needs_both_superblock_copies OneCopyIsEnough
+    simulation_fails_without_reread_before_clean_stop StopReads
+    simulation_fails_if_clean_stop_precedes_server_shutdown StopLast
+    simulation_fails_if_clean_stop_precedes_step_down StopAfterPlatform
+    simulation_fails_unless_lease_renewal_reads_superblock_last LookEndsWithSuper
+    simulation_fails_if_leader_ignores_lease_expiry WithinRight
+    simulation_fails_if_clean_stop_ignores_lease StopWithinRight
 }

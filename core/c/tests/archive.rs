@@ -86,7 +86,7 @@ fn checked_archive(folder: &Path, options: &[&str]) -> PathBuf {
 }
 
 #[test]
-fn a_host_program_keeps_the_routines_of_its_libm() {
+fn archive_does_not_override_host_libm() {
     if !has_programs("the archive on the host", &["gcc", "readelf"], "gcc") {
         return;
     }
@@ -115,7 +115,7 @@ fn a_host_program_keeps_the_routines_of_its_libm() {
 
 /// Each target takes a build of its own, so CI checks only the first.
 #[test]
-fn firmware_keeps_its_own_routines() {
+fn archive_does_not_override_firmware_runtime_routines() {
     let test = "the archive on a Cortex-M4";
     if !has_target(test, CORTEX_M4) || !has_programs(test, &["arm-none-eabi-gcc"], "gcc-arm-none-eabi") {
         return;
@@ -159,7 +159,7 @@ fn firmware_keeps_its_own_routines() {
 }
 
 #[test]
-fn the_tools_of_gnu_serve_in_place_of_those_of_rust() {
+fn archive_builds_with_gnu_binutils() {
     let test = "the archive with the tools of GNU";
     if !has_target(test, CORTEX_M4) || !has_programs(test, &["arm-none-eabi-gcc"], "gcc-arm-none-eabi") {
         return;
@@ -196,7 +196,7 @@ fn symbols_of_guide(archive: &Path, call: &str) -> String {
 }
 
 #[test]
-fn a_program_with_an_elector_links_no_cryptography() {
+fn program_with_an_elector_links_no_cryptography() {
     if !has_programs("the symbols of an elector", &["gcc", "nm"], "gcc") {
         return;
     }

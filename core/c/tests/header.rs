@@ -44,7 +44,7 @@ fn without_inner_conditions(header: String, condition: &str) -> String {
 }
 
 #[test]
-fn the_header_is_up_to_date() {
+fn header_is_up_to_date() {
     let path = folder().join("include/ostrakon.h");
     let generated = generate();
     if std::env::var_os("OSTRAKON_BLESS").is_some() {
@@ -93,12 +93,12 @@ fn compiles(text: &str, compiler: &str, arguments: &[&str]) {
 }
 
 #[test]
-fn c99_takes_the_header() {
+fn header_compiles_as_c99() {
     compiles(LOOK, "gcc", &["-std=c99"]);
 }
 
 #[test]
-fn c99_takes_the_header_with_the_store() {
+fn header_compiles_as_c99_with_store() {
     let begin = "int begin(ostrakon_mount *mount) { return ostrakon_store_begin(mount, 0, 0, 0); }\n";
     compiles(
         &format!("{LOOK}{begin}"),
@@ -108,12 +108,12 @@ fn c99_takes_the_header_with_the_store() {
 }
 
 #[test]
-fn cxx_takes_the_header() {
+fn header_compiles_as_cxx() {
     compiles(LOOK, "g++", &["-x", "c++", "-std=c++11"]);
 }
 
 #[test]
-fn cxx_takes_the_header_with_all_features() {
+fn header_compiles_as_cxx_with_all_features() {
     let flags = [
         "-x",
         "c++",
@@ -126,13 +126,13 @@ fn cxx_takes_the_header_with_all_features() {
 }
 
 #[test]
-fn small_enums_do_not_change_the_interface() {
+fn header_compiles_with_short_enums() {
     // What AAPCS compilers do by default.
     compiles(LOOK, "gcc", &["-std=c99", "-fshort-enums"]);
 }
 
 #[test]
-fn the_c_code_of_the_porting_guide_compiles() {
+fn porting_guide_c_code_compiles() {
     let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
     let blocks = Vec::from_iter(guide.split("\n```").filter_map(|block| block.strip_prefix("c\n")));
     assert_eq!(blocks.len(), 6, "four with the kit, and two without it");
@@ -142,7 +142,7 @@ fn the_c_code_of_the_porting_guide_compiles() {
 }
 
 #[test]
-fn own_service_guide_compiles() {
+fn custom_service_guide_compiles() {
     let guide: String =
         std::fs::read_to_string(folder().join("../../docs/own-service.md")).expect("the guide");
     let code: &str = guide

@@ -93,8 +93,8 @@ fn leads(launcher: &[&str], program: &Path) {
 }
 
 #[test]
-fn the_installed_library_builds_the_example_with_cmake_and_with_make() {
-    if !has_tools("the_installed_library_builds_the_example_with_cmake_and_with_make") {
+fn installed_library_builds_example_with_cmake_and_with_make() {
+    if !has_tools("installed_library_builds_example_with_cmake_and_with_make") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -108,8 +108,8 @@ fn the_installed_library_builds_the_example_with_cmake_and_with_make() {
 }
 
 #[test]
-fn the_example_is_built_with_add_subdirectory() {
-    if !has_tools("the_example_is_built_with_add_subdirectory") {
+fn example_is_built_with_add_subdirectory() {
+    if !has_tools("example_is_built_with_add_subdirectory") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -129,8 +129,8 @@ fn the_example_is_built_with_add_subdirectory() {
 }
 
 #[test]
-fn a_host_project_refuses_the_package_of_a_board() {
-    if !has_tools("a_host_project_refuses_the_package_of_a_board") {
+fn host_project_rejects_embedded_package() {
+    if !has_tools("host_project_rejects_embedded_package") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -149,8 +149,8 @@ fn a_host_project_refuses_the_package_of_a_board() {
 }
 
 #[test]
-fn a_cross_build_without_a_rust_target_is_refused() {
-    if !has_tools("a_cross_build_without_a_rust_target_is_refused") {
+fn cross_build_without_a_rust_target_is_rejected() {
+    if !has_tools("cross_build_without_a_rust_target_is_rejected") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -164,7 +164,7 @@ fn a_cross_build_without_a_rust_target_is_refused() {
 }
 
 #[test]
-fn the_example_is_cross_built_in_both_ways_and_runs_under_qemu() {
+fn cross_built_example_runs_under_qemu() {
     let (test, target) = ("the example on s390x", "s390x-unknown-linux-gnu");
     if let Some(reason) = skipped::without_target(target).unwrap() {
         return skipped::note(test, &reason);
@@ -183,8 +183,8 @@ fn the_example_is_cross_built_in_both_ways_and_runs_under_qemu() {
 }
 
 #[test]
-fn a_library_with_all_options_is_installed_for_a_bare_target() {
-    let test = "a_library_with_all_options_is_installed_for_a_bare_target";
+fn library_with_all_options_is_installed_for_a_bare_target() {
+    let test = "library_with_all_options_is_installed_for_a_bare_target";
     if let Some(reason) = skipped::without_target(BOARD).unwrap() {
         return skipped::note(test, &reason);
     }

@@ -152,7 +152,7 @@ fn largest_frame_bytes(program: &Path) -> u32 {
 }
 
 #[test]
-fn a_pair_in_c_fails_over_on_a_cortex_m4() {
+fn pair_in_c_fails_over_on_a_cortex_m4() {
     let test = "the pair of controllers in C";
     let programs = ["cmake", "make", "arm-none-eabi-gcc", "qemu-system-arm"];
     if !has_programs(test, &programs, "cmake make gcc-arm-none-eabi qemu-system-arm")
@@ -186,6 +186,6 @@ fn a_pair_in_c_fails_over_on_a_cortex_m4() {
 }
 
 #[test]
-fn the_pair_has_fewer_than_100_lines() {
+fn pair_example_has_fewer_than_100_lines() {
     assert!(include_str!("../examples/pair/pair.c").lines().count() < 100);
 }

@@ -171,11 +171,11 @@ fn controller_at(name: &'static str, program: &Path, image: &Path, port: &str) -
 }
 
 #[test]
-fn a_controller_that_leaves_hands_over_without_a_fence() {
+fn controller_that_leaves_hands_over_without_a_fence() {
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(
         scratch.path(),
-        "a_controller_that_leaves_hands_over_without_a_fence",
+        "controller_that_leaves_hands_over_without_a_fence",
     ) else {
         return;
     };
@@ -194,8 +194,8 @@ fn a_controller_that_leaves_hands_over_without_a_fence() {
 /// The first controller says STANDBY when its cache has drained. Both write to one pipe, which
 /// keeps the order of their lines.
 #[test]
-fn no_controller_is_active_before_the_cache_of_the_last_one_has_drained() {
-    let test = "no_controller_is_active_before_the_cache_of_the_last_one_has_drained";
+fn successor_waits_for_cache_drain() {
+    let test = "successor_waits_for_cache_drain";
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), test) else {
         return;
@@ -221,9 +221,9 @@ fn no_controller_is_active_before_the_cache_of_the_last_one_has_drained() {
 }
 
 #[test]
-fn a_controller_whose_port_is_taken_is_never_active() {
+fn controller_whose_port_is_taken_is_never_active() {
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
-    let Some(program) = build(scratch.path(), "a_controller_whose_port_is_taken_is_never_active") else {
+    let Some(program) = build(scratch.path(), "controller_whose_port_is_taken_is_never_active") else {
         return;
     };
     let image = new_volume(&program);
@@ -270,8 +270,8 @@ fn in_pid_namespace(script: &str) -> Command {
 }
 
 #[test]
-fn a_fence_spares_the_process_that_got_the_id_of_a_dead_controller() {
-    let test = "a_fence_spares_the_process_that_got_the_id_of_a_dead_controller";
+fn fence_does_not_kill_process_with_reused_pid() {
+    let test = "fence_does_not_kill_process_with_reused_pid";
     let trial = in_pid_namespace("echo 9 >/proc/sys/kernel/ns_last_pid").output();
     if !trial.is_ok_and(|trial| trial.status.success()) {
         skipped::note(test, "no right to make a pid namespace and choose its ids");
@@ -296,12 +296,9 @@ fn a_fence_spares_the_process_that_got_the_id_of_a_dead_controller() {
 }
 
 #[test]
-fn two_controllers_elect_serve_a_linux_mount_and_take_over() {
+fn c_controllers_serve_linux_client_and_fail_over() {
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
-    let Some(program) = build(
-        scratch.path(),
-        "two_controllers_elect_serve_a_linux_mount_and_take_over",
-    ) else {
+    let Some(program) = build(scratch.path(), "c_controllers_serve_linux_client_and_fail_over") else {
         return;
     };
     let ostrakon = binary_under_test();

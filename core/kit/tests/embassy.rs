@@ -52,7 +52,7 @@ fn electors_fail_over() {
 }
 
 #[test]
-fn a_setting_survives_a_failover() {
+fn setting_survives_a_failover() {
     let test = std::env::current_exe().unwrap();
     let example = test.ancestors().nth(2).unwrap().join("examples/settings");
     let board = |slot: &str| {

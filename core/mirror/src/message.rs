@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_of_release_0_5_0_has_no_extension() {
+    fn status_of_release_0_5_0_has_no_extension() {
         let bytes: [u8; 15] = [0, 0, 10, 0, 0, 1, 99, 0, 0, 5, 1, 0, 1, 1, 0];
         let Some(Message(Body::Status(status, HistoryUpdate::Unsupported))) = Message::decode(&bytes) else {
             panic!("no status");

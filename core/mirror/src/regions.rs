@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_growth_keeps_the_region_of_each_block_and_tiles_the_rest() {
+    fn growth_preserves_region_mapping_and_covers_new_blocks() {
         for blocks in [9, 4_001, 1 << 19, 28_672 * 256, 8 << 20] {
             let old = RegionMap::of(100..100 + blocks);
             let (grown, mut next) = (old.extended(u64::MAX), 100);

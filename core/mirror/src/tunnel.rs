@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn another_key_or_another_mirror_is_refused() {
+    fn rejects_wrong_key_or_mirror_id() {
         assert!(open(&settings(2, 1)).is_err());
         assert!(open(&settings(1, 2)).is_err());
     }

@@ -113,7 +113,7 @@ mod tests {
     const WRAP: u64 = Origin::PAGE_SEQ_MODULUS;
 
     #[test]
-    fn pages_are_ordered_across_the_wrap_of_their_numbers() {
+    fn page_versions_are_ordered_across_wraparound() {
         let roots = Checkpoints {
             newest: WRAP + 50,
             shared: Some(WRAP + 10),

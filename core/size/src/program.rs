@@ -290,7 +290,7 @@ mod tests {
     use super::leb128;
 
     #[test]
-    fn frames_are_read_as_dwarf_writes_them() {
+    fn decodes_leb128() {
         assert_eq!(leb128(&[0]), 0);
         assert_eq!(leb128(&[0x7f, 0xff]), 127);
         assert_eq!(leb128(&[0xe5, 0x8e, 0x26]), 624_485);

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_read_as_it_was_written() {
+    fn size_table_round_trips() {
         let rows = [row(1, 2), row(3, 4)];
         assert_eq!(
             parse(&format!("| column | meaning |\n\n{}", to_markdown(&rows))),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_beyond_two_percent_and_budgets_are_told() {
+    fn reports_growth_over_two_percent_and_exceeded_budgets() {
         let kept = [row(10_000, 20_000)];
         assert!(violations(&[row(10_200, 20_400)], &kept).is_empty());
         assert_eq!(violations(&[row(10_201, 20_000)], &kept).len(), 1);
@@ -225,13 +225,13 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_that_is_passed_fails_even_if_the_table_has_the_figure() {
+    fn exceeded_budget_fails_even_if_recorded_in_table() {
         let rows = [row(CODE_BUDGET, RAM_BUDGET + 1)];
         assert_eq!(violations(&rows, &rows).len(), 2);
     }
 
     #[test]
-    fn an_elector_has_its_own_budget_and_other_targets_have_none() {
+    fn size_budget_depends_on_role_and_target() {
         let (_, code, ram): (Variant, u64, u64) = BUDGETS[1];
         let elector = Row {
             variant: Variant::Elector.name().to_owned(),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn code_of_another_compiler_is_held_to_the_budget_only_and_data_to_the_table() {
+    fn other_compiler_skips_code_growth_check_only() {
         let kept = [row(10_000, 20_000)];
         let other = |text, ram| Row {
             compiler: "1.91.0".to_owned(),

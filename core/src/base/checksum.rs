@@ -143,7 +143,7 @@ mod tests {
     use super::{Zeros, compact, padded, portable};
 
     #[test]
-    fn agrees_with_the_examples_of_rfc_3720() {
+    fn matches_rfc_3720_test_vectors() {
         let mut ascending = [0; 32];
         let mut descending = [0; 32];
         for index in 0..32 {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn agrees_with_an_independent_routine() {
+    fn matches_crc32c_crate() {
         arbtest::arbtest(|u| {
             let bytes = u.bytes(u.len())?;
             assert_eq!(portable(bytes), crc32c::crc32c(bytes));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_at_the_end_need_not_be_read() {
+    fn zero_padded_checksum_matches_full_checksum() {
         arbtest::arbtest(|u| {
             let (mut bytes, zeros) = (u.bytes(u.len().min(600))?.to_vec(), u.len() % 5000);
             bytes.resize(bytes.len() + zeros, 0);

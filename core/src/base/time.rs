@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn divided_is_a_division() {
+    fn divided_matches_integer_division() {
         for span in [0, 1, 999, 1_000, 123_456_789_012_345, u64::MAX - 1, u64::MAX] {
             for parts in [1, 2, 3, 1_000, u16::MAX] {
                 assert_eq!(
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_drawn_is_spread_over_the_whole_and_never_all_of_it() {
+    fn random_duration_stays_below_upper_bound() {
         for span in [1, 5_000, 1 << 32, (1 << 40) + 12_345] {
             let drawn = |random| Duration(span).drawn(random).0;
             assert_eq!(drawn(0), 0);

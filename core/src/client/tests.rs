@@ -29,7 +29,7 @@ const fn ballot(term: u64) -> Ballot {
 }
 
 #[test]
-fn the_keys_of_a_connection_go_with_it() {
+fn session_keys_are_dropped_on_disconnect() {
     type Way = fn(&mut World, usize);
     let ways: [(&str, Way); 5] = [
         ("it breaks", World::cut),
@@ -68,7 +68,7 @@ fn the_keys_of_a_connection_go_with_it() {
 }
 
 #[test]
-fn a_mount_that_never_met_a_server_leaves_at_once() {
+fn never_connected_client_unmounts_immediately() {
     let mut world = World::new(2);
     let plain = world.plain();
     world.pass(Duration::from_secs(5));
@@ -83,7 +83,7 @@ fn a_mount_that_never_met_a_server_leaves_at_once() {
 }
 
 #[test]
-fn hole_11_a_greeting_without_an_answer_is_taken_back() {
+fn unmount_removes_record_of_unanswered_join_request() {
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.informed();
@@ -101,7 +101,7 @@ fn hole_11_a_greeting_without_an_answer_is_taken_back() {
 }
 
 #[test]
-fn a_greeting_that_made_no_record_is_answered_for_by_the_next_server() {
+fn next_server_confirms_that_join_request_left_no_record() {
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.informed();
@@ -117,7 +117,7 @@ fn a_greeting_that_made_no_record_is_answered_for_by_the_next_server() {
 }
 
 #[test]
-fn hole_11_a_record_that_is_just_being_made_is_taken_back_too() {
+fn unmount_removes_record_still_being_written() {
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.informed();
@@ -134,7 +134,7 @@ fn hole_11_a_record_that_is_just_being_made_is_taken_back_too() {
 }
 
 #[test]
-fn waiting_for_a_quorum_ends_when_it_was_told_to() {
+fn unmount_without_quorum_honors_timeout() {
     let mut world = World::with_voters(1, 1);
     let patient = world.plain();
     let hurried = world.plain_with(|config| config.unmount_time_max = Some(Duration::from_secs(20)));
@@ -152,7 +152,7 @@ fn waiting_for_a_quorum_ends_when_it_was_told_to() {
 }
 
 #[test]
-fn a_lost_server_is_tried_at_once_and_then_more_and_more_slowly() {
+fn reconnects_immediately_then_backs_off() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -203,7 +203,7 @@ fn a_lost_server_is_tried_at_once_and_then_more_and_more_slowly() {
 }
 
 #[test]
-fn a_lost_server_is_tried_again_soon_though_the_clock_jumped_while_it_was_tried() {
+fn reconnects_promptly_after_clock_jump() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -220,7 +220,7 @@ fn a_lost_server_is_tried_again_soon_though_the_clock_jumped_while_it_was_tried(
 }
 
 #[test]
-fn a_crowd_that_lost_one_server_does_not_look_for_the_next_at_one_moment() {
+fn reconnect_times_are_jittered_across_clients() {
     let mut world = World::with_voters(1, 1);
     let crowd = [(); 8].map(|()| world.plain());
     world.settle();
@@ -236,7 +236,7 @@ fn a_crowd_that_lost_one_server_does_not_look_for_the_next_at_one_moment() {
 }
 
 #[test]
-fn a_firewall_is_not_a_refusal() {
+fn connect_timeout_is_not_treated_as_refusal() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -269,7 +269,7 @@ fn a_firewall_is_not_a_refusal() {
 }
 
 #[test]
-fn hole_3_nobody_goes_back_to_a_server_that_was_succeeded() {
+fn client_never_returns_to_superseded_server() {
     let mut world = World::with_voters(1, 2);
     let plain = world.plain();
     world.settle();
@@ -289,7 +289,7 @@ fn hole_3_nobody_goes_back_to_a_server_that_was_succeeded() {
 }
 
 #[test]
-fn a_welcome_from_a_server_that_was_succeeded_is_not_believed() {
+fn ignores_welcome_from_superseded_server() {
     let mut world = World::with_voters(1, 1);
     let view = world.view();
     let plain = world.informed();
@@ -308,7 +308,7 @@ fn a_welcome_from_a_server_that_was_succeeded_is_not_believed() {
 }
 
 #[test]
-fn a_newer_ballot_is_believed_from_the_super_block_alone() {
+fn trusts_newer_ballot_only_from_superblock() {
     let mut world = World::with_voters(1, 1);
     let named = world.disk.super_block();
     // The peer at the server's address knows the key, and claims a term that is a thousand higher.
@@ -337,7 +337,7 @@ fn a_newer_ballot_is_believed_from_the_super_block_alone() {
 }
 
 #[test]
-fn an_old_server_at_the_address_of_a_new_one_is_not_believed() {
+fn rejects_old_server_at_successors_address() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.disk.change_super(|state| {
@@ -357,7 +357,7 @@ fn an_old_server_at_the_address_of_a_new_one_is_not_believed() {
 }
 
 #[test]
-fn a_client_that_is_fed_does_not_read() {
+fn client_given_superblock_updates_skips_disk_reads() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -373,7 +373,7 @@ fn a_client_that_is_fed_does_not_read() {
 }
 
 #[test]
-fn the_own_server_is_reached_without_the_network() {
+fn connects_to_local_server_without_network() {
     let mut world = World::with_voters(1, 1);
     assert_eq!(world.nodes[0].client.link(), Link::Connected);
     assert_eq!(world.nodes[0].client.connected_to(), Some((ballot(1), None)));
@@ -397,7 +397,7 @@ fn the_own_server_is_reached_without_the_network() {
 }
 
 #[test]
-fn a_mount_that_becomes_the_server_leaves_the_old_one() {
+fn new_leader_disconnects_from_old_server() {
     let mut world = World::with_voters(1, 2);
     assert!(world.is_connected(1));
     world.nodes[1].client.set_local_server(world.now, Some(ballot(9)));
@@ -410,7 +410,7 @@ fn a_mount_that_becomes_the_server_leaves_the_old_one() {
 }
 
 #[test]
-fn a_super_block_that_cannot_be_read_is_told_once() {
+fn unreadable_superblock_is_reported_once() {
     let mut world = World::new(1);
     for at in crate::format::SUPER_COPIES {
         world.disk.block(at).fill(0);
@@ -425,7 +425,7 @@ fn a_super_block_that_cannot_be_read_is_told_once() {
 }
 
 #[test]
-fn a_super_block_that_cannot_be_read_again_is_news_again() {
+fn recurring_superblock_fault_is_reported_again() {
     let mut world = World::new(1);
     let plain = world.plain();
     for _ in 0..2 {
@@ -442,7 +442,7 @@ fn a_super_block_that_cannot_be_read_again_is_news_again() {
 }
 
 #[test]
-fn the_farewell_is_not_said_before_everything_else_is_answered() {
+fn leave_request_waits_for_pending_responses() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -503,7 +503,7 @@ fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Off
 }
 
 #[test]
-fn a_server_of_another_release_is_told_of_and_no_reason_to_elect_another() {
+fn version_mismatch_is_reported_once_without_election() {
     let mut world = World::with_voters(1, 1);
     let newer = crate::format::hello::Offer {
         oldest: 7,
@@ -539,7 +539,7 @@ fn a_server_of_another_release_is_told_of_and_no_reason_to_elect_another() {
 }
 
 #[test]
-fn whoever_answers_and_is_not_the_server_is_believed_nothing() {
+fn rejects_impostor_server() {
     // Without the volume's key, and with it.
     for key in [VolumeKey([0x77; 32]), KEY] {
         let mut world = World::with_voters(1, 1);
@@ -561,7 +561,7 @@ fn whoever_answers_and_is_not_the_server_is_believed_nothing() {
 /// The leader may have died between the two writes, and its successor may not have seen the first
 /// one.
 #[test]
-fn a_barrier_releases_nobody_before_it_stands_in_both_copies() {
+fn unmount_barrier_requires_both_superblock_copies() {
     use crate::superblock::Copies;
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();

@@ -307,7 +307,7 @@ fn failed_request_changes_nothing() {
 }
 
 #[test]
-fn departed_client_is_reclaimed_once_even_if_the_leader_dies() {
+fn departed_client_is_reclaimed_once_even_if_leader_dies() {
     for writes in 0..3 {
         let mut rig: Rig = Rig::new();
         rig.call(0, "a").unwrap();
@@ -335,7 +335,7 @@ fn overflowing_reclaim_changes_nothing_and_waits_for_higher_limits() {
 }
 
 #[test]
-fn unsuitable_leader_is_unfit_and_requests_wait_for_the_next() {
+fn requests_wait_while_leader_is_unfit() {
     for (spec, problem) in [
         (Spec::new("other", 3, 9_000, 16), Problem::OtherApplication),
         (Spec::new("log", 2, 9_000, 16), Problem::OtherApplication),
@@ -386,7 +386,7 @@ fn arbitrary_blocks_and_frames_cause_no_panic() {
 
 /// These bytes are released. A change needs a new format version.
 #[test]
-fn golden_bytes_of_format_1() {
+fn format_1_matches_golden_bytes() {
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     let (mut rig, mut frame): (Rig, FrameBuffer) = (Rig::new(), [0; _]);
     rig.call(0, "a").unwrap();

@@ -306,8 +306,9 @@ mod tests {
         }
     }
 
+    /// Covers safety rule R10.
     #[test]
-    fn r10_what_is_invalid_is_read_again_before_a_collect_does_without_it() {
+    fn invalid_blocks_are_reread_before_being_skipped() {
         assert_eq!(rereads(0), (0, CollectProgress::Complete));
         for bad in 1..=LEFT_OUT_MAX {
             assert_eq!(rereads(bad), (REREADS + 1, CollectProgress::Complete), "{bad}");
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_stay_invalid_are_read_less_and_less_often() {
+    fn rereads_of_invalid_blocks_back_off() {
         let mut collect = Collect::new();
         (0..REGION_BLOCKS).for_each(|index| collect.bad.set(index, true));
         let (mut reads, mut waited) = (0, Duration::ZERO);
@@ -339,8 +340,9 @@ mod tests {
         );
     }
 
+    /// Covers safety rule R10.
     #[test]
-    fn r10_what_was_invalid_before_is_left_out_at_once_but_no_more_than_k() {
+    fn known_invalid_blocks_are_skipped_up_to_limit() {
         for (bad, next) in [
             (1, CollectProgress::Complete),
             (LEFT_OUT_MAX, CollectProgress::Complete),
@@ -382,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn one_block_that_cannot_be_read_costs_few_reads_and_fewer_once_it_is_known() {
+    fn unreadable_block_is_isolated_in_few_reads() {
         for bad in 0..REGION_BLOCKS {
             assert!(
                 reads(bad, Blocks::NONE) <= 10,

@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ballots_and_marks_are_ordered_by_term_and_then_by_rid() {
+    fn ballots_and_marks_are_ordered_by_term_and_then_by_node_id() {
         let numbers = [0, 1, 2, u32::MAX.into(), 1 << 32, 1 << 63, u64::MAX];
         let pairs = || {
             numbers

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn every_block_of_the_volume_is_written_and_valid_in_its_place() {
+    fn format_writes_every_block_validly() {
         let (new, mut device) = (volume(), BTreeMap::new());
         let mut block = vec![0xee; BLOCK_BYTES];
         for step in 0.. {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_short_at_any_step_it_is_no_volume() {
+    fn interrupted_format_leaves_no_valid_superblock() {
         let new = volume();
         let steps = (0..).take_while(|&step| new.write(step, portable, &mut [0; BLOCK_BYTES]).is_some());
         let last = steps.last().unwrap();

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_works_is_taken() {
+    fn accepts_valid_config() {
         let second = Duration::from_secs(1);
         for config in [voter(), leased(second, Duration::ZERO), leased(second, second)] {
             assert_eq!(config.check(), Ok(()));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_named() {
+    fn invalid_config_error_names_the_field() {
         let zero = Duration::ZERO;
         let most = crate::bounds::TRANSFER_BLOCKS_MAX;
         let table = [
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_longer_than_a_log_entry_has_room_for_is_refused() {
+    fn rejects_lease_too_long_for_log_entry() {
         let whole = Duration::from_millis(u64::from(QUIET_MS_MAX));
         let (own, second) = (voter().write_time_max, Duration::from_secs(1));
         let rest = Duration(whole.0 - own.0);

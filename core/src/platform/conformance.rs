@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_keeps_the_contract_passes_and_each_fault_is_named() {
+    fn conforming_device_passes_and_each_fault_is_detected() {
         assert_eq!(run(Fault::None), Ok(()));
         for fault in [Fault::ReadCache, Fault::WriteBack, Fault::Short, Fault::Misplaced] {
             let found = run(fault);
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_of_the_other_side_is_told_from_a_lost_write() {
+    fn distinguishes_stale_read_cache_from_lost_write() {
         let Err(Violation::Stale { written_by_other, .. }) = run(Fault::ReadCache) else {
             panic!("the cache was not found");
         };
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn completions_of_others_and_spurious_ones_are_ignored() {
+    fn ignores_unrelated_and_spurious_completions() {
         let mut test = Conformance::new(BlockNo(1), 1, LIMIT, 1);
         let mut buffer = [0; BLOCK_BYTES];
         test.handle_disk(Instant(0), IoId(1), DiskOutcome::Failed(DiskError::Failed));

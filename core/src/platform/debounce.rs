@@ -125,20 +125,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_drop_beyond_the_grace_period_is_a_loss() {
+    fn link_is_lost_only_after_grace_period() {
         assert_eq!(health(".---....", 2), ".uuuuu..");
         assert_eq!(health(".------......", 2), ".uuuuLLLLuu..");
         assert_eq!(health(".-.....", 0), ".uLLuu.");
     }
 
     #[test]
-    fn a_flapping_link_stays_lost_until_it_is_steady() {
+    fn flapping_link_stays_lost_until_it_is_steady() {
         let found = health(&("-...".repeat(8) + &".".repeat(20)), 2);
         assert_eq!(found, format!("uuu.uuu.uuu.uLLu{}uu.", "L".repeat(33)));
     }
 
     #[test]
-    fn old_drops_are_forgotten() {
+    fn old_link_drops_expire() {
         assert!(!health(&format!("---{}---.", ".".repeat(23)), 2).contains('L'));
     }
 }

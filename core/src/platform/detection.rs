@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_gets_the_longer_setting_and_the_default_if_it_announces_none() {
+    fn detection_uses_longer_of_own_and_leader_intervals() {
         let announcing = |ms: u64| detection(ms).announcement() | 77;
         for (own_ms, counter, dead_after_ms) in [
             (100, announcing(100), 60),

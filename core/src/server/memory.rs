@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_wants_to_vote_takes_part_in_elections_with_a_place_or_without() {
+    fn voter_joins_elections_even_without_slot() {
         // Wants to vote, has a place => takes part.
         for (wants, voter, elects) in [
             (false, false, false),
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_offered_to_one_who_wants_it_is_there_and_stays() {
+    fn voter_slot_is_offered_only_to_connected_requester() {
         let here = |wants, voter| ClientSlot {
             conn: 3,
             ..client(wants, voter)
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_may_be_told_of_when_it_is_durable() {
+    fn voter_slot_is_announced_only_when_durable() {
         // Changes in this group, in the next one => may be told.
         for (this, next, told) in [
             (false, false, true),

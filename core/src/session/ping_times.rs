@@ -72,7 +72,7 @@ mod tests {
     const RECOVERY: Duration = Duration::from_secs(10);
 
     #[test]
-    fn few_clients_ping_as_often_as_the_silence_asks_and_lose_no_time() {
+    fn small_cluster_uses_base_ping_interval() {
         for crowd in [0, 1, 16, 400] {
             assert_eq!(ping_ms(SILENCE, crowd, false), 1_000);
         }
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_doubted_when_a_ping_and_its_answer_are_late_and_long_before_it_is_given_up() {
+    fn peer_is_suspected_well_before_timeout() {
         for elector in [true, false] {
             let ping_ms = ping_ms(SILENCE, 3, elector);
             let ping = Duration::from_millis(ping_ms.into());
@@ -91,13 +91,13 @@ mod tests {
     }
 
     #[test]
-    fn where_pings_are_rarer_silence_is_believed_for_longer_by_that_and_a_quarter() {
+    fn timeout_grows_with_ping_interval() {
         let rarer = Duration::from_millis(1_000);
         assert_eq!(patience(SILENCE, 2_000), SILENCE + rarer + rarer.divided(4));
     }
 
     #[test]
-    fn many_ping_as_often_as_few_do_all_of_them_together() {
+    fn total_ping_rate_is_bounded() {
         for crowd in [1_000, 10_000, 20_000] {
             let each = u64::from(ping_ms(SILENCE, crowd, false));
             assert_eq!(u64::from(crowd) * 1_000 / each, 500, "pings a second");
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_given_up_before_its_ping_is_due_and_answered() {
+    fn timeout_is_never_shorter_than_ping_interval() {
         for silence in [Duration(1), SILENCE, Duration::from_secs(1_000)] {
             for crowd in [0, 700, 10_000, u32::MAX] {
                 let ping = ping_ms(silence, crowd, false);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_notices_last_and_comes_in_last_is_still_waited_for() {
+    fn recovery_time_covers_slowest_reconnect() {
         // Let in at 500 a second at least.
         for crowd in [0, 1_000, 10_000, 30_000] {
             let notices = patience(SILENCE, ping_ms(SILENCE, crowd, false));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn unanswered_requests_go_out_again_in_order_and_answered_ones_do_not() {
+    fn only_unanswered_requests_are_resent_in_order() {
         let mut requests = Requests::default();
         for body in [b"a", b"b", b"c"] {
             assert!(requests.submit(Command::SERVICE, body).is_some());
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_nobody_was_told_of_keeps_its_place() {
+    fn unreported_response_keeps_its_slot() {
         let mut requests = Requests::default();
         for body in [b"a", b"b", b"c", b"d"] {
             assert!(requests.submit(Command::SERVICE, body).is_some());
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_moves_with_the_oldest_unanswered_request() {
+    fn window_moves_with_the_oldest_unanswered_request() {
         let mut requests = Requests::default();
         for _ in 0..REQUESTS_IN_FLIGHT_MAX {
             assert!(requests.submit(Command::SERVICE, b"").is_some());
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_answers_are_ignored_and_long_ones_cut() {
+    fn unknown_responses_are_ignored_and_long_ones_truncated() {
         let mut requests = Requests::default();
         assert_eq!(
             requests.submit(Command::SERVICE, &[0; REQUEST_KEPT_BYTES + 1]),
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_farewell_that_is_sent_again_is_held_back_too() {
+    fn resent_leave_request_can_be_deferred() {
         let mut requests = Requests::default();
         let farewell = requests.submit(Command::FAREWELL, &[]);
         for _ in 0..2 {

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_executed_once_however_often_it_comes() {
+    fn duplicate_request_executes_once() {
         let mut window = Window::default();
         let id = RequestId(1);
         assert!(!window.has_waiting());
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_too_long_to_keep_is_computed_again() {
+    fn oversized_response_is_recomputed() {
         let mut window = Window::default();
         assert_eq!(window.arrive(RequestId(1), ECHO, b""), Ok(Arrival::Due));
         assert_eq!(executed(&mut window, &[0; ANSWER_KEPT_BYTES + 1]), Some(1));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_window_is_refused() {
+    fn rejects_request_beyond_window() {
         let mut window = Window::default();
         for id in 1..=REQUESTS_IN_FLIGHT_MAX as u64 {
             assert_eq!(window.arrive(RequestId(id), ECHO, b""), Ok(Arrival::Due));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_server_takes_up_a_session_in_the_middle() {
+    fn new_server_resumes_session_mid_sequence() {
         let mut window = Window::default();
         window.release(RequestId(1000));
         assert_eq!(window.arrive(RequestId(1002), ECHO, b"b"), Ok(Arrival::Due));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_released_makes_room_and_what_is_not_stays() {
+    fn release_frees_only_acknowledged_slots() {
         let mut window = Window::default();
         for id in 1..=4 {
             assert_eq!(window.arrive(RequestId(id), ECHO, b""), Ok(Arrival::Due));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_too_long_is_answered_as_malformed() {
+    fn oversized_body_is_malformed() {
         let mut window = Window::default();
         let longest = [7; REQUEST_KEPT_BYTES];
         let fits = RequestId(2);

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partial_or_forgotten_deletion_has_no_count() {
+    fn partial_or_expired_deletion_has_no_key_count() {
         let mut ledger = Ledger::new_zeroed();
         ledger.reset(7);
         let deletions: &mut Deletions = &mut ledger.deletions;

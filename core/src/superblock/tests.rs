@@ -82,8 +82,9 @@ impl Device {
     }
 }
 
+/// Covers safety rule R10.
 #[test]
-fn r10_two_valid_copies_are_believed_and_the_newer_one_counts() {
+fn newer_of_two_valid_copies_wins() {
     for (seqs, copies, seq) in [
         ((4, 4), Copies::Equal, 4),
         ((5, 4), Copies::Newer(0), 5),
@@ -95,7 +96,7 @@ fn r10_two_valid_copies_are_believed_and_the_newer_one_counts() {
 }
 
 #[test]
-fn hole_10_a_torn_copy_is_never_believed_and_the_other_one_only_twice_in_a_row() {
+fn torn_copy_is_ignored_and_other_copy_reread() {
     let view = Device::holding(&state(5), &state(4)).tear(0).look().unwrap();
     assert_eq!((view.copies, view.state.seq), (Copies::Only(1), 4));
 
@@ -139,8 +140,9 @@ fn read_passes(order: [usize; 2], passes: &[Device]) -> (u32, Result<SuperView, 
     unreachable!("the passes are endless");
 }
 
+/// Covers safety rule R10.
 #[test]
-fn r10_the_only_valid_copy_is_believed_when_two_passes_in_a_row_find_the_same() {
+fn single_valid_copy_needs_two_matching_reads() {
     for order in [[0, 1], [1, 0]] {
         for torn in [0, 1] {
             let only = |seq| Device::holding(&state(seq), &state(seq)).tear(torn);
@@ -167,7 +169,7 @@ fn r10_the_only_valid_copy_is_believed_when_two_passes_in_a_row_find_the_same() 
 }
 
 #[test]
-fn what_is_wrong_is_said_of_each_copy_in_whichever_order_they_come() {
+fn reports_error_of_each_copy_in_any_completion_order() {
     let mut device = Device::holding(&state(5), &state(5)).tear(0);
     device.0[1].as_mut().unwrap().fill(0);
     let results = [[0, 1], [1, 0]].map(|order| read_passes(order, core::slice::from_ref(&device)));
@@ -185,7 +187,7 @@ fn what_is_wrong_is_said_of_each_copy_in_whichever_order_they_come() {
 }
 
 #[test]
-fn damage_and_failures_are_told_apart() {
+fn distinguishes_corruption_from_io_errors() {
     let torn = Device::holding(&state(5), &state(5)).tear(0).tear(1).look();
     assert!(matches!(torn, Err(SuperError::Invalid(_))), "{torn:?}");
     let mut device = Device::holding(&state(5), &state(5));
@@ -202,7 +204,7 @@ fn damage_and_failures_are_told_apart() {
 }
 
 #[test]
-fn a_reader_that_knows_its_volume_believes_no_other() {
+fn rejects_superblock_of_other_volume() {
     let blocks = [encoded(&state(5), 0), encoded(&state(5), 1)];
     for (volume, found) in [(state(5).volume, true), (VolumeId([4; 16]), false)] {
         let mut reader = SuperReader::new(Some(volume));
@@ -220,7 +222,7 @@ fn a_reader_that_knows_its_volume_believes_no_other() {
 }
 
 #[test]
-fn a_server_that_is_named_lives_until_it_is_fenced_or_has_stopped() {
+fn named_server_is_live_until_fenced_or_stopped() {
     let live = |server, silent_up_to| {
         let state = SuperBlock {
             server,
@@ -241,7 +243,7 @@ fn a_server_that_is_named_lives_until_it_is_fenced_or_has_stopped() {
 }
 
 #[test]
-fn two_states_with_one_number_are_both_disbelieved() {
+fn rejects_differing_copies_with_same_sequence() {
     let other = SuperBlock {
         quorum_count: 3,
         ..state(5)
@@ -252,8 +254,9 @@ fn two_states_with_one_number_are_both_disbelieved() {
     );
 }
 
+/// Covers safety rule R7.
 #[test]
-fn r7_a_clean_stop_counts_when_both_copies_say_so() {
+fn clean_stop_requires_both_copies() {
     let stopped = SuperBlock {
         server: Some(ballot(3)),
         silent_up_to: Mark::at(ballot(3)),
@@ -306,8 +309,9 @@ fn writes(writer: &mut SuperWriter, change: impl FnOnce(&mut SuperBlock)) -> Vec
     done
 }
 
+/// Covers safety rule R8.
 #[test]
-fn r8_an_update_goes_first_to_the_copy_that_does_not_hold_the_newest_state() {
+fn update_writes_older_copy_first() {
     for (device, order) in [
         (Device::holding(&state(5), &state(4)), [1, 0]),
         (Device::holding(&state(4), &state(5)), [0, 1]),
@@ -328,7 +332,7 @@ fn r8_an_update_goes_first_to_the_copy_that_does_not_hold_the_newest_state() {
 }
 
 #[test]
-fn a_crash_at_any_write_of_an_update_leaves_the_old_state_or_the_new_one() {
+fn superblock_update_is_atomic_across_crashes() {
     for torn in [false, true] {
         for writes_done in 0..=2 {
             let mut device = Device::holding(&state(5), &state(5));
@@ -352,7 +356,7 @@ fn a_crash_at_any_write_of_an_update_leaves_the_old_state_or_the_new_one() {
 }
 
 #[test]
-fn a_failed_write_ends_the_update_and_says_so() {
+fn failed_write_aborts_update() {
     let view = Device::holding(&state(5), &state(5)).look().unwrap();
     let mut writer = SuperWriter::new(&view);
     assert!(!writer.is_writing() && !writer.is_due());
@@ -379,8 +383,9 @@ fn a_failed_write_ends_the_update_and_says_so() {
     assert!(!writer.is_due(), "a failed update is not tried again");
 }
 
+/// Covers safety rule R8.
 #[test]
-fn r8_an_update_rests_on_one_copy_if_the_other_takes_no_write() {
+fn update_succeeds_with_one_unwritable_copy() {
     for bad in [0, 1] {
         let mut device = Device::holding(&state(5), &state(5));
         let update = |device: &mut Device, writer: &mut SuperWriter| {
@@ -407,8 +412,9 @@ fn r8_an_update_rests_on_one_copy_if_the_other_takes_no_write() {
     }
 }
 
+/// Covers safety rule R8.
 #[test]
-fn r8_a_late_write_of_a_predecessor_is_older_than_the_claim_of_its_successor() {
+fn successor_claim_outranks_late_predecessor_write() {
     let of = |term, seq| SuperBlock {
         server: Some(ballot(term)),
         silent_up_to: Mark::below(ballot(term)),
@@ -428,8 +434,9 @@ fn watching_writer() -> SuperWriter {
     writer
 }
 
+/// Covers safety rule R8.
 #[test]
-fn r8_an_update_that_was_undone_goes_first_to_the_older_copy() {
+fn undone_update_rewrites_older_copy_first() {
     for (seqs, first) in [((5, 4), 1), ((4, 5), 0)] {
         let mut writer = watching_writer();
         writer.compare(&Device::holding(&state(seqs.0), &state(seqs.1)).look().unwrap());
@@ -440,7 +447,7 @@ fn r8_an_update_that_was_undone_goes_first_to_the_older_copy() {
 }
 
 #[test]
-fn a_reading_that_overlaps_an_update_does_not_show_that_it_was_undone() {
+fn read_overlapping_update_is_not_mistaken_for_rollback() {
     let mut writer = watching_writer();
     let read = Device::holding(writer.current(), writer.current()).look();
     writes(&mut writer, |_| {});
@@ -449,7 +456,7 @@ fn a_reading_that_overlaps_an_update_does_not_show_that_it_was_undone() {
 }
 
 #[test]
-fn a_clean_stop_keeps_the_barrier_that_late_writes_have_undone() {
+fn clean_stop_restores_barrier_undone_by_late_writes() {
     let mut stop = SuperWriter::new(&Device::holding(&state(4), &state(4)).look().unwrap());
     stop.continue_after(watching_writer().current());
     let (_, written) = writes(&mut stop, |_| {})[0];

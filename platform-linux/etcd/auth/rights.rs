@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_covered_if_each_of_its_keys_is_in_a_permission() {
+    fn range_is_covered_if_each_of_its_keys_is_in_a_permission() {
         let words = [&b"\0\0"[..], b"a", b"a\0", b"a\0\0", b"ab", b"b", b"b\0", b"c"].map(Bytes::from_static);
         // Between any two words, and above all, lies one of these keys.
         let keys = Vec::from_iter(

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_holds_only_as_it_was_issued() {
+    fn rejects_tampered_or_foreign_token() {
         let (shared, users, uses) = (SharedTokens::fresh(), directory("hash"), TokenUses::new(100));
         let [app, root] = [0, 1].map(|index| shared.issue(&users.users[index], 0).unwrap());
         assert_eq!(uses.admit(&app, &shared, &users, 1), Some(&users.users[0]));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_used_on_one_front_lasts_on_the_other_and_an_unused_one_ends() {
+    fn token_use_extends_expiry_across_gateways() {
         let (mut shared, users) = (SharedTokens::fresh(), directory("hash"));
         let [used, unused] = [0, 1].map(|index| shared.issue(&users.users[index], 0).unwrap());
         let (first, mut writes) = (TokenUses::new(100), 0);

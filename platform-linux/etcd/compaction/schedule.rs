@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn both_modes_have_the_intervals_of_etcd() {
+    fn compaction_intervals_match_etcd_in_both_modes() {
         assert_eq!(
             compactions(Retention::Time(30 * MINUTE), 90),
             [(30, 100), (60, 130), (90, 160)]
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_store_keeps_its_history_for_the_full_retention() {
+    fn restored_store_keeps_its_history_for_the_full_retention() {
         let mut schedule: Schedule = Schedule::new(Retention::Time(2 * MINUTE));
         let targets: [Option<u64>; 4] =
             [(0, 50), (1, 10), (2, 60), (3, 70)].map(|(minute, revision): (u32, u64)| {
@@ -139,7 +139,7 @@ mod tests {
 
     /// A seeded search: three gateways restart at random, one at a time, and the leader is sometimes lost.
     #[test]
-    fn a_cluster_compacts_once_per_interval_and_never_within_the_retention() {
+    fn cluster_compacts_once_per_interval_and_never_within_retention() {
         const INTERVAL: u64 = 300;
         const END: u64 = 100 * INTERVAL;
         for seed in 0..40 {

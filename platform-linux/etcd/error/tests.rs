@@ -70,7 +70,7 @@ const ETCD_ERRORS: &[(Code, &[&str])] = &[
 ];
 
 #[test]
-fn each_etcd_error_has_the_exact_code_and_text_of_etcd() {
+fn error_codes_and_messages_match_etcd() {
     use AuthError::*;
     use Error::*;
     let layout: Layout = Layout::plan(4096).unwrap();

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_has_a_unit() {
+    fn timeout_header_requires_unit() {
         assert_eq!(parse_timeout("1500m"), Some(Duration::from_millis(1500)));
         assert_eq!(
             parse_timeout("99999999H"),

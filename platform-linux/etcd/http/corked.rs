@@ -257,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn the_answers_of_one_poll_share_a_write() {
+    fn responses_of_one_poll_are_coalesced() {
         let answers = Vec::from_iter((0..100).map(|number| vec![number; 300]));
         assert_eq!(writes(&answers, usize::MAX), [answers.concat()]);
     }
 
     #[test]
-    fn a_writer_that_fails_does_not_wait_for_its_client() {
+    fn writer_that_fails_does_not_wait_for_its_client() {
         let cork = Corked::new(Box::new(Socket::default()), Account::new(Arc::default()));
         cork.inner().unsent.push(1);
         let writer = pin!(async { Err(io::Error::other("broken")) });
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_client_gets_all_bytes_in_order_before_the_end() {
+    fn slow_client_gets_all_bytes_in_order_before_the_end() {
         let answers = Vec::from_iter((0..9).map(|number| vec![number; 50_001]));
         assert!(writes(&answers, 7_000).concat() == answers.concat());
     }

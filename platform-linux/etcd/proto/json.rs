@@ -224,7 +224,7 @@ mod tests {
     use crate::proto::{Event, KeyValue, RangeRequest, TxnRequest};
 
     #[test]
-    fn each_spelling_of_a_request_gives_the_same_message() {
+    fn json_spelling_variants_parse_identically() {
         let expected = RangeRequest {
             key: Bytes::from_static(b"\xfb"),
             range_end: "b".into(),
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_named_with_its_place() {
+    fn invalid_value_error_includes_field_path() {
         let error = TxnRequest::read(json!({"success": [{"request_put": {"key": 1}}]}), &[]).unwrap_err();
         assert_eq!(
             error,

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bookmarks_are_bounded_and_hold_only_for_their_mount_and_leader() {
+    fn bookmarks_are_bounded_and_scoped_to_session_and_leader() {
         let rid = Rid::new(1).unwrap();
         let epoch = |mount: u64, term: u64| {
             (

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_few_reads_are_large_at_once() {
+    fn concurrent_large_reads_are_limited() {
         let queues: BulkQueues = BulkQueues::new();
         let mut running: Vec<ReadTurn<'_>> = (0..LARGE_READS_MAX).map(|_| queues.read_turn()).collect();
         assert!(running.iter_mut().all(|turn| turn.allows(usize::MAX)));

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_get_follows_only_an_unsent_one_with_its_key_and_its_stamp() {
+    fn get_coalesces_only_with_matching_unsent_get() {
         let gets = Gets::default();
         let follows = |wish| matches!(gets.join(wish), Role::Follower(_));
         let Role::First(mut first) = gets.join(wish("a", 1)) else {
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_is_shared_with_few() {
+    fn large_value_sharing_is_bounded() {
         let entry = Entry {
             key: Vec::new(),
             value: vec![0; COPIED_BYTES_MAX / 3],
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_go_on_when_the_first_gives_up_and_leave_nothing_when_they_do() {
+    fn cancelled_gets_release_waiters_without_leaking() {
         let gets = Gets::default();
         let first = gets.join(wish("a", 1));
         let Role::Follower(mut follower) = gets.join(wish("a", 1)) else {

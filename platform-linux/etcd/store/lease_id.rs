@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_comes_back_and_never_names_a_mount() {
+    fn lease_id_round_trips_and_avoids_reserved_range() {
         let negative = [i64::MIN, i64::MIN + WIDTH - 1, -WIDTH, -1];
         for id in [0, 1, BAND.start - 1, BAND.end, i64::MAX]
             .into_iter()

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_skip_never_reaches_the_first_key_behind_a_permission() {
+    fn computes_key_just_below_range_end() {
         for (end, below) in [
             (&b"b"[..], &b"a\xff\xff"[..]),
             (b"b\0", b"b"),

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_has_the_keys_that_etcd_means() {
+    fn span_matches_etcd_range_semantics() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut word = |extra: usize| {
             let (filler, long) = (random.choice([b'a', u8::MAX]).unwrap(), random.bool());

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_finds_exactly_its_watches() {
+    fn lookup_returns_exactly_the_matching_watches() {
         let mut random: fastrand::Rng = fastrand::Rng::with_seed(1);
         let mut word = |length_min: usize| -> Bytes {
             let length: usize = random.usize(length_min..4);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_skips_the_watches_that_do_not_match() {
+    fn lookup_skips_the_watches_that_do_not_match() {
         let mut index: Index<()> = Index::default();
         for number in 0..5_000 {
             for (start, end) in [("a", "c"), ("x", "\0"), ("m", "")] {

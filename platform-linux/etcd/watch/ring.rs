@@ -202,13 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn small_revisions_leave_the_ring_unread() {
+    fn ring_evicts_small_revisions_even_if_unread() {
         let ring = ring(&[2, 3, 4], Wanted::WithPrevious);
         assert_eq!((count(&ring, 2, 2), count(&ring, 3, 5)), (None, Some(2)));
     }
 
     #[test]
-    fn a_large_revision_stays_until_it_is_read_or_its_time_is_over() {
+    fn ring_holds_large_revision_until_read_or_timeout() {
         for (unread, looks) in [(4, 1), (2, HOLD_CHECKS - 1)] {
             let mut ring = ring(&[2, 2, 2, 2, 3], Wanted::WithPrevious);
             ring.shrink(2);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_watch_does_not_read_what_was_kept_in_part() {
+    fn new_watch_does_not_read_partially_cached_revision() {
         for (wanted, kept) in [(Wanted::Event, 5), (Wanted::Nothing, 1)] {
             let ring = ring(&[2, 2, 2, 2, 3], wanted);
             assert!(ring.bytes < LARGE_BYTES);

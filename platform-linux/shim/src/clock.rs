@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_passes_at_the_usual_rate() {
+    fn clock_matches_wall_time_rate() {
         // Our interval lies within theirs, however long this thread is preempted.
         let (wall, before) = (std::time::Instant::now(), now());
         std::thread::sleep(std::time::Duration::from_millis(20));

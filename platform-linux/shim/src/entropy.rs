@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_draws_are_alike() {
+    fn random_values_differ() {
         assert_ne!(bytes::<32>(), bytes::<32>());
         assert_ne!(rid(), rid());
         assert_ne!(volume_id(), volume_id());

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_id_gives_a_stable_hash_and_anything_else_gives_none() {
+    fn only_valid_machine_id_yields_stable_host_id() {
         let (host, _) = with("0123456789abcdef0123456789abcdef\n");
         assert_eq!(host, HostId(0x47fb_3c2c_32a9_9446), "{host}");
         for text in ["", "uninitialized\n", "0123", "zz23456789abcdef0123456789abcdef"] {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_boot_id_is_the_uuid_in_order() {
+    fn parses_boot_id_uuid() {
         let (_, boot) = with("01234567-89ab-cdef-0123-456789abcdef\n");
         assert_eq!(boot.to_string(), "0123456789abcdef0123456789abcdef");
         assert_eq!(with("no uuid").1, BootId([0; 16]));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_boot_id_only_a_file_in_memory_is_of_this_boot() {
+    fn without_boot_id_only_tmpfs_files_count_as_current_boot() {
         let memory = rustix::fs::memfd_create("lock", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
         let (memory, other) = (memory.into(), fs::File::open("/proc/self/stat").unwrap());
         let (none, known) = (BootId([0; 16]), BootId([7; 16]));

@@ -91,7 +91,7 @@ mod tests {
     use crate::aborts::assert_aborts;
 
     #[test]
-    fn a_last_line_that_hangs_does_not_keep_the_process_alive() {
+    fn hung_log_message_does_not_prevent_abort() {
         struct Hangs;
         impl Display for Hangs {
             fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

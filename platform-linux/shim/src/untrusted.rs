@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_stays_as_it_is_and_all_else_is_escaped() {
+    fn escapes_unprintable_characters() {
         for (bytes, text) in [
             (&b"node-7 = 10.0.0.1"[..], "node-7 = 10.0.0.1"),
             ("größe 大".as_bytes(), "größe 大"),
@@ -85,13 +85,13 @@ mod tests {
     }
 
     #[test]
-    fn a_path_stays_one_word_of_a_command() {
+    fn quotes_path_as_one_shell_word() {
         assert_eq!(shell_word("/dev/sdb"), "/dev/sdb");
         assert_eq!(shell_word("my disk; reboot"), "'my disk; reboot'");
     }
 
     #[test]
-    fn json_keeps_its_meaning_without_a_character_that_a_terminal_obeys() {
+    fn json_escapes_terminal_controls_losslessly() {
         let value = serde_json::json!({ "said": "\u{1b}[2J\u{9b}31m\n größe \u{202e}\u{e0001}" });
         let text = printable_json(&value.to_string());
         assert!(text.chars().all(is_visible), "{text:?}");

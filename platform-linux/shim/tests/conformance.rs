@@ -42,7 +42,7 @@ fn open(path: &std::path::Path) -> (Pool, Receiver<()>) {
 }
 
 #[test]
-fn the_disk_of_this_platform_keeps_what_the_rules_assume() {
+fn linux_disk_passes_conformance_test() {
     let scratch = tempfile::tempdir().expect("a scratch folder");
     let path = scratch.path().join("image");
     let file = std::fs::File::create(&path).expect("an image");

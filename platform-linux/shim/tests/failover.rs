@@ -90,7 +90,7 @@ impl Drop for Voter {
 }
 
 #[test]
-fn the_standby_takes_over_only_after_the_leader_has_exited() {
+fn standby_takes_over_only_after_the_leader_has_exited() {
     let directory: TempDir = tempfile::tempdir().unwrap();
     assert!(
         example(directory.path())

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn input_is_read_as_other_agents_read_it() {
+    fn parses_standard_fence_agent_input() {
         let told = parse_lines("# comment=1\n\naction=off\nplug = 3\nnonsense\nkey=a=b\n");
         let expected = [("action", "off"), ("key", "a=b"), ("plug", "3")];
         assert_eq!(
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rid_is_hexadecimal_and_not_zero() {
+    fn node_id_is_hexadecimal_and_not_zero() {
         assert_eq!(parse_rid("00000000000000ff").unwrap().value(), 255);
         for text in ["", "0", "10.0.0.1", "1ffffffffffffffff", "-1"] {
             assert!(parse_rid(text).is_err(), "{text}");

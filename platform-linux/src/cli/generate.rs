@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_that_belongs_beside_the_program_is_written() {
+    fn generates_man_pages_completions_and_units() {
         let folder = tempfile::tempdir().unwrap();
         generate(folder.path()).unwrap();
         let read = |path: &str| fs::read_to_string(folder.path().join(path)).expect(path);

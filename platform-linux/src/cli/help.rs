@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn each_help_is_short() {
+    fn short_help_fits_length_limit() {
         let found = too_long(&mut shorten(crate::cli::command()));
         assert!(found.is_empty(), "move details to a second paragraph: {found:?}");
     }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_details_are_only_in_the_long_text() {
+    fn details_appear_only_in_long_help() {
         let help = |all: Command| {
             all.try_get_matches_from(["ostrakon", "run", "--help"])
                 .unwrap_err()

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_name_with_one_address_is_accepted_and_no_lookup_is_a_usage_error() {
+    fn host_name_must_resolve_to_one_address() {
         for (line, expected) in [
             (
                 "--server-addr a.example:1 --copy-addr=six:2",

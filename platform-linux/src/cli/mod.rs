@@ -331,7 +331,7 @@ fn explain_kv_exits(command: clap::Command) -> clap::Command {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_valid() {
         super::command().debug_assert();
     }
 }

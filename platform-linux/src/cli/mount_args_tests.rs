@@ -38,7 +38,7 @@ fn volatile_disks_are_accepted_only_on_request() {
 }
 
 #[test]
-fn a_voter_without_a_fence_is_refused_with_an_explanation() {
+fn voter_without_a_fence_is_rejected_with_an_explanation() {
     let error = refusal("--server-addr 10.0.0.1:7");
     for word in ["agent:PROGRAM", "--fence lease", "plain client", "--help"] {
         assert!(error.contains(word), "{word}: {error}");
@@ -46,7 +46,7 @@ fn a_voter_without_a_fence_is_refused_with_an_explanation() {
 }
 
 #[test]
-fn what_cannot_work_is_refused() {
+fn rejects_invalid_mount_options() {
     for (line, word) in [
         ("--fence lease", "only to voters"),
         ("--fence-param x", "only to voters"),
@@ -129,7 +129,7 @@ fn what_cannot_work_is_refused() {
 }
 
 #[test]
-fn a_plain_client_needs_nothing_and_says_so() {
+fn plain_client_needs_no_voter_options() {
     let plan = plan("--io-timeout-ms 700").unwrap();
     assert!(plan.config(rid()).voter.is_none() && plan.agents().is_empty());
     assert_eq!(plan.config(rid()).write_time_max, Duration::from_millis(700));
@@ -138,7 +138,7 @@ fn a_plain_client_needs_nothing_and_says_so() {
 /// A client that never leaves must not keep a host until its service manager kills it: the next
 /// server would fence that host.
 #[test]
-fn nobody_leaves_for_ever() {
+fn unmount_always_has_a_timeout() {
     for (line, ms) in [("", 25_000), ("--unmount-timeout-ms 7", 7)] {
         let most = plan(line).unwrap().config(rid()).unmount_time_max;
         assert_eq!(most, Some(Duration::from_millis(ms)), "{line}");
@@ -146,7 +146,7 @@ fn nobody_leaves_for_ever() {
 }
 
 #[test]
-fn core_waits_for_as_long_as_a_dead_process_of_this_host_is_waited_out() {
+fn fence_timeout_covers_local_dead_process_wait() {
     let line = "--server-addr 10.0.0.1:7 --fence agent:true --fence-timeout-ms 1000 --io-timeout-ms 40000";
     let plan = plan(line).unwrap();
     assert_eq!(plan.fence_time(), Duration::from_secs(1));

@@ -17,7 +17,7 @@ mod tests {
     use crate::aborts::assert_aborts;
 
     #[test]
-    fn a_panic_in_one_thread_ends_the_whole_process() {
+    fn panic_in_one_thread_ends_the_whole_process() {
         assert_aborts(|| {
             super::abort_on_panic();
             drop(std::thread::spawn(|| panic!("a bug")).join());

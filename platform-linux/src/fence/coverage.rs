@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rows_are_those_of_the_design_document() {
+    fn coverage_table_matches_design_document() {
         let signs = |silencing: Silencing| {
             FAILURES.map(|failure| match silencing.survives(failure) {
                 Survives::Yes => 'y',
@@ -303,7 +303,7 @@ mod tests {
 
     /// The restored leader writes with the power and the keys that its host has got since.
     #[test]
-    fn nothing_covers_restored_memory() {
+    fn no_fence_method_covers_restored_vm_memory() {
         for silencing in COMBINATIONS {
             match silencing.survives(Failure::PausedMachine) {
                 Survives::If(condition) => assert!(condition.contains("no memory snapshot"), "{silencing}"),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_names_every_failure_once() {
+    fn coverage_row_lists_each_failure_once() {
         for silencing in COMBINATIONS {
             let text = silencing.row().to_string();
             for failure in FAILURES {

@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_in_a_block_that_was_unreadable_proves_neither_a_copy_nor_silence() {
+    fn write_in_previously_unreadable_block_is_inconclusive() {
         let first = Writes::from([(0, Some(WriteNr(5))), (1, None)]);
         let with = |writes: &[(usize, _)]| {
             let mut now = first.clone();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_ran_before_on_this_machine_is_its_earlier_boot() {
+    fn earlier_boot_requires_same_machine() {
         let own = LogEntry {
             boot: BootId([9; 16]),
             ..victim("10.0.0.1:7", "")
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_of_this_boot_is_known_by_its_lock_and_not_by_what_it_says() {
+    fn local_process_is_identified_by_lock_file() {
         let folder = tempfile::tempdir().unwrap();
         let means = means(&[], folder.path());
         let mut victim = victim("10.0.0.7:9", "");

@@ -237,7 +237,7 @@ mod tests {
         ostrakon_addr=10.0.0.9:7000\n";
 
     #[test]
-    fn the_victim_says_which_plug_it_has_and_its_address_is_its_name_else() {
+    fn plug_defaults_to_victim_address() {
         for (param, lines) in [
             ("", "plug=10.0.0.9\nport=10.0.0.9\nnodename=10.0.0.9\n"),
             ("node-7", "plug=node-7\nport=node-7\nnodename=node-7\n"),
@@ -251,14 +251,14 @@ mod tests {
     }
 
     #[test]
-    fn no_victim_says_where_the_password_goes() {
+    fn rejects_port_as_ip_parameter() {
         for text in ["port_as_ip=1", "port-as-ip=1"] {
             assert!(pair(text).unwrap_err().contains("ip=ADDRESS"));
         }
     }
 
     #[test]
-    fn whatever_else_a_victim_says_is_left_out_and_does_not_make_it_unfenceable() {
+    fn invalid_victim_parameters_are_dropped() {
         let by_address = "plug=10.0.0.9\nport=10.0.0.9\nnodename=10.0.0.9\n";
         for (param, lines, left_out) in [
             (&b"ip=10.6.6.6"[..], by_address, 1),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_operator_says_goes_before_what_the_victim_published() {
+    fn operator_parameters_override_victim_parameters() {
         for param in ["", "node-7", "plug=3", "ip=10.6.6.6"] {
             let told = input(param.as_bytes(), &["ip=10.1.1.9", "port=7"]);
             assert_eq!(
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_is_never_asked_for_anything_that_leaves_the_victim_on() {
+    fn rejects_actions_that_leave_victim_running() {
         for text in [
             "action=status",
             "action=on",
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_comes_back_as_it_was_published() {
+    fn fence_parameter_round_trips() {
         for text in ["", "node-7", "plug=3,port=4", &"x".repeat(FENCE_PARAM_BYTES)] {
             assert_eq!(published(&fence_param(text).unwrap()), text.as_bytes());
             assert_eq!(PublishedPlug::of(text.as_bytes()).text, text);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_are_taken_once() {
+    fn pending_signals_are_deduplicated_and_drained() {
         let orders = Orders::default();
         for signal in [1, 10, 1] {
             orders.clone().pass_on(signal);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_are_raised_and_never_taken_back() {
+    fn shutdown_commands_only_escalate() {
         let orders = Orders::default();
         assert_eq!(orders.standing(), Order::Stay);
         orders.give(Order::Unmount);

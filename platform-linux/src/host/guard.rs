@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watchdog_is_fed_by_those_who_do_not_act_and_within_the_right() {
+    fn watchdog_is_fed_only_as_standby_or_within_lease() {
         let guard = without_thread(None);
         let well = |at| guard.shared.may_feed(Instant(at));
         assert!(well(5));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_the_kernel_keeps_beyond_its_time_leaves_a_host_neither_well_nor_quiet() {
+    fn hung_write_stops_watchdog_feeding_and_quiescence() {
         let guard = without_thread(None);
         assert!(guard.writing().is_none(), "who does not lead is not judged");
         guard.acting(Some(clock::now() + Duration::from_secs(60)));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_is_queued_after_the_lease_gets_no_more_time() {
+    fn write_that_is_queued_after_the_lease_gets_no_more_time() {
         let guard = without_thread(None);
         guard.begin_round();
         guard.acting(Some(Instant(1)));
@@ -283,7 +283,7 @@ mod tests {
 
     /// The old deadline stays while `--on-deposed` runs.
     #[test]
-    fn a_vote_long_after_the_lease_gets_its_full_time() {
+    fn vote_after_lease_expiry_gets_full_write_timeout() {
         let (guard, now) = (without_thread(None), clock::now());
         guard.acting(Some(Instant(1)));
         guard.begin_round();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_does_not_begin_to_act_while_it_exits_without_a_watchdog() {
+    fn leadership_cannot_start_while_watchdog_is_released() {
         let folder = tempfile::tempdir().unwrap();
         let watchdog = watchdog_in(folder.path()).unwrap();
         let guard = without_thread(Some(watchdog));
@@ -306,7 +306,7 @@ mod tests {
 
     /// A write in an io_uring outlives its process.
     #[test]
-    fn no_later_process_feeds_the_watchdog_if_a_write_was_left() {
+    fn leftover_write_blocks_watchdog_restart() {
         let folder = tempfile::tempdir().unwrap();
         let start = || watchdog_in(folder.path());
         let guard = without_thread(Some(start().unwrap()));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_outlasts_its_right_ends_the_process_and_a_wait_does_not() {
+    fn iteration_outlasting_lease_aborts_but_idle_wait_does_not() {
         let (told, aborted) = mpsc::channel();
         let lease = Duration::from_millis(200);
         let guard = Guard::start_with(lease, W, None, move |_| {
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_must_end_within_the_lease_that_held_at_its_start() {
+    fn iteration_must_finish_within_its_starting_lease() {
         let (guard, until) = (without_thread(None), clock::now() + Duration::from_secs(600));
         guard.acting(Some(until));
         guard.begin_round();

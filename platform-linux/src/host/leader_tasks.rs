@@ -317,7 +317,7 @@ mod tests {
     /// A lease runs out, `--on-deposed` fails, and the host leads again. The next `--on-deposed`
     /// finds nothing to do.
     #[test]
-    fn what_was_left_behind_once_is_not_forgotten() {
+    fn failed_cleanup_is_remembered_across_terms() {
         let folder = tempfile::tempdir().unwrap();
         let first = folder.path().join("first");
         let commands = HookCommands {

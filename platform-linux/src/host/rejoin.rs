@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_has_no_deadline_until_it_has_stopped() {
+    fn rejoin_deadline_starts_after_leader_stops() {
         let (term, rid) = (Term(1), crate::entropy::rid());
         let (ballot, mut rejoin) = (Ballot { term, rid }, Rejoin::default());
         assert_eq!(rejoin.deadline(), None);

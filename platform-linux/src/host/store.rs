@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cache_follows_the_store_the_host_and_the_setting_in_each_leadership() {
+    fn cache_size_follows_store_host_and_setting() {
         let automatic = |gib: u64| CacheSize::Automatic {
             memory_bytes: gib << 30,
         };
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heap_serves_the_smallest_and_the_largest_store_of_format_4() {
+    fn heap_serves_smallest_and_largest_store_of_format_4() {
         for blocks in [1024, u64::MAX >> 16] {
             let (layout, mut heap) = (Layout::plan_large(blocks, None).unwrap(), StoreHeap::default());
             heap.prepare_for(&layout, &Needs::of(&layout, 100));
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_store_fits_into_48_mib_and_a_store_that_is_off_has_no_memory() {
+    fn largest_store_fits_48_mib_and_release_frees_memory() {
         let layout = ostrakon_core::store::Layout::plan(u64::MAX >> 16).unwrap();
         let needs = Needs {
             map_bytes: 2 * layout.map_bytes(),

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_is_told_again_after_ever_longer_pauses() {
+    fn wait_reports_back_off_exponentially() {
         let mut waits = WaitReporter::default();
         waits.handle_event(&Event::Asking { votes: 1, needed: 2 });
         let told = |waits: &mut WaitReporter, seconds| waits.due(at(seconds), &ALONE);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_served_waits_for_nothing_but_to_leave() {
+    fn connected_node_reports_waits_only_when_leaving() {
         let mut waits = WaitReporter::default();
         let served = WaitContext {
             connected: true,
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_at_work_waits_for_its_fences_alone() {
+    fn elected_candidate_reports_fence_wait() {
         let mut waits = WaitReporter::default();
         let wait = |waits: &WaitReporter| waits.current_cause(&ALONE);
         waits.handle_event(&Event::Asking { votes: 1, needed: 2 });

@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_watchdog_or_too_slow_is_refused_with_advice() {
+    fn rejects_invalid_or_slow_watchdog() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (folder, now) = (tempfile::tempdir().unwrap(), Instant(1));
         let runtime = RuntimeDir::at(folder.path());
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_watchdog_may_count_its_time_out_twice() {
+    fn unknown_watchdog_is_assumed_to_need_double_timeout() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(reset_time(folder.path(), LEASE), Duration::from_millis(6750));
         for (identity, millis) in [("iTCO_wdt\n", 6750), ("i6300ESB timer\n", 3375)] {
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_fed_in_time_and_stopped_at_the_end() {
+    fn watchdog_is_fed_on_schedule_and_disarmed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let runtime = RuntimeDir::at(folder.path());
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn who_follows_a_leader_that_left_something_behind_does_not_feed_the_watchdog() {
+    fn watchdog_is_not_fed_after_unclean_leader_exit() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let runtime = RuntimeDir::at(folder.path());
@@ -551,7 +551,7 @@ mod tests {
 
     /// Each of two containers has its own runtime directory.
     #[test]
-    fn a_watchdog_that_runs_is_fed_only_if_a_note_says_that_no_reset_is_due() {
+    fn active_watchdog_is_fed_only_if_no_reset_is_due() {
         let [folder, one, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let device = folder.path().join("dog");
         let set_state = |text| fs::write(device.with_extension("state"), text).unwrap();

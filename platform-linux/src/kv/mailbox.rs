@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_woken_once_and_gets_the_parts_before_the_end() {
+    fn reader_is_woken_once_and_gets_parts_in_order() {
         let (mailbox, wakes) = (Mailbox::default(), Arc::<Wakes>::default());
         let reader = Waker::from(Arc::clone(&wakes));
         assert_eq!(mailbox.take(&reader), Poll::Pending);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_says_once_that_it_has_caught_up() {
+    fn slow_reader_reports_catch_up_once() {
         let mailbox = Mailbox::default();
         let count = PAUSE_BYTES.div_ceil(size_of::<Part>());
         mailbox.deliver(&mut vec![Part::Through(1); count], None);

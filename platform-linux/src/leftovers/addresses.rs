@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_addresses_and_those_that_were_added_stand_out() {
+    fn detects_added_ip_addresses() {
         let now = Addresses::now().unwrap();
         assert!(!now.interfaces.is_empty());
         assert_eq!(now.added_since(&now).pop(), None);

@@ -456,7 +456,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_that_is_over_keeps_no_stack() {
+    fn finished_cache_steps_release_thread_stacks() {
         let reserved_mib = || {
             let status = fs::read_to_string("/proc/self/status").unwrap();
             let kib = status.lines().find_map(|line| line.strip_prefix("VmData:"));
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_repeated_until_it_is_done() {
+    fn cache_step_is_retried_until_done() {
         static WAS_TRIED: AtomicBool = AtomicBool::new(false);
         let run = |run, time| {
             run_all(
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_hangs_gets_no_second_flush_until_it_recovers() {
+    fn disk_that_hangs_gets_no_second_flush_until_it_recovers() {
         let disk = Path::new("/dev/hangs");
         let hanging = Arc::new(());
         THREADS

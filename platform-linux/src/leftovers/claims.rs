@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_that_is_gone_is_held_by_nobody() {
+    fn missing_device_has_no_holder() {
         assert_eq!(held(&[(4095, 1)].into()), None);
     }
 }

@@ -106,7 +106,7 @@ mod tests {
     use crate::leftovers::disk_sockets::tests::Host;
 
     #[test]
-    fn the_wait_for_a_write_begins_when_it_has_left_its_socket() {
+    fn write_timeout_starts_after_socket_drains() {
         let write_time_max = Duration::from_millis(200);
         let host = Host::new("failed");
         host.sockets("tcp", &[(3261, 4, 561)]);

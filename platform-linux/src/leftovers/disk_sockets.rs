@@ -226,7 +226,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_data_in_the_socket_of_a_failed_connection_counts() {
+    fn unsent_data_counts_only_on_failed_iscsi_connection() {
         for (case, state, socket, counts) in [
             ("a busy connection", "up", (3261, 1, 560), false),
             ("iscsid hangs", "failed", (3261, 4, 561), true),
@@ -247,7 +247,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_busy_path_beside_a_lost_one_does_not_count() {
+    fn ignores_unsent_data_on_healthy_path() {
         let host = Host::new("failed");
         host.connection(2, "up");
         host.sockets("tcp", &[(3261, 1, 560), (3261, 2, 1)]);
@@ -255,7 +255,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn with_nbd_every_outgoing_connection_counts() {
+    fn nbd_checks_all_outgoing_connections_for_unsent_data() {
         for (case, stat, outgoing_ports, counts) in [
             ("a device in use", "4 0 32 1", "32768\t60999", true),
             ("the module is only loaded", "0 0 0 0", "32768\t60999", false),
@@ -270,7 +270,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn unreadable_sockets_count_only_on_a_host_with_iscsi() {
+    fn unreadable_socket_table_matters_only_with_iscsi() {
         let host = Host::new("up");
         fs::remove_dir_all(host.0.path().join("proc")).unwrap();
         assert!(host.disk_sockets().unsent().is_some());

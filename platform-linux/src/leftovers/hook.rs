@@ -159,14 +159,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_undoes_another_command_runs_without_a_note() {
+    fn only_cleanup_hook_runs_without_state_file() {
         let nowhere = Some(Path::new("/proc/none/note"));
         assert_eq!(run("true", [], nowhere, true), None);
         assert!(run("true", [], nowhere, false).is_some());
     }
 
     #[test]
-    fn a_hook_that_unmounts_leaves_the_note_of_the_program_alone() {
+    fn unmount_hook_preserves_program_state_file() {
         let folder = tempfile::tempdir().unwrap();
         let hooked = folder.path().join("1.hooked");
         let of_program = hooked.with_extension(Note::Mounted.extension());

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_raw_commands_and_a_blocked_disk_count_but_reads_do_not() {
+    fn in_flight_check_counts_writes_but_not_reads() {
         for (file, text, counts) in [
             ("inflight", "       3        0", false),
             ("inflight", "       0        1", true),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_may_wait_for_its_next_try_until_the_number_of_errors_stands_still() {
+    fn write_retry_is_assumed_until_error_count_is_stable() {
         let (folder, start) = (tempfile::tempdir().unwrap(), Instant::now());
         assert!(!disk(folder.path(), &[]).may_retry(start), "no SCSI disk");
         for (ms, errors, retries) in [
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_multipath_device_is_read_again_after_a_write_that_may_have_failed() {
+    fn multipath_device_is_read_again_after_write_that_may_have_failed() {
         let folder = tempfile::tempdir().unwrap();
         let set = |file, text| disk(folder.path(), &[(file, text)]);
         let (errors, reads) = ("slaves/sda/device/ioerr_cnt", std::cell::Cell::new(0));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_logical_volume_does_not_write_by_itself() {
+    fn detects_lvm_layers_that_write_in_background() {
         for (names, writes) in [
             (["vg-pvmove0", "my--vg-snap-cow", "vg-pool_tdata"], true),
             (["vg-old--pvmove", "my--vg-cow", "vg-data"], false),
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_of_a_multipath_device_gets_no_read() {
+    fn multipath_member_is_not_probed_with_reads() {
         for (uuid, takes_reads) in [("mpath-3600", false), ("LVM-abc", true)] {
             let folder = tempfile::tempdir().unwrap();
             let disk = disk(folder.path(), &[("holders/dm-0/dm/uuid", uuid)]);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_down_counts_if_its_disk_was_written() {
+    fn lost_iscsi_session_matters_only_after_writes() {
         for (state, stat, counts) in [
             ("LOGGED_IN", "9 9 9 9 1", false),
             ("FAILED", "9 9 9 9 1", true),

@@ -179,7 +179,7 @@ impl Units for Scene {
 }
 
 #[test]
-fn each_occasion_finds_what_it_must() {
+fn each_stop_scenario_detects_its_leftovers() {
     // A letter for each of the `OCCASIONS` that fails.
     for (fault, cells) in [
         ("nothing", "...."),
@@ -211,7 +211,7 @@ fn each_occasion_finds_what_it_must() {
 }
 
 #[test]
-fn the_checks_have_their_order_and_their_conditions() {
+fn leftover_checks_run_in_order_when_applicable() {
     let expect = |occasion, change, asked: &str| {
         let scene = Scene::with("nothing");
         assert_eq!(scene.prove(occasion, change), Ok(()));
@@ -246,7 +246,7 @@ fn the_checks_have_their_order_and_their_conditions() {
 }
 
 #[test]
-fn the_next_mount_of_this_host_learns_what_was_left() {
+fn leftovers_are_recorded_for_next_start() {
     // The lock file, the note of addresses, and the note of writes.
     for (faults, files) in [
         (&["nothing"][..], [true, false, false]),
@@ -281,7 +281,7 @@ fn the_next_mount_of_this_host_learns_what_was_left() {
 }
 
 #[test]
-fn the_footprint_of_a_dead_mount_comes_from_its_notes() {
+fn dead_node_footprint_is_restored_from_state_files() {
     let scene = Scene::with("nothing");
     let read = || Footprint::on(Path::new(""), &Disks::All, W).with_notes_of(&scene.runtime, VOLUME, rid());
     assert!(read().mounted.is_empty() && read().not_stopped.is_none() && !read().had_service);
@@ -294,7 +294,7 @@ fn the_footprint_of_a_dead_mount_comes_from_its_notes() {
 }
 
 #[test]
-fn the_hook_of_a_dead_mount_is_due_until_it_has_succeeded() {
+fn dead_nodes_hook_is_retried_until_success() {
     let scene = Scene::with("nothing");
     let hooked = scene.runtime.hooked(VOLUME, rid());
     fs::write(&hooked, "").unwrap();

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_gateway_is_reported_and_then_killed_even_without_a_first_heartbeat() {
+    fn unresponsive_gateway_is_reported_then_killed() {
         for (is_ready, line, expected) in [
             (true, ".".repeat(4), (false, false)),
             (true, ".".repeat(5), (false, true)),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_long_silence_after_a_first_sign_is_a_hang() {
+    fn hang_requires_long_gap_after_first_heartbeat() {
         let (short, long) = (".".repeat(14), ".".repeat(15));
         for (line, hangs) in [
             (format!("+{long}"), true),

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_loop_is_ended_and_one_that_has_returned_is_not() {
+    fn stall_watch_fires_unless_dropped() {
         for (has_returned, expected) in [(false, Ok(())), (true, Err(RecvTimeoutError::Disconnected))] {
             let (end, ended) = mpsc::channel();
             let mut watch = Some(StallWatch::with(Duration::from_millis(100), move || {

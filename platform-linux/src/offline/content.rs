@@ -81,7 +81,7 @@ mod tests {
     use crate::disk::Access;
 
     #[test]
-    fn every_byte_at_either_end_counts_until_it_is_erased() {
+    fn detects_and_erases_data_at_both_device_ends() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let end = END_BLOCKS * BLOCK_BYTES as u64;
         for size in [end / 2, end + 8192, 3 * end] {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_without_a_whole_block_is_empty() {
+    fn device_smaller_than_a_block_counts_as_empty() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().write_all_at(b"precious", 0).unwrap();
         let device = DeviceFile::open(file.path(), Access::ReadWrite).unwrap();

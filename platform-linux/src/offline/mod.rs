@@ -51,7 +51,7 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_fast_checksum_agrees_with_the_portable_one() {
+    fn fast_checksum_agrees_with_the_portable_one() {
         let bytes: Vec<u8> = (0..5000u32).map(|n| ((n * n) >> 3) as u8).collect();
         for length in [0, 1, 7, 64, 4092, 4096, 5000] {
             let bytes = &bytes[..length];

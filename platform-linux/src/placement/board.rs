@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_asks_for_a_move_keeps_its_profile() {
+    fn move_request_keeps_host_profile() {
         let mut board: Board = board();
         board.extras.profiles.entry(1).or_default();
         let text: Vec<u8> = serde_json::to_vec(&Message::Move(2)).unwrap();
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_waits_until_every_host_knows_of_it_or_is_absent() {
+    fn move_waits_until_every_host_knows_of_it_or_is_absent() {
         let mut board = board();
         board.handle_message(NOW, 9, Message::Move(2));
         let soon = NOW + Duration::from_secs(1);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_must_go_skips_a_faulty_host_if_there_is_another() {
+    fn handover_prefers_healthy_host() {
         for (faulty, heir) in [(&[][..], 2), (&[2], 3), (&[2, 3], 2)] {
             let mut board = board();
             for &id in faulty {
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_directives_count() {
+    fn newest_directives_win() {
         let mut board = board();
         let on = |version| Directives {
             version,
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_member_gets_errors_and_bounded_room() {
+    fn malformed_member_input_is_rejected_and_bounded() {
         let mut board = board();
         for body in [
             &[][..],

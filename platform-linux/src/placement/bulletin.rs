@@ -247,12 +247,12 @@ mod tests {
     }
 
     #[test]
-    fn without_preferences_nobody_waits() {
+    fn no_host_is_delayed_without_preferences() {
         assert_eq!(all(&bulletin(&[0, 0, 0])), [Usual; 3]);
     }
 
     #[test]
-    fn the_best_host_that_may_run_the_service_goes_first() {
+    fn best_eligible_host_is_preferred() {
         let mut bulletin = bulletin(&[0, 1, 2]);
         assert_eq!(all(&bulletin), [Usual, Usual, Reluctant]);
         block(&mut bulletin, 1, Obstacle::Failures);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn at_a_cold_start_only_the_first_preferred_host_does_not_wait() {
+    fn cold_start_delays_all_but_preferred_host() {
         let hosts = bulletin(&[0, 1]).hosts;
         assert_eq!(
             [0, 1].map(|id| eagerness(id, &hosts[&id], None, None)),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_hands_over_only_for_a_reason_and_never_in_maintenance() {
+    fn handover_needs_a_trigger_and_is_blocked_by_maintenance() {
         let mut bulletin = bulletin(&[2, 1, 0]);
         assert_eq!(bulletin.heir(), None, "a preference is no reason");
         block(&mut bulletin, 0, Obstacle::Standby);

@@ -327,13 +327,13 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_link_stops_a_service_and_a_flapping_one_only_moves_it() {
+    fn dead_link_stops_service_and_flapping_one_only_moves_it() {
         assert_eq!(losses("-..-----...", STEP_MAX), "D......DRR.");
         assert_eq!(losses(".--.--.--.--.", STEP_MAX), "......RRFRFFR");
     }
 
     #[test]
-    fn a_pause_of_this_host_is_no_long_drop() {
+    fn host_pause_is_not_mistaken_for_link_loss() {
         assert_eq!(losses(".--.", Duration::from_secs(60)), "....");
     }
 }

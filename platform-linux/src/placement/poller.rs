@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_leader_gets_more_time_and_is_not_taken_for_an_old_release() {
+    fn slow_leader_gets_more_time_and_is_not_mistaken_for_old_release() {
         let (now, rid) = (Instant(5), Rid::new(1).unwrap());
         let mut poller = Poller::new(Subject::Voters, now, Duration::ZERO);
         assert_eq!(poller.deadline(now, false), now, "not admitted");

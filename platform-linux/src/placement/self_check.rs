@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_appears_and_disappears_and_a_new_leader_needs_a_new_result() {
+    fn self_check_result_updates_and_resets_on_new_leader() {
         let reasons = Arc::default();
         let mut fitness = finding(&reasons);
         assert_eq!(reasons_at(&mut fitness, 0), 0);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn an_examination_that_hangs_is_a_reason() {
+    fn hung_self_check_marks_host_unfit() {
         let reasons = Arc::default();
         let (mut fitness, _hangs) = (finding(&reasons), reasons.lock().unwrap());
         assert_eq!(fitness.poll(Instant(1), 1, true), None);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_risk_check_that_hangs_is_a_risk_until_it_ends() {
+    fn hung_risk_check_is_reported_until_it_finishes() {
         let reasons: Arc<Mutex<Vec<Reason>>> = Arc::default();
         let mut check: SelfCheck = finding(&reasons);
         let hang: std::sync::MutexGuard<'_, Vec<Reason>> = reasons.lock().unwrap();
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_standby_reads_the_data_disks_and_a_fixed_risk_clears_soon() {
+    fn only_standby_checks_data_disks_and_fixed_risks_clear() {
         let reasons: Arc<Mutex<Vec<Reason>>> = Arc::new(Mutex::new(vec!["risk".to_owned().into()]));
         let mut check: SelfCheck = finding(&reasons);
         let mut count_at = |seconds: u64, is_standby: bool| -> usize {

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_without_the_annex_understands_and_is_understood() {
+    fn snapshot_is_compatible_with_older_releases() {
         let edition = pair();
         assert_eq!(
             ServiceSnapshot::parse(&serde_json::to_vec(&edition).unwrap()).unwrap(),

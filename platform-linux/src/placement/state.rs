@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_folder_does_not_end_a_standby() {
+    fn unreadable_state_directory_keeps_standby_mode() {
         let folder = tempfile::tempdir().unwrap();
         let state = StateDir(folder.path().join("loop"));
         assert!(!state.is_on_standby());

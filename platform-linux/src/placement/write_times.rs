@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_counts_until_its_host_names_another() {
+    fn write_timeout_is_kept_until_its_host_updates_it() {
         let mut register = WriteTimeTable::default();
         assert_eq!(ask(&mut register, 1, 20), Some(20));
         register.unmark_plain_voter(1);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_and_a_crowd_does_not_push_the_longest_time_out() {
+    fn rejects_invalid_timeouts_and_keeps_longest_when_full() {
         let mut register = WriteTimeTable::default();
         assert_eq!(
             (ask(&mut register, 1, u64::MAX), register.answer(1, &[0; 9])),

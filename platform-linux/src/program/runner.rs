@@ -425,7 +425,7 @@ mod tests {
     use crate::runtime::RuntimeDir;
 
     #[test]
-    fn a_supervisor_that_cannot_even_be_started_is_a_failure() {
+    fn supervisor_start_failure_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let lock = RuntimeDir::at(folder.path()).lock(VolumeId([1; 16]), Rid::new(1).unwrap());
         let options = ProgramOptions {

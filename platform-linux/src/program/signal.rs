@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_signal_has_a_name_and_several_spellings() {
+    fn parses_signal_names_and_numbers() {
         for signal in (1..32).chain(34..=64).map(AnySignal) {
             let name = signal.to_string();
             for text in [&name, &name[3..], &name.to_lowercase(), &signal.0.to_string()] {

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_understood() {
+    fn commands_and_reports_round_trip() {
         let right = RunDeadline {
             until: Instant(1_000),
             warn: Duration(300),
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_ends_in_two_steps() {
+    fn deadline_yields_warn_and_kill_times() {
         let right = RunDeadline {
             until: Instant(1_000),
             warn: Duration(300),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_whole_however_they_were_cut() {
+    fn reassembles_fragmented_lines() {
         let mut lines = Lines::default();
         lines.add(b"one\ntw");
         assert_eq!(lines.next_line().as_deref(), Some("one"));

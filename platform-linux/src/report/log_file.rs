@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_of_rotation_is_followed_but_no_new_link() {
+    fn follows_log_rotation_but_not_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let [path, old, precious] = ["events", "events.1", "precious"].map(|name| folder.path().join(name));
         let mut log = LogFile::open(&path).unwrap();

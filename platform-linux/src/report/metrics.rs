@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_somebody_left_is_not_followed() {
+    fn metrics_writer_does_not_follow_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let (path, precious) = (folder.path().join("x.prom"), folder.path().join("precious"));
         std::fs::write(&precious, "old").unwrap();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn events_become_numbers() {
+    fn events_update_metrics() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ostrakon.prom");
         let mut metrics = Metrics::start(&path).unwrap().named(Some("a\"\\\n"));

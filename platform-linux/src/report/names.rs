@@ -58,7 +58,7 @@ mod tests {
     use crate::report::Narrator;
 
     #[test]
-    fn a_victim_is_named_in_words_and_in_a_field() {
+    fn fence_event_includes_victim_host_name() {
         let (rid, mut names) = (Rid::new(7).unwrap(), Names::default());
         let event = Event::Fencing {
             victim: Ballot { term: Term(1), rid },

@@ -99,7 +99,7 @@ mod tests {
     use HostEvent::Mount;
 
     #[test]
-    fn both_kinds_of_sockets_are_reached() {
+    fn notifies_path_and_abstract_sockets() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let by_path = UnixDatagram::bind(&path).unwrap();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_full_queue_refuses_is_known_to_be_lost() {
+    fn reports_send_failure_on_full_queue() {
         let name = format!("ostrakon-full-{}", std::process::id());
         let manager = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         let notify = Notify(connect(format!("@{name}").into()));

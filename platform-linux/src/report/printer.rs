@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_takes_nothing_stops_nobody_and_learns_what_it_missed() {
+    fn slow_reader_does_not_block_and_drops_are_counted() {
         let out = Slow::default();
         let mut printer = Printer::to(out.clone()).unwrap();
         assert_eq!(printer.line("0".to_owned()), 0);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_again_when_the_disk_has_room_again() {
+    fn output_resumes_after_disk_full() {
         let out = Slow::default();
         out.go();
         let mut printer = Printer::to(OnceFull(out.clone(), true)).unwrap();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_owner_can_read_a_new_file_of_events() {
+    fn new_event_file_has_owner_only_permissions() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("events");
         drop(Printer::file(&path).unwrap());
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_error() {
+    fn tolerates_closed_output() {
         let mut printer = Printer::to(Gone).unwrap();
         for _ in 0..10 {
             printer.line("x".to_owned());
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_does_not_block_gets_every_byte() {
+    fn nonblocking_output_receives_every_byte() {
         let mut out = Full(Vec::new(), false);
         write_all(&mut out, "line\n").unwrap();
         assert_eq!(out.0, b"line\n");

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_event_that_the_manual_says_needs_the_operator_is_at_least_a_warning() {
+    fn actionable_events_are_at_least_warnings() {
         let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/events-and-metrics.md");
         let manual = std::fs::read_to_string(manual).unwrap();
         let (_, section) = manual.split_once("## Events that need you").unwrap();

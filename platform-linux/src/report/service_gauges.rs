@@ -87,7 +87,7 @@ mod tests {
     use crate::program::End;
 
     #[test]
-    fn a_service_is_ready_from_its_first_good_check_and_healthy_while_checks_are_good() {
+    fn ready_and_healthy_gauges_follow_checks() {
         let mut service = ServiceGauges::new(false);
         let failing = || RunnerEvent::Condition(Condition::Failing(String::new()));
         for (event, expected) in [

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn either_path_leads_to_both() {
+    fn finds_mirror_by_witness_or_replica_path() {
         let folder = tempfile::tempdir().unwrap();
         let (runtime, witness, copy) = (
             RuntimeDir::at(folder.path()),

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seat_has_one_process_and_its_next_mount_knows_how_the_last_one_ended() {
+    fn seat_lock_is_exclusive_and_records_last_exit() {
         let folder = tempfile::tempdir().unwrap();
         let (dir, volume, rid) = (
             RuntimeDir::at(folder.path()),

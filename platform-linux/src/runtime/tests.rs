@@ -22,7 +22,7 @@ fn bench() -> (tempfile::TempDir, RuntimeDir, Rid) {
 }
 
 #[test]
-fn a_mount_is_alive_while_it_holds_its_lock_and_dead_after() {
+fn lock_file_tracks_node_liveness() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
     for found in [dir.look(VOLUME, rid), dir.look_everywhere(rid)] {
@@ -42,7 +42,7 @@ fn a_mount_is_alive_while_it_holds_its_lock_and_dead_after() {
 }
 
 #[test]
-fn a_mount_is_not_dead_before_the_supervisor_of_its_program() {
+fn node_is_alive_until_its_supervisor_exits() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
     let mut supervisor = std::process::Command::new("sleep").arg("300").spawn().unwrap();
@@ -68,7 +68,7 @@ fn a_mount_is_not_dead_before_the_supervisor_of_its_program() {
 /// The first thread of a supervisor may end while another one waits for the program, which hangs in
 /// a write.
 #[test]
-fn a_supervisor_lives_until_its_last_thread_has_ended() {
+fn supervisor_lives_until_its_last_thread_has_ended() {
     const FIRST_THREAD_ENDS: &str = "
 import ctypes, platform, threading, time
 threading.Thread(target=time.sleep, args=(300,)).start()
@@ -102,7 +102,7 @@ ctypes.CDLL(None).syscall({'x86_64': 60, 'aarch64': 93}[platform.machine()], 0)
 }
 
 #[test]
-fn nothing_is_known_of_others_and_of_those_who_left() {
+fn node_without_lock_file_is_unknown() {
     let (_folder, dir, rid) = bench();
     assert!(matches!(dir.look(VOLUME, rid), Found::Unknown));
     dir.lock(VOLUME, rid).unwrap().remove();
@@ -111,7 +111,7 @@ fn nothing_is_known_of_others_and_of_those_who_left() {
 }
 
 #[test]
-fn without_a_note_of_what_is_mounted_the_end_of_a_mount_proves_nothing() {
+fn failed_mount_record_write_makes_node_state_unknown() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
     // A full filesystem would refuse the note too.
@@ -122,7 +122,7 @@ fn without_a_note_of_what_is_mounted_the_end_of_a_mount_proves_nothing() {
 }
 
 #[test]
-fn a_half_written_lock_file_proves_nobodys_death() {
+fn partial_lock_file_does_not_prove_exit() {
     let (_folder, dir, rid) = bench();
     fs::create_dir_all(dir.volume_dir(VOLUME)).unwrap();
     let path = dir.volume_dir(VOLUME).join(format!("{rid}.lock"));
@@ -140,7 +140,7 @@ fn a_half_written_lock_file_proves_nobodys_death() {
 }
 
 #[test]
-fn the_lock_of_another_boot_proves_nobodys_death() {
+fn lock_from_other_boot_does_not_prove_exit() {
     let (_folder, dir, rid) = bench();
     dir.lock(VOLUME, rid).unwrap().end();
     let path = dir.volume_dir(VOLUME).join(format!("{rid}.lock"));
@@ -154,7 +154,7 @@ fn the_lock_of_another_boot_proves_nobodys_death() {
 }
 
 #[test]
-fn a_process_is_known_by_its_start_and_not_by_its_number_alone() {
+fn process_identity_includes_start_time() {
     let (_folder, dir, rid) = bench();
     let _lock = dir.lock(VOLUME, rid).unwrap();
     let Found::Alive(holder) = dir.look(VOLUME, rid) else {
@@ -181,7 +181,7 @@ fn a_process_is_known_by_its_start_and_not_by_its_number_alone() {
 }
 
 #[test]
-fn a_folder_that_others_can_change_is_neither_used_nor_believed() {
+fn rejects_insecure_runtime_directory() {
     let (folder, dir, rid) = bench();
     dir.lock(VOLUME, rid).unwrap().end();
     let other = Rid::new(rid.value() + 1).unwrap();
@@ -219,7 +219,7 @@ fn a_folder_that_others_can_change_is_neither_used_nor_believed() {
 }
 
 #[test]
-fn a_rid_is_locked_once() {
+fn node_id_cannot_be_locked_twice() {
     let (_folder, dir, rid) = bench();
     let _lock = dir.lock(VOLUME, rid).unwrap();
     assert_eq!(
@@ -229,7 +229,7 @@ fn a_rid_is_locked_once() {
 }
 
 #[test]
-fn a_confirmation_does_not_cover_a_later_leadership_of_the_same_mount() {
+fn fence_confirmation_does_not_cover_later_term() {
     let (_folder, dir, rid) = bench();
     let leader = |term| Ballot {
         term: Term(term),
@@ -243,7 +243,7 @@ fn a_confirmation_does_not_cover_a_later_leadership_of_the_same_mount() {
 
 /// A kill during a write in place could leave an empty note.
 #[test]
-fn a_note_is_never_changed_in_place() {
+fn state_file_is_replaced_atomically() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
     lock.note(Note::Mounted, "8:16");
@@ -254,7 +254,7 @@ fn a_note_is_never_changed_in_place() {
 }
 
 #[test]
-fn an_unchanged_note_needs_no_new_file() {
+fn unchanged_state_file_is_not_rewritten() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
     let [first, second] = [(); 2].map(|()| {
@@ -268,7 +268,7 @@ fn an_unchanged_note_needs_no_new_file() {
 }
 
 #[test]
-fn a_confirmation_settles_the_notes_of_a_mount_that_has_ended() {
+fn fence_confirmation_clears_leftovers_of_exited_node() {
     let (_folder, dir, rid) = bench();
     let lock = dir.lock(VOLUME, rid).unwrap();
     lock.set_note(Note::Agent, true);

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_read_that_is_overdue_keeps_others_from_its_disk() {
+    fn only_overdue_read_blocks_further_probes() {
         static DISK: Mutex<()> = Mutex::new(());
         let _hangs = DISK.lock();
         let (short, long) = (Duration::from_millis(200), Duration::from_secs(600));

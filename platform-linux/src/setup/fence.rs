@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_may_forget_a_fence_is_refused() {
+    fn rejects_disk_with_volatile_reservations() {
         let refusal = |volatile| {
             let mut findings = Findings::default();
             report_reservations(Ok(volatile), &mut findings);

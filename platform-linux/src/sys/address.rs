@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_from_a_router_advertisement_is_nobodys() {
+    fn router_advertised_address_is_not_permanent() {
         let own = [0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
         let message = |flags: u32, protocol: u8| {
             let interface = 7_u32.to_ne_bytes();

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_leads_to_the_link_of_udev() {
+    fn device_tag_resolves_to_udev_link() {
         for (name, path) in [
             ("UUID=0b-1f", "by-uuid/0b-1f"),
             ("PARTUUID=\"0b-01\"", "by-partuuid/0b-01"),

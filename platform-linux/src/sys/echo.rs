@@ -106,7 +106,7 @@ fn checksum(packet: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn carries_are_added_to_the_checksum() {
+    fn checksum_folds_carry_bits() {
         assert_eq!(super::checksum(&[0xff, 0xff, 0x80, 0x00, 0x80, 0x01]), !0x0002);
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_memory_is_locked_only_without_a_limit() {
+    fn locks_future_memory_only_without_memlock_limit() {
         let locks_later =
             |limit| flags(true, limit, || Some(100 << 20)).map(|flags| flags.contains(MlockAllFlags::FUTURE));
         let limits = [None, Some(1 << 30), Some(101 << 20)];
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_binds_a_thread_without_the_capability() {
+    fn memlock_limit_applies_without_capability() {
         let without = std::thread::spawn(|| {
             let mut sets = capabilities(None).unwrap();
             sets.effective.remove(CapabilitySet::IPC_LOCK);

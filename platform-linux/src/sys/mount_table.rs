@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_keep_their_bytes_whatever_they_look_like() {
+    fn mount_paths_preserve_arbitrary_bytes() {
         let table = MountTable::parse(
             b"1 0 0:50 / /M\xfcller\\040-\\040\\134040\r ro shared:1 master:2 - nfs4 h:/\xff rw,hard\n\
               2 1 8:17 / /- rw - ext4  ro,errors=remount-ro\n\

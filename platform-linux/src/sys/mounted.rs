@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_mount_table_names_a_block_device_or_does_not_matter() {
+    fn parses_only_block_device_mounts() {
         let parse = |line: &str| MountTable::parse(line.as_bytes()).iter().find_map(on_disk);
         let mounted = |by_host, path: &str| {
             Some(Mounted {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_whose_path_is_not_utf8_keeps_its_path() {
+    fn preserves_non_utf8_share_path() {
         let table = MountTable::parse(b"2 1 0:9 / /\xfc rw - cifs //h/a rw\n3 1 0:8 / /b rw - cifs //h/b ro");
         let paths = shares_in(&table)
             .into_iter()
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_file_whose_path_is_not_utf8_hides_no_device() {
+    fn swap_file_whose_path_is_not_utf8_hides_no_device() {
         let table = b"Filename\tType\n/\xfc  file\t1\n/dev/a\\040b  partition\t1\n";
         assert_eq!(swaps_in(table).nth(1), Some("/dev/a b".into()));
     }

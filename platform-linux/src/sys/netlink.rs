@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_dump_is_discarded_and_repeated() {
+    fn interrupted_dump_is_discarded_and_repeated() {
         let tries = [
             datagram(b"torn", [INTERRUPTED, 0], 0),
             datagram(b"torn", [0, INTERRUPTED], 0),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dump_that_ends_with_an_error_is_not_complete() {
+    fn dump_that_ends_with_an_error_is_not_complete() {
         let error = dump_of(&[datagram(b"half", [0, 0], -libc::EMSGSIZE)]).unwrap_err();
         assert_eq!(error.raw_os_error(), Some(libc::EMSGSIZE));
     }

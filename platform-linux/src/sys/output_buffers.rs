@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_pipe_and_a_full_socket_take_more() {
+    fn enlarges_full_pipe_and_socket_buffers() {
         let (pipe, socket) = (
             io::pipe().unwrap(),
             std::os::unix::net::UnixStream::pair().unwrap(),

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_whose_name_is_not_utf8_lives() {
+    fn detects_live_process_with_non_utf8_name() {
         let mut shell = Command::new("sh");
         shell.args(["-c", r"printf '\303' >/proc/$$/comm; echo; read -r nothing"]);
         let shell = shell

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_replaces_the_last_one_and_keeps_sizes_and_counts() {
+    fn report_replaces_last_run_and_keeps_other_sections() {
         let mut report = Report::default();
         report.table("Fail-over", "How.", &["ms"], &[vec!["new".to_owned()]]);
         let old = include_str!("../../../docs/benchmarks.md");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spread_has_the_median_and_the_range() {
+    fn spread_shows_median_and_range() {
         let times = [3, 1, 2].map(Duration::from_millis);
         assert_eq!(spread(&times), "2.00 (1.00-3.00)");
     }

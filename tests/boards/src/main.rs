@@ -176,7 +176,7 @@ mod tests {
         use super::*;
 
         #[test]
-        fn the_page_has_the_measured_table() {
+        fn benchmark_page_matches_measured_table() {
             let page = include_str!("../../../docs/benchmarks.md");
             for row in setups().into_iter().map(row).chain(wear_rows()) {
                 assert!(

@@ -44,7 +44,7 @@ fn blocked_pair(role: Role, fence: FenceState) -> Pair {
 }
 
 #[test]
-fn the_last_leader_leads_again_if_both_boards_boot_within_4_s() {
+fn last_leader_leads_again_if_both_boards_boot_within_4_s() {
     for role in ROLES {
         for medium in [Medium::Ideal, Medium::SpiBus] {
             let mut pair: Pair = pair_on(role, medium);
@@ -58,7 +58,7 @@ fn the_last_leader_leads_again_if_both_boards_boot_within_4_s() {
 }
 
 #[test]
-fn a_standby_waits_for_the_last_leader_only_briefly_and_only_after_its_own_boot() {
+fn standby_waits_briefly_for_last_leader_only_after_boot() {
     for role in ROLES {
         assert!(pair_on(role, Medium::Ideal).fail_over().time < SECOND.times(3));
         let mut pair: Pair = pair_on(role, Medium::Ideal);
@@ -73,7 +73,7 @@ fn a_standby_waits_for_the_last_leader_only_briefly_and_only_after_its_own_boot(
 }
 
 #[test]
-fn after_a_boot_with_a_dead_cable_one_board_stays_active_and_both_warn() {
+fn after_boot_with_dead_cable_one_board_stays_active_and_both_warn() {
     let mut pair: Pair = pair_on(Role::Voters, Medium::Ideal);
     pair.chassis.is_cable_dead.set(true);
     pair.power_cycle([Duration::ZERO; 2]);
@@ -100,7 +100,7 @@ fn after_a_boot_with_a_dead_cable_one_board_stays_active_and_both_warn() {
 }
 
 #[test]
-fn a_failing_fence_costs_one_block_per_second_and_is_retried_as_often() {
+fn failing_fence_retries_and_writes_once_per_second() {
     for role in ROLES {
         let mut pair: Pair = blocked_pair(role, FenceState::Fails);
         let blocks: u64 = pair.blocks_written_in(SECOND.times(100));
@@ -121,14 +121,14 @@ fn a_failing_fence_costs_one_block_per_second_and_is_retried_as_often() {
 }
 
 #[test]
-fn a_hanging_fence_costs_one_block_per_second() {
+fn hung_fence_writes_at_most_one_block_per_second() {
     for role in ROLES {
         assert!(blocked_pair(role, FenceState::Hangs).blocks_written_in(SECOND.times(30)) <= 30);
     }
 }
 
 #[test]
-fn a_blocked_candidate_makes_way_for_the_last_leader_when_that_boots_again() {
+fn blocked_candidate_yields_to_rebooted_leader() {
     for role in ROLES {
         let mut pair: Pair = blocked_pair(role, FenceState::Fails);
         pair.boards[0].reboot(pair.now);
@@ -142,7 +142,7 @@ fn a_blocked_candidate_makes_way_for_the_last_leader_when_that_boots_again() {
 }
 
 #[test]
-fn idle_voters_write_nothing_to_a_slow_disk_until_it_becomes_faster() {
+fn idle_voters_write_nothing_to_slow_disk_until_it_becomes_faster() {
     // The standby's timeouts depend on the published latency, so a lower one replaces it if that matters.
     for (silence_ms, refresh_blocks) in [(None, 0), (Some(300), 2)] {
         let mut pair: Pair = Pair::settled(
@@ -160,7 +160,7 @@ fn idle_voters_write_nothing_to_a_slow_disk_until_it_becomes_faster() {
 }
 
 #[test]
-fn puts_share_their_checkpoints() {
+fn checkpoints_are_amortized_across_puts() {
     for (volume, bytes_max, hottest_max) in [(Volume::Small, 13_000, 15.0), (Volume::Medium, 11_000, 5.0)] {
         let mut pair: Pair = Pair::settled(
             Setup {
@@ -180,7 +180,7 @@ fn puts_share_their_checkpoints() {
 }
 
 #[test]
-fn a_deferred_checkpoint_adds_little_to_a_failover_and_nothing_after_two_idle_minutes() {
+fn deferred_checkpoint_adds_little_failover_io() {
     let blocks_written = |puts: u64, idle_s: u64| -> u64 {
         let mut pair: Pair = Pair::settled(
             Setup {

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_come_back() {
+    fn corpus_lines_round_trip() {
         assert_eq!(parse(&line(&[0, 1, 0xfe])), Some(vec![0, 1, 0xfe]));
         assert_eq!(parse("0"), None);
         assert_eq!(parse("0g"), None);

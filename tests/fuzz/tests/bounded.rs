@@ -20,41 +20,41 @@ fn run(name: &str, budget_ms: u64) {
 }
 
 #[test]
-fn blocks() {
+fn fuzz_blocks() {
     run("blocks", 1_000);
 }
 
 #[test]
-fn messages() {
+fn fuzz_messages() {
     run("messages", 1_000);
 }
 
 #[test]
-fn image() {
+fn fuzz_volume_image() {
     run("image", 3_000);
 }
 
 #[test]
-fn cluster() {
+fn fuzz_cluster() {
     run("cluster", 4_000);
 }
 
 #[test]
-fn store() {
+fn fuzz_store() {
     run("store", 2_000);
 }
 
 #[test]
-fn maintenance() {
+fn fuzz_maintenance() {
     run("maintenance", 2_000);
 }
 
 #[test]
-fn durable() {
+fn fuzz_durable_state() {
     run("durable", 1_000);
 }
 
 #[test]
-fn mirror() {
+fn fuzz_mirror() {
     run("mirror", 1_000);
 }

@@ -146,7 +146,7 @@ fn method(subject: &str, name: &str) -> Decoder {
 }
 
 #[test]
-fn every_decoder_is_called_by_a_target() {
+fn every_decoder_has_a_fuzz_target() {
     let read = |path: PathBuf| fs::read_to_string(path).expect("a text");
     let targets: Vec<String> = sources(&Path::new(FUZZ).join("src"))
         .into_iter()
@@ -180,7 +180,7 @@ fn every_decoder_is_called_by_a_target() {
 }
 
 #[test]
-fn what_only_looks_like_a_call_is_none() {
+fn call_detection_ignores_lookalikes() {
     let called = |decoder: &Decoder, text: &str| decoder.is_called(&code(text));
     let hello = function("hello");
     assert!(called(&hello, "let said = hello(&bytes);") && called(&hello, "drop(hello(&bytes))"));

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_arguments_are_told_apart_from_what_failed() {
+    fn usage_errors_and_failures_have_distinct_exit_codes() {
         let code = |result: Result<()>| result.map_err(|failure| failure.exit_code);
         assert_eq!(code(ensure(true, String::new)), Ok(()));
         assert_eq!(code(ensure(false, String::new)), Err(1));

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_there_even_if_it_refuses_to_tell_its_version() {
+    fn finds_program_whose_version_flag_fails() {
         assert!(run("false", &["--version"]).is_err());
         assert!(is_there("false") && is_there("/bin/sh"));
         assert!(!is_there("no-such-program") && !is_there("/etc/passwd"));

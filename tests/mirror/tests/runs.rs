@@ -54,13 +54,13 @@ fn run_each_episode(seed_count: u64) -> Tally {
 }
 
 #[test]
-fn one_seed_of_each_episode_keeps_its_promises() {
+fn each_fault_scenario_passes_with_one_seed() {
     run_each_episode(1);
 }
 
 /// The offline tools draw random ids, which must not steer a run.
 #[test]
-fn a_seed_decides_a_run_with_the_offline_tools() {
+fn runs_with_offline_tools_are_deterministic() {
     for episode in [Episode::Promotion, Episode::Maintenance] {
         let [first, second] = [(); 2].map(|()| run(&plan(1, episode, Rules::ALL)));
         assert_eq!(first, second, "{episode:?}");
@@ -69,7 +69,7 @@ fn a_seed_decides_a_run_with_the_offline_tools() {
 
 /// The model shows this for each rule. These runs show that the code obeys the decisions.
 #[test]
-fn the_store_fails_without_a_rule() {
+fn simulation_fails_with_rules_disabled() {
     for (rule, episode, first) in RULES {
         let fails = |seed| run(&plan(seed, episode, Rules::ALL.without(rule))).is_err();
         assert!((first..first + SEEDS_MAX).chain(0..first).any(fails), "{rule:?}");
@@ -78,7 +78,7 @@ fn the_store_fails_without_a_rule() {
 
 /// The sync point after a resync flushes too, and would hide nearly all of these failures.
 #[test]
-fn the_store_fails_without_the_flush_that_ends_a_resync() {
+fn simulation_fails_without_final_resync_flush() {
     let rules: Rules = Rules::ALL.without(Rule::FlushSyncPoint);
     let passes = |seed: u64, rules: Rules| run(&plan(seed, Episode::InterruptedResync, rules)).is_ok();
     assert!(
@@ -90,7 +90,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn advice_ends_the_split_brains_of_a_careless_operator() {
+    fn suggested_commands_resolve_operator_caused_split_brain() {
         let split_brains = |seed: u64| match run(&plan(seed, Episode::CarelessOperator, Rules::ALL)) {
             Ok(tally) => tally.split_brains,
             Err(wrong) => panic!("seed {seed}: {wrong}"),
@@ -99,7 +99,7 @@ mod slow {
     }
 
     #[test]
-    fn each_kind_of_episode_keeps_its_promises() {
+    fn each_fault_scenario_passes_with_several_seeds() {
         let tally: Tally = run_each_episode(8);
         assert!(
             tally.leaders > 80

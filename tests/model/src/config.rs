@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_world_is_described_in_words() {
+    fn config_has_readable_description() {
         let world = Config {
             torn: 1,
             calm: true,

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_contradicts_itself_is_refused() {
+    fn rejects_conflicting_options() {
         let taken = |words: &[&str]| Options::try_parse_from(["model"].iter().chain(words)).is_ok();
         for words in [
             &["--quick", "--full"][..],
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_is_not_known_is_answered_with_those_that_are() {
+    fn unknown_rule_error_lists_valid_rules() {
         let asked =
             |rule: &str| wanted(&Options::try_parse_from(["model", "--rule", rule]).expect("it fits"));
         assert!(asked("r10-two-passes").is_ok());

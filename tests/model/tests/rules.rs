@@ -41,7 +41,7 @@ macro_rules! rules_off {
         }
 
         #[test]
-        fn every_row_has_a_test() {
+        fn every_rule_case_has_a_test() {
             let tested = [$($name,)* $($slow_name,)*];
             let missed: Vec<_> = rows().iter().map(|row| row.name).filter(|name| !tested.contains(name)).collect();
             assert!(missed.is_empty(), "{missed:?}");
@@ -50,46 +50,46 @@ macro_rules! rules_off {
 }
 
 rules_off! {
-    rule_off_r4_n_one_too_small_for_two "r4-n-one-too-small-for-two"
-    rule_off_r4_n_one_too_small_for_three "r4-n-one-too-small-for-three"
-    rule_off_r2_probe_target "r2-probe-target"
-    rule_off_r5_abort "r5-abort"
-    rule_off_r5_abort_for_fenced "r5-abort-for-fenced"
-    rule_off_r7_silence_named "r7-silence-named"
-    rule_off_r8_ballot_before_number "r8-ballot-before-number"
-    rule_off_r8_read_again "r8-read-again"
-    rule_off_r7_fence_stops_writes "r7-fence-stops-writes"
-    rule_off_r10_invalid_is_not_empty "r10-invalid-is-not-empty"
-    rule_off_r11_purge_waits "r11-purge-waits"
-    rule_off_r12_overflow_recovery "r12-overflow-recovery"
-    rule_off_r12_merged_blocks_only "r12-merged-blocks-only"
-    rule_off_r12_no_partial_seal "r12-no-partial-seal"
-    rule_off_r4_left_out_without_k "r4-left-out-without-k"
-    rule_off_r4_torn_without_t "r4-torn-without-t"
-    rule_off_r4_late_without_d "r4-late-without-d"
-    rule_off_r3_wait_for_failed_claim "r3-wait-for-failed-claim"
-    rule_off_r3_no_void_after_claim "r3-no-void-after-claim"
-    rule_off_r8_copy_order "r8-copy-order"
-    rule_off_r7_stop_in_both "r7-stop-in-both"
-    rule_off_r10_two_passes "r10-two-passes"
-    rule_off_lease_look_ends_with_super "lease-look-ends-with-super"
-    rule_off_lease_stop_within_right "lease-stop-within-right"
-    rule_off_r1_merge_all_terms "r1-merge-all-terms"
-    rule_off_2019 "rules-2019"
+    model_fails_with_seal_too_small_for_two_voters "r4-n-one-too-small-for-two"
+    model_fails_with_seal_too_small_for_three_voters "r4-n-one-too-small-for-three"
+    model_fails_without_probe_before_write "r2-probe-target"
+    model_fails_without_abort_on_higher_ballot "r5-abort"
+    model_fails_without_abort_on_fenced_higher_ballot "r5-abort-for-fenced"
+    model_fails_without_fencing_superblock_leader "r7-silence-named"
+    model_fails_without_ordering_superblocks_by_ballot "r8-ballot-before-number"
+    model_fails_without_reread_before_claim "r8-read-again"
+    model_fails_if_fence_does_not_stop_writes "r7-fence-stops-writes"
+    model_fails_if_invalid_block_counts_as_empty "r10-invalid-is-not-empty"
+    model_fails_if_log_purge_does_not_wait "r11-purge-waits"
+    model_fails_without_overflow_recovery "r12-overflow-recovery"
+    model_fails_if_unmerged_blocks_are_overwritten "r12-merged-blocks-only"
+    model_fails_if_partial_scan_can_seal "r12-no-partial-seal"
+    model_fails_without_margin_for_skipped_blocks "r4-left-out-without-k"
+    model_fails_without_margin_for_torn_writes "r4-torn-without-t"
+    model_fails_without_margin_for_late_writes "r4-late-without-d"
+    model_fails_without_waiting_for_failed_claim "r3-wait-for-failed-claim"
+    model_fails_if_ballot_is_voided_after_claim "r3-no-void-after-claim"
+    model_fails_without_superblock_write_order "r8-copy-order"
+    model_fails_if_clean_stop_needs_only_one_copy "r7-stop-in-both"
+    model_fails_without_second_superblock_read "r10-two-passes"
+    model_fails_unless_lease_renewal_reads_superblock_last "lease-look-ends-with-super"
+    model_fails_if_clean_stop_ignores_lease "lease-stop-within-right"
+    model_fails_without_merging_all_terms "r1-merge-all-terms"
+    model_fails_with_legacy_rules "rules-2019"
 
     @slow {
-        rule_off_r4_second_collect "r4-second-collect"
-        rule_off_r6_r8_check_silent "r6-check-silent"
-        rule_off_r7_fence_all "r7-silence-all"
-        rule_off_r7_fence_confirmed "r7-fence-confirmed"
-        rule_off_r3_one_ballot "r3-one-ballot"
+        model_fails_without_second_scan "r4-second-collect"
+        model_fails_without_superseded_ballot_check "r6-check-silent"
+        model_fails_without_fencing_all_predecessors "r7-silence-all"
+        model_fails_without_fence_confirmation "r7-fence-confirmed"
+        model_fails_with_multiple_ballots_per_voter "r3-one-ballot"
     }
 }
 
 /// The order of merging (R1) makes no difference while R3 holds. A rid has at most one live ballot,
 /// and a void covers all lower ballots of its rid.
 #[test]
-fn r1_the_order_of_merging_makes_no_difference_while_r3_holds() {
+fn log_merge_order_does_not_affect_safety() {
     let world = Config {
         blocks: 0,
         ballots: 4,
@@ -114,14 +114,14 @@ const OF_THE_SIMULATOR: [Rule; 8] = [
 ];
 
 #[test]
-fn a_rule_has_one_name_here_and_in_core() {
+fn rule_names_match_core() {
     let here = |rule: &Rule| rows().iter().any(|row| row.name == rule.name());
     let missed: Vec<_> = Rule::ALL.iter().filter(|rule| !here(rule)).copied().collect();
     assert_eq!(missed, OF_THE_SIMULATOR);
 }
 
 #[test]
-fn every_rule_is_left_out_by_a_row_or_known_to_make_no_difference() {
+fn every_rule_is_tested_or_known_redundant() {
     let left_out = |name: &str| {
         rows()
             .iter()
@@ -135,7 +135,7 @@ fn every_rule_is_left_out_by_a_row_or_known_to_make_no_difference() {
 const STATES: u64 = 100_000;
 
 #[test]
-fn all_rules_hold_where_the_quick_worlds_begin() {
+fn bounded_search_of_quick_configs_finds_no_violation() {
     for config in QUICK {
         let report = search(&Config {
             states_max: STATES,

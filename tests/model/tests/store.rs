@@ -10,7 +10,7 @@ fn assert_safe(world: &World) {
 }
 
 #[test]
-fn the_world_of_each_rule_is_safe_with_that_rule() {
+fn each_rule_model_is_safe_with_rule_enabled() {
     for rule in rules() {
         assert_safe(&needing(rule).0);
     }
@@ -20,7 +20,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_small_worlds_are_safe() {
+    fn small_models_are_safe() {
         let mut small = cases();
         small.retain(|case| case.name.starts_with("safe: small"));
         assert!(!small.is_empty());
@@ -30,7 +30,7 @@ mod slow {
     }
 
     #[test]
-    fn each_rule_and_each_assumption_is_needed() {
+    fn model_fails_without_any_one_rule_or_assumption() {
         for case in cases().iter().filter(|case| case.expected.is_some()) {
             let found = case.world.search(usize::MAX).violation;
             assert_eq!(found.map(|found| found.0), case.expected, "{}", case.name);

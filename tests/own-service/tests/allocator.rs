@@ -173,7 +173,7 @@ fn voter_without_the_application_hands_over() {
 }
 
 #[test]
-fn state_is_never_replaced_without_an_order() {
+fn state_is_replaced_only_with_force() {
     let bench: Bench = Bench::formatted("1");
     let mut leader: Mount = voter(&bench);
     assert_eq!(call(&connect(&bench), "next"), "1");
@@ -251,7 +251,7 @@ fn erased_area_is_corrupt_and_keeps_its_owner() {
 }
 
 #[test]
-fn used_device_is_refused_until_it_is_formatted() {
+fn used_device_is_rejected_until_it_is_formatted() {
     let bench: Bench = Bench::empty();
     let format = |option: &str| {
         bench.expect(
@@ -279,7 +279,7 @@ fn used_device_is_refused_until_it_is_formatted() {
 
 /// The label appears after this leader's start. So like one before 0.8.0, it reports no fault.
 #[test]
-fn status_is_down_if_the_leader_is_unaware_of_the_application() {
+fn status_is_down_if_leader_is_unaware_of_application() {
     let bench: Bench = Bench::formatted("1");
     let mut first: Mount = voter(&bench);
     assert_eq!(call(&connect(&bench), "next"), "1");

@@ -19,7 +19,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 #[test]
-fn adding_a_store_overwrites_application_data_only_with_force() {
+fn adding_store_overwrites_application_data_only_with_force() {
     let bench: Bench = Bench::empty();
     bench.expect(0, &words(FORMAT));
     let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
@@ -38,7 +38,7 @@ fn adding_a_store_overwrites_application_data_only_with_force() {
 }
 
 #[test]
-fn single_block_of_an_application_is_not_taken_for_a_torn_write() {
+fn single_block_of_application_is_not_mistaken_for_torn_write() {
     let bench: Bench = Bench::empty();
     bench.expect(0, &words(FORMAT));
     let volume: Volume = Volume::open(&bench.image(), Access::Read).unwrap();
@@ -72,7 +72,7 @@ impl Service for Application {
 }
 
 #[test]
-fn tools_never_call_an_application_and_say_what_it_lacks() {
+fn admin_commands_report_unsupported_without_calling_application() {
     let (bench, orders, (sender, started)) = (Bench::empty(), Orders::default(), mpsc::channel());
     bench.expect(0, &words(FORMAT));
     let volume: Volume = Volume::open(&bench.image(), Access::ReadWrite).unwrap();

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_trait_may_require_less_but_not_more() {
+    fn trait_may_drop_but_not_add_required_methods() {
         let lines = |name: &str, members: &str| BTreeSet::from([format!("{name}{REQUIRES}{members}")]);
         let old = lines("Board", "fence random");
         let holds = |new| lost(&old, &new).is_empty();

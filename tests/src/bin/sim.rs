@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused() {
+    fn rejects_invalid_or_conflicting_options() {
         for words in [
             &["--rules", "2019", "--rules-off", "r4-seal"][..],
             &["--store", "--rules", "electors"],
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_together_is_taken() {
+    fn accepts_compatible_options() {
         for words in [
             &[][..],
             &["--seed", "1", "--verbose", "--draw", "run.svg"],
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn the_story_of_a_rule_is_told_unless_runs_are_asked_for() {
+    fn disabled_rule_plays_its_scenario_unless_runs_are_requested() {
         let runs = |words: &[&str]| {
             let words = ["--rules-off", "r4-seal"].iter().chain(words).copied();
             told(&words.collect::<Vec<_>>()).map(|arguments| arguments.asks_for_runs())
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_is_left_out_is_noticed_once_unless_more_is_wanted() {
+    fn disabled_rule_defaults_to_one_failure() {
         let failures = |words: &[&str]| told(words).map(|arguments| arguments.plan().failures_max);
         assert_eq!(failures(&[]), Ok(10));
         assert_eq!(failures(&["--rules-off", "r4-seal"]), Ok(1));

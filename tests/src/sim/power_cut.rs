@@ -441,13 +441,13 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_harms_nobody() {
+    fn plain_power_cut_passes_checks() {
         cut_after(|_| {});
     }
 
     #[test]
     #[should_panic(expected = "after the power cut the super block is None")]
-    fn a_lost_super_block_is_found() {
+    fn detects_lost_superblock() {
         cut_after(|world| {
             for at in ostrakon_core::format::SUPER_COPIES {
                 world.device.write_sectors(at.0, 1, &[1; 512]);
@@ -457,7 +457,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "and the power cut took its record")]
-    fn a_lost_record_is_found() {
+    fn detects_lost_client_record() {
         cut_after(|world| {
             let state = *world.check.super_block().expect("it stands");
             let blocks = u64::from(state.geometry.clients_blocks);
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn names_come_back() {
+    fn power_cut_ids_round_trip() {
         for name in ["0.1l", "3.17t", "3.17t.40m", "12.900w.1l.2t"] {
             assert_eq!(
                 name.parse::<CutId>().map(|id| id.to_string()),
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn all_cuts_are_every_kind_at_every_write() {
+    fn exhaustive_cuts_cover_every_kind_and_write() {
         let all: Vec<CutAt> = some_of(3, u64::MAX).collect();
         assert_eq!(all.len(), 12);
         for write in 1..=3 {
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn some_cuts_are_spread_and_of_every_kind() {
+    fn sampled_cuts_are_spread_and_cover_every_kind() {
         let some: Vec<CutAt> = some_of(1_000, 8).collect();
         assert_eq!(some.len(), 8);
         assert!(some.windows(2).all(|pair| pair[0].write < pair[1].write));

@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_tells_safety_from_progress() {
+    fn summary_separates_safety_and_liveness_violations() {
         let line = |runs, unsafe_runs, stalled_runs, panics| {
             let summary = Summary {
                 runs,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn many_runs_end_with_as_many_failures_as_are_allowed() {
+    fn search_stops_at_failure_limit() {
         let plan = |runs, failures_max| Plan {
             rules: Rules::Of2019,
             first_seed: 1,
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_replayed_under_the_rules_that_it_was_found_with() {
+    fn replay_command_keeps_rule_options() {
         let line = |rules, off| replay_line(rules, off, 7);
         assert_eq!(line(Rules::Ours, None), "cargo xtask sim --seed 7 --verbose");
         assert_eq!(

@@ -59,7 +59,7 @@ pub(crate) fn strike(chassis: &mut Chassis) {
 }
 
 #[test]
-fn random_runs_of_the_kit_find_nothing_and_reach_each_condition() {
+fn random_kit_runs_pass_and_cover_all_conditions() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=60 {
         let outcome: Outcome = search::random_run(seed, Listen::Nobody);
@@ -70,7 +70,7 @@ fn random_runs_of_the_kit_find_nothing_and_reach_each_condition() {
 }
 
 #[test]
-fn a_seed_decides_a_run_of_the_kit() {
+fn kit_runs_are_deterministic() {
     for seed in 1..=4 {
         assert_eq!(
             search::random_run(seed, Listen::Nobody),
@@ -80,7 +80,7 @@ fn a_seed_decides_a_run_of_the_kit() {
 }
 
 #[test]
-fn either_board_or_both_reset_the_store_and_the_leader_stays() {
+fn factory_reset_from_either_board_keeps_leader() {
     for (seed, askers) in (0..12).zip([&[0][..], &[1], &[0, 1]].into_iter().cycle()) {
         let mut rig = pair(seed);
         let leader = rig.chassis().leader();
@@ -105,7 +105,7 @@ fn either_board_or_both_reset_the_store_and_the_leader_stays() {
 }
 
 #[test]
-fn either_board_repairs_a_flipped_bit_and_writes_its_default_again() {
+fn either_board_repairs_bit_flip_and_rewrites_lost_key() {
     for board in 0..2 {
         let mut rig = pair(1);
         fill(&mut rig, 200);
@@ -132,7 +132,7 @@ fn either_board_repairs_a_flipped_bit_and_writes_its_default_again() {
 }
 
 #[test]
-fn a_volume_without_its_store_gets_one_by_a_factory_reset() {
+fn factory_reset_recreates_missing_store() {
     let mut rig = pair(1);
     rig.run(SECOND);
     rig.chassis().power_cycle();
@@ -148,7 +148,7 @@ fn a_volume_without_its_store_gets_one_by_a_factory_reset() {
 
 /// A record is stale when its client has missed the recovery time of 10 s.
 #[test]
-fn stale_client_records_lock_no_voter_out() {
+fn stale_client_records_do_not_lock_out_voters() {
     for (resets_both, period, resets) in [
         (false, 15, 8),
         (false, 3, 8),
@@ -206,7 +206,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_factory_reset_is_all_or_nothing_through_faults() {
+    fn factory_reset_is_atomic_under_faults() {
         let mut resumed = 0;
         for seed in 0..120 {
             let (mut rig, asker) = (pair(seed), seed as usize % 2);

@@ -44,7 +44,7 @@ fn pair_of(style: Style, work: Duration) -> (Appliance, usize, usize) {
 }
 
 #[test]
-fn other_work_at_most_doubles_a_failover() {
+fn other_work_at_most_doubles_failover_time() {
     for style in STYLES {
         let times: [Duration; 5] = [0, 1, 5, 20, 100].map(|work_ms| {
             let (mut rig, leader, standby): (Appliance, usize, usize) =
@@ -61,7 +61,7 @@ fn other_work_at_most_doubles_a_failover() {
 }
 
 #[test]
-fn a_format_maintenance_and_a_series_of_calls_let_lower_priorities_run() {
+fn long_operations_do_not_starve_lower_priorities() {
     for style in [Style::Blocking, Style::AsyncWithBlockingDriver] {
         let (mut rig, leader, standby): (Appliance, usize, usize) = pair_of(style, Duration::ZERO);
         for number in 0..200 {
@@ -111,7 +111,7 @@ fn outcomes_of_power_cuts(splits_transactions: bool) -> [u32; 3] {
 }
 
 #[test]
-fn a_power_cut_separates_two_puts_but_no_transaction() {
+fn power_cut_can_split_puts_but_not_transaction() {
     let outcomes: [[u32; 3]; 2] = [true, false].map(outcomes_of_power_cuts);
     assert!(
         matches!(outcomes, [[_, (1..), _], [(1..), 0, (1..)]]),
@@ -120,7 +120,7 @@ fn a_power_cut_separates_two_puts_but_no_transaction() {
 }
 
 #[test]
-fn the_search_finds_transactions_that_are_not_atomic() {
+fn search_finds_transactions_that_are_not_atomic() {
     assert!((1..=200).any(|seed| {
         let failure: String = format!(
             "{:?}",
@@ -132,7 +132,7 @@ fn the_search_finds_transactions_that_are_not_atomic() {
 }
 
 #[test]
-fn an_unchanged_value_causes_no_disk_write_even_in_the_first_call() {
+fn unchanged_value_causes_no_disk_write_even_in_first_call() {
     for style in STYLES {
         let (mut rig, leader, standby): (Appliance, usize, usize) = pair_of(style, Duration::ZERO);
         put(&mut rig, leader, b"fan", b"70");
@@ -160,7 +160,7 @@ pub(crate) fn state(rig: &mut Appliance, board: usize) -> (Role, bool) {
 }
 
 #[test]
-fn a_standby_is_ready_only_while_it_runs_and_can_read_the_disk() {
+fn standby_is_ready_only_while_it_runs_and_can_read_disk() {
     for style in [Style::Blocking, Style::Async] {
         let (mut rig, leader, standby): (Appliance, usize, usize) = pair_of(style, Duration::ZERO);
         assert_eq!(state(&mut rig, leader), (Role::Active, true));
@@ -195,11 +195,11 @@ fn longest_late_poll(is_async: bool) -> Duration {
 }
 
 #[test]
-fn a_late_poll_makes_one_disk_request() {
+fn late_poll_makes_one_disk_request() {
     assert!(longest_late_poll(false) < Duration::from_millis(2));
 }
 
 #[test]
-fn a_late_runner_yields_while_its_driver_waits() {
+fn late_async_runner_yields_during_disk_wait() {
     assert!(longest_late_poll(true) < Duration::from_millis(2));
 }

@@ -67,7 +67,7 @@ fn expect_data_after_rollback(rig: &mut Appliance) {
 }
 
 #[test]
-fn random_lives_of_a_card_find_nothing_and_reach_each_condition() {
+fn random_card_lifecycles_pass_and_cover_all_conditions() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in (1..=12).map(|index| index * card_search::SEED_STEP) {
         let (verdict, reached): (Verdict, BTreeSet<&str>) = card_search::random_run(seed, Listen::Nobody);
@@ -78,7 +78,7 @@ fn random_lives_of_a_card_find_nothing_and_reach_each_condition() {
 }
 
 #[test]
-fn a_changed_declaration_serves_if_its_memory_suffices_and_otherwise_fails_at_once() {
+fn changed_size_declaration_works_or_fails_immediately() {
     for (index, (old, new, serves)) in [
         (declared(4, 256), declared(4, 2048), true),
         (declared(4, 256), declared(4, 64), true),
@@ -118,7 +118,7 @@ fn a_changed_declaration_serves_if_its_memory_suffices_and_otherwise_fails_at_on
 }
 
 #[test]
-fn a_reformat_takes_over_each_foreign_card_except_those_of_a_newer_release() {
+fn reformat_erases_foreign_cards_except_from_newer_release() {
     for (card, error) in ForeignCard::ALL {
         for board in 0..2 {
             println!("{card:?}, board {board}");
@@ -145,7 +145,7 @@ fn a_reformat_takes_over_each_foreign_card_except_those_of_a_newer_release() {
 }
 
 #[test]
-fn a_reformat_spares_a_volume_that_an_idle_peer_serves() {
+fn reformat_preserves_a_volume_that_an_idle_peer_serves() {
     for leader in 0..2 {
         let mut rig: Appliance = half_updated(leader);
         assert_eq!(rig.call(1 - leader, Call::Reformat).end, MISMATCH);
@@ -155,7 +155,7 @@ fn a_reformat_spares_a_volume_that_an_idle_peer_serves() {
 }
 
 #[test]
-fn a_reformat_spares_a_volume_whose_peer_cannot_lead_yet() {
+fn reformat_preserves_a_volume_whose_peer_cannot_lead_yet() {
     let mut rig: Appliance = half_updated(0);
     rig.chassis().fence = FenceOutcome::Failed;
     install(&mut rig, 0, declared(2, 256));
@@ -164,7 +164,7 @@ fn a_reformat_spares_a_volume_whose_peer_cannot_lead_yet() {
 }
 
 #[test]
-fn a_reformat_spares_a_served_store_that_has_lost_its_labels() {
+fn reformat_preserves_served_store_that_has_lost_its_labels() {
     let mut rig: Appliance = half_updated(0);
     LABELS
         .into_iter()
@@ -177,7 +177,7 @@ fn a_reformat_spares_a_served_store_that_has_lost_its_labels() {
 }
 
 #[test]
-fn a_reformat_erases_nothing_without_a_confirmed_fence() {
+fn reformat_erases_nothing_without_a_confirmed_fence() {
     let mut rig: Appliance = half_updated(0);
     rig.chassis().fence = FenceOutcome::Failed;
     rig.chassis().freeze(0, SECOND.times(100));
@@ -190,7 +190,7 @@ fn a_reformat_erases_nothing_without_a_confirmed_fence() {
 }
 
 #[test]
-fn a_failing_fence_of_the_peer_does_not_make_a_volume_foreign() {
+fn failing_fence_of_the_peer_does_not_make_a_volume_foreign() {
     let mut rig: Appliance = half_updated(0);
     rig.chassis().fence = FenceOutcome::Failed;
     rig.chassis().reset(0, None);
@@ -204,7 +204,7 @@ fn a_failing_fence_of_the_peer_does_not_make_a_volume_foreign() {
 }
 
 #[test]
-fn a_reformat_spares_a_hung_peer_that_its_fence_revives() {
+fn reformat_preserves_volume_of_peer_revived_by_fence() {
     let mut rig: Appliance = half_updated(0);
     rig.chassis().freeze(0, SECOND.times(100));
     assert_eq!(rig.call(1, Call::Reformat).end, MISMATCH);
@@ -214,7 +214,7 @@ fn a_reformat_spares_a_hung_peer_that_its_fence_revives() {
 
 /// Its peer may serve by the time that it thaws.
 #[test]
-fn a_board_that_freezes_during_its_last_scan_erases_nothing() {
+fn board_that_freezes_during_its_last_scan_erases_nothing() {
     let mut rig: Appliance = half_updated(0);
     rig.chassis().freeze(0, SECOND.times(100));
     let reformat: CallId = rig.chassis().begin(1, Call::Reformat);
@@ -244,7 +244,7 @@ fn reads_that_stop_working_do_not_make_a_store_look_absent() {
 }
 
 #[test]
-fn a_put_right_after_an_unnoticed_swap_does_not_reach_the_new_card() {
+fn put_right_after_unnoticed_swap_does_not_reach_new_card() {
     let mut other: Appliance = pair(2);
     put(&mut other, 0, b"other", b"pair");
     let used: Vec<u8> = other.chassis().disk.bytes.clone();
@@ -281,22 +281,22 @@ fn expect_protection(card: ForeignCard) {
 }
 
 #[test]
-fn a_reformat_at_boot_spares_a_superblock_with_an_unknown_flag() {
+fn reformat_at_boot_preserves_superblock_with_unknown_flag() {
     expect_protection(ForeignCard::NewerFlag);
 }
 
 #[test]
-fn a_reformat_at_boot_spares_labels_with_a_newer_header() {
+fn reformat_at_boot_preserves_labels_with_a_newer_header() {
     expect_protection(ForeignCard::NewerLabels);
 }
 
 #[test]
-fn a_reformat_at_boot_spares_an_interrupted_layout_change() {
+fn reformat_at_boot_preserves_an_interrupted_layout_change() {
     expect_protection(ForeignCard::ClosedLabels);
 }
 
 #[test]
-fn a_reformat_spares_a_volume_without_a_store_while_other_firmware_uses_it() {
+fn reformat_preserves_volume_without_store_while_other_firmware_uses_it() {
     for leader in 0..2 {
         let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
         rig.chassis().boards[1].setup.is_plain_voter = true;
@@ -314,7 +314,7 @@ fn a_reformat_spares_a_volume_without_a_store_while_other_firmware_uses_it() {
 }
 
 #[test]
-fn a_reformat_spares_a_volume_on_which_the_peer_leads_a_third_node() {
+fn reformat_preserves_volume_on_which_peer_leads_third_node() {
     let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
     install(&mut rig, 1, Declaration::DEFAULT);
     rig.run(SECOND.times(20));
@@ -325,7 +325,7 @@ fn a_reformat_spares_a_volume_on_which_the_peer_leads_a_third_node() {
 }
 
 #[test]
-fn a_networked_node_votes_in_a_quorum_of_three() {
+fn networked_node_votes_in_a_quorum_of_three() {
     let mut rig: Appliance = with_foreign(ForeignCard::QuorumOfThree);
     rig.chassis().boards[0].setup.is_networked = true;
     install(&mut rig, 0, Declaration::DEFAULT);
@@ -333,7 +333,7 @@ fn a_networked_node_votes_in_a_quorum_of_three() {
 }
 
 #[test]
-fn a_networked_pair_takes_over_the_cards_that_it_joins_in_vain() {
+fn networked_pair_can_reformat_unusable_cards() {
     for (card, error) in [
         (ForeignCard::QuorumOfThree, Error::Unavailable),
         (ForeignCard::NoFence, Error::Unavailable),
@@ -352,7 +352,7 @@ fn a_networked_pair_takes_over_the_cards_that_it_joins_in_vain() {
 }
 
 #[test]
-fn a_node_with_too_little_memory_is_a_client_on_a_network_and_never_a_ready_standby() {
+fn low_memory_node_is_never_a_ready_standby() {
     for (is_networked, role, end) in [
         (false, Role::Disconnected, MISMATCH),
         (true, Role::Standby, SUCCESS),
@@ -383,7 +383,7 @@ fn no_standby_is_ready_until_the_volume_has_a_store() {
 }
 
 #[test]
-fn a_transaction_must_fit_both_the_declaration_and_the_volume() {
+fn transaction_must_fit_both_the_declaration_and_the_volume() {
     let puts = |count: u8| -> Call {
         Call::Transaction(
             Vec::new(),
@@ -412,7 +412,7 @@ fn a_transaction_must_fit_both_the_declaration_and_the_volume() {
 
 /// With a long W, the delayed read still succeeds. So only the age of the evidence stops the erasure (V8).
 #[test]
-fn a_board_that_freezes_in_its_very_last_read_erases_nothing() {
+fn board_that_freezes_in_its_very_last_read_erases_nothing() {
     let fenced = || -> (Appliance, CallId) {
         let mut rig: Appliance = with_foreign(ForeignCard::ManyClients);
         rig.chassis().boards[0].setup.write_time = SECOND.times(10);
@@ -433,7 +433,7 @@ fn a_board_that_freezes_in_its_very_last_read_erases_nothing() {
 }
 
 #[test]
-fn a_shutdown_order_ends_a_reformat_that_is_leaving_the_volume() {
+fn shutdown_aborts_reformat() {
     for delay_us in (0..12_000).step_by(1_500) {
         let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
         install(&mut rig, 0, Declaration::DEFAULT);
@@ -474,7 +474,7 @@ impl Driver for HangingSuperblock<'_> {
 }
 
 #[test]
-fn the_swap_guard_moves_on_from_a_block_that_times_out() {
+fn swap_guard_skips_block_that_times_out() {
     let (now, mut buffer): (Cell<Instant>, [u8; BLOCK_BYTES]) = (Cell::new(Instant(1)), [0; _]);
     let mut disk: BlockingDisk<'_, _> = BlockingDisk::new(HangingSuperblock(&now), &mut buffer).unwrap();
     disk.bind_volume(VolumeId([7; _]));

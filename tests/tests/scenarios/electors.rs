@@ -40,7 +40,7 @@ fn settled(world: &mut World) -> usize {
 }
 
 #[test]
-fn a_pair_keeps_its_leader_at_the_cost_that_the_guide_states() {
+fn idle_pair_stays_within_documented_io_rate() {
     electors(2).play(|world| {
         let leader = settled(world);
         world.run_for(5_000);
@@ -61,7 +61,7 @@ fn a_pair_keeps_its_leader_at_the_cost_that_the_guide_states() {
 
 /// `docs/firmware/kit.md#elector-limits-and-timing` has the timeout and the disk requests behind these bounds.
 #[test]
-fn a_successor_takes_over_within_the_time_that_the_guide_states() {
+fn takeover_completes_within_documented_time() {
     for (blocks, ms) in [(64, 1_000), (8, 1_200), (1, 3_000)] {
         let scenario = electors(2)
             .seeds(12)
@@ -78,7 +78,7 @@ fn a_successor_takes_over_within_the_time_that_the_guide_states() {
 
 /// The simulated fence answers `Done`, so a write of the victim may land until W has passed.
 #[test]
-fn a_successor_starts_its_program_only_when_no_write_of_the_victim_can_land() {
+fn successor_waits_for_late_writes_before_starting_program() {
     electors(2).play(|world| {
         let leader = settled(world);
         world.power_off(leader);
@@ -90,7 +90,7 @@ fn a_successor_starts_its_program_only_when_no_write_of_the_victim_can_land() {
 }
 
 #[test]
-fn a_leader_whose_program_leaves_something_behind_is_fenced() {
+fn leader_is_fenced_if_program_cleanup_fails() {
     let scenario = electors(2).with(|options| options.program.remains_ppm = 1_000_000);
     scenario.play(|world| {
         let leader = settled(world);
@@ -103,7 +103,7 @@ fn a_leader_whose_program_leaves_something_behind_is_fenced() {
 
 /// Here the election ends the leadership, and the platform learns of it afterwards (R9).
 #[test]
-fn a_leader_whose_disk_has_failed_writes_its_clean_stop_only_after_its_program() {
+fn clean_stop_after_disk_failure_waits_for_program_exit() {
     let scenario = electors(1).with(|options| options.program.stop = Span(2_500_000, 2_500_000));
     scenario.play(|world| {
         settled(world);
@@ -118,7 +118,7 @@ fn a_leader_whose_disk_has_failed_writes_its_clean_stop_only_after_its_program()
 }
 
 #[test]
-fn a_frozen_leader_is_fenced_or_its_lease_is_waited_out() {
+fn frozen_leader_is_fenced_or_its_lease_is_waited_out() {
     for scenario in [electors(2), electors(2).lease(1_000), electors(3).quorum(2)] {
         scenario.play(|world| {
             let leader = settled(world);
@@ -132,7 +132,7 @@ fn a_frozen_leader_is_fenced_or_its_lease_is_waited_out() {
 }
 
 #[test]
-fn a_leader_that_leaves_is_not_fenced_however_long_its_program_stops() {
+fn slow_program_stop_does_not_get_leader_fenced() {
     let scenario = electors(2).with(|options| options.program.stop = Span(1_500_000, 1_500_000));
     scenario.play(|world| {
         let leader = settled(world);
@@ -144,7 +144,7 @@ fn a_leader_that_leaves_is_not_fenced_however_long_its_program_stops() {
 }
 
 #[test]
-fn a_disk_that_stalls_for_both_hosts_changes_nothing() {
+fn shared_disk_stall_causes_no_failover() {
     let scenario = electors(2).with(|options| options.write_time_max_ms = 4_000);
     scenario.play(|world| {
         let leader = settled(world);
@@ -156,7 +156,7 @@ fn a_disk_that_stalls_for_both_hosts_changes_nothing() {
 }
 
 #[test]
-fn one_bad_doorbell_neither_ends_a_leader_nor_prevents_a_take_over() {
+fn one_bad_doorbell_neither_ends_leader_nor_prevents_takeover() {
     for bell in DOORBELLS {
         electors(2).play(|world| {
             let leader = settled(world);
@@ -174,7 +174,7 @@ fn one_bad_doorbell_neither_ends_a_leader_nor_prevents_a_take_over() {
 
 /// Each successor would be fenced for the same reason.
 #[test]
-fn a_leader_is_not_fenced_if_both_doorbells_are_bad() {
+fn leader_is_not_fenced_if_both_doorbells_are_bad() {
     // Not played with power cuts, because no host could take over after one.
     let mut world = World::new(electors(2).options, Dice::new(0), Listen::Nobody);
     (0..2).for_each(|host| _ = world.restart(host));
@@ -185,7 +185,7 @@ fn a_leader_is_not_fenced_if_both_doorbells_are_bad() {
 }
 
 #[test]
-fn a_leader_too_slow_for_its_lease_is_replaced() {
+fn leader_too_slow_for_its_lease_is_replaced() {
     let scenario = electors(2)
         .lease(1_000)
         .with(|options| options.transfer_blocks = 1);
@@ -199,7 +199,7 @@ fn a_leader_too_slow_for_its_lease_is_replaced() {
 
 /// A reservation refuses writes, and permits reads. The leader watches only the first doorbell.
 #[test]
-fn a_leader_whose_beats_fail_looks_for_its_successor() {
+fn leader_with_failing_heartbeats_checks_for_successor() {
     electors(2).seeds(2).play(|world| {
         let leader = settled(world);
         world.run_for(5_000);
@@ -212,7 +212,7 @@ fn a_leader_whose_beats_fail_looks_for_its_successor() {
 }
 
 #[test]
-fn a_frozen_follower_does_not_take_its_leader_for_dead() {
+fn frozen_follower_does_not_depose_leader() {
     electors(2).play(|world| {
         let leader = settled(world);
         let elected = world.check.counts.elected;
@@ -228,7 +228,7 @@ fn a_frozen_follower_does_not_take_its_leader_for_dead() {
 }
 
 #[test]
-fn a_candidate_gives_up_when_the_heartbeat_returns() {
+fn candidate_gives_up_when_the_heartbeat_returns() {
     // With one block in a request, the seal takes a second on this disk.
     electors(2)
         .disk_latency(8_000, 8_000)
@@ -256,7 +256,7 @@ fn a_candidate_gives_up_when_the_heartbeat_returns() {
 
 /// Its successor would have to wait for the whole lease again.
 #[test]
-fn a_candidate_that_waits_for_a_lease_is_not_replaced_after_a_short_stall() {
+fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
     electors(3).lease(5_000).seeds(2).play(|world| {
         let leader = settled(world);
         world.power_off(leader);
@@ -274,7 +274,7 @@ fn a_candidate_that_waits_for_a_lease_is_not_replaced_after_a_short_stall() {
 }
 
 #[test]
-fn a_leader_that_resigns_is_followed_by_the_one_that_is_willing() {
+fn resigning_leader_hands_over_to_willing_elector() {
     electors(3).play(|world| {
         let leader = settled(world);
         let (unwilling, heir) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -287,7 +287,7 @@ fn a_leader_that_resigns_is_followed_by_the_one_that_is_willing() {
 }
 
 #[test]
-fn electors_and_mounts_refuse_the_volumes_of_each_other_and_write_nothing() {
+fn electors_and_voters_reject_each_others_volumes() {
     let worlds = [
         (
             voters(1).with(|options| options.clients_max = 0),
@@ -309,7 +309,7 @@ fn electors_and_mounts_refuse_the_volumes_of_each_other_and_write_nothing() {
 }
 
 #[test]
-fn random_runs_of_electors_find_nothing() {
+fn random_elector_runs_pass() {
     // In the first two, candidates rang a doorbell that took no write, and overtook one another.
     for seed in [1432, 2400].into_iter().chain(1..=200) {
         let failure = random_run_under(Rules::Electors, seed, Listen::Nobody)

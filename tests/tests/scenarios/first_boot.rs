@@ -68,7 +68,7 @@ fn inspect(disk: &Medium, filled: usize) -> OpenError {
 }
 
 #[test]
-fn both_boards_find_a_blank_disk_and_form_a_pair_without_a_fence() {
+fn both_boards_find_blank_disk_and_form_pair_without_fence() {
     for seed in 0..48 {
         let mut rig = Appliance::new(seed);
         rig.chassis().power_cycle();
@@ -78,7 +78,7 @@ fn both_boards_find_a_blank_disk_and_form_a_pair_without_a_fence() {
 }
 
 #[test]
-fn a_format_survives_faults_at_any_write() {
+fn format_survives_faults_at_any_write() {
     for seed in 0..4 * WRITES {
         println!("seed {seed}");
         let mut rig = Appliance::new(seed);
@@ -98,7 +98,7 @@ fn a_format_survives_faults_at_any_write() {
 }
 
 #[test]
-fn either_board_completes_the_format_of_one_that_stays_dead() {
+fn either_board_completes_dead_peers_format() {
     for seed in 0..32 {
         let (mut rig, dead) = (Appliance::new(seed), seed as usize % 2);
         rig.chassis().reset(dead, Some(SECOND));
@@ -111,7 +111,7 @@ fn either_board_completes_the_format_of_one_that_stays_dead() {
 }
 
 #[test]
-fn nobody_formats_beside_a_frozen_board_that_cannot_be_fenced() {
+fn no_format_while_frozen_peer_cannot_be_fenced() {
     let mut rig = Appliance::new(1);
     rig.chassis().fence = FenceOutcome::Failed;
     rig.chassis().power_cycle();
@@ -126,7 +126,7 @@ fn nobody_formats_beside_a_frozen_board_that_cannot_be_fenced() {
 }
 
 #[test]
-fn a_board_that_froze_before_its_lock_surveys_the_disk_again() {
+fn board_frozen_before_locking_rescans_disk() {
     let mut rig = Appliance::new(1);
     rig.chassis().reset(0, Some(SECOND));
     writer_after(&mut rig, 0);
@@ -143,7 +143,7 @@ fn a_board_that_froze_before_its_lock_surveys_the_disk_again() {
 }
 
 #[test]
-fn two_boards_that_begin_together_notice_the_same_slot() {
+fn simultaneous_boot_with_same_slot_pairs_or_reports_conflict() {
     let mut rig = Appliance::new(1);
     rig.chassis().boards[1].setup.slot = Slot::First;
     let calls: [usize; 2] = [0, 1].map(|board| rig.chassis().begin(board, Call::Get(b"a".into())));
@@ -155,7 +155,7 @@ fn two_boards_that_begin_together_notice_the_same_slot() {
 }
 
 #[test]
-fn each_state_of_a_disk_has_its_name_and_data_is_never_formatted() {
+fn classifies_disk_states_and_never_formats_data() {
     let mut rig = Appliance::new(1);
     let blank = rig.chassis().disk.clone();
     rig.chassis().power_cycle();
@@ -231,7 +231,7 @@ fn each_state_of_a_disk_has_its_name_and_data_is_never_formatted() {
 }
 
 #[test]
-fn an_erasure_spares_a_valid_volume_and_fences_the_leader_of_a_corrupt_one() {
+fn erasure_preserves_valid_volume_and_fences_leader_of_corrupt_one() {
     let mut rig = pair(1);
     let standby = 1 - rig.chassis().leader().unwrap();
     put(&mut rig, 0, b"password", SECRET);
@@ -254,7 +254,7 @@ fn an_erasure_spares_a_valid_volume_and_fences_the_leader_of_a_corrupt_one() {
 }
 
 #[test]
-fn both_boards_erase_a_foreign_disk_through_faults() {
+fn boards_erase_foreign_disk_despite_faults() {
     for seed in 0..24 {
         let mut rig = Appliance::new(seed);
         (0..BLOCKS).for_each(|at| rig.chassis().disk.block(at)[..SECRET.len()].copy_from_slice(SECRET));
@@ -281,7 +281,7 @@ const FREQUENCIES: [Frequency; 6] = [
 ];
 
 #[test]
-fn a_standby_with_a_broken_driver_never_formats_the_live_volume() {
+fn standby_with_broken_driver_never_formats_live_volume() {
     let mut rig: Appliance = pair(1);
     put(&mut rig, 0, b"a", b"b");
     let leader: usize = rig.chassis().leader().unwrap();
@@ -308,7 +308,7 @@ fn a_standby_with_a_broken_driver_never_formats_the_live_volume() {
 
 /// The lock block is read once more right before the format. That read alone would prove nothing.
 #[test]
-fn reads_that_begin_to_work_at_any_point_do_not_cause_a_format() {
+fn recovering_reads_never_trigger_format() {
     let mut rig: Appliance = pair(1);
     put(&mut rig, 0, b"a", b"b");
     let standby: usize = 1 - rig.chassis().leader().unwrap();
@@ -326,7 +326,7 @@ fn reads_that_begin_to_work_at_any_point_do_not_cause_a_format() {
 
 /// A corrupt volume has no superblock, so only the survey shows that it has data.
 #[test]
-fn a_broken_driver_does_not_make_a_corrupt_volume_look_blank() {
+fn broken_driver_does_not_make_a_corrupt_volume_look_blank() {
     let mut corrupt: Medium = pair(1).chassis().disk.clone();
     (0..40).for_each(|at| corrupt.block(at).fill(0));
     // With this, only the first block of each long read has to be blank.
@@ -349,7 +349,7 @@ fn a_broken_driver_does_not_make_a_corrupt_volume_look_blank() {
 }
 
 #[test]
-fn an_incomplete_read_is_an_error_and_causes_no_write() {
+fn incomplete_read_is_an_error_and_causes_no_write() {
     for (seed, kind) in
         (0..).zip([BadRead::Unfilled, BadRead::MissesLine, BadRead::FirstSectorOnly].repeat(2))
     {
@@ -366,7 +366,7 @@ fn an_incomplete_read_is_an_error_and_causes_no_write() {
 }
 
 #[test]
-fn a_board_with_a_broken_driver_lets_the_other_one_format() {
+fn board_with_a_broken_driver_lets_the_other_one_format() {
     for broken in 0..2 {
         let mut rig: Appliance = Appliance::new(1);
         rig.chassis().boards[broken].driver.fault = Some((BadRead::Constant(0), Frequency::Percent(100)));
@@ -379,7 +379,7 @@ fn a_board_with_a_broken_driver_lets_the_other_one_format() {
 }
 
 #[test]
-fn a_commissioned_unit_formats_a_blank_disk_only_on_request() {
+fn commissioned_unit_formats_a_blank_disk_only_on_request() {
     for board in 0..2 {
         let mut rig: Appliance = Appliance::new(1);
         for (index, controller) in rig.chassis().boards.iter_mut().enumerate() {
@@ -396,7 +396,7 @@ fn a_commissioned_unit_formats_a_blank_disk_only_on_request() {
 
 /// A mount would take the missing bytes for corruption.
 #[test]
-fn a_leader_retries_incomplete_reads_and_reports_no_damage() {
+fn leader_retries_incomplete_reads_and_reports_no_corruption() {
     for is_async in [false, true] {
         let mut rig: Appliance = Appliance::new(1);
         rig.chassis().boards[0].setup.is_async = is_async;

@@ -10,7 +10,7 @@ use ostrakon_tests::sim::{Scenario, World, voters};
 
 /// `cargo xtask sim --half-dead` runs each case many times.
 #[test]
-fn each_case_keeps_the_three_promises() {
+fn all_partial_failure_cases_pass() {
     for seed in 0..Case::all().len() as u64 {
         let verdict = random_run_under(Rules::HalfDead, seed, Listen::Nobody).verdict;
         let replay = replay_line(Rules::HalfDead, None, seed);
@@ -46,7 +46,7 @@ fn tell_reachable(world: &mut World, host: usize, reachable: bool) {
 }
 
 #[test]
-fn a_leader_stays_while_no_host_has_a_link_and_hands_over_when_the_other_has_one_again() {
+fn leader_hands_over_only_once_standby_has_link() {
     for pair in pairs() {
         // The standby is not evicted meanwhile, and so need not mount anew.
         pair.with(|options| options.recovery_ms = 200_000).play(|world| {
@@ -71,7 +71,7 @@ fn a_leader_stays_while_no_host_has_a_link_and_hands_over_when_the_other_has_one
 }
 
 #[test]
-fn an_heir_that_mounts_anew_gets_a_second_hand_over() {
+fn restarted_successor_gets_second_handover() {
     let [pair, ..] = pairs();
     pair.with(|options| options.recovery_ms = 200_000).play(|world| {
         let (leader, standby) = settled(world);
@@ -88,7 +88,7 @@ fn an_heir_that_mounts_anew_gets_a_second_hand_over() {
 }
 
 #[test]
-fn a_leader_that_learns_late_of_its_cut_hands_over_to_the_standby_that_it_has_evicted() {
+fn isolated_leader_hands_over_to_evicted_standby() {
     let [pair, ..] = pairs();
     pair.play(|world| {
         let (leader, standby) = settled(world);
@@ -104,7 +104,7 @@ fn a_leader_that_learns_late_of_its_cut_hands_over_to_the_standby_that_it_has_ev
 }
 
 #[test]
-fn the_cables_are_pulled_in_turn_and_each_hand_over_is_as_quick_as_the_first() {
+fn alternating_cable_pulls_hand_over_quickly() {
     for pair in pairs() {
         pair.play(|world| {
             for _ in 0..5 {
@@ -120,7 +120,7 @@ fn the_cables_are_pulled_in_turn_and_each_hand_over_is_as_quick_as_the_first() {
 }
 
 #[test]
-fn a_host_without_a_link_takes_over_from_a_dead_leader() {
+fn host_without_a_link_takes_over_from_a_dead_leader() {
     let [fenced, _, seats] = pairs();
     for pair in [fenced, seats] {
         pair.play(|world| {
@@ -134,7 +134,7 @@ fn a_host_without_a_link_takes_over_from_a_dead_leader() {
 }
 
 #[test]
-fn one_stall_of_the_leader_does_not_stretch_a_later_fail_over() {
+fn leader_stall_does_not_slow_later_failover() {
     let [fenced, _, seats] = pairs();
     for (pair, usual_ms) in [(fenced, 2_500), (seats, 1_500)] {
         pair.with(|options| options.write_time_max_ms = 4_000)

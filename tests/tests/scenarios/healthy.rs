@@ -14,7 +14,7 @@ fn was_evicted(world: &World, host: usize) -> bool {
 }
 
 #[test]
-fn a_host_that_reboots_gets_back_into_a_volume_with_room_for_three() {
+fn rebooted_host_rejoins_full_client_table() {
     voters(3).with(|options| options.clients_max = 3).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -28,7 +28,7 @@ fn a_host_that_reboots_gets_back_into_a_volume_with_room_for_three() {
 }
 
 #[test]
-fn a_voter_that_crashes_again_and_again_gets_back_into_a_small_volume() {
+fn crash_looping_voter_rejoins_small_client_table() {
     voters(3)
         .with(|options| options.clients_max = 6)
         .seeds(4)
@@ -50,7 +50,7 @@ fn a_voter_that_crashes_again_and_again_gets_back_into_a_small_volume() {
 }
 
 #[test]
-fn a_leader_whose_disk_stalls_evicts_nobody_when_its_right_is_back() {
+fn leader_evicts_nobody_after_disk_stall() {
     let stalled = |options: &mut Options| {
         (options.write_time_max_ms, options.silence_max_ms) = (30_000, 1_000);
         options.recovery_ms = 4_000;
@@ -69,7 +69,7 @@ fn a_leader_whose_disk_stalls_evicts_nobody_when_its_right_is_back() {
 }
 
 #[test]
-fn two_voters_leave_at_the_moment_in_which_the_third_one_loses_its_power() {
+fn two_voters_unmount_as_third_loses_power() {
     voters(3).seeds(40).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -105,17 +105,17 @@ fn one_host_suffers(what: Handicap, unreachable: Option<usize>) {
 }
 
 #[test]
-fn a_voter_that_can_never_write_costs_the_others_nothing() {
+fn read_only_voter_does_not_disrupt_others() {
     one_host_suffers(Handicap::ReadOnly, None);
 }
 
 #[test]
-fn a_voter_with_a_slow_disk_beside_a_bad_address_costs_the_others_nothing() {
+fn slow_voter_and_bad_address_do_not_disrupt_others() {
     one_host_suffers(Handicap::SlowDisk, Some(1));
 }
 
 #[test]
-fn a_short_time_to_return_evicts_nobody_who_lives() {
+fn short_recovery_time_evicts_no_live_client() {
     for recovery_ms in [100, 500] {
         voters(3)
             .clients(4)
@@ -135,7 +135,7 @@ fn a_short_time_to_return_evicts_nobody_who_lives() {
 }
 
 #[test]
-fn a_voter_that_can_never_write_keeps_nobody_from_leaving() {
+fn read_only_voter_does_not_block_unmount() {
     for quorum in [1, 2] {
         voters(3).quorum(quorum).seeds(6).nobody_started().play(|world| {
             world.handicap(0, Some(Handicap::ReadOnly));
@@ -155,7 +155,7 @@ fn a_voter_that_can_never_write_keeps_nobody_from_leaving() {
 }
 
 #[test]
-fn a_copy_of_the_super_block_that_takes_no_write_is_no_outage() {
+fn one_unwritable_superblock_copy_causes_no_outage() {
     for copy in SUPER_COPIES {
         voters(3).quorum(2).seeds(6).play(|world| {
             let first = world.expect_server();
@@ -172,7 +172,7 @@ fn a_copy_of_the_super_block_that_takes_no_write_is_no_outage() {
 
 /// The first voter that is back gets the slot of the fenced leader. Its own old record must go too.
 #[test]
-fn all_hosts_get_back_into_a_full_table_after_a_power_cut() {
+fn all_hosts_rejoin_full_client_table_after_power_cut() {
     voters(3)
         .clients(2)
         .with(|options| options.clients_max = 5)
@@ -194,7 +194,7 @@ fn all_hosts_get_back_into_a_full_table_after_a_power_cut() {
 /// A stop takes W if one copy of the super block takes no write. That is longer than the first
 /// pauses of a voter that cannot serve.
 #[test]
-fn voters_that_cannot_serve_and_stop_slowly_let_the_others_try() {
+fn slow_stopping_unfit_voters_do_not_starve_others() {
     voters(5)
         .with(|options| options.write_time_max_ms = 4_000)
         .seeds(4)
@@ -218,7 +218,7 @@ fn voters_that_cannot_serve_and_stop_slowly_let_the_others_try() {
 /// An asker that has been alone reads rarely. The other voter says yes only in the block that
 /// follows the question, and never asks itself.
 #[test]
-fn an_asker_that_waited_alone_finds_the_vote_of_a_voter_that_only_votes() {
+fn lone_candidate_sees_vote_of_vote_only_node() {
     voters(3).nobody_started().seeds(4).play(|world| {
         world.handicap(0, Some(Handicap::SmallMemory));
         world.restart(0);

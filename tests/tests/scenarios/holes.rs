@@ -12,7 +12,7 @@ fn elections(world: &World) -> usize {
 }
 
 #[test]
-fn hole_01_four_voters_with_quorum_two_never_give_two_servers() {
+fn four_voters_with_quorum_two_never_have_two_leaders() {
     voters(4).quorum(2).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -27,7 +27,7 @@ fn hole_01_four_voters_with_quorum_two_never_give_two_servers() {
 }
 
 #[test]
-fn hole_01_a_voter_that_restarts_again_and_again_does_not_vote_twice() {
+fn restarting_voter_does_not_vote_twice() {
     voters(3).quorum(2).nobody_started().play(|world| {
         world.restart(0);
         for _ in 0..8 {
@@ -43,7 +43,7 @@ fn hole_01_a_voter_that_restarts_again_and_again_does_not_vote_twice() {
 }
 
 #[test]
-fn hole_01_of_many_that_stand_at_one_moment_no_voter_votes_for_two() {
+fn simultaneous_candidates_cause_no_double_vote() {
     voters(9).quorum(5).disk_latency(2_000, 40_000).play(|world| {
         for _ in 0..3 {
             let server = world.expect_server();
@@ -57,7 +57,7 @@ fn hole_01_of_many_that_stand_at_one_moment_no_voter_votes_for_two() {
 }
 
 #[test]
-fn hole_02_a_leader_that_stalls_is_not_forgotten() {
+fn successor_does_not_overlook_stalled_leader() {
     voters(3).quorum(2).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -74,7 +74,7 @@ fn hole_02_a_leader_that_stalls_is_not_forgotten() {
 }
 
 #[test]
-fn hole_03_a_leader_frozen_before_its_write_changes_nothing_when_it_thaws() {
+fn thawed_leader_cannot_overwrite_superblock() {
     for kind in [FenceKind::KillProcess, FenceKind::CutDisk] {
         voters(3).quorum(2).clients(1).fence(kind).play(|world| {
             let old = world.expect_server();
@@ -94,7 +94,7 @@ fn hole_03_a_leader_frozen_before_its_write_changes_nothing_when_it_thaws() {
 }
 
 #[test]
-fn hole_03_a_stopping_server_leaves_the_address_of_its_successor_alone() {
+fn stopping_server_preserves_successor_address() {
     voters(3).quorum(2).play(|world| {
         let old = world.expect_server();
         world.expect_connected_all();
@@ -111,7 +111,7 @@ fn hole_03_a_stopping_server_leaves_the_address_of_its_successor_alone() {
 }
 
 #[test]
-fn hole_04_a_leader_whom_nobody_can_reach_does_not_hold_off_the_others() {
+fn unreachable_leader_is_replaced() {
     voters(3)
         .quorum(2)
         .clients(1)
@@ -134,7 +134,7 @@ fn hole_04_a_leader_whom_nobody_can_reach_does_not_hold_off_the_others() {
 /// disk before it serves. So the unreachable one leads again, and must yield again to the same
 /// voter.
 #[test]
-fn hole_04_a_leader_whom_nobody_can_reach_goes_again_for_one_that_came_to_nothing() {
+fn unreachable_leader_yields_again_after_successor_fails() {
     voters(2)
         .quorum(1)
         .clients(1)
@@ -162,7 +162,7 @@ fn hole_04_a_leader_whom_nobody_can_reach_goes_again_for_one_that_came_to_nothin
 }
 
 #[test]
-fn hole_05_a_fence_slower_than_any_election_timer_does_not_get_its_leader_deposed() {
+fn slow_fence_does_not_depose_new_leader() {
     let slow = |options: &mut ostrakon_tests::sim::Options| {
         options.fence.delay = Span(8_000_000, 9_000_000);
         options.fence_time_max_ms = 20_000;
@@ -183,7 +183,7 @@ fn hole_05_a_fence_slower_than_any_election_timer_does_not_get_its_leader_depose
 }
 
 #[test]
-fn hole_06_elections_complete_on_a_slow_disk() {
+fn elections_complete_on_a_slow_disk() {
     voters(3).quorum(2).disk_latency(38_000, 42_000).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -200,7 +200,7 @@ fn hole_06_elections_complete_on_a_slow_disk() {
 }
 
 #[test]
-fn hole_07_votes_of_a_newer_term_win_whatever_their_numbers() {
+fn newer_term_wins_regardless_of_write_numbers() {
     // Restarted voters count their writes from the beginning. The region still has old blocks with
     // higher numbers.
     voters(3).quorum(2).play(|world| {
@@ -217,7 +217,7 @@ fn hole_07_votes_of_a_newer_term_win_whatever_their_numbers() {
 }
 
 #[test]
-fn hole_08_terms_go_on_where_the_super_block_says_when_the_region_is_lost() {
+fn terms_continue_from_superblock_after_region_loss() {
     voters(2).quorum(1).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -236,7 +236,7 @@ fn hole_08_terms_go_on_where_the_super_block_says_when_the_region_is_lost() {
 }
 
 #[test]
-fn hole_09_many_that_died_before_they_served_are_silenced_by_the_first_that_does() {
+fn first_serving_leader_silences_all_dead_candidates() {
     let seals = |world: &World| world.told_by_anybody(|event| matches!(event, Event::Sealed(_)));
     let leftover = |world: &World| world.check.region.iter().map(|block| block.carries.len()).max();
     voters(2).quorum(1).seeds(3).play(|world| {
@@ -265,7 +265,7 @@ fn hole_09_many_that_died_before_they_served_are_silenced_by_the_first_that_does
 }
 
 #[test]
-fn hole_09_many_dead_leaders_do_not_fill_the_log_for_good() {
+fn dead_leaders_do_not_permanently_fill_log() {
     voters(2).quorum(1).seeds(3).play(|world| {
         for _ in 0..60 {
             let server = world.expect_server();
@@ -277,7 +277,7 @@ fn hole_09_many_dead_leaders_do_not_fill_the_log_for_good() {
 }
 
 #[test]
-fn hole_10_torn_blocks_are_not_believed() {
+fn cluster_survives_torn_writes() {
     voters(3)
         .quorum(2)
         .with(|options| options.disk.split_ppm = 900_000)
@@ -300,7 +300,7 @@ fn hole_10_torn_blocks_are_not_believed() {
 }
 
 #[test]
-fn hole_10_a_rotten_copy_of_the_super_block_is_survived() {
+fn cluster_repairs_corrupt_superblock_copy() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -315,7 +315,7 @@ fn hole_10_a_rotten_copy_of_the_super_block_is_survived() {
 }
 
 #[test]
-fn hole_11_a_client_that_was_killed_keeps_nobody_from_leaving() {
+fn killed_client_does_not_block_unmount() {
     voters(3).quorum(2).clients(2).play(|world| {
         world.expect_connected_all();
         world.crash(3);
@@ -329,7 +329,7 @@ fn hole_11_a_client_that_was_killed_keeps_nobody_from_leaving() {
 }
 
 #[test]
-fn hole_11_the_last_quorum_waits_for_clients_that_are_no_voters() {
+fn voters_needed_for_quorum_wait_for_nonvoting_clients() {
     voters(2).quorum(2).clients(1).play(|world| {
         world.expect_connected_all();
         world.unmount(0);
@@ -342,7 +342,7 @@ fn hole_11_the_last_quorum_waits_for_clients_that_are_no_voters() {
 }
 
 #[test]
-fn hole_11_a_server_that_dies_as_it_releases_the_last_quorum_leaves_nobody_hanging() {
+fn leader_crash_during_final_unmount_blocks_no_node() {
     voters(2).quorum(2).seeds(30).play(|world| {
         world.expect_connected_all();
         let server = world.expect_server();
@@ -361,7 +361,7 @@ fn hole_11_a_server_that_dies_as_it_releases_the_last_quorum_leaves_nobody_hangi
 }
 
 #[test]
-fn hole_12_strangers_on_the_port_disturb_nobody() {
+fn unauthenticated_connections_cause_no_disruption() {
     voters(3).quorum(2).clients(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -381,7 +381,7 @@ fn hole_12_strangers_on_the_port_disturb_nobody() {
 }
 
 #[test]
-fn hole_13_one_failed_connect_does_not_depose_a_healthy_server() {
+fn one_failed_connect_does_not_depose_a_healthy_server() {
     voters(3).quorum(1).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -401,7 +401,7 @@ fn hole_13_one_failed_connect_does_not_depose_a_healthy_server() {
 }
 
 #[test]
-fn hole_14_a_dead_leader_is_fenced_before_its_successor_serves() {
+fn dead_leader_is_fenced_before_its_successor_serves() {
     voters(3).quorum(2).play(|world| {
         let first = world.expect_server();
         let dead = world.newest_process_of(first);
@@ -413,7 +413,7 @@ fn hole_14_a_dead_leader_is_fenced_before_its_successor_serves() {
 }
 
 #[test]
-fn hole_14_a_refused_fence_keeps_the_new_leader_from_serving() {
+fn refused_fence_keeps_the_new_leader_from_serving() {
     voters(3).quorum(2).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -441,7 +441,7 @@ fn hole_14_a_refused_fence_keeps_the_new_leader_from_serving() {
 }
 
 #[test]
-fn hole_11_a_mount_that_races_with_the_barrier_is_heard() {
+fn node_racing_unmount_barrier_exits_cleanly() {
     voters(2).quorum(1).clients(1).seeds(40).play(|world| {
         world.expect_connected_all();
         world.unmount(2);

@@ -40,29 +40,29 @@ fn a_client_is_not_led_astray(guise: Guise) {
 }
 
 #[test]
-fn a_client_that_is_answered_with_garbage_waits_for_the_server() {
+fn client_ignores_impostor_sending_garbage() {
     a_client_is_not_led_astray(Guise::Babbler);
 }
 
 #[test]
-fn a_client_that_is_answered_with_an_old_greeting_waits_for_the_server() {
+fn client_ignores_impostor_replaying_greeting() {
     a_client_is_not_led_astray(Guise::Parrot);
 }
 
 #[test]
-fn a_client_that_is_never_greeted_waits_for_the_server() {
+fn client_ignores_silent_impostor() {
     a_client_is_not_led_astray(Guise::Mute);
 }
 
 #[test]
-fn a_client_that_is_cut_off_in_the_middle_of_the_greeting_waits_for_the_server() {
+fn client_ignores_impostor_closing_mid_handshake() {
     a_client_is_not_led_astray(Guise::Quitter);
 }
 
 /// The server dies, and an impostor takes its address. The voters that dial it must still elect
 /// another server.
 #[test]
-fn an_impostor_at_the_address_of_a_dead_server_holds_nobody_up() {
+fn impostor_at_dead_leaders_address_does_not_block_election() {
     for guise in Guise::ALL {
         voters(3).clients(1).seeds(3).play(|world| {
             let first = world.expect_server();
@@ -78,7 +78,7 @@ fn an_impostor_at_the_address_of_a_dead_server_holds_nobody_up() {
 /// A voter with an old copy of the disk meets the same: the named leader is dead, and an unknown
 /// server has its address.
 #[test]
-fn a_new_voter_does_not_lead_while_an_unknown_server_has_the_address_of_the_leader() {
+fn new_voter_does_not_lead_while_impostor_holds_leader_address() {
     voters(2).quorum(1).seeds(3).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -97,7 +97,7 @@ fn a_new_voter_does_not_lead_while_an_unknown_server_has_the_address_of_the_lead
 /// The server lives, but everybody who loses the connection to it reaches an impostor. It then
 /// counts as a server that nobody can reach.
 #[test]
-fn a_leader_behind_an_impostor_does_not_hold_off_the_others() {
+fn leader_hidden_by_impostor_is_replaced() {
     for guise in Guise::ALL {
         voters(3).clients(1).seeds(3).play(|world| {
             let first = world.expect_server();
@@ -116,7 +116,7 @@ fn a_leader_behind_an_impostor_does_not_hold_off_the_others() {
 /// Whoever can forge packets can make a healthy leader look dead to all others. That may cost it
 /// its office. Nobody may be switched off because of it.
 #[test]
-fn a_leader_whose_death_is_forged_is_not_fenced() {
+fn forged_connection_refusals_cause_no_fence() {
     for (count, quorum) in [(2, 1), (3, 2), (5, 3)] {
         voters(count).quorum(quorum).clients(1).seeds(6).play(|world| {
             let server = world.expect_server();
@@ -135,7 +135,7 @@ fn a_leader_whose_death_is_forged_is_not_fenced() {
 /// A peer with the key can greet as a voter. Without the device it cannot vote, and must not keep a
 /// leader in office.
 #[test]
-fn voters_that_never_wrote_to_the_device_do_not_keep_a_leader_that_is_cut_off() {
+fn fake_voters_cannot_keep_isolated_leader_elected() {
     voters(6).quorum(2).seeds(4).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();

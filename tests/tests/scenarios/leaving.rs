@@ -20,7 +20,7 @@ fn leaving_alone(world: &mut World) -> [usize; 3] {
 }
 
 #[test]
-fn an_unmount_below_quorum_waits_and_goes_on_when_a_voter_returns() {
+fn unmount_without_quorum_resumes_when_voter_returns() {
     voters(3).quorum(2).play(|world| {
         let [_, back, leaving] = leaving_alone(world);
         world.run_for(20_000);
@@ -43,7 +43,7 @@ fn an_unmount_below_quorum_waits_and_goes_on_when_a_voter_returns() {
 }
 
 #[test]
-fn an_unmount_that_is_not_to_wait_for_ever_leaves_its_record_to_the_next_server() {
+fn timed_out_unmount_leaves_record_for_next_server() {
     let hurried = |options: &mut ostrakon_tests::sim::Options| options.unmount_time_max_ms = Some(5_000);
     voters(3).quorum(2).clients(1).with(hurried).play(|world| {
         let [server, back, leaving] = leaving_alone(world);
@@ -61,7 +61,7 @@ fn an_unmount_that_is_not_to_wait_for_ever_leaves_its_record_to_the_next_server(
 }
 
 #[test]
-fn a_mount_that_waits_for_a_quorum_can_be_cancelled() {
+fn wait_for_quorum_can_be_cancelled() {
     voters(3).quorum(2).nobody_started().play(|world| {
         world.restart(0);
         world.run_for(3_000);
@@ -72,7 +72,7 @@ fn a_mount_that_waits_for_a_quorum_can_be_cancelled() {
 }
 
 #[test]
-fn a_forced_unmount_ends_at_once() {
+fn forced_unmount_ends_immediately() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -85,7 +85,7 @@ fn a_forced_unmount_ends_at_once() {
 }
 
 #[test]
-fn the_last_quorum_leaves_through_the_barrier() {
+fn last_voters_unmount_together_via_barrier() {
     voters(3).quorum(2).clients(2).play(|world| {
         world.expect_connected_all();
         let barrier = world.check.barrier;
@@ -105,7 +105,7 @@ fn the_last_quorum_leaves_through_the_barrier() {
 }
 
 #[test]
-fn a_volume_can_be_mounted_again_after_everybody_left() {
+fn volume_can_be_mounted_again_after_everybody_left() {
     voters(3).quorum(2).clients(1).play(|world| {
         for _ in 0..3 {
             world.expect_server();
@@ -122,7 +122,7 @@ fn a_volume_can_be_mounted_again_after_everybody_left() {
 /// Two dead processes hold both places of the table, so that the new server's own mount gets none.
 /// Then the only mount that has a place leaves. The server stays, and must admit others.
 #[test]
-fn a_server_without_a_place_goes_on_when_the_last_mount_has_left() {
+fn leader_without_client_slot_serves_after_last_client_leaves() {
     let full = |options: &mut Options| options.clients_max = 2;
     voters(2).quorum(2).with(full).play(|world| {
         world.expect_server();
@@ -164,14 +164,14 @@ fn expect_two_leave_within(ms: u64, fault: impl Fn(&mut World, usize) -> bool) {
 }
 
 #[test]
-fn two_voters_that_leave_beside_a_dead_one_do_not_wait_for_it() {
+fn unmount_does_not_wait_for_dead_voter() {
     expect_two_leave_within(3_000, World::crash);
     // The silence of the connection, 2 s to come back, and a sweep for each.
     expect_two_leave_within(6_500, World::power_off);
 }
 
 #[test]
-fn a_leader_whose_clean_stop_stalls_between_the_two_copies_is_not_fenced() {
+fn leader_whose_clean_stop_stalls_between_two_copies_is_not_fenced() {
     voters(3).seeds(3).play(|world| {
         let leader = world.expect_server();
         world.expect_connected_all();

@@ -14,7 +14,7 @@ fn two_hosts() -> Scenario {
 }
 
 #[test]
-fn two_hosts_that_start_together_elect_one_and_fence_nobody() {
+fn simultaneous_start_elects_leader_without_fencing() {
     two_hosts().seeds(40).play(|world| {
         world.expect_connected_all();
         world.run_for(5_000);
@@ -39,7 +39,7 @@ fn two_hosts_whose_link_is_severed_keep_their_leader() {
 }
 
 #[test]
-fn two_hosts_take_over_from_one_another_again_and_again() {
+fn two_hosts_fail_over_repeatedly() {
     two_hosts().seeds(4).play(|world| {
         for _ in 0..8 {
             let server = world.expect_server();
@@ -53,7 +53,7 @@ fn two_hosts_take_over_from_one_another_again_and_again() {
 }
 
 #[test]
-fn of_two_hosts_a_frozen_leader_is_fenced_once_and_comes_back() {
+fn frozen_leader_of_pair_is_fenced_once_and_rejoins() {
     two_hosts().play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -67,7 +67,7 @@ fn of_two_hosts_a_frozen_leader_is_fenced_once_and_comes_back() {
 }
 
 #[test]
-fn of_two_hosts_the_one_without_a_disk_does_not_lead() {
+fn pair_fails_over_on_disk_loss() {
     two_hosts().play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -93,7 +93,7 @@ fn two_hosts_come_back_after_a_power_cut_of_both() {
 }
 
 #[test]
-fn of_two_hosts_one_that_comes_back_alone_serves() {
+fn one_host_of_pair_serves_alone_after_power_cut() {
     two_hosts().play(|world| {
         world.expect_connected_all();
         world.power_off(0);
@@ -104,7 +104,7 @@ fn of_two_hosts_one_that_comes_back_alone_serves() {
 }
 
 #[test]
-fn lesson_a_failed_connection_is_not_a_death_certificate() {
+fn connection_reset_causes_no_election() {
     voters(3).quorum(2).clients(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -120,7 +120,7 @@ fn lesson_a_failed_connection_is_not_a_death_certificate() {
 }
 
 #[test]
-fn lesson_terms_only_grow() {
+fn terms_increase_monotonically() {
     voters(3).quorum(2).seeds(6).play(|world| {
         let mut before = None;
         for _ in 0..4 {
@@ -138,7 +138,7 @@ fn lesson_terms_only_grow() {
 }
 
 #[test]
-fn lesson_a_client_that_slept_comes_back_and_is_not_evicted() {
+fn briefly_paused_client_is_not_evicted() {
     voters(3).quorum(2).clients(1).play(|world| {
         world.expect_connected_all();
         world.pause(3);
@@ -151,7 +151,7 @@ fn lesson_a_client_that_slept_comes_back_and_is_not_evicted() {
 }
 
 #[test]
-fn lesson_the_record_is_the_acknowledgement() {
+fn client_record_survives_failover() {
     voters(3).quorum(2).clients(1).seeds(20).play(|world| {
         let server = world.expect_server();
         world.expect_connected(3);
@@ -167,7 +167,7 @@ fn lesson_the_record_is_the_acknowledgement() {
 }
 
 #[test]
-fn lesson_a_severed_host_runs_no_terms_up() {
+fn isolated_host_does_not_raise_term() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -182,7 +182,7 @@ fn lesson_a_severed_host_runs_no_terms_up() {
 }
 
 #[test]
-fn lesson_a_host_that_hears_but_is_not_heard_deposes_nobody() {
+fn one_way_link_does_not_depose_leader() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -196,7 +196,7 @@ fn lesson_a_host_that_hears_but_is_not_heard_deposes_nobody() {
 }
 
 #[test]
-fn lesson_a_follower_that_loses_its_disk_disturbs_nobody() {
+fn follower_disk_loss_causes_no_election() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -211,7 +211,7 @@ fn lesson_a_follower_that_loses_its_disk_disturbs_nobody() {
 }
 
 #[test]
-fn lesson_a_fence_that_acts_and_reports_a_failure_is_asked_again() {
+fn fence_reporting_false_failure_is_retried() {
     voters(3).quorum(2).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -226,7 +226,7 @@ fn lesson_a_fence_that_acts_and_reports_a_failure_is_asked_again() {
 }
 
 #[test]
-fn lesson_a_fence_that_does_not_answer_gives_others_their_turn() {
+fn hung_fence_makes_candidate_give_up() {
     voters(3).quorum(2).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -248,7 +248,7 @@ fn lesson_a_fence_that_does_not_answer_gives_others_their_turn() {
 }
 
 #[test]
-fn lesson_votes_that_are_lost_cost_time_and_nothing_else() {
+fn lost_votes_only_delay_election() {
     let lossy = |options: &mut ostrakon_tests::sim::Options| options.disk.lost_ppm = 200_000;
     voters(3).quorum(2).with(lossy).play(|world| {
         let first = world.expect_server();
@@ -261,7 +261,7 @@ fn lesson_votes_that_are_lost_cost_time_and_nothing_else() {
 }
 
 #[test]
-fn lesson_a_client_whose_link_flaps_stays_in_the_table() {
+fn client_with_flapping_link_is_not_evicted() {
     voters(2).quorum(1).clients(1).play(|world| {
         world.expect_connected_all();
         for _ in 0..5 {
@@ -282,7 +282,7 @@ fn one_without_a_place(world: &World) -> Option<usize> {
 }
 
 #[test]
-fn the_place_of_a_host_that_died_goes_to_the_next_one_when_it_was_silent_for_long() {
+fn dead_voters_slot_is_reassigned_after_timeout() {
     voters(17).quorum(3).seeds(3).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();

@@ -24,7 +24,7 @@ fn cut_links(world: &mut World, dice: &mut Dice, quorum: usize) -> bool {
 }
 
 #[test]
-fn a_voter_that_reaches_a_quorum_leads() {
+fn voter_that_reaches_a_quorum_leads() {
     // Evicted mounts begin anew.
     let restarts = |options: &mut Options| options.restart_after = Some(Span(500_000, 1_000_000));
     for seed in 0..24 {
@@ -71,7 +71,7 @@ fn cut_to_a_star(world: &mut World, within_ms: u64) -> u64 {
 
 /// A leader that was deposed may be elected again before the hub, and must then make room again.
 #[test]
-fn each_voter_leads_at_most_twice_until_the_hub_of_a_star_leads() {
+fn star_topology_converges_within_two_elections_per_voter() {
     let usual = |options: &mut Options| (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
     for (count, seeds) in [(5, 4), (9, 2), (16, 1)] {
         voters(count as usize).with(usual).seeds(seeds).play(|world| {
@@ -85,7 +85,7 @@ fn each_voter_leads_at_most_twice_until_the_hub_of_a_star_leads() {
 /// The leader's first write after a ring has no answer yet. Voters that then stop ringing for one
 /// election time-out never get the answer, because a slow leader makes this time-out long.
 #[test]
-fn a_leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
+fn leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
     let by_block = |options: &mut Options| (options.transfer_blocks, options.write_time_max_ms) = (1, 4_000);
     voters(3)
         .disk_latency(100, 100)
@@ -104,7 +104,7 @@ fn a_leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
 
 /// The voter at the other end of the link may lead for a moment, and must make room each time.
 #[test]
-fn a_link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
+fn link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
     let usual = |options: &mut Options| {
         (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
         options.restart_after = Some(Span(500_000, 1_000_000));
@@ -128,7 +128,7 @@ fn a_link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
 /// A slow disk lengthens the election time-out of all voters, and so each turn must be longer too.
 /// The time-outs are random, and in about one world of 15 a turn still ends too soon.
 #[test]
-fn the_voter_that_reaches_all_gets_its_turn_beside_a_slow_one() {
+fn fully_connected_voter_wins_despite_slow_peer() {
     let usual = |options: &mut Options| {
         (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
         options.write_time_max_ms = 4_000;

@@ -28,7 +28,7 @@ fn expect_it_stays(world: &mut World, ms: u64) {
 }
 
 #[test]
-fn a_voter_whose_port_is_taken_votes_for_another() {
+fn voter_whose_port_is_taken_votes_for_another() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -41,7 +41,7 @@ fn a_voter_whose_port_is_taken_votes_for_another() {
 }
 
 #[test]
-fn voters_that_are_far_away_are_given_the_time_to_come() {
+fn high_latency_voters_keep_stable_leader() {
     let one_way = ostrakon_core::bounds::ROUND_TRIP_MAX.0 / 2;
     for count in [9, 16] {
         let far = |options: &mut Options| options.net.delay = Span(one_way * 9 / 10, one_way);
@@ -57,7 +57,7 @@ fn voters_that_are_far_away_are_given_the_time_to_come() {
 }
 
 #[test]
-fn where_nobody_reaches_anybody_the_leader_stays() {
+fn full_partition_causes_few_elections() {
     voters(3).quorum(2).seeds(3).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -83,7 +83,7 @@ fn where_nobody_reaches_anybody_the_leader_stays() {
 }
 
 #[test]
-fn a_voter_that_cannot_fence_leaves_it_to_another() {
+fn voter_that_cannot_fence_yields_to_another() {
     voters(3)
         .quorum(2)
         .with(|options| options.fence_time_max_ms = 30_000)
@@ -98,7 +98,7 @@ fn a_voter_that_cannot_fence_leaves_it_to_another() {
 }
 
 #[test]
-fn a_leader_whose_disk_stalls_for_a_moment_is_not_taken_for_dead() {
+fn leader_whose_disk_stalls_for_a_moment_is_not_mistaken_for_dead() {
     let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
     voters(2).quorum(1).with(usual).seeds(60).play(|world| {
         let server = world.expect_server();
@@ -114,7 +114,7 @@ fn a_leader_whose_disk_stalls_for_a_moment_is_not_taken_for_dead() {
 }
 
 #[test]
-fn a_leader_that_cannot_look_within_its_lease_says_so_once() {
+fn lease_lapse_is_reported_once() {
     let lapses =
         |world: &World, host| world.told(host, |event| matches!(event, Event::Fault(Fault::LeaseRanOut)));
     let patient = |options: &mut Options| options.write_time_max_ms = 9_000;
@@ -132,7 +132,7 @@ fn a_leader_that_cannot_look_within_its_lease_says_so_once() {
 }
 
 #[test]
-fn one_block_that_cannot_be_read_makes_no_fail_over_slow() {
+fn one_unreadable_block_does_not_slow_failover() {
     voters(3).quorum(2).disk_latency(5_000, 10_000).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -145,7 +145,7 @@ fn one_block_that_cannot_be_read_makes_no_fail_over_slow() {
 }
 
 #[test]
-fn a_voter_with_a_slow_disk_is_no_obstacle() {
+fn slow_voter_does_not_block_failover() {
     voters(6).quorum(4).disk_latency(800, 2_400).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -164,7 +164,7 @@ fn a_voter_with_a_slow_disk_is_no_obstacle() {
 }
 
 #[test]
-fn a_leader_that_was_cut_off_helps_to_replace_the_next_one_that_is() {
+fn formerly_isolated_leader_helps_replace_next_one() {
     voters(3).quorum(2).seeds(6).play(|world| {
         let mut server = world.expect_server();
         for _ in 0..3 {
@@ -182,7 +182,7 @@ fn a_leader_that_was_cut_off_helps_to_replace_the_next_one_that_is() {
 /// Each dead process keeps its record, because its host did not reboot. So nobody has a place, not
 /// even the leader, and one of the others cannot reach it.
 #[test]
-fn a_leader_that_has_no_place_for_anybody_stays_until_places_come_back() {
+fn leader_with_full_table_stays_until_slots_free_up() {
     let full = |options: &mut Options| options.clients_max = 3;
     voters(3)
         .quorum(2)
@@ -205,7 +205,7 @@ fn a_leader_that_has_no_place_for_anybody_stays_until_places_come_back() {
 
 /// An eviction is final. So the survivor reads it on the device, and mounts anew while the leader lives.
 #[test]
-fn a_survivor_that_the_dead_leader_had_evicted_mounts_anew_and_serves() {
+fn evicted_survivor_rejoins_and_takes_over() {
     voters(2).quorum(1).play(|world| {
         let leader = world.expect_server();
         world.expect_connected_all();
@@ -228,7 +228,7 @@ fn a_survivor_that_the_dead_leader_had_evicted_mounts_anew_and_serves() {
 
 /// The leader reaches too few voters, and those whom it does not reach are too few to elect another.
 #[test]
-fn a_leader_without_a_quorum_makes_room_for_one_that_has_it() {
+fn leader_without_quorum_yields_to_one_with_quorum() {
     for (count, quorum) in [(3, 3), (4, 3), (6, 4), (16, 9)] {
         voters(count).quorum(quorum).seeds(12).play(|world| {
             let leader = world.expect_server();
@@ -248,7 +248,7 @@ fn a_leader_without_a_quorum_makes_room_for_one_that_has_it() {
 }
 
 #[test]
-fn voters_that_cannot_fence_leave_it_to_others_however_many_they_are() {
+fn many_voters_unable_to_fence_do_not_block_failover() {
     voters(7)
         .quorum(4)
         .with(|options| options.fence_time_max_ms = 30_000)
@@ -269,7 +269,7 @@ fn voters_that_cannot_fence_leave_it_to_others_however_many_they_are() {
 
 /// Both votes are needed, and one disk is a hundred times slower.
 #[test]
-fn a_slow_voter_has_the_time_to_vote_and_to_stand() {
+fn slow_voter_can_vote_and_be_elected() {
     for (latency, other) in [
         (4_500, None),
         (150, Some(Handicap::PortTaken)),
@@ -293,7 +293,7 @@ fn a_slow_voter_has_the_time_to_vote_and_to_stand() {
 
 /// The records of dead voters are freed only by a leader that stays for two minutes.
 #[test]
-fn two_groups_that_find_the_table_full_do_not_take_turns() {
+fn full_table_causes_no_leader_flapping() {
     let small = |options: &mut Options| options.clients_max = 4;
     voters(4).quorum(2).with(small).seeds(4).play(|world| {
         world.expect_server();
@@ -328,7 +328,7 @@ fn fail_a_fence(world: &mut World) -> (usize, usize) {
 
 /// Without a disk, a candidate cannot learn that another leader has silenced the victim.
 #[test]
-fn a_candidate_without_a_disk_repeats_no_fence() {
+fn candidate_without_disk_does_not_retry_fence() {
     voters(3).seeds(3).play(|world| {
         let (_, candidate) = fail_a_fence(world);
         world.lose_disk(candidate, false);
@@ -341,7 +341,7 @@ fn a_candidate_without_a_disk_repeats_no_fence() {
 }
 
 #[test]
-fn a_candidate_that_was_frozen_does_not_fence_a_host_that_is_back() {
+fn thawed_candidate_does_not_fence_rebooted_host() {
     // This fence lets the candidate's process go on.
     voters(5).fence(FenceKind::CutDisk).seeds(3).play(|world| {
         let (victim, candidate) = fail_a_fence(world);
@@ -358,7 +358,7 @@ fn a_candidate_that_was_frozen_does_not_fence_a_host_that_is_back() {
 }
 
 #[test]
-fn a_failed_write_to_the_region_is_reported_with_its_block() {
+fn failed_write_to_the_region_is_reported_with_its_block() {
     voters(3).seeds(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -394,7 +394,7 @@ fn interrupt_a_seal(world: &mut World) -> usize {
 
 /// After a failed write, the candidate may not write for W (R2). So it cannot give up sooner.
 #[test]
-fn a_candidate_whose_write_failed_is_not_fenced() {
+fn candidate_whose_write_failed_is_not_fenced() {
     voters(9).play(|world| {
         let candidate = interrupt_a_seal(world);
         world.hosts[candidate].plot = Some(Plot {
@@ -410,7 +410,7 @@ fn a_candidate_whose_write_failed_is_not_fenced() {
 }
 
 #[test]
-fn a_candidate_whose_disk_stalls_is_not_fenced() {
+fn candidate_whose_disk_stalls_is_not_fenced() {
     voters(9).play(|world| {
         let candidate = interrupt_a_seal(world);
         world.stall_disk(candidate, world.options.write_time_max_ms * 500);
@@ -422,7 +422,7 @@ fn a_candidate_whose_disk_stalls_is_not_fenced() {
 
 /// Each evicted voter mounts anew, and has then forgotten that it yielded.
 #[test]
-fn where_nobody_reaches_anybody_new_mounts_depose_less_and_less_often() {
+fn elections_back_off_under_full_partition() {
     let restarts = |options: &mut Options| options.restart_after = Some(Span(500_000, 1_000_000));
     voters(3).with(restarts).seeds(2).play(|world| {
         world.expect_server();
@@ -439,7 +439,7 @@ fn where_nobody_reaches_anybody_new_mounts_depose_less_and_less_often() {
 }
 
 #[test]
-fn a_voter_avoids_an_unwritable_block_also_in_later_elections() {
+fn voter_avoids_an_unwritable_block_also_in_later_elections() {
     voters(3).seeds(3).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -461,7 +461,7 @@ fn a_voter_avoids_an_unwritable_block_also_in_later_elections() {
 
 /// Each change of leader helps, and the network is whole for more than a minute in between.
 #[test]
-fn links_that_fail_now_and_then_do_not_lengthen_the_pause_between_leaders() {
+fn intermittent_link_failures_do_not_accumulate_backoff() {
     voters(3).quorum(3).seeds(2).play(|world| {
         for _ in 0..6 {
             let leader = world.expect_server();
@@ -482,7 +482,7 @@ fn links_that_fail_now_and_then_do_not_lengthen_the_pause_between_leaders() {
 }
 
 #[test]
-fn a_leader_that_answers_the_doorbell_avoids_an_unwritable_block() {
+fn leader_that_answers_doorbell_avoids_unwritable_block() {
     voters(2).quorum(1).nobody_started().seeds(4).play(|world| {
         world.restart(0);
         world.expect_server();
@@ -499,7 +499,7 @@ fn a_leader_that_answers_the_doorbell_avoids_an_unwritable_block() {
 
 /// Under the lease, the leader must also look while it may not write (R2).
 #[test]
-fn a_leader_whose_region_write_fails_serves_on() {
+fn leader_keeps_serving_after_region_write_failure() {
     let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
     voters(3).lease(2_500).with(usual).seeds(3).play(|world| {
         let server = world.expect_server();
@@ -518,7 +518,7 @@ fn a_leader_whose_region_write_fails_serves_on() {
 }
 
 #[test]
-fn a_leader_that_answers_the_doorbell_leaves_a_ruined_block_alone() {
+fn leader_answering_doorbell_avoids_destroyed_block() {
     let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
     voters(2).quorum(1).with(usual).seeds(3).play(|world| {
         world.expect_server();
@@ -533,7 +533,7 @@ fn a_leader_that_answers_the_doorbell_leaves_a_ruined_block_alone() {
 /// The leader answers while the askers may not write (R2). The first asker that goes on may
 /// overwrite that answer.
 #[test]
-fn askers_that_missed_the_answer_do_not_take_the_leader_for_dead() {
+fn missed_doorbell_response_causes_no_fence() {
     let usual = |options: &mut Options| (options.silence_max_ms, options.write_time_max_ms) = (3_000, 4_000);
     voters(3)
         .disk_latency(500, 1_500)

@@ -20,7 +20,7 @@ fn single_board(is_async: bool, write_time: Duration) -> Appliance {
 }
 
 #[test]
-fn random_glitches_cause_no_switchover_and_reach_each_condition() {
+fn random_glitches_cause_no_switchover_and_cover_all_conditions() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=40 {
         let (verdict, reached): (Verdict, BTreeSet<&str>) = glitch_search::random_run(seed, Listen::Nobody);
@@ -31,7 +31,7 @@ fn random_glitches_cause_no_switchover_and_reach_each_condition() {
 }
 
 #[test]
-fn a_put_waits_out_a_second_of_bad_probes() {
+fn put_survives_one_second_of_failed_reads() {
     for is_async in [false, true] {
         let mut rig: Appliance = single_board(is_async, Duration::from_millis(2));
         put(&mut rig, 0, b"a", b"b");
@@ -52,7 +52,7 @@ fn a_put_waits_out_a_second_of_bad_probes() {
 }
 
 #[test]
-fn a_tight_write_time_covers_format_maintenance_and_switchover() {
+fn tight_write_timeout_suffices_for_format_maintenance_and_switchover() {
     for seed in 1..=4 {
         let mut rig: Appliance = Appliance::new(seed);
         rig.chassis().tighten_write_time();
@@ -72,7 +72,7 @@ fn a_tight_write_time_covers_format_maintenance_and_switchover() {
 }
 
 #[test]
-fn reports_a_write_time_that_cannot_work_once_a_minute() {
+fn too_short_write_timeout_is_reported_once_a_minute() {
     for is_async in [false, true] {
         let mut rig: Appliance = single_board(is_async, Duration(400));
         rig.run(SECOND.times(90));

@@ -11,7 +11,7 @@ fn of_2019(scenario: Scenario) -> Scenario {
 }
 
 #[test]
-fn in_a_calm_world_they_elect() {
+fn legacy_rules_elect_without_faults() {
     of_2019(voters(3).quorum(2).clients(2)).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -19,7 +19,7 @@ fn in_a_calm_world_they_elect() {
 }
 
 #[test]
-fn after_a_crash_they_elect_again() {
+fn legacy_rules_reelect_after_crash() {
     of_2019(voters(3).quorum(2)).play(|world| {
         let first = world.expect_server();
         world.expect_connected_all();
@@ -29,7 +29,7 @@ fn after_a_crash_they_elect_again() {
 }
 
 #[test]
-fn hole_02_a_candidacy_that_is_overwritten_hides_an_unfenced_leader() {
+fn legacy_rules_overlook_unfenced_leader() {
     // Votes may be lost when two voters write to one block. Both versions of the rules expect that.
     let lossy = of_2019(voters(3).quorum(2)).with(|options| options.disk.lost_ppm = 200_000);
     let wrong = lossy.seeds(300).find(|world| {
@@ -45,7 +45,7 @@ fn hole_02_a_candidacy_that_is_overwritten_hides_an_unfenced_leader() {
 }
 
 #[test]
-fn hole_06_on_a_slow_disk_they_never_elect() {
+fn legacy_rules_never_elect_on_slow_disk() {
     let slow = of_2019(voters(3).quorum(2).disk_latency(38_000, 42_000));
     let wrong = slow.seeds(1).find(|world| {
         world.expect_server();
@@ -54,7 +54,7 @@ fn hole_06_on_a_slow_disk_they_never_elect() {
 }
 
 #[test]
-fn random_runs_find_it() {
+fn random_runs_find_legacy_rule_violations() {
     let mut verdicts = (0..100).map(|seed| random_run_under(Rules::Of2019, seed, Listen::Nobody).verdict);
     assert!(verdicts.any(|verdict| verdict != Verdict::Fine));
 }

@@ -54,7 +54,7 @@ fn expect_to_find_the_leader(world: &mut World, host: usize, ms: u64) {
 }
 
 #[test]
-fn a_voter_finds_the_leader_after_an_overdue_stop_and_an_overdue_claim() {
+fn voter_finds_leader_after_late_superblock_writes() {
     for cluster in clusters() {
         cluster.play(|world| {
             let (old, stop, claim) = hand_over(world);
@@ -66,7 +66,7 @@ fn a_voter_finds_the_leader_after_an_overdue_stop_and_an_overdue_claim() {
 }
 
 #[test]
-fn a_plain_client_finds_the_leader_after_two_overdue_writes_of_its_predecessor() {
+fn plain_client_finds_leader_after_late_superblock_writes() {
     for cluster in clusters() {
         cluster.play(|world| {
             let (_, stop, _) = hand_over(world);
@@ -78,7 +78,7 @@ fn a_plain_client_finds_the_leader_after_two_overdue_writes_of_its_predecessor()
 }
 
 #[test]
-fn a_leader_whose_claim_rests_on_one_copy_writes_that_copy_again() {
+fn leader_rewrites_its_only_superblock_copy_after_rollback() {
     for cluster in clusters() {
         cluster.play(|world| {
             let old = world.expect_server();
@@ -95,7 +95,7 @@ fn a_leader_whose_claim_rests_on_one_copy_writes_that_copy_again() {
 }
 
 #[test]
-fn a_leader_does_not_write_a_super_block_that_is_in_order() {
+fn leader_does_not_rewrite_intact_superblock() {
     for cluster in clusters() {
         cluster.play(|world| {
             hand_over(world);
@@ -108,7 +108,7 @@ fn a_leader_does_not_write_a_super_block_that_is_in_order() {
 
 /// The simulator checks each number. Either failed write could land long after W.
 #[test]
-fn a_claim_that_fails_in_both_copies_does_not_use_their_numbers_again() {
+fn failed_claim_does_not_reuse_sequence_numbers() {
     voters(1).seeds(4).nobody_started().play(|world| {
         SUPER_COPIES
             .into_iter()
@@ -127,7 +127,7 @@ fn a_claim_that_fails_in_both_copies_does_not_use_their_numbers_again() {
 }
 
 #[test]
-fn after_a_fence_a_table_with_one_writable_copy_is_not_served_before_w_has_passed() {
+fn single_writable_table_copy_delays_serving_after_fence() {
     for copy in 0..2 {
         voters(3).fence(FenceKind::PowerOff).seeds(4).play(|world| {
             let old = world.expect_server();

@@ -45,7 +45,7 @@ fn operations(hosts: usize) -> u64 {
 }
 
 #[test]
-fn a_fail_over_waits_for_few_disk_operations() {
+fn failover_needs_few_sequential_disk_operations() {
     for (hosts, most) in [(2, 76), (3, 53), (5, 40)] {
         let operations = operations(hosts);
         println!("{hosts} voters, one of them killed: {operations} disk operations in sequence");

@@ -6,7 +6,7 @@ use ostrakon_tests::sim::appliance::{Appliance, Chassis};
 use crate::appliance::{keys, put};
 
 #[test]
-fn neither_the_first_boot_nor_a_later_one_fences_a_board() {
+fn booting_never_fences_a_board() {
     for seed in 0..6 {
         let mut rig: Appliance = Appliance::new(seed);
         for boot in 0..4_u8 {

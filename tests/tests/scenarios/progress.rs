@@ -13,7 +13,7 @@ fn elections(world: &World) -> usize {
 }
 
 #[test]
-fn a_single_voter_elects_itself() {
+fn single_voter_elects_itself() {
     voters(1).quorum(1).clients(3).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -21,7 +21,7 @@ fn a_single_voter_elects_itself() {
 }
 
 #[test]
-fn sixteen_voters_elect() {
+fn sixteen_voters_elect_a_leader() {
     voters(16).clients(4).seeds(3).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -29,7 +29,7 @@ fn sixteen_voters_elect() {
 }
 
 #[test]
-fn a_hundred_clients_mount_and_come_back_after_a_fail_over() {
+fn hundred_clients_mount_and_come_back_after_a_failover() {
     let roomy = |options: &mut ostrakon_tests::sim::Options| options.clients_max = 160;
     voters(3).clients(100).with(roomy).seeds(2).play(|world| {
         let first = world.expect_server();
@@ -46,12 +46,12 @@ fn a_hundred_clients_mount_and_come_back_after_a_fail_over() {
 }
 
 #[test]
-fn a_crowd_that_waits_to_be_accepted_comes_back_in_time() {
+fn many_queued_clients_reconnect_in_time() {
     a_crowd_comes_back(Span(1_000, 12_000), 1);
 }
 
 #[test]
-fn a_crowd_that_is_far_away_comes_back_in_time() {
+fn many_high_latency_clients_reconnect_in_time() {
     // The longest round trip that the design supports. The time for a handshake must be long enough
     // for it.
     let one_way = ostrakon_core::bounds::ROUND_TRIP_MAX.0 / 2;
@@ -82,14 +82,14 @@ fn a_crowd_comes_back(delay: Span, seeds: u64) {
 }
 
 #[test]
-fn a_first_election_on_an_idle_disk_takes_less_than_two_seconds() {
+fn first_election_on_idle_disk_takes_less_than_two_seconds() {
     voters(3).quorum(2).play(|world| {
         world.expect_within(2_000, "the first server", |world| world.server().is_some());
     });
 }
 
 #[test]
-fn a_fail_over_takes_well_under_a_second() {
+fn failover_takes_well_under_a_second() {
     let instant = |options: &mut ostrakon_tests::sim::Options| {
         options.fence.delay = ostrakon_tests::sim::options::Span(0, 100);
     };
@@ -104,7 +104,7 @@ fn a_fail_over_takes_well_under_a_second() {
 }
 
 #[test]
-fn while_a_server_runs_voters_only_try_the_disk_and_clients_leave_it_alone() {
+fn idle_voters_only_probe_disk_and_clients_do_no_io() {
     voters(3).quorum(2).clients(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -129,7 +129,7 @@ fn while_a_server_runs_voters_only_try_the_disk_and_clients_leave_it_alone() {
 }
 
 #[test]
-fn a_severed_voter_neither_deposes_the_leader_nor_runs_its_term_up() {
+fn isolated_voter_neither_deposes_leader_nor_raises_term() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -176,7 +176,7 @@ fn two_hosts_with_a_severed_link_keep_their_leader() {
 }
 
 #[test]
-fn a_leader_cut_off_from_the_majority_goes() {
+fn leader_isolated_from_majority_is_replaced() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -186,7 +186,7 @@ fn a_leader_cut_off_from_the_majority_goes() {
 }
 
 #[test]
-fn of_two_hosts_with_quorum_one_the_survivor_takes_over() {
+fn survivor_of_pair_with_quorum_one_takes_over() {
     voters(2).quorum(1).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -198,7 +198,7 @@ fn of_two_hosts_with_quorum_one_the_survivor_takes_over() {
 }
 
 #[test]
-fn a_leader_that_stops_on_purpose_is_succeeded_at_once_and_not_fenced() {
+fn clean_stop_fails_over_quickly_without_fence() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -213,7 +213,7 @@ fn a_leader_that_stops_on_purpose_is_succeeded_at_once_and_not_fenced() {
 }
 
 #[test]
-fn a_candidate_that_gave_up_is_not_fenced() {
+fn candidate_that_gave_up_is_not_fenced() {
     // All voters start at once, so there are duels. The loser of a duel must not be fenced.
     voters(5)
         .quorum(1)
@@ -233,7 +233,7 @@ fn a_candidate_that_gave_up_is_not_fenced() {
 /// ballots are left that nobody can declare void. After that each fence comes in time only every
 /// second time. All twelve at once would come in time only once in some 4,000 candidacies.
 #[test]
-fn a_fence_that_was_confirmed_is_not_repeated() {
+fn fence_that_was_confirmed_is_not_repeated() {
     let fencing = |world: &World| {
         let fences = |host: usize| {
             let own = world
@@ -289,7 +289,7 @@ fn a_fence_that_was_confirmed_is_not_repeated() {
 
 /// More candidates are killed than the log has entries, and no fence succeeds meanwhile.
 #[test]
-fn candidates_that_die_while_fences_are_refused_do_not_fill_the_log() {
+fn candidate_crashes_during_fence_failures_do_not_fill_log() {
     let refuses = |options: &mut ostrakon_tests::sim::Options| options.fence.refuse_ppm = 1_000_000;
     voters(3).quorum(2).with(refuses).seeds(4).play(|world| {
         let first = world.expect_server();
@@ -320,7 +320,7 @@ fn candidates_that_die_while_fences_are_refused_do_not_fill_the_log() {
 }
 
 #[test]
-fn duels_end() {
+fn competing_candidates_converge() {
     voters(6)
         .quorum(1)
         .disk_latency(1_000, 20_000)
@@ -335,7 +335,7 @@ fn duels_end() {
 }
 
 #[test]
-fn after_a_power_cut_of_everything_nobody_shoots_a_reborn_host() {
+fn cluster_recovers_from_full_power_cut_with_power_fencing() {
     voters(3).quorum(2).fence(FenceKind::PowerOff).play(|world| {
         world.expect_server();
         world.expect_connected_all();
@@ -352,7 +352,7 @@ fn after_a_power_cut_of_everything_nobody_shoots_a_reborn_host() {
 }
 
 #[test]
-fn a_leader_that_loses_its_disk_is_succeeded() {
+fn leader_that_loses_its_disk_is_replaced() {
     for hangs in [false, true] {
         voters(3).quorum(2).play(|world| {
             let server = world.expect_server();
@@ -366,7 +366,7 @@ fn a_leader_that_loses_its_disk_is_succeeded() {
 }
 
 #[test]
-fn under_a_lease_a_dead_leader_is_succeeded_without_a_fence() {
+fn under_a_lease_a_dead_leader_is_replaced_without_a_fence() {
     voters(3).quorum(2).clients(1).lease(2_000).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -389,7 +389,7 @@ fn under_a_lease_a_dead_leader_is_succeeded_without_a_fence() {
 }
 
 #[test]
-fn under_a_lease_a_severed_leader_falls_silent_by_itself() {
+fn isolated_leader_stops_when_lease_expires() {
     voters(3).quorum(2).lease(2_000).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -403,7 +403,7 @@ fn under_a_lease_a_severed_leader_falls_silent_by_itself() {
 }
 
 #[test]
-fn a_paused_leader_under_a_lease_wakes_without_a_right() {
+fn paused_leader_wakes_with_expired_lease() {
     voters(3).quorum(2).lease(2_000).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -415,7 +415,7 @@ fn a_paused_leader_under_a_lease_wakes_without_a_right() {
 }
 
 #[test]
-fn a_slow_disk_scales_every_timer() {
+fn slow_disk_scales_every_timer() {
     voters(3).quorum(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -432,7 +432,7 @@ fn a_slow_disk_scales_every_timer() {
 }
 
 #[test]
-fn requests_are_answered_across_a_fail_over() {
+fn requests_are_answered_across_a_failover() {
     voters(3).quorum(2).clients(1).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -449,7 +449,7 @@ fn requests_are_answered_across_a_fail_over() {
 }
 
 #[test]
-fn a_leader_does_not_resign_because_its_clients_left() {
+fn leader_does_not_resign_because_its_clients_left() {
     voters(3).quorum(2).clients(2).play(|world| {
         let server = world.expect_server();
         world.expect_connected_all();
@@ -463,7 +463,7 @@ fn a_leader_does_not_resign_because_its_clients_left() {
 }
 
 #[test]
-fn a_foolish_quorum_elects_nobody_and_says_what_is_missing() {
+fn unattainable_quorum_reports_missing_votes() {
     voters(2).quorum(3).play(|world| {
         world.run_for(20_000);
         assert_eq!(elections(world), 0);
@@ -492,7 +492,7 @@ fn a_foolish_quorum_elects_nobody_and_says_what_is_missing() {
 /// The leader's own host waits for W before it confirms that the dead leader is silent. It asks no
 /// agent.
 #[test]
-fn a_host_that_is_alone_succeeds_itself_though_w_is_longer_than_the_fence_time_out() {
+fn lone_host_recovers_when_write_timeout_exceeds_fence_timeout() {
     let slow = |options: &mut ostrakon_tests::sim::Options| {
         (options.write_time_max_ms, options.fence_time_max_ms) = (10_000, 1_000);
     };
@@ -506,7 +506,7 @@ fn a_host_that_is_alone_succeeds_itself_though_w_is_longer_than_the_fence_time_o
 
 /// The host cannot switch itself off. So it waits for an operator, who reboots it after 30 s.
 #[test]
-fn a_host_that_is_alone_does_not_serve_beside_what_its_program_left() {
+fn lone_host_does_not_serve_after_failed_program_cleanup() {
     let leaves_something =
         |options: &mut ostrakon_tests::sim::Options| options.program.remains_ppm = 1_000_000;
     let scenario = voters(1).fence(FenceKind::PowerOff).with(leaves_something);
@@ -528,7 +528,7 @@ fn a_host_that_is_alone_does_not_serve_beside_what_its_program_left() {
 /// A look at a lost region takes longer than the lease. Without a new region, the leader would lose
 /// its right again and again.
 #[test]
-fn a_leader_under_a_lease_repairs_a_region_that_was_lost() {
+fn leader_under_a_lease_repairs_a_region_that_was_lost() {
     let slow = |options: &mut ostrakon_tests::sim::Options| options.write_time_max_ms = 1_780;
     let scenario = voters(3).lease(2_045).disk_latency(4_000, 32_000);
     scenario.with(slow).seeds(4).play(|world| {
@@ -544,7 +544,7 @@ fn a_leader_under_a_lease_repairs_a_region_that_was_lost() {
 
 /// Without the doorbell, nobody can tell a dead leader from one behind a cut link.
 #[test]
-fn a_leader_without_power_is_replaced_when_the_doorbell_takes_writes_again() {
+fn dead_leader_is_replaced_once_doorbell_is_writable() {
     voters(3).seeds(3).play(|world| {
         let old = world.expect_server();
         world.expect_connected_all();

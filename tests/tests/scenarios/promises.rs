@@ -34,28 +34,28 @@ fn expect_another(scenario: Scenario, ms: u64, fault: impl Fn(&mut World, usize)
 }
 
 #[test]
-fn a_leader_whose_process_dies_is_succeeded_in_tenths_of_a_second() {
+fn crashed_leader_is_replaced_within_300_ms() {
     expect_another_within(300, |world, leader| assert!(world.crash(leader)));
 }
 
 #[test]
-fn a_leader_that_leaves_is_succeeded_in_tenths_of_a_second() {
+fn unmounted_leader_is_replaced_within_300_ms() {
     expect_another_within(300, |world, leader| assert!(world.unmount(leader)));
 }
 
 #[test]
-fn a_leader_that_freezes_or_loses_its_power_is_succeeded_within_two_seconds_and_a_half() {
+fn frozen_or_powered_off_leader_is_replaced_within_2500_ms() {
     expect_another_within(2_500, |world, leader| assert!(world.pause(leader)));
     expect_another_within(2_500, |world, leader| assert!(world.power_off(leader)));
 }
 
 #[test]
-fn a_leader_without_a_network_is_succeeded_within_four_seconds() {
+fn leader_without_a_network_is_replaced_within_four_seconds() {
     expect_another_within(4_000, |world, leader| assert!(world.isolate(leader)));
 }
 
 #[test]
-fn a_leader_without_a_disk_is_succeeded_after_three_failed_reads() {
+fn leader_without_disk_is_replaced_after_three_failed_reads() {
     expect_another_within(4_000, |world, leader| assert!(world.lose_disk(leader, false)));
     expect_another_within(16_000, |world, leader| assert!(world.lose_disk(leader, true)));
 }
@@ -75,7 +75,7 @@ fn expect_it_stays(fault: impl Fn(&mut World, usize)) {
 }
 
 #[test]
-fn a_leader_that_freezes_for_a_second_stays() {
+fn one_second_leader_freeze_causes_no_failover() {
     expect_it_stays(|world, leader| {
         world.pause(leader);
         world.run_for(1_000);
@@ -84,7 +84,7 @@ fn a_leader_that_freezes_for_a_second_stays() {
 }
 
 #[test]
-fn a_network_that_is_down_for_two_seconds_costs_no_leader() {
+fn two_second_network_outage_causes_no_failover() {
     expect_it_stays(|world, leader| {
         world.isolate(leader);
         world.run_for(2_000);
@@ -94,7 +94,7 @@ fn a_network_that_is_down_for_two_seconds_costs_no_leader() {
 
 /// A voter hears nothing of the leader, and the leader hears the voter. Neither may fence the other.
 #[test]
-fn a_link_that_is_cut_one_way_costs_no_fence() {
+fn one_way_link_failure_causes_no_fence() {
     voters(2).quorum(1).with(defaults).seeds(40).play(|world| {
         let leader = world.expect_server();
         world.expect_connected_all();
@@ -108,7 +108,7 @@ fn a_link_that_is_cut_one_way_costs_no_fence() {
 
 /// The leader has evicted the voter meanwhile, and looks at the doorbell less often.
 #[test]
-fn a_voter_that_slept_and_has_no_network_yet_fences_nobody() {
+fn resumed_voter_without_network_does_not_fence() {
     voters(2).quorum(1).with(defaults).seeds(40).play(|world| {
         let leader = world.expect_server();
         world.expect_connected_all();
@@ -124,7 +124,7 @@ fn a_voter_that_slept_and_has_no_network_yet_fences_nobody() {
 
 /// The wait for the lease and W is 6.5 s.
 #[test]
-fn a_lease_adds_its_own_time_and_that_of_a_write() {
+fn lease_failover_adds_lease_and_write_timeout() {
     let lease = || voters(3).lease(2_500);
     expect_another(lease(), 6_800, |world, leader| assert!(world.crash(leader)));
     expect_another(lease(), 8_700, |world, leader| assert!(world.pause(leader)));

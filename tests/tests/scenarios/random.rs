@@ -12,7 +12,7 @@ const RUNS: u64 = 150;
 /// Some runs have voters that leave early, or a core that recovers first. Both kinds must occur,
 /// and must reach their second phase.
 #[test]
-fn random_runs_end_well() {
+fn random_runs_pass() {
     let (mut leaving, mut cores) = (0, 0);
     for seed in 0..RUNS {
         let outcome = random_run(seed, Listen::Nobody);
@@ -52,7 +52,7 @@ fn random_runs_end_well() {
 /// - 4000314374: a check took the deletion of a client's second record for its eviction.
 /// - 4000636372: a voter whose port was taken left just before another one needed its vote.
 #[test]
-fn runs_that_once_failed_end_well() {
+fn regression_seeds_pass() {
     for seed in [
         153_001_364,
         152_003_847,
@@ -78,7 +78,7 @@ fn runs_that_once_failed_end_well() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn same_seed_gives_the_same_run() {
     for seed in 0..12 {
         let first = random_run(seed, Listen::Digest);
         let second = random_run(seed, Listen::Digest);
@@ -88,7 +88,7 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn listening_changes_nothing() {
+fn tracing_does_not_affect_run() {
     for seed in 0..6 {
         let heard = random_run(seed, Listen::Digest);
         let unheard = random_run(seed, Listen::Nobody);
@@ -100,7 +100,7 @@ fn listening_changes_nothing() {
 }
 
 #[test]
-fn another_seed_gives_another_run() {
+fn different_seeds_give_different_runs() {
     let digests: std::collections::BTreeSet<u64> = (0..12)
         .map(|seed| random_run(seed, Listen::Digest).digest)
         .collect();
@@ -109,7 +109,7 @@ fn another_seed_gives_another_run() {
 
 /// The picture is drawn again before a release, and not after each change of the simulator.
 #[test]
-fn the_run_that_the_manual_draws_ends_well() {
+fn run_pictured_in_manual_passes() {
     let manual = include_str!("../../../docs/internals/testing.md");
     let command = manual
         .split('`')

@@ -25,7 +25,7 @@ macro_rules! stories_told {
         })*
 
         #[test]
-        fn every_story_is_told() {
+        fn every_rule_scenario_has_a_test() {
             let told = [$(Rule::$rule),*];
             assert!(stories().iter().all(|story| told.contains(&story.rule)));
         }
@@ -33,33 +33,34 @@ macro_rules! stories_told {
 }
 
 stories_told! {
-    r1_a_candidate_whose_vote_was_lost_forgets_nobody MergeAllTerms
-    r2_writes_that_failed_land_late OneWrite
-    r3_a_leader_that_lost_its_disk_stops_cleanly_when_it_finds_it OneBallot
-    r3_a_claim_that_failed_may_have_landed NoVoidAfterClaim
-    r4_somebody_is_elected Seal
-    r5_a_lower_candidate_gives_way_to_a_higher_one_that_waits Abort
-    r6_a_candidate_that_slept_through_a_whole_leadership_does_not_serve CheckSilent
-    r7_a_leader_that_froze_is_fenced Silence
-    r7_two_leaders_that_froze_are_fenced SilenceAll
-    r7_a_fence_that_never_came_is_not_taken_for_confirmed FenceConfirmed
-    r7_a_clean_stop_that_stands_in_one_copy_is_not_believed StopInBoth
-    r8_a_clean_stop_at_the_moment_of_the_fence_is_not_overwritten ReadAgain
-    r8_two_leaders_that_die_in_their_updates_leave_a_super_block CopyOrder
-    r7_a_leader_is_fenced_though_the_region_was_lost SilenceNamed
-    r8_late_writes_of_super_block_and_client_table_harm_nobody BallotBeforeNumber
-    r8_a_copy_of_the_super_block_that_takes_no_write_is_no_outage OneCopyIsEnough
-    r9_a_server_stops_from_a_fresh_reading StopReads
-    r9_a_server_that_stops_waits_for_its_table_write StopLast
-    r9_a_leader_that_is_deposed_waits_for_what_it_runs StopAfterPlatform
-    lease_a_look_that_was_paused_gives_no_right_when_the_leadership_is_over LookEndsWithSuper
-    lease_a_leader_that_was_paused_has_no_right_when_it_wakes WithinRight
-    lease_a_clean_stop_that_was_paused_is_not_written_beside_a_successor StopWithinRight
+    lost_vote_does_not_hide_previous_leader MergeAllTerms
+    tolerates_failed_writes_landing_late OneWrite
+    leader_stops_cleanly_when_its_disk_returns OneBallot
+    tolerates_failed_claim_that_landed NoVoidAfterClaim
+    election_succeeds_with_sealed_ballot Seal
+    lower_candidate_yields_to_waiting_higher_one Abort
+    candidate_paused_for_whole_term_does_not_serve CheckSilent
+    frozen_leader_is_fenced Silence
+    two_frozen_leaders_are_fenced SilenceAll
+    unanswered_fence_is_not_treated_as_confirmed FenceConfirmed
+    clean_stop_in_one_copy_is_not_trusted StopInBoth
+    clean_stop_racing_fence_is_not_overwritten ReadAgain
+    superblock_survives_two_leader_crashes_during_updates CopyOrder
+    leader_is_fenced_despite_lost_region SilenceNamed
+    tolerates_late_superblock_and_client_table_writes BallotBeforeNumber
+    unwritable_superblock_copy_causes_no_outage OneCopyIsEnough
+    clean_stop_rereads_superblock StopReads
+    stopping_server_waits_for_table_write StopLast
+    deposed_leader_waits_for_its_program StopAfterPlatform
+    paused_check_does_not_renew_lease_of_replaced_leader LookEndsWithSuper
+    paused_leader_does_not_act_on_expired_lease WithinRight
+    paused_clean_stop_is_not_written_after_takeover StopWithinRight
 }
 
 /// Seed 9520 of the random runs. A claim fails, and lands nowhere. Its ballot stays live, and claims again.
+/// Covers safety rule R3.
 #[test]
-fn r3_a_claim_that_failed_for_good_is_made_again() {
+fn failed_claim_is_retried() {
     let no_fence = |options: &mut Options| options.fence.refuse_ppm = 1_000_000;
     voters(2).quorum(1).with(no_fence).play(|world| {
         SUPER_COPIES
@@ -81,8 +82,9 @@ fn r3_a_claim_that_failed_for_good_is_made_again() {
 /// first sector. That sector has landed, and the zeros after it have not. So both copies record the
 /// stop, but the leader still waits, is told that the write failed, or has died. Its successor must
 /// believe the copies. The late zeros change nothing.
+/// Covers safety rule R7.
 #[test]
-fn r7_a_clean_stop_that_its_leader_does_not_know_of_is_believed() {
+fn unacknowledged_clean_stop_needs_no_fence() {
     #[derive(Clone, Copy, PartialEq, Debug)]
     enum Leader {
         Waits,
@@ -126,8 +128,9 @@ fn r7_a_clean_stop_that_its_leader_does_not_know_of_is_believed() {
 
 /// Seed 12021 of the random runs. One copy refuses a clean stop, which lands there seconds later,
 /// when a successor serves.
+/// Covers safety rule R8.
 #[test]
-fn r8_a_clean_stop_that_one_copy_takes_late_harms_nobody() {
+fn late_clean_stop_write_is_harmless() {
     let patient = |options: &mut Options| options.write_time_max_ms = 8_000;
     voters(3).quorum(2).with(patient).play(|world| {
         let old = world.expect_server();
@@ -151,7 +154,7 @@ fn r8_a_clean_stop_that_one_copy_takes_late_harms_nobody() {
 /// One copy of the super block takes no write. The leader's stop is under way to the other one when the leader is fenced,
 /// and lands after its successor has claimed that copy.
 #[test]
-fn a_stop_that_lands_late_on_the_only_good_copy_does_no_harm() {
+fn late_stop_write_to_only_good_copy_is_harmless() {
     let late = |options: &mut Options| {
         options.write_time_max_ms = 9_000;
         options.fence.late_ppm = 1_000_000;

@@ -21,7 +21,7 @@ fn ask(world: &mut World, host: usize, ask: Ask) {
 }
 
 #[test]
-fn a_few_random_runs_without_a_fence_end_well() {
+fn random_fenceless_smoke_runs_pass() {
     for seed in 0..10 {
         assert_eq!(
             random_run_under(Rules::WithSeats, seed, Listen::Nobody)
@@ -35,13 +35,13 @@ fn a_few_random_runs_without_a_fence_end_well() {
 }
 
 #[test]
-fn an_evicted_voter_whose_server_has_often_failed_to_start_mounts_again() {
+fn evicted_voter_rejoins_after_repeated_start_failures() {
     let outcome = random_run_under(Rules::WithSeats, 44_475, Listen::Nobody);
     assert_eq!(outcome.verdict.failure(), None);
 }
 
 #[test]
-fn a_frozen_leader_is_replaced_within_a_second_and_a_half_and_stops_when_it_wakes() {
+fn frozen_leader_is_replaced_and_stops_after_thaw() {
     voters(2).quorum(1).clients(1).seats().play(|world| {
         let leader = settled(world);
         ask(world, 2, Ask::Count(0));
@@ -56,7 +56,7 @@ fn a_frozen_leader_is_replaced_within_a_second_and_a_half_and_stops_when_it_wake
 }
 
 #[test]
-fn a_voter_without_a_seat_votes_and_never_leads() {
+fn voter_without_a_seat_votes_and_never_leads() {
     voters(3).quorum(2).seats().play(|world| {
         let leader = settled(world);
         world.power_off(leader);
@@ -71,7 +71,7 @@ fn a_voter_without_a_seat_votes_and_never_leads() {
 
 /// Without the wait, the check of F2 fails.
 #[test]
-fn a_new_mount_takes_no_turn_while_a_write_of_its_host_may_land() {
+fn restarted_node_waits_for_its_late_writes() {
     voters(1).quorum(1).seats().play(|world| {
         settled(world);
         world.hosts[0].plot = Some(Plot {
@@ -92,7 +92,7 @@ fn a_new_mount_takes_no_turn_while_a_write_of_its_host_may_land() {
 }
 
 #[test]
-fn late_writes_that_name_a_stopped_leader_do_not_keep_it_from_voting() {
+fn late_writes_do_not_keep_stopped_leader_from_voting() {
     voters(2).quorum(2).seats().play(|world| {
         let leader = settled(world);
         let old = [0, 1].map(|copy| world.super_copy(copy));
@@ -117,7 +117,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn random_runs_without_a_fence_end_well() {
+    fn random_fenceless_runs_pass() {
         let (mut answered, mut overdue, mut served) = (0, 0, 0);
         // The later seeds end with a voter that leaves late, or that pauses beside a slow seal.
         // Seed 647 grows the store again while a failed label write may still land.

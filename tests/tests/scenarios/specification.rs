@@ -22,7 +22,7 @@ fn is_specified(section: &str, offset: usize, name: &str) -> bool {
 }
 
 #[test]
-fn the_specification_lists_the_golden_fields_where_they_are() {
+fn specification_offsets_match_golden_fields() {
     let header_bytes = 64;
     for (heading, fields, starts_with_header) in [
         ("\n## Superblock\n", SUPER, true),

@@ -63,7 +63,7 @@ fn two_voters_that_refuse_connections_cause_few_elections() {
 }
 
 #[test]
-fn a_leader_without_a_link_is_not_fenced_for_repeated_stalls_below_w() {
+fn disconnected_leader_is_not_fenced_for_repeated_short_stalls() {
     play(&cluster(2), 0, |world, seed| {
         let leader = settle(world);
         world.cut_link(0, 1);
@@ -77,7 +77,7 @@ fn a_leader_without_a_link_is_not_fenced_for_repeated_stalls_below_w() {
 }
 
 #[test]
-fn a_leader_without_a_link_is_not_fenced_for_a_stall_below_a_long_w() {
+fn disconnected_leader_is_not_fenced_within_long_write_timeout() {
     let scenario = cluster(2).with(|options| options.write_time_max_ms = 30_000);
     play(&scenario, 0, |world, seed| {
         let leader = settle(world);
@@ -111,7 +111,7 @@ fn start_in_order(world: &mut World) {
 }
 
 #[test]
-fn a_standby_with_a_short_setting_gives_the_leader_its_longer_one() {
+fn standby_honors_leaders_longer_detection_time() {
     for (leader_ms, pause_ms) in [(30_000, 4_000), (3_000, 1_000), (450, 180)] {
         for pair in pairs([leader_ms, 40], false) {
             play(&pair, 0, |world, seed| {
@@ -128,7 +128,7 @@ fn a_standby_with_a_short_setting_gives_the_leader_its_longer_one() {
 }
 
 #[test]
-fn a_loose_signal_wire_causes_no_fence_and_at_most_one_election_a_minute() {
+fn loose_signal_wire_causes_no_fence_and_few_elections() {
     for pair in [pairs([200, 200], true), pairs([600, 200], false)].concat() {
         play(&pair, 3, |world, _| {
             start_in_order(world);
@@ -142,7 +142,7 @@ fn a_loose_signal_wire_causes_no_fence_and_at_most_one_election_a_minute() {
 }
 
 #[test]
-fn a_stuck_signal_delays_the_failover_from_a_slow_heartbeat_by_at_most_13_s() {
+fn stuck_signal_delays_failover_by_at_most_13s() {
     for stuck in [PeerSignal::Alive, PeerSignal::Down, PeerSignal::Unknown] {
         let [_, electors] = pairs([200, 200], true);
         electors.seeds(3).play(|world| {
@@ -157,7 +157,7 @@ fn a_stuck_signal_delays_the_failover_from_a_slow_heartbeat_by_at_most_13_s() {
 }
 
 #[test]
-fn the_slow_beats_of_a_dead_leader_do_not_delay_a_cold_start_by_12_s() {
+fn slow_heartbeat_setting_does_not_delay_cold_start() {
     let [_, electors] = pairs([200, 200], true);
     electors.seeds(3).play(|world| {
         start_in_order(world);
@@ -169,7 +169,7 @@ fn the_slow_beats_of_a_dead_leader_do_not_delay_a_cold_start_by_12_s() {
 }
 
 #[test]
-fn the_simulator_notices_a_needless_fence_and_too_many_elections() {
+fn simulator_notices_needless_fence_and_too_many_elections() {
     let failure = |fault: fn(&mut World, usize) -> bool| {
         let wrong = cluster(2).seeds(1).find(|world| {
             settle(world);
@@ -191,7 +191,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_dead_switch_causes_few_elections() {
+    fn dead_switch_causes_few_elections() {
         for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
             play(&cluster(count).quorum(quorum), elections_max, |world, _| {
                 settle(world);

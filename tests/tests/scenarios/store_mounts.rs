@@ -42,7 +42,7 @@ fn begin_slow_write(world: &mut World, leader: usize, fails: bool) {
 }
 
 #[test]
-fn random_runs_with_a_store_end_well() {
+fn random_store_runs_pass() {
     let (mut answered, mut replayed, mut growths) = (0, 0, 0);
     for seed in 0..40 {
         let outcome = random_run_under(Rules::WithStore, seed, Listen::Nobody);
@@ -59,7 +59,7 @@ fn random_runs_with_a_store_end_well() {
 }
 
 #[test]
-fn random_runs_wear_out_each_kind_of_block_and_end_well() {
+fn random_runs_survive_wear_of_each_block_kind() {
     for kind in WRITTEN.into_iter().chain([Kind::Doorbell]) {
         let aims = |&seed: &u64| {
             let disk = random_world(Rules::WithStore, seed, Listen::Nobody).options.disk;
@@ -80,7 +80,7 @@ fn random_runs_wear_out_each_kind_of_block_and_end_well() {
 }
 
 #[test]
-fn the_clean_stop_waits_for_an_outstanding_write_of_the_store() {
+fn clean_stop_waits_for_an_outstanding_write_of_the_store() {
     cluster().play(|world| {
         let leader = settled(world);
         let ballot = world.serves(leader).expect("it serves");
@@ -94,7 +94,7 @@ fn the_clean_stop_waits_for_an_outstanding_write_of_the_store() {
 }
 
 #[test]
-fn the_clean_stop_waits_until_a_failed_write_of_the_store_cannot_land() {
+fn clean_stop_waits_until_failed_write_of_store_cannot_land() {
     cluster().play(|world| {
         let leader = settled(world);
         let ballot = world.serves(leader).expect("it serves");
@@ -107,7 +107,7 @@ fn the_clean_stop_waits_until_a_failed_write_of_the_store_cannot_land() {
 }
 
 #[test]
-fn the_store_does_nothing_while_the_lease_of_its_leader_is_over() {
+fn store_is_inactive_while_leader_lease_is_expired() {
     cluster().lease(1_000).play(|world| {
         let leader = settled(world);
         let proc = world.newest_process_of(leader);
@@ -138,7 +138,7 @@ fn no_request_fails_when_a_busy_leader_crashes() {
 }
 
 #[test]
-fn a_leader_that_thaws_behind_its_fence_gives_no_old_answer() {
+fn fenced_leader_serves_no_stale_read_after_thaw() {
     cluster().fence(FenceKind::CutDisk).play(|world| {
         let leader = settled(world);
         ask(world, CLIENT, Ask::Put(0));
@@ -153,7 +153,7 @@ fn a_leader_that_thaws_behind_its_fence_gives_no_old_answer() {
 }
 
 #[test]
-fn a_leader_opens_the_store_when_its_labels_can_be_read_again() {
+fn leader_opens_the_store_when_its_labels_can_be_read_again() {
     cluster().play(|world| {
         let leader = settled(world);
         ask(world, CLIENT, Ask::Put(0));
@@ -173,7 +173,7 @@ fn a_leader_opens_the_store_when_its_labels_can_be_read_again() {
 }
 
 #[test]
-fn an_unwritable_marker_delays_the_store_and_not_the_server() {
+fn unwritable_epoch_record_delays_store_but_keeps_leader() {
     cluster().play(|world| {
         let leader = settled(world);
         world.options.disk.wears_out = Some((Kind::StoreMarker, 0));
@@ -191,7 +191,7 @@ fn an_unwritable_marker_delays_the_store_and_not_the_server() {
 }
 
 #[test]
-fn a_lock_outlives_the_leader_and_ends_with_its_mount() {
+fn lock_survives_failover_and_ends_with_its_session() {
     cluster().play(|world| {
         let leader = settled(world);
         ask(world, CLIENT, Ask::Lock);
@@ -239,7 +239,7 @@ fn leader_without_memory(world: &mut World) -> usize {
 }
 
 #[test]
-fn a_leader_opens_its_store_when_the_memory_is_back() {
+fn leader_opens_store_once_memory_is_available() {
     voters(3).store().seeds(2).play(|world| {
         let leader: usize = leader_without_memory(world);
         let ballot = world.serves(leader);
@@ -252,7 +252,7 @@ fn a_leader_opens_its_store_when_the_memory_is_back() {
 }
 
 #[test]
-fn a_standby_that_lacked_memory_takes_over_when_the_memory_is_back() {
+fn standby_takes_over_once_memory_is_available() {
     voters(3).store().seeds(2).play(|world| {
         let leader: usize = leader_without_memory(world);
         let standby: usize = world.other_voters(leader)[0];

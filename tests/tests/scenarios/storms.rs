@@ -22,11 +22,11 @@ fn storms(seeds: impl Iterator<Item = u64>) {
 }
 
 #[test]
-fn voters_elect_a_leader_after_a_storm() {
+fn voters_elect_leader_after_many_failed_takeovers() {
     storms((0..8).step_by(2));
 }
 
 #[test]
-fn electors_elect_a_leader_after_a_storm() {
+fn electors_elect_leader_after_many_failed_takeovers() {
     storms((1..8).step_by(2));
 }

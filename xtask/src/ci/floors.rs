@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_import_from_the_same_or_a_higher_floor_is_found() {
+    fn detects_import_from_same_or_higher_layer() {
         let count = |name: &str, text| check(name, text).len();
         let fence = |text| count("platform-linux/src/fence/map/mod.rs", text);
         assert_eq!(

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_needs_its_file_and_its_heading() {
+    fn detects_broken_links_and_anchors() {
         for (target, faults) in [
             ("a.md#store-fsync", 0),
             ("../README.md", 0),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_names_only_pages_that_exist() {
+    fn detects_source_references_to_missing_pages() {
         for (name, faults) in [
             ("docs/a.md#store-fsync", 0),
             ("docs/a.md#gone", 1),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guide_is_short_and_listed() {
+    fn guides_must_be_short_and_indexed() {
         assert!(with("docs/b.md", &"word ".repeat(3_000)).is_empty());
         assert!(with("docs/b.md", &"word ".repeat(3_001))[0].contains("3001 words"));
         assert!(with("docs/c.md", "")[0].contains("no link"));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn code_and_tables_of_the_readme_and_the_changelog_have_no_limit() {
+    fn word_limit_excludes_changelog_and_readme_code_and_tables() {
         let long = "word ".repeat(5_000);
         assert!(with("CHANGELOG.md", &long).is_empty());
         assert!(with("README.md", &format!("{README}```\n{long}\n```\n| {long} |\n")).is_empty());

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_listed_skip_passes() {
+    fn only_allowlisted_skips_pass() {
         let reasons = ["a disk: no btrfs here", "TLS: openssl is missing"].map(str::to_owned);
         assert_eq!(
             refused("# openssl\n\nno btrfs\n", &reasons),

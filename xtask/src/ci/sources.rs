@@ -109,20 +109,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_files_are_found() {
+    fn detects_overlong_files() {
         assert!(too_long("a.rs", &"\n".repeat(LINES_MAX)).is_none());
         assert!(too_long("a.rs", &"\n".repeat(LINES_MAX + 1)).is_some());
     }
 
     #[test]
-    fn a_core_that_asks_for_its_platform_is_found() {
+    fn detects_platform_conditionals_in_core() {
         assert!(asks_for_platform("a.rs", "#[cfg(feature = \"voter\")]\n#[cfg(test)]").is_none());
         assert!(asks_for_platform("a.rs", "#[cfg(target_os = \"none\")]").is_some());
         assert!(asks_for_platform("a.rs", "if cfg!(target_arch = \"x86_64\") {}").is_some());
     }
 
     #[test]
-    fn a_file_that_allows_unsafe_is_found() {
+    fn detects_allow_unsafe() {
         assert!(allows_unsafe("a.rs", &format!("#![forbid({UNSAFE})]")).is_none());
         assert!(allows_unsafe("a.rs", &format!("#[allow(dead_code, {UNSAFE})]")).is_some());
     }

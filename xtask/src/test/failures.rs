@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crashed_suite_shows_its_last_lines() {
+    fn crashed_suite_shows_its_last_lines() {
         let text = describe(
             "suite",
             "--test plain",

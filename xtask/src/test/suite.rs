@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suite_gets_its_class_by_its_package_and_target() {
+    fn suite_is_classified_by_package_and_target() {
         let class = |package: &str, target| {
             Suite::new(
                 &workspace().join(package).join("Cargo.toml"),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn each_test_is_in_one_part_of_its_suite() {
+    fn suite_split_covers_each_test_once() {
         let whole = Suite::new(
             &workspace().join("Cargo.toml"),
             "own",
@@ -284,7 +284,7 @@ mod tests {
 
         /// This test is its own fixture: the only one of this program in a `slow` module.
         #[test]
-        fn a_slow_test_counts_as_left_out_unless_all_run() {
+        fn slow_test_counts_as_omitted_in_quick_run() {
             let manifest: PathBuf = workspace().join("Cargo.toml");
             let suite: Suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());
             for (extent, expected) in [(Extent::Quick, 1), (Extent::All, 0)] {

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suites_are_added_up() {
+    fn totals_sum_across_suites() {
         let mut totals = Totals::default();
         let lines = [
             "running 2 tests",
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skipped_test_counts_once_and_not_as_passed() {
+    fn skipped_test_counts_once_and_not_as_passed() {
         let mut totals = Totals::default();
         totals.add("test long ... ignored, too slow");
         totals.add("test result: ok. 9 passed; 0 failed; 1 ignored");

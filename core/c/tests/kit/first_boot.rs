@@ -88,7 +88,7 @@ fn save(controller: &Controller, settings: &[u8]) -> i32 {
 }
 
 #[test]
-fn a_format_refuses_foreign_data_and_fences_a_stalled_peer() {
+fn format_refuses_foreign_data_and_fences_a_stalled_peer() {
     let mut pair: Pair = blank_pair();
     pair.world.disk.borrow_mut()[510] = 0x55;
     assert_eq!(init_formatting(&mut pair.a, 0), Kit::Slot as i32);
@@ -114,7 +114,7 @@ fn a_format_refuses_foreign_data_and_fences_a_stalled_peer() {
 }
 
 #[test]
-fn a_pair_shares_settings_on_a_chip() {
+fn pair_shares_settings_on_a_chip() {
     let mut pair: Pair = blank_pair();
     pair.world.disk.borrow_mut()[255] = 0x55;
     assert_eq!(init_on_chip(&mut pair.a, 0), Kit::Foreign as i32);

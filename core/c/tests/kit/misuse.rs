@@ -20,7 +20,7 @@ fn text(error: i32) -> &'static str {
 type Case = (fn(&mut Controller), i32, &'static str);
 
 #[test]
-fn each_wrong_board_gets_an_error_that_names_the_field() {
+fn invalid_board_error_names_the_field() {
     let cases: [Case; 10] = [
         (
             |it| it.board.reserved = 1,
@@ -72,7 +72,7 @@ fn each_wrong_board_gets_an_error_that_names_the_field() {
 }
 
 #[test]
-fn each_wrong_start_gets_an_error_and_starts_nothing() {
+fn invalid_start_fails_and_leaves_kit_stopped() {
     let cases: [Case; 5] = [
         (
             |it| it.hardware.has_entropy.set(false),
@@ -111,7 +111,7 @@ fn each_wrong_start_gets_an_error_and_starts_nothing() {
 }
 
 #[test]
-fn a_board_without_a_flush_is_refused() {
+fn board_without_a_flush_is_rejected() {
     let Pair { mut a, .. } = Pair::new(Kind::Elector);
     // A null function is no valid value in Rust, so the copy has another type.
     let mut board = std::mem::MaybeUninit::new(a.board);
@@ -133,7 +133,7 @@ fn a_board_without_a_flush_is_refused() {
 }
 
 #[test]
-fn a_running_kit_refuses_wrong_calls_and_goes_on() {
+fn running_kit_survives_invalid_calls() {
     let mut pair = Pair::running(Kind::Elector);
     assert_eq!([pair.a.init(), pair.a.start()], [Kit::InUse as i32; 2]);
     let (kit, mut elector) = (pair.a.kit(), null_mut());

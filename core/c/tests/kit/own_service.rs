@@ -223,7 +223,7 @@ fn leader_that_cannot_serve_hands_over() {
 }
 
 #[test]
-fn voter_without_the_application_hands_over_if_marked_unreachable() {
+fn voter_without_application_hands_over_if_marked_unreachable() {
     let mut pair: Pair = Pair::new(Kind::Mount);
     pair.a.switch_on();
     assert_eq!(

@@ -167,7 +167,7 @@ impl Port {
 }
 
 #[test]
-fn arbitrates_disk_callbacks_and_forwards_the_others() {
+fn pin_board_arbitrates_only_disk_callbacks() {
     let port: Port = Port::new();
     assert_eq!(port.init(), 0);
     hardware(port.pins.context).levels[ostrakon_pin::PeerRequest as usize] = 1;
@@ -190,7 +190,7 @@ fn arbitrates_disk_callbacks_and_forwards_the_others() {
 }
 
 #[test]
-fn confirms_only_a_reset_of_its_peer() {
+fn fence_confirms_only_reset_of_peer() {
     use ostrakon_fence_outcome::{Done, Drained, Failed};
     for (victim, is_drained, is_shorted, expected) in [
         (b'B', 0, false, Done),
@@ -297,7 +297,7 @@ fn reset_pulse_is_configurable() {
 }
 
 #[test]
-fn rejects_a_lease() {
+fn pin_board_rejects_lease() {
     let (port, mut kit): (Port, *mut ostrakon_kit) = (Port::new(), null_mut());
     let memory: *mut [u64; OSTRAKON_KIT_ELECTOR_BYTES / 8] = zeroed_static();
     let config: *mut ostrakon_config = zeroed_static();

@@ -11,7 +11,7 @@ const KINDS: [Kind; 2] = [Kind::Elector, Kind::Mount];
 const NOTHING: i32 = ostrakon_error::Nothing as i32;
 
 #[test]
-fn a_standby_takes_over_only_after_its_fence_although_the_counter_wraps() {
+fn standby_fences_then_takes_over_after_counter_wrap() {
     for kind in KINDS {
         let mut pair = Pair::running(kind);
         pair.run_for(140 * SECOND);
@@ -40,7 +40,7 @@ fn a_standby_takes_over_only_after_its_fence_although_the_counter_wraps() {
 }
 
 #[test]
-fn a_leader_that_leaves_needs_no_fence_and_can_start_again() {
+fn unmounted_leader_needs_no_fence_and_can_restart() {
     for kind in KINDS {
         let mut pair = Pair::running(kind);
         // SAFETY: the kit is alive.
@@ -56,7 +56,7 @@ fn a_leader_that_leaves_needs_no_fence_and_can_start_again() {
 }
 
 #[test]
-fn a_lost_disk_ends_the_run_whatever_code_the_driver_gives() {
+fn any_persistent_driver_error_ends_in_disk_lost() {
     for fault in [ostrakon_disk_outcome::Failed as u32, -5_i32 as u32] {
         let mut pair = Pair::running(Kind::Elector);
         pair.b.is_on = false;
@@ -73,7 +73,7 @@ fn a_lost_disk_ends_the_run_whatever_code_the_driver_gives() {
 }
 
 #[test]
-fn a_counter_that_goes_back_ends_the_run() {
+fn backward_counter_step_reports_clock_lost() {
     for kind in KINDS {
         let mut pair = Pair::running(kind);
         pair.world.now_us.set(pair.world.now_us.get() - SECOND);
@@ -83,7 +83,7 @@ fn a_counter_that_goes_back_ends_the_run() {
 }
 
 #[test]
-fn no_start_follows_while_old_work_may_run() {
+fn rejects_restart_after_failed_step_down() {
     let mut pair = Pair::running(Kind::Elector);
     pair.b.is_on = false;
     pair.a.hardware.remains.set(ostrakon_remains::Something);
@@ -95,7 +95,7 @@ fn no_start_follows_while_old_work_may_run() {
 }
 
 #[test]
-fn a_lease_reaches_the_watchdog() {
+fn lease_arms_watchdog() {
     let mut pair = Pair::new(Kind::Elector);
     (pair.a.config.can_fence, pair.a.config.lease_us) = (0, 2 * SECOND);
     pair.a.switch_on();
@@ -104,7 +104,7 @@ fn a_lease_reaches_the_watchdog() {
 }
 
 #[test]
-fn the_board_learns_of_a_broken_cable() {
+fn broken_cable_reports_link_down() {
     let mut pair = Pair::running(Kind::Mount);
     let (a, mut counters) = (pair.a.hardware, ostrakon_link_counters::default());
     // SAFETY: the kit is alive.
@@ -119,7 +119,7 @@ fn the_board_learns_of_a_broken_cable() {
 }
 
 #[test]
-fn the_kit_keeps_what_the_firmware_says_of_its_reachability() {
+fn firmware_reported_unreachability_causes_handover() {
     let mut pair = Pair::running(Kind::Mount);
     let mut mount = null_mut();
     // SAFETY: the kit and its mount are alive.
@@ -135,7 +135,7 @@ fn the_kit_keeps_what_the_firmware_says_of_its_reachability() {
 }
 
 #[test]
-fn a_run_sleeps_in_the_board_which_may_call_the_kit_only_there() {
+fn only_sleep_callback_may_reenter_kit() {
     extern "C" fn sleep(context: *mut c_void, time_max_us: u64) {
         let board = hardware(context);
         let now_us = &board.world.now_us;
@@ -165,7 +165,7 @@ fn a_run_sleeps_in_the_board_which_may_call_the_kit_only_there() {
 }
 
 #[test]
-fn a_peer_signal_brings_the_fence_forward_and_a_slow_heartbeat_without_one_delays_it() {
+fn peer_down_signal_speeds_up_fencing() {
     use ostrakon_peer_signal::{Alive, Down};
     let time_to_fence = |kind: Kind, is_slow: bool, level: ostrakon_peer_signal| -> u64 {
         let (mut pair, mut elector) = (Pair::running(kind), null_mut());
@@ -203,7 +203,7 @@ fn a_peer_signal_brings_the_fence_forward_and_a_slow_heartbeat_without_one_delay
 }
 
 #[test]
-fn ticks_are_rounded_up_and_none_is_added() {
+fn tick_conversion_rounds_up() {
     assert_eq!(
         [0, 1, 10_000, 10_001].map(|time_us| ostrakon_kit_ticks(time_us, 100)),
         [0, 1, 1, 2]

@@ -56,7 +56,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
 }
 
 #[test]
-fn an_unwilling_voter_leads_only_after_it_has_changed_its_mind() {
+fn unwilling_voter_leads_only_after_eagerness_is_restored() {
     let mut host = Host::new(1);
     let mount = host.mount;
     // SAFETY: the mount lives.
@@ -71,7 +71,7 @@ fn an_unwilling_voter_leads_only_after_it_has_changed_its_mind() {
 }
 
 #[test]
-fn a_leader_that_is_useful_alone_stays_though_no_other_mount_reaches_it() {
+fn useful_alone_flag_keeps_isolated_leader_serving() {
     for useful in [0, 1] {
         let (mut first, mut second) = (Host::new(1), Host::new(2));
         // SAFETY: the mount lives.
@@ -87,7 +87,7 @@ fn a_leader_that_is_useful_alone_stays_though_no_other_mount_reaches_it() {
 }
 
 #[test]
-fn an_unreachable_leader_hands_over_to_a_voter_that_asks() {
+fn unreachable_leader_hands_over_to_waiting_voter() {
     let (mut first, mut second) = (Host::new(1), Host::new(2));
     run([&mut first], 10);
     // SAFETY: the mount lives.
@@ -106,7 +106,7 @@ fn an_unreachable_leader_hands_over_to_a_voter_that_asks() {
 }
 
 #[test]
-fn the_events_about_half_dead_hosts_have_their_numbers() {
+fn health_events_map_to_c_codes() {
     use ostrakon_core::platform::event::{DiskTrouble, Event, Fault, Spares};
     let mut enough = Spares::default();
     (enough.ready, enough.needed) = (2, 1);
@@ -154,7 +154,7 @@ fn the_events_about_half_dead_hosts_have_their_numbers() {
 }
 
 #[test]
-fn the_status_shows_a_mount_from_its_start_to_its_end() {
+fn status_tracks_mount_lifecycle() {
     let mut host = Host::new(1);
     assert_eq!(host.status().volume, ostrakon_volume::default());
     run([&mut host], 10);

@@ -88,7 +88,7 @@ fn pair() -> (Host, Host) {
 }
 
 #[test]
-fn an_elector_leads_when_the_fence_of_a_silent_leader_is_confirmed() {
+fn elector_leads_after_fence_is_confirmed() {
     let (first, mut second) = pair();
     let victim = first.status().leadership.ballot;
     // SAFETY: the elector lives.
@@ -105,7 +105,7 @@ fn an_elector_leads_when_the_fence_of_a_silent_leader_is_confirmed() {
 }
 
 #[test]
-fn a_leader_that_resigns_hands_over_only_to_a_willing_elector() {
+fn leader_that_resigns_hands_over_only_to_a_willing_elector() {
     for eagerness in [ostrakon_eagerness::Invited, ostrakon_eagerness::Unwilling] {
         let (mut first, mut second) = pair();
         // SAFETY: the electors live.
@@ -123,7 +123,7 @@ fn a_leader_that_resigns_hands_over_only_to_a_willing_elector() {
 }
 
 #[test]
-fn an_elector_runs_until_it_has_left_and_its_memory_is_wiped() {
+fn elector_memory_is_wiped_on_release() {
     let mut host = Host::new(1);
     host.board.leaves = true;
     let mut how = ostrakon_detail::None;
@@ -141,7 +141,7 @@ fn an_elector_runs_until_it_has_left_and_its_memory_is_wiped() {
 }
 
 #[test]
-fn an_elector_and_a_mount_are_not_taken_for_each_other() {
+fn elector_and_mount_handles_are_not_interchangeable() {
     let (host, mut memory) = (Host::new(1), Memory::new());
     let (_, mount) = memory.start(&voter());
     // SAFETY: both live; the wrong casts are what is tested.
@@ -156,7 +156,7 @@ fn an_elector_and_a_mount_are_not_taken_for_each_other() {
 }
 
 #[test]
-fn an_elector_does_not_start_with_too_little_memory_or_without_a_fence() {
+fn elector_does_not_start_with_too_little_memory_or_without_fence() {
     let (mut memory, mut config) = (Memory::new(), config(1));
     assert_eq!(
         start(&mut memory.0, OSTRAKON_ELECTOR_BYTES - 1, &config).0,
@@ -170,7 +170,7 @@ fn an_elector_does_not_start_with_too_little_memory_or_without_a_fence() {
 }
 
 #[test]
-fn a_volume_of_the_other_kind_is_named_as_the_fault() {
+fn reports_wrong_volume_kind() {
     let (mut host, mut memory) = (Host::new(1), Memory::new());
     let (mut for_mounts, (_, mount)) = (Board::new(), memory.start(&voter()));
     // SAFETY: both live, and the boards are touched again when they have ended.
@@ -183,7 +183,7 @@ fn a_volume_of_the_other_kind_is_named_as_the_fault() {
 }
 
 #[test]
-fn a_rid_in_use_and_a_clock_that_goes_back_end_an_elector() {
+fn duplicate_node_id_or_backward_clock_stops_elector() {
     let has_told = |host: &Host, fault| {
         let mut events = host.board.events.iter();
         events.any(|event| (event.detail, event.count) == (ostrakon_detail::OtherFault, fault))

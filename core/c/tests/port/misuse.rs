@@ -10,7 +10,7 @@ use ostrakon_error as E;
 const FIFTY_DAYS_US: u64 = 50 * 86_400 * 1_000_000;
 
 #[test]
-fn a_configuration_is_judged_part_by_part() {
+fn validates_each_config_field() {
     type Change = fn(&mut ostrakon_config);
     let cases: [(Change, E); 16] = [
         (|_| {}, E::None),
@@ -41,7 +41,7 @@ fn a_configuration_is_judged_part_by_part() {
 }
 
 #[test]
-fn memory_must_be_there_aligned_large_enough_and_free() {
+fn rejects_null_misaligned_small_or_used_memory() {
     let (mut memory, config) = (Memory::new(), voter());
     assert_eq!(
         memory.start_with(Memory::BYTES - 1, CLIENTS, &config).0,
@@ -83,7 +83,7 @@ fn memory_must_be_there_aligned_large_enough_and_free() {
 }
 
 #[test]
-fn only_a_mount_that_lives_is_one() {
+fn rejects_invalid_mount_handle() {
     let (mut memory, config) = (Memory::new(), voter());
     // SAFETY: memory of ours, larger than anything that is read of it.
     unsafe {
@@ -116,7 +116,7 @@ fn only_a_mount_that_lives_is_one() {
 }
 
 #[test]
-fn inputs_and_buffers_are_judged() {
+fn validates_arguments_and_buffers() {
     let (mut memory, mut config) = (Memory::new(), voter());
     config.transfer_blocks = 2;
     let (error, mount) = memory.start(&config);
@@ -199,7 +199,7 @@ fn service(context: *mut Caller) -> ostrakon_service {
 }
 
 #[test]
-fn a_service_without_one_of_its_callbacks_is_refused() {
+fn service_without_one_of_its_callbacks_is_rejected() {
     let mut incomplete = service(ptr::null_mut());
     incomplete.handle = None;
     let mut config = voter();
@@ -208,7 +208,7 @@ fn a_service_without_one_of_its_callbacks_is_refused() {
 }
 
 #[test]
-fn a_callback_that_calls_back_is_refused_and_the_mount_goes_on() {
+fn rejects_reentrant_call_from_callback() {
     let mut caller = Caller {
         mount: ptr::null_mut(),
         found: None,
@@ -249,7 +249,7 @@ fn every_error_has_its_own_text() {
 }
 
 #[test]
-fn a_volume_that_could_not_be_used_is_not_laid_out() {
+fn format_rejects_invalid_volume_parameters() {
     type Change = fn(&mut ostrakon_new_volume);
     let cases: [(Change, E); 6] = [
         (|_| {}, E::None),
@@ -282,7 +282,7 @@ unsafe extern "C" fn takes_block(_context: *mut c_void, _at: u64, _block: *const
 }
 
 #[test]
-fn texts_are_there_for_every_event() {
+fn every_event_has_a_description() {
     let (mut kind, mut detail) = (ptr::null(), ptr::null());
     for code in 0..=ostrakon_detail::VolumeForMounts as u32 {
         // SAFETY: constants that end with a zero.

@@ -11,7 +11,7 @@ use ostrakon_error as E;
 const WORDS: usize = size_of::<ostrakon_platform>() / size_of::<usize>();
 
 #[test]
-fn a_platform_without_one_of_its_functions_is_refused_before_any_is_called() {
+fn rejects_platform_with_missing_function() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     let (error, mount) = memory.start(&voter());
     assert_eq!(error, E::None);
@@ -51,7 +51,7 @@ fn a_platform_without_one_of_its_functions_is_refused_before_any_is_called() {
 }
 
 #[test]
-fn released_memory_holds_nothing_of_its_mount() {
+fn mount_memory_is_wiped_on_release() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     board.leaves = true;
     let (_, mount) = memory.start(&voter());
@@ -65,7 +65,7 @@ fn released_memory_holds_nothing_of_its_mount() {
 }
 
 #[test]
-fn a_leader_that_leaves_has_ended_when_its_platform_has_stepped_down() {
+fn leader_unmount_completes_after_step_down() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     (board.leaves, board.stepped_down_after) = (true, 5);
     let (_, mount) = memory.start(&voter());
@@ -93,7 +93,7 @@ fn a_leader_that_leaves_has_ended_when_its_platform_has_stepped_down() {
 }
 
 #[test]
-fn what_cannot_be_stopped_is_left_to_the_fence_of_the_next_leader() {
+fn incomplete_step_down_is_reported() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     (board.leaves, board.remains) = (true, ostrakon_remains::Something as u32);
     let (_, mount) = memory.start(&voter());
@@ -104,7 +104,7 @@ fn what_cannot_be_stopped_is_left_to_the_fence_of_the_next_leader() {
 }
 
 #[test]
-fn only_wait_may_call_the_mount() {
+fn only_wait_callback_may_reenter_mount() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     let (_, mount) = memory.start(&voter());
     (board.leaves, board.calls_back) = (true, mount);
@@ -159,7 +159,7 @@ unsafe extern "C" fn carry_out(
 }
 
 #[test]
-fn the_disk_test_names_what_a_disk_breaks() {
+fn disk_test_identifies_each_violation() {
     let cases = [
         (Fault::None, E::None),
         (Fault::Unread, E::DiskStale),

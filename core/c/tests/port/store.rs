@@ -381,7 +381,7 @@ fn kinds(pieces: &[ostrakon_store_piece]) -> Vec<Kind> {
 }
 
 #[test]
-fn a_client_in_c_takes_a_lock_reads_a_long_value_and_watches() {
+fn c_client_locks_reads_and_watches() {
     let mut pair = Pair::new();
     assert_eq!(pair.begin(1, watch(b"lo")), E::PlatformFunction);
     pair.attach();

@@ -42,7 +42,7 @@ fn compiler() -> Command {
 }
 
 #[test]
-fn a_setting_survives_a_failover_on_a_cortex_m4() {
+fn setting_survives_a_failover_on_a_cortex_m4() {
     let test = "the settings application in C";
     let programs = ["cmake", "make", "arm-none-eabi-gcc", "qemu-system-arm"];
     if !has_programs(test, &programs, "cmake make gcc-arm-none-eabi qemu-system-arm")
@@ -67,7 +67,7 @@ fn a_setting_survives_a_failover_on_a_cortex_m4() {
 }
 
 #[test]
-fn each_call_works_and_a_setting_survives_a_failover_over_tcp() {
+fn each_call_works_and_setting_survives_failover_over_tcp() {
     if !has_programs("the store in C over TCP", &["cmake", "make"], "cmake make") {
         return;
     }
@@ -128,7 +128,7 @@ fn complaint(code: &str) -> Option<String> {
 }
 
 #[test]
-fn memory_that_cannot_work_does_not_compile() {
+fn invalid_memory_declaration_does_not_compile() {
     for (sizes, words) in [
         ("1 << 20, 256, 1, OSTRAKON_KV_SERIAL", "volume_bytes_must"),
         ("2 << 20, 4097, 1, OSTRAKON_KV_SERIAL", "value_bytes_must"),
@@ -152,12 +152,12 @@ fn guide_code() -> String {
 }
 
 #[test]
-fn the_c_code_of_the_guide_compiles() {
+fn guide_c_code_compiles() {
     assert_eq!(complaint(&guide_code()), None);
 }
 
 #[test]
-fn the_application_of_the_guide_outlives_errors_of_the_store() {
+fn guide_application_survives_store_errors() {
     if !has_programs("the guide's application in C", &["cmake", "make"], "cmake make") {
         return;
     }

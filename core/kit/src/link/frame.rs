@@ -103,14 +103,14 @@ mod tests {
     };
 
     #[test]
-    fn the_bytes_of_version_1_stay() {
+    fn version_1_frame_matches_golden_bytes() {
         let mut golden = [0, 7, 19, 1, 2, 3, 4, 5, 9, 6, 7, 111, 107, 136, 187, 134, 97, 0];
         assert_eq!(FRAME.encode(), golden);
         assert_eq!(Frame::decode(&mut golden[1..]), Some(FRAME));
     }
 
     #[test]
-    fn every_wrong_bit_and_every_lost_byte_is_noticed() {
+    fn detects_every_bit_flip_and_dropped_byte() {
         let wire = Frame {
             payload: &[0xa5; PAYLOAD_BYTES_MAX],
             ..FRAME

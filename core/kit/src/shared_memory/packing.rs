@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_block_of_each_kind_fits_its_frame() {
+    fn longest_block_of_each_kind_fits_its_frame() {
         let vote: &Fields = &[(64, 8), (96, 67)];
         assert!(longest_frame(vote, 208, LOG_ENTRIES_MAX) <= REGION_FRAME_BYTES);
         assert!(longest_frame(vote, 208, LOG_ENTRIES_MAX + 1) > REGION_FRAME_BYTES);

@@ -88,7 +88,7 @@ fn answers(disk: &mut Requests<Played>, ms: u64, ended: Option<(usize, bool)>) -
 }
 
 #[test]
-fn a_request_that_timed_out_is_answered_once_and_keeps_its_buffer() {
+fn timed_out_request_completes_once_and_keeps_its_buffer() {
     let mut disk = disk();
     disk.submit(at(0), read(0, 1));
     assert_eq!(
@@ -104,7 +104,7 @@ fn a_request_that_timed_out_is_answered_once_and_keeps_its_buffer() {
 }
 
 #[test]
-fn nothing_overtakes_a_write_that_timed_out() {
+fn timed_out_write_blocks_later_requests() {
     let mut disk = disk();
     disk.submit(at(0), write());
     assert!(disk.buffer().is_some());
@@ -116,7 +116,7 @@ fn nothing_overtakes_a_write_that_timed_out() {
 }
 
 #[test]
-fn a_new_mount_gets_no_answer_of_the_old_one() {
+fn restart_discards_stale_completions() {
     let mut disk = disk();
     disk.submit(at(0), read(0, 1));
     disk.submit(
@@ -131,7 +131,7 @@ fn a_new_mount_gets_no_answer_of_the_old_one() {
 }
 
 #[test]
-fn a_block_is_bad_only_just_after_a_good_read_and_a_disk_that_only_fails_is_lost() {
+fn distinguishes_bad_block_from_lost_disk() {
     let mut disk = disk();
     for (ms, succeeds, error) in [
         (0, false, Some(DiskError::Failed)),
@@ -148,7 +148,7 @@ fn a_block_is_bad_only_just_after_a_good_read_and_a_disk_that_only_fails_is_lost
 }
 
 #[test]
-fn a_request_beyond_the_disk_or_the_buffer_never_reaches_the_device() {
+fn request_beyond_disk_or_buffer_never_reaches_device() {
     let mut disk = disk();
     for request in [read(BLOCKS, 1), read(u64::MAX, 1), read(0, 2), read(0, 0)] {
         disk.submit(at(0), request);

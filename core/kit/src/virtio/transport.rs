@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_never_offered_a_write_cache() {
+    fn write_cache_feature_is_not_negotiated() {
         assert_eq!(mask_features(DeviceType::Block, 1 << 9 | 1 << 5), 1 << 5);
         assert_eq!(mask_features(DeviceType::Network, 1 << 9 | 1 << 28), 1 << 9);
     }

@@ -48,7 +48,7 @@ impl Backplane {
 }
 
 #[test]
-fn resets_hung_peer_and_subtracts_the_wait() {
+fn resets_hung_peer_and_deducts_wait_from_timeout() {
     for board in 0..2 {
         let plane: Backplane = Backplane::default();
         plane.request[1 - board].set(true);
@@ -109,7 +109,7 @@ fn enables_the_buffer_after_a_dead_time() {
 }
 
 #[test]
-fn short_waits_add_up_only_without_progress() {
+fn short_bus_waits_accumulate_only_while_peer_is_hung() {
     for is_hung in [true, false] {
         let plane: Backplane = Backplane::default();
         let ([mut own, mut peer], clock) = ([0, 1].map(|board| plane.arbiter(board)), plane.clock());
@@ -139,7 +139,7 @@ fn starts_no_transfer_after_its_limit_or_a_clock_failure() {
 }
 
 #[test]
-fn keeps_its_request_while_the_buffer_may_drive_the_bus() {
+fn holds_bus_request_if_buffer_cannot_be_disabled() {
     let plane: Backplane = Backplane::default();
     let mut arbiter = plane
         .arbiter(0)

@@ -216,7 +216,7 @@ impl Model {
 }
 
 #[test]
-fn is_exclusive_and_starvation_free() {
+fn arbiter_is_exclusive_and_starvation_free() {
     let model: Model = Model::explore([Slot::First, Slot::Second]);
     println!("{} states", model.states.len());
     assert!(model.has_state_with_transfers([true, false]) && model.has_state_with_transfers([false, true]));

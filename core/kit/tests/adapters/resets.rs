@@ -87,7 +87,7 @@ fn record_after_boot(memory: Vec<u8>) -> u32 {
 }
 
 #[test]
-fn first_boot_survives_a_reset_at_every_edge() {
+fn first_boot_survives_reset_at_every_clock_edge() {
     for blank in [0, 0xff] {
         for (index, contents) in contents_after_resets(blank).into_iter().enumerate() {
             for margin in [0, CHIP_BYTES - MARGIN_BYTES] {
@@ -105,7 +105,7 @@ fn first_boot_survives_a_reset_at_every_edge() {
 
 /// A board can be reset while it repeats a format that its peer has finished. Nothing repairs that marker.
 #[test]
-fn torn_markers_do_not_damage_unused_frames() {
+fn torn_markers_do_not_corrupt_unused_frames() {
     let chip: RefCell<Chip> = Chip::new(vec![0; CHIP_BYTES]);
     MemoryDisk::open_or_format(driver(&chip, || {}), area(), &mut [0; _]).unwrap();
     let mut memory: Vec<u8> = chip.take().memory;
@@ -146,7 +146,7 @@ fn failover_survives_resets_during_a_save() {
 
 /// Shows that the model detects the fault that `clear_i2c_bus` avoids.
 #[test]
-fn nine_unconditional_clocks_write_a_stray_byte() {
+fn naive_bus_clear_writes_stray_byte() {
     let (chip, mut has_stray_byte): (RefCell<Chip>, bool) = (Chip::new(vec![0; CHIP_BYTES]), false);
     let mut clear_blindly = || {
         let chip: &mut Chip = &mut chip.borrow_mut();

@@ -250,7 +250,7 @@ fn electors_and_voters_fail_over_and_flush_each_write() {
 }
 
 #[test]
-fn an_order_to_leave_hands_over_without_a_fence() {
+fn unmount_command_hands_over_without_fence() {
     for has_line in [false, true] {
         let (medium, _, mut tasks) = pair(has_line);
         tasks[0].inside.board.borrow_mut().orders.push(Order::Unmount);
@@ -264,14 +264,14 @@ fn an_order_to_leave_hands_over_without_a_fence() {
 }
 
 #[test]
-fn a_dropped_run_tells_the_board_to_step_down() {
+fn dropping_the_future_steps_down() {
     let (_, _, [first, _]) = pair(false);
     drop(first.future);
     assert!(!first.inside.board.borrow().leads);
 }
 
 #[test]
-fn a_run_ends_only_after_the_write_that_the_driver_has() {
+fn shutdown_waits_for_in_flight_write() {
     let (medium, _, [mut first, _]) = pair(false);
     first.stall(3);
     run(&medium, 1, &mut [&mut first]);
@@ -283,7 +283,7 @@ fn a_run_ends_only_after_the_write_that_the_driver_has() {
 }
 
 #[test]
-fn no_request_begins_beside_a_write_that_hangs_and_the_disk_is_lost_after_twice_w() {
+fn hung_write_blocks_requests_until_disk_is_declared_lost() {
     let (medium, _, [mut first, _]) = pair(false);
     first.stall(100);
     run(&medium, 1, &mut [&mut first]);
@@ -298,7 +298,7 @@ fn no_request_begins_beside_a_write_that_hangs_and_the_disk_is_lost_after_twice_
 }
 
 #[test]
-fn a_disk_whose_requests_all_fail_is_lost() {
+fn persistent_read_errors_report_disk_lost() {
     let (medium, _, [_, mut second]) = pair(false);
     medium.read_error.set(Some(DiskError::Failed));
     run(&medium, 6, &mut [&mut second]);
@@ -306,7 +306,7 @@ fn a_disk_whose_requests_all_fail_is_lost() {
 }
 
 #[test]
-fn a_port_at_its_end_lets_the_task_sleep_and_works_again_for_the_next_mount() {
+fn port_eof_does_not_spin_or_break_next_mount() {
     let (medium, ports, mut tasks) = pair(true);
     tasks[1].inside.port_has_ended.set(true);
     run(&medium, 20, &mut tasks.each_mut());

@@ -70,7 +70,7 @@ impl Pair {
 }
 
 #[test]
-fn a_dead_cable_adds_at_most_5_s_to_a_fail_over_whenever_the_leader_dies() {
+fn dead_cable_delays_failover_by_at_most_5s() {
     let usual = Pair::new().fail_over();
     // The eviction comes after about 14 s.
     let times = [1_000, 4_000, 9_000, 40_000]
@@ -89,7 +89,7 @@ fn a_dead_cable_adds_at_most_5_s_to_a_fail_over_whenever_the_leader_dies() {
 }
 
 #[test]
-fn the_spare_reads_of_its_eviction_in_either_copy_and_after_failed_reads() {
+fn standby_detects_eviction_from_disk_despite_read_errors() {
     let geometry = Geometry::plan(DISK_BLOCKS, 8).unwrap();
     for copy in 0..2 {
         let mut pair = Pair::new();
@@ -115,7 +115,7 @@ fn the_spare_reads_of_its_eviction_in_either_copy_and_after_failed_reads() {
 }
 
 #[test]
-fn a_leader_without_its_cable_is_not_fenced_for_a_stall_of_w() {
+fn disconnected_leader_is_not_fenced_for_tolerable_stall() {
     let mut pair = Pair::new();
     pair.set_deaf([true, true]);
     for phase in 0..20 {
@@ -128,7 +128,7 @@ fn a_leader_without_its_cable_is_not_fenced_for_a_stall_of_w() {
 }
 
 #[test]
-fn both_boards_are_told_of_a_cut_in_either_direction_once_and_of_its_end() {
+fn both_boards_report_link_down_and_up_once() {
     for deaf in [[true, true], [true, false], [false, true]] {
         let mut pair = Pair::new();
         pair.pass(5_000);
@@ -146,7 +146,7 @@ fn both_boards_are_told_of_a_cut_in_either_direction_once_and_of_its_end() {
 }
 
 #[test]
-fn a_line_that_echoes_is_not_good() {
+fn detects_echoing_line() {
     let mut pair = Pair::new();
     for (voter, port) in pair.voters.iter_mut().zip(&pair.ports) {
         voter.kit.network().port().outgoing = port.incoming.clone();
@@ -166,7 +166,7 @@ fn a_line_that_echoes_is_not_good() {
 }
 
 #[test]
-fn a_leader_stays_if_its_cable_has_never_worked() {
+fn leader_stays_if_its_cable_has_never_worked() {
     let medium: Medium = Medium::formatted(&Time::default(), 8);
     let ports: [Port; 2] = line(&medium.time, 115_200, None, 1);
     ports.iter().for_each(|port| port.incoming.borrow_mut().room = 0);

@@ -6,7 +6,7 @@ use ostrakon_core::{Duration, Instant};
 use ostrakon_kit::{Clock, CounterClock, Error, TickRate};
 
 #[test]
-fn a_counter_of_any_width_keeps_time_across_its_wraps() {
+fn counter_of_any_width_keeps_time_across_its_wraps() {
     for (bits, hz) in [
         (16, 100),
         (16, 32_768),
@@ -32,7 +32,7 @@ fn a_counter_of_any_width_keeps_time_across_its_wraps() {
 }
 
 #[test]
-fn a_step_back_or_a_missed_reading_never_looks_like_a_jump_forward() {
+fn backward_step_or_missed_reading_never_advances_clock() {
     for step in [u64::MAX, 1 << 15] {
         let counter = Cell::new(0);
         let clock = CounterClock::new(|| counter.get() & 0xffff, 16, 1_000).unwrap();
@@ -49,7 +49,7 @@ fn a_step_back_or_a_missed_reading_never_looks_like_a_jump_forward() {
 }
 
 #[test]
-fn a_counter_that_cannot_work_is_refused() {
+fn rejects_invalid_counter_width_or_frequency() {
     let error = |bits, hz| CounterClock::new(|| 0, bits, hz).err();
     assert_eq!(error(15, 1_000), Some(Error::CounterBits(15)));
     assert_eq!(error(65, 1_000), Some(Error::CounterBits(65)));
@@ -61,7 +61,7 @@ fn a_counter_that_cannot_work_is_refused() {
 }
 
 #[test]
-fn a_tick_wait_rounds_up_and_does_not_block_when_a_turn_is_due() {
+fn tick_wait_rounds_up_and_skips_zero_delay() {
     assert_eq!(TickRate::new(0), None);
     let rate = TickRate::new(100).unwrap();
     for (time_us, ticks) in [

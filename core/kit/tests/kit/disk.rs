@@ -39,7 +39,7 @@ fn outcome(medium: &Medium, request: DiskRequest, delay: Duration) -> (Option<Di
 }
 
 #[test]
-fn both_sizes_of_sectors_pass_the_conformance_test() {
+fn both_sector_sizes_pass_conformance_test() {
     for sector_bytes in [512, 4096] {
         let medium = Medium::new(&Time::default(), sector_bytes);
         let (time, mut sides) = (&medium.time, [medium.disk(4), medium.disk(4)]);
@@ -56,7 +56,7 @@ fn both_sizes_of_sectors_pass_the_conformance_test() {
 }
 
 #[test]
-fn a_durable_write_succeeds_only_with_its_flush() {
+fn durable_write_requires_successful_flush() {
     let mut medium = Medium::new(&Time::default(), 512);
     let at_once = |medium: &Medium, request| outcome(medium, request, Duration::ZERO);
     assert_eq!(
@@ -77,7 +77,7 @@ fn a_durable_write_succeeds_only_with_its_flush() {
 }
 
 #[test]
-fn a_write_never_begins_after_its_limit_and_a_late_one_has_timed_out() {
+fn write_past_its_deadline_times_out() {
     let mut medium = Medium::new(&Time::default(), 4096);
     let late = Some(DiskError::TimedOut);
     assert_eq!(outcome(&medium, write(3, 1, true), LIMIT), (late, vec![]));
@@ -89,7 +89,7 @@ fn a_write_never_begins_after_its_limit_and_a_late_one_has_timed_out() {
 }
 
 #[test]
-fn no_write_begins_after_a_freeze_that_the_counter_cannot_measure() {
+fn no_write_starts_after_freeze_beyond_counter_range() {
     let (medium, counter) = (Medium::new(&Time::default(), 512), Cell::new(0));
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let (mut disk, mut has_timed_out) = (medium.disk(1), false);
@@ -116,7 +116,7 @@ fn read(disk: &mut impl Disk, time: &Time) {
 }
 
 #[test]
-fn a_flush_that_had_no_time_left_comes_before_the_next_request() {
+fn deferred_flush_precedes_next_request() {
     let mut medium = Medium::new(&Time::default(), 4096);
     medium.takes = LIMIT;
     let mut disk = medium.disk(1);
@@ -130,7 +130,7 @@ fn a_flush_that_had_no_time_left_comes_before_the_next_request() {
 }
 
 #[test]
-fn a_disk_is_lost_if_it_only_fails_for_as_long_as_a_write_may_take() {
+fn disk_is_lost_after_failing_for_write_timeout() {
     let medium = Medium::new(&Time::default(), 512);
     let mut disk = medium.disk(1);
     disk.restart(LIMIT.times(4));
@@ -151,7 +151,7 @@ fn a_disk_is_lost_if_it_only_fails_for_as_long_as_a_write_may_take() {
 }
 
 #[test]
-fn retries_a_read_a_few_times_early_in_its_limit() {
+fn read_retries_are_bounded() {
     for (failures, attempt_ms, expected) in [(7, 1, (8, true)), (99, 1, (8, false)), (99, 100, (2, false))] {
         let mut medium: Medium = Medium::new(&Time::default(), 512);
         medium.takes = Duration::from_millis(attempt_ms);
@@ -201,7 +201,7 @@ fn never_repeats_a_write() {
 }
 
 #[test]
-fn a_request_beyond_the_disk_or_the_buffer_never_reaches_the_driver() {
+fn request_beyond_disk_or_buffer_never_reaches_driver() {
     let medium = Medium::new(&Time::default(), 512);
     for (first, count) in [
         (DISK_BLOCKS - 1, 2),
@@ -216,7 +216,7 @@ fn a_request_beyond_the_disk_or_the_buffer_never_reaches_the_driver() {
 }
 
 #[test]
-fn other_sectors_and_a_short_buffer_are_refused() {
+fn rejects_unsupported_sector_size_and_short_buffer() {
     let error = |sector_bytes, bytes| {
         BlockingDisk::new(Medium::new(&Time::default(), sector_bytes), &mut vec![0; bytes]).err()
     };
@@ -225,7 +225,7 @@ fn other_sectors_and_a_short_buffer_are_refused() {
 }
 
 #[test]
-fn a_disk_that_can_hold_no_volume_is_refused() {
+fn rejects_disk_too_small_for_a_volume() {
     let smallest = Geometry::plan(0, 0).unwrap_err() as usize;
     for sector_bytes in [512, 4096] {
         for (blocks, error) in [(smallest, None), (smallest - 1, Some(Error::SmallDisk))] {

@@ -196,7 +196,7 @@ fn exchange(noise: Option<u32>, seed: u64, message_bytes: usize, messages: usize
 }
 
 #[test]
-fn every_byte_arrives_once_and_in_order_whatever_the_line_does() {
+fn delivers_bytes_once_and_in_order_on_noisy_line() {
     let mut found = [0; 3];
     for seed in 0..24 {
         let noise = [100, 300, 1_000, 3_000][seed as usize % 4];
@@ -212,7 +212,7 @@ fn every_byte_arrives_once_and_in_order_whatever_the_line_does() {
 }
 
 #[test]
-fn bytes_that_overflow_a_busy_receiver_are_repeated() {
+fn retransmits_after_receiver_overflow() {
     let (mut pair, bytes) = (Pair::connected(None, 1), random_bytes(1, 1_000));
     pair.ends[1].port.incoming.borrow_mut().room = 128;
     pair.ends[0].port.outgoing.borrow_mut().queue_bytes = 1_024;
@@ -230,7 +230,7 @@ fn bytes_that_overflow_a_busy_receiver_are_repeated() {
 }
 
 #[test]
-fn a_good_line_repeats_nothing() {
+fn clean_line_needs_no_retransmission() {
     let mut pair = Pair::connected(None, 1);
     (0..4).for_each(|_| pair.ends[0].send(CLIENT, &[1; MESSAGE_BYTES_MAX]).unwrap());
     pair.pass(2);
@@ -244,14 +244,14 @@ fn a_good_line_repeats_nothing() {
 }
 
 #[test]
-fn a_busy_line_is_used_well_and_carries_more_than_its_positions_can_count() {
+fn sustains_throughput_across_sequence_number_wrap() {
     let pair = exchange(None, 1, 1_000, 70);
     // 140,000 bytes take 12.2 s without frames.
     assert!(pair.time.now() < Instant(20_000_000), "{:?}", pair.time.now());
 }
 
 #[test]
-fn a_restart_of_either_end_closes_the_connection_and_a_new_one_is_clean() {
+fn restart_of_either_end_resets_connection() {
     for seed in 0..20 {
         let (mut pair, lost) = (Pair::connected(Some(500), seed), seed as usize % 2);
         let conn = [SERVED, CLIENT][lost];
@@ -275,7 +275,7 @@ fn a_restart_of_either_end_closes_the_connection_and_a_new_one_is_clean() {
 }
 
 #[test]
-fn a_client_that_restarts_and_connects_at_once_replaces_its_connection() {
+fn restarted_client_replaces_its_old_connection() {
     let mut pair = Pair::connected(None, 1);
     pair.ends[0] = End::new(pair.ends[0].port.clone(), 77);
     pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
@@ -284,7 +284,7 @@ fn a_client_that_restarts_and_connects_at_once_replaces_its_connection() {
 }
 
 #[test]
-fn the_bytes_before_a_close_still_arrive() {
+fn delivers_data_sent_before_close() {
     for seed in 0..10 {
         let (mut pair, bytes) = (Pair::connected(Some(500), seed), random_bytes(seed, 1_000));
         pair.ends[1].send(SERVED, &bytes).unwrap();
@@ -299,7 +299,7 @@ fn the_bytes_before_a_close_still_arrive() {
 }
 
 #[test]
-fn a_new_connection_waits_for_the_bytes_before_a_close() {
+fn reconnect_waits_for_unsent_data() {
     let mut pair = Pair::connected(None, 1);
     pair.ends[0].send(CLIENT, b"goodbye").unwrap();
     // The first try is given up while it waits.
@@ -314,7 +314,7 @@ fn a_new_connection_waits_for_the_bytes_before_a_close() {
 }
 
 #[test]
-fn a_port_whose_reads_fail_lets_the_board_sleep() {
+fn read_errors_do_not_cause_busy_loop() {
     let mut pair = Pair::connected(None, 1);
     let (now, end) = (pair.time.now(), &mut pair.ends[1]);
     end.port.incoming.borrow_mut().bytes.extend([(now, None); 1_000]);
@@ -327,7 +327,7 @@ fn a_port_whose_reads_fail_lets_the_board_sleep() {
 }
 
 #[test]
-fn a_port_that_takes_nothing_lets_the_board_sleep_and_the_link_goes_down() {
+fn stalled_port_reports_link_down_without_busy_loop() {
     let mut pair = Pair::connected(None, 1);
     let end = &mut pair.ends[0];
     end.port.outgoing.borrow_mut().queue_bytes = 0;
@@ -344,7 +344,7 @@ fn a_port_that_takes_nothing_lets_the_board_sleep_and_the_link_goes_down() {
 }
 
 #[test]
-fn a_port_that_sends_only_in_its_flush_carries_every_byte_also_if_flushes_fail() {
+fn buffered_port_delivers_all_data_despite_flush_errors() {
     let (mut pair, bytes) = (Pair::new(None, 1), random_bytes(1, 1_000));
     for end in &pair.ends {
         let mut wire = end.port.outgoing.borrow_mut();
@@ -357,7 +357,7 @@ fn a_port_that_sends_only_in_its_flush_carries_every_byte_also_if_flushes_fail()
 }
 
 #[test]
-fn a_link_without_flush_never_calls_it() {
+fn without_flush_option_skips_port_flush() {
     let [port, _] = line(&Time::default(), 115_200, None, 1);
     port.outgoing.borrow_mut().flush_errors = 1;
     let mut link = port.link(1).without_flush();
@@ -368,7 +368,7 @@ fn a_link_without_flush_never_calls_it() {
 }
 
 #[test]
-fn a_connection_needs_a_listener_and_waits_until_core_accepts() {
+fn connection_needs_a_listener_and_waits_until_core_accepts() {
     let mut pair = Pair::new(None, 1);
     pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
     assert!(pair.until(1, |ends| ends[0].sink.news == [News::Gone(CLIENT)]));
@@ -381,7 +381,7 @@ fn a_connection_needs_a_listener_and_waits_until_core_accepts() {
 }
 
 #[test]
-fn a_server_whose_output_waits_gets_no_input_and_too_much_output_closes() {
+fn output_backlog_pauses_input_and_overflow_closes_connection() {
     let mut pair = Pair::connected(None, 1);
     // The client consumes nothing.
     pair.ends[0].sink.message_bytes = usize::MAX;
@@ -398,7 +398,7 @@ fn a_server_whose_output_waits_gets_no_input_and_too_much_output_closes() {
 }
 
 #[test]
-fn a_flood_of_noise_takes_bounded_turns_and_disturbs_no_connection() {
+fn noise_flood_takes_bounded_work_and_keeps_connection() {
     let mut pair = Pair::connected(None, 1);
     let (now, end) = (pair.time.now(), &mut pair.ends[1]);
     let noise = random_bytes(1, 20_000).into_iter().map(|byte| (now, Some(byte)));
@@ -411,7 +411,7 @@ fn a_flood_of_noise_takes_bounded_turns_and_disturbs_no_connection() {
 }
 
 #[test]
-fn a_slow_line_is_refused() {
+fn rejects_too_low_baud_rate() {
     let ([port, _], mut memory) = (line(&Time::default(), 9_600, None, 1), LinkMemory::EMPTY);
     assert_eq!(Link::new(port, 0, &mut memory).err(), Some(Error::LineSpeed(0)));
 }

@@ -128,7 +128,7 @@ fn voters_fail_over_on_a_noisy_line_of_any_speed() {
 }
 
 #[test]
-fn voters_fail_over_beside_a_slow_disk_with_queues_of_1_kib() {
+fn voters_fail_over_with_slow_disk_and_small_queues() {
     let mut medium = Medium::formatted(&Time::default(), 8);
     medium.takes = Duration::from_millis(20);
     let ports = line(&medium.time, 115_200, None, 1);
@@ -168,14 +168,14 @@ fn idle_voters_write_nothing() {
 }
 
 #[test]
-fn a_server_with_the_same_fence_parameter_is_not_taken_for_an_earlier_start() {
+fn duplicate_fence_parameter_is_not_mistaken_for_own_restart() {
     let (medium, [_, mut twin]) = leader_and_client(1);
     run(&medium, 20, &mut [&mut twin]);
     assert!(!twin.leads() && twin.kit.board().fenced.is_empty());
 }
 
 #[test]
-fn no_message_is_sent_after_the_counter_has_failed() {
+fn no_message_is_sent_after_clock_failure() {
     let (medium, counter) = (Medium::formatted(&Time::default(), 8), Cell::new(1));
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let link = line(&medium.time, 115_200, None, 1)[0].link(0);
@@ -249,7 +249,7 @@ fn tcp<const SOCKETS: usize>(cable: &[Frames; 2], number: u8) -> Tcp<Card, SOCKE
 }
 
 #[test]
-fn voters_fail_over_on_any_device_of_smoltcp() {
+fn voters_fail_over_on_smoltcp_device() {
     let cable = Default::default();
     fail_over(&Medium::formatted(&Time::default(), 8), 1, |number| {
         tcp::<10>(&cable, number)
@@ -257,7 +257,7 @@ fn voters_fail_over_on_any_device_of_smoltcp() {
 }
 
 #[test]
-fn with_few_sockets_a_listener_can_connect_and_the_bytes_before_a_close_arrive() {
+fn small_socket_pool_connects_and_delivers_data_before_close() {
     let (cable, time) = (Default::default(), Time::default());
     let mut ends = [1, 2].map(|number| (tcp::<4>(&cable, number), Sink::new()));
     let pass = |ends: &mut [(Tcp<Card, 4>, Sink); 2]| {
@@ -288,7 +288,7 @@ fn with_few_sockets_a_listener_can_connect_and_the_bytes_before_a_close_arrive()
 }
 
 #[test]
-fn a_leader_whose_card_stays_dead_steps_down_and_ends() {
+fn leader_with_dead_nic_steps_down_and_exits() {
     let medium = Medium::formatted(&Time::default(), 8);
     let mut voter = Voter::start(&medium, 1, 1, tcp::<10>(&Default::default(), 1));
     voter.kit.network().watch(|_| false, Duration::from_secs(4));
@@ -302,7 +302,7 @@ fn a_leader_whose_card_stays_dead_steps_down_and_ends() {
 }
 
 #[test]
-fn a_leader_without_a_link_hands_over_whether_its_card_or_its_board_says_so() {
+fn leader_hands_over_on_link_loss_from_nic_or_board() {
     for by_card in [true, false] {
         let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
         let mut first = Voter::start(&medium, 1, 1, tcp::<10>(&cable, 1));
@@ -320,7 +320,7 @@ fn a_leader_without_a_link_hands_over_whether_its_card_or_its_board_says_so() {
 }
 
 #[test]
-fn a_card_whose_ring_is_full_lets_the_board_sleep() {
+fn full_transmit_ring_does_not_cause_busy_loop() {
     let (cable, now): ([Frames; 2], _) = (Default::default(), Instant(1_000_000));
     let mut tcp = tcp::<4>(&cable, 1);
     cable[1].borrow_mut().resize(RING_FRAMES, Vec::new());
@@ -353,7 +353,7 @@ fn one_flush_sends_all_frames_of_a_connection() {
 }
 
 #[test]
-fn addresses_at_which_smoltcp_would_panic_are_refused() {
+fn addresses_at_which_smoltcp_would_panic_are_rejected() {
     for addresses in [
         Ethernet::new([1; 6], ip(1), 24, None),
         Ethernet::new([2; 6], Ipv4Addr::BROADCAST, 24, None),

@@ -52,7 +52,7 @@ fn led() -> (Medium, Controller) {
 }
 
 #[test]
-fn the_board_fences_another_controller_and_then_leads() {
+fn board_fences_another_controller_and_then_leads() {
     let (medium, mut first) = led();
     let mut second = start(&medium, 2, 2);
     run(&medium, 2, &mut [&mut first, &mut second]);
@@ -65,7 +65,7 @@ fn the_board_fences_another_controller_and_then_leads() {
 }
 
 #[test]
-fn a_controller_never_fences_itself_but_waits_for_its_last_write() {
+fn restarted_controller_waits_instead_of_fencing_itself() {
     let (medium, _) = led();
     let mut again = start(&medium, 1, 2);
     run(&medium, 4, &mut [&mut again]);
@@ -75,7 +75,7 @@ fn a_controller_never_fences_itself_but_waits_for_its_last_write() {
 }
 
 #[test]
-fn a_heartbeat_that_lands_after_a_reset_does_not_make_a_controller_its_own_twin() {
+fn late_heartbeat_after_reset_is_not_mistaken_for_duplicate_node() {
     let (medium, mut first) = led();
     let before = medium.bytes.borrow().clone();
     while *medium.bytes.borrow() == before {
@@ -92,7 +92,7 @@ fn a_heartbeat_that_lands_after_a_reset_does_not_make_a_controller_its_own_twin(
 }
 
 #[test]
-fn a_twin_with_the_same_fence_parameter_is_not_taken_for_an_earlier_start() {
+fn duplicate_fence_parameter_warns_and_blocks_takeover() {
     let (medium, mut first) = led();
     let mut twin = start(&medium, 1, 2);
     run(&medium, 2, &mut [&mut first, &mut twin]);
@@ -102,7 +102,7 @@ fn a_twin_with_the_same_fence_parameter_is_not_taken_for_an_earlier_start() {
 }
 
 #[test]
-fn a_board_steps_down_at_the_end_and_nothing_starts_while_its_work_may_run() {
+fn restart_requires_completed_step_down() {
     for (remains, error) in [
         (Some(Remains::Nothing), None),
         (Some(Remains::Something), Some(Error::StillLeads)),
@@ -118,7 +118,7 @@ fn a_board_steps_down_at_the_end_and_nothing_starts_while_its_work_may_run() {
 }
 
 #[test]
-fn each_start_has_a_new_rid_and_gets_no_answer_of_the_last() {
+fn restart_uses_new_node_id_and_drops_stale_completions() {
     let medium = Medium::formatted(&Time::default(), 0);
     let Controller { mut kit, elector } = start(&medium, 1, 1);
     elector.turn(&mut kit);
@@ -128,7 +128,7 @@ fn each_start_has_a_new_rid_and_gets_no_answer_of_the_last() {
 }
 
 #[test]
-fn a_lease_reaches_the_watchdog() {
+fn lease_arms_watchdog() {
     let medium = Medium::formatted(&Time::default(), 0);
     let mut kit = kit(&medium, Played::new(0, 1));
     let elector = kit.start_elector(place(), |config| lease(config, 2)).unwrap();
@@ -143,7 +143,7 @@ fn lease(config: &mut Config, seconds: u64) {
 }
 
 #[test]
-fn what_cannot_work_is_refused_without_a_panic() {
+fn invalid_setup_fails_without_panic() {
     let medium = Medium::formatted(&Time::default(), 0);
     let error = |board, adjust: fn(&mut Config)| kit(&medium, board).start_elector(place(), adjust).err();
     let good = || Played::new(1, 1);
@@ -180,7 +180,7 @@ fn what_cannot_work_is_refused_without_a_panic() {
 }
 
 #[test]
-fn a_short_counter_limits_sleep_and_times_and_a_failed_one_starts_nothing() {
+fn narrow_counter_limits_lease_and_failed_counter_blocks_start() {
     let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(0));
     // It wraps after 16 s, and W is 4 s.
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
@@ -198,7 +198,7 @@ fn a_short_counter_limits_sleep_and_times_and_a_failed_one_starts_nothing() {
 }
 
 #[test]
-fn a_freeze_that_the_counter_cannot_measure_ends_the_lease_at_any_reading() {
+fn freeze_beyond_counter_range_ends_lease() {
     // A turn that writes a heartbeat, and the wait after it, have more readings than these.
     for freeze_at in 1..=9 {
         let medium = Medium::formatted(&Time::default(), 0);
@@ -235,7 +235,7 @@ fn a_freeze_that_the_counter_cannot_measure_ends_the_lease_at_any_reading() {
 }
 
 #[test]
-fn a_counter_that_counts_down_ends_the_run() {
+fn backward_counter_reports_clock_lost() {
     let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(1));
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
@@ -246,7 +246,7 @@ fn a_counter_that_counts_down_ends_the_run() {
 }
 
 #[test]
-fn no_disk_gets_a_request_after_the_counter_has_failed() {
+fn no_disk_request_is_issued_after_clock_failure() {
     let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(1));
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
@@ -285,7 +285,7 @@ impl Driver for Split {
 }
 
 #[test]
-fn a_heartbeat_on_another_medium_spares_the_disk_and_electors_still_fail_over() {
+fn electors_fail_over_with_heartbeat_on_separate_medium() {
     let time = Time::default();
     let media = [Medium::formatted(&time, 0), Medium::new(&time, 512)];
     let mut pair = [1, 2].map(|number| {
@@ -341,7 +341,7 @@ impl Disk for Lost {
 }
 
 #[test]
-fn a_lost_disk_ends_the_run() {
+fn disk_loss_stops_elector() {
     let mut kit = Kit::new(Time::default(), Lost, Played::new(1, 1), ());
     let elector = kit.start_elector(place(), |_| {}).unwrap();
     kit.board().orders.push(Order::Force);
@@ -349,7 +349,7 @@ fn a_lost_disk_ends_the_run() {
 }
 
 #[test]
-fn a_loop_of_the_firmware_learns_of_a_lost_disk_and_the_board_steps_down() {
+fn custom_event_loop_steps_down_on_disk_loss() {
     let (medium, Controller { mut kit, elector }) = led();
     medium.read_error.set(Some(DiskError::Failed));
     let ended = (0..10_000).find_map(|_| {
@@ -361,7 +361,7 @@ fn a_loop_of_the_firmware_learns_of_a_lost_disk_and_the_board_steps_down() {
 }
 
 #[test]
-fn a_leader_outlasts_a_burst_of_read_errors() {
+fn leader_survives_read_error_burst() {
     let (medium, mut leader): (Medium, Controller) = led();
     for burst_ms in [30, 300, 400, 500] {
         for elapsed_ms in (0..3_000).step_by(2) {

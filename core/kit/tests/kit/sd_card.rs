@@ -40,7 +40,7 @@ fn count(card: &SpiCard, index: u8) -> usize {
 }
 
 #[test]
-fn an_acknowledged_write_is_programmed() {
+fn acknowledged_write_reaches_card() {
     for (is_multi_block, commands) in [(false, [8, 0, 0]), (true, [0, 1, 1])] {
         for program_ms in [2, 450] {
             let (card, mut driver): (SpiCard, CardDriver) = card(program_ms, is_multi_block);
@@ -73,7 +73,7 @@ fn recovers_from_a_crc_error() {
 }
 
 #[test]
-fn starts_no_sector_after_the_deadline() {
+fn starts_no_sector_write_after_deadline() {
     let (card, driver): (SpiCard, CardDriver) = card(100, false);
     let mut disk: BlockingDisk<'_, CardDriver> = BlockingDisk::new(driver, DATA.to_vec().leak()).unwrap();
     let write: DiskRequest = DiskRequest::Write {
@@ -115,7 +115,7 @@ fn run_async(card: &SpiCard, driver: CardDriver, is_done: impl Fn() -> bool) {
 }
 
 #[test]
-fn an_async_elector_becomes_leader() {
+fn async_elector_becomes_leader() {
     let (card, driver): (SpiCard, CardDriver) = card(1, false);
     run_async(&card, driver, || {
         let at: BlockNo = format::SUPER_COPIES[0];
@@ -128,7 +128,7 @@ fn an_async_elector_becomes_leader() {
 }
 
 #[test]
-fn the_async_disk_starts_no_sector_after_the_deadline() {
+fn async_disk_starts_no_sector_write_after_deadline() {
     let (card, driver): (SpiCard, CardDriver) = card(100, false);
     run_async(&card, driver, || count(&card, 24) > 0);
     assert_eq!(count(&card, 24), 3);

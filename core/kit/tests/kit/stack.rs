@@ -62,7 +62,7 @@ fn network<S: Stack<'static>>(stack: S) -> SharedTcp<'static, S, 10> {
 }
 
 #[test]
-fn voters_fail_over_on_the_interface_of_the_firmware() {
+fn voters_fail_over_on_firmware_network_stack() {
     let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
     fail_over(&medium, 1, |number| {
         network(firmware(&medium.time, &cable, number))
@@ -70,7 +70,7 @@ fn voters_fail_over_on_the_interface_of_the_firmware() {
 }
 
 #[test]
-fn a_management_connection_outlives_the_start_of_a_mount() {
+fn management_connection_survives_remount() {
     let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
     let stacks = [1, 2].map(|number| RefCell::new(firmware(&medium.time, &cable, number)));
     let manage = |end: usize, work: &mut dyn FnMut(&mut tcp::Socket<'_>, &mut Interface)| {
@@ -95,7 +95,7 @@ fn a_management_connection_outlives_the_start_of_a_mount() {
 }
 
 #[test]
-fn a_flapping_link_causes_a_handover_only_to_a_steady_controller() {
+fn flapping_link_hands_over_only_to_stable_controller() {
     // Milliseconds down in every 1.5 s, the number of drops, and how many controllers they hit.
     for (down_ms, drops, victims, moves) in [(1_200, 6, 1, true), (300, 3, 1, false), (1_200, 6, 2, false)] {
         let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
@@ -121,7 +121,7 @@ fn a_flapping_link_causes_a_handover_only_to_a_steady_controller() {
 }
 
 #[test]
-fn a_leader_without_its_address_or_its_carrier_is_told_and_hands_over() {
+fn leader_hands_over_on_address_or_carrier_loss() {
     for loses_address in [true, false] {
         let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
         let start = |number| {
@@ -159,7 +159,7 @@ fn a_leader_without_its_address_or_its_carrier_is_told_and_hands_over() {
 }
 
 #[test]
-fn input_that_the_poll_before_a_sleep_has_taken_ends_that_sleep() {
+fn input_received_during_flush_prevents_sleep() {
     let (time, cable) = (Time::default(), Default::default());
     let mut ends = [1, 2].map(|number| (network(firmware(&time, &cable, number)), Sink::new()));
     let addr = (ip(2), 7000).into();
@@ -182,7 +182,7 @@ fn input_that_the_poll_before_a_sleep_has_taken_ends_that_sleep() {
 }
 
 #[test]
-fn a_card_whose_ring_is_full_lets_the_board_sleep() {
+fn full_transmit_ring_does_not_cause_busy_loop() {
     let (time, cable): (_, [Frames; 2]) = (Time::default(), Default::default());
     let mut network = network(firmware(&time, &cable, 1));
     cable[1].borrow_mut().resize(RING_FRAMES, Vec::new());

@@ -79,7 +79,7 @@ impl TryRng for Generator {
 impl TryCryptoRng for Generator {}
 
 #[test]
-fn an_elector_leads_with_a_card_and_a_generator() {
+fn elector_leads_with_sd_card_and_rng_adapters() {
     let medium = Medium::formatted(&Time::default(), 0);
     let board = Played {
         has_entropy: false,
@@ -100,7 +100,7 @@ fn an_elector_leads_with_a_card_and_a_generator() {
 }
 
 #[test]
-fn a_board_without_any_source_of_random_bytes_does_not_start() {
+fn board_without_any_source_of_random_bytes_does_not_start() {
     struct Bare;
     impl Board for Bare {
         fn fence_param(&self) -> FenceParam {
@@ -122,7 +122,7 @@ fn a_board_without_any_source_of_random_bytes_does_not_start() {
 }
 
 #[test]
-fn the_sectors_of_a_long_request_reach_their_places_and_none_beyond_the_card() {
+fn multi_sector_requests_round_trip_within_card_bounds() {
     let (medium, limit) = (Medium::new(&Time::default(), 512), Duration::ZERO);
     let bytes: Vec<u8> = (0..19 * 512).map(|at| (at % 251) as u8).collect();
     let (mut card, mut read) = (card(&medium, 0..0, 0), vec![0; bytes.len()]);
@@ -135,7 +135,7 @@ fn the_sectors_of_a_long_request_reach_their_places_and_none_beyond_the_card() {
 }
 
 #[test]
-fn bad_sectors_are_told_from_a_lost_card() {
+fn distinguishes_bad_sectors_from_lost_card() {
     let medium = Medium::new(&Time::default(), 512);
     for (bad, times, sector, result) in [
         (9..10, 1, 8, Ok(())),

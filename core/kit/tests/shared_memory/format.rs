@@ -28,7 +28,7 @@ fn formatted(fill: u8) -> Chip {
 }
 
 #[test]
-fn a_format_that_is_cut_at_any_byte_is_completed() {
+fn interrupted_format_completes_on_next_open() {
     for fill in [0, 0xff] {
         for bytes in 0..3 * 24 + 72 {
             let chip: Chip = Chip::blank(fill);
@@ -43,7 +43,7 @@ fn a_format_that_is_cut_at_any_byte_is_completed() {
 
 /// A reset of a late formatter can flip the lowest bit of a marker.
 #[test]
-fn torn_markers_do_not_damage_used_frames() {
+fn torn_markers_do_not_corrupt_used_frames() {
     let chip: Chip = formatted(0);
     let empty: Vec<u8> = chip.bytes();
     Node::leader(&chip, 1).save(b"kept").unwrap();
@@ -56,7 +56,7 @@ fn torn_markers_do_not_damage_used_frames() {
 }
 
 #[test]
-fn a_format_that_stalls_does_not_harm_the_peer() {
+fn format_that_stalls_does_not_harm_the_peer() {
     for transfers in (0..450).step_by(7) {
         let chip: Chip = Chip::blank(0xff);
         let peer: Chip = chip.clone();
@@ -68,7 +68,7 @@ fn a_format_that_stalls_does_not_harm_the_peer() {
 }
 
 #[test]
-fn one_foreign_byte_anywhere_in_the_area_is_refused() {
+fn one_foreign_byte_anywhere_in_the_area_is_rejected() {
     let offsets: Vec<u32> = RANGE
         .step_by(173)
         .chain(256..290)
@@ -85,7 +85,7 @@ fn one_foreign_byte_anywhere_in_the_area_is_refused() {
 }
 
 #[test]
-fn another_area_is_refused_even_without_overlap() {
+fn rejects_second_area_even_without_overlap() {
     let chip: Chip = Chip::with(vec![0; 128 << 10]);
     let (start, end): (u32, u32) = (40_000, 70_000);
     chip.open(start..end).unwrap();
@@ -107,7 +107,7 @@ fn another_area_is_refused_even_without_overlap() {
 }
 
 #[test]
-fn a_newer_layout_is_not_mistaken_for_corruption() {
+fn newer_layout_is_not_mistaken_for_corruption() {
     for at in LABELS {
         let chip: Chip = formatted(0);
         Node::leader(&chip, 1);
@@ -141,7 +141,7 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
 }
 
 #[test]
-fn opens_with_one_label_and_a_flipped_bit_in_an_inner_marker() {
+fn opens_with_one_label_and_flipped_bit_in_inner_marker() {
     const DOORBELL_MARKER: usize = 24_350;
     let chip: Chip = formatted(0);
     Node::leader(&chip, 1).save(b"kept").unwrap();
@@ -154,7 +154,7 @@ fn opens_with_one_label_and_a_flipped_bit_in_an_inner_marker() {
 }
 
 #[test]
-fn foreign_data_beyond_one_label_is_refused_until_the_label_is_restored() {
+fn foreign_data_beyond_one_label_is_rejected_until_label_is_restored() {
     for (damage, intact) in [(256..320, 1), (32_720..32_768, 0)] {
         let chip: Chip = formatted(0);
         Node::leader(&chip, 1).save(b"kept").unwrap();
@@ -174,7 +174,7 @@ fn foreign_data_beyond_one_label_is_refused_until_the_label_is_restored() {
 }
 
 #[test]
-fn a_small_or_protected_chip_is_refused() {
+fn small_or_protected_chip_is_rejected() {
     assert_eq!(
         Area::new(8_192, 0..8_192),
         Err(Error::AreaTooSmall { found: 8_192 })
@@ -200,7 +200,7 @@ fn a_small_or_protected_chip_is_refused() {
 }
 
 #[test]
-fn a_configuration_that_could_overflow_a_frame_is_refused() {
+fn configuration_that_could_overflow_a_frame_is_rejected() {
     let start = |param_bytes: usize, adjust: fn(&mut Config)| -> Option<ostrakon_kit::Error> {
         let mut board: Played = Played::new(1, 1);
         board.param.0[param_bytes - 1] = 1;
@@ -258,7 +258,7 @@ pub(crate) fn transfer(disk: &mut impl Disk, block: u64, data: Option<&[u8]>) ->
 }
 
 #[test]
-fn a_superblock_survives_consecutive_torn_writes() {
+fn superblock_survives_consecutive_torn_writes() {
     let chip: Chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     for cuts in (0..110).flat_map(|first| (0..110).map(move |second| [first, second])) {
@@ -276,7 +276,7 @@ fn a_superblock_survives_consecutive_torn_writes() {
 }
 
 #[test]
-fn a_region_with_more_ballots_than_a_frame_holds_is_recovered() {
+fn recovers_from_election_log_overflow() {
     const BALLOTS: u8 = 20;
     let chip: Chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
@@ -300,7 +300,7 @@ fn a_region_with_more_ballots_than_a_frame_holds_is_recovered() {
 }
 
 #[test]
-fn a_dead_bus_does_not_look_like_a_new_volume() {
+fn dead_bus_does_not_look_like_a_new_volume() {
     for fill in [0, 0xff] {
         let chip: Chip = Chip::blank(fill);
         let (disk, mut node): (&mut _, Node) = (&mut chip.disk(), Node::new(&chip, 1));
@@ -327,7 +327,7 @@ fn golden() -> Vec<u8> {
 }
 
 #[test]
-fn a_chip_of_layout_1_keeps_its_leader_and_its_settings() {
+fn chip_of_layout_1_keeps_its_leader_and_its_settings() {
     let mut node: Node = Node::leader(&Chip::with(golden()), 2);
     assert_eq!(node.kit.board().fenced, [plug(1)]);
     assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
@@ -345,7 +345,7 @@ fn this_release_writes_layout_1() {
 
 /// Core computes these blocks, but they are part of layout 1. Never change them.
 #[test]
-fn unused_frames_keep_their_meaning() {
+fn unused_frames_decode_to_golden_blocks() {
     let disk: &mut _ = &mut Chip::blank(0).disk();
     let superblock: &[(usize, u8)] = &[
         (10, 1),

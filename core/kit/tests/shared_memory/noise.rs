@@ -63,7 +63,7 @@ fn run(node: &mut Node, seconds: u64) -> Option<ostrakon_kit::Error> {
 }
 
 #[test]
-fn glitch_does_not_change_the_format() {
+fn bus_glitch_does_not_affect_formatting() {
     let clean: Chip = Chip::blank(0);
     clean.open(RANGE).unwrap();
     for (at, glitch) in glitches(460) {
@@ -128,7 +128,7 @@ fn glitch_neither_fails_a_save_nor_returns_an_older_record() {
 }
 
 #[test]
-fn reads_that_disagree_are_a_bus_error_and_permit_no_save() {
+fn inconsistent_reads_fail_load_and_save() {
     let chip: Chip = Chip::blank(0);
     let mut leader: Node = Node::leader(&chip, 1);
     leader.save(&[1; 77]).unwrap();
@@ -166,7 +166,7 @@ fn retry_of_a_clean_stop_does_not_undo_the_successors_claim() {
 }
 
 #[test]
-fn write_protection_is_reported_once_and_ends_no_run() {
+fn write_protection_is_reported_once_and_is_not_fatal() {
     // An SPI chip ignores the write, and some I²C chips do not acknowledge it.
     for (is_write_protected, write_budget) in [(true, None), (false, Some(0))] {
         let chip: Chip = Chip::blank(0);
@@ -199,7 +199,7 @@ fn dead_bus_after_failed_writes_is_not_write_protection() {
 }
 
 #[test]
-fn swapped_chip_ends_the_runs_of_both_boards() {
+fn swapped_chip_stops_both_boards() {
     let (chip, other): (Chip, Chip) = (Chip::blank(0), Chip::blank(0));
     other.open(RANGE).unwrap();
     let (leader, mut standby): (Node, Node) = (Node::leader(&chip, 1), Node::new(&chip, 2));

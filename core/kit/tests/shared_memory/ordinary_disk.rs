@@ -46,7 +46,7 @@ fn two_boards_that_start_together_format_one_volume() {
 }
 
 #[test]
-fn a_peer_that_stalls_in_its_format_is_fenced() {
+fn peer_that_stalls_in_its_format_is_fenced() {
     let medium: Medium = Medium::new(&Time::default(), 4096);
     let [mut stalled, mut kit]: [Kit<_, _, _>; 2] = [1, 2].map(|number| {
         Kit::new(
@@ -87,7 +87,7 @@ impl AsyncDriver for AsyncMedium {
 }
 
 #[test]
-fn an_async_board_refuses_foreign_data_and_formats_a_blank_disk_once() {
+fn async_board_refuses_foreign_data_and_formats_blank_disk_once() {
     let medium: Medium = Medium::new(&Time::default(), 512);
     let disk: AsyncDisk<'_, _> = AsyncDisk::new(AsyncMedium(medium.clone()), vec![0; 4096].leak()).unwrap();
     let mut kit: Kit<_, _, _> = Kit::new(ticking(&medium.time), disk, Played::new(1, 1), ());

@@ -25,7 +25,7 @@ fn outages() -> impl Iterator<Item = (usize, usize)> {
 }
 
 #[test]
-fn only_a_damaged_frame_is_a_medium_error() {
+fn only_a_corrupt_frame_is_a_medium_error() {
     let chip: Chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     transfer(disk, 64, Some(&[1; 200])).unwrap();
@@ -38,7 +38,7 @@ fn only_a_damaged_frame_is_a_medium_error() {
 }
 
 #[test]
-fn a_dead_read_does_not_expose_the_only_superblock_frame() {
+fn bus_outage_does_not_overwrite_only_valid_superblock() {
     let chip: Chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     transfer(disk, 16, Some(&[1; 40])).unwrap();
@@ -52,7 +52,7 @@ fn a_dead_read_does_not_expose_the_only_superblock_frame() {
 }
 
 #[test]
-fn an_outage_does_not_commit_data_that_looks_like_a_dead_bus() {
+fn bus_outage_does_not_commit_torn_all_ones_record() {
     let chip: Chip = Chip::blank(0);
     let mut leader: Node = Node::leader(&chip, 1);
     for outage in outages() {
@@ -63,7 +63,7 @@ fn an_outage_does_not_commit_data_that_looks_like_a_dead_bus() {
 }
 
 #[test]
-fn an_outage_is_not_corruption_even_with_one_label() {
+fn outage_is_not_corruption_even_with_one_label() {
     for at in LABELS {
         let chip: Chip = Chip::blank(0);
         let mut leader: Node = Node::leader(&chip, 1);
@@ -80,7 +80,7 @@ fn an_outage_is_not_corruption_even_with_one_label() {
 }
 
 #[test]
-fn an_outage_and_a_save_during_one_load_are_not_corruption() {
+fn outage_and_a_save_during_one_load_are_not_corruption() {
     let chip: Chip = Chip::blank(0);
     let (mut leader, mut standby): (Node, Node) = (Node::leader(&chip, 1), Node::new(&chip, 2));
     leader.save(b"old").unwrap();
@@ -95,7 +95,7 @@ fn an_outage_and_a_save_during_one_load_are_not_corruption() {
 }
 
 #[test]
-fn a_chip_that_is_lost_during_a_load_ends_the_run_with_that_error() {
+fn chip_loss_during_load_stops_elector() {
     let chip: Chip = Chip::blank(0);
     let mut node: Node = Node::leader(&chip, 1);
     assert!(with_outage(&chip, (0, usize::MAX), || (0..1_000).any(|_| {

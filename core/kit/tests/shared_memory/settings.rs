@@ -26,7 +26,7 @@ fn pair() -> (Chip, Node, Node) {
 }
 
 #[test]
-fn the_leader_saves_and_both_load() {
+fn leader_saves_and_both_boards_load_settings() {
     let (_, mut leader, mut standby): (Chip, Node, Node) = pair();
     assert_eq!(standby.load(), Ok(None));
     assert_eq!(standby.save(b"x"), Err(Error::NotLeader));
@@ -49,7 +49,7 @@ fn the_leader_saves_and_both_load() {
 }
 
 #[test]
-fn a_successor_must_load_before_it_saves() {
+fn successor_must_load_before_it_saves() {
     let (chip, mut leader, _): (Chip, Node, Node) = pair();
     leader.save(b"old").unwrap();
     let mut successor: Node = Node::leader(&chip, 2);
@@ -59,7 +59,7 @@ fn a_successor_must_load_before_it_saves() {
 }
 
 #[test]
-fn a_save_ends_with_the_leadership() {
+fn save_fails_after_leadership_loss() {
     let (_, mut leader, mut standby): (Chip, Node, Node) = pair();
     leader.kit.board().orders.push(Order::Unmount);
     assert_eq!(leader.save(b"late"), Err(Error::Deposed));
@@ -67,14 +67,14 @@ fn a_save_ends_with_the_leadership() {
 }
 
 #[test]
-fn a_save_to_a_protected_chip_is_not_acknowledged() {
+fn save_to_a_protected_chip_is_not_acknowledged() {
     let (chip, mut leader, _): (Chip, Node, Node) = pair();
     chip.0.borrow_mut().is_write_protected = true;
     assert!(matches!(leader.save(b"lost"), Err(Error::Unwritable { .. })));
 }
 
 #[test]
-fn a_torn_save_that_was_seen_survives_the_next_torn_save() {
+fn consecutive_torn_saves_never_roll_back_visible_record() {
     const SAVE_BYTES: usize = 2 * (12 + HEADER_BYTES);
     let (chip, mut leader, mut standby): (Chip, Node, Node) = pair();
     let unused: Vec<u8> = chip.bytes();
@@ -99,7 +99,7 @@ fn a_torn_save_that_was_seen_survives_the_next_torn_save() {
 }
 
 #[test]
-fn a_load_that_races_a_save_returns_the_old_or_the_new_record() {
+fn load_that_races_a_save_returns_the_old_or_the_new_record() {
     let (chip, leader, mut standby): (Chip, Node, Node) = pair();
     let leader: Rc<RefCell<Node>> = Rc::new(RefCell::new(leader));
     for transfers in 0..6 {
@@ -134,7 +134,7 @@ fn one_corrupt_copy_is_tolerated_and_two_are_reported() {
 }
 
 #[test]
-fn a_load_that_races_two_saves_reports_no_corruption() {
+fn load_that_races_two_saves_reports_no_corruption() {
     const COPY_BYTES: usize = 12 + HEADER_BYTES;
     let (chip, mut leader, mut standby): (Chip, Node, Node) = pair();
     leader.save(&record(1, 12)).unwrap();

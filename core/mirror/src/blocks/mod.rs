@@ -519,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_label_counts_and_one_is_enough() {
+    fn newest_valid_label_wins() {
         let (old, new) = (copy_label(4, "10.0.0.1:341"), copy_label(5, "[fd00::1]:341"));
         let [first, second] = [CODEC.label(LABELS[0], &old), CODEC.label(LABELS[1], &new)];
         let found = |labels| identify(labels, portable).map(|(_, label)| label);
@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_election_fits_into_a_witness_of_4_mib() {
+    fn largest_layout_fits_4_mib_witness() {
         let geometry = Geometry::plan(1 << 20, CLIENTS_MAX).unwrap().with_seats();
         assert!(witness_blocks(&geometry) * BLOCK_BYTES as u64 <= 4 << 20);
     }

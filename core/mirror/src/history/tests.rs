@@ -30,7 +30,7 @@ fn standalone(before: &History, tip: u64) -> History {
 }
 
 #[test]
-fn restored_source_costs_at_most_the_last_commit() {
+fn restored_replica_diverges_if_peer_is_two_commits_ahead() {
     let source: History = standalone(&in_sync(10), 2);
     assert_eq!(
         [9, 10, 11, 12].map(|logged| in_sync(logged).relation(Rules::ALL, &source)),
@@ -54,7 +54,7 @@ fn label_does_not_hide_that_the_log_was_rolled_back() {
 }
 
 #[test]
-fn promotion_gives_up_no_later_write() {
+fn promotion_does_not_discard_writes_made_after_it() {
     let lost: History = written(&standalone(&in_sync(10), 2), 20);
     for is_open in [false, true] {
         let mut promoted: History = standalone(&in_sync(10), 3);
@@ -69,7 +69,7 @@ fn promotion_gives_up_no_later_write() {
 }
 
 #[test]
-fn restarts_displace_neither_an_absent_peer_nor_an_abandoned_one() {
+fn history_keeps_absent_and_abandoned_peers_across_restarts() {
     let restarted =
         |first: History, from: u64| (from..from + 1_000).fold(first, |it, tip| standalone(&it, tip));
     let (lost, mut promoted): (History, History) =

@@ -565,7 +565,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_cover_a_mask_up_to_its_last_bit() {
+    fn bit_runs_include_last_bit_of_mask() {
         assert_eq!(Vec::from_iter(runs(0b1_0110 | 1 << 127)), [1..3, 4..5, 127..128]);
         assert_eq!(Vec::from_iter(runs(Mask::MAX).map(|run| run.len())), [128]);
     }

@@ -141,7 +141,7 @@ fn answered(id: u64) -> Event {
 }
 
 #[test]
-fn whoever_fetches_too_late_misses_the_oldest_news_and_not_the_newest() {
+fn event_overflow_drops_oldest_events() {
     let mut pair = Pair::new();
     pair.servers_come_and_go(1);
     let news = pair.news();
@@ -151,7 +151,7 @@ fn whoever_fetches_too_late_misses_the_oldest_news_and_not_the_newest() {
 }
 
 #[test]
-fn an_answer_whose_news_was_missed_holds_up_no_later_request_and_no_farewell() {
+fn dropped_response_event_does_not_block_requests_or_unmount() {
     let mut pair = Pair::welcomed();
     assert_eq!(pair.client.submit(ADD, &[]), Some(RequestId(1)));
     pair.answer(ADD, Status::Ok, 1, &[7]);
@@ -170,7 +170,7 @@ fn an_answer_whose_news_was_missed_holds_up_no_later_request_and_no_farewell() {
 }
 
 #[test]
-fn an_answer_that_comes_twice_is_told_once() {
+fn duplicate_response_is_reported_once() {
     let mut pair = Pair::welcomed();
     assert_eq!(pair.client.submit(ADD, &[]), Some(RequestId(1)));
     pair.answer(ADD, Status::Ok, 1, &[7]);
@@ -180,7 +180,7 @@ fn an_answer_that_comes_twice_is_told_once() {
 }
 
 #[test]
-fn an_answer_is_gone_with_the_session_though_its_news_is_fetched_after_it() {
+fn eviction_discards_unread_response() {
     let mut pair = Pair::welcomed();
     assert_eq!(pair.client.submit(ADD, &[]), Some(RequestId(1)));
     pair.answer(ADD, Status::Ok, 1, &[7]);
@@ -192,7 +192,7 @@ fn an_answer_is_gone_with_the_session_though_its_news_is_fetched_after_it() {
 }
 
 #[test]
-fn a_repeated_welcome_is_news_only_for_one_who_was_turned_down_and_has_a_place_now() {
+fn repeated_welcome_reports_only_promotion_to_voter() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.welcome(ballot(1), false);
@@ -222,7 +222,7 @@ fn a_repeated_welcome_is_news_only_for_one_who_was_turned_down_and_has_a_place_n
 }
 
 #[test]
-fn one_who_was_turned_down_hears_of_its_place_from_the_next_welcome_too() {
+fn promotion_to_voter_is_reported_after_reconnect() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.welcome(ballot(1), false);
@@ -235,7 +235,7 @@ fn one_who_was_turned_down_hears_of_its_place_from_the_next_welcome_too() {
 }
 
 #[test]
-fn leaving_again_changes_nothing_about_how_a_mount_leaves() {
+fn repeated_unmount_keeps_deadline_and_result() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.answer(Command::GREETING, Status::Evicted, 0, &[]);
@@ -251,7 +251,7 @@ fn leaving_again_changes_nothing_about_how_a_mount_leaves() {
 }
 
 #[test]
-fn nobody_gives_up_a_record_that_it_has_and_one_that_may_have_none_waits_for_a_recovery() {
+fn unmount_deadline_depends_on_admission_state() {
     let (serves, gone) = (names(ballot(2)), {
         let mut view = names(ballot(2));
         view.state.silent_up_to = Mark::at(ballot(2));
@@ -279,7 +279,7 @@ fn nobody_gives_up_a_record_that_it_has_and_one_that_may_have_none_waits_for_a_r
 }
 
 #[test]
-fn nobody_is_told_that_it_is_a_plain_client_who_wants_to_be_nothing_else_or_to_leave() {
+fn plain_client_event_is_not_sent_to_nonvoter_or_unmounting_node() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.client.unmount(pair.now);
@@ -296,7 +296,7 @@ fn nobody_is_told_that_it_is_a_plain_client_who_wants_to_be_nothing_else_or_to_l
 }
 
 #[test]
-fn an_eviction_that_is_said_twice_is_told_once_and_lengthens_nothing() {
+fn duplicate_eviction_is_reported_once_and_keeps_deadline() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.answer(Command::GREETING, Status::Evicted, 0, &[]);
@@ -314,7 +314,7 @@ fn an_eviction_that_is_said_twice_is_told_once_and_lengthens_nothing() {
 }
 
 #[test]
-fn whoever_was_not_admitted_has_no_record_to_take_back() {
+fn rejected_client_unmounts_without_leave_request() {
     for (status, ended) in [
         (Status::Full, Some(Unmounted::NeverMounted)),
         (Status::Stopping, Some(Unmounted::NeverMounted)),
@@ -331,7 +331,7 @@ fn whoever_was_not_admitted_has_no_record_to_take_back() {
 }
 
 #[test]
-fn the_refusal_of_an_earlier_server_is_no_answer_of_the_own_one() {
+fn local_server_change_clears_previous_refusal() {
     let mut pair = Pair::new();
     for term in [1, 2] {
         pair.begin(term);
@@ -344,7 +344,7 @@ fn the_refusal_of_an_earlier_server_is_no_answer_of_the_own_one() {
 }
 
 #[test]
-fn a_client_asks_as_often_as_its_server_wants_and_answers_when_it_is_asked() {
+fn client_follows_server_ping_interval_and_answers_pings() {
     let mut pair = Pair::welcomed();
     let from = pair.now;
     assert_eq!(
@@ -382,7 +382,7 @@ fn a_client_asks_as_often_as_its_server_wants_and_answers_when_it_is_asked() {
 }
 
 #[test]
-fn nothing_but_the_answer_to_its_farewell_ends_a_mount_that_leaves() {
+fn only_expected_leave_response_completes_unmount() {
     let mut pair = Pair::welcomed();
     pair.answer(Command::FAREWELL, Status::Ok, 1, &[]);
     assert_eq!(pair.client.ended(), None, "it has not asked to leave");
@@ -405,7 +405,7 @@ fn nothing_but_the_answer_to_its_farewell_ends_a_mount_that_leaves() {
 }
 
 #[test]
-fn a_mount_stays_with_its_own_server_until_that_one_ends() {
+fn client_stays_with_local_server_until_it_stops() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.client.see_super(pair.now, &names(ballot(9)));
@@ -417,7 +417,7 @@ fn a_mount_stays_with_its_own_server_until_that_one_ends() {
 }
 
 #[test]
-fn a_mount_that_waits_for_its_own_server_reads_nothing() {
+fn waiting_for_local_server_needs_no_disk_reads() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.now += WELCOME_TIMEOUT.times(2);
@@ -434,7 +434,7 @@ fn a_mount_that_waits_for_its_own_server_reads_nothing() {
 }
 
 #[test]
-fn a_connection_that_stands_too_late_is_not_used() {
+fn ignores_connection_established_after_timeout() {
     let mut pair = Pair::new();
     let mut config = *pair.client.config();
     config.rid = rid(3);
@@ -466,7 +466,7 @@ fn a_connection_that_stands_too_late_is_not_used() {
 }
 
 #[test]
-fn the_end_of_a_connection_that_was_given_up_is_not_that_of_the_next_one() {
+fn stale_close_does_not_affect_next_connection() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -488,7 +488,7 @@ fn the_end_of_a_connection_that_was_given_up_is_not_that_of_the_next_one() {
 }
 
 #[test]
-fn what_was_never_opened_is_not_closed() {
+fn forced_unmount_issues_no_needless_close_or_read() {
     let mut pair = Pair::new();
     pair.client.set_local_server(pair.now, Some(ballot(1)));
     pair.client.poll(pair.now);
@@ -504,7 +504,7 @@ fn what_was_never_opened_is_not_closed() {
 }
 
 #[test]
-fn what_ended_by_itself_is_not_closed_and_the_end_of_another_connection_is_no_matter() {
+fn ignores_unrelated_close_and_never_closes_twice() {
     let mut pair = Pair::welcomed();
     pair.client.handle_closed(pair.now, ConnId::CLIENT);
     assert_eq!(pair.client.connected_to(), Some((ballot(1), None)));

@@ -31,7 +31,7 @@ fn waiting(voters: usize) -> (World, usize) {
 }
 
 #[test]
-fn whoever_waits_in_a_crowd_keeps_its_place_and_looks_around() {
+fn queued_client_keeps_connection_while_checking_for_successor() {
     let mut world = World::with_voters(1, 1);
     // As if thousands had come before, whose records are being written.
     world.disk.hung = true;
@@ -52,7 +52,7 @@ fn whoever_waits_in_a_crowd_keeps_its_place_and_looks_around() {
 }
 
 #[test]
-fn whoever_waits_at_a_server_and_looks_around_in_vain_says_nothing_of_it() {
+fn queued_client_does_not_report_failed_superblock_reads() {
     let (mut world, plain) = waiting(1);
     let reads = world.disk.reads;
     world.fault = Trouble::Fails(DiskError::Failed).on(Io::is_read);
@@ -66,7 +66,7 @@ fn whoever_waits_at_a_server_and_looks_around_in_vain_says_nothing_of_it() {
 }
 
 #[test]
-fn whoever_waits_at_a_server_reads_once_at_a_time_and_not_while_it_is_fed() {
+fn queued_client_avoids_redundant_superblock_reads() {
     let (mut world, plain) = waiting(1);
     let reads = world.disk.reads;
     for _ in 0..100 {
@@ -87,7 +87,7 @@ fn whoever_waits_at_a_server_reads_once_at_a_time_and_not_while_it_is_fed() {
 }
 
 #[test]
-fn whoever_has_looked_around_often_enough_comes_anew() {
+fn queued_client_reconnects_after_maximum_checks() {
     let (mut world, plain) = waiting(1);
     let first = world.place(plain);
     world.pass(WELCOME_TIMEOUT.times(u64::from(WELCOME_CHECKS_MAX)));
@@ -101,7 +101,7 @@ fn whoever_has_looked_around_often_enough_comes_anew() {
 }
 
 #[test]
-fn whoever_waits_at_a_server_leaves_it_for_its_successor_and_for_no_other() {
+fn queued_client_switches_only_to_successor() {
     let mut world = World::with_voters(1, 1);
     let older = world.view();
     world.kill_server(0);
@@ -141,7 +141,7 @@ fn waits_without_a_server() -> [Duration; 30] {
 }
 
 #[test]
-fn whoever_finds_nobody_looks_more_and_more_rarely() {
+fn server_discovery_backs_off_exponentially() {
     let (waits, mut longest) = (waits_without_a_server(), RECONNECT_WAIT_MIN);
     for wait in waits {
         assert!(wait <= longest && wait.times(4) >= longest.times(3), "{waits:?}");
@@ -151,14 +151,14 @@ fn whoever_finds_nobody_looks_more_and_more_rarely() {
 
 /// A flooded server makes room once a second. A client with the same period could always miss that.
 #[test]
-fn the_tries_of_a_client_have_no_fixed_period() {
+fn retry_intervals_are_jittered() {
     let waits = &waits_without_a_server()[10..];
     let spread = *waits.iter().max().unwrap() - *waits.iter().min().unwrap();
     assert!(spread > RECONNECT_WAIT_MAX.divided(8), "{waits:?}");
 }
 
 #[test]
-fn what_one_that_is_fed_has_waited_before_makes_its_tries_no_rarer() {
+fn earlier_backoff_does_not_slow_retries_after_server_loss() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -196,7 +196,7 @@ fn refused_until(world: &mut World, plain: usize) -> Instant {
 }
 
 #[test]
-fn a_lost_server_that_refuses_slowly_is_tried_again_as_soon_as_half_a_try_took() {
+fn slow_refusal_is_retried_after_half_its_duration() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -212,7 +212,7 @@ fn a_lost_server_that_refuses_slowly_is_tried_again_as_soon_as_half_a_try_took()
 }
 
 #[test]
-fn a_server_that_was_lost_as_long_ago_as_a_fail_over_takes_is_looked_for_like_one_never_met() {
+fn long_lost_server_uses_normal_discovery_backoff() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -227,7 +227,7 @@ fn a_server_that_was_lost_as_long_ago_as_a_fail_over_takes_is_looked_for_like_on
 }
 
 #[test]
-fn a_peer_that_closes_before_it_has_shown_that_it_is_a_server_is_told_of_when_it_does_so_again_and_again() {
+fn repeated_close_before_authentication_is_reported_once() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     let view = world.view();
@@ -249,7 +249,7 @@ fn a_peer_that_closes_before_it_has_shown_that_it_is_a_server_is_told_of_when_it
 }
 
 #[test]
-fn whoever_looks_for_a_server_goes_at_once_where_the_news_name_one() {
+fn connects_immediately_when_superblock_names_new_server() {
     let mut world = World::new(1);
     let plain = world.plain();
     world.pass(Duration::from_secs(20));
@@ -273,7 +273,7 @@ fn whoever_looks_for_a_server_goes_at_once_where_the_news_name_one() {
 }
 
 #[test]
-fn whoever_waits_at_a_server_that_was_succeeded_finds_the_next_one() {
+fn queued_client_finds_successor() {
     let (mut world, plain) = waiting(2);
     world.serve(1, 2);
     world.pass(WELCOME_TIMEOUT);
@@ -290,7 +290,7 @@ fn whoever_waits_at_a_server_that_was_succeeded_finds_the_next_one() {
 }
 
 #[test]
-fn whoever_is_connected_to_a_server_that_it_does_not_hear_finds_the_next_one_before_that_is_given_up() {
+fn client_of_frozen_server_finds_successor_before_timeout() {
     let mut world = World::with_voters(1, 2);
     let plain = world.plain();
     world.settle();

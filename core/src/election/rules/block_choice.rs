@@ -36,7 +36,7 @@ mod tests {
     }
 
     #[test]
-    fn those_without_the_ballot_come_first_then_any() {
+    fn prefers_blocks_without_the_ballot() {
         for random in 0..1000 {
             let random = random * 4_294_967;
             assert!(choose(blocks(0..60), Blocks::NONE, Blocks::NONE, random) >= 60);
@@ -45,14 +45,14 @@ mod tests {
     }
 
     #[test]
-    fn every_other_time_it_is_a_damaged_one() {
+    fn chooses_corrupt_block_half_the_time() {
         let damaged = |random| choose(blocks(0..60), blocks([9]), Blocks::NONE, random) == 9;
         assert!((0..1000).all(damaged));
         assert!(!(0..1000).any(|random| damaged(random | 1 << 31)));
     }
 
     #[test]
-    fn one_that_refused_a_write_is_none_of_them() {
+    fn avoids_blocks_that_failed_a_write() {
         for random in [0, 1 << 31]
             .into_iter()
             .flat_map(|high| (0..200).map(move |low| high | low))

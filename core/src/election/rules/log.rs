@@ -274,8 +274,9 @@ mod tests {
             .collect()
     }
 
+    /// Covers safety rule R1.
     #[test]
-    fn r1_keeps_the_highest_of_each_rid_whatever_the_order() {
+    fn log_keeps_highest_ballot_per_node_id_in_any_order() {
         for order in [
             [(5, 1), (3, 1), (4, 2)],
             [(3, 1), (4, 2), (5, 1)],
@@ -290,8 +291,9 @@ mod tests {
         }
     }
 
+    /// Covers safety rule R1.
     #[test]
-    fn r1_drops_what_is_silent_and_what_is_void_even_if_known_only_at_the_end() {
+    fn log_drops_silenced_and_void_ballots() {
         let mut log = Log::new();
         [(1, 9), (2, 3), (2, 4), (6, 5)]
             .iter()
@@ -309,8 +311,9 @@ mod tests {
         assert_eq!(ballots(&log), [(2, 4)]);
     }
 
+    /// Covers safety rule R1.
     #[test]
-    fn r1_the_own_live_ballot_is_always_there() {
+    fn log_always_contains_own_live_ballot() {
         let mut log = Log::new();
         log.settle(Mark::NONE, &no_void, Some(&entry(7, 7).unpack()))
             .unwrap();
@@ -318,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn hole_09_a_log_that_does_not_fit_drops_nothing_and_says_so_and_void_entries_make_room() {
+    fn log_overflow_is_reported_and_void_entries_free_space() {
         let mut log = Log::new();
         (1..=LOG_ENTRIES_MAX as u64).for_each(|rid| log.add(&entry(1, rid), Mark::NONE, &no_void));
         assert!(!log.has_room_for(Rid::new(99).unwrap(), 1));
@@ -339,8 +342,9 @@ mod tests {
         entry
     }
 
+    /// Covers safety rule R1.
     #[test]
-    fn r1_a_confirmed_fence_is_believed_from_any_block_and_no_ballot_but_that_one_is_gone() {
+    fn fence_confirmation_applies_only_to_its_ballot() {
         for order in [[entry(4, 1), fenced(4, 1)], [fenced(4, 1), entry(4, 1)]] {
             let mut log = Log::new();
             order
@@ -366,8 +370,9 @@ mod tests {
         }
     }
 
+    /// Covers safety rule R7.
     #[test]
-    fn r7_a_mark_on_an_older_ballot_of_a_rid_says_nothing_of_its_newer_one() {
+    fn fence_of_older_ballot_does_not_cover_newer_one() {
         let mut log = Log::new();
         for entry in [entry(5, 1), fenced(4, 1), entry(5, 1)] {
             log.add(&entry, Mark::NONE, &no_void);
@@ -377,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_the_order_in_which_they_come_each_rid_is_found_again() {
+    fn finds_each_node_id_regardless_of_insertion_order() {
         let mut log = Log::new();
         [9, 5, 7, 1, 3]
             .iter()
@@ -390,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn hole_09_leftover_entries_leave_room_for_those_who_can_fence_them() {
+    fn log_reserves_space_for_voters_that_can_fence() {
         let mut log = Log::new();
         (1..LOG_ENTRIES_MAX as u64).for_each(|rid| log.add(&entry(1, rid), Mark::NONE, &no_void));
         let newcomer = Rid::new(99).unwrap();

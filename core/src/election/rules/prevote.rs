@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn judges() {
+    fn prevote_verdict_depends_on_votes_and_leader_state() {
         use Verdict::{GoOnAsking, Outvoted, Stand};
         for (votes, likely, quorum, leader, verdict) in [
             (1, 1, 2, LeaderSeen::None, GoOnAsking),

@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_a_set() {
+    fn block_set_operations() {
         let set = |indices: &[usize]| {
             let mut blocks = Blocks::NONE;
             indices.iter().for_each(|&index| blocks.set(index, true));
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_was_emptied_or_spoilt_in_between_does_not_count() {
+    fn block_emptied_or_corrupted_between_scans_does_not_seal() {
         for spoil in [false, true] {
             let mut seal = SealCheck::new();
             collect(&mut seal, first(SEAL_BLOCKS));
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_seen_of_one_participation_is_no_basis_for_a_seal_of_the_next() {
+    fn reset_discards_seal_progress() {
         let mut seal = SealCheck::new();
         collect(&mut seal, first(SEAL_BLOCKS));
         assert_eq!(seal.target(), Some(ballot()));
@@ -448,8 +448,9 @@ mod tests {
         assert!(!seal.is_sealed());
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_two_equal_collects_of_n_carriers_seal_and_one_does_not() {
+    fn seal_requires_two_matching_scans() {
         let mut seal = SealCheck::new();
         collect(&mut seal, first(SEAL_BLOCKS));
         assert!(!seal.is_sealed(), "one collect is not enough");
@@ -457,16 +458,18 @@ mod tests {
         assert!(seal.is_sealed());
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_n_minus_one_do_not_seal() {
+    fn one_block_below_threshold_does_not_seal() {
         let mut seal = SealCheck::new();
         collect(&mut seal, first(SEAL_BLOCKS - 1));
         collect(&mut seal, first(SEAL_BLOCKS - 1));
         assert!(!seal.is_sealed());
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_a_block_rewritten_by_another_in_between_does_not_count() {
+    fn block_rewritten_between_scans_does_not_seal() {
         let mut seal = SealCheck::new();
         collect(&mut seal, first(SEAL_BLOCKS));
         collect(&mut seal, |index| {
@@ -479,8 +482,9 @@ mod tests {
         assert!(!seal.is_sealed());
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_the_own_block_written_in_between_counts_unless_overwritten() {
+    fn own_write_between_scans_seals_unless_overwritten() {
         for (holder, sealed) in [((ME, 50), true), ((ME, 49), false), ((2, 50), false)] {
             let mut seal = SealCheck::new();
             collect(&mut seal, first(SEAL_BLOCKS - 1));
@@ -496,8 +500,9 @@ mod tests {
         }
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_a_failed_collect_in_between_breaks_the_chain() {
+    fn failed_scan_resets_seal_progress() {
         let mut seal = SealCheck::new();
         collect(&mut seal, first(SEAL_BLOCKS));
         seal.begin(Some(ballot()));
@@ -506,8 +511,9 @@ mod tests {
         assert!(!seal.is_sealed());
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_a_block_left_out_of_either_collect_does_not_count() {
+    fn block_skipped_by_either_scan_does_not_seal() {
         let mut seal = SealCheck::new();
         collect(&mut seal, first(SEAL_BLOCKS));
         seal.begin(Some(ballot()));
@@ -516,8 +522,9 @@ mod tests {
         assert!(!seal.is_sealed());
     }
 
+    /// Covers safety rule R4.
     #[test]
-    fn r4_neither_a_collect_under_way_nor_one_that_looks_for_nothing_seals() {
+    fn incomplete_or_untargeted_scan_does_not_seal() {
         let mut seal = SealCheck::new();
         let valid = |seal: &mut SealCheck| {
             (0..REGION_BLOCKS).for_each(|index| seal.valid(index, rid(1), WriteNr(1), true));
@@ -538,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_take_no_write_are_left_out_until_they_are_too_many_to_be_at_fault() {
+    fn unwritable_blocks_are_skipped_up_to_limit() {
         let mut seal = SealCheck::new();
         seal.refuse();
         assert_eq!(seal.refused().count(), 0, "nothing was written");
@@ -558,8 +565,9 @@ mod tests {
         now..now
     }
 
+    /// Covers safety rule R10.
     #[test]
-    fn r10_the_time_in_which_a_reader_was_frozen_proves_no_damage() {
+    fn reader_freeze_does_not_prove_corruption() {
         let w = Duration::from_secs(1);
         let thawed = Instant(0) + w.times(5);
         for reads in [
@@ -571,8 +579,9 @@ mod tests {
         }
     }
 
+    /// Covers safety rule R10.
     #[test]
-    fn r10_bytes_that_stay_invalid_longer_than_a_write_takes_are_damage() {
+    fn block_invalid_beyond_write_timeout_is_corrupt() {
         let w = Duration::from_secs(1);
         let mut seal = SealCheck::new();
         assert!(!seal.invalid(3, 11, at(Instant(0)), w));

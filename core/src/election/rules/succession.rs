@@ -209,8 +209,9 @@ mod tests {
         SuperView { state, copies }
     }
 
+    /// Covers safety rule R5.
     #[test]
-    fn r5_only_a_higher_ballot_aborts_and_of_one_term_the_higher_rid_is_higher() {
+    fn only_higher_ballot_aborts_candidacy() {
         let own = ballot(4, 5);
         assert_eq!(aborts_for(&log(&[(4, 5), (4, 4), (3, 9)]), own), None);
         assert_eq!(
@@ -219,15 +220,17 @@ mod tests {
         );
     }
 
+    /// Covers safety rule R5.
     #[test]
-    fn r5_a_higher_ballot_aborts_though_its_fence_was_confirmed() {
+    fn fenced_higher_ballot_still_aborts_candidacy() {
         let (own, mut log) = (ballot(4, 5), log(&[(4, 5), (4, 6), (5, 1)]));
         log.confirm_fence(ballot(5, 1));
         assert_eq!(aborts_for(&log, own), Some(ballot(5, 1)));
     }
 
+    /// Covers safety rule R7.
     #[test]
-    fn r7_every_lower_ballot_of_others_is_a_victim() {
+    fn all_lower_ballots_are_fence_targets() {
         let log = log(&[(4, 5), (4, 4), (3, 9), (4, 6)]);
         let mut found: heapless::Vec<Ballot, 4> =
             victims(&log, ballot(4, 5)).map(PackedEntry::ballot).collect();
@@ -235,8 +238,9 @@ mod tests {
         assert_eq!(found, [ballot(3, 9), ballot(4, 4)]);
     }
 
+    /// Covers safety rule R7.
     #[test]
-    fn r7_void_stopped_marked_or_a_lease_that_ran_out_is_silent_and_nothing_else() {
+    fn ballot_is_silent_only_if_void_stopped_fenced_or_expired() {
         let (at, below) = (Mark::at(ballot(4, 5)), Mark::below(ballot(4, 5)));
         let second = Duration::from_secs(1);
         for ((quiet_ms, fence_confirmed), void_term, silent_up_to, waited, silent) in [
@@ -271,13 +275,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_waited_out_for_twice_the_error_of_a_clock_longer() {
+    fn lease_wait_adds_twice_the_clock_error() {
         assert_eq!(quiet_time(10_000, 0), Duration::from_secs(10));
         assert_eq!(quiet_time(10_000, 100), Duration(10_000_000 + 2_000 + 200));
     }
 
+    /// Covers safety rule R9.
     #[test]
-    fn r9_a_stop_is_written_while_the_super_block_names_the_ballot_and_over_when_both_copies_say_so() {
+    fn clean_stop_completes_when_both_copies_record_it() {
         let own = ballot(4, 5);
         let (at, below, other) = (Mark::at(own), Mark::below(own), Some(ballot(5, 1)));
         for (server, silent_up_to, copies, expected) in [
@@ -291,8 +296,9 @@ mod tests {
         }
     }
 
+    /// Covers safety rule R3.
     #[test]
-    fn r3_void_before_the_claim_or_after_two_readings_of_both_copies_without_it() {
+    fn voiding_a_claim_requires_two_reads_without_it() {
         assert!(may_void(false, 0));
         let mut unnamed = 0;
         for (copies, may) in [
@@ -307,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_gives_the_right_only_without_a_higher_ballot_and_unless_overtaken() {
+    fn leadership_check_fails_if_superseded() {
         let own = ballot(4, 5);
         let named = view(Some(own), Mark::below(own), Copies::Equal);
         assert!(look_gives_right(&log(&[(4, 5), (3, 1)]), &named, own));
@@ -318,8 +324,9 @@ mod tests {
         assert!(!look_gives_right(&log(&[(4, 5)]), &succeeded, own));
     }
 
+    /// Covers safety rules R8 and R9.
     #[test]
-    fn r8_and_r9_silence_below_the_ballot_and_then_up_to_it() {
+    fn claim_and_stop_advance_silence_mark() {
         let own = ballot(4, 5);
         let mut state = view(None, Mark::NONE, Copies::Equal).state;
         claim(&mut state, own);

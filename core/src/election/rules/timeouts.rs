@@ -125,7 +125,7 @@ mod tests {
     use crate::bounds::DEAD_AFTER_MIN;
 
     #[test]
-    fn hole_06_time_outs_follow_a_slow_disk() {
+    fn timeouts_scale_with_disk_latency() {
         let mut pace = Pace::new(Duration::from_secs(4));
         let fast = pace.election_timeout(Duration::ZERO, 0);
         assert_eq!(fast, ELECTION_TIMEOUT_MIN);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_recent_io_is_forgotten_in_time() {
+    fn peak_io_latency_expires() {
         let mut pace = Pace::new(Duration::from_secs(4));
         pace.io_took(Instant(0), Duration::from_secs(3));
         pace.io_took(Instant(0) + Duration::from_secs(11), Duration::from_millis(1));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_slow_is_remembered_for_two_buckets() {
+    fn peak_latency_is_kept_for_two_buckets() {
         let (slow, quick) = (Duration::from_secs(3), Duration::from_millis(1));
         for (times, longest) in [
             (&[1][..], slow),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_time_rises_at_once_and_falls_by_an_eighth() {
+    fn cycle_estimate_rises_immediately_and_decays_slowly() {
         let mut pace = Pace::new(Duration::from_secs(4));
         for (took, ms) in [(800, 800), (0, 700), (650, 650), (1, 568)] {
             pace.cycle_took(Duration::from_millis(took));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn time_outs_are_drawn_from_their_least_to_twice_it() {
+    fn randomized_timeouts_stay_below_twice_the_minimum() {
         let mut pace = Pace::new(Duration::from_secs(4));
         pace.cycle_took(Duration::from_millis(100));
         let least = pace.election_timeout(Duration::ZERO, 0);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_has_the_time_of_two_answers_or_more() {
+    fn leader_timeout_scales_with_response_time() {
         let mut pace = Pace::new(Duration::from_secs(4));
         pace.cycle_took(Duration::from_millis(2));
         let cycles = Duration::from_millis(4).times(DEAD_CYCLES);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_jumps_is_not_taken_for_a_slow_disk() {
+    fn clock_jump_latency_samples_are_capped() {
         let mut pace = Pace::new(Duration::from_secs(4));
         pace.io_took(Instant(0), Duration::from_secs(3_000));
         pace.cycle_took(Duration::from_secs(3_000));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_times_in_a_block_neither_panic_nor_freeze_a_timer() {
+    fn huge_durations_from_disk_are_clamped() {
         let mut pace = Pace::new(Duration::from_secs(4));
         pace.cycle_took(Duration::from_millis(2));
         let absurd = Duration(u64::MAX);

@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_of_the_dead_do_not_look_alive_however_many_there_are() {
+    fn stale_blocks_do_not_count_as_active_peers() {
         let mut peers = Peers::new();
         for time in 0..3 {
             for write_nr in [3, 9, 5] {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn hole_07_the_newest_write_counts_and_hole_08_a_vote_counts_in_its_own_term_only() {
+    fn only_newest_vote_of_matching_term_counts() {
         let mut peers = Peers::new();
         peers.note(Instant(0), &head(1, 9, 5, VoteKind::Vote, 3));
         peers.note(Instant(0), &head(1, 4, 4, VoteKind::Vote, 2));
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_yes_counts_for_its_round_and_an_ask_while_it_goes_on() {
+    fn prevote_support_is_limited_to_current_round() {
         let mut peers = Peers::new();
         peers.note(Instant(0), &head(1, 1, 5, VoteKind::Yes, 9));
         peers.note(Instant(0), &head(2, 1, 5, VoteKind::Ask, 2));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_supports_itself() {
+    fn own_prevote_is_not_counted_as_support() {
         let mut peers = Peers::new();
         peers.note(Instant(0), &head(9, 1, 5, VoteKind::Yes, 9));
         assert_eq!(peers.supporters(rid(9), 4, Instant(0)), 0);
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_what_its_newest_block_says() {
+    fn peer_state_comes_from_newest_block() {
         let ballot = Ballot {
             term: Term(5),
             rid: rid(1),
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_no_room_those_never_seen_to_write_make_room() {
+    fn full_peer_table_evicts_inactive_peers_first() {
         for limits in [Limits::CAPACITY, Limits::ELECTOR] {
             let mut peers = Peers::with_limits(limits);
             peers.note(Instant(0), &head(1, 1, 1, VoteKind::Vote, 0));

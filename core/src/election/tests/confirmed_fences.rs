@@ -17,7 +17,7 @@ fn dead_leader_and_candidate() -> (World, Ballot, usize) {
 }
 
 #[test]
-fn what_was_fenced_before_is_not_fenced_again_and_its_place_comes_back() {
+fn confirmed_fence_is_not_repeated() {
     let (mut world, victim, candidate) = dead_leader_and_candidate();
     world.nodes[candidate]
         .election
@@ -38,7 +38,7 @@ fn what_was_fenced_before_is_not_fenced_again_and_its_place_comes_back() {
 }
 
 #[test]
-fn a_fence_that_was_refused_is_marked_by_nobody_and_one_that_was_confirmed_by_who_asked() {
+fn only_confirmed_fence_is_recorded_in_log() {
     let (mut world, victim, candidate) = dead_leader_and_candidate();
     let fencing = |event: &Event| matches!(event, Event::FenceFailed { .. });
     world.expect(SECOND.times(5), |world| world.saw(candidate, fencing));
@@ -63,7 +63,7 @@ fn a_fence_that_was_refused_is_marked_by_nobody_and_one_that_was_confirmed_by_wh
 }
 
 #[test]
-fn a_leader_that_reads_that_it_was_fenced_acts_no_more_and_writes_no_stop() {
+fn fenced_leader_stops_writing() {
     let mut world = World::voters(2, 3);
     let leader = world.establish_leader();
     let ballot = world.nodes[leader].served.expect("it serves");
@@ -89,7 +89,7 @@ fn a_leader_that_reads_that_it_was_fenced_acts_no_more_and_writes_no_stop() {
 }
 
 #[test]
-fn a_candidate_that_reads_that_it_was_fenced_gives_up() {
+fn fenced_candidate_gives_up() {
     let (mut world, _, candidate) = dead_leader_and_candidate();
     let own = world.nodes[candidate].election.own().expect("it has won");
     world.nodes[candidate].election.voter.seen.log.confirm_fence(own);
@@ -101,7 +101,7 @@ fn a_candidate_that_reads_that_it_was_fenced_gives_up() {
 }
 
 #[test]
-fn a_claim_that_failed_and_was_fenced_is_taken_back() {
+fn fenced_candidate_abandons_failed_claim() {
     let (mut world, _, candidate) = dead_leader_and_candidate();
     world.fence = Some(FenceOutcome::Done);
     let claims = |world: &World| world.nodes[candidate].election.stage.is_claimed();

@@ -53,7 +53,7 @@ fn bad_medium(blocks: &'static [u64], writes_too: bool) -> Option<DiskFault> {
 }
 
 #[test]
-fn bad_medium_that_no_write_mends_costs_its_blocks_and_no_election() {
+fn election_tolerates_permanently_bad_blocks() {
     let bad = [5, 40];
     let mut world = World::voters(2, 1);
     world.hosts[0].fault = bad_medium(&[5, 40], false);
@@ -74,7 +74,7 @@ fn bad_medium_that_no_write_mends_costs_its_blocks_and_no_election() {
 }
 
 #[test]
-fn blocks_that_take_no_write_are_left_out() {
+fn election_skips_unwritable_blocks() {
     for error in [DiskError::Medium, DiskError::Failed] {
         let mut world = World::voters(1, 1);
         world.hosts[0].fault = bad_medium(&[5, 40], true);
@@ -89,7 +89,7 @@ fn blocks_that_take_no_write_are_left_out() {
 }
 
 #[test]
-fn more_bad_blocks_than_a_collect_may_leave_out_are_damage_only_when_w_has_passed() {
+fn excess_bad_blocks_delay_election_by_write_timeout() {
     let mut world = World::voters(1, 1);
     let bad = LEFT_OUT_MAX as u64 + 1;
     world.hosts[0].fault = Trouble::Fails(DiskError::Medium)
@@ -105,7 +105,7 @@ fn more_bad_blocks_than_a_collect_may_leave_out_are_damage_only_when_w_has_passe
 }
 
 #[test]
-fn blocks_that_change_all_the_time_are_never_taken_for_damaged() {
+fn changing_blocks_are_not_reported_as_corrupt() {
     let mut world = World::voters(1, 1);
     let write_time_max = world.nodes[0].election.voter.config.write_time_max;
     let end = world.now + write_time_max.times(3);
@@ -126,7 +126,7 @@ fn blocks_that_change_all_the_time_are_never_taken_for_damaged() {
 }
 
 #[test]
-fn a_damaged_block_that_is_valid_again_is_told_of_again_when_it_is_damaged_again() {
+fn recurring_block_corruption_is_reported_again() {
     let mut world = World::voters(2, 1);
     let write_time_max = world.nodes[0].election.voter.config.write_time_max;
     let damaged = Event::Fault(Fault::DamagedBlock(in_region(7)));
@@ -140,7 +140,7 @@ fn a_damaged_block_that_is_valid_again_is_told_of_again_when_it_is_damaged_again
 }
 
 #[test]
-fn a_read_of_the_region_that_brings_too_little_is_a_failure_that_is_told_once() {
+fn short_region_read_is_reported_once() {
     for trouble in [Trouble::FallsShort, Trouble::Confuses, FAILS] {
         let mut world = World::voters(1, 1);
         world.hosts[0].fault = trouble.on(|io| io.reads(in_region(63)));
@@ -157,7 +157,7 @@ fn a_read_of_the_region_that_brings_too_little_is_a_failure_that_is_told_once() 
 }
 
 #[test]
-fn a_vote_whose_write_did_not_end_as_a_write_is_outstanding_until_w_has_passed() {
+fn failed_vote_write_blocks_writes_until_timeout() {
     for trouble in [Trouble::Confuses, Trouble::Fails(DiskError::TimedOut)] {
         let mut world = World::voters(1, 1);
         world.hosts[0].fault = trouble.on(|io| !io.is_read());
@@ -176,7 +176,7 @@ fn a_vote_whose_write_did_not_end_as_a_write_is_outstanding_until_w_has_passed()
 }
 
 #[test]
-fn a_bell_that_cannot_be_rung_is_told_as_the_bells_fault_and_is_outstanding_like_any_write() {
+fn failed_doorbell_write_is_reported_and_keeps_leader() {
     let mut world = World::voters(1, 2);
     let leader = world.establish_leader();
     let asker = 1 - leader;
@@ -193,7 +193,7 @@ fn a_bell_that_cannot_be_rung_is_told_as_the_bells_fault_and_is_outstanding_like
 }
 
 #[test]
-fn a_bell_that_cannot_be_believed_means_nothing() {
+fn leader_ignores_invalid_doorbell() {
     for trouble in [
         Trouble::Fails(DiskError::Medium),
         Trouble::Confuses,
@@ -212,7 +212,7 @@ fn a_bell_that_cannot_be_believed_means_nothing() {
 }
 
 #[test]
-fn a_leader_whose_device_was_formatted_anew_or_wiped_stops() {
+fn leader_stops_if_device_is_reformatted_or_wiped() {
     let anew = Disk::format(VolumeId([8; 16]), 1, CLIENTS).bytes;
     for device in [vec![0; anew.len()], anew] {
         let mut world = World::voters(1, 1);
@@ -224,7 +224,7 @@ fn a_leader_whose_device_was_formatted_anew_or_wiped_stops() {
 }
 
 #[test]
-fn a_leader_that_cannot_look_stops_serving_and_says_so_when_it_can_again() {
+fn leader_stops_on_read_errors_and_records_stop_after_recovery() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
     world.pass(SECOND);
@@ -242,7 +242,7 @@ fn a_leader_that_cannot_look_stops_serving_and_says_so_when_it_can_again() {
 }
 
 #[test]
-fn completions_that_belong_to_nobody_change_nothing() {
+fn ignores_unknown_io_completions() {
     let mut strange = World::voters(2, 3);
     let mut plain = World::voters(2, 3);
     for voter in &mut strange.nodes {
@@ -262,7 +262,7 @@ fn completions_that_belong_to_nobody_change_nothing() {
 }
 
 #[test]
-fn an_absurd_term_is_told_of_and_nobody_follows_it() {
+fn out_of_range_term_is_reported_and_ignored() {
     let mut world = World::voters(1, 1);
     world.write_as(9, rid(40), |_| {}, &[ballot(TERM_MAX + 1, 41), ballot(3, 42)]);
     let leader = world.expect_leader(SECOND.times(3));
@@ -281,7 +281,7 @@ fn an_absurd_term_is_told_of_and_nobody_follows_it() {
 }
 
 #[test]
-fn a_merged_log_that_does_not_fit_is_reported_loses_no_entry_and_keeps_nobody_from_leaving() {
+fn log_overflow_is_reported_keeps_entries_and_allows_shutdown() {
     let mut world = World::voters(1, 1);
     world.fence = Some(FenceOutcome::Failed);
     let each = LOG_ENTRIES_MAX as u64;
@@ -303,8 +303,9 @@ fn a_merged_log_that_does_not_fit_is_reported_loses_no_entry_and_keeps_nobody_fr
     world.expect(SECOND.times(2), |world| world.nodes[0].election.is_off());
 }
 
+/// Covers safety rule R12.
 #[test]
-fn r12_a_candidate_gives_up_when_its_log_overflows_and_then_fences_every_leader() {
+fn candidate_retries_after_log_overflow_and_fences_all_leaders() {
     let mut world = World::voters(2, 2);
     let seals = |voter: &Voter| matches!(voter.election.stage, VoterStage::Seal(_));
     world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
@@ -324,9 +325,10 @@ fn r12_a_candidate_gives_up_when_its_log_overflows_and_then_fences_every_leader(
     );
 }
 
+/// Covers safety rule R12.
 #[test]
 #[cfg(all(feature = "store", feature = "voter"))]
-fn r12_a_winner_with_a_seat_claims_above_a_log_that_is_full_or_overflows() {
+fn seated_winner_leads_despite_full_log() {
     for count in [LOG_ENTRIES_MAX as u64, LOG_ENTRIES_MAX as u64 + 1] {
         let mut world = World::voters(1, 1);
         world
@@ -342,8 +344,9 @@ fn r12_a_winner_with_a_seat_claims_above_a_log_that_is_full_or_overflows() {
     }
 }
 
+/// Covers safety rule R12.
 #[test]
-fn r12_a_partial_collect_gives_no_right_to_act() {
+fn partial_scan_does_not_renew_lease() {
     let mut world = World::voters(1, 0);
     world.add(|voter| (voter.can_fence, voter.lease) = (false, Some(SECOND)));
     world.expect_leader(SECOND.times(5));
@@ -355,7 +358,7 @@ fn r12_a_partial_collect_gives_no_right_to_act() {
 }
 
 #[test]
-fn a_candidate_whose_log_does_not_fit_reads_what_is_fenced() {
+fn candidate_with_full_log_rereads_silence_mark() {
     let mut world = World::voters(1, 1);
     world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
     let seals = |world: &World| matches!(world.nodes[0].election.stage, VoterStage::Seal(_));
@@ -372,7 +375,7 @@ fn a_candidate_whose_log_does_not_fit_reads_what_is_fenced() {
 }
 
 #[test]
-fn a_log_without_room_lets_no_voter_without_a_fence_stand_but_is_handed_on() {
+fn full_log_is_propagated_but_blocks_candidates_without_fencing() {
     let mut world = World::voters(1, 0);
     world.add(|voter| (voter.can_fence, voter.lease) = (false, Some(SECOND)));
     let log: Vec<_> = (0..LOG_ENTRIES_MAX as u64).map(|n| ballot(2, 100 + n)).collect();
@@ -391,7 +394,7 @@ fn a_log_without_room_lets_no_voter_without_a_fence_stand_but_is_handed_on() {
 }
 
 #[test]
-fn one_that_comes_late_to_a_crowd_waits_and_writes_nothing() {
+fn late_voter_waits_while_election_is_full() {
     let mut world = World::voters(1, 1);
     world.hosts[0].frozen = true;
     let busy = |world: &mut World, write_nr| {
@@ -421,7 +424,7 @@ fn one_that_comes_late_to_a_crowd_waits_and_writes_nothing() {
 }
 
 #[test]
-fn of_more_voters_than_places_the_highest_rids_abstain() {
+fn excess_voters_with_highest_node_ids_abstain() {
     let mut world = World::voters(1, VOTERS_MAX + 1);
     for voter in &mut world.nodes {
         // An admitted voter has no entry wait.
@@ -434,7 +437,7 @@ fn of_more_voters_than_places_the_highest_rids_abstain() {
 }
 
 #[test]
-fn the_answer_to_a_fence_that_nobody_asked_for_silences_nobody() {
+fn ignores_unsolicited_fence_result() {
     let mut world = World::voters(1, 2);
     let first = world.expect_leader(SECOND.times(3));
     let (other, led) = (1 - first, world.nodes[first].served.unwrap());

@@ -10,7 +10,7 @@ use crate::format::{QuorumHead, VoteKind};
 use crate::platform::event::Fault;
 
 #[test]
-fn a_leader_stops_for_a_higher_ballot_when_its_owner_says_that_it_is_sealed() {
+fn leader_stops_for_sealed_higher_ballot() {
     let mut world = World::voters(1, 0);
     world.add(|voter| voter.lease = Some(SECOND.times(3)));
     let leader = world.expect_leader(SECOND.times(3));
@@ -41,7 +41,7 @@ fn a_leader_stops_for_a_higher_ballot_when_its_owner_says_that_it_is_sealed() {
 }
 
 #[test]
-fn a_leader_does_not_yield_to_a_ballot_that_is_lower_however_many_vote_for_it() {
+fn leader_never_yields_to_lower_ballot() {
     let mut world = World::voters(1, 1);
     world.write_as(9, rid(50), |head| head.term = Term(7), &[]);
     let leader = world.expect_leader(SECOND.times(3));
@@ -90,7 +90,7 @@ fn votes_of(world: &World, writer: Rid, term: Term) -> Vec<Rid> {
 }
 
 #[test]
-fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
+fn voter_votes_once_per_term() {
     let mut world = World::voters(2, 1);
     world.pass(SECOND);
     let term = Term(9);
@@ -112,7 +112,7 @@ fn hole_01_a_voter_votes_once_a_term_whoever_stands_later() {
 }
 
 #[test]
-fn a_leader_makes_its_seal_whole_every_ten_minutes_and_is_quiet_in_between() {
+fn leader_repairs_seal_every_ten_minutes() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
     let own = world.nodes[leader].served.expect("it serves");
@@ -145,7 +145,7 @@ fn a_leader_makes_its_seal_whole_every_ten_minutes_and_is_quiet_in_between() {
 }
 
 #[test]
-fn a_leader_that_rests_looks_at_once_when_it_begins_to_serve() {
+fn idle_leader_checks_disk_when_it_starts_serving() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
     let quiet = world.nodes[leader].facts;
@@ -168,7 +168,7 @@ fn a_leader_that_rests_looks_at_once_when_it_begins_to_serve() {
 }
 
 #[test]
-fn of_more_news_than_there_is_room_for_the_newest_are_kept() {
+fn event_overflow_keeps_newest_events() {
     let mut world = World::voters(1, 1);
     let election = &mut world.nodes[0].election;
     for block in 0..EVENTS_MAX as u64 + 5 {
@@ -184,7 +184,7 @@ fn of_more_news_than_there_is_room_for_the_newest_are_kept() {
 }
 
 #[test]
-fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
+fn voter_rereads_after_freeze_before_write() {
     for (frozen, writes) in [
         (COLLECT_AGE_MAX - Duration::from_secs(1), true),
         (COLLECT_AGE_MAX, false),
@@ -215,8 +215,9 @@ fn a_voter_that_froze_between_its_collect_and_its_write_reads_again() {
     }
 }
 
+/// Covers safety rule R2.
 #[test]
-fn r2_a_probe_that_finds_a_changed_or_invalid_block_leads_to_a_collect() {
+fn changed_or_invalid_probe_triggers_full_scan() {
     for is_valid in [true, false] {
         let mut world = World::voters(1, 1);
         let step = |world: &World| world.nodes[0].election.step;
@@ -232,8 +233,9 @@ fn r2_a_probe_that_finds_a_changed_or_invalid_block_leads_to_a_collect() {
     }
 }
 
+/// Covers safety rule R4.
 #[test]
-fn r4_one_collect_confirms_only_own_writes_that_still_stand() {
+fn single_scan_confirms_only_intact_own_writes() {
     use crate::election::rules::seal::SealCheck;
     let own = ballot(1, 1);
     for (has_failed, confirmed) in [(false, 1), (true, 0)] {

@@ -5,7 +5,7 @@ use crate::bounds::{DEAD_AFTER_MIN, YIELD_MEMORY_TIME};
 use crate::election::stages::VoterStage;
 
 #[test]
-fn a_single_voter_elects_itself_and_then_only_looks_at_the_doorbell() {
+fn single_voter_elects_itself_then_stops_writing() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND);
     world.pass(SECOND);
@@ -19,7 +19,7 @@ fn a_single_voter_elects_itself_and_then_only_looks_at_the_doorbell() {
 }
 
 #[test]
-fn three_voters_elect_one_and_the_others_go_quiet() {
+fn three_voters_elect_leader_and_followers_go_idle() {
     let mut world = World::voters(2, 3);
     let leader = world.establish_leader();
     for n in (0..3).filter(|&n| n != leader) {
@@ -30,7 +30,7 @@ fn three_voters_elect_one_and_the_others_go_quiet() {
 }
 
 #[test]
-fn one_vote_of_two_is_not_enough() {
+fn no_leader_is_elected_without_quorum() {
     let mut world = World::voters(2, 1);
     assert_eq!(world.nodes[0].election.votes_while_asking(), None);
     world.pass(SECOND.times(5));
@@ -39,7 +39,7 @@ fn one_vote_of_two_is_not_enough() {
 }
 
 #[test]
-fn a_leader_that_was_killed_is_fenced_and_succeeded_at_once() {
+fn killed_leader_is_fenced_and_replaced_promptly() {
     let mut world = World::voters(2, 3);
     let first = world.establish_leader();
     world.hosts[first].alive = false;
@@ -57,7 +57,7 @@ fn a_leader_that_was_killed_is_fenced_and_succeeded_at_once() {
 }
 
 #[test]
-fn voters_that_lose_their_server_at_one_moment_do_not_vote_past_one_another() {
+fn simultaneous_leader_loss_causes_no_split_vote() {
     for io_us in [50, 100, 300, 700, 1_000, 2_000, 3_000, 7_000, 20_000, 40_000] {
         let mut world = World::voters(2, 3);
         world.latency = Duration(io_us);
@@ -81,7 +81,7 @@ fn voters_that_lose_their_server_at_one_moment_do_not_vote_past_one_another() {
 }
 
 #[test]
-fn hole_03_a_frozen_leader_is_fenced_before_the_next_one_serves() {
+fn frozen_leader_is_fenced_before_the_next_one_serves() {
     let mut world = World::voters(2, 3);
     let first = world.establish_leader();
     world.hosts[first].frozen = true;
@@ -97,7 +97,7 @@ fn hole_03_a_frozen_leader_is_fenced_before_the_next_one_serves() {
 }
 
 #[test]
-fn a_leader_that_answers_the_doorbell_stays_while_the_network_may_only_be_slow() {
+fn responsive_leader_gets_grace_period_on_network_loss() {
     let mut world = World::voters(2, 3);
     let leader = world.establish_leader();
     // The leader hears no voter, but no connection has timed out yet.
@@ -116,7 +116,7 @@ fn a_leader_that_answers_the_doorbell_stays_while_the_network_may_only_be_slow()
 }
 
 #[test]
-fn a_voter_that_lacks_a_quorum_does_not_ask_in_haste_for_ever() {
+fn voter_without_quorum_backs_off() {
     for died in [true, false] {
         lack_a_quorum(died);
     }
@@ -159,7 +159,7 @@ fn two_controllers_with_a_severed_link_keep_their_leader() {
 }
 
 #[test]
-fn a_leader_on_a_slow_path_is_given_the_time_to_answer() {
+fn leader_with_slow_disk_is_not_fenced() {
     for (always, for_a_while) in [(10, 0), (200, 0), (300, 0), (0, 1_500)] {
         let mut world = World::voters(1, 1);
         let takes = |world: &mut World, ms| world.hosts[0].slower = Duration::from_millis(ms);
@@ -183,7 +183,7 @@ fn a_leader_on_a_slow_path_is_given_the_time_to_answer() {
 }
 
 #[test]
-fn a_leader_that_has_lost_one_voter_long_ago_answers_the_next_one_as_fast() {
+fn earlier_voter_loss_does_not_slow_doorbell_response() {
     for sooner in [0, 2, 5, 10, 20, 40, 120, 160, 300, 1_000] {
         lose_one_after_the_other(Duration::from_millis(sooner));
     }
@@ -219,7 +219,7 @@ fn lose_one_after_the_other(sooner: Duration) {
 }
 
 #[test]
-fn a_leader_cut_off_from_the_majority_yields_without_a_fence() {
+fn leader_cut_off_from_the_majority_yields_without_a_fence() {
     let mut world = World::voters(2, 3);
     let first = world.establish_leader();
     world.lose(first, false);
@@ -240,7 +240,7 @@ fn a_leader_cut_off_from_the_majority_yields_without_a_fence() {
 }
 
 #[test]
-fn hole_13_a_bad_server_address_yields_once_to_whom_it_keeps_out() {
+fn leader_with_bad_address_yields_only_once() {
     let mut world = World::voters(1, 2);
     let first = world.expect_leader(SECOND.times(3));
     world.nodes[first].facts.remote_seen = false;
@@ -258,7 +258,7 @@ fn hole_13_a_bad_server_address_yields_once_to_whom_it_keeps_out() {
 }
 
 #[test]
-fn a_voter_that_left_an_answering_leader_alone_goes_on_as_soon_as_that_one_leaves() {
+fn waiting_voter_takes_over_when_leader_resigns() {
     let mut world = World::voters(2, 2);
     let leader = world.establish_leader();
     world.lose(leader, false);
@@ -275,7 +275,7 @@ fn a_voter_that_left_an_answering_leader_alone_goes_on_as_soon_as_that_one_leave
 }
 
 #[test]
-fn a_unreachable_voter_that_nobody_took_over_from_asks_again_after_a_minute() {
+fn unreachable_voter_retries_after_yield_expires() {
     let mut world = World::voters(2, 2);
     let first = world.expect_leader(SECOND.times(3));
     let other = 1 - first;
@@ -289,7 +289,7 @@ fn a_unreachable_voter_that_nobody_took_over_from_asks_again_after_a_minute() {
 }
 
 #[test]
-fn a_clock_that_jumps_before_the_seal_does_not_put_the_fence_off() {
+fn clock_jump_before_seal_does_not_delay_fence() {
     let mut world = World::voters(2, 3);
     let elected = |world: &World, but: Option<usize>| {
         let seals = |&n: &usize| matches!(world.nodes[n].election.stage, VoterStage::Seal(_));
@@ -315,7 +315,7 @@ fn a_clock_that_jumps_before_the_seal_does_not_put_the_fence_off() {
 }
 
 #[test]
-fn a_resigned_leader_needs_no_fence() {
+fn resigned_leader_needs_no_fence() {
     let mut world = World::voters(1, 2);
     let first = world.establish_leader();
     world.nodes[first].election.resign(world.now);
@@ -329,7 +329,7 @@ fn a_resigned_leader_needs_no_fence() {
 }
 
 #[test]
-fn a_refused_fence_keeps_the_next_leader_from_serving() {
+fn refused_fence_keeps_the_next_leader_from_serving() {
     let mut world = World::voters(1, 0);
     let hasty = |voter: &mut VoterConfig| voter.fence_time_max = Duration::from_secs(3);
     world.add(hasty);
@@ -355,7 +355,7 @@ fn a_refused_fence_keeps_the_next_leader_from_serving() {
 }
 
 #[test]
-fn a_lease_is_waited_out_where_nobody_can_fence() {
+fn successor_without_fencing_waits_for_lease_expiry() {
     let mut world = World::voters(1, 0);
     let leased = |voter: &mut VoterConfig| {
         voter.can_fence = false;
@@ -383,7 +383,7 @@ fn a_lease_is_waited_out_where_nobody_can_fence() {
 }
 
 #[test]
-fn a_host_without_a_fence_does_not_succeed_a_leader_that_promises_nothing() {
+fn takeover_requires_fencing_or_lease() {
     let mut world = World::voters(1, 1);
     world.add(|voter| voter.can_fence = false);
     world.nodes[1].election.set_wanted(world.now, false, None);
@@ -403,7 +403,7 @@ fn a_host_without_a_fence_does_not_succeed_a_leader_that_promises_nothing() {
 }
 
 #[test]
-fn hole_06_a_slow_disk_still_elects() {
+fn elects_leader_on_slow_disk() {
     let mut world = World::voters(2, 3);
     world.latency = Duration::from_millis(40);
     let leader = world.expect_leader(SECOND.times(60));
@@ -411,7 +411,7 @@ fn hole_06_a_slow_disk_still_elects() {
 }
 
 #[test]
-fn a_leader_whose_disk_fails_stops_and_stays_to_be_fenced() {
+fn leader_with_failed_disk_stops_and_is_replaced() {
     let mut world = World::voters(1, 2);
     let first = world.establish_leader();
     world.hosts[first].fault = FAILS.always();
@@ -423,7 +423,7 @@ fn a_leader_whose_disk_fails_stops_and_stays_to_be_fenced() {
 }
 
 #[test]
-fn sixteen_voters_elect_one() {
+fn sixteen_voters_elect_one_leader() {
     let mut world = World::voters(9, 16);
     let leader = world.expect_leader(SECOND.times(20));
     world.connect_all(leader);

@@ -20,8 +20,9 @@ fn leased() -> World {
     world
 }
 
+/// Covers safety rule R9.
 #[test]
-fn r9_the_clean_stop_waits_for_the_server_at_whatever_step_it_begins() {
+fn clean_stop_waits_for_server_shutdown() {
     for step in [
         CycleStep::Collect,
         CycleStep::Super { after: false },
@@ -50,8 +51,9 @@ fn r9_the_clean_stop_waits_for_the_server_at_whatever_step_it_begins() {
     }
 }
 
+/// Covers safety rule R9.
 #[test]
-fn r9_the_clean_stop_waits_until_no_write_of_a_fenced_predecessor_can_land() {
+fn clean_stop_waits_for_predecessors_late_writes() {
     for (fence, waits) in [(FenceOutcome::Done, true), (FenceOutcome::Drained, false)] {
         let mut world = World::voters(1, 2);
         world.fence = Some(fence);
@@ -69,8 +71,9 @@ fn r9_the_clean_stop_waits_until_no_write_of_a_fenced_predecessor_can_land() {
     }
 }
 
+/// Covers safety rule R9.
 #[test]
-fn r9_a_clean_stop_that_failed_is_not_written_again_while_it_may_land() {
+fn failed_clean_stop_is_not_retried_within_write_timeout() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND.times(3));
     world.pass(SECOND.times(2));
@@ -87,7 +90,7 @@ fn r9_a_clean_stop_that_failed_is_not_written_again_while_it_may_land() {
 
 /// A leader that stops may have to wait for W: after a fence, or after a write that failed.
 #[test]
-fn a_leader_that_stops_is_not_fenced_however_long_that_takes() {
+fn stopping_leader_is_not_fenced() {
     let leases = [None, Some(Duration::from_millis(2_500))];
     for (lease, io) in leases.into_iter().flat_map(|lease| [(lease, 100), (lease, 300)]) {
         for (fails, served) in [
@@ -130,7 +133,7 @@ fn a_leader_that_stops_is_not_fenced_however_long_that_takes() {
 }
 
 #[test]
-fn a_leader_whose_server_is_not_off_yet_goes_on_showing_that_it_lives() {
+fn stopping_leader_keeps_writing_heartbeats() {
     let mut world = World::voters(1, 1);
     let leader = world.expect_leader(SECOND.times(3));
     world.pass(SECOND.times(2));
@@ -150,7 +153,7 @@ fn a_leader_whose_server_is_not_off_yet_goes_on_showing_that_it_lives() {
 }
 
 #[test]
-fn a_look_that_shows_a_higher_ballot_gives_no_right_to_claim() {
+fn higher_ballot_prevents_claim() {
     let mut world = leased();
     world.nodes[1].election.set_wanted(world.now, false, None);
     world.expect(SECOND.times(5), |world| {
@@ -170,7 +173,7 @@ fn a_look_that_shows_a_higher_ballot_gives_no_right_to_claim() {
 }
 
 #[test]
-fn a_look_that_failed_gives_no_right_to_claim() {
+fn failed_leadership_check_prevents_claim() {
     (0..15).for_each(|tenths| claim_after_failed_looks(Duration::from_millis(100 * tenths)));
 }
 
@@ -212,7 +215,7 @@ fn claim_after_failed_looks(before: Duration) {
 }
 
 #[test]
-fn a_leader_that_resigns_slowly_is_not_shot() {
+fn slowly_resigning_leader_is_not_fenced() {
     for held_ms in [0, 100, 250, 400, 1000, 4000] {
         let mut world = World::voters(1, 2);
         let first = world.establish_leader();
@@ -229,7 +232,7 @@ fn a_leader_that_resigns_slowly_is_not_shot() {
 }
 
 #[test]
-fn under_a_lease_a_leader_whose_successor_died_is_given_up_so_that_it_can_be_mounted_anew() {
+fn leased_leader_exits_for_remount_when_successor_dies() {
     let mut world = leased();
     let first = world.expect_leader(SECOND.times(3));
     let other = 1 - first;
@@ -272,7 +275,7 @@ fn half_sealed() -> (World, usize) {
 }
 
 #[test]
-fn a_void_that_could_not_be_written_for_long_is_spread_quickly_then() {
+fn void_ballot_propagates_quickly_after_write_outage() {
     let (mut world, other) = half_sealed();
     world.hosts[other].fault = FAILS.on(Io::is_write);
     world.nodes[other].election.set_wanted(world.now, false, None);
@@ -285,7 +288,7 @@ fn a_void_that_could_not_be_written_for_long_is_spread_quickly_then() {
 }
 
 #[test]
-fn a_void_outlives_the_block_that_says_so() {
+fn void_ballot_is_removed_from_all_blocks() {
     let (mut world, other) = half_sealed();
     let now = world.now;
     world.nodes[other].election.set_wanted(now, false, None);
@@ -304,7 +307,7 @@ fn a_void_outlives_the_block_that_says_so() {
 }
 
 #[test]
-fn a_voter_leaves_though_the_device_cannot_be_read() {
+fn voter_can_leave_with_unreadable_device() {
     let mut world = World::voters(2, 1);
     world.pass(SECOND);
     world.hosts[0].fault = FAILS.always();
@@ -315,7 +318,7 @@ fn a_voter_leaves_though_the_device_cannot_be_read() {
 }
 
 #[test]
-fn a_candidate_whose_mount_ends_says_that_it_leaves() {
+fn candidate_gives_up_on_unmount() {
     let mut world = World::voters(2, 2);
     let standing = |world: &World| (0..2).find(|&n| world.nodes[n].election.own().is_some());
     world.expect(SECOND.times(5), |world| standing(world).is_some());
@@ -336,7 +339,7 @@ fn a_candidate_whose_mount_ends_says_that_it_leaves() {
 }
 
 #[test]
-fn a_voter_with_a_ballot_to_take_back_leaves_when_the_device_took_its_word() {
+fn candidate_leaves_only_after_voiding_its_ballot() {
     let mut world = World::voters(2, 2);
     let standing = |world: &World| (0..2).find(|&n| world.nodes[n].election.own().is_some());
     world.expect(SECOND.times(5), |world| standing(world).is_some());
@@ -354,7 +357,7 @@ fn a_voter_with_a_ballot_to_take_back_leaves_when_the_device_took_its_word() {
 }
 
 #[test]
-fn a_claim_that_landed_though_it_was_reported_as_failed_is_a_claim() {
+fn claim_that_landed_despite_write_error_is_completed() {
     for copy in SUPER_COPIES {
         let mut world = World::voters(1, 1);
         world.hosts[0].fault = Trouble::LandsUnheard.on(move |io| io.writes(copy));
@@ -367,7 +370,7 @@ fn a_claim_that_landed_though_it_was_reported_as_failed_is_a_claim() {
 }
 
 #[test]
-fn a_leader_whose_server_starts_slowly_is_neither_overtaken_nor_taken_for_one_that_serves() {
+fn slow_starting_leader_is_not_replaced() {
     let mut world = World::voters(2, 3);
     world
         .nodes
@@ -393,7 +396,7 @@ fn a_leader_whose_server_starts_slowly_is_neither_overtaken_nor_taken_for_one_th
 }
 
 #[test]
-fn a_candidate_that_froze_while_another_led_and_stopped_soon_votes_again() {
+fn thawed_candidate_votes_again_after_missed_term() {
     let mut world = World::voters(8, 0);
     world.latency = Duration::from_millis(40);
     for _ in 0..15 {
@@ -426,7 +429,7 @@ fn a_candidate_that_froze_while_another_led_and_stopped_soon_votes_again() {
 
 /// W is longer than the lease. The failed claim may land until W has passed.
 #[test]
-fn a_claim_that_failed_after_the_lease_is_not_void_before_w_has_passed() {
+fn failed_claim_is_not_voided_before_write_timeout() {
     let mut world = World::voters(1, 0);
     let leased = |voter: &mut VoterConfig| voter.lease = Some(SECOND.times(2));
     let (leader, other) = (world.add(leased), world.add(leased));

@@ -12,7 +12,7 @@ fn restart(world: &mut World, n: usize, slot: u8, seed: u64) {
 }
 
 #[test]
-fn a_clock_that_wraps_is_found_without_a_deadline() {
+fn detects_clock_wraparound_without_pending_timer() {
     for wrap in [Instant(1 << 32), Instant(1_000 << 32)] {
         let mut world = World::electors(1, 2, |_| {});
         world.now = wrap.back(SECOND.times(9));
@@ -30,7 +30,7 @@ fn a_clock_that_wraps_is_found_without_a_deadline() {
 }
 
 #[test]
-fn a_sound_clock_passes_32_bits_without_an_event() {
+fn clock_crosses_32_bit_boundary_without_events() {
     let mut world = World::electors(1, 2, |_| {});
     world.now = Instant(1 << 32).back(SECOND.times(16));
     world.pass(SECOND.times(15));
@@ -41,7 +41,7 @@ fn a_sound_clock_passes_32_bits_without_an_event() {
 }
 
 #[test]
-fn a_latecomer_with_the_rid_of_the_leader_writes_nothing() {
+fn node_with_leaders_node_id_writes_nothing() {
     let mut world = World::electors(1, 2, |_| {});
     world.hosts[1].frozen = true;
     world.expect_lead(SECOND.times(9));
@@ -53,7 +53,7 @@ fn a_latecomer_with_the_rid_of_the_leader_writes_nothing() {
 }
 
 #[test]
-fn twins_that_differ_only_in_their_slot_or_their_seed_never_both_lead() {
+fn nodes_with_duplicate_node_id_never_both_lead() {
     for (slot, seed) in [(1, 99), (0, 1), (0, 2), (0, 3)] {
         let mut world = World::electors(1, 2, |_| {});
         restart(&mut world, 1, slot, seed);

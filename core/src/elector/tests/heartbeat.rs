@@ -72,7 +72,7 @@ fn is_ever_taken_for_dead(write: impl Fn(Instant, usize) -> (Instant, bool)) -> 
 }
 
 #[test]
-fn a_doorbell_whose_writes_hang_makes_no_leader_seem_dead() {
+fn hung_doorbell_write_does_not_trigger_failure_detection() {
     for bad in [0, 1] {
         let write = |now, bell| {
             if bell == bad {
@@ -86,7 +86,7 @@ fn a_doorbell_whose_writes_hang_makes_no_leader_seem_dead() {
 }
 
 #[test]
-fn writes_that_stall_for_both_hosts_make_no_leader_seem_dead() {
+fn shared_write_stall_does_not_trigger_failure_detection() {
     let stall = Instant(0) + SECOND..Instant(0) + SECOND.times(4);
     assert!(!is_ever_taken_for_dead(|now, _| (
         if stall.contains(&now) { stall.end } else { now },
@@ -96,7 +96,7 @@ fn writes_that_stall_for_both_hosts_make_no_leader_seem_dead() {
 
 /// The follower's rings then land just after the leader's beats, and erase them.
 #[test]
-fn slow_writes_that_end_a_stall_together_make_no_leader_seem_dead() {
+fn slow_writes_after_stall_do_not_trigger_failure_detection() {
     for phase in 0..4 {
         let stall = Instant(0) + SECOND + MS.times(phase * 55)..Instant(0) + SECOND.times(4);
         let write = |now, _| {
@@ -114,7 +114,7 @@ fn slow_writes_that_end_a_stall_together_make_no_leader_seem_dead() {
 }
 
 #[test]
-fn a_write_of_the_leader_alone_that_stalls_makes_it_seem_dead() {
+fn leader_only_write_stall_triggers_failure_detection() {
     let first = core::cell::Cell::new(true);
     let write = |now: Instant, _| (now + SECOND.times(first.replace(false).into()), false);
     assert!(is_taken_for_dead(600, Duration::ZERO, write));

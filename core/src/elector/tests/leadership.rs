@@ -67,7 +67,7 @@ impl World {
 }
 
 #[test]
-fn platform_and_watchdog_get_the_end_of_the_lease_and_no_right_after_it() {
+fn leadership_and_watchdog_end_with_lease() {
     let mut world = leader(with_lease);
     world.disk.hung = true;
     let Leadership::Lead { until, .. } = world.order() else {
@@ -83,7 +83,7 @@ fn platform_and_watchdog_get_the_end_of_the_lease_and_no_right_after_it() {
 }
 
 #[test]
-fn a_right_that_ends_before_the_watchdog_is_set_gives_no_order_to_lead() {
+fn steps_down_if_lease_expires_before_watchdog_is_armed() {
     let mut world = leader(with_lease);
     world.hosts[0].stall_before_guard = SECOND;
     crate::testing::Node::turn(&mut world.nodes[0], &mut world.hosts[0]);
@@ -94,7 +94,7 @@ fn a_right_that_ends_before_the_watchdog_is_set_gives_no_order_to_lead() {
 }
 
 #[test]
-fn a_replaced_leader_has_no_time_left_and_takes_no_ballot_before_its_platform_has_stopped() {
+fn replaced_leader_must_step_down_before_running_again() {
     let mut world = leader(with_lease);
     world.hosts[0].busy = true;
     world.replace_leader();
@@ -111,7 +111,7 @@ fn a_replaced_leader_has_no_time_left_and_takes_no_ballot_before_its_platform_ha
 
 /// The old leader's beats would erase those of the successor, which would then be fenced.
 #[test]
-fn a_leader_that_steps_down_beats_only_until_it_is_replaced() {
+fn replaced_leader_stops_heartbeats() {
     let mut world = leader(|_| {});
     world.fail_disk_under_busy_platform();
     let beats = |world: &World| world.hosts[0].ios.iter().any(is_beat);
@@ -128,7 +128,7 @@ fn a_leader_that_steps_down_beats_only_until_it_is_replaced() {
 }
 
 #[test]
-fn a_platform_that_never_answers_ends_the_elector_in_time_and_without_a_clean_stop() {
+fn unanswered_step_down_times_out_without_clean_stop() {
     let config = Config::elector(rid(0), FenceParam::default());
     type Cause = fn(&mut World);
     let causes: [(Cause, Duration); 3] = [
@@ -160,7 +160,7 @@ fn a_platform_that_never_answers_ends_the_elector_in_time_and_without_a_clean_st
 
 /// The wait for the device is over first here. `LeftRecord` would say that nothing runs any more.
 #[test]
-fn an_elector_does_not_leave_while_its_platform_may_still_answer() {
+fn unmount_waits_for_step_down_deadline() {
     let mut world = leader(|config| (config.unmount_time_max, config.write_time_max) = (Some(MS), SECOND));
     world.hosts[0].busy = true;
     world.nodes[0].elector.unmount(world.now);
@@ -168,7 +168,7 @@ fn an_elector_does_not_leave_while_its_platform_may_still_answer() {
 }
 
 #[test]
-fn a_replaced_leader_does_not_leave_before_its_platform_has_stopped() {
+fn replaced_leader_waits_for_step_down_before_exit() {
     let mut world = leader(with_lease);
     world.hosts[0].busy = true;
     world.nodes[0].elector.set_eagerness(crate::Eagerness::Unwilling);
@@ -179,7 +179,7 @@ fn a_replaced_leader_does_not_leave_before_its_platform_has_stopped() {
 }
 
 #[test]
-fn an_elector_that_has_ended_gives_no_right_and_makes_no_request() {
+fn stopped_elector_neither_leads_nor_issues_io() {
     let mut world = leader(|_| {});
     world.run_until(SECOND, |world| world.hosts[0].ios.is_empty());
     let asked = world.hosts[0].asked.len();
@@ -197,7 +197,7 @@ fn an_elector_that_has_ended_gives_no_right_and_makes_no_request() {
 }
 
 #[test]
-fn a_leader_that_cannot_write_its_clean_stop_says_that_it_left_its_ballot() {
+fn failed_clean_stop_reports_leftover_record() {
     let mut world = leader(|config| config.unmount_time_max = Some(SECOND));
     world.fault = Trouble::Hangs.always();
     world.nodes[0].elector.unmount(world.now);
@@ -205,7 +205,7 @@ fn a_leader_that_cannot_write_its_clean_stop_says_that_it_left_its_ballot() {
 }
 
 #[test]
-fn a_leader_that_reads_of_its_own_fence_ends_without_a_clean_stop() {
+fn fenced_leader_exits_without_clean_stop() {
     let mut world = leader(with_lease);
     let own = world.disk.super_block().server.expect("it leads");
     let entry = LogEntry {
@@ -219,7 +219,7 @@ fn a_leader_that_reads_of_its_own_fence_ends_without_a_clean_stop() {
 }
 
 #[test]
-fn a_fence_that_is_refused_at_once_lets_nobody_lead() {
+fn immediate_fence_failure_blocks_leadership() {
     let mut world = World::electors(1, 1, |_| {});
     world.write_region(0, 1, &leftovers(1));
     world.nodes[0].orders.fence_outcome = Some(FenceOutcome::Failed);
@@ -233,7 +233,7 @@ fn a_fence_that_is_refused_at_once_lets_nobody_lead() {
 
 /// After the end, a platform may reuse the buffer of that write.
 #[test]
-fn an_elector_leaves_only_when_its_write_to_a_doorbell_has_ended() {
+fn elector_exit_waits_for_doorbell_write() {
     let mut world = World::electors(1, 1, |_| {});
     world.replace_leader();
     assert!(world.run_until(SECOND, |world| world.hosts[0].ios.iter().any(is_beat)));
@@ -247,7 +247,7 @@ fn an_elector_leaves_only_when_its_write_to_a_doorbell_has_ended() {
 
 /// A look takes 68 requests here, so the election always wants the only buffer.
 #[test]
-fn a_beat_waits_for_one_request_of_the_election_at_most() {
+fn heartbeat_waits_for_at_most_one_election_request() {
     let mut world = leader(with_lease);
     world.latency = MS.times(6);
     for _ in 0..20 {

@@ -6,8 +6,9 @@ use crate::format::{PackedEntry, RegionBlock, SUPER_COPIES, SuperBlock};
 
 const ENTRIES: usize = Limits::ELECTOR.log_entries;
 
+/// Covers safety rule R12.
 #[test]
-fn r12_no_entry_is_lost_and_nobody_is_elected_while_the_fences_of_an_overflow_are_refused() {
+fn overflowed_log_is_preserved_while_fencing_fails() {
     let log = leftovers(ENTRIES + 1);
     for in_first_block in [ENTRIES / 2, ENTRIES + 1] {
         let mut world = World::electors(1, 1, |_| {});
@@ -39,8 +40,9 @@ fn ballots_in_region(world: &World) -> Vec<Ballot> {
 
 /// Block `n` lists `length` ballots, from ballot `n * step` on. Each block has another dead writer, and
 /// every vote is needed.
+/// Covers safety rule R12.
 #[test]
-fn r12_electors_fence_every_leader_of_a_region_that_exceeds_their_log() {
+fn electors_fence_all_leaders_of_overflowed_log() {
     for (count, length, step, blocks) in [
         (1, ENTRIES, 1, 2),
         (3, ENTRIES, 1, 4),
@@ -66,8 +68,9 @@ fn r12_electors_fence_every_leader_of_a_region_that_exceeds_their_log() {
     }
 }
 
+/// Covers safety rule R12.
 #[test]
-fn r12_a_full_log_and_a_named_server_that_it_lacks_are_all_fenced() {
+fn fences_full_log_and_leader_named_only_in_superblock() {
     let mut world = World::electors(2, 2, |config| config.write_time_max = Duration::from_millis(250));
     let log: Vec<Ballot> = leftovers(ENTRIES + 1);
     (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[1..]));
@@ -85,8 +88,9 @@ fn r12_a_full_log_and_a_named_server_that_it_lacks_are_all_fenced() {
     );
 }
 
+/// Covers safety rule R12.
 #[test]
-fn r12_evicted_leaders_leave_the_region_only_when_their_writes_cannot_land() {
+fn evicted_log_entries_remain_until_late_writes_expire() {
     let mut world = World::electors(1, 1, |_| {});
     let log: Vec<Ballot> = leftovers(ENTRIES + 1);
     (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[index % 2..][..ENTRIES]));
@@ -98,7 +102,7 @@ fn r12_evicted_leaders_leave_the_region_only_when_their_writes_cannot_land() {
 }
 
 #[test]
-fn a_full_log_is_handed_on_whole_while_its_fences_are_refused() {
+fn full_log_is_propagated_intact_while_fencing_fails() {
     let mut world = World::electors(1, 1, |_| {});
     world.fence = Some(FenceOutcome::Failed);
     world.write_region(0, 1, &leftovers(ENTRIES));
@@ -126,8 +130,9 @@ fn entries_in_blocks(world: &World) -> impl Iterator<Item = usize> {
     )
 }
 
+/// Covers safety rule R11.
 #[test]
-fn r11_a_leader_whose_fence_is_not_confirmed_stays_in_the_log() {
+fn leader_whose_fence_is_not_confirmed_stays_in_the_log() {
     let mut world = World::electors(1, 1, |_| {});
     world.fence = None;
     (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &leftovers(ENTRIES)));
@@ -140,7 +145,7 @@ fn r11_a_leader_whose_fence_is_not_confirmed_stays_in_the_log() {
 
 /// Each block has another dead writer, so the notes on writers overflow. Every vote is needed.
 #[test]
-fn electors_fence_all_leaders_in_the_longest_log_that_leaves_an_entry_for_each() {
+fn electors_fence_all_leaders_of_nearly_full_log() {
     for count in [1, ELECTORS_MAX] {
         let mut world = World::electors(count as u16, count, |_| {});
         let log = leftovers(ENTRIES - count);
@@ -154,7 +159,7 @@ fn electors_fence_all_leaders_in_the_longest_log_that_leaves_an_entry_for_each()
 
 /// A5. The super block names a leader, but its heartbeat was never heard.
 #[test]
-fn an_elector_that_comes_to_a_crowd_keeps_the_entry_wait_and_writes_no_vote() {
+fn late_elector_does_not_vote_while_election_is_full() {
     let mut world = World::electors(1, 1, |_| {});
     let leader = leftovers(1).pop();
     world.disk.change_super(|state| state.server = leader);
@@ -173,7 +178,7 @@ fn an_elector_that_comes_to_a_crowd_keeps_the_entry_wait_and_writes_no_vote() {
 
 /// A5. The notes overflow, so the elector never counts P active writers.
 #[test]
-fn an_elector_pauses_when_more_than_p_others_with_lower_rids_join_the_election() {
+fn elector_reports_too_many_voters_when_lower_node_ids_join() {
     let mut world = World::electors(2, 1, |config| config.rid = rid(999));
     world.pass(SECOND);
     for write_nr in 1..400 {
@@ -189,8 +194,9 @@ fn an_elector_pauses_when_more_than_p_others_with_lower_rids_join_the_election()
 mod slow {
     use super::*;
 
+    /// Covers safety rule R11.
     #[test]
-    fn r11_fenced_leaders_leave_a_full_log_but_only_when_their_writes_cannot_land() {
+    fn fenced_entries_leave_full_log_after_late_writes_expire() {
         for count in [1, 3] {
             let mut world = World::electors(count as u16, count, |_| {});
             let log = leftovers(ENTRIES);

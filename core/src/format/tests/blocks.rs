@@ -10,7 +10,7 @@ use crate::bounds::{LOG_ENTRIES_MAX, TERM_MAX};
 use crate::format::{CLIENTS_PER_BLOCK, Kind, PackedEntry, RegionEntries, SUPER_COPIES, VERSION, identify};
 
 #[test]
-fn every_changed_byte_is_refused() {
+fn rejects_any_corrupted_byte() {
     for sample in samples() {
         let mut bytes = sample.bytes.clone();
         for offset in 0..BLOCK_BYTES {
@@ -26,7 +26,7 @@ fn every_changed_byte_is_refused() {
 }
 
 #[test]
-fn a_torn_block_is_refused() {
+fn torn_block_is_rejected() {
     for sample in samples() {
         let mut older = sample.bytes.clone();
         older[200..3000].fill(0x5a);
@@ -46,7 +46,7 @@ fn a_torn_block_is_refused() {
 }
 
 #[test]
-fn headers_are_judged_in_the_stated_order() {
+fn header_checks_run_in_documented_order() {
     for sample in samples() {
         let judge = |bytes: &[u8]| (sample.judge)(bytes, sample.at, VOLUME);
         for found in [0, 1, 512, BLOCK_BYTES - 1] {
@@ -105,7 +105,7 @@ fn headers_are_judged_in_the_stated_order() {
 }
 
 #[test]
-fn an_padded_block_is_not_ours() {
+fn rejects_all_zero_block() {
     for sample in samples() {
         let verdict = (sample.judge)(&[0; BLOCK_BYTES], sample.at, VOLUME);
         assert_eq!(verdict, Err(BlockError::Magic { found: 0 }), "{}", sample.name);
@@ -113,7 +113,7 @@ fn an_padded_block_is_not_ours() {
 }
 
 #[test]
-fn a_block_of_one_kind_is_never_taken_for_another() {
+fn rejects_wrong_block_kind() {
     let kinds = [
         Kind::Super,
         Kind::Quorum,
@@ -133,7 +133,7 @@ fn a_block_of_one_kind_is_never_taken_for_another() {
 }
 
 #[test]
-fn identify_tells_the_volume_of_a_super_copy_alone() {
+fn identifies_volume_from_one_superblock_copy() {
     let at = SUPER_COPIES[1];
     let sample = super_sample();
     assert_eq!(identify(&sample.bytes, at, hardware), Ok(VOLUME));
@@ -178,7 +178,7 @@ const ABSURD: [u8; 8] = (TERM_MAX + 1).to_le_bytes();
 const ZERO: [u8; 8] = [0; 8];
 
 #[test]
-fn impossible_super_blocks() {
+fn rejects_invalid_superblock_fields() {
     let absurd = TERM_MAX + 1;
     each_is_refused(
         &super_sample(),
@@ -220,7 +220,7 @@ fn impossible_super_blocks() {
 }
 
 #[test]
-fn impossible_quorum_blocks() {
+fn rejects_invalid_quorum_block_fields() {
     let absurd = TERM_MAX + 1;
     let full = LOG_ENTRIES_MAX as u64 + 1;
     each_is_refused(
@@ -263,7 +263,7 @@ fn impossible_quorum_blocks() {
 }
 
 #[test]
-fn impossible_doorbells() {
+fn rejects_invalid_doorbell_fields() {
     each_is_refused(
         &bell_sample(),
         &[
@@ -277,7 +277,7 @@ fn impossible_doorbells() {
 }
 
 #[test]
-fn impossible_client_tables() {
+fn rejects_invalid_client_table_fields() {
     each_is_refused(
         &clients_sample(),
         &[
@@ -295,7 +295,7 @@ fn impossible_client_tables() {
 }
 
 #[test]
-fn absurd_terms_in_the_log_are_skipped_and_counted() {
+fn out_of_range_log_terms_are_skipped_and_counted() {
     let mut log = sample_log();
     log[0].ballot.term = Term(TERM_MAX + 1);
     let mut block = [0; BLOCK_BYTES];
@@ -317,7 +317,7 @@ fn absurd_terms_in_the_log_are_skipped_and_counted() {
 }
 
 #[test]
-fn a_log_like_the_one_before_is_told_and_any_other_is_judged_by_itself() {
+fn detects_repeated_log_and_validates_changed_log() {
     let at = BlockNo(70);
     let encode = |log: &[LogEntry]| {
         let mut block = [0; BLOCK_BYTES];
@@ -354,7 +354,7 @@ fn a_log_like_the_one_before_is_told_and_any_other_is_judged_by_itself() {
 }
 
 #[test]
-fn a_full_log_and_a_full_table_come_back() {
+fn full_log_and_table_round_trip() {
     let log: vec::Vec<LogEntry> = (1..=LOG_ENTRIES_MAX as u64)
         .map(|value| LogEntry {
             ballot: ballot(value, value),
@@ -387,7 +387,7 @@ fn a_full_log_and_a_full_table_come_back() {
 }
 
 #[test]
-fn an_entry_that_is_marked_more_than_once_stays_marked_and_is_the_same_otherwise() {
+fn confirm_fence_is_idempotent() {
     for entry in sample_log() {
         let mut packed = PackedEntry::from(&entry);
         for _ in 0..2 {
@@ -405,7 +405,7 @@ fn an_entry_that_is_marked_more_than_once_stays_marked_and_is_the_same_otherwise
 
 #[test]
 #[should_panic(expected = "a log sorted by rid")]
-fn two_entries_of_one_rid_are_never_written() {
+fn encoding_duplicate_node_id_panics() {
     let log = [sample_log()[0]; 2];
     encode_quorum(
         &sample_head(),
@@ -419,7 +419,7 @@ fn two_entries_of_one_rid_are_never_written() {
 
 #[test]
 #[should_panic(expected = "a log longer than a block can hold")]
-fn a_log_is_never_cut_to_fit() {
+fn encoding_oversized_log_panics() {
     let log = [sample_log()[0]; LOG_ENTRIES_MAX + 1];
     let mut block = [0; BLOCK_BYTES];
     encode_quorum(&sample_head(), &log, BlockNo(70), VOLUME, hardware, &mut block);
@@ -427,7 +427,7 @@ fn a_log_is_never_cut_to_fit() {
 
 #[test]
 #[should_panic(expected = "an own ballot of another rid")]
-fn nobody_calls_anothers_ballot_its_own() {
+fn encoding_foreign_ballot_as_own_panics() {
     let head = QuorumHead {
         own: Some(ballot(9, 1)),
         ..sample_head()
@@ -437,19 +437,19 @@ fn nobody_calls_anothers_ballot_its_own() {
 
 #[test]
 #[should_panic(expected = "more records than places")]
-fn a_table_block_never_drops_a_record() {
+fn encoding_too_many_records_panics() {
     let records = core::iter::repeat_n(None, CLIENTS_PER_BLOCK + 1);
     encode_table_block(1, records, BlockNo(129), VOLUME, hardware, &mut [0; BLOCK_BYTES]);
 }
 
 #[test]
 #[should_panic(expected = "4095 bytes is no block")]
-fn a_short_buffer_is_never_written_to() {
+fn encoding_into_short_buffer_panics() {
     encode_empty(BlockNo(64), VOLUME, hardware, &mut [0; BLOCK_BYTES - 1]);
 }
 
 #[test]
-fn errors_say_what_was_found_and_what_was_expected() {
+fn block_errors_show_found_and_expected_values() {
     let table = [
         (BlockError::Length { found: 7 }, "7 bytes, expected 4096"),
         (

@@ -5,7 +5,7 @@ use crate::bounds::{CLIENTS_DEFAULT, CLIENTS_LIMIT, DEVICE_BLOCKS_LIMIT, REGION_
 use crate::format::{CLIENTS_PER_BLOCK, SUPER_COPIES};
 
 #[test]
-fn a_volume_begins_as_the_specification_draws_it() {
+fn volume_layout_matches_specification() {
     assert_eq!(SUPER_COPIES, [BlockNo(16), BlockNo(32)]);
     let plan = Geometry::plan(1000, CLIENTS_DEFAULT).expect("1000 blocks hold 4096 clients");
     let drawn = Geometry {
@@ -22,7 +22,7 @@ fn a_volume_begins_as_the_specification_draws_it() {
 }
 
 #[test]
-fn a_plan_says_how_many_blocks_it_takes() {
+fn plan_reports_required_block_count() {
     let per_block = CLIENTS_PER_BLOCK as u32;
     for (clients_max, blocks) in [
         (1, 131),
@@ -42,7 +42,7 @@ fn a_plan_says_how_many_blocks_it_takes() {
 }
 
 #[test]
-fn a_volume_for_no_clients_has_two_doorbells_and_no_table() {
+fn elector_volume_has_two_doorbells_and_no_client_table() {
     let geometry = Geometry::plan(130, 0).expect("it fits");
     assert!(geometry.is_for_electors());
     assert_eq!((geometry.doorbells(), geometry.clients_blocks), (2, 0));
@@ -58,7 +58,7 @@ fn a_volume_for_no_clients_has_two_doorbells_and_no_table() {
 
 #[test]
 #[should_panic(expected = "more clients than a volume can have")]
-fn a_volume_beyond_the_limit_is_never_planned() {
+fn planning_too_many_clients_panics() {
     let _ = Geometry::plan(u64::MAX, CLIENTS_LIMIT + 1);
 }
 
@@ -76,7 +76,7 @@ fn judge(geometry: Geometry) -> Result<Geometry, BlockError> {
 type Impossible = (Field, u64, fn(&mut Geometry, u64));
 
 #[test]
-fn geometries_that_no_volume_has_are_refused() {
+fn rejects_invalid_geometry() {
     let good = sample_super().geometry;
     let limit = DEVICE_BLOCKS_LIMIT;
     let table: &[Impossible] = &[
@@ -116,7 +116,7 @@ fn geometries_that_no_volume_has_are_refused() {
 }
 
 #[test]
-fn a_table_that_overlaps_what_follows_is_refused_at_the_follower() {
+fn rejects_client_table_overlapping_reserved_area() {
     let mut bad = sample_super().geometry;
     bad.clients_blocks += 1;
     let found = bad.reserved.0;
@@ -125,7 +125,7 @@ fn a_table_that_overlaps_what_follows_is_refused_at_the_follower() {
 }
 
 #[test]
-fn gaps_between_the_parts_are_no_fault() {
+fn accepts_gaps_between_areas() {
     let mut roomy = sample_super().geometry;
     roomy.region.0 = 33;
     roomy.doorbell.0 = 33 + REGION_BLOCKS as u64;

@@ -44,7 +44,7 @@ fn same_bytes(fields: Fields, golden: &[u8], written: &[u8]) {
 }
 
 #[test]
-fn super_block() {
+fn superblock_matches_golden_bytes() {
     let golden = block_of(SUPER);
     same_bytes(SUPER, &golden, &super_sample().bytes);
     let read = SuperBlock::decode(&golden, SUPER_COPIES[1], None, hardware);
@@ -53,7 +53,7 @@ fn super_block() {
 }
 
 #[test]
-fn empty_quorum_block() {
+fn empty_quorum_block_matches_golden_bytes() {
     let golden = block_of(EMPTY);
     same_bytes(EMPTY, &golden, &empty_sample().bytes);
     let read = RegionBlock::decode(&golden, BlockNo(64), VOLUME, hardware);
@@ -61,7 +61,7 @@ fn empty_quorum_block() {
 }
 
 #[test]
-fn quorum_block() {
+fn quorum_block_matches_golden_bytes() {
     let golden = block_of(QUORUM);
     same_bytes(QUORUM, &golden, &quorum_sample().bytes);
     match RegionBlock::decode(&golden, BlockNo(70), VOLUME, hardware) {
@@ -74,7 +74,7 @@ fn quorum_block() {
 }
 
 #[test]
-fn doorbell() {
+fn doorbell_matches_golden_bytes() {
     let golden = block_of(DOORBELL);
     same_bytes(DOORBELL, &golden, &bell_sample().bytes);
     let read = Doorbell::decode(&golden, BlockNo(128), VOLUME, hardware);
@@ -82,7 +82,7 @@ fn doorbell() {
 }
 
 #[test]
-fn client_table() {
+fn client_table_matches_golden_bytes() {
     let golden = block_of(CLIENTS);
     same_bytes(CLIENTS, &golden, &clients_sample().bytes);
     let table = TableBlock::decode(&golden, BlockNo(129), VOLUME, hardware).expect("the golden table");
@@ -92,7 +92,7 @@ fn client_table() {
 }
 
 #[test]
-fn frame() {
+fn frame_matches_golden_bytes() {
     let golden = bytes_of(ANSWER);
     let mut written = [0xa5; 64];
     let length = sample_answer().encode(&mut written).expect("room enough");
@@ -101,7 +101,7 @@ fn frame() {
 }
 
 #[test]
-fn greeting() {
+fn greeting_matches_golden_bytes() {
     let golden = bytes_of(GREETING);
     let mut written = [0xa5; Greeting::BYTES];
     sample_greeting().encode(&mut written);
@@ -110,7 +110,7 @@ fn greeting() {
 }
 
 #[test]
-fn welcome() {
+fn welcome_matches_golden_bytes() {
     let golden = bytes_of(WELCOME);
     let mut written = [0xa5; Welcome::BYTES];
     sample_welcome().encode(&mut written);

@@ -18,7 +18,7 @@ use crate::format::wire::{
 };
 
 #[test]
-fn super_blocks_come_back() {
+fn superblocks_round_trip() {
     arbtest(|u| {
         let (written, at) = (any_super(u)?, BlockNo(u.arbitrary()?));
         let mut block = [0xa5; BLOCK_BYTES];
@@ -34,7 +34,7 @@ fn super_blocks_come_back() {
 }
 
 #[test]
-fn quorum_blocks_come_back() {
+fn quorum_blocks_round_trip() {
     arbtest(|u| {
         let (head, log, at) = (any_head(u)?, any_log(u)?, BlockNo(u.arbitrary()?));
         let mut block = [0xa5; BLOCK_BYTES];
@@ -52,7 +52,7 @@ fn quorum_blocks_come_back() {
 }
 
 #[test]
-fn doorbells_come_back() {
+fn doorbells_round_trip() {
     arbtest(|u| {
         let bell = any_bell(u)?;
         let at = BlockNo(u.arbitrary()?);
@@ -64,7 +64,7 @@ fn doorbells_come_back() {
 }
 
 #[test]
-fn client_tables_come_back() {
+fn client_tables_round_trip() {
     arbtest(|u| {
         let mut records = Vec::new();
         for _ in 0..u.int_in_range(0..=CLIENTS_PER_BLOCK)? {
@@ -87,7 +87,7 @@ fn client_tables_come_back() {
 }
 
 #[test]
-fn messages_come_back() {
+fn messages_round_trip() {
     arbtest(|u| {
         let answer = u.arbitrary()?;
         let message = Message {
@@ -108,7 +108,7 @@ fn messages_come_back() {
 }
 
 #[test]
-fn greetings_and_welcomes_come_back() {
+fn greetings_and_welcomes_round_trip() {
     arbtest(|u| {
         let greeting = any_greeting(u)?;
         let mut body = [0xa5; Greeting::BYTES];
@@ -124,7 +124,7 @@ fn greetings_and_welcomes_come_back() {
 }
 
 #[test]
-fn pongs_and_offers_come_back() {
+fn pongs_and_offers_round_trip() {
     arbtest(|u| {
         let (ping_ms, offer) = (any_ping_ms(u)?, any_offer(u)?);
         assert_eq!(decode_pong(&encode_pong(ping_ms)), Ok(ping_ms));
@@ -180,7 +180,7 @@ fn read_and_write_again(sample: &Sample, bytes: &[u8]) -> Option<[u8; BLOCK_BYTE
 }
 
 #[test]
-fn whatever_is_believed_is_exactly_what_a_writer_writes() {
+fn accepted_blocks_reencode_identically() {
     let mut believed = 0;
     let samples = samples();
     // On a starved machine, one budget of time holds too few tries.
@@ -206,7 +206,7 @@ fn whatever_is_believed_is_exactly_what_a_writer_writes() {
 }
 
 #[test]
-fn garbage_is_an_error_for_every_decoder() {
+fn decoders_handle_garbage_without_panic() {
     let samples = samples();
     arbtest(|u| {
         let garbage = u.bytes(u.len())?;
@@ -224,7 +224,7 @@ fn garbage_is_an_error_for_every_decoder() {
 }
 
 #[test]
-fn damaged_bodies_are_refused_or_mean_what_they_say() {
+fn mutated_bodies_are_rejected_or_reencode_identically() {
     arbtest(|u| {
         let mut body = [0; Greeting::BYTES];
         super::wire::sample_greeting().encode(&mut body);

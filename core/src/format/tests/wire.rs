@@ -61,7 +61,7 @@ fn tampered(offset: usize, replacement: &[u8]) -> Result<(), WireError> {
 }
 
 #[test]
-fn a_message_is_consumed_when_it_is_whole_and_not_before() {
+fn partial_message_is_not_consumed() {
     let (bytes, length) = sample_bytes();
     for have in 0..length {
         assert_eq!(frame_length(&bytes[..have]), Ok(None), "{have} bytes");
@@ -73,7 +73,7 @@ fn a_message_is_consumed_when_it_is_whole_and_not_before() {
 }
 
 #[test]
-fn two_messages_in_a_row_come_out_one_after_the_other() {
+fn decodes_consecutive_messages() {
     let (mut bytes, first) = sample_bytes();
     let ping = Message {
         command: Command::PING,
@@ -91,7 +91,7 @@ fn two_messages_in_a_row_come_out_one_after_the_other() {
 }
 
 #[test]
-fn an_impossible_length_is_refused_as_soon_as_it_shows() {
+fn rejects_invalid_length_early() {
     for length in [0u16, 23, 1025, u16::MAX] {
         let (mut bytes, _) = sample_bytes();
         bytes[..2].copy_from_slice(&length.to_le_bytes());
@@ -105,7 +105,7 @@ fn an_impossible_length_is_refused_as_soon_as_it_shows() {
 }
 
 #[test]
-fn what_cannot_be_a_hello_is_refused_as_soon_as_it_shows() {
+fn rejects_invalid_hello_early() {
     let mut good = [0xa5; HELLO_BYTES + 1];
     good[..4].copy_from_slice(&hello_head(HANDSHAKE));
     for have in 0..HELLO_BYTES {
@@ -129,7 +129,7 @@ fn what_cannot_be_a_hello_is_refused_as_soon_as_it_shows() {
 }
 
 #[test]
-fn impossible_frame_fields() {
+fn rejects_invalid_frame_fields() {
     for (offset, replacement, error) in [
         (4, &[10, 0][..], WireError::Field(Field::Status)),
         (4, &[0xff, 0xff], WireError::Field(Field::Status)),
@@ -145,7 +145,7 @@ fn impossible_frame_fields() {
 }
 
 #[test]
-fn every_status_comes_back() {
+fn every_status_round_trips() {
     let all = [
         Status::Ok,
         Status::WrongVolume,
@@ -171,7 +171,7 @@ fn every_status_comes_back() {
 }
 
 #[test]
-fn what_does_not_fit_is_not_encoded() {
+fn oversized_message_is_not_encoded() {
     let body = [7; MESSAGE_BYTES_MAX];
     let mut out = [0; 2 * MESSAGE_BYTES_MAX];
     let mut encoded = |body_bytes: usize, out_bytes: usize| {
@@ -191,7 +191,7 @@ fn what_does_not_fit_is_not_encoded() {
 
 #[test]
 #[should_panic(expected = "only answers have a status")]
-fn a_request_with_a_status_is_never_sent() {
+fn encoding_request_with_status_panics() {
     let message = Message {
         answer: false,
         ..sample_answer()
@@ -200,7 +200,7 @@ fn a_request_with_a_status_is_never_sent() {
 }
 
 #[test]
-fn impossible_greetings() {
+fn rejects_invalid_greeting_fields() {
     let mut good = [0; Greeting::BYTES];
     sample_greeting().encode(&mut good);
     for (offset, replacement, name) in [
@@ -223,7 +223,7 @@ fn impossible_greetings() {
 }
 
 #[test]
-fn a_greeting_of_another_version_or_volume_is_still_read() {
+fn greeting_of_another_version_or_volume_is_still_read() {
     let odd = Greeting {
         volume: VolumeId([0; 16]),
         format: 77,
@@ -235,7 +235,7 @@ fn a_greeting_of_another_version_or_volume_is_still_read() {
 }
 
 #[test]
-fn impossible_welcomes() {
+fn rejects_invalid_welcome_fields() {
     let mut good = [0; Welcome::BYTES];
     sample_welcome().encode(&mut good);
     for (offset, replacement, name) in [
@@ -255,7 +255,7 @@ fn impossible_welcomes() {
 }
 
 #[test]
-fn wire_errors_say_what_was_found_and_what_was_expected() {
+fn wire_errors_show_found_and_expected_values() {
     for (error, text) in [
         (
             WireError::Magic(0x4547),
@@ -276,7 +276,7 @@ fn wire_errors_say_what_was_found_and_what_was_expected() {
 }
 
 #[test]
-fn an_offer_reads_as_what_it_offers() {
+fn offer_displays_versions_and_features() {
     let offer = |oldest, newest, features, needed| Offer {
         oldest,
         newest,

@@ -6,7 +6,7 @@ use crate::testing::{SECOND, rid};
 use crate::{Event, Unmounted};
 
 #[test]
-fn a_leader_whose_clock_goes_back_steps_down_and_writes_no_more() {
+fn leader_whose_clock_goes_back_steps_down_and_writes_no_more() {
     for (busy, how) in [(false, Unmounted::Superseded), (true, Unmounted::NotSteppedDown)] {
         let mut world = World::with_voters(1, 1);
         world.hosts[0].busy = busy;
@@ -20,7 +20,7 @@ fn a_leader_whose_clock_goes_back_steps_down_and_writes_no_more() {
 }
 
 #[test]
-fn a_voter_with_the_rid_of_a_leader_that_it_cannot_reach_does_not_serve() {
+fn voter_with_unreachable_leaders_node_id_does_not_serve() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].frozen = true;
     let twin = world.voter(|config| config.rid = rid(0));

@@ -20,7 +20,7 @@ fn with_clone() -> World {
 }
 
 #[test]
-fn a_voter_with_a_copy_of_the_disk_says_so_and_never_leads() {
+fn voter_on_cloned_disk_reports_it_and_never_leads() {
     let mut world = with_clone();
     assert!(world.nodes[1].connected_to().is_some());
     assert_eq!(
@@ -34,7 +34,7 @@ fn a_voter_with_a_copy_of_the_disk_says_so_and_never_leads() {
 }
 
 #[test]
-fn a_voter_leads_again_when_its_copy_is_replaced_by_the_shared_disk() {
+fn voter_can_lead_after_switching_to_shared_disk() {
     let mut world = with_clone();
     world.hosts[1].own_disk = None;
     world.until(1, SECOND.times(11), |event| *event == Event::DiskShared);
@@ -43,7 +43,7 @@ fn a_voter_leads_again_when_its_copy_is_replaced_by_the_shared_disk() {
 }
 
 #[test]
-fn a_distrusted_disk_is_trusted_when_it_shows_a_write_of_another_leader() {
+fn disk_is_trusted_again_after_write_by_other_leader() {
     let mut world = World::with_voters(1, 1);
     let second = world.voter(|_| {});
     world.nodes[second].distrust_disk();
@@ -55,7 +55,7 @@ fn a_distrusted_disk_is_trusted_when_it_shows_a_write_of_another_leader() {
 }
 
 #[test]
-fn unreadable_blocks_of_the_client_table_do_not_make_a_disk_a_copy() {
+fn unreadable_client_table_is_not_mistaken_for_cloned_disk() {
     for error in [DiskError::Medium, DiskError::Failed] {
         let mut world = World::with_voters(1, 1);
         let second = world.voter(|_| {});
@@ -72,7 +72,7 @@ fn unreadable_blocks_of_the_client_table_do_not_make_a_disk_a_copy() {
 }
 
 #[test]
-fn a_standby_tells_once_of_a_disk_that_fails_or_hangs_and_of_its_return() {
+fn standby_reports_disk_failure_and_recovery_once() {
     for (trouble, told) in [(FAILS, DiskTrouble::Fails), (Trouble::Hangs, DiskTrouble::Hangs)] {
         let mut world = World::with_voters(1, 2);
         world.pass(SECOND.times(10));
@@ -91,7 +91,7 @@ fn a_standby_tells_once_of_a_disk_that_fails_or_hangs_and_of_its_return() {
 }
 
 #[test]
-fn an_unreachable_leader_hands_over_only_to_a_voter_that_would_do_better() {
+fn unreachable_leader_hands_over_only_to_eligible_voter() {
     let hands_over = |event: &Event| *event == Event::HandingOver;
     let mut world = World::with_voters(1, 2);
     world.nodes[1].set_reachable(world.now, false);
@@ -107,7 +107,7 @@ fn an_unreachable_leader_hands_over_only_to_a_voter_that_would_do_better() {
 }
 
 #[test]
-fn a_mount_that_wakes_from_a_pause_keeps_its_server() {
+fn paused_node_keeps_its_connection() {
     for ms in [800, 2_700, 2_950, 3_500, 20_000] {
         let mut world = World::with_voters(1, 2);
         world.pass(Duration::from_millis(ms % 700));
@@ -125,7 +125,7 @@ fn a_mount_that_wakes_from_a_pause_keeps_its_server() {
 }
 
 #[test]
-fn a_voter_is_a_spare_also_while_its_earlier_starts_hold_all_places() {
+fn voter_counts_as_standby_while_stale_records_fill_voter_slots() {
     let mut world = World::with_voters(1, 1);
     for _ in 1..crate::bounds::VOTERS_MAX {
         let host = world.voter(|_| {});
@@ -141,7 +141,7 @@ fn a_voter_is_a_spare_also_while_its_earlier_starts_hold_all_places() {
 }
 
 #[test]
-fn a_voter_that_restarts_again_and_again_gets_its_own_record_in_a_full_table() {
+fn restarting_voter_reclaims_its_record_in_full_table() {
     let mut world = World::new(1);
     world.disk = Disk::format(VOLUME, 1, 3);
     world.voter(|_| {});

@@ -30,7 +30,7 @@ fn joins(world: &mut World, at: usize, span: Duration) -> Option<Duration> {
 }
 
 #[test]
-fn on_a_volume_that_nobody_serves_a_voter_asks_at_once() {
+fn voter_starts_election_immediately_without_leader() {
     let mut world = World::new(1);
     let at = world.voter(|_| {});
     let joined = joins(&mut world, at, SECOND.times(3)).expect("it asks");
@@ -38,7 +38,7 @@ fn on_a_volume_that_nobody_serves_a_voter_asks_at_once() {
 }
 
 #[test]
-fn a_server_that_is_named_without_an_address_has_a_second_to_publish_it() {
+fn leader_gets_one_second_to_publish_address() {
     let mut world = led_elsewhere(false);
     let at = world.voter(|_| {});
     let joined = joins(&mut world, at, SECOND.times(3));
@@ -47,7 +47,7 @@ fn a_server_that_is_named_without_an_address_has_a_second_to_publish_it() {
 }
 
 #[test]
-fn one_connect_that_fails_does_not_make_a_voter_ask_and_two_do() {
+fn election_starts_after_second_failed_connect() {
     for (port, took) in [(Port::Refuses, Duration(0)), (Port::Silent, CONNECT_TIMEOUT)] {
         let mut world = led_elsewhere(true);
         world.elsewhere = port;
@@ -65,7 +65,7 @@ fn one_connect_that_fails_does_not_make_a_voter_ask_and_two_do() {
 }
 
 #[test]
-fn a_server_that_lives_and_is_slow_to_be_reached_is_not_asked_about() {
+fn slow_connect_does_not_trigger_election() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].port = Port::Silent;
     let late = world.voter(|_| {});
@@ -76,7 +76,7 @@ fn a_server_that_lives_and_is_slow_to_be_reached_is_not_asked_about() {
 }
 
 #[test]
-fn a_voter_whose_connection_broke_asks_when_the_next_one_is_refused_or_does_not_come() {
+fn failed_reconnect_triggers_election() {
     // A voter allows 200 ms to reconnect to a living server.
     let reconnect = Duration::from_millis(200);
     for (port, least, most) in [
@@ -94,7 +94,7 @@ fn a_voter_whose_connection_broke_asks_when_the_next_one_is_refused_or_does_not_
 }
 
 #[test]
-fn a_voter_that_has_waited_for_its_server_for_as_long_as_it_does_waits_for_no_moment_in_the_past() {
+fn expired_reconnect_wait_leaves_no_past_deadline() {
     let mut world = World::with_voters(1, 2);
     let leader = world.leader();
     let at = world.followers()[0];
@@ -117,7 +117,7 @@ fn a_voter_that_has_waited_for_its_server_for_as_long_as_it_does_waits_for_no_mo
 }
 
 #[test]
-fn a_leader_that_says_that_it_stops_is_asked_about_at_once() {
+fn leader_resignation_triggers_immediate_election() {
     let mut world = World::with_voters(1, 2);
     let (leader, at) = (world.leader(), world.followers()[0]);
     world.nodes[leader].resign(world.now);
@@ -132,7 +132,7 @@ fn a_leader_that_says_that_it_stops_is_asked_about_at_once() {
 }
 
 #[test]
-fn a_leader_whose_device_fails_stops_without_a_word() {
+fn leader_with_failed_device_stops_without_announcement() {
     let mut world = World::with_voters(1, 2);
     let (leader, at) = (world.leader(), world.followers()[0]);
     world.hosts[leader].fault = FAILS.always();
@@ -151,7 +151,7 @@ fn a_leader_whose_device_fails_stops_without_a_word() {
 }
 
 #[test]
-fn a_leader_whose_death_is_proven_is_succeeded_sooner_than_one_that_is_silent() {
+fn proven_crash_fails_over_faster_than_timeout() {
     let took = |port| {
         let mut world = World::with_voters(2, 3);
         let (leader, others) = (world.leader(), world.followers());
@@ -173,7 +173,7 @@ fn a_leader_whose_death_is_proven_is_succeeded_sooner_than_one_that_is_silent() 
 }
 
 #[test]
-fn after_it_resigned_a_voter_votes_and_stands_again_when_its_pause_is_over() {
+fn resigned_voter_runs_again_after_holdoff() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].resign(world.now);
     let over = world.now + HOLDOFF_MIN;
@@ -186,7 +186,7 @@ fn after_it_resigned_a_voter_votes_and_stands_again_when_its_pause_is_over() {
 }
 
 #[test]
-fn a_voter_that_cannot_listen_tries_again_ever_more_rarely_and_never_less_than_once_a_minute() {
+fn listen_failure_backs_off_up_to_one_minute() {
     let mut world = World::new(1);
     world.voter(|_| {});
     world.hosts[0].can_listen = false;
@@ -205,7 +205,7 @@ fn a_voter_that_cannot_listen_tries_again_ever_more_rarely_and_never_less_than_o
 }
 
 #[test]
-fn while_its_election_reads_the_device_the_client_of_a_mount_does_not() {
+fn client_skips_disk_reads_during_election() {
     let mut world = World::new(2);
     world.voter(|_| {});
     world.pass(Duration::from_millis(10));
@@ -222,7 +222,7 @@ fn while_its_election_reads_the_device_the_client_of_a_mount_does_not() {
 }
 
 #[test]
-fn before_its_server_serves_nothing_may_run_because_it_leads() {
+fn leadership_is_granted_only_once_server_is_serving() {
     let mut world = World::new(1);
     world.voter(|_| {});
     world.hosts[0].ignores_net = true;

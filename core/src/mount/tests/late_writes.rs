@@ -16,7 +16,7 @@ fn publishes(io: &Io) -> bool {
 }
 
 #[test]
-fn a_server_whose_update_failed_is_not_off_before_that_can_have_landed() {
+fn server_shutdown_waits_for_failed_superblock_write() {
     let mut world = World::new(1);
     world.voter(|_| {});
     let update = world.intercept(0, SECOND.times(3), publishes);
@@ -35,7 +35,7 @@ fn a_server_whose_update_failed_is_not_off_before_that_can_have_landed() {
 
 /// Two late writes of a fenced leader set both copies back, after a new voter has read them.
 #[test]
-fn a_voter_replaces_a_dead_server_that_the_super_block_names_no_more() {
+fn voter_replaces_dead_leader_after_superblock_rollback() {
     let mut world = World::with_voters(1, 1);
     let old = world.disk.super_block();
     world.fence = Some(FenceOutcome::Done);

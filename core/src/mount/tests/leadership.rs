@@ -29,8 +29,9 @@ fn not_stepped_down(event: &Event) -> bool {
     *event == Event::Unmounted(Unmounted::NotSteppedDown)
 }
 
+/// Covers safety rule R9.
 #[test]
-fn r9_a_clean_stop_is_not_written_before_the_platform_has_stepped_down() {
+fn clean_stop_waits_for_platform_step_down() {
     let (mut world, ballot) = leads();
     let until = Instant::NEVER;
     assert_eq!(
@@ -54,7 +55,7 @@ fn r9_a_clean_stop_is_not_written_before_the_platform_has_stepped_down() {
 }
 
 #[test]
-fn a_platform_that_never_answers_holds_an_unmount_up_for_a_while_and_its_ballot_stays_live() {
+fn unanswered_step_down_times_out_and_leaves_ballot_live() {
     for unmount in [false, true] {
         let (mut world, ballot) = leads();
         let began = world.now;
@@ -80,7 +81,7 @@ fn a_platform_that_never_answers_holds_an_unmount_up_for_a_while_and_its_ballot_
 }
 
 #[test]
-fn a_platform_that_cannot_stop_something_ends_its_mount_at_once_and_its_ballot_stays_live() {
+fn failed_step_down_ends_node_and_leaves_ballot_live() {
     let (mut world, ballot) = leads();
     world.nodes[0].unmount(world.now);
     world.pass(SECOND);
@@ -90,7 +91,7 @@ fn a_platform_that_cannot_stop_something_ends_its_mount_at_once_and_its_ballot_s
 }
 
 #[test]
-fn an_answer_counts_only_when_it_was_asked_for_and_for_its_ballot() {
+fn ignores_unsolicited_or_mismatched_step_down() {
     let (mut world, ballot) = leads();
     world.nodes[0].stepped_down(world.now, ballot, Remains::Something);
     world.nodes[0].stepped_down(world.now, ballot, Remains::Nothing);
@@ -106,7 +107,7 @@ fn an_answer_counts_only_when_it_was_asked_for_and_for_its_ballot() {
 }
 
 #[test]
-fn an_unmount_waits_for_the_platform_and_force_does_not() {
+fn unmount_waits_for_the_platform_and_force_does_not() {
     for force in [false, true] {
         let (mut world, _) = leads();
         world.nodes[0].unmount(world.now);
@@ -128,7 +129,7 @@ fn an_unmount_waits_for_the_platform_and_force_does_not() {
 }
 
 #[test]
-fn nobody_else_leads_while_the_write_back_cache_of_a_leader_that_leaves_drains() {
+fn successor_waits_for_leader_cache_drain() {
     for unmount in [false, true] {
         let mut world = World::with_voters(1, 2);
         let (leader, next) = (world.leader(), world.followers()[0]);
@@ -165,7 +166,7 @@ fn confirm_fence(world: &mut World, ballot: Ballot) {
 }
 
 #[test]
-fn a_deposed_leader_has_less_time_and_its_mount_ends_when_it_has_stepped_down_or_too_late() {
+fn deposed_leader_gets_shorter_step_down_deadline() {
     for answers in [true, false] {
         let mut world = World::alone(1, leased);
         world.until(0, SECOND.times(3), serving);
@@ -192,7 +193,7 @@ fn a_deposed_leader_has_less_time_and_its_mount_ends_when_it_has_stepped_down_or
 }
 
 #[test]
-fn a_controller_whose_port_is_taken_is_never_told_to_lead() {
+fn controller_whose_port_is_taken_is_never_told_to_lead() {
     let mut world = World::alone(1, |_| {});
     world.hosts[0].can_listen = false;
     let end = world.now + SECOND.times(60);
@@ -204,7 +205,7 @@ fn a_controller_whose_port_is_taken_is_never_told_to_lead() {
 }
 
 #[test]
-fn under_a_lease_the_right_to_run_something_ends_and_looks_prolong_it() {
+fn leadership_checks_extend_lease() {
     let mut world = World::alone(1, leased);
     world.until(0, SECOND.times(3), serving);
     world.begins_to_lead();
@@ -236,7 +237,7 @@ fn under_a_lease_the_right_to_run_something_ends_and_looks_prolong_it() {
 }
 
 #[test]
-fn resigning_again_while_it_resigns_does_not_keep_it_out_for_longer() {
+fn repeated_resign_does_not_extend_holdoff() {
     let (mut world, _) = leads();
     world.nodes[0].resign(world.now);
     for _ in 0..5 {
@@ -263,7 +264,7 @@ fn replace(world: &mut World, leader: Ballot) -> Ballot {
 }
 
 #[test]
-fn a_leader_that_was_replaced_without_knowing_it_has_no_time_left_to_write() {
+fn replaced_leader_must_stop_writing_immediately() {
     let (mut world, ballot) = leads();
     replace(&mut world, ballot);
     assert!(world.run_until(SECOND.times(900), |world| world.leads(0).is_none()));
@@ -275,7 +276,7 @@ fn a_leader_that_was_replaced_without_knowing_it_has_no_time_left_to_write() {
 }
 
 #[test]
-fn a_new_ballot_of_its_own_waits_for_what_runs_under_the_old_one() {
+fn reelection_waits_for_previous_step_down() {
     let mut world = World::alone(1, leased);
     world.until(0, SECOND.times(3), serving);
     let first = world.begins_to_lead();
@@ -298,7 +299,7 @@ fn a_new_ballot_of_its_own_waits_for_what_runs_under_the_old_one() {
 }
 
 #[test]
-fn a_right_that_ends_before_the_watchdog_is_set_gives_no_order_to_lead() {
+fn no_leadership_if_lease_expires_before_watchdog_is_armed() {
     let mut world = World::alone(1, leased);
     world.until(0, SECOND.times(3), serving);
     world.begins_to_lead();
@@ -308,7 +309,7 @@ fn a_right_that_ends_before_the_watchdog_is_set_gives_no_order_to_lead() {
 }
 
 #[test]
-fn what_is_left_when_a_lease_has_run_out_ends_the_mount() {
+fn work_remaining_after_lease_expiry_ends_node() {
     let mut world = World::alone(1, leased);
     world.until(0, SECOND.times(3), serving);
     let ballot = world.begins_to_lead();
@@ -322,7 +323,7 @@ fn what_is_left_when_a_lease_has_run_out_ends_the_mount() {
 /// The server finds that its own mount was evicted. The mount then leaves, so the platform must not
 /// begin to lead.
 #[test]
-fn a_mount_that_was_evicted_is_elected_and_never_told_to_lead() {
+fn evicted_node_is_never_told_to_lead() {
     let mut world = World::with_voters(1, 2);
     let (leader, other) = (world.leader(), world.followers()[0]);
     world.hosts[other].frozen = true;
@@ -342,7 +343,7 @@ fn a_mount_that_was_evicted_is_elected_and_never_told_to_lead() {
 
 /// The last write of a fenced leader may still land, and overwrite data of the next leader.
 #[test]
-fn a_platform_leads_when_no_write_of_a_fenced_leader_can_land() {
+fn leadership_waits_for_late_writes_of_fenced_leader() {
     for (outcome, waits) in [(FenceOutcome::Done, true), (FenceOutcome::Drained, false)] {
         let mut world = World::with_voters(1, 2);
         let (leader, next) = (world.leader(), world.followers()[0]);

@@ -19,7 +19,7 @@ fn waiting(event: &Event) -> bool {
 }
 
 #[test]
-fn a_mount_tells_once_that_it_started_leaves_and_has_ended() {
+fn lifecycle_events_are_emitted_once() {
     let mut world = World::with_voters(1, 1);
     let at = world.add(|_| {});
     world.until(at, SECOND, connected);
@@ -40,7 +40,7 @@ fn a_mount_tells_once_that_it_started_leaves_and_has_ended() {
 }
 
 #[test]
-fn nothing_is_told_before_the_super_block_was_read() {
+fn no_events_before_superblock_is_read() {
     let mut world = World::new(1);
     let at = world.voter(|_| {});
     world.hosts[at].fault = Trouble::Hangs.always();
@@ -50,7 +50,7 @@ fn nothing_is_told_before_the_super_block_was_read() {
 }
 
 #[test]
-fn a_mount_that_waits_for_its_device_alone_is_not_called_for_nothing() {
+fn waiting_for_disk_does_not_busy_loop() {
     let mut world = World::new(1);
     let at = world.voter(|_| {});
     world.hosts[at].fault = Trouble::Hangs.always();
@@ -61,7 +61,7 @@ fn a_mount_that_waits_for_its_device_alone_is_not_called_for_nothing() {
 }
 
 #[test]
-fn a_voter_leaves_while_another_one_leads_and_the_leader_leaves_while_a_quorum_stays() {
+fn follower_and_leader_unmount_while_quorum_remains() {
     let mut world = World::with_voters(2, 4);
     let (leader, others) = (world.leader(), world.followers());
     for at in [others[0], leader] {
@@ -86,7 +86,7 @@ fn a_voter_leaves_while_another_one_leads_and_the_leader_leaves_while_a_quorum_s
 
 /// An election without a device ends within a poll. No input follows that would cause another poll.
 #[test]
-fn a_held_farewell_is_sent_in_the_turn_in_which_the_election_ends() {
+fn deferred_leave_request_is_sent_when_election_ends() {
     let mut world = World::with_voters(1, 2);
     let (leader, voter) = (world.leader(), world.followers()[0]);
     let votes = |world: &World| !world.nodes[voter].election.as_ref().unwrap().is_off();
@@ -107,7 +107,7 @@ fn a_held_farewell_is_sent_in_the_turn_in_which_the_election_ends() {
 }
 
 #[test]
-fn a_leader_through_whom_everybody_leaves_stays_until_the_last_one_has_heard_of_it() {
+fn last_leader_waits_until_all_nodes_are_released() {
     let mut world = World::with_voters(2, 2);
     let (leader, other) = (world.leader(), world.followers()[0]);
     world.nodes[other].unmount(world.now);
@@ -130,7 +130,7 @@ fn a_leader_through_whom_everybody_leaves_stays_until_the_last_one_has_heard_of_
 }
 
 #[test]
-fn a_leader_through_whom_everybody_leaves_does_not_wait_for_one_that_is_frozen() {
+fn last_leader_does_not_wait_for_frozen_node() {
     let mut world = World::with_voters(2, 2);
     let (leader, other) = (world.leader(), world.followers()[0]);
     world.nodes[other].unmount(world.now);
@@ -145,7 +145,7 @@ fn a_leader_through_whom_everybody_leaves_does_not_wait_for_one_that_is_frozen()
 }
 
 #[test]
-fn one_that_waits_for_a_quorum_to_leave_says_so_once_and_only_if_it_leaves() {
+fn waiting_for_quorum_is_reported_once_on_unmount() {
     let mut world = World::with_voters(2, 2);
     let (leader, other) = (world.leader(), world.followers()[0]);
     world.kill(leader);
@@ -167,7 +167,7 @@ fn one_that_waits_for_a_quorum_to_leave_says_so_once_and_only_if_it_leaves() {
 }
 
 #[test]
-fn a_quorum_that_waits_for_the_end_of_its_leader_is_not_missed_by_those_who_leave() {
+fn no_quorum_warning_while_quorum_waits_for_fence() {
     let mut world = World::with_voters(2, 3);
     let (leader, others) = (world.leader(), world.followers());
     // Without a proof of death, the voters ask for a while although they have a quorum.
@@ -187,7 +187,7 @@ fn a_quorum_that_waits_for_the_end_of_its_leader_is_not_missed_by_those_who_leav
 }
 
 #[test]
-fn one_that_is_forced_while_it_only_waits_for_its_device_has_ended_as_it_did() {
+fn force_during_shutdown_keeps_exit_reason() {
     let mut world = World::new(2);
     let at = world.voter(|_| {});
     world.until(at, SECOND, |event| matches!(event, Event::Asking { .. }));
@@ -206,7 +206,7 @@ fn one_that_is_forced_while_it_only_waits_for_its_device_has_ended_as_it_did() {
 }
 
 #[test]
-fn one_whose_device_hangs_winds_up_for_as_long_as_it_may_and_no_longer() {
+fn shutdown_with_hung_device_is_bounded() {
     let time = SECOND.times(2);
     let mut world = World::new(2);
     let at = world.voter(|config| config.unmount_time_max = Some(time));
@@ -222,7 +222,7 @@ fn one_whose_device_hangs_winds_up_for_as_long_as_it_may_and_no_longer() {
 }
 
 #[test]
-fn one_that_is_alone_and_cannot_serve_leaves_without_an_answer_and_stays_if_it_does_not_leave() {
+fn lone_voter_that_cannot_serve_still_unmounts() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].can_listen = false;
     world.nodes[0].resign(world.now);
@@ -236,7 +236,7 @@ fn one_that_is_alone_and_cannot_serve_leaves_without_an_answer_and_stays_if_it_d
 }
 
 #[test]
-fn one_whose_server_failed_before_leaves_through_the_server_that_it_follows_now() {
+fn failed_former_leader_unmounts_through_new_leader() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].can_listen = false;
     world.nodes[0].resign(world.now);
@@ -249,7 +249,7 @@ fn one_whose_server_failed_before_leaves_through_the_server_that_it_follows_now(
 }
 
 #[test]
-fn a_leader_that_resigns_has_stopped_as_soon_as_its_clients_are_gone() {
+fn resignation_completes_once_clients_disconnect() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].resign(world.now);
     let began = world.now;
@@ -270,7 +270,7 @@ fn impatient(time: Duration) -> World {
 }
 
 #[test]
-fn a_mount_whose_device_answers_nothing_ends_when_it_was_told_to() {
+fn unmount_with_hung_device_honors_timeout() {
     let time = SECOND.times(2);
     let mut world = impatient(time);
     world.disk.hung = true;
@@ -283,7 +283,7 @@ fn a_mount_whose_device_answers_nothing_ends_when_it_was_told_to() {
 }
 
 #[test]
-fn a_leader_that_cannot_stop_in_time_does_not_say_that_it_left_cleanly() {
+fn timed_out_stop_is_not_reported_as_clean() {
     let time = SECOND.times(2);
     let mut world = impatient(time);
     world.nodes[0].unmount(world.now);
@@ -302,7 +302,7 @@ fn a_leader_that_cannot_stop_in_time_does_not_say_that_it_left_cleanly() {
 }
 
 #[test]
-fn a_leader_that_is_forced_out_of_its_stop_was_forced() {
+fn force_during_clean_stop_reports_forced() {
     let mut world = impatient(SECOND.times(20));
     world.nodes[0].unmount(world.now);
     let stops =
@@ -315,7 +315,7 @@ fn a_leader_that_is_forced_out_of_its_stop_was_forced() {
 }
 
 #[test]
-fn a_leader_that_resigns_closes_on_a_client_that_is_frozen_and_has_stopped_at_once() {
+fn resigning_leader_disconnects_frozen_client() {
     let mut world = World::with_voters(1, 1);
     let plain = world.add(|_| {});
     world.until(plain, SECOND, connected);

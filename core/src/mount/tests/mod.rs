@@ -21,7 +21,7 @@ use world::{CLIENTS, World, WorldWith, connected, elected, leased, serving, stop
 
 /// Many messages must not delay a mount's other work. Nor may the rest wait for the next input.
 #[test]
-fn a_turn_sends_so_many_messages_and_the_next_one_is_due_at_once() {
+fn messages_per_iteration_are_bounded() {
     const CROWD: usize = MESSAGES_PER_TURN + 20;
     let mut world = WorldWith::<{ CROWD + CLIENTS }>::alone(1, |_| {});
     world.until(0, SECOND.times(3), connected);
@@ -36,7 +36,7 @@ fn a_turn_sends_so_many_messages_and_the_next_one_is_due_at_once() {
 }
 
 #[test]
-fn a_lone_voter_is_connected_to_its_own_server_at_once_and_leaves_through_the_barrier() {
+fn lone_voter_connects_locally_and_unmounts_cleanly() {
     let mut world = World::alone(1, |_| {});
     let served = world.until(0, SECOND.times(3), serving);
     let joined = world.until(0, SECOND.times(3), connected);
@@ -67,7 +67,7 @@ fn a_lone_voter_is_connected_to_its_own_server_at_once_and_leaves_through_the_ba
 }
 
 #[test]
-fn a_mount_that_waits_for_a_quorum_says_so_and_can_be_cancelled() {
+fn quorum_wait_is_reported_and_cancellable() {
     let mut world = World::alone(2, |_| {});
     world.until(0, SECOND.times(3), |event| {
         matches!(event, Event::Asking { votes: 1, needed: 2 })
@@ -80,7 +80,7 @@ fn a_mount_that_waits_for_a_quorum_says_so_and_can_be_cancelled() {
 }
 
 #[test]
-fn a_plain_client_asks_for_no_votes() {
+fn plain_client_never_writes_to_disk() {
     let mut world = World::alone(1, |config| config.voter = None);
     let before = world.disk.bytes.clone();
     assert!(world.run_until(SECOND.times(3600), |world| world.disk.reads >= 1000));
@@ -88,7 +88,7 @@ fn a_plain_client_asks_for_no_votes() {
 }
 
 #[test]
-fn a_mount_that_resigned_leads_again_later_in_a_higher_term_if_nobody_else_does() {
+fn resigned_lone_voter_is_reelected_in_higher_term() {
     let mut world = World::alone(1, |_| {});
     world.until(0, SECOND.times(3), serving);
     let first = world.begins_to_lead();
@@ -104,7 +104,7 @@ fn a_mount_that_resigned_leads_again_later_in_a_higher_term_if_nobody_else_does(
 }
 
 #[test]
-fn a_voter_whose_memory_is_too_small_for_the_volume_says_so_and_stands_no_more() {
+fn voter_with_too_little_memory_stops_running_for_leader() {
     let mut world = World::alone(1, |_| {});
     let (volume, memory) = (CLIENTS as u32 + 1, CLIENTS as u32);
     world.disk = Disk::format(VOLUME, 1, volume);
@@ -116,14 +116,14 @@ fn a_voter_whose_memory_is_too_small_for_the_volume_says_so_and_stands_no_more()
 
 #[test]
 #[should_panic(expected = "a buffer of transfer_blocks blocks")]
-fn a_buffer_that_a_request_would_overrun_is_refused() {
+fn undersized_disk_buffer_panics() {
     let mut world = World::alone(1, |_| {});
     world.nodes[0].poll(world.now);
     let _ = world.nodes[0].poll_disk(world.now, &mut [0; BLOCK_BYTES]);
 }
 
 #[test]
-fn a_leader_that_resigns_leads_no_more_and_once_is_enough() {
+fn resign_is_idempotent() {
     let mut world = World::alone(1, |_| {});
     world.nodes[0].resign(world.now);
     assert_eq!((world.nodes[0].clients_mounted(), world.leads(0)), (0, None));
@@ -148,7 +148,7 @@ fn a_leader_that_resigns_leads_no_more_and_once_is_enough() {
 }
 
 #[test]
-fn a_plain_client_is_not_disturbed_by_what_concerns_voters_and_servers() {
+fn plain_client_ignores_voter_and_server_inputs() {
     let mut world = World::alone(1, |config| config.voter = None);
     world.pass(SECOND);
     let victim = Ballot {
@@ -164,7 +164,7 @@ fn a_plain_client_is_not_disturbed_by_what_concerns_voters_and_servers() {
 }
 
 #[test]
-fn one_that_was_frozen_as_it_began_to_serve_does_not_serve_without_the_right() {
+fn node_frozen_at_startup_does_not_serve_on_expired_lease() {
     let mut world = World::alone(1, leased);
     let published = |world: &World| {
         world

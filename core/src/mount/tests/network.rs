@@ -16,7 +16,7 @@ fn ask(world: &mut World, at: usize, number: u8) -> RequestId {
 }
 
 #[test]
-fn the_service_of_the_leader_answers_its_own_mount_and_others() {
+fn service_answers_local_and_remote_clients() {
     let mut world = World::with_voters(1, 1);
     let plain = world.add(|_| {});
     assert_eq!(world.nodes[plain].connected_to(), None);
@@ -51,7 +51,7 @@ fn the_service_of_the_leader_answers_its_own_mount_and_others() {
 /// Other clients can keep the server sending all the time. If the server went first, its own client
 /// would be silent, and be evicted.
 #[test]
-fn the_leaders_own_client_speaks_before_its_server() {
+fn local_client_transmits_before_server() {
     let mut world = World::with_voters(1, 1);
     ask(&mut world, 0, 1);
     let now = world.now;
@@ -67,7 +67,7 @@ fn the_leaders_own_client_speaks_before_its_server() {
 }
 
 #[test]
-fn what_was_asked_before_it_leaves_is_answered_and_the_farewell_follows_at_once() {
+fn pending_requests_complete_before_unmount() {
     let mut world = World::with_voters(1, 1);
     let plain = world.add(|_| {});
     world.until(plain, SECOND, connected);
@@ -89,7 +89,7 @@ fn what_was_asked_before_it_leaves_is_answered_and_the_farewell_follows_at_once(
 }
 
 #[test]
-fn a_crowd_waits_at_the_door_until_those_before_it_had_their_time_or_went() {
+fn accept_pauses_while_unauthenticated_slots_are_full() {
     let mut world = World::with_voters(1, 1);
     let now = world.now;
     let mount = &mut world.nodes[0];
@@ -107,7 +107,7 @@ fn a_crowd_waits_at_the_door_until_those_before_it_had_their_time_or_went() {
 }
 
 #[test]
-fn a_mount_that_does_not_serve_takes_no_connections_and_stops_none_at_the_door() {
+fn non_leader_refuses_connections_immediately() {
     let mut world = World::new(2);
     world.voter(|_| {});
     world.pass(SECOND);
@@ -118,7 +118,7 @@ fn a_mount_that_does_not_serve_takes_no_connections_and_stops_none_at_the_door()
 }
 
 #[test]
-fn a_connection_that_breaks_is_missed_by_both_ends_and_made_again_at_once() {
+fn broken_connection_reconnects_without_eviction() {
     let mut world = World::with_voters(1, 1);
     let plain = world.add(|_| {});
     world.until(plain, SECOND, connected);
@@ -137,7 +137,7 @@ fn a_connection_that_breaks_is_missed_by_both_ends_and_made_again_at_once() {
 }
 
 #[test]
-fn nobody_talks_while_nothing_happens_but_to_keep_in_touch() {
+fn idle_cluster_sends_only_pings() {
     let mut world = World::with_voters(2, 3);
     world.pass(SECOND.times(5));
     let before: usize = world.hosts.iter().map(|host| host.messages).sum();
@@ -149,7 +149,7 @@ fn nobody_talks_while_nothing_happens_but_to_keep_in_touch() {
 
 /// A failed send is an input, and the mount acts on inputs only when it is polled.
 #[test]
-fn a_send_that_fails_makes_the_next_turn_due_at_once() {
+fn failed_send_schedules_immediate_poll() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].sends_fail = true;
     let (now, mount) = (world.now, &mut world.nodes[0]);

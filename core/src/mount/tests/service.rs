@@ -36,7 +36,7 @@ fn service_waits_for_late_writes_unless_it_tolerates_them() {
 }
 
 #[test]
-fn membership_continues_and_departures_are_delivered_after_the_start() {
+fn departures_are_delivered_after_delayed_service_start() {
     let mut world: World = after_fence(false);
     world.nodes[2].unmount(world.now);
     world.pass(SECOND.times(2));
@@ -70,7 +70,7 @@ fn oversized_response_is_an_error_on_both_sides() {
 
 #[cfg(feature = "store")]
 #[test]
-fn admin_command_never_reaches_an_application_even_when_resent() {
+fn admin_command_never_reaches_application_even_when_resent() {
     let mut world: World = World::with_voters(1, 2);
     world.nodes[0].service().handles_admin_commands = true;
     let tool: usize = world.add(|_| {});

@@ -20,7 +20,7 @@ fn evicted(event: &Event) -> bool {
 }
 
 #[test]
-fn a_leader_that_died_is_fenced_and_the_next_one_serves() {
+fn leader_that_died_is_fenced_and_the_next_one_serves() {
     let mut world = World::with_voters(1, 2);
     let (dead, next) = (world.leader(), world.followers()[0]);
     let led = world.leads(dead).unwrap();
@@ -47,7 +47,7 @@ fn a_leader_that_died_is_fenced_and_the_next_one_serves() {
 }
 
 #[test]
-fn nobody_waits_for_the_return_of_a_leader_that_was_fenced() {
+fn fenced_leader_is_evicted_immediately() {
     let mut world = World::with_voters(1, 2);
     let (dead, next) = (world.leader(), world.followers()[0]);
     world.fence = Some(FenceOutcome::Done);
@@ -62,7 +62,7 @@ fn nobody_waits_for_the_return_of_a_leader_that_was_fenced() {
 }
 
 #[test]
-fn a_leader_that_nobody_reaches_makes_room_for_who_asks() {
+fn unreachable_leader_yields_to_new_voter() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].port = Port::Refuses;
     // At first, the leader assumes that others do not know its address yet.
@@ -99,7 +99,7 @@ fn crowded(change: impl Fn(&mut Config)) -> World {
 }
 
 #[test]
-fn a_voter_without_a_place_waits_until_a_ghost_was_silent_for_long_and_nobody_is_fenced() {
+fn new_voter_gets_evicted_voters_slot_after_timeout() {
     for change in [(|_| {}) as fn(&mut Config), leased] {
         let mut world = crowded(change);
         let began = world.now;
@@ -112,7 +112,7 @@ fn a_voter_without_a_place_waits_until_a_ghost_was_silent_for_long_and_nobody_is
 }
 
 #[test]
-fn a_server_whose_lease_ran_out_answers_nothing() {
+fn server_with_expired_lease_executes_no_requests() {
     let mut world = World::new(1);
     world.voter(|config| config.voter.as_mut().unwrap().lease = Some(SECOND));
     let plain = world.add(|config| config.silence_max = SECOND.times(60));
@@ -127,7 +127,7 @@ fn a_server_whose_lease_ran_out_answers_nothing() {
 }
 
 #[test]
-fn the_record_of_a_client_that_does_not_return_goes_and_no_sooner_than_its_time() {
+fn dead_client_is_evicted_only_after_timeout() {
     let mut world = World::with_voters(1, 1);
     let plain = world.add(|_| {});
     world.until(plain, SECOND, connected);
@@ -139,7 +139,7 @@ fn the_record_of_a_client_that_does_not_return_goes_and_no_sooner_than_its_time(
 }
 
 #[test]
-fn a_successor_waits_for_the_longer_of_its_own_write_time_and_that_of_the_others() {
+fn successor_waits_for_longest_write_timeout() {
     for (others, seconds) in [(20, 20), (1, 4)] {
         let mut world = World::with_voters(1, 2);
         let (dead, next) = (world.leader(), world.followers()[0]);

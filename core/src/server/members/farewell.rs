@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hole_11_every_client_counts_before_the_last_quorum_is_released() {
+    fn voters_needed_for_quorum_unmount_last() {
         use ClientKind::{Evicted, Plain, Voter};
         use Decision::{Barrier, Hold, Now, One};
         // who, quorum, voters staying, voters there, mounted, leaving (of these) => decision

@@ -52,7 +52,7 @@ mod tests {
     use crate::format::ids::{Rid, Term};
 
     #[test]
-    fn every_greeting_has_its_answer() {
+    fn join_request_decision_covers_every_client_state() {
         use Admission::{Admit, Evicted, Forgotten, Later, Renew, Resume};
         use MemberState::{Arriving, EvictedVoter, Free, Leaving, Mounted};
         let ballot = |term| Ballot {

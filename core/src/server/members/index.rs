@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_fall_on_one_slot_are_told_apart_in_whatever_order_they_go() {
+    fn colliding_clients_survive_removal_in_any_order() {
         for gone in 0..3 {
             let mut clients: [ClientSlot; SLOTS] = core::array::from_fn(|_| ClientSlot::default());
             // All on slot 3; the one in it is none of them.
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_is_built_of_whoever_is_there() {
+    fn index_rebuild_ignores_stale_links() {
         let mut clients: [ClientSlot; SLOTS] = core::array::from_fn(|_| ClientSlot::default());
         arrive(&mut clients, 2, 30);
         arrive(&mut clients, 6, 31);

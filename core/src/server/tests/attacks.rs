@@ -49,7 +49,7 @@ fn closed_without_a_word(world: &mut World, raw: usize, what: &str) {
 }
 
 #[test]
-fn no_message_of_a_session_is_good_on_another_connection() {
+fn rejects_replay_on_another_connection() {
     let mut world = world();
     let (_, messages) = record(&mut world);
     for (at, message) in messages.iter().enumerate() {
@@ -65,7 +65,7 @@ fn no_message_of_a_session_is_good_on_another_connection() {
 }
 
 #[test]
-fn no_message_of_a_session_is_good_at_another_server() {
+fn rejects_replay_to_another_server() {
     let mut world = world();
     let (_, messages) = record(&mut world);
     world.kill_server(0);
@@ -88,7 +88,7 @@ fn pending(world: &mut World, raw: usize) -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn repeated_reordered_cut_and_changed_frames_end_the_session_and_nothing_else() {
+fn tampered_frames_close_only_their_session() {
     type Attack = fn(&[Vec<u8>], &[Vec<u8>; 2]) -> Vec<u8>;
     let table: [(&str, Attack); 6] = [
         ("the last frame again", |past, _| past[4].clone()),
@@ -122,7 +122,7 @@ fn repeated_reordered_cut_and_changed_frames_end_the_session_and_nothing_else() 
 }
 
 #[test]
-fn every_changed_bit_of_a_frame_ends_the_session() {
+fn any_bit_flip_closes_session() {
     let length = frame(ADD, 3, &[1]).len() + 16;
     for at in 2..length {
         let mut world = world();
@@ -138,7 +138,7 @@ fn every_changed_bit_of_a_frame_ends_the_session() {
 }
 
 #[test]
-fn a_client_of_another_release_is_turned_away_and_both_know_why() {
+fn version_mismatch_is_reported_to_both_sides() {
     let mut world = world();
     let newer = Offer {
         oldest: 7,
@@ -163,7 +163,7 @@ fn a_client_of_another_release_is_turned_away_and_both_know_why() {
 }
 
 #[test]
-fn a_flood_of_other_releases_pushes_no_other_news_out() {
+fn version_mismatch_flood_does_not_displace_other_events() {
     let mut world = world();
     let newer = Offer {
         oldest: 7,
@@ -182,7 +182,7 @@ fn a_flood_of_other_releases_pushes_no_other_news_out() {
 }
 
 #[test]
-fn worn_out_keys_make_a_new_connection_and_no_request_is_lost() {
+fn client_key_exhaustion_reconnects_without_losing_requests() {
     let mut world = world();
     world.nodes[1].client.wear_out();
     let asked = world.submit(1, ADD, &[1]);
@@ -194,7 +194,7 @@ fn worn_out_keys_make_a_new_connection_and_no_request_is_lost() {
 }
 
 #[test]
-fn worn_out_keys_of_the_server_cost_no_answer_and_nothing_is_done_twice() {
+fn server_key_exhaustion_executes_request_exactly_once() {
     let mut world = world();
     let asked = world.submit(1, ADD, &[1]);
     // The keys wear out while the request is under way. The server executes it, but cannot answer.

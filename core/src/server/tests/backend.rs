@@ -45,7 +45,7 @@ impl Backend for Mourner {
 }
 
 #[test]
-fn a_client_whose_record_was_lost_is_gone_only_when_it_cannot_return() {
+fn client_with_lost_record_is_gone_only_after_recovery_time() {
     for returns in [true, false] {
         let mut world = with_lost_records();
         let is_gone = Rc::new(Cell::new(false));

@@ -41,7 +41,7 @@ fn crowded() -> World {
 }
 
 #[test]
-fn an_idle_crowd_pings_as_rarely_as_it_is_told_and_nobody_is_taken_for_lost() {
+fn many_idle_clients_ping_less_often_without_eviction() {
     let mut world = crowded();
     let told: Vec<_> = world.hosts.iter().map(|host| host.events.len()).collect();
     world.pass(Duration::from_secs(5));
@@ -62,7 +62,7 @@ fn an_idle_crowd_pings_as_rarely_as_it_is_told_and_nobody_is_taken_for_lost() {
 }
 
 #[test]
-fn a_client_that_vanished_without_a_word_is_missed_all_the_same() {
+fn frozen_client_among_many_is_evicted() {
     let mut world = crowded();
     world.hosts[5].frozen = true;
     world.pass(Duration::from_secs(12));
@@ -71,7 +71,7 @@ fn a_client_that_vanished_without_a_word_is_missed_all_the_same() {
 }
 
 #[test]
-fn those_who_are_away_are_waited_for_the_longer_the_more_of_them_there_are() {
+fn recovery_time_grows_with_client_count() {
     let mut world = crowded();
     world.kill_server(0);
     for node in 1..=CROWD {
@@ -87,7 +87,7 @@ fn those_who_are_away_are_waited_for_the_longer_the_more_of_them_there_are() {
 }
 
 #[test]
-fn a_crowd_that_is_evicted_at_one_moment_leaves_the_others_as_much_time_as_it_had() {
+fn mass_eviction_does_not_shorten_recovery_time() {
     let mut world = World::with_voters(1, 1);
     world.crowd(CROWD);
     for node in 1..=CROWD {
@@ -110,7 +110,7 @@ fn a_crowd_that_is_evicted_at_one_moment_leaves_the_others_as_much_time_as_it_ha
 }
 
 #[test]
-fn whoever_waits_for_its_record_is_not_closed_when_it_has_it() {
+fn admission_wait_does_not_count_as_client_inactivity() {
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.informed();
@@ -135,7 +135,7 @@ fn whoever_waits_for_its_record_is_not_closed_when_it_has_it() {
 }
 
 #[test]
-fn whoever_waits_for_its_keys_is_not_reproached_with_it() {
+fn server_handshake_delay_does_not_time_out_client() {
     let mut world = World::with_voters(1, 1);
     let raw = world.raw(0).unwrap();
     world.settle();
@@ -153,7 +153,7 @@ fn whoever_waits_for_its_keys_is_not_reproached_with_it() {
 }
 
 #[test]
-fn room_for_strangers_grows_with_the_clients_between_its_bounds() {
+fn unauthenticated_limit_scales_with_clients_within_bounds() {
     assert_eq!(unauthenticated_for(0), UNAUTHENTICATED_MAX);
     assert_eq!(unauthenticated_for(8 * UNAUTHENTICATED_MAX), UNAUTHENTICATED_MAX);
     assert_eq!(

@@ -28,11 +28,11 @@ macro_rules! losses {
 
 // A power cut at any write loses no record that was acknowledged.
 losses! {
-    every_record_survives_a_cut_that_tears_the_last_write LastTorn
-    every_record_survives_a_cut_that_halves_the_last_write LastHalved
-    every_record_survives_a_cut_that_garbles_the_last_write LastGarbled
-    every_record_survives_a_cut_that_loses_all_writes All
-    every_record_survives_a_cut_that_keeps_only_the_last_write AllButLast
+    records_survive_power_cut_with_torn_last_write LastTorn
+    records_survive_power_cut_with_partial_last_write LastHalved
+    records_survive_power_cut_with_garbled_last_write LastGarbled
+    records_survive_power_cut_with_all_writes_lost All
+    records_survive_power_cut_with_only_last_write_kept AllButLast
 }
 
 /// Mounts and unmounts in all three blocks of the table, and cuts the power after `writes` writes.
@@ -93,7 +93,7 @@ fn cut_after(writes: u32, loss: Loss) -> bool {
 }
 
 #[test]
-fn the_only_good_copy_is_not_the_one_that_is_overwritten_first() {
+fn only_valid_table_copy_is_overwritten_last() {
     for &loss in LOSSES {
         let mut world = World::with_voters(1, 1);
         // With this many clients, the next record lies beyond the first sector.
@@ -116,7 +116,7 @@ fn the_only_good_copy_is_not_the_one_that_is_overwritten_first() {
 }
 
 #[test]
-fn two_copies_that_differ_are_made_one_before_anybody_is_answered() {
+fn table_copies_are_reconciled_before_admitting_clients() {
     let mut world = World::with_voters(1, 1);
     world.disk.writes_left = Some(1);
     let node = world.plain();
@@ -147,7 +147,7 @@ fn two_copies_that_differ_are_made_one_before_anybody_is_answered() {
 }
 
 #[test]
-fn a_table_is_read_whole_in_whatever_parts() {
+fn table_loads_with_any_transfer_size() {
     let mut world = World::with_voters(1, 1);
     world.crowd(75);
     let records = world.recorded();
@@ -169,7 +169,7 @@ fn a_table_is_read_whole_in_whatever_parts() {
 }
 
 #[test]
-fn the_block_that_is_damaged_is_named() {
+fn reports_corrupt_table_block_number() {
     for transfer_blocks in [1, 2, 16] {
         let mut world = World::with_voters(1, 1);
         world.kill_server(0);
@@ -187,7 +187,7 @@ fn the_block_that_is_damaged_is_named() {
 }
 
 #[test]
-fn two_copies_of_one_age_that_differ_are_damage() {
+fn differing_copies_with_same_sequence_are_corrupt() {
     let mut world = World::with_voters(1, 1);
     world.kill_server(0);
     let geometry = world.disk.super_block().geometry;

@@ -52,7 +52,7 @@ fn has_place(world: &World, node: usize) -> bool {
 }
 
 #[test]
-fn a_ghost_whose_host_has_booted_since_gives_its_place_at_once() {
+fn reboot_frees_evicted_voters_slot_immediately() {
     let mut world = with_evicted(&[3]);
     let reborn = voter_on(&mut world, 3, 2);
     assert!(has_place(&world, reborn));
@@ -61,7 +61,7 @@ fn a_ghost_whose_host_has_booted_since_gives_its_place_at_once() {
 
 /// A client can lie about its boot id. Even then the region must not get more voters than places.
 #[test]
-fn a_claim_of_a_later_boot_frees_no_place_for_anybody_else() {
+fn claimed_reboot_frees_no_slot_for_other_hosts() {
     let mut world = with_evicted(&[3]);
     let waits = voter_on(&mut world, 50, 1);
     let plain = world.plain_with(|config: &mut Config| {
@@ -75,7 +75,7 @@ fn a_claim_of_a_later_boot_frees_no_place_for_anybody_else() {
 }
 
 #[test]
-fn a_ghost_beside_a_mount_of_its_own_boot_keeps_its_place() {
+fn same_boot_id_keeps_evicted_voters_slot() {
     let mut world = with_evicted(&[3]);
     let neighbour = voter_on(&mut world, 3, 1);
     world.pass(Duration::from_secs(60));
@@ -84,7 +84,7 @@ fn a_ghost_beside_a_mount_of_its_own_boot_keeps_its_place() {
 }
 
 #[test]
-fn a_mount_without_a_boot_id_may_be_of_any_boot() {
+fn missing_boot_id_does_not_prove_reboot() {
     for (evicted_boot, new_boot) in [(1, 0), (0, 1)] {
         let mut world = World::with_voters(2, 1);
         let voters = (1..VOTERS_MAX as u64).map(|host| voter_on(&mut world, host, evicted_boot));
@@ -97,7 +97,7 @@ fn a_mount_without_a_boot_id_may_be_of_any_boot() {
 }
 
 #[test]
-fn hosts_without_an_identity_are_nobodys_neighbours() {
+fn missing_host_id_does_not_prove_reboot() {
     let mut world = with_evicted(&[]);
     world.kill(4);
     world.pass(EVICTED_BY);
@@ -110,7 +110,7 @@ fn hosts_without_an_identity_are_nobodys_neighbours() {
 }
 
 #[test]
-fn a_place_comes_back_by_silence() {
+fn evicted_voters_slot_is_freed_after_inactivity() {
     let mut world = with_evicted(&[]);
     // The server has run long enough to have noticed any write.
     let silence = EVICTED_SILENT_TIME + world.nodes[0].config.write_time_max;
@@ -142,7 +142,7 @@ fn a_place_comes_back_by_silence() {
 }
 
 #[test]
-fn a_new_server_counts_the_silence_of_a_ghost_from_its_own_beginning() {
+fn new_server_restarts_evicted_voter_timer() {
     let mut world = World::with_voters(1, 2);
     world.kill(1);
     world.pass(EVICTED_BY);
@@ -167,7 +167,7 @@ fn a_new_server_counts_the_silence_of_a_ghost_from_its_own_beginning() {
 }
 
 #[test]
-fn one_that_was_fenced_before_the_server_began_leaves_its_record_and_place_at_once() {
+fn fenced_voter_loses_record_and_slot_immediately() {
     let mut world = World::with_voters(1, 3);
     world.kill(0);
     world.serve(1, 2);
@@ -188,7 +188,7 @@ fn one_that_was_fenced_before_the_server_began_leaves_its_record_and_place_at_on
 }
 
 #[test]
-fn nobody_goes_untold_however_many_were_fenced() {
+fn every_fenced_voter_gets_eviction_event() {
     let mut world = World::with_voters(1, EVENTS_MAX + 4);
     let last = EVENTS_MAX + 3;
     (0..last).for_each(|node| world.kill(node));
@@ -201,7 +201,7 @@ fn nobody_goes_untold_however_many_were_fenced() {
 }
 
 #[test]
-fn that_everybody_is_back_or_gone_is_told_though_there_was_no_room_for_it() {
+fn recovered_event_survives_full_event_queue() {
     let mut world = World::with_voters(1, EVENTS_MAX + 1);
     let last = EVENTS_MAX;
     (0..last).for_each(|node| world.kill(node));
@@ -220,7 +220,7 @@ fn that_everybody_is_back_or_gone_is_told_though_there_was_no_room_for_it() {
 }
 
 #[test]
-fn leaders_that_nobody_admitted_are_voters_as_long_as_there_are_places_for_them() {
+fn new_leaders_get_voter_slots_while_available() {
     let mut world = World::new(1);
     for leader in 0..=PLACES_MAX {
         world.voter();
@@ -233,7 +233,7 @@ fn leaders_that_nobody_admitted_are_voters_as_long_as_there_are_places_for_them(
 }
 
 #[test]
-fn a_host_that_has_booted_since_gets_into_a_table_that_its_own_ghost_fills() {
+fn rebooted_host_replaces_own_record_in_full_table() {
     let mut world = World::with_voters(1, 1);
     let evicted = voter_on(&mut world, 3, 1);
     world.crowd(CLIENTS - 2);

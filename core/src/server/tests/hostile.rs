@@ -75,7 +75,7 @@ pub(super) fn undisturbed(world: &mut World) {
 }
 
 #[test]
-fn hole_12_a_port_scan_is_nobodys_problem() {
+fn port_scan_does_not_disturb_clients() {
     let mut world = world();
     let scanned: Vec<_> = (0..3 * STRANGERS).map(|_| world.raw(0).unwrap()).collect();
     world.settle();
@@ -98,7 +98,7 @@ fn hole_12_a_port_scan_is_nobodys_problem() {
 }
 
 #[test]
-fn a_stranger_goes_at_its_time_whatever_else_is_due() {
+fn unauthenticated_connection_times_out_on_schedule() {
     let mut world = world();
     world.pass(Duration::from_millis(100));
     let came = world.now;
@@ -113,7 +113,7 @@ fn a_stranger_goes_at_its_time_whatever_else_is_due() {
 }
 
 #[test]
-fn whoever_has_a_queue_outside_hears_when_the_door_is_full_and_when_it_is_not() {
+fn accept_readiness_reflects_unauthenticated_capacity() {
     let mut world = world();
     for _ in 0..STRANGERS {
         let now = world.now;
@@ -147,7 +147,7 @@ pub(super) fn hello(world: &mut World, raw: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_stranger_hears_nothing_but_a_few_bytes_that_nobody_can_tell_from_noise() {
+fn unauthenticated_peer_receives_only_random_challenge() {
     let mut world = world();
     let raws = [world.raw(0).unwrap(), world.raw(0).unwrap()];
     world.settle();
@@ -162,7 +162,7 @@ fn a_stranger_hears_nothing_but_a_few_bytes_that_nobody_can_tell_from_noise() {
 }
 
 #[test]
-fn slow_bytes_do_not_buy_time() {
+fn trickled_bytes_do_not_extend_handshake_timeout() {
     let mut world = world();
     let raw = world.raw(0).unwrap();
     world.settle();
@@ -176,7 +176,7 @@ fn slow_bytes_do_not_buy_time() {
 }
 
 #[test]
-fn one_who_knows_the_key_and_does_not_greet_does_not_stay() {
+fn authenticated_peer_without_join_request_times_out() {
     let mut world = world();
     let insiders: Vec<_> = (0..3).map(|_| world.insider(0)).collect();
     world.pass(AUTHENTICATED_TIMEOUT - Duration::from_millis(1));
@@ -187,7 +187,7 @@ fn one_who_knows_the_key_and_does_not_greet_does_not_stay() {
 }
 
 #[test]
-fn those_who_know_the_key_and_do_not_greet_keep_no_client_out() {
+fn idle_authenticated_peers_do_not_lock_out_clients() {
     let mut world = world();
     let besiege = |world: &mut World| {
         for _ in 0..CLIENTS + STRANGERS {
@@ -206,7 +206,7 @@ fn those_who_know_the_key_and_do_not_greet_keep_no_client_out() {
 }
 
 #[test]
-fn what_a_stranger_says_closes_its_own_connection_only() {
+fn unauthenticated_garbage_closes_only_its_connection() {
     let table: [(&str, Vec<u8>); 6] = [
         ("noise", std::vec![0xa5; 2_000]),
         ("another protocol", b"GET / HTTP/1.1\r\n\r\n".to_vec()),
@@ -233,7 +233,7 @@ fn what_a_stranger_says_closes_its_own_connection_only() {
 }
 
 #[test]
-fn garbage_of_an_insider_closes_its_own_connection_only() {
+fn authenticated_garbage_closes_only_its_connection() {
     let zero_rid = {
         let mut body = [0; Greeting::BYTES];
         body[..16].fill(7);
@@ -267,7 +267,7 @@ fn garbage_of_an_insider_closes_its_own_connection_only() {
 }
 
 #[test]
-fn misbehaviour_after_the_greeting_closes_the_connection_only() {
+fn protocol_violation_closes_connection_but_keeps_membership() {
     let answer = {
         let message = Message {
             command: ADD,
@@ -320,7 +320,7 @@ fn requests_before_the_welcome_close_the_connection() {
 }
 
 #[test]
-fn greetings_that_cannot_be_accepted_are_answered_with_the_reason() {
+fn rejected_join_request_returns_reason() {
     type Change = fn(&mut Greeting);
     let table: [(Change, Status); 4] = [
         (
@@ -352,7 +352,7 @@ fn greetings_that_cannot_be_accepted_are_answered_with_the_reason() {
 }
 
 #[test]
-fn a_repeated_greeting_on_one_connection_is_answered_again() {
+fn repeated_join_request_on_one_connection_is_answered_again() {
     let mut world = world();
     let raw = world.insider(0);
     for _ in 0..2 {
@@ -364,7 +364,7 @@ fn a_repeated_greeting_on_one_connection_is_answered_again() {
 }
 
 #[test]
-fn a_flood_of_pings_is_answered_with_few() {
+fn ping_flood_responses_are_coalesced() {
     let mut world = world();
     let raw = world.insider(0);
     world.say(raw, &greeting(99, |greeting| greeting.addr = Some(addr(9))));
@@ -380,7 +380,7 @@ fn a_flood_of_pings_is_answered_with_few() {
 }
 
 #[test]
-fn a_stream_may_be_cut_anywhere() {
+fn stream_may_be_split_at_any_byte() {
     let mut world = world();
     let raw = world.insider(0);
     let mut frames = greeting(99, |_| {});
@@ -399,7 +399,7 @@ fn a_stream_may_be_cut_anywhere() {
 }
 
 #[test]
-fn a_hello_may_be_cut_anywhere() {
+fn hello_may_be_split_at_any_byte() {
     let mut world = world();
     let raw = world.raw(0).unwrap();
     world.settle();
@@ -412,7 +412,7 @@ fn a_hello_may_be_cut_anywhere() {
 }
 
 #[test]
-fn a_client_that_falls_silent_loses_its_connection_and_later_its_record() {
+fn unresponsive_client_is_disconnected_then_evicted() {
     let mut world = world();
     let raw = world.insider(0);
     world.say(raw, &greeting(99, |_| {}));
@@ -425,7 +425,7 @@ fn a_client_that_falls_silent_loses_its_connection_and_later_its_record() {
 }
 
 #[test]
-fn leavers_nobody_knows_do_not_stay() {
+fn unknown_unmounting_clients_are_disconnected() {
     let mut world = world();
     let raws: Vec<_> = (0..2 * STRANGERS as u64)
         .map(|index| {
@@ -450,7 +450,7 @@ fn leavers_nobody_knows_do_not_stay() {
 }
 
 #[test]
-fn a_client_that_comes_from_another_server_has_a_session_of_its_own() {
+fn client_from_another_server_gets_fresh_session() {
     let mut world = world();
     let elsewhere = |greeting: &mut Greeting| {
         greeting.server = Some(crate::format::ids::Ballot {

@@ -60,14 +60,14 @@ fn is_claimed_in_vain(world: &mut World, server: usize, victim: usize) {
 }
 
 #[test]
-fn nobody_speaks_for_a_client_that_is_connected() {
+fn connected_client_cannot_be_impersonated() {
     let mut world = world();
     is_claimed_in_vain(&mut world, 0, 1);
     undisturbed(&mut world);
 }
 
 #[test]
-fn nobody_speaks_for_a_client_that_is_away_and_the_client_returns() {
+fn disconnected_client_cannot_be_impersonated() {
     let mut world = world();
     world.hosts[1].frozen = true;
     world.cut(1);
@@ -79,14 +79,14 @@ fn nobody_speaks_for_a_client_that_is_away_and_the_client_returns() {
 }
 
 #[test]
-fn nobody_speaks_for_the_mount_of_the_server() {
+fn leaders_local_client_cannot_be_impersonated() {
     let mut world = world();
     is_claimed_in_vain(&mut world, 0, 0);
     undisturbed(&mut world);
 }
 
 #[test]
-fn nobody_comes_before_the_mount_of_the_server() {
+fn leaders_node_id_cannot_be_claimed_before_it_connects() {
     let mut world = World::new(1);
     let server = world.voter();
     world.serve(server, 1);
@@ -97,7 +97,7 @@ fn nobody_comes_before_the_mount_of_the_server() {
 }
 
 #[test]
-fn a_new_server_knows_from_the_table_who_is_who() {
+fn new_server_verifies_identities_from_client_table() {
     let mut world = World::with_voters(1, 2);
     let victim = world.plain();
     world.settle();
@@ -125,7 +125,7 @@ fn a_new_server_knows_from_the_table_who_is_who() {
 }
 
 #[test]
-fn nobody_gives_back_the_place_of_an_evicted_voter_but_that_voter() {
+fn only_evicted_voter_can_release_its_slot() {
     let mut world = World::with_voters(1, 2);
     world.hosts[1].frozen = true;
     world.cut(1);
@@ -138,7 +138,7 @@ fn nobody_gives_back_the_place_of_an_evicted_voter_but_that_voter() {
 }
 
 #[test]
-fn a_record_carries_the_fingerprint_of_its_mount() {
+fn client_record_stores_fingerprint() {
     let mut world = World::with_voters(1, 3);
     let fingerprints: Vec<_> = (0..3)
         .map(|node| {
@@ -154,7 +154,7 @@ fn a_record_carries_the_fingerprint_of_its_mount() {
 }
 
 #[test]
-fn a_client_that_leaves_loses_its_other_connections_and_nobody_else_does() {
+fn leave_request_closes_only_that_clients_connections() {
     let mut world = world();
     let [abandoned, used, foreign] = [1, 1, 2].map(|seed| world.insider_with(0, identity(seed)));
     world.say(used, &greeting(77, |_| {}));

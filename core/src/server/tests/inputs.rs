@@ -63,7 +63,7 @@ fn nothing_happens(server: &mut AnyServer) {
 }
 
 #[test]
-fn a_server_that_was_never_started_takes_no_notice() {
+fn unstarted_server_ignores_input() {
     let mut server = server();
     nothing_happens(&mut server);
     server.abort();
@@ -77,7 +77,7 @@ fn a_server_that_was_never_started_takes_no_notice() {
 }
 
 #[test]
-fn a_server_that_has_failed_says_nothing_more() {
+fn failed_server_produces_no_output() {
     let world = World::new(1);
     let mut server = server();
     let ballot = Ballot {
@@ -142,7 +142,7 @@ fn start_reading(reads: impl Fn(u32) -> Option<DiskOutcome<'static>>) -> (AnySer
 }
 
 #[test]
-fn a_table_that_cannot_be_read_for_long_fails_the_server_and_for_a_moment_does_not() {
+fn only_persistent_table_read_errors_fail_server() {
     let (_, reads) = start_reading(|_| None);
     assert!(reads >= 2, "both copies");
     for outcome in [
@@ -173,7 +173,7 @@ fn a_table_that_cannot_be_read_for_long_fails_the_server_and_for_a_moment_does_n
 }
 
 #[test]
-fn a_table_that_cannot_be_read_for_a_moment_is_read_again_after_it() {
+fn table_read_is_retried_after_transient_error() {
     let mut world = World::with_voters(1, 1);
     world.kill_server(0);
     world.fault = Trouble::Fails(DiskError::TimedOut).on(Io::is_read);
@@ -206,7 +206,7 @@ fn answer(command: Command, id: u64) -> std::vec::Vec<u8> {
 }
 
 #[test]
-fn a_client_that_answers_what_nobody_asked_is_closed() {
+fn unsolicited_response_closes_connection() {
     let nonsense = [
         answer(Command::GREETING, 0),
         disguised(Command::GREETING, true),
@@ -246,7 +246,7 @@ fn disguised(command: Command, answer: bool) -> std::vec::Vec<u8> {
 }
 
 #[test]
-fn nothing_but_a_greeting_greets() {
+fn first_message_must_be_join_request() {
     for said in [
         answer(Command::GREETING, 0),
         disguised(Command::GREETING, true),
@@ -264,7 +264,7 @@ fn nothing_but_a_greeting_greets() {
 }
 
 #[test]
-fn the_answer_to_a_ping_is_answered_with_nothing() {
+fn pong_gets_no_response() {
     let mut world = world();
     let insider = world.insider(0);
     world.say(insider, &greeting(77, |_| {}));
@@ -280,7 +280,7 @@ fn the_answer_to_a_ping_is_answered_with_nothing() {
 }
 
 #[test]
-fn what_a_client_has_released_is_neither_done_again_nor_answered() {
+fn released_request_is_ignored() {
     let mut world = world();
     let insider = world.insider(0);
     world.say(insider, &greeting(77, |_| {}));
@@ -311,7 +311,7 @@ fn what_a_client_has_released_is_neither_done_again_nor_answered() {
 }
 
 #[test]
-fn commands_that_are_none_of_a_services_are_answered_without_it() {
+fn reserved_commands_never_reach_service() {
     for command in [Command::RESIGNING, Command(Command::SERVICE.0 - 1)] {
         let mut world = world();
         let insider = world.insider(0);
@@ -340,7 +340,7 @@ fn commands_that_are_none_of_a_services_are_answered_without_it() {
 }
 
 #[test]
-fn what_is_said_twice_is_done_once() {
+fn duplicate_join_request_and_leave_request_are_idempotent() {
     let mut world = world();
     let insider = world.insider(0);
     world.disk.hung = true;
@@ -389,7 +389,7 @@ fn leaver(world: &mut World) -> usize {
 }
 
 #[test]
-fn one_who_is_gone_may_say_farewell_and_nothing_else() {
+fn departed_client_may_only_ping_or_send_leave_request() {
     for (said, closed) in [
         (frame(Command::PING, 0, &[]), false),
         (answer(Command::PING, 0), false),

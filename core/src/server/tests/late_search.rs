@@ -92,7 +92,7 @@ fn play(case: Case, lands_after: u32) -> bool {
 }
 
 #[test]
-fn no_order_of_a_late_write_and_a_crash_costs_a_welcomed_client_its_record() {
+fn admitted_client_survives_any_late_write_and_crash_order() {
     for (evicts, late) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
         for bad_copy in [None, Some(0), Some(1)] {
             for has_newcomer in [false, true] {

@@ -57,12 +57,12 @@ fn a_second_record_costs_no_client_its_place(lives: Duration) {
 }
 
 #[test]
-fn a_late_record_is_overwritten_after_w() {
+fn late_duplicate_record_is_overwritten_after_write_timeout() {
     a_second_record_costs_no_client_its_place(Duration::from_secs(60));
 }
 
 #[test]
-fn a_server_that_loads_two_records_of_a_client_deletes_one() {
+fn server_that_loads_two_records_of_a_client_deletes_one() {
     a_second_record_costs_no_client_its_place(Duration::ZERO);
 }
 
@@ -77,7 +77,7 @@ fn succeed_a_fenced_server(world: &mut World) {
 
 /// Each write that the fenced server lost has put its numbers further ahead of the device.
 #[test]
-fn a_late_eviction_does_not_hit_a_client_that_the_next_server_has_welcomed() {
+fn late_eviction_does_not_remove_readmitted_client() {
     for (copy, ahead) in [(0, 1), (0, 2), (1, 2), (1, 1_000)] {
         let mut world = World::with_voters(1, 2);
         let x = world.plain();
@@ -112,12 +112,12 @@ fn number_in(term: u64) -> u64 {
 
 /// The fenced server may have leapt too, although none of its writes has reached the device.
 #[test]
-fn each_term_leaps_beyond_the_numbers_of_the_term_before() {
+fn table_sequence_jumps_ahead_each_term() {
     assert!(number_in(3) > number_in(2) + 1_000_000);
 }
 
 #[test]
-fn two_blocks_with_one_good_copy_each_do_not_stop_a_server_after_a_fence() {
+fn server_tolerates_one_bad_copy_per_block_after_fence() {
     let mut world = World::with_voters(1, 2);
     world.crowd(40);
     let geometry = world.disk.super_block().geometry;
@@ -138,7 +138,7 @@ fn refuse_copy(world: &mut World, copy: u64) -> BlockNo {
 }
 
 #[test]
-fn nobody_is_welcomed_into_one_copy_while_a_write_of_a_predecessor_may_land() {
+fn single_copy_admission_waits_for_late_writes() {
     for (copy, after, at_once) in [(0, 0, false), (1, 0, false), (0, 60, true), (1, 60, true)] {
         let mut world = World::with_voters(1, 2);
         succeed_a_fenced_server(&mut world);
@@ -153,7 +153,7 @@ fn nobody_is_welcomed_into_one_copy_while_a_write_of_a_predecessor_may_land() {
 }
 
 #[test]
-fn a_late_eviction_in_the_only_writable_copy_is_overwritten_before_the_server_listens() {
+fn late_eviction_is_overwritten_before_serving() {
     for copy in 0..2 {
         let mut world = World::with_voters(1, 2);
         let x = world.plain();
@@ -179,7 +179,7 @@ fn a_late_eviction_in_the_only_writable_copy_is_overwritten_before_the_server_li
 /// The service gives away what an evicted client held. Then the server dies before the eviction is
 /// on the device.
 #[test]
-fn what_a_client_held_is_not_free_before_its_eviction_is_durable() {
+fn client_resources_are_released_only_after_durable_eviction() {
     let mut world = World::with_voters(1, 1);
     let x = world.plain();
     world.settle();
@@ -219,13 +219,13 @@ fn leaves_after_eviction(voter: bool) -> (World, usize, u32) {
 }
 
 #[test]
-fn nothing_is_executed_for_a_client_whose_things_were_given_away() {
+fn evicted_clients_requests_are_not_executed() {
     let (mut world, _, before) = leaves_after_eviction(true);
     assert_eq!(world.server(0).service().executed, before);
 }
 
 #[test]
-fn a_client_whose_last_request_is_lost_does_not_say_that_it_left_cleanly() {
+fn unmount_with_lost_request_reports_eviction() {
     let (mut world, x, before) = leaves_after_eviction(false);
     assert_eq!(world.server(0).service().executed, before);
     let answered = world.hosts[x]
@@ -238,7 +238,7 @@ fn a_client_whose_last_request_is_lost_does_not_say_that_it_left_cleanly() {
 
 /// Each copy of the first block of the table in turn takes no write.
 #[test]
-fn a_block_that_takes_no_write_in_one_copy_is_no_outage() {
+fn one_unwritable_table_copy_causes_no_outage() {
     for copy in 0..2 {
         let mut world = World::with_voters(1, 2);
         let geometry = world.disk.super_block().geometry;
@@ -270,7 +270,7 @@ fn a_block_that_takes_no_write_in_one_copy_is_no_outage() {
 
 /// The first rewrite of the table fails for one block, and succeeds for the others.
 #[test]
-fn what_a_late_write_took_away_comes_back_though_another_block_takes_no_write() {
+fn late_write_is_repaired_despite_other_unwritable_block() {
     let mut world = World::with_voters(1, 2);
     world.crowd(35);
     let x = world.plain();
@@ -298,7 +298,7 @@ fn what_a_late_write_took_away_comes_back_though_another_block_takes_no_write() 
 /// The disk fails briefly during a rewrite of the table. Then a client comes, and then both failed
 /// writes land.
 #[test]
-fn nobody_is_welcomed_while_older_states_may_land_on_both_copies() {
+fn admission_waits_while_stale_writes_may_hit_both_copies() {
     let mut world = World::with_voters(1, 2);
     let geometry = world.disk.super_block().geometry;
     let copies = [0, u64::from(geometry.clients_blocks)].map(|copy| BlockNo(geometry.clients.0 + copy));
@@ -338,7 +338,7 @@ fn nobody_is_welcomed_while_older_states_may_land_on_both_copies() {
 
 /// The table is written anew every minute while one copy takes no write.
 #[test]
-fn the_only_copy_that_takes_writes_is_written_only_for_a_change() {
+fn only_writable_copy_is_not_rewritten_without_change() {
     let mut world = World::with_voters(1, 2);
     let first = world.disk.super_block().geometry.clients;
     world.fault = FAILS.on(move |io| io.writes(first));
@@ -354,7 +354,7 @@ fn the_only_copy_that_takes_writes_is_written_only_for_a_change() {
 /// Two writes of one block fail within W, one to each copy. The first write may still land, and
 /// overwrite the only copy with the newest state.
 #[test]
-fn a_block_does_not_rest_on_a_copy_over_which_an_older_state_may_land() {
+fn copy_with_pending_stale_write_is_not_relied_on() {
     let mut world = World::with_voters(1, 2);
     let clients = world.disk.super_block().geometry.clients;
     let first = BlockNo(clients.0);

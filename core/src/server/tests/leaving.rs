@@ -8,7 +8,7 @@ use crate::testing::{Loss, rid};
 const FAREWELL: Option<Unmounted> = Some(Unmounted::Farewell);
 
 #[test]
-fn a_voter_leaves_while_a_quorum_stays() {
+fn voter_leaves_while_a_quorum_stays() {
     let mut world = World::with_voters(2, 3);
     world.unmount(2);
     world.settle();
@@ -19,7 +19,7 @@ fn a_voter_leaves_while_a_quorum_stays() {
 }
 
 #[test]
-fn hole_11_the_last_quorum_stays_while_anybody_is_mounted() {
+fn voters_needed_for_quorum_stay_while_clients_are_mounted() {
     let mut world = World::with_voters(2, 2);
     let plain = world.plain();
     world.settle();
@@ -40,7 +40,7 @@ fn hole_11_the_last_quorum_stays_while_anybody_is_mounted() {
 }
 
 #[test]
-fn hole_11_a_client_that_is_away_counts_as_mounted() {
+fn disconnected_client_counts_as_mounted() {
     let mut world = World::with_voters(2, 2);
     let plain = world.plain();
     world.settle();
@@ -58,7 +58,7 @@ fn hole_11_a_client_that_is_away_counts_as_mounted() {
 }
 
 #[test]
-fn a_client_that_is_away_has_its_whole_time_while_anybody_stays() {
+fn disconnected_client_gets_full_timeout_while_others_remain() {
     let mut world = World::with_voters(2, 2);
     let (dead, _stays) = (world.plain(), world.plain());
     world.settle();
@@ -72,7 +72,7 @@ fn a_client_that_is_away_has_its_whole_time_while_anybody_stays() {
 }
 
 #[test]
-fn hole_11_a_crashed_voter_keeps_nobody_from_unmounting() {
+fn crashed_voter_does_not_block_unmount() {
     let mut world = World::with_voters(2, 3);
     world.kill(2);
     world.unmount(0);
@@ -87,7 +87,7 @@ fn hole_11_a_crashed_voter_keeps_nobody_from_unmounting() {
 }
 
 #[test]
-fn hole_11_a_greeting_that_races_with_the_barrier_is_counted_or_not_admitted() {
+fn join_request_racing_unmount_barrier_is_counted_or_rejected() {
     // A client that greets before the barrier is decided counts, and the others wait for it.
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
@@ -119,7 +119,7 @@ fn hole_11_a_greeting_that_races_with_the_barrier_is_counted_or_not_admitted() {
 }
 
 #[test]
-fn hole_11_a_lost_answer_is_found_in_the_super_block() {
+fn lost_leave_response_is_recovered_from_superblock() {
     let mut world = World::with_voters(2, 2);
     world.mute(1);
     world.unmount(0);
@@ -137,7 +137,7 @@ fn hole_11_a_lost_answer_is_found_in_the_super_block() {
 }
 
 #[test]
-fn whoever_was_released_while_it_was_away_needs_nobody_when_it_leaves() {
+fn client_released_while_disconnected_unmounts_without_server() {
     let mut world = World::with_voters(2, 2);
     let plain = world.plain();
     world.settle();
@@ -158,7 +158,7 @@ fn whoever_was_released_while_it_was_away_needs_nobody_when_it_leaves() {
 }
 
 #[test]
-fn hole_11_a_barrier_cut_off_in_the_middle_leaves_everybody_mounted_or_released() {
+fn interrupted_unmount_barrier_is_atomic() {
     for writes in 0..3 {
         let mut world = World::with_voters(2, 2);
         world.disk.writes_left = Some(writes);
@@ -178,7 +178,7 @@ fn hole_11_a_barrier_cut_off_in_the_middle_leaves_everybody_mounted_or_released(
 }
 
 #[test]
-fn those_who_do_not_fetch_their_answer_do_not_hold_the_server() {
+fn frozen_client_does_not_block_server_drain() {
     let mut world = World::with_voters(2, 2);
     world.mute(1);
     world.unmount(0);
@@ -193,7 +193,7 @@ fn those_who_do_not_fetch_their_answer_do_not_hold_the_server() {
 }
 
 #[test]
-fn a_lost_answer_to_a_farewell_is_repeated_though_the_record_is_gone() {
+fn lost_leave_response_is_resent_after_record_removal() {
     let mut world = World::with_voters(1, 2);
     let plain = world.plain();
     world.settle();
@@ -209,7 +209,7 @@ fn a_lost_answer_to_a_farewell_is_repeated_though_the_record_is_gone() {
 }
 
 #[test]
-fn a_farewell_goes_to_the_next_server_when_the_first_is_gone() {
+fn leave_request_is_resent_to_next_server() {
     let mut world = World::with_voters(2, 3);
     world.kill(2);
     world.pass(Duration::from_secs(12));
@@ -230,7 +230,7 @@ fn a_farewell_goes_to_the_next_server_when_the_first_is_gone() {
 }
 
 #[test]
-fn what_was_asked_before_the_farewell_is_answered_before_it() {
+fn pending_requests_execute_before_leave_request() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -244,7 +244,7 @@ fn what_was_asked_before_the_farewell_is_answered_before_it() {
 }
 
 #[test]
-fn a_held_farewell_is_let_go_when_another_voter_comes() {
+fn deferred_unmount_completes_when_another_voter_joins() {
     let mut world = World::with_voters(2, 2);
     world.unmount(1);
     world.settle();
@@ -255,7 +255,7 @@ fn a_held_farewell_is_let_go_when_another_voter_comes() {
 }
 
 #[test]
-fn of_two_voters_that_are_restarted_at_once_the_server_goes_first() {
+fn leader_leaves_first_when_two_voters_unmount_together() {
     let mut world = World::with_voters(2, 3);
     world.unmount(1);
     world.unmount(0);
@@ -264,7 +264,7 @@ fn of_two_voters_that_are_restarted_at_once_the_server_goes_first() {
 }
 
 #[test]
-fn after_the_barrier_the_next_server_admits_newcomers() {
+fn next_server_admits_clients_after_unmount_barrier() {
     let mut world = World::with_voters(1, 1);
     world.unmount(0);
     world.settle();
@@ -281,7 +281,7 @@ fn after_the_barrier_the_next_server_admits_newcomers() {
 }
 
 #[test]
-fn a_voter_that_lost_its_power_just_now_does_not_count_as_one_that_stays() {
+fn just_crashed_voter_does_not_count_toward_remaining_quorum() {
     let mut world = World::with_voters(2, 3);
     world.pass(Duration::from_millis(500));
     world.hosts[2].frozen = true;
@@ -295,7 +295,7 @@ fn a_voter_that_lost_its_power_just_now_does_not_count_as_one_that_stays() {
 }
 
 #[test]
-fn a_voter_that_was_never_welcomed_does_not_count_as_staying() {
+fn unadmitted_voter_does_not_count_toward_remaining_quorum() {
     let mut world = World::with_voters(2, 2);
     world.disk.hung = true;
     world.unmount(0);

@@ -21,7 +21,7 @@ const FIRST: Ballot = Ballot {
 };
 
 #[test]
-fn the_address_is_published_once_the_server_listens() {
+fn address_is_published_once_the_server_listens() {
     let mut world = World::new(1);
     world.voter();
     world.hosts[0].can_listen = false;
@@ -43,7 +43,7 @@ fn the_address_is_published_once_the_server_listens() {
 }
 
 #[test]
-fn hole_4_a_server_that_cannot_listen_gives_up() {
+fn server_fails_if_it_cannot_listen() {
     let mut world = World::new(1);
     world.voter();
     world.hosts[0].can_listen = false;
@@ -62,7 +62,7 @@ fn hole_4_a_server_that_cannot_listen_gives_up() {
 }
 
 #[test]
-fn a_server_that_resigns_says_so_and_leaves_nothing_behind() {
+fn resigning_server_notifies_clients_and_stops() {
     let mut world = World::with_voters(2, 3);
     let now = world.now;
     world.server(0).stop(now, true);
@@ -81,7 +81,7 @@ fn a_server_that_resigns_says_so_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_server_that_may_not_announce_it_stops_without_a_word() {
+fn unannounced_stop_just_closes_connections() {
     let mut world = World::with_voters(2, 3);
     let now = world.now;
     world.server(0).stop(now, false);
@@ -97,7 +97,7 @@ fn a_server_that_may_not_announce_it_stops_without_a_word() {
 }
 
 #[test]
-fn a_server_that_resigns_waits_for_none_but_its_clients() {
+fn resigning_server_waits_only_for_admitted_clients() {
     let mut world = World::with_voters(1, 1);
     world.insider(0);
     world.raw(0).unwrap();
@@ -110,7 +110,7 @@ fn a_server_that_resigns_waits_for_none_but_its_clients() {
 }
 
 #[test]
-fn a_server_is_off_when_its_listener_is_closed_and_not_before() {
+fn server_is_off_only_after_listener_closes() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].client.force();
     world.settle();
@@ -121,7 +121,7 @@ fn a_server_is_off_when_its_listener_is_closed_and_not_before() {
 }
 
 #[test]
-fn a_server_to_which_nobody_is_connected_serves_on() {
+fn server_keeps_serving_without_clients() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].client.force();
     world.settle();
@@ -136,7 +136,7 @@ fn a_server_to_which_nobody_is_connected_serves_on() {
 }
 
 #[test]
-fn a_server_does_not_wait_for_clients_that_do_not_listen() {
+fn resignation_times_out_on_unresponsive_clients() {
     let mut world = World::with_voters(2, 3);
     world.mute(1);
     let now = world.now;
@@ -149,7 +149,7 @@ fn a_server_does_not_wait_for_clients_that_do_not_listen() {
 }
 
 #[test]
-fn a_server_whose_writes_fail_closes_everything_and_waits_for_w() {
+fn write_failure_closes_connections_and_waits_for_write_timeout() {
     let mut world = World::with_voters(2, 3);
     world.fault = Trouble::Fails(DiskError::TimedOut).on(|io| !io.is_read());
     let late = world.plain();
@@ -168,7 +168,7 @@ fn a_server_whose_writes_fail_closes_everything_and_waits_for_w() {
 }
 
 #[test]
-fn an_aborted_server_waits_for_the_write_under_way() {
+fn aborted_server_waits_for_in_flight_write() {
     let mut world = World::with_voters(1, 2);
     let (writes, flushes) = (world.disk.writes, world.disk.flushes);
     world.disk.hung = true;
@@ -189,7 +189,7 @@ fn an_aborted_server_waits_for_the_write_under_way() {
 }
 
 #[test]
-fn an_aborted_server_waits_for_the_write_that_publishes_it_and_not_for_one_that_was_never_begun() {
+fn aborted_server_waits_for_address_write_only_if_started() {
     for begun in [true, false] {
         let mut world = World::with_voters(1, 1);
         world.kill_server(0);
@@ -209,7 +209,7 @@ fn an_aborted_server_waits_for_the_write_that_publishes_it_and_not_for_one_that_
 }
 
 #[test]
-fn a_server_that_is_off_does_nothing_more_when_its_last_write_ends() {
+fn stopped_server_ignores_final_write_completion() {
     // One disk request is missing until the client's departure, or the barrier, is durable.
     for everybody in [false, true] {
         let mut world = World::with_voters(1, 1);
@@ -248,7 +248,7 @@ fn stop_while_it_writes(world: &mut World, conn: ConnId) {
 }
 
 #[test]
-fn one_bad_copy_is_survived_and_so_are_two_which_are_reported() {
+fn server_survives_corrupt_table_copies() {
     let mut world = World::with_voters(1, 2);
     let table = world.disk.super_block().geometry.clients;
     let copies = u64::from(world.disk.super_block().geometry.clients_blocks);
@@ -275,7 +275,7 @@ fn one_bad_copy_is_survived_and_so_are_two_which_are_reported() {
 }
 
 #[test]
-fn bad_medium_under_one_copy_costs_nobody_his_record() {
+fn medium_error_in_one_copy_loses_no_record() {
     let mut world = World::with_voters(1, 2);
     let table = world.disk.super_block().geometry.clients;
     world.kill(0);
@@ -288,7 +288,7 @@ fn bad_medium_under_one_copy_costs_nobody_his_record() {
 }
 
 #[test]
-fn a_volume_for_more_clients_than_memory_is_refused() {
+fn rejects_client_table_larger_than_memory() {
     let world = World::new(1);
     let view = world.view();
     let config = crate::platform::config::Config::client(rid(0));
@@ -307,7 +307,7 @@ fn a_volume_for_more_clients_than_memory_is_refused() {
 }
 
 #[test]
-fn without_the_right_nothing_is_written_said_or_decided() {
+fn server_is_inactive_without_leadership() {
     let mut world = World::with_voters(1, 2);
     world.plain();
     world.settle();
@@ -344,7 +344,7 @@ fn without_the_right_nothing_is_written_said_or_decided() {
 }
 
 #[test]
-fn while_a_server_answers_nobody_reads_the_disk_and_an_idle_server_writes_nothing() {
+fn idle_cluster_does_no_disk_io() {
     let mut world = World::with_voters(2, 3);
     let plain = world.plain();
     world.pass(Duration::from_secs(1));
@@ -363,7 +363,7 @@ fn while_a_server_answers_nobody_reads_the_disk_and_an_idle_server_writes_nothin
 }
 
 #[test]
-fn the_leader_learns_which_voters_are_there() {
+fn leader_counts_responsive_voters() {
     let mut world = World::with_voters(2, 3);
     assert!(world.server(0).remote_client_seen());
     world.pass(Duration::from_millis(1));
@@ -387,7 +387,7 @@ fn the_leader_learns_which_voters_are_there() {
 }
 
 #[test]
-fn a_server_without_remote_clients_knows_it() {
+fn tracks_whether_remote_client_has_connected() {
     let mut world = World::with_voters(1, 1);
     assert!(world.is_connected(0), "its own mount is there");
     assert!(!world.server(0).remote_client_seen());
@@ -428,7 +428,7 @@ fn requests_wait_until_the_service_has_begun() {
 }
 
 #[test]
-fn a_request_of_one_who_is_away_when_the_service_begins_waits_for_its_return() {
+fn disconnected_clients_request_waits_for_reconnect() {
     let (mut world, plain, id) = asked_before_the_service_begins();
     world.hosts[plain].frozen = true;
     world.cut(plain);

@@ -1,4 +1,4 @@
-//! A server with real clients. Each test named `hole_…` covers a flaw of the 2019 system.
+//! A server with real clients.
 
 extern crate std;
 

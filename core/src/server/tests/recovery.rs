@@ -11,7 +11,7 @@ use crate::testing::rid;
 use crate::testing::sessions::{STRANGERS, World};
 
 #[test]
-fn a_new_server_expects_the_clients_of_the_old_one() {
+fn new_server_recovers_previous_clients() {
     let mut world = World::with_voters(1, 2);
     for _ in 0..3 {
         world.plain();
@@ -39,7 +39,7 @@ fn a_new_server_expects_the_clients_of_the_old_one() {
 }
 
 #[test]
-fn those_known_from_before_are_waited_for_so_long_and_not_until_the_next_sweep() {
+fn recovery_deadline_is_exact() {
     let mut world = World::with_voters(1, 2);
     world.kill(1);
     world.kill_server(0);
@@ -58,13 +58,13 @@ fn those_known_from_before_are_waited_for_so_long_and_not_until_the_next_sweep()
 }
 
 #[test]
-fn a_server_without_clients_has_recovered_at_once() {
+fn recovery_without_clients_completes_immediately() {
     let world = World::with_voters(1, 1);
     assert!(world.told(0, &Event::Recovered { clients: 0 }));
 }
 
 #[test]
-fn many_who_do_not_return_are_evicted_together() {
+fn absent_clients_are_evicted_together() {
     let mut world = World::with_voters(1, 1);
     world.crowd(20);
     for node in 1..21 {
@@ -77,7 +77,7 @@ fn many_who_do_not_return_are_evicted_together() {
 }
 
 #[test]
-fn many_evictions_leave_room_for_other_news_and_go_on_at_once() {
+fn mass_eviction_leaves_event_queue_headroom() {
     let mut world = World::with_voters(1, 1);
     world.crowd(20);
     for node in 1..21 {
@@ -97,7 +97,7 @@ fn many_evictions_leave_room_for_other_news_and_go_on_at_once() {
 }
 
 #[test]
-fn without_the_right_the_end_of_the_recovery_is_waited_for_in_peace() {
+fn recovery_evicts_nobody_while_leadership_is_suspended() {
     let mut world = World::with_voters(1, 2);
     world.kill(1);
     world.kill_server(0);
@@ -117,7 +117,7 @@ fn without_the_right_the_end_of_the_recovery_is_waited_for_in_peace() {
 }
 
 #[test]
-fn a_client_that_returns_in_time_is_not_evicted() {
+fn client_that_returns_in_time_is_not_evicted() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -134,7 +134,7 @@ fn a_client_that_returns_in_time_is_not_evicted() {
 }
 
 #[test]
-fn a_host_that_slept_does_not_blame_its_clients() {
+fn server_clock_jump_does_not_evict_clients() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -145,7 +145,7 @@ fn a_host_that_slept_does_not_blame_its_clients() {
 }
 
 #[test]
-fn a_host_that_slept_gives_those_who_were_away_time_to_return() {
+fn server_pause_extends_reconnect_deadline() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -159,7 +159,7 @@ fn a_host_that_slept_gives_those_who_were_away_time_to_return() {
 }
 
 #[test]
-fn a_ghost_that_leaves_while_its_eviction_is_written_is_answered_when_it_is_gone() {
+fn leave_request_during_eviction_completes_after_record_removal() {
     let mut world = World::with_voters(1, 2);
     world.hosts[1].frozen = true;
     world.pass(Duration::from_secs(5));
@@ -184,7 +184,7 @@ fn a_ghost_that_leaves_while_its_eviction_is_written_is_answered_when_it_is_gone
 }
 
 #[test]
-fn an_evicted_client_hears_of_it_and_ends() {
+fn evicted_client_is_notified_and_exits() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -201,7 +201,7 @@ fn an_evicted_client_hears_of_it_and_ends() {
 }
 
 #[test]
-fn an_evicted_voter_gives_its_place_back_when_it_returns() {
+fn returning_evicted_voter_releases_its_slot() {
     let mut world = World::with_voters(1, 2);
     world.hosts[1].frozen = true;
     world.pass(Duration::from_secs(17));
@@ -215,7 +215,7 @@ fn an_evicted_voter_gives_its_place_back_when_it_returns() {
 }
 
 #[test]
-fn an_evicted_voter_is_a_ghost_for_the_next_server_too() {
+fn voter_eviction_persists_across_servers() {
     let mut world = World::with_voters(1, 2);
     world.kill(1);
     world.pass(Duration::from_secs(12));
@@ -230,7 +230,7 @@ fn an_evicted_voter_is_a_ghost_for_the_next_server_too() {
 }
 
 #[test]
-fn a_voter_beyond_the_places_is_a_plain_client_and_is_told() {
+fn excess_voter_is_admitted_as_plain_client() {
     let world = World::with_voters(2, VOTERS_MAX + 1);
     let beyond = (0..=VOTERS_MAX).filter(|&node| world.told(node, &Event::PlainClient));
     assert_eq!(beyond.count(), 1);
@@ -240,14 +240,14 @@ fn a_voter_beyond_the_places_is_a_plain_client_and_is_told() {
 }
 
 #[test]
-fn a_voter_that_was_turned_down_reaches_its_server_like_the_others() {
+fn excess_voter_counts_as_reachable() {
     let mut world = World::with_voters(2, VOTERS_MAX + 1);
     let now = world.now;
     assert_eq!(world.server(0).voters_in_reach(now), VOTERS_MAX as u16 + 1);
 }
 
 #[test]
-fn a_voter_that_was_turned_down_gets_the_next_free_place_and_is_told_when_that_is_durable() {
+fn excess_voter_gets_next_free_slot() {
     let mut world = World::with_voters(2, VOTERS_MAX + 1);
     let turned_down = (0..=VOTERS_MAX).find(|&node| world.told(node, &Event::PlainClient));
     let turned_down = turned_down.expect("one too many");
@@ -280,7 +280,7 @@ fn with_a_place_under_way() -> (World, usize) {
 }
 
 #[test]
-fn a_place_that_is_not_durable_yet_is_nobodys_however_often_one_greets() {
+fn voter_slot_is_not_granted_before_durable() {
     let (mut world, turned_down) = with_a_place_under_way();
     world.cut(turned_down);
     world.settle();
@@ -295,7 +295,7 @@ fn a_place_that_is_not_durable_yet_is_nobodys_however_often_one_greets() {
 }
 
 #[test]
-fn a_place_is_offered_to_nobody_whose_own_record_is_still_written() {
+fn voter_slot_is_not_offered_during_admission_write() {
     let mut world = World::with_voters(2, VOTERS_MAX);
     world.unmount(3);
     world.disk.hung = true;
@@ -320,7 +320,7 @@ fn a_place_is_offered_to_nobody_whose_own_record_is_still_written() {
 }
 
 #[test]
-fn a_place_that_was_given_to_one_who_is_away_is_its_own_when_it_returns() {
+fn slot_granted_while_disconnected_is_kept_on_reconnect() {
     let (mut world, turned_down) = with_a_place_under_way();
     world.hosts[turned_down].frozen = true;
     world.cut(turned_down);
@@ -334,7 +334,7 @@ fn a_place_that_was_given_to_one_who_is_away_is_its_own_when_it_returns() {
 }
 
 #[test]
-fn nobody_is_evicted_for_being_away_while_the_server_had_no_right_to_answer() {
+fn suspended_leadership_does_not_count_toward_eviction() {
     let mut world = World::with_voters(1, 1);
     world.crowd(3);
     world.nodes[0].may_act = false;
@@ -351,7 +351,7 @@ fn nobody_is_evicted_for_being_away_while_the_server_had_no_right_to_answer() {
 }
 
 #[test]
-fn nobody_is_evicted_while_strangers_crowd_the_door() {
+fn connection_flood_postpones_eviction() {
     let mut world = World::with_voters(1, 1);
     world.crowd(2);
     let recovery = world.nodes[0].config.recovery_time;
@@ -382,7 +382,7 @@ pub(super) fn with_lost_records() -> World {
 }
 
 #[test]
-fn one_that_was_away_when_its_record_was_lost_is_evicted_once_the_others_are_back() {
+fn absent_client_with_lost_record_is_evicted_after_recovery() {
     let mut world = with_lost_records();
     world.serve(0, 2);
     world.pass(world.nodes[0].config.recovery_time + Duration::from_secs(1));

@@ -15,7 +15,7 @@ fn answered(id: RequestId, length: usize) -> Event {
 }
 
 #[test]
-fn a_mount_is_answered_when_its_record_is_durable() {
+fn client_is_admitted_only_after_record_is_durable() {
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.plain();
@@ -28,7 +28,7 @@ fn a_mount_is_answered_when_its_record_is_durable() {
 }
 
 #[test]
-fn a_repeated_greeting_is_success() {
+fn repeated_join_request_is_idempotent() {
     let mut world = World::with_voters(1, 1);
     world.disk.hung = true;
     let plain = world.informed();
@@ -51,7 +51,7 @@ fn a_repeated_greeting_is_success() {
 }
 
 #[test]
-fn a_request_is_executed_once_by_one_server() {
+fn request_is_executed_once_by_one_server() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -68,7 +68,7 @@ fn a_request_is_executed_once_by_one_server() {
 }
 
 #[test]
-fn a_long_answer_is_computed_again() {
+fn uncached_long_response_is_recomputed() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -82,7 +82,7 @@ fn a_long_answer_is_computed_again() {
 }
 
 #[test]
-fn requests_that_were_not_answered_go_to_the_next_server_and_the_others_do_not() {
+fn only_unanswered_requests_are_resent_to_next_server() {
     let mut world = World::with_voters(1, 2);
     let plain = world.plain();
     world.settle();
@@ -101,7 +101,7 @@ fn requests_that_were_not_answered_go_to_the_next_server_and_the_others_do_not()
 }
 
 #[test]
-fn a_request_that_waits_is_answered_on_the_next_connection() {
+fn pending_request_is_answered_after_reconnect() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -117,7 +117,7 @@ fn a_request_that_waits_is_answered_on_the_next_connection() {
 }
 
 #[test]
-fn unknown_commands_are_answered_as_such() {
+fn unknown_command_returns_error_status() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -132,7 +132,7 @@ fn unknown_commands_are_answered_as_such() {
 }
 
 #[test]
-fn the_older_connection_of_a_client_is_closed() {
+fn older_connection_of_a_client_is_closed() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -153,7 +153,7 @@ fn the_older_connection_of_a_client_is_closed() {
 }
 
 #[test]
-fn a_volume_that_is_full_says_so_and_takes_the_next_when_there_is_room() {
+fn full_table_rejects_client_until_slot_is_freed() {
     let mut world = World::with_voters(1, 1);
     world.crowd(CLIENTS - 1);
     assert_eq!(world.recorded().len(), CLIENTS);
@@ -178,7 +178,7 @@ fn a_volume_that_is_full_says_so_and_takes_the_next_when_there_is_room() {
 
 /// Otherwise the leader would yield to a successor that reaches no more voters than it does.
 #[test]
-fn voters_that_find_the_table_full_count_until_they_have_come_again() {
+fn voters_rejected_by_full_table_count_as_reachable() {
     let mut world = World::with_voters(1, 1);
     world.crowd(CLIENTS - 1);
     let late = world.voter();
@@ -198,7 +198,7 @@ fn voters_that_find_the_table_full_count_until_they_have_come_again() {
 }
 
 #[test]
-fn a_storm_of_greetings_is_written_in_groups() {
+fn concurrent_admissions_are_batched() {
     let mut world = World::with_voters(1, 1);
     let (writes, flushes) = (world.disk.writes, world.disk.flushes);
     let durable = world.disk.durable_writes;

@@ -67,7 +67,7 @@ mod tests {
     use crate::bounds::MESSAGE_BYTES_MAX;
 
     #[test]
-    fn each_length_has_the_bytes_of_the_portable_cipher_and_no_changed_frame_opens() {
+    fn matches_portable_cipher_and_rejects_tampering() {
         let plain: [u8; MESSAGE_BYTES_MAX] = core::array::from_fn(|at| (at * 7) as u8);
         for length in TAG_BYTES..=MESSAGE_BYTES_MAX {
             let key: Key = Sensitive(core::array::from_fn(|at| (at + length) as u8));

@@ -288,7 +288,7 @@ mod tests {
     /// Safe code cannot look at dropped memory. This fails to compile if a crate loses its feature
     /// `zeroize`.
     #[test]
-    fn all_that_holds_a_key_erases_it() {
+    fn key_holders_zeroize_on_drop() {
         fn erases<T: ZeroizeOnDrop>() -> bool {
             core::mem::needs_drop::<T>()
         }

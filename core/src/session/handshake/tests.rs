@@ -25,7 +25,7 @@ fn hex<const N: usize>(text: &str) -> [u8; N] {
 /// `Noise_IXpsk0_25519_ChaChaPoly_BLAKE2s` with the keys and texts of the vectors that cacophony published; what should come of
 /// them was computed by snow 0.9.
 #[test]
-fn agrees_with_another_implementation() {
+fn handshake_matches_snow_test_vector() {
     let prologue: [u8; 9] = hex("4a6f686e2047616c74");
     let psk = hex("54686973206973206d7920417573747269616e20706572737065637469766521");
     let pair = |secret| KeyPair::of(hex(secret));
@@ -226,7 +226,7 @@ fn opened(responder: &mut Responder, bytes: &mut [u8]) -> Result<u64, Broken> {
 }
 
 #[test]
-fn what_is_said_is_heard_in_both_directions_and_not_seen_on_the_way() {
+fn messages_round_trip_encrypted_in_both_directions() {
     let mut pair = Pair::meet(1);
     for id in 1..4 {
         let (mut bytes, length) = pair.say(id);
@@ -248,7 +248,7 @@ fn what_is_said_is_heard_in_both_directions_and_not_seen_on_the_way() {
 }
 
 #[test]
-fn every_changed_byte_of_the_handshake_ends_it() {
+fn any_corrupted_byte_fails_handshake() {
     let pair = Pair::meet(1);
     for at in 0..HELLO_BYTES {
         let mut bytes = pair.hello;
@@ -277,7 +277,7 @@ fn every_changed_byte_of_the_handshake_ends_it() {
 }
 
 #[test]
-fn a_hello_is_good_for_one_challenge_one_volume_one_key_and_one_server() {
+fn hello_is_bound_to_challenge_volume_key_and_server() {
     let pair = Pair::meet(1);
     let good = |secret: &Secret<'_>, challenge| {
         let mut hello = pair.hello;
@@ -302,7 +302,7 @@ fn a_hello_is_good_for_one_challenge_one_volume_one_key_and_one_server() {
 }
 
 #[test]
-fn what_comes_before_its_time_ends_the_connection() {
+fn out_of_order_message_closes_connection() {
     let secret = &SECRET;
     let mut silent = Responder::default();
     assert!(silent.take(secret, &mut [0]).is_err(), "before the challenge");
@@ -332,7 +332,7 @@ fn what_comes_before_its_time_ends_the_connection() {
 }
 
 #[test]
-fn every_message_of_the_handshake_waits_until_it_is_whole() {
+fn partial_handshake_message_is_not_consumed() {
     let pair = Pair::meet(1);
     for have in 0..HELLO_BYTES {
         let mut hello = pair.hello;
@@ -349,7 +349,7 @@ fn every_message_of_the_handshake_waits_until_it_is_whole() {
 }
 
 #[test]
-fn every_changed_byte_of_a_frame_is_refused() {
+fn every_changed_byte_of_a_frame_is_rejected() {
     let mut pair = Pair::meet(1);
     let (bytes, length) = pair.say(1);
     for at in 0..length {
@@ -365,7 +365,7 @@ fn every_changed_byte_of_a_frame_is_refused() {
 }
 
 #[test]
-fn frames_of_another_place_direction_or_session_are_refused() {
+fn rejects_reordered_reflected_and_replayed_frames() {
     let mut pair = Pair::meet(1);
     let (first, length) = pair.say(1);
     let (second, _) = pair.say(2);
@@ -389,7 +389,7 @@ fn frames_of_another_place_direction_or_session_are_refused() {
 }
 
 #[test]
-fn a_frame_too_short_for_its_tag_is_refused() {
+fn frame_too_short_for_its_tag_is_rejected() {
     let pair = Pair::meet(1);
     for length in 24..24 + TAG_BYTES {
         let mut bytes = [0; 64];
@@ -400,7 +400,7 @@ fn a_frame_too_short_for_its_tag_is_refused() {
 }
 
 #[test]
-fn what_was_sealed_rightly_is_refused_if_it_is_too_short_or_the_key_is_worn_out() {
+fn rejects_authentic_frame_if_short_or_key_is_exhausted() {
     use noise_protocol::Cipher;
     let key = [2; 32];
     let opens = |number: u32, length: usize| {
@@ -423,7 +423,7 @@ fn what_was_sealed_rightly_is_refused_if_it_is_too_short_or_the_key_is_worn_out(
 }
 
 #[test]
-fn keys_that_are_worn_out_open_nothing_more() {
+fn exhausted_key_cannot_decrypt() {
     let (one, other) = ([1; 32], [2; 32]);
     let mut sender = Channel::new(Sensitive(one), Sensitive(other));
     let mut receiver = Channel::new(Sensitive(other), Sensitive(one));
@@ -439,7 +439,7 @@ fn keys_that_are_worn_out_open_nothing_more() {
 }
 
 #[test]
-fn keys_that_are_worn_out_seal_nothing_more() {
+fn exhausted_key_cannot_encrypt() {
     let mut channel = Channel::new(Sensitive([1; 32]), Sensitive([2; 32]));
     let mut buffer = [0; 64];
     assert_eq!(channel.encrypt(&mut buffer, 24), Some(40));
@@ -448,7 +448,7 @@ fn keys_that_are_worn_out_seal_nothing_more() {
 }
 
 #[test]
-fn there_is_room_for_the_tag_or_nothing_is_sealed() {
+fn encryption_requires_space_for_tag() {
     let mut channel = Channel::new(Sensitive([1; 32]), Sensitive([2; 32]));
     let mut buffer = [0; MESSAGE_BYTES_MAX + TAG_BYTES];
     let longest = MESSAGE_BYTES_MAX - TAG_BYTES;
@@ -459,7 +459,7 @@ fn there_is_room_for_the_tag_or_nothing_is_sealed() {
 }
 
 #[test]
-fn a_proof_of_death_is_good_for_one_connection_and_cannot_be_forged() {
+fn crash_notice_is_bound_to_connection_and_unforgeable() {
     let (mut pair, other) = (Pair::meet(1), Pair::meet(2));
     let proves = |initiator: &Initiator, frame: &mut [u8]| {
         let taken = initiator.clone().take(&SECRET, &identity(), frame);
@@ -489,7 +489,7 @@ fn a_proof_of_death_is_good_for_one_connection_and_cannot_be_forged() {
 }
 
 #[test]
-fn those_who_speak_nothing_in_common_both_know_what_the_other_speaks() {
+fn incompatible_peers_learn_each_others_versions() {
     let newer = Offer {
         oldest: 8,
         newest: 9,
@@ -521,7 +521,7 @@ fn those_who_speak_nothing_in_common_both_know_what_the_other_speaks() {
 }
 
 #[test]
-fn versions_and_features_that_agree() {
+fn version_and_feature_negotiation_is_symmetric() {
     let offer = |oldest, newest, features, needed| Offer {
         oldest,
         newest,

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_charges_of_format_4_do_not_change() {
+    fn format_4_space_charges_are_stable() {
         let charges: [u64; 6] = [
             (20, 0),
             (50, 150),

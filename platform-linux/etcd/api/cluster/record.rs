@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loopback_url_is_given_only_to_a_client_on_its_machine() {
+    fn loopback_url_is_advertised_only_to_local_clients() {
         let [first, second] =
             [1, 2].map(|host| front(host, "http://localhost:1 https://0.0.0.0:2 unix:///s"));
         let tcp = |peer: &str, reached: &str| Origin::Tcp {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_host_of_a_seat_replaces_the_old_one_and_a_name_stays() {
+    fn new_seat_holder_replaces_old_member_and_names_are_stable() {
         let (first, second) = (front(1, ""), front(2, ""));
         let names = |records: &Records| Vec::from_iter(records.all.iter().map(|record| record.name.clone()));
         let both = Records::default().with(&first, true).with(&second, true);

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refutation_holds_now_and_only_where_its_condition_fails() {
+    fn failed_compare_yields_guards_that_imply_failure() {
         let operands = (0..4).flat_map(|n| {
             [
                 Operand::Version(n),

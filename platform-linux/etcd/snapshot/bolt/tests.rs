@@ -58,7 +58,7 @@ fn read(file: &std::fs::File, name: &[u8]) -> io::Result<Pairs> {
 }
 
 #[test]
-fn a_tree_of_any_depth_comes_back_and_each_branch_has_two_children() {
+fn tree_of_any_depth_round_trips() {
     for (count, key_bytes) in (0..90)
         .flat_map(|count| [(count, 1_000), (count, 5_000)])
         .chain([(5_000, 16)])
@@ -81,7 +81,7 @@ fn a_tree_of_any_depth_comes_back_and_each_branch_has_two_children() {
 }
 
 #[test]
-fn no_damage_makes_the_reader_panic_or_go_in_circles() {
+fn corrupt_file_causes_no_panic_or_loop() {
     let bytes = written(&pairs(30, 1_000));
     let (file, pages) = (file_of(&bytes), bytes.len() as u64 / 4096);
     let (mut random, mut refused) = (fastrand::Rng::with_seed(1), 0);

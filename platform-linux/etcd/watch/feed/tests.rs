@@ -74,7 +74,7 @@ impl Bench {
 }
 
 #[test]
-fn a_revision_counts_only_when_it_is_complete_and_comes_once_after_a_new_mount() {
+fn incomplete_revision_is_delivered_once_after_reconnect() {
     let mut bench: Bench = Bench::new();
     bench.watch(span("a", "c"), 2, Selection::ALL);
     bench.watch(span("a", ""), 3, Selection::ALL);
@@ -93,7 +93,7 @@ fn a_revision_counts_only_when_it_is_complete_and_comes_once_after_a_new_mount()
 }
 
 #[test]
-fn a_gap_sends_each_watch_that_it_may_concern_to_the_store() {
+fn feed_gap_makes_affected_watches_read_from_store() {
     let mut bench: Bench = Bench::new();
     for from in [2, 5, 10] {
         bench.watch(span("a", ""), from, Selection::ALL);
@@ -104,7 +104,7 @@ fn a_gap_sends_each_watch_that_it_may_concern_to_the_store() {
 }
 
 #[test]
-fn a_prefix_delete_costs_its_watches_plus_the_delivered_events() {
+fn prefix_delete_cost_is_linear_in_watches_and_events() {
     const KEYS: usize = 3_000;
     let key = |number: usize| -> String { format!("k{number:04}") };
     let mut bench: Bench = Bench::new();

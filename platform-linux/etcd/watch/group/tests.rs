@@ -89,7 +89,7 @@ fn serve(
 }
 
 #[test]
-fn each_member_gets_exactly_its_events_although_scans_break_within_a_revision() {
+fn watch_group_delivers_exact_events_across_split_scans() {
     let (history, mut random) = (history(&[1, 3, 4, 255], 0), fastrand::Rng::with_seed(1));
     for _ in 0..100 {
         let watches = Vec::from_iter((0..random.usize(1..8)).map(|_| {
@@ -128,7 +128,7 @@ fn each_member_gets_exactly_its_events_although_scans_break_within_a_revision() 
 }
 
 #[test]
-fn quiet_watches_share_one_scan_and_split_only_around_long_values_between_their_keys() {
+fn idle_watches_share_scan_unless_large_values_intervene() {
     let quiet = || watching((0..30).map(|number| (2 * number, 2 + u64::from(number))));
     let (members, _results) = quiet();
     assert_eq!(serve(members, &history(&[7], 300), |_| None), (1, 300));
@@ -137,7 +137,7 @@ fn quiet_watches_share_one_scan_and_split_only_around_long_values_between_their_
 }
 
 #[test]
-fn a_group_splits_once_around_a_busy_gap_and_not_for_scattered_changes() {
+fn watch_group_splits_only_around_busy_key_gap() {
     let run = |changed: &[u8]| {
         let (members, results) = watching([0, 100, 150, 200].map(|byte| (byte, 2)));
         let served: (usize, usize) = serve(members, &history(changed, 10), |_| None);
@@ -153,7 +153,7 @@ fn a_group_splits_once_around_a_busy_gap_and_not_for_scattered_changes() {
 }
 
 #[test]
-fn compaction_and_damage_fail_only_the_watches_that_they_concern() {
+fn compaction_and_corruption_fail_only_affected_watches() {
     let faults: [fn(&Event) -> Option<Error>; 2] = [
         |event| (event.revision() < 10).then_some(Error::Compacted(10)),
         |event| (event.revision() == 50 && event.kv.key == key(1)).then_some(Error::Corrupt),
@@ -167,7 +167,7 @@ fn compaction_and_damage_fail_only_the_watches_that_they_concern() {
 }
 
 #[test]
-fn the_watches_of_one_stream_hold_about_one_batch_together() {
+fn watches_of_one_stream_share_batch_budget() {
     let ((mut members, results), backlog) = (watching([(1, 2); 50]), Backlog::default());
     members
         .iter_mut()
@@ -181,7 +181,7 @@ fn the_watches_of_one_stream_hold_about_one_batch_together() {
 }
 
 #[test]
-fn a_scan_stops_when_its_watches_are_cancelled() {
+fn scan_stops_when_its_watches_are_cancelled() {
     let (members, mut results) = watching([(1, 2), (2, 2)]);
     let mut group = Group::by_position(members).remove(0);
     for stops in [false, true] {

@@ -61,12 +61,12 @@ mod tests {
     use crate::aborts::assert_aborts;
 
     #[test]
-    fn a_lack_of_memory_ends_the_whole_process() {
+    fn allocation_failure_aborts_process() {
         assert_aborts(|| drop(AlignedBuffer::blocks(usize::MAX / BLOCK_BYTES)));
     }
 
     #[test]
-    fn a_child_process_does_not_inherit_a_buffer() {
+    fn child_process_does_not_inherit_a_buffer() {
         let buffer = AlignedBuffer::blocks(1);
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
         let end_of = |line: &str| usize::from_str_radix(line.split(' ').next()?.split_once('-')?.1, 16).ok();

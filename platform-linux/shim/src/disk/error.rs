@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_devices_own_word_is_a_medium_error() {
+    fn classifies_errno_values() {
         let cases = [
             (Errno::BADMSG, DiskError::Medium),
             (Errno::ILSEQ, DiskError::Medium),

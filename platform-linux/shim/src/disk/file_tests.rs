@@ -11,7 +11,7 @@ fn image(blocks: u64) -> tempfile::NamedTempFile {
 }
 
 #[test]
-fn a_durable_write_is_read_through_another_open_file() {
+fn durable_write_is_read_through_another_open_file() {
     let image = image(8);
     let writer = DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
     let reader = DeviceFile::open(image.path(), Access::Read).unwrap();
@@ -28,7 +28,7 @@ fn a_durable_write_is_read_through_another_open_file() {
 }
 
 #[test]
-fn what_another_program_wrote_is_seen_and_not_a_cached_copy() {
+fn reads_bypass_page_cache() {
     let image = image(2);
     let reader = DeviceFile::open(image.path(), Access::Read).unwrap();
     let mut back = AlignedBuffer::blocks(1);
@@ -59,7 +59,7 @@ fn without_direct_io_two_processes_still_see_each_others_writes() {
 }
 
 #[test]
-fn the_end_of_the_device_is_an_error_and_never_empty_blocks() {
+fn read_past_device_end_fails() {
     let image = image(4);
     let device = DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
     let mut buffer = AlignedBuffer::blocks(2);
@@ -75,7 +75,7 @@ fn the_end_of_the_device_is_an_error_and_never_empty_blocks() {
 }
 
 #[test]
-fn a_block_is_bad_if_it_fails_while_others_can_be_read() {
+fn block_is_bad_if_it_fails_while_others_can_be_read() {
     const EIO: Result<(), IoError> = Err(IoError::Os(Errno::IO));
     let bad_block = [EIO, Ok(()), EIO];
     let disk_gone = [EIO, EIO, EIO];
@@ -94,7 +94,7 @@ fn a_block_is_bad_if_it_fails_while_others_can_be_read() {
 }
 
 #[test]
-fn a_device_opened_for_reading_refuses_writes() {
+fn device_opened_for_reading_refuses_writes() {
     let image = image(4);
     let device = DeviceFile::open(image.path(), Access::Read).unwrap();
     let buffer = AlignedBuffer::blocks(1);
@@ -103,7 +103,7 @@ fn a_device_opened_for_reading_refuses_writes() {
 }
 
 #[test]
-fn mounts_share_a_device_that_a_tool_holds_alone() {
+fn shared_and_exclusive_device_locks_conflict() {
     let image = image(1);
     let open = || DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
     let (one, two, tool) = (open(), open(), open());
@@ -115,7 +115,7 @@ fn mounts_share_a_device_that_a_tool_holds_alone() {
 }
 
 #[test]
-fn a_tool_waits_until_udev_has_looked_at_the_device() {
+fn exclusive_lock_waits_for_udev() {
     let image = image(1);
     let open = || DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
     let (udev, tool) = (open(), open());
@@ -129,7 +129,7 @@ fn a_tool_waits_until_udev_has_looked_at_the_device() {
 }
 
 #[test]
-fn a_directory_or_a_missing_file_is_refused_by_name() {
+fn open_error_explains_directory_or_missing_file() {
     let folder = tempfile::tempdir().unwrap();
     let error = DeviceFile::open(folder.path(), Access::Read)
         .unwrap_err()
@@ -144,7 +144,7 @@ fn a_directory_or_a_missing_file_is_refused_by_name() {
 }
 
 #[test]
-fn a_short_transfer_goes_on_until_its_deadline() {
+fn short_transfer_is_resumed_until_deadline() {
     let run = |deadline, answers: &[Result<usize, Errno>]| {
         let (mut answers, mut starts) = (answers.iter(), Vec::new());
         let result = transfer(8192, deadline, |done| {
@@ -167,7 +167,7 @@ fn a_short_transfer_goes_on_until_its_deadline() {
 }
 
 #[test]
-fn sectors_that_are_larger_than_a_block_are_refused_with_their_size() {
+fn rejects_sectors_larger_than_a_block() {
     assert!(
         [0, 512, 4096]
             .into_iter()

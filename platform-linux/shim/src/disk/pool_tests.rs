@@ -113,7 +113,7 @@ impl Bench {
 }
 
 #[test]
-fn the_guard_knows_of_a_write_before_a_thread_has_begun_it() {
+fn queued_write_holds_device_guard() {
     let mut bench = Bench::new();
     bench.device.shut();
     (0..WORKERS).for_each(|_| bench.read(0, 9, 10_000));
@@ -124,7 +124,7 @@ fn the_guard_knows_of_a_write_before_a_thread_has_begun_it() {
 }
 
 #[test]
-fn reads_carry_their_bytes_and_wake_the_loop() {
+fn read_returns_data_and_wakes_event_loop() {
     let mut bench = Bench::new();
     bench.read(7, 9, 10_000);
     let completed = bench.next();
@@ -135,7 +135,7 @@ fn reads_carry_their_bytes_and_wake_the_loop() {
 }
 
 #[test]
-fn errors_keep_their_class() {
+fn completions_preserve_error_class() {
     let mut bench = Bench::new();
     for (first, expected) in [
         (0, DiskOutcome::Done),
@@ -150,7 +150,7 @@ fn errors_keep_their_class() {
 }
 
 #[test]
-fn a_hung_request_is_answered_in_time_and_its_late_completion_is_ignored() {
+fn hung_request_times_out_and_late_completion_is_ignored() {
     let mut bench = Bench::new();
     bench.device.shut();
     let before = clock::now();
@@ -176,7 +176,7 @@ fn a_hung_request_is_answered_in_time_and_its_late_completion_is_ignored() {
 }
 
 #[test]
-fn only_a_buffer_that_a_request_has_had_counts_as_used() {
+fn buffer_is_marked_used_only_after_a_request() {
     let mut bench = Bench::new();
     assert!(!bench.pool.buffer().is_used);
     bench.read(1, 5, 10_000);
@@ -186,7 +186,7 @@ fn only_a_buffer_that_a_request_has_had_counts_as_used() {
 }
 
 #[test]
-fn memory_that_is_given_back_is_none_that_the_device_still_fills() {
+fn in_flight_buffer_is_not_recycled() {
     let mut bench = Bench::new();
     bench.device.shut();
     bench.read(1, 5, 1_000_000);
@@ -214,7 +214,7 @@ fn memory_that_is_given_back_is_none_that_the_device_still_fills() {
 const LONG: Duration = Duration::from_secs(100);
 
 #[test]
-fn hung_requests_do_not_keep_others_from_the_device() {
+fn hung_requests_do_not_block_others() {
     let mut bench = Bench::new();
     bench.device.shut();
     for id in 0..WORKERS as u32 {
@@ -232,7 +232,7 @@ fn hung_requests_do_not_keep_others_from_the_device() {
 }
 
 #[test]
-fn stuck_threads_are_bounded_and_what_waits_behind_them_is_never_begun() {
+fn stuck_threads_are_bounded_and_queued_requests_time_out() {
     let mut bench = Bench::new();
     bench.device.shut();
     let hang = WORKERS + STUCK_MAX;
@@ -260,7 +260,7 @@ fn stuck_threads_are_bounded_and_what_waits_behind_them_is_never_begun() {
 }
 
 #[test]
-fn more_requests_get_threads_of_their_own_and_small_buffers() {
+fn concurrent_requests_get_extra_threads_and_small_buffers() {
     let mut bench = Bench::new();
     bench.pool.transfer_blocks = 128;
     bench.pool.allow_more(8);
@@ -309,7 +309,7 @@ impl Bench {
 }
 
 #[test]
-fn no_write_begins_while_one_of_the_store_hangs() {
+fn hung_store_write_blocks_all_writes() {
     let mut bench = with_hung_write(OF_STORE, 4);
     assert!(bench.forbids_writes());
     bench.end_hung_write();
@@ -322,20 +322,20 @@ fn no_write_begins_while_one_of_the_store_hangs() {
 
 /// Two late writes of a claim once replaced both newer copies of the super block.
 #[test]
-fn a_hung_write_forbids_a_newer_one_of_its_block_only() {
+fn hung_write_blocks_only_writes_to_same_block() {
     assert!(with_hung_write(1, 0).forbids_writes());
     assert!(!with_hung_write(1, 2).forbids_writes());
 }
 
 #[test]
-fn no_write_of_a_clean_stop_begins_while_any_write_hangs() {
+fn any_hung_write_blocks_clean_stop() {
     let mut bench = with_hung_write(1, 2);
     bench.pool.forbid_writes_while_hung();
     assert!(bench.forbids_writes());
 }
 
 #[test]
-fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
+fn hung_write_that_fails_may_still_land_within_its_time_limit() {
     let mut bench = with_hung_write(OF_STORE, 1);
     bench.end_hung_write();
     assert!(bench.pool.may_write_late() && bench.forbids_writes());
@@ -344,7 +344,7 @@ fn a_hung_write_that_fails_may_still_land_within_its_time_limit() {
 }
 
 #[test]
-fn a_steady_load_keeps_the_pool_busy_without_a_gap() {
+fn steady_load_keeps_pool_marked_busy() {
     let (mut pool, mut now) = (Bench::new().pool, clock::now());
     for number in 0..10 * BUSY_REQUESTS {
         now += Duration(BUSY_TIME.0 / u64::from(2 * BUSY_REQUESTS));
@@ -356,7 +356,7 @@ fn a_steady_load_keeps_the_pool_busy_without_a_gap() {
 }
 
 #[test]
-fn one_block_of_the_store_that_never_answers_takes_only_a_few_threads() {
+fn hung_store_block_occupies_bounded_threads() {
     let mut bench = Bench::new();
     bench.device.shut();
     for round in 1..=2 * STUCK_MAX {
@@ -383,7 +383,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn an_injected_delay_longer_than_the_limit_times_out() {
+    fn injected_delay_longer_than_the_limit_times_out() {
         let image = tempfile::NamedTempFile::new().unwrap();
         image.as_file().set_len(1 << 16).unwrap();
         let mut device = crate::disk::DeviceFile::open(image.path(), crate::disk::Access::ReadWrite).unwrap();

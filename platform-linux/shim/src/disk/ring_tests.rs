@@ -95,7 +95,7 @@ fn carry_out(ring: &mut Ring, job: Job) -> Option<Finished> {
 }
 
 #[test]
-fn a_write_is_read_back_and_a_short_read_is_left_to_a_thread() {
+fn write_round_trips_and_short_read_falls_back_to_thread() {
     let image = NamedTempFile::new().unwrap();
     image.as_file().set_len(3 * BLOCK_BYTES as u64).unwrap();
     let device = DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
@@ -123,7 +123,7 @@ fn a_write_is_read_back_and_a_short_read_is_left_to_a_thread() {
 }
 
 #[test]
-fn a_failed_write_is_not_repeated_and_a_late_one_is_not_begun() {
+fn failed_write_is_not_retried_and_expired_write_not_started() {
     let image = NamedTempFile::new().unwrap();
     let read_only = || File::open(image.path()).unwrap();
     let Some(mut ring) = ring(read_only(), [read_only(), read_only()]) else {
@@ -136,7 +136,7 @@ fn a_failed_write_is_not_repeated_and_a_late_one_is_not_begun() {
 }
 
 #[test]
-fn the_lock_and_the_claim_are_held_until_the_last_request_has_ended() {
+fn device_locks_are_held_until_last_request_completes() {
     // A read of an empty pipe hangs.
     let (reader, mut writer) = std::io::pipe().unwrap();
     let names = [(); 2].map(|()| NamedTempFile::new().unwrap());

@@ -70,7 +70,7 @@ fn follow(advice: &[String]) -> Vec<&String> {
 }
 
 #[test]
-fn a_scsi_disk_as_the_kernel_sets_it_up_holds_a_write_for_minutes_until_the_advice_is_followed() {
+fn default_scsi_timeouts_are_too_slow_until_tuned() {
     let sys = Sys::new();
     let folder = sys.scsi("pci/host2/target2:0:0/2:0:0:0", "sda");
     let stack = Stack::read_with(&folder, &nothing);
@@ -94,7 +94,7 @@ fn a_scsi_disk_as_the_kernel_sets_it_up_holds_a_write_for_minutes_until_the_advi
 }
 
 #[test]
-fn a_lost_iscsi_session_is_waited_for_below_partitions_and_volumes() {
+fn iscsi_recovery_timeout_applies_to_stacked_devices() {
     let sys = Sys::new();
     let session = "platform/host3/session1";
     let disk = sys.scsi(&format!("{session}/target3:0:0/3:0:0:0"), "sdb");
@@ -133,7 +133,7 @@ fn a_lost_iscsi_session_is_waited_for_below_partitions_and_volumes() {
 }
 
 #[test]
-fn a_multipath_device_that_queues_without_a_path_never_gives_a_write_up() {
+fn queueing_multipath_has_unbounded_write_time() {
     let sys = Sys::new();
     let disk = sys.scsi("pci/host2/target2:0:0/2:0:0:0", "sda");
     let device = sys.dm(1, "mpath-36001405", &disk);
@@ -166,7 +166,7 @@ fn a_multipath_device_that_queues_without_a_path_never_gives_a_write_up() {
 }
 
 #[test]
-fn fibre_channel_and_nvme_have_times_of_their_own() {
+fn write_time_includes_fibre_channel_and_nvme_timeouts() {
     let sys = Sys::new();
     let port = "pci/host1/rport-1:0-0";
     let disk = sys.scsi(&format!("{port}/target1:0:0/1:0:0:0"), "sdc");
@@ -191,7 +191,7 @@ fn fibre_channel_and_nvme_have_times_of_their_own() {
 }
 
 #[test]
-fn a_target_of_nvme_over_fabrics_takes_a_write_for_three_keep_alive_periods() {
+fn nvme_over_fabrics_adds_three_keepalive_periods() {
     let sys = Sys::new();
     for (transport, keep_alive, seconds) in
         [("pcie", "0", Some(0)), ("tcp", "5", Some(15)), ("tcp", "0", None)]
@@ -208,7 +208,7 @@ fn a_target_of_nvme_over_fabrics_takes_a_write_for_three_keep_alive_periods() {
 }
 
 #[test]
-fn a_disk_of_which_the_kernel_knows_nothing_is_not_called_slow() {
+fn disk_without_timeout_data_is_not_reported_slow() {
     let sys = Sys::new();
     sys.write("virtio/vda/ro", "1");
     sys.write("virtio/vda/queue/write_cache", "write through");
@@ -219,7 +219,7 @@ fn a_disk_of_which_the_kernel_knows_nothing_is_not_called_slow() {
 }
 
 #[test]
-fn a_write_may_hang_on_each_path_in_turn_but_on_all_mirrors_at_once() {
+fn write_time_adds_across_paths_but_not_mirrors() {
     for (uuid, seconds) in [("LVM-x", 190), ("mpath-36001405", 380)] {
         let sys = Sys::new();
         let device = sys.dm(1, uuid, &sys.scsi("pci/host2", "sda"));
@@ -235,7 +235,7 @@ fn a_write_may_hang_on_each_path_in_turn_but_on_all_mirrors_at_once() {
 }
 
 #[test]
-fn one_advice_covers_all_paths_and_repeats_nothing() {
+fn advice_covers_all_paths_without_duplicates() {
     let sys = Sys::new();
     let device = sys.dm(1, "mpath-36001405", &sys.scsi("pci/sda", "sda"));
     for disk in ["sdb", "sdc", "sdd"] {
@@ -252,7 +252,7 @@ fn one_advice_covers_all_paths_and_repeats_nothing() {
 }
 
 #[test]
-fn no_advice_shortens_the_waits_of_an_iscsi_path_under_multipath() {
+fn no_timeout_advice_for_iscsi_under_multipath() {
     for (link, uuid, has_advice) in [
         ("session1", "mpath-36001405", false),
         ("session1", "LVM-x", true),
@@ -271,7 +271,7 @@ fn no_advice_shortens_the_waits_of_an_iscsi_path_under_multipath() {
 }
 
 #[test]
-fn nvme_with_its_own_multipath_has_the_time_outs_of_its_paths() {
+fn native_nvme_multipath_uses_path_timeouts() {
     let sys = Sys::new();
     sys.write("subsys/nvme0n1/ro", "0");
     symlink(sys.path("subsys"), sys.path("subsys/nvme0n1/device")).unwrap();
@@ -288,7 +288,7 @@ fn nvme_with_its_own_multipath_has_the_time_outs_of_its_paths() {
 }
 
 #[test]
-fn only_a_driver_that_is_known_to_give_up_is_trusted() {
+fn only_drivers_with_known_timeouts_are_trusted() {
     for (driver, class, is_endless, is_unknown) in [
         ("virtio_scsi", "power", true, false),
         ("storvsc_host", "fc_host", true, false),

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_take_turns_and_each_is_served_in_order() {
+    fn sources_are_served_round_robin() {
         let mut lobby = AcceptQueue::new(9);
         for (from, conn) in [(1, 10), (1, 11), (1, 12), (3, 30), (2, 20)] {
             assert_eq!(lobby.push(host(from), conn), None);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_pushes_out_nobody_but_itself() {
+    fn flood_displaces_only_its_own_connections() {
         let mut lobby = AcceptQueue::new(4);
         for conn in 0..4 {
             assert_eq!(lobby.push(host(1), conn), None);
@@ -127,7 +127,7 @@ mod tests {
 
     /// Core empties the queue once a second, and the flood fills it again at once.
     #[test]
-    fn a_client_at_the_address_of_a_flood_need_not_come_at_the_right_moment() {
+    fn client_sharing_flood_address_has_fair_chance() {
         for client in [0, 50, 99] {
             let stays = |_: &i32| {
                 let mut lobby = AcceptQueue::new(32);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_from_many_networks_does_not_keep_a_client_out_for_good() {
+    fn distributed_flood_cannot_lock_out_client() {
         for client in [0, 255] {
             let mut lobby = AcceptQueue::new(50);
             (1..=50).for_each(|from| assert_eq!(lobby.push(host(from), from), None));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_of_this_host_is_one_source() {
+    fn local_addresses_count_as_one_source() {
         let own: IpAddr = [10, 0, 0, 1].into();
         for from in ["127.0.0.1", "127.9.8.7", "::ffff:127.9.8.7", "10.0.0.1"] {
             assert_eq!(origin(from.parse().unwrap(), own), own, "{from}");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_has_a_whole_network_is_one_source() {
+    fn ipv6_prefix_counts_as_one_source() {
         let one: IpAddr = "2001:db8:1:2::1".parse().unwrap();
         let same: IpAddr = "2001:db8:1:ffff::2".parse().unwrap();
         let other: IpAddr = "2001:db8:2:2::1".parse().unwrap();

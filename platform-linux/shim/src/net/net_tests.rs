@@ -120,7 +120,7 @@ impl Bench {
 }
 
 #[test]
-fn lines_arrive_whole_however_they_were_cut() {
+fn reassembles_fragmented_input() {
     let mut bench = Bench::new();
     let mut peer = bench.accepted();
     for piece in ["on", "e\ntw", "o\nthree\nfo"] {
@@ -140,7 +140,7 @@ fn lines_arrive_whole_however_they_were_cut() {
 }
 
 #[test]
-fn messages_reach_the_peer_even_when_the_connection_is_closed_behind_them() {
+fn close_delivers_pending_output() {
     let mut bench = Bench::new();
     let mut peer = bench.accepted();
     // Closing a socket with unread input would reset the connection and lose the answer.
@@ -153,7 +153,7 @@ fn messages_reach_the_peer_even_when_the_connection_is_closed_behind_them() {
 }
 
 #[test]
-fn connecting_is_told_once_and_so_is_a_refusal() {
+fn connect_success_and_refusal_are_reported_once() {
     let mut bench = Bench::new();
     let there = StdListener::bind("127.0.0.1:0").unwrap();
     bench
@@ -193,7 +193,7 @@ fn connecting_is_told_once_and_so_is_a_refusal() {
 }
 
 #[test]
-fn a_port_that_is_taken_is_told_with_its_reason() {
+fn reports_address_in_use() {
     let mut bench = Bench::new();
     let taken = StdListener::bind("127.0.0.1:0").unwrap();
     let listens = bench.net.request(NetRequest::Listen(taken.local_addr().unwrap()));
@@ -203,7 +203,7 @@ fn a_port_that_is_taken_is_told_with_its_reason() {
 }
 
 #[test]
-fn who_gets_no_name_is_closed_and_the_next_is_served() {
+fn rejected_connection_is_closed_and_next_is_served() {
     let mut bench = Bench::new();
     let first = bench.accepted();
     let mut stranger = StdStream::connect(first.peer_addr().unwrap()).unwrap();
@@ -216,7 +216,7 @@ fn who_gets_no_name_is_closed_and_the_next_is_served() {
 }
 
 #[test]
-fn what_core_leaves_is_offered_again_and_reading_stops_meanwhile() {
+fn unconsumed_input_applies_backpressure() {
     let mut bench = Bench::new();
     bench.sink.room = 1;
     let mut peer = bench.accepted();
@@ -244,7 +244,7 @@ fn what_core_leaves_is_offered_again_and_reading_stops_meanwhile() {
 }
 
 #[test]
-fn a_peer_that_takes_nothing_is_not_listened_to_and_lost_at_the_bound() {
+fn non_reading_peer_is_dropped_at_output_limit() {
     let mut bench = Bench::new();
     let mut peer = bench.accepted();
     let message = [b'm'; MESSAGE_BYTES_MAX];
@@ -266,7 +266,7 @@ fn a_peer_that_takes_nothing_is_not_listened_to_and_lost_at_the_bound() {
 }
 
 #[test]
-fn closing_frees_the_name_and_silences_its_news() {
+fn closed_connection_emits_no_events() {
     let mut bench = Bench::new();
     let peer = bench.accepted();
     drop(peer);
@@ -281,7 +281,7 @@ fn closing_frees_the_name_and_silences_its_news() {
 }
 
 #[test]
-fn who_knocks_at_a_crowded_house_waits_outside_and_comes_in_when_there_is_room() {
+fn connection_queues_until_server_can_accept() {
     let mut bench = Bench::new();
     let addr = bench.listen();
     bench.sink.crowded = true;
@@ -299,7 +299,7 @@ fn who_knocks_at_a_crowded_house_waits_outside_and_comes_in_when_there_is_room()
 
 /// Strangers who hang up at once take up no place inside. They still keep clients out.
 #[test]
-fn the_mount_hears_that_more_come_than_can_be_let_in() {
+fn reports_accept_queue_overload() {
     let mut bench = Bench::new();
     let addr = bench.listen();
     for (count, waits) in [(8, false), (100, true)] {
@@ -311,7 +311,7 @@ fn the_mount_hears_that_more_come_than_can_be_let_in() {
 
 /// A leader that could open no file could not run `--on-deposed`, and would be fenced.
 #[test]
-fn connections_leave_some_files_to_the_process() {
+fn connections_leave_file_descriptor_reserve() {
     let mut bench = Bench::new();
     let addr = bench.listen();
     let limit = bench.net.files_max;
@@ -327,7 +327,7 @@ fn connections_leave_some_files_to_the_process() {
 /// A member may send as much as it likes, on many connections. The disk and every connection must
 /// still get their turns.
 #[test]
-fn a_turn_takes_a_bounded_part_of_a_flood_and_each_connection_has_its_turn() {
+fn input_per_iteration_is_bounded_and_fair() {
     const PEERS: u32 = 300;
     let mut bench = Bench::new();
     bench.sink.accepts = (1..=PEERS).rev().map(ConnId).collect();
@@ -359,7 +359,7 @@ fn a_turn_takes_a_bounded_part_of_a_flood_and_each_connection_has_its_turn() {
 }
 
 #[test]
-fn a_stream_stops_at_a_full_connection_whose_client_still_reads() {
+fn full_connection_pauses_stream_without_closing() {
     let mut bench = Bench::new();
     let (id, listener) = (ConnId::CLIENT, StdListener::bind("127.0.0.1:0").unwrap());
     let connect = NetRequest::Connect(id, listener.local_addr().unwrap());
@@ -390,7 +390,7 @@ fn a_stream_stops_at_a_full_connection_whose_client_still_reads() {
 }
 
 #[test]
-fn one_turn_takes_many_frames_of_a_stream() {
+fn one_iteration_reads_many_frames() {
     const FRAMES: usize = 24;
     let mut bench = Bench::new();
     let mut peer = bench.accepted();

@@ -161,7 +161,7 @@ mod tests {
 
     /// Connections that only the peer keeps would push out those of voters.
     #[test]
-    fn a_connection_that_the_mount_has_closed_is_over_even_if_the_peer_keeps_it() {
+    fn locally_closed_connection_is_not_open() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let _peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (conn, _) = listener.accept().unwrap();

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_is_found_anywhere_and_a_hung_share_holds_nothing_up() {
+    fn device_lookup_does_not_block_on_hung_filesystem() {
         let folder = tempfile::tempdir().unwrap();
         // Nobody answers this filesystem until the shell ends.
         let script = "mknod disk b 7 9 && mkdir share && exec 3<>/dev/fuse && \

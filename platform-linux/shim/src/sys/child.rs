@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_has_its_time_limit_and_its_status_also_without_a_pidfd() {
+    fn child_timeout_and_status_work_without_pidfd() {
         let start = |line| Running {
             child: shell(line).spawn().unwrap(),
             pidfd: None,
@@ -257,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_child_is_killed() {
+    fn interrupted_child_is_killed() {
         let status = status(shell("exec sleep 60"), Duration::MAX, || true).unwrap();
         assert_eq!(describe(status.unwrap()), "killed by signal 9");
     }
 
     #[test]
-    fn the_output_is_kept_although_a_grandchild_holds_it_open() {
+    fn output_is_kept_although_a_grandchild_holds_it_open() {
         let output = run(shell("cat; seq 1000 >&2; sleep 1 &"), "in", LONG).unwrap();
         assert!(output.is_success());
         assert_eq!(output.stdout, b"in");

@@ -70,7 +70,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_disk_is_found_by_its_number_whatever_its_name() {
+    fn disk_is_found_by_its_number_whatever_its_name() {
         let folder = tempfile::tempdir().unwrap();
         let (below, node) = (folder.path().join("mapper"), folder.path().join("mapper/data"));
         fs::create_dir(&below).unwrap();

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_shortage_is_waited_out() {
+    fn retries_only_on_resource_shortage() {
         let shortages = [Errno::MFILE, Errno::NFILE, Errno::NOMEM].map(io::Error::from);
         let more = [io::ErrorKind::OutOfMemory, io::ErrorKind::NotFound].map(io::Error::from);
         let mut errors = shortages.into_iter().chain(more);

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retention_means_what_it_does_in_etcd() {
+    fn parses_retention_like_etcd() {
         let minutes =
             |count: u64| -> Option<Retention> { Some(Retention::Time(Duration::from_secs(60 * count))) };
         for (mode, retention, expected) in [

@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sections_lists_and_times_become_options() {
+    fn yaml_sections_lists_and_durations_become_options() {
         let text = "---\nname: 'a b' # one\ndata-dir: ~\nwatch-progress-notify-interval: 5000000000\n\
                     client-transport-security:\n  client-cert-auth: true\n  allowed-hostname: [a, b]\n\
                     peer-transport-security: {cert-file: c}\n";
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_hide_an_option_is_refused_with_its_line() {
+    fn rejects_ambiguous_yaml_with_line_number() {
         for text in [
             "name: a\nclient-security: {client-cert-auth: true}",
             "name: a\ncors: &a [*a]",

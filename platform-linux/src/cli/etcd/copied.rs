@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_record_of_this_release_is_read() {
+    fn rejects_truncated_or_incompatible_record() {
         let record = Copied::Key {
             key: b"town",
             value: b"Delphi",

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn harmless_forms_of_options_give_one_listener() {
+    fn equivalent_option_forms_give_one_listener() {
         for line in [
             "",
             "--listen-client-urls http://127.0.0.1:2379,http://localhost:2379/",
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ipv4_wildcard_stays_ipv4_and_points_to_the_other_one() {
+    fn ipv4_wildcard_stays_ipv4_and_suggests_ipv6() {
         let line = "--allow-plain-http --listen-client-urls http://127.0.0.1:1,http://0.0.0.0:1";
         let Parsed { settings, notes, .. } = parsed(line);
         assert_eq!(settings.listen_client_urls, ["http://0.0.0.0:1".parse().unwrap()]);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn the_static_pod_has_valid_options_and_probes_the_port_that_they_open() {
+    fn static_pod_manifest_has_valid_options_and_probe_port() {
         let pod =
             yaml_rust2::YamlLoader::load_from_str(include_str!("../../../packaging/ostrakon-etcd.yaml"))
                 .unwrap();

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn options_without_effect_leave_with_their_values_and_are_named_once() {
+    fn ignored_options_are_dropped_and_reported_once() {
         let line = "--data-dir /d --pre-vote DEVICE -name a --logger=zap --logger=zap --cert-file= --seat 1";
         let (words, notes) = joined(line, "ETCD_WAL_DIR=/w ETCD_NAEM=b ETCD_CORS= PATH=/bin").unwrap();
         assert_eq!(words, "DEVICE --name=a --seat 1");
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_counts_before_the_file_and_that_before_a_variable() {
+    fn precedence_is_flag_file_environment() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(
             &file,
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn each_key_for_the_security_of_clients_is_obeyed_or_refused() {
+    fn client_security_keys_are_applied_or_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let with = |key: &str| {
             std::fs::write(&file, format!("client-transport-security: {{{key}: [a, b]}}")).unwrap();
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restriction_is_never_dropped() {
+    fn access_restrictions_are_never_silently_ignored() {
         for (line, variables, words) in [
             (
                 "--client-cert-auth=false",

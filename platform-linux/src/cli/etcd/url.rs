@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_read_as_people_write_it() {
+    fn parses_and_normalizes_urls() {
         for (text, clean) in [
             ("http://127.0.0.1:2379", "http://127.0.0.1:2379"),
             (" HTTPS://[FD00::1]:2379/", "https://[fd00::1]:2379"),

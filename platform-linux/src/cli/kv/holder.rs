@@ -143,7 +143,7 @@ mod tests {
 
     /// The command may have been stopped since it last looked at the clock.
     #[test]
-    fn a_program_starts_only_before_its_deadline() {
+    fn program_starts_only_before_its_deadline() {
         let start = |until| Holder::start(Command::new("true"), until).map(|(_, mut child)| child.wait());
         assert!(start(clock::now() + Duration::from_secs(60)).is_ok());
         match start(clock::now()) {

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_value_of_a_key_counts_across_files() {
+    fn last_value_wins_across_spill_files() {
         const KEYS: u32 = 8_000;
         let key = |number: u32| number.to_be_bytes().repeat(256);
         let mut sorter = Sorter::default();

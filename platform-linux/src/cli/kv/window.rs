@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_part_is_read_as_it_is_and_none_past_the_end() {
+    fn window_reads_match_file_contents() {
         let (file, mut random) = (tempfile::tempfile().unwrap(), fastrand::Rng::with_seed(1));
         let content: Vec<u8> = (0..3 * WINDOW_BYTES).map(|_| random.u8(..)).collect();
         file.write_all_at(&content, 0).unwrap();

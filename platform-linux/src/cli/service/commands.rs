@@ -264,12 +264,12 @@ mod tests {
     }
 
     #[test]
-    fn a_directive_that_a_dead_server_has_lost_is_sent_again() {
+    fn resends_directive_lost_in_failover() {
         assert!(matches!(step_without_effect(2), Progress::Send(_)));
     }
 
     #[test]
-    fn a_standby_is_in_doubt_only_if_its_host_was_never_heard() {
+    fn standby_command_fails_for_never_seen_host() {
         let step = |was_heard| await_standby(&Bulletin::default(), "b", true, was_heard);
         assert!(matches!(step(true), Progress::Wait));
         assert!(matches!(step(false), Progress::Done(Err(_))));
@@ -277,7 +277,7 @@ mod tests {
 
     /// Otherwise two opposite commands would undo each other until their time is over.
     #[test]
-    fn a_directive_that_another_command_has_replaced_is_not_sent_again() {
+    fn directive_that_another_command_has_replaced_is_not_sent_again() {
         assert!(matches!(step_without_effect(1), Progress::Done(Err(_))));
     }
 }

@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_of_release_0_5_0_prevents_a_growth_only_if_it_could_lead() {
+    fn release_0_5_0_voter_blocks_growth_only_if_it_can_lead() {
         let check = |role: &str| {
             let text =
                 format!(r#"{{"voters":{{"2":{{"node":"b","addr":"10.0.0.2:340","role":"{role}"}}}}}}"#);

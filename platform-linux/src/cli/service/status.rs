@@ -157,7 +157,7 @@ mod tests {
     use super::{Duration, Exit, StatusOptions, repeat};
 
     #[test]
-    fn an_interrupted_status_is_a_success_only_with_watch() {
+    fn interrupted_status_is_a_success_only_with_watch() {
         for (pause, exit) in [(None, Exit::Failed), (Some(Duration::ZERO), Exit::Done)] {
             let options: StatusOptions = StatusOptions {
                 json: false,

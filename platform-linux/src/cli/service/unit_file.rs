@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn each_spelling_that_systemd_takes_gives_the_same_words() {
+    fn parses_all_systemd_quoting_forms() {
         for text in [
             "OSTRAKON_ARGS=/dev/v --seat 1",
             "# a=b\n;c\nOSTRAKON_ARGS=old\n\n  OSTRAKON_ARGS = /dev/v --seat 1  \r\nETCD_NAME=a\r\n",
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_the_unit_could_not_use_is_refused_with_the_cause() {
+    fn rejects_unusable_environment_file_with_reason() {
         for (text, words) in [
             ("export OSTRAKON_ARGS=/dev/v", "without `export`"),
             ("\u{feff}OSTRAKON_ARGS=/dev/v", "byte order mark"),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_device_is_found_among_the_options() {
+    fn device_is_found_among_the_options() {
         for line in [
             "/dev/v --seat 1",
             "--seat 1 --json /dev/v",

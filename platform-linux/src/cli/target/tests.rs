@@ -17,7 +17,7 @@ fn configuration() -> NamedTempFile {
 }
 
 #[test]
-fn a_name_is_found_among_options_and_implies_those_that_are_not_given() {
+fn config_name_expands_to_missing_options() {
     let (root, file): (Command, NamedTempFile) = (crate::cli::command(), configuration());
     let name: &str = file.path().to_str().unwrap();
     for (line, expected) in [
@@ -49,7 +49,7 @@ fn a_name_is_found_among_options_and_implies_those_that_are_not_given() {
 }
 
 #[test]
-fn advice_gets_the_path_that_its_command_needs_as_one_word() {
+fn suggested_command_includes_quoted_path() {
     let subject: Subject = Subject::Device("/no/my w".into(), Some("/no/r;x".into()));
     for (command, expected) in [
         ("kv verify", "kv verify '/no/r;x'"),
@@ -84,7 +84,7 @@ fn code_in(path: &Path) -> String {
 }
 
 #[test]
-fn each_command_that_a_message_advises_is_accepted_once_it_is_completed() {
+fn every_suggested_command_parses() {
     let (mut root, file): (Command, NamedTempFile) = (crate::cli::command(), configuration());
     let subject: Subject = Subject::Argument(file.path().to_owned(), None);
     let code: String = code_in(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src"));

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_doubt_is_about_one_victim_and_ends_with_the_time_of_the_agent() {
+    fn interrupted_fence_distrust_is_per_victim_and_expires() {
         let (tries, start, need) = (
             InterruptedAttempts::default(),
             Instant::now(),

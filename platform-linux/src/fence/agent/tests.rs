@@ -36,14 +36,14 @@ impl Script {
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
-fn an_agent_reads_its_lines_and_confirms_by_exit_code_0() {
+fn agent_receives_parameters_and_confirms_with_exit_0() {
     let script = Script::new("cat > input");
     script.agent().run("action=off\nplug=3\n", LIMIT).unwrap();
     assert_eq!(script.read("input"), "action=off\nplug=3\n");
 }
 
 #[test]
-fn an_agent_that_never_reads_its_input_may_still_confirm() {
+fn agent_that_never_reads_its_input_may_still_confirm() {
     Script::new("exec <&-; exit 0")
         .agent()
         .run("action=off\n", LIMIT)
@@ -51,7 +51,7 @@ fn an_agent_that_never_reads_its_input_may_still_confirm() {
 }
 
 #[test]
-fn a_refusal_says_the_exit_code_and_what_the_agent_wrote() {
+fn agent_failure_reports_exit_code_and_stderr() {
     let error = Script::new("echo no power switch >&2; exit 3")
         .agent()
         .run("", LIMIT)
@@ -72,7 +72,7 @@ fn a_refusal_says_the_exit_code_and_what_the_agent_wrote() {
 
 /// The log is for every administrator, the fence map for root alone.
 #[test]
-fn what_an_agent_repeats_of_its_parameters_is_not_passed_on() {
+fn echoed_agent_parameters_are_redacted() {
     for cut in [0, 993] {
         let script = Script::new(&format!(
             "printf '%{cut}s\n' '' >&2; sed 's/^/unknown option /' >&2; exit 1"
@@ -85,7 +85,7 @@ fn what_an_agent_repeats_of_its_parameters_is_not_passed_on() {
 }
 
 #[test]
-fn an_absent_agent_is_found_out_beforehand_and_fails_when_run() {
+fn missing_agent_fails_check_and_run() {
     for line in ["/nonexistent/fence_x", "program_that_nobody_has --arg"] {
         let agent = FenceAgent::parse(line).unwrap();
         assert!(agent.check().unwrap_err().contains("no such program"));
@@ -98,7 +98,7 @@ fn an_absent_agent_is_found_out_beforehand_and_fails_when_run() {
 }
 
 #[test]
-fn a_password_on_the_command_line_is_refused_without_repeating_it() {
+fn rejects_command_line_password_without_echoing_it() {
     for line in [
         "fence_ipmilan,ip=1,passwd=hunter2",
         "x,password=hunter2",
@@ -116,7 +116,7 @@ fn a_password_on_the_command_line_is_refused_without_repeating_it() {
 }
 
 #[test]
-fn a_plug_for_every_victim_is_refused() {
+fn rejects_fixed_plug_on_agent_command_line() {
     for pair in ["plug=2", "port=2", "nodename=b"] {
         let error = FenceAgent::parse(&format!("fence_apc,ip=10.1.0.9,{pair}")).unwrap_err();
         assert!(error.contains(pair) && error.contains("--fence-map"), "{error}");
@@ -124,7 +124,7 @@ fn a_plug_for_every_victim_is_refused() {
 }
 
 #[test]
-fn an_agent_that_would_not_read_who_the_victim_is_is_refused() {
+fn rejects_agent_options_that_disable_stdin() {
     for line in [
         "fence_ipmilan -a 10.0.0.1 -o off",
         "/usr/sbin/fence_virt --verbose",
@@ -135,7 +135,7 @@ fn an_agent_that_would_not_read_who_the_victim_is_is_refused() {
 }
 
 #[test]
-fn an_agent_that_reads_nothing_and_does_not_end_is_killed_whatever_it_is_told() {
+fn hung_agent_is_killed_despite_blocked_stdin() {
     let begun = Instant::now();
     let error = Script::new("exec sleep 100")
         .agent()
@@ -146,7 +146,7 @@ fn an_agent_that_reads_nothing_and_does_not_end_is_killed_whatever_it_is_told() 
 }
 
 #[test]
-fn an_agent_that_floods_standard_error_is_not_held_up() {
+fn agent_flooding_stderr_does_not_block() {
     let script = Script::new("head -c 3000000 /dev/zero | tr '\\0' 'x' >&2; exit 1");
     let error = script.agent().run("", LIMIT).unwrap_err();
     let AgentError::Refused { stderr, .. } = error else {
@@ -159,7 +159,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn a_slow_agent_is_killed_with_all_it_started() {
+    fn timed_out_agent_is_killed_with_its_children() {
         let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
         let (begun, limit) = (Instant::now(), Duration::from_secs(1));
         let error = script.agent().run("", limit).unwrap_err();
@@ -177,7 +177,7 @@ mod timed {
 
 /// This test program is an application that links the library, and exits with 0 for most arguments.
 #[test]
-fn agent_ostrakon_is_not_the_embedding_application() {
+fn ostrakon_agent_does_not_run_embedding_application() {
     let agent: FenceAgent = FenceAgent::parse("ostrakon fence-kill").unwrap();
     assert_eq!(agent.command().get_program(), "ostrakon");
 }

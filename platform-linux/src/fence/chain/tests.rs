@@ -88,7 +88,7 @@ impl Rack {
 }
 
 #[test]
-fn the_line_of_a_host_wins_under_every_alias() {
+fn host_entry_overrides_defaults_under_any_alias() {
     let metadata = format!(r#"<parameter name="rack" obsoletes="shelf"/>{POWER}"#);
     for keys in [
         ["ip", "ipaddr"],
@@ -113,7 +113,7 @@ fn the_line_of_a_host_wins_under_every_alias() {
 }
 
 #[test]
-fn an_agent_gets_the_plug_under_one_of_its_names() {
+fn agent_gets_plug_under_supported_parameter_name() {
     let metadata = with_parameters(&["use_uuid"]) + r#"<parameter name="plug" obsoletes="port"/>"#;
     for (map, told) in [
         ("*", "plug=10.0.0.2 nodename=10.0.0.2"),
@@ -139,7 +139,7 @@ fn each_agent_gets_only_its_section() {
 }
 
 #[test]
-fn an_agent_with_its_own_device_never_gets_that_of_another() {
+fn agent_never_gets_another_agents_device_address() {
     let rack = Rack::new("* password=1\n10.0.0.2 ip=bmc plug=2");
     let rack = rack.agent("bmc", "", "false").agent("pdu,ipaddr=pdu", "", "");
     rack.expect_refusal("Add [pdu]");
@@ -148,7 +148,7 @@ fn an_agent_with_its_own_device_never_gets_that_of_another() {
 }
 
 #[test]
-fn one_bmc_for_two_hosts_is_refused() {
+fn one_bmc_for_two_hosts_is_rejected() {
     let map = "* ip=a\n10.0.0.1 plug=1\n10.0.0.2 plug=2";
     let rack = Rack::new(map).agent("fence_x", &with_parameters(&["ip", "plug", "port_as_ip"]), "");
     rack.expect_refusal("the same machine as for line 2");
@@ -161,7 +161,7 @@ fn one_bmc_for_two_hosts_is_refused() {
 }
 
 #[test]
-fn an_agent_whose_success_proves_nothing_is_refused_and_never_asked() {
+fn non_fencing_agent_is_rejected_and_never_run() {
     let unfences = POWER.replace('0', "1");
     for (name, metadata) in [
         ("fence_scsi", ""),
@@ -188,7 +188,7 @@ fn an_agent_whose_success_proves_nothing_is_refused_and_never_asked() {
 }
 
 #[test]
-fn sbd_confirms_only_a_message_that_it_has_sent_and_waited_for() {
+fn sbd_fence_requires_confirmed_message_delivery() {
     for (off, cycle, confirms, calls) in [
         ("echo Success: Powered OFF", "false", true, 1),
         ("echo Success: Already OFF", "false", false, 2),
@@ -202,7 +202,7 @@ fn sbd_confirms_only_a_message_that_it_has_sent_and_waited_for() {
 }
 
 #[test]
-fn a_reboot_is_confirmed_when_the_victim_is_off() {
+fn reboot_is_confirmed_when_the_victim_is_off() {
     let map = "10.0.0.2 plug=2 action=reboot";
     let slow_on = "case $asked in *=off*) ;; *) while [ -e map ]; do sleep 0.05; done ;; esac";
     let rack = Rack::new(map).agent("fence_x", POWER, slow_on);
@@ -217,7 +217,7 @@ fn a_reboot_is_confirmed_when_the_victim_is_off() {
 }
 
 #[test]
-fn agents_get_the_time_that_they_say_they_need() {
+fn agent_timeout_comes_from_metadata() {
     assert_eq!(
         Rack::new("*").agent("x", "", "").means.chain().time_needed(),
         TIME_DEFAULT
@@ -234,7 +234,7 @@ fn agents_get_the_time_that_they_say_they_need() {
 }
 
 #[test]
-fn no_agent_hides_the_trial_of_the_next() {
+fn status_check_reports_every_failing_agent() {
     let rack = Rack::new("*").agent("fence_a", r#"<action name="off"/>"#, "false");
     assert_eq!(find_problem(&rack.means), None);
     let rack = rack
@@ -276,7 +276,7 @@ fn every_host_of_the_map_is_tried_with_every_agent() {
 }
 
 #[test]
-fn no_agent_or_script_confirms_the_order_of_an_interrupted_try() {
+fn retry_does_not_trust_already_off_after_interrupted_fence() {
     for (first, second, confirms) in [
         ("kill -9 $$", "Already OFF", false),
         ("exit 124", "Already OFF", false),
@@ -300,7 +300,7 @@ fn no_agent_or_script_confirms_the_order_of_an_interrupted_try() {
 }
 
 #[test]
-fn a_parameter_with_which_an_agent_only_prints_is_refused() {
+fn rejects_help_and_version_parameters() {
     for pair in ["version=1", "Help=No"] {
         let rack = || Rack::new(&format!("* {pair}"));
         assert!(rack().agent("home_made", "", "").fences());
@@ -311,7 +311,7 @@ fn a_parameter_with_which_an_agent_only_prints_is_refused() {
 }
 
 #[test]
-fn an_agent_behind_a_launcher_is_the_same_agent() {
+fn recognizes_agent_behind_launcher() {
     for (body, calls) in [
         (
             "exit\nfrom fencing import *",
@@ -334,7 +334,7 @@ fn an_agent_behind_a_launcher_is_the_same_agent() {
 }
 
 #[test]
-fn a_delay_without_time_and_one_login_for_two_agents_are_doubted() {
+fn warns_about_excessive_delay_and_shared_login() {
     for (words, bad, good) in [
         ("cannot fence", "* delay=60", "* delay=10"),
         (

@@ -25,7 +25,7 @@ fn fence(means: Means, request: &FenceRequest) -> FenceReport {
 
 /// Core waits for every answer, so a fence without one would keep this voter from any election.
 #[test]
-fn a_thread_that_panics_still_answers() {
+fn panicking_fence_thread_reports_failure() {
     let folder = tempfile::tempdir().unwrap();
     let mut fencer = Fencer::new(means(&[], folder.path()), Arc::new(|| {}));
     let victim = request().victim;
@@ -97,7 +97,7 @@ fn agents_are_tried_in_order_until_one_confirms() {
 }
 
 #[test]
-fn what_a_victim_may_not_say_is_left_out_with_a_message() {
+fn forbidden_victim_parameters_are_ignored_and_reported() {
     let folder = tempfile::tempdir().unwrap();
     let victim = victim("10.0.0.2:70", "ip=10.6.6.6");
     let report = fence(
@@ -112,7 +112,7 @@ fn what_a_victim_may_not_say_is_left_out_with_a_message() {
 }
 
 #[test]
-fn when_all_refuse_the_answer_is_no_and_says_why() {
+fn fence_fails_with_reasons_when_all_agents_fail() {
     let folder = tempfile::tempdir().unwrap();
     let report = fence(means(&["false", "/nonexistent"], folder.path()), &request());
     assert_eq!(report.outcome(), FenceOutcome::Failed);
@@ -121,7 +121,7 @@ fn when_all_refuse_the_answer_is_no_and_says_why() {
 }
 
 #[test]
-fn without_agents_only_what_is_known_counts() {
+fn fence_fails_without_agents() {
     let folder = tempfile::tempdir().unwrap();
     let report = fence(means(&[], folder.path()), &request());
     assert_eq!(report.outcome(), FenceOutcome::Failed);
@@ -129,7 +129,7 @@ fn without_agents_only_what_is_known_counts() {
 }
 
 #[test]
-fn a_process_of_this_host_that_died_is_waited_out_and_no_agent_is_asked() {
+fn dead_local_process_is_fenced_by_waiting() {
     let folder = tempfile::tempdir().unwrap();
     let means = means(&["touch asked"], folder.path());
     let rid = request().victim.ballot.rid;
@@ -143,7 +143,7 @@ fn a_process_of_this_host_that_died_is_waited_out_and_no_agent_is_asked() {
 }
 
 #[test]
-fn a_process_of_this_host_that_lives_is_waited_for_even_if_no_agent_confirms() {
+fn failed_agent_falls_back_to_local_process_exit() {
     let folder = tempfile::tempdir().unwrap();
     let means = means(&["false"], folder.path());
     let lock = means
@@ -165,7 +165,7 @@ fn a_process_of_this_host_that_lives_is_waited_for_even_if_no_agent_confirms() {
 }
 
 #[test]
-fn an_earlier_boot_is_not_believed_to_be_gone_on_its_word() {
+fn earlier_boot_claim_requires_disk_check() {
     let folder = tempfile::tempdir().unwrap();
     let means = means(&["touch asked"], folder.path());
     let victim = LogEntry {
@@ -189,7 +189,7 @@ fn an_earlier_boot_is_not_believed_to_be_gone_on_its_word() {
 }
 
 #[test]
-fn requests_for_one_victim_are_answered_once_and_may_be_repeated() {
+fn concurrent_fence_requests_are_coalesced() {
     let folder = tempfile::tempdir().unwrap();
     let mut fencer = Fencer::new(means(&["sleep 0.2"], folder.path()), Arc::new(|| {}));
     fencer.start(&request());
@@ -220,7 +220,7 @@ fn rebooted(folder: &std::path::Path) -> (Means, FenceRequest) {
 }
 
 #[test]
-fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
+fn earlier_boot_is_fenced_only_once_its_key_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let (mut means, mut request) = rebooted(folder.path());
     let (reservation, disk) = fake::register_beside(means.own, &mut request.victim);
@@ -233,7 +233,7 @@ fn an_earlier_boot_is_not_silent_while_it_has_its_key() {
 }
 
 #[test]
-fn a_reservation_does_not_drain_the_writes_of_the_victims_predecessor() {
+fn reservation_fence_reports_done_not_drained() {
     let folder = tempfile::tempdir().unwrap();
     let mut means = means(&[], folder.path());
     let mut request = request();
@@ -243,7 +243,7 @@ fn a_reservation_does_not_drain_the_writes_of_the_victims_predecessor() {
 }
 
 #[test]
-fn an_earlier_boot_is_not_silent_because_the_region_became_unreadable() {
+fn unreadable_region_does_not_confirm_earlier_boot_fence() {
     let folder = tempfile::tempdir().unwrap();
     let (mut means, request) = rebooted(folder.path());
     means.write_time_max = Duration::from_secs(5);

@@ -26,7 +26,7 @@ const MAP: &str = "# rack 7\n\
     param:node-9 plug=5\n";
 
 #[test]
-fn the_first_line_that_matches_counts() {
+fn first_matching_line_wins() {
     let (file, map) = map(MAP);
     let map = map.unwrap();
     let plug = |addr: &str, param: &str| map.find(&victim(addr, param)).unwrap().line[0].1.clone();
@@ -48,7 +48,7 @@ fn the_first_line_that_matches_counts() {
 }
 
 #[test]
-fn what_is_the_same_for_every_host_is_said_once() {
+fn wildcard_line_supplies_defaults() {
     let (_file, map) = map("* user=fence password=x lanplus=0\n10.0.0.1 ip=10.1.0.1 lanplus=1\n");
     let map = map.unwrap();
     let told = |addr: &str, param: &str| {
@@ -67,7 +67,7 @@ fn what_is_the_same_for_every_host_is_said_once() {
 }
 
 #[test]
-fn a_host_that_the_map_forgot_is_not_fenced_by_what_is_said_of_every_host() {
+fn wildcard_alone_does_not_fence_unlisted_host() {
     let (file, map) = map("* ip=10.1.0.2\n10.0.0.1 ip=10.1.0.1\n");
     let map = map.unwrap();
     for param in ["", "ip=10.6.6.6"] {
@@ -83,7 +83,7 @@ fn a_host_that_the_map_forgot_is_not_fenced_by_what_is_said_of_every_host() {
 }
 
 #[test]
-fn a_file_that_others_read_is_refused_at_the_start_and_one_that_they_write_always() {
+fn rejects_insecure_map_permissions() {
     let (file, map) = map("* user=fence");
     let map = map.unwrap();
     let set_mode = |mode| fs::set_permissions(file.path(), Permissions::from_mode(mode)).unwrap();
@@ -118,7 +118,7 @@ fn one_host_may_have_several_addresses_and_lines() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_line() {
+fn map_errors_include_line_number() {
     for (text, why) in [
         ("10.0.0.1 plug=1\nhost-7 plug=2", "line 2: \"host-7\""),
         (
@@ -168,7 +168,7 @@ fn what_is_wrong_is_told_with_its_line() {
 }
 
 #[test]
-fn a_value_is_read_as_people_write_it() {
+fn parses_quoted_and_escaped_values() {
     for (text, value) in [
         (r#"="two # words" # the "old" one"#, "two # words"),
         (r"='a\ b'", r"a\ b"),
@@ -186,7 +186,7 @@ fn a_value_is_read_as_people_write_it() {
 }
 
 #[test]
-fn an_address_is_read_as_people_write_it() {
+fn parses_address_variants() {
     for (text, addr) in [
         ("[fd00::1]", "[fd00::1]:7"),
         ("[FD00::1]:7", "[fd00::1]:7"),
@@ -219,7 +219,7 @@ fn hosts_may_differ_in_any_parameter_that_selects_a_machine() {
 }
 
 #[test]
-fn the_line_of_a_rid_counts_also_at_the_end() {
+fn node_id_line_takes_precedence_regardless_of_order() {
     let (_file, map) = map("10.0.0.1 plug=1\n000000000000001f plug=2");
     assert_eq!(
         map.unwrap().find(&victim("10.0.0.1:7", "")).unwrap().line[0].1,

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn each_layer_that_takes_writes_is_checked_on_old_and_new_paths() {
+    fn flush_check_covers_every_writable_layer() {
         let (old, new, ask) = (WriteCache::default(), WriteCache::default(), |_| Ok(Some(true)));
         old.enable_flushes(&disk(&sysfs("back", "back")), ask).unwrap();
         for (file, value, is_unflushed) in [("size", "0", false), ("ro", "1", false), ("size", "8", true)] {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_cache_is_found_without_a_command_that_has_failed() {
+    fn detects_later_write_cache_without_repeating_failed_command() {
         for known in [None, Some(ModeSense::Six), Some(ModeSense::Ten)] {
             let sys = sysfs("through", "through");
             std::fs::create_dir(sys.path().join("sda/device")).unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_with_a_cache_is_refused_unless_every_layer_flushes() {
+    fn disk_with_a_cache_is_rejected_unless_every_layer_flushes() {
         for (has_cache, lower, upper, refusal) in [
             (Some(true), "back", "back", None),
             (Some(true), "through", "through", Some("not flush sda")),

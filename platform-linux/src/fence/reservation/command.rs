@@ -172,7 +172,7 @@ mod tests {
     /// the device refuses it: `sg_persist -n -vv --out --preempt --prout-type=5
     /// --param-rk=102030405060708 --param-sark=a1a2a3a4a5a6a7a8 /dev/null`.
     #[test]
-    fn commands_are_those_of_sg_persist() {
+    fn command_bytes_match_sg_persist() {
         let hex = |text: &str| -> Vec<u8> {
             text.split_whitespace()
                 .map(|byte| u8::from_str_radix(byte, 16).unwrap())
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_believed_only_whole() {
+    fn rejects_truncated_scsi_responses() {
         let two = [
             0, 0, 0, 9, 0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0, 5, 1, 2, 3, 4, 5, 6, 7, 8, 0xff,
         ];
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_caching_page_is_found_behind_a_block_descriptor_too() {
+    fn caching_page_is_found_behind_a_block_descriptor_too() {
         for descriptor in [&[][..], &[0xff; 8]] {
             let header = [0, 0, 0, 0, 0, 0, 0, descriptor.len() as u8];
             let decode = |page: &[u8]| {

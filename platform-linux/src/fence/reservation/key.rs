@@ -49,7 +49,7 @@ mod tests {
 
     /// A host that computed another key would take its victim for unregistered.
     #[test]
-    fn keys_and_parameters_never_change() {
+    fn reservation_key_derivation_is_stable() {
         assert_eq!(Key::of(&victim("10.0.0.2:70", "")), Key(0xb246_f509_0000_001f));
         let param = param(["b", "a", "b"].into_iter());
         assert_eq!(published(&param), b"scsi-2-e5beb119e1ab5769");

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn each_unit_below_volumes_and_partitions_is_found_once_with_all_its_paths() {
+    fn finds_each_lun_once_with_all_paths() {
         let sys = Sys::new();
         sys.stack("dm-1", "LVM-a", &["dm-0", "sdc/sdc1"]);
         let units = sys.units(&["dm-1", "sdc/sdc2", "dm-0"]).unwrap();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_tgt_is_refused_while_any_path_can_erase_blocks() {
+    fn rejects_tgt_disk_that_allows_discard() {
         let sys = Sys::new();
         let check = || sys.units(&["dm-0"]).unwrap()[0].check_erasing();
         assert_eq!(check(), Ok(()));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_reservation_cannot_cover_is_refused() {
+    fn rejects_devices_that_reservations_cannot_protect() {
         let sys = Sys::new();
         sys.write("vda/dev", "253:0");
         sys.stack("dm-1", "LVM-a", &["dm-0", "vda"]);

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_believed_only_whole() {
+    fn rejects_truncated_reservation_report() {
         let mut answer = [0; 4 * 64];
         (answer[4], answer[5], answer[72], answer[137]) = (ALL_REGISTRANTS, 2, 7, 1);
         assert_eq!(decode(&answer, EXTENDED), Some((ALL_REGISTRANTS, vec![7, 256])));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_with_short_host_identifiers_is_asked_for_the_short_report() {
+    fn falls_back_to_short_report_if_extended_is_unsupported() {
         let report = read_report(|[length, extended], answer| {
             assert_eq!((length as usize + 1) * 4, answer.len());
             if extended == 1 {

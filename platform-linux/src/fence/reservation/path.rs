@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lio_is_known_by_its_vendor_or_by_the_wwid() {
+    fn detects_lio_by_vendor_or_wwid() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("device")).unwrap();
         for (vendor, wwid, is_lio) in [
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn attentions_are_told_once_each_and_then_the_command_counts() {
+    fn retries_on_unit_attention_up_to_limit() {
         let mut left = 3;
         let result = retry_on_attention(|| {
             left -= 1;

@@ -155,7 +155,7 @@ fn run(seed: u64) -> usize {
 }
 
 #[test]
-fn a_barred_host_cannot_write_until_it_mounts_again() {
+fn fenced_host_cannot_write_until_it_rejoins() {
     let runs = std::env::var("OSTRAKON_RESERVATION_RUNS");
     let runs = runs.map_or(DEFAULT_RUNS, |runs| runs.parse().expect("a number of runs"));
     let barred: usize = (0..runs).map(run).sum();

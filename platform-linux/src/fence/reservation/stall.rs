@@ -55,7 +55,7 @@ mod tests {
 
     /// The folders are a forged sysfs, with and without NVMe's own multipath.
     #[test]
-    fn a_connection_must_end_within_the_time_of_a_write() {
+    fn connection_timeout_must_fit_write_timeout() {
         for path in ["", "device/nvme1/nvme0c1n1"] {
             for (transport, keep_alive, limit, refusal) in [
                 ("tcp", "5", 47, None),

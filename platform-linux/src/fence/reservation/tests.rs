@@ -57,7 +57,7 @@ fn entry(host: usize) -> LogEntry {
 }
 
 #[test]
-fn a_fence_bars_every_path_to_every_disk_and_the_victim_cannot_strike_back() {
+fn fence_blocks_all_paths_and_victim_cannot_counterfence() {
     let san = San::new();
     let ((first, old), (second, new)) = (san.mount(0), san.mount(1));
     assert_eq!(
@@ -80,7 +80,7 @@ fn a_fence_bars_every_path_to_every_disk_and_the_victim_cannot_strike_back() {
 }
 
 #[test]
-fn a_victim_whose_key_returns_after_a_power_loss_is_barred_again() {
+fn key_restored_after_power_loss_is_fenced_again() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     let saved = san.data().state().keys.clone();
@@ -113,7 +113,7 @@ fn a_victim_whose_key_returns_after_a_power_loss_is_barred_again() {
 }
 
 #[test]
-fn a_fence_removes_the_older_key_that_lio_has_restored_for_the_victim() {
+fn fence_removes_older_key_that_lio_has_restored_for_victim() {
     for restored in [&PATHS[0][..], &PATHS[0][..1]] {
         let san = San::new();
         san.data().state().is_lio = true;
@@ -132,7 +132,7 @@ fn a_fence_removes_the_older_key_that_lio_has_restored_for_the_victim() {
 
 /// The victim had another address or machine id then, and another session.
 #[test]
-fn a_fence_on_lio_bars_a_host_that_holds_the_reservation_under_an_earlier_name() {
+fn lio_fence_blocks_holder_registered_under_old_identity() {
     let san = San::new();
     san.data().state().is_lio = true;
     register(&mut entry(9), &[san.data()], &[12]).unwrap();
@@ -146,7 +146,7 @@ fn a_fence_on_lio_bars_a_host_that_holds_the_reservation_under_an_earlier_name()
 }
 
 #[test]
-fn a_fence_bars_a_path_that_returns_with_an_unknown_key() {
+fn fence_blocks_returning_path_with_unknown_key() {
     let san = San::new();
     let (_, new) = san.mount(1);
     san.data().state().keys.insert(10, 0xf0e1);
@@ -161,7 +161,7 @@ fn a_fence_bars_a_path_that_returns_with_an_unknown_key() {
 
 /// LIO refuses a host's preempts once it has lost a key, unless that host is the holder.
 #[test]
-fn a_fence_on_lio_survives_the_removal_of_an_unknown_key_of_its_own_host() {
+fn lio_fence_survives_removing_own_hosts_unknown_key() {
     let san = San::new();
     san.data().state().is_lio = true;
     register(&mut entry(2), &[san.data()], &[30]).unwrap();
@@ -173,7 +173,7 @@ fn a_fence_on_lio_survives_the_removal_of_an_unknown_key_of_its_own_host() {
 
 /// Only the other host can bar this victim.
 #[test]
-fn a_fence_of_the_own_host_bars_nobody() {
+fn fencing_own_host_does_not_affect_other_hosts() {
     let san = San::new();
     let [(earlier, _), (_, own), (_, other)] = [0, 0, 1].map(|host| san.mount(host));
     assert_eq!(
@@ -184,7 +184,7 @@ fn a_fence_of_the_own_host_bars_nobody() {
 
 /// That voter may be the only one that can complete the fence.
 #[test]
-fn a_host_that_cannot_reach_a_data_disk_bars_no_third_voter() {
+fn failed_fence_does_not_block_third_voter() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     let third = register(&mut entry(2), &san.0.each_ref(), &[30]).unwrap();
@@ -194,7 +194,7 @@ fn a_host_that_cannot_reach_a_data_disk_bars_no_third_voter() {
 }
 
 #[test]
-fn a_check_only_reads_lio_and_still_finds_a_new_path_and_a_fence() {
+fn read_only_lio_check_detects_new_path_and_fence() {
     let san = San::new();
     san.data().state().is_lio = true;
     let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
@@ -213,7 +213,7 @@ fn a_check_only_reads_lio_and_still_finds_a_new_path_and_a_fence() {
 }
 
 #[test]
-fn lio_is_not_asked_to_abort_and_not_trusted_to_keep_its_keys() {
+fn lio_gets_no_abort_and_counts_as_volatile() {
     for (is_lio, barred) in [(false, PreemptOutcome::Aborted), (true, PreemptOutcome::Removed)] {
         let san = San::new();
         san.data().state().is_lio = is_lio;
@@ -225,7 +225,7 @@ fn lio_is_not_asked_to_abort_and_not_trusted_to_keep_its_keys() {
 }
 
 #[test]
-fn one_path_shows_that_a_disk_lacks_aptpl_and_no_path_is_an_error() {
+fn aptpl_check_needs_one_working_path() {
     let disk = Disk::new("data");
     let ask = || Unit::why_volatile(&disk.paths(&PATHS[0]), Duration::from_secs(10));
     disk.state().lacks_aptpl = true;
@@ -236,7 +236,7 @@ fn one_path_shows_that_a_disk_lacks_aptpl_and_no_path_is_an_error() {
 }
 
 #[test]
-fn a_volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
+fn volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
     for (is_lio, why) in [(true, "LIO"), (false, "not support APTPL")] {
         let disk = Disk::new("data");
         disk.state().is_lio = is_lio;
@@ -250,7 +250,7 @@ fn a_volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
 }
 
 #[test]
-fn a_host_does_not_register_while_an_earlier_registration_may_still_arrive() {
+fn host_does_not_register_while_earlier_registration_may_still_arrive() {
     let (disk, folder) = (Disk::new("data"), tempfile::tempdir().unwrap());
     let take = |paths: &[u8]| take_unit(&disk, paths, folder.path(), Volatile::Refused);
     disk.state().fails = true;
@@ -269,7 +269,7 @@ fn a_host_does_not_register_while_an_earlier_registration_may_still_arrive() {
 }
 
 #[test]
-fn a_fence_that_ends_between_two_disks_is_not_confirmed_and_the_next_one_completes_it() {
+fn partial_fence_is_unconfirmed_and_completed_on_retry() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     san.data().state().fails = true;
@@ -280,7 +280,7 @@ fn a_fence_that_ends_between_two_disks_is_not_confirmed_and_the_next_one_complet
 }
 
 #[test]
-fn a_path_that_was_down_at_the_registration_keeps_no_earlier_key() {
+fn path_down_at_registration_is_reported_and_fenced() {
     let san = San::new();
     san.mount(0);
     san.data().state().down.insert(10);
@@ -294,7 +294,7 @@ fn a_path_that_was_down_at_the_registration_keeps_no_earlier_key() {
 
 /// The host has logged in anew twice, so each of two earlier keys is on a path that is gone.
 #[test]
-fn a_host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
+fn host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
     for (holder, was_cleared) in [(0, false), (1, false), (0, true), (1, true)] {
         let san = San::new();
         san.mount(holder);
@@ -316,14 +316,14 @@ fn a_host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
 }
 
 #[test]
-fn a_refused_write_counts_as_a_lost_registration() {
+fn refused_write_counts_as_a_lost_registration() {
     let (_, reservation) = San::new().mount(0);
     reservation.note_conflict();
     assert!(reservation.detect_loss().unwrap().contains("rejected a write"));
 }
 
 #[test]
-fn a_new_path_is_reported_and_not_registered() {
+fn new_path_is_reported_and_not_registered() {
     let san = San::new();
     let (_, reservation) = san.mount(0);
     reservation.units[1].set_paths(san.data().paths(&[11, 12]));
@@ -333,9 +333,9 @@ fn a_new_path_is_reported_and_not_registered() {
 
 /// Repeats the test above in a process that gets no thread, because no stack of this size fits.
 #[test]
-fn the_paths_are_checked_at_the_limit_of_tasks() {
+fn paths_are_checked_when_threads_cannot_be_spawned() {
     let output = Command::new(std::env::current_exe().unwrap())
-        .arg("a_new_path_is_reported_and_not_registered")
+        .arg("new_path_is_reported_and_not_registered")
         .env("RUST_MIN_STACK", (1_u64 << 60).to_string())
         .output()
         .unwrap();
@@ -344,7 +344,7 @@ fn the_paths_are_checked_at_the_limit_of_tasks() {
 }
 
 #[test]
-fn a_path_that_hangs_does_not_delay_a_fence() {
+fn path_that_hangs_does_not_delay_a_fence() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     san.data().state().hung.insert(20);
@@ -353,7 +353,7 @@ fn a_path_that_hangs_does_not_delay_a_fence() {
 }
 
 #[test]
-fn a_host_that_cannot_register_at_a_data_disk_does_not_mount() {
+fn host_that_cannot_register_at_a_data_disk_does_not_mount() {
     let san = San::new();
     san.mount(0);
     san.data().state().down.extend(PATHS[1]);
@@ -363,7 +363,7 @@ fn a_host_that_cannot_register_at_a_data_disk_does_not_mount() {
 }
 
 #[test]
-fn a_victim_with_other_disks_is_not_fenced() {
+fn fence_fails_if_victim_has_different_disks() {
     let san = San::new();
     let (first, _) = san.mount(0);
     let fewer = register(&mut entry(1), &[&san.0[0]], &PATHS[1]).unwrap();
@@ -375,7 +375,7 @@ fn a_victim_with_other_disks_is_not_fenced() {
 }
 
 #[test]
-fn a_reservation_that_is_gone_is_reported_and_a_fence_makes_it_again() {
+fn lost_reservation_is_reported_and_restored_by_fence() {
     let san = San::new();
     let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
     san.data().state().holder = None;
@@ -385,7 +385,7 @@ fn a_reservation_that_is_gone_is_reported_and_a_fence_makes_it_again() {
 }
 
 #[test]
-fn the_holder_keeps_its_keys_and_they_stay_persistent_when_another_voter_leaves() {
+fn holder_keeps_persistent_keys_when_voter_leaves() {
     let san = San::new();
     let ((_, holder), (_, other)) = (san.mount(0), san.mount(1));
     holder.leave();
@@ -397,7 +397,7 @@ fn the_holder_keeps_its_keys_and_they_stay_persistent_when_another_voter_leaves(
 /// The host is paused before each of its commands in turn. Two other hosts mount meanwhile, and one
 /// bars the other. The paused host then loses a path.
 #[test]
-fn a_failed_first_registration_undoes_no_fence() {
+fn failed_first_registration_undoes_no_fence() {
     for lost in [30, 31] {
         let is_interrupted = |&commands: &usize| {
             let san = San::new();
@@ -417,7 +417,7 @@ fn a_failed_first_registration_undoes_no_fence() {
 
 /// A fence runs in its own thread. If its victim holds the reservation, this mount becomes the holder.
 #[test]
-fn a_mount_that_fences_while_it_leaves_does_not_end_the_reservation() {
+fn fence_during_shutdown_keeps_reservation() {
     let is_interrupted = |&commands: &usize| {
         let san = San::new();
         let ((holder, _), (_, other)) = (san.mount(0), san.mount(1));
@@ -432,7 +432,7 @@ fn a_mount_that_fences_while_it_leaves_does_not_end_the_reservation() {
 }
 
 #[test]
-fn a_late_removal_spares_the_key_of_the_next_mount() {
+fn late_key_removal_does_not_affect_next_registration() {
     let is_interrupted = |&commands: &usize| {
         let san = San::new();
         let ((holder, _), (_, leaver)) = (san.mount(0), san.mount(1));
@@ -447,7 +447,7 @@ fn a_late_removal_spares_the_key_of_the_next_mount() {
 
 /// The fence may still be under way, and make this mount the holder.
 #[test]
-fn a_mount_keeps_its_keys_after_a_fence_without_an_answer() {
+fn node_keeps_keys_after_fence_with_unknown_outcome() {
     let san = San::new();
     let ((holder, _), (_, other)) = (san.mount(0), san.mount(1));
     san.data().state().fails = true;
@@ -459,7 +459,7 @@ fn a_mount_keeps_its_keys_after_a_fence_without_an_answer() {
 
 /// The removal of the earlier key may be under way, and make this mount the holder.
 #[test]
-fn a_failed_mount_keeps_its_keys_while_an_earlier_key_of_its_host_holds_the_reservation() {
+fn failed_registration_keeps_keys_if_host_holds_reservation() {
     let disk = Disk::new("data");
     register(&mut entry(0), &[&disk], &[10]).unwrap();
     disk.state().stalls_after.insert(12, 1);
@@ -468,7 +468,7 @@ fn a_failed_mount_keeps_its_keys_while_an_earlier_key_of_its_host_holds_the_rese
 }
 
 #[test]
-fn a_disk_belongs_to_one_volume() {
+fn disk_belongs_to_one_volume() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = RuntimeDir::at(folder.path());
     let (_, Reservation { covered, .. }) = San::new().mount(0);
@@ -483,7 +483,7 @@ fn a_disk_belongs_to_one_volume() {
 
 /// The stop was not clean because of this writer, and the next leader has barred its host.
 #[test]
-fn a_host_does_not_register_while_a_process_can_write_to_a_data_disk() {
+fn host_does_not_register_while_process_can_write_to_data_disk() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();
     let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {
@@ -513,7 +513,7 @@ fn unit_of(device: &Path) -> Layout {
 
 /// A frozen mount in another container has the claim, and its lock cannot be seen.
 #[test]
-fn a_host_does_not_register_while_another_process_has_claimed_the_volume() {
+fn host_does_not_register_while_another_process_has_claimed_volume() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();
     let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {
@@ -532,7 +532,7 @@ fn a_host_does_not_register_while_another_process_has_claimed_the_volume() {
 
 /// A filesystem on a loop device neither claims the disk below, nor shows in any process.
 #[test]
-fn a_host_does_not_register_while_a_loop_device_uses_a_data_disk() {
+fn host_does_not_register_while_loop_device_uses_data_disk() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();
     let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {
@@ -558,7 +558,7 @@ fn a_host_does_not_register_while_a_loop_device_uses_a_data_disk() {
 }
 
 #[test]
-fn what_has_no_reservations_is_refused_with_the_reason() {
+fn rejects_devices_without_reservation_support() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (path, words) in [
         (file.path(), "files do not support reservations"),

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn each_promotion_exceeds_all_earlier_ones() {
+    fn each_promotion_outranks_earlier_ones() {
         // An import can bring any revision.
         for first in [500, 5_300_000_000_000].map(in_sync) {
             explore([first; 2], 0, first, true, 6);
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn promotions_that_miss_each_other_share_a_rank_but_no_revision() {
+    fn independent_promotions_share_epoch_but_not_revisions() {
         let (leader, invited) = (
             in_sync(500),
             Replica {
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_promotion_does_not_leap_twice() {
+    fn repeated_promotion_is_idempotent() {
         for seat in SeatNumber::ALL {
             let first: Replica = promoted(in_sync(500), seat, 0, 1);
             let again: Replica = promoted(Replica { epoch: 7, ..first }, seat, 0, 0);

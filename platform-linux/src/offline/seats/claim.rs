@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn at_most_one_process_wins_and_each_step_is_needed() {
+    fn seat_claim_has_at_most_one_winner_and_needs_every_step() {
         assert_eq!(Claim::run(&mut Access(&mut Device::default(), 0)), Ok(true));
         assert_eq!(most_winners(None), 1);
         for skipped in [

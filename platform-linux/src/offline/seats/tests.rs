@@ -33,7 +33,7 @@ fn damage(file: &NamedTempFile, at: BlockNo) {
 }
 
 #[test]
-fn a_hand_over_keeps_the_numbers_and_writes_a_damaged_copy_first() {
+fn seat_transfer_keeps_counters_and_writes_corrupt_copy_first() {
     let file = image();
     let numbers = |seats: &Seats<'_>| Ok(seats.markers.map(|copies| Rules::ALL.marker_number(&copies)));
     let (before, blocks) = (
@@ -58,7 +58,7 @@ fn a_hand_over_keeps_the_numbers_and_writes_a_damaged_copy_first() {
 }
 
 #[test]
-fn a_claim_that_another_host_overtakes_leaves_the_seat_to_that_host() {
+fn losing_seat_claim_leaves_winner_as_owner() {
     let overtakers: [fn(&Seats<'_>) -> Result<()>; 2] = [
         |seats| seats.claim(FREE, host(2), &mut write_durably).map(drop),
         |seats| seats.hand_over(FREE, host(2), &mut write_durably),
@@ -78,7 +78,7 @@ fn a_claim_that_another_host_overtakes_leaves_the_seat_to_that_host() {
 }
 
 #[test]
-fn a_winner_that_stands_still_before_its_markers_is_named() {
+fn incomplete_seat_claim_identifies_its_host() {
     let file = image();
     let markers = with_seats(&file, |seats| seats.blocks(FREE))[..4].to_vec();
     let mut without_markers = |device: &_, at, block: &[u8]| match markers.iter().any(|marker| marker.0 == at)

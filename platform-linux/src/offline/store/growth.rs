@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn the_advised_size_works_the_default_limit_follows_and_old_logs_are_reclaimed_in_place() {
+    fn advised_growth_size_works_and_old_logs_are_reclaimed() {
         let mut layout: Layout = Layout::plan_large(GIB_BLOCKS / 16, None).unwrap();
         for _ in 0..ONLINE_GROWTHS_MAX {
             assert!(smallest_growth(&layout, Some(10 << 20)).request_bytes() >= 10 << 20);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_many_equal_steps_adds_most_of_its_size_and_a_chosen_limit_stays() {
+    fn repeated_growth_is_efficient_and_keeps_custom_limit() {
         for (first_mib, step_mib, chosen) in [
             (16, 16, None),
             (64, 48, None),
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn the_step_that_is_advised_after_a_poor_one_adds_most_of_its_size() {
+    fn advised_growth_step_yields_mostly_usable_space() {
         for mib in [8, 64, 384, 4096] {
             let old: Layout =
                 smallest_growth(&Layout::plan_large(mib * GROWTH_STEP_BLOCKS, None).unwrap(), None);
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn what_firmware_cannot_lead_is_refused() {
+    fn rejects_growth_beyond_firmware_limits() {
         let large: Layout = Layout::plan_large(4_000, None).unwrap();
         let wish = (StoreOptions::default(), Leaders::Firmware);
         assert!(matches!(
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_limit_that_the_rings_hold_needs_no_larger_device() {
+    fn request_limit_within_log_size_needs_no_growth() {
         let old: Layout = Layout::plan_large(GIB_BLOCKS, Some(1 << 20)).unwrap();
         let new: Layout = plan(&old, GIB_BLOCKS, Some(4 << 20)).unwrap();
         assert!(new.request_bytes() >= 4 << 20 && new.blocks() == old.blocks());
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn format_3_keeps_its_format_and_refuses_a_limit_that_it_cannot_have() {
+    fn format_3_growth_keeps_format_and_rejects_larger_limit() {
         let old: Layout = Layout::plan_large(4_000, None).unwrap().in_third_format();
         let new: Layout = plan(&old, GIB_BLOCKS, None).unwrap();
         assert_eq!((new.version(), new.request_bytes()), (3, REQUEST_BYTES_LIMIT));
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chosen_request_limit_gets_its_margin_once_and_only_if_there_is_space() {
+    fn request_limit_margin_is_added_once_if_space_allows() {
         const CHOSEN: usize = 10 << 20;
         let old: Layout = Layout::plan_large(GIB_BLOCKS / 4, Some(CHOSEN)).unwrap();
         assert_eq!(

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_limit_needs_room_for_the_encoding() {
+    fn warns_if_request_limit_lacks_encoding_margin() {
         let warning = |stored: usize, asked: usize| -> Option<String> {
             Limit::Request.warning(
                 "--max",
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remedy_fits_the_store() {
+    fn limit_advice_depends_on_store_layout() {
         let (new, firmware) = (
             Layout::plan_large(4096, None).unwrap(),
             Layout::plan(4096).unwrap(),

@@ -134,7 +134,7 @@ fn survives_power_cuts<T: std::fmt::Debug>(
 }
 
 #[test]
-fn a_new_store_survives_a_power_cut_at_any_write() {
+fn store_creation_survives_power_cut_at_any_write() {
     let file = stored("c2783ba9/clean");
     file.as_file().set_len(4 << 20).unwrap();
     survives_power_cuts(&file, |path, write| {
@@ -161,7 +161,7 @@ fn blocks_with(path: &Path, kind: u8, bytes: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn a_repair_survives_a_power_cut_at_any_write() {
+fn repair_survives_a_power_cut_at_any_write() {
     let file = stored("c2783ba9/store");
     blocks_with(file.path(), 10, b"\n2000\n")
         .into_iter()
@@ -174,7 +174,7 @@ fn a_repair_survives_a_power_cut_at_any_write() {
 }
 
 #[test]
-fn the_interrupted_repair_of_a_leader_is_completed() {
+fn completes_leaders_interrupted_repair() {
     let file = stored("0.2.0/store");
     let (content, volume) = (
         read(file.path()).0,
@@ -193,7 +193,7 @@ fn the_interrupted_repair_of_a_leader_is_completed() {
 }
 
 #[test]
-fn no_revision_of_a_lost_log_comes_again() {
+fn revisions_of_lost_log_are_not_reused() {
     let file = stored("c2783ba9/store");
     let revision = read(file.path()).2.revision();
     flip(file.path(), blocks_with(file.path(), 9, b"two")[0]);
@@ -208,7 +208,7 @@ fn no_revision_of_a_lost_log_comes_again() {
 }
 
 #[test]
-fn a_store_is_not_rewritten_beside_a_leader() {
+fn refuses_to_rewrite_store_with_live_leader() {
     let killed = stored("c2783ba9/store-killed");
     assert!(matches!(
         mend(killed.path(), &mut write_durably),
@@ -282,7 +282,7 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
 }
 
 #[test]
-fn a_closed_label_does_not_hide_the_log_of_a_leader() {
+fn offline_scan_rejects_closed_store_with_unreplayed_log() {
     let file = stored("0.2.0/store-killed");
     let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
     let source = Source::open(&volume).unwrap();
@@ -294,7 +294,7 @@ fn a_closed_label_does_not_hide_the_log_of_a_leader() {
 }
 
 #[test]
-fn a_store_for_firmware_stays_one_when_it_grows() {
+fn growth_keeps_firmware_layout() {
     let file = stored("c2783ba9/clean");
     file.as_file().set_len(4 << 20).unwrap();
     let for_firmware = GrowOptions {
@@ -326,7 +326,7 @@ fn killed(release: &str) -> (Vec<u8>, usize) {
 }
 
 #[test]
-fn a_store_of_format_2_grows_and_keeps_its_format() {
+fn store_of_format_2_grows_and_keeps_its_format() {
     let file = stored("0.2.0/store");
     let content = read(file.path()).0;
     file.as_file().set_len(16 << 20).unwrap();
@@ -376,7 +376,7 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
 }
 
 #[test]
-fn no_key_needs_a_label_or_a_root() {
+fn losing_labels_and_checkpoint_records_loses_no_keys() {
     for release in ["c2783ba9", "0.2.0", "0.3.0"] {
         let (before, first) = killed(release);
         let (content, _, whole) = read(image(&before).path());
@@ -394,7 +394,7 @@ fn no_key_needs_a_label_or_a_root() {
 }
 
 #[test]
-fn no_key_needs_a_root_or_a_map() {
+fn losing_checkpoint_records_and_maps_loses_no_keys() {
     let (before, _) = killed("0.2.0");
     let (content, _, whole) = read(image(&before).path());
     for spares_format in [true, false] {
@@ -445,7 +445,7 @@ fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
 }
 
 #[test]
-fn a_failed_write_leaves_the_store_open_with_its_old_layout() {
+fn failed_write_leaves_the_store_open_with_its_old_layout() {
     let upgrade = |path: &Path, write: &mut Write<'_>| upgrade(path, Voters::Stopped, write).map(drop);
     let growth = GrowOptions {
         device_blocks: Some(4096),
@@ -485,7 +485,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_upgrade_of_format_2_or_3_survives_a_power_cut_at_any_write() {
+    fn upgrade_of_format_2_or_3_survives_power_cut_at_any_write() {
         for release in ["0.2.0", "0.3.0", "0.4.0"] {
             let file = image(&killed(release).0);
             let (content, _, draft) = read(file.path());
@@ -497,7 +497,7 @@ mod slow {
     }
 
     #[test]
-    fn one_wrong_bit_costs_at_most_the_named_keys_of_one_leaf() {
+    fn bit_flip_loses_at_most_reported_keys_of_one_leaf() {
         let (clean, (killed, _)) = (released::stored("0.2.0/store.img").unwrap(), killed("0.2.0"));
         for (bytes, has_log) in [(clean, false), (killed, true)] {
             let parts = flip_each_block(&bytes);
@@ -512,7 +512,7 @@ mod slow {
     }
 
     #[test]
-    fn a_growth_survives_a_power_cut_at_any_write() {
+    fn growth_survives_a_power_cut_at_any_write() {
         let file = upgraded();
         let content = read(file.path()).0;
         // The second growth writes its map into the rings of the first.
@@ -526,7 +526,7 @@ mod slow {
     }
 
     #[test]
-    fn damage_of_64_kib_costs_only_the_keys_that_it_hits() {
+    fn corrupt_64_kib_run_loses_only_affected_keys() {
         let file = stored("0.3.0/store");
         assert!(upgrade(file.path(), Voters::Stopped, &mut write_durably).unwrap());
         let (upgraded, first) = (fs::read(&file).unwrap(), killed("0.3.0").1);
@@ -548,7 +548,7 @@ mod slow {
     }
 
     #[test]
-    fn a_rekey_survives_a_power_cut_at_any_write_and_changes_only_the_secrets() {
+    fn rekey_survives_power_cut_at_any_write_and_changes_only_secrets() {
         const TOKENS_SLOT: u8 = 2;
         let secrets = |path: &Path| {
             let volume = Volume::open(path, Access::Read).unwrap();
@@ -569,7 +569,7 @@ mod slow {
     }
 
     #[test]
-    fn an_upgrade_survives_a_power_cut_at_any_write() {
+    fn upgrade_survives_a_power_cut_at_any_write() {
         let file = stored("c2783ba9/store");
         let (content, _, draft) = read(file.path());
         assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");

@@ -49,7 +49,7 @@ fn is_open_to_old_hosts(path: &Path) -> bool {
 }
 
 #[test]
-fn an_upgrade_runs_again_after_a_power_cut_at_any_write() {
+fn upgrade_runs_again_after_a_power_cut_at_any_write() {
     std::thread::scope(|scope| {
         for (name, idle) in [
             ("5e30c49/clean.img", Idle::ShownByDevice),
@@ -89,7 +89,7 @@ fn cut_at_each_write(name: &str, idle: Idle, fate: Fate) {
 }
 
 #[test]
-fn a_voter_that_starts_during_an_upgrade_stops_it() {
+fn voter_that_starts_during_an_upgrade_stops_it() {
     let file = image("5e30c49/clean.img");
     let outcome = upgrade_by(file.path(), Idle::ShownByDevice, &mut |device, at, block| {
         write_durably(device, BlockNo(64), block)?;
@@ -104,7 +104,7 @@ fn a_voter_that_starts_during_an_upgrade_stops_it() {
 }
 
 #[test]
-fn a_damaged_copy_is_not_converted_into_a_valid_one() {
+fn corrupt_copy_is_not_converted_into_a_valid_one() {
     let file = image("5e30c49/clean.img");
     let mut bytes = fs::read(&file).unwrap();
     // A higher `seq` and another quorum count.

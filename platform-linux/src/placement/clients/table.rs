@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_gets_only_the_changes_and_begins_anew_with_each_server() {
+    fn table_replica_syncs_incrementally_and_resets_per_leader() {
         let (mut copy, mut seen) = (Table::new(0), 0);
         for seed in [1 << 40, u64::MAX, 1 << 20] {
             let mut table = Table::new(seed);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn short_connections_neither_keep_a_long_one_out_nor_overfill_the_table() {
+    fn connection_churn_neither_starves_nor_overfills_table() {
         let open = (0..=SLOTS).map(client).collect();
         let changes = update(&[], &open, &[client(999)].into());
         assert_eq!((changes.len(), changes[0].1), (CHANGES_PER_UPDATE, client(999)));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_target_that_nobody_has_reached_hands_back_and_only_for_a_while() {
+    fn unreachable_move_target_hands_back_within_time_limit() {
         for (mut state, is_reached, expected) in [
             (Handback::Invited, false, true),
             (Handback::Invited, true, false),

@@ -220,7 +220,7 @@ mod tests {
     use crate::placement::roster::Role;
 
     #[test]
-    fn a_refusal_is_a_fault_only_if_the_standby_says_that_it_listens() {
+    fn refused_connection_is_fault_only_if_standby_listens() {
         let held: TcpListener = port::hold(([127, 0, 0, 1], 0).into()).unwrap().into();
         let addr: SocketAddr = held.local_addr().unwrap();
         let (mut probes, mut now): (PortProbes, Instant) = (PortProbes::default(), Instant(0));

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warning_begins_at_80_percent_and_the_first_refusal_makes_it_worse() {
+    fn space_warning_starts_at_80_percent_and_escalates_when_full() {
         let mut room = SpaceMonitor::default();
         for (used, refusals, words) in [
             (799, 0, None),

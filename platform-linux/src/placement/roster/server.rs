@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_with_many_long_texts_still_fits_into_a_message() {
+    fn report_with_many_long_texts_still_fits_into_a_message() {
         let mut voter: Voter = desk().roster.voters[&2].clone();
         voter.impaired = Part::WATCHED.map(|part| (part, "ä".repeat(300))).into();
         voter.risks = vec!["\"".repeat(400); 3];
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hand_over_waits_until_its_target_knows_and_ends_if_that_is_impaired() {
+    fn handover_waits_for_target_and_cancels_if_impaired() {
         let mut desk = desk();
         desk.handle_message(NOW, 9, Message::HandOver(2));
         assert_eq!(desk.take_target(), None);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_asks_no_more_is_no_successor() {
+    fn voter_that_stops_polling_is_not_a_successor() {
         let mut desk = desk();
         assert_eq!(ClusterView::new(1, Some(&desk.roster), None).successors(), ["b"]);
         confirm(&mut desk, NOW + ABSENT_TIME, 1);

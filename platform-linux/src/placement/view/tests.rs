@@ -126,7 +126,7 @@ fn check_all(leader: Role, kinds: &[(Role, usize)], followers: &[(Role, usize)])
 }
 
 #[test]
-fn the_state_of_a_service_blocks_failover_and_switchover() {
+fn service_state_can_block_failover_and_switchover() {
     let changes: [fn(&mut Reports); 5] = [
         |it| it.report(1).obstacle = Some(Obstacle::Standby),
         |it| it.report(1).obstacle = Some(Obstacle::Failures),
@@ -146,7 +146,7 @@ fn the_state_of_a_service_blocks_failover_and_switchover() {
 }
 
 #[test]
-fn a_switchover_goes_to_the_preferred_host() {
+fn switchover_goes_to_the_preferred_host() {
     let mut reports = Reports::of([(Role::Service, Fault::None); 3]);
     reports.report(1).rank = 1;
     assert_eq!(reports.view(2).move_target(None).unwrap().id, 2);
@@ -162,7 +162,7 @@ fn either_host_can_report_a_stale_replica() {
 }
 
 #[test]
-fn a_silent_voter_and_the_previous_mount_of_a_restarted_host_have_no_vote() {
+fn absent_and_stale_voters_do_not_count_toward_quorum() {
     let mut reports = Reports::of([Role::Service, Role::Service, Role::Server].map(|it| (it, Fault::None)));
     assert_eq!(
         ClusterView::new(2, None, Some(&reports.edition)).successors(),
@@ -184,7 +184,7 @@ fn hosts_with_one_name_are_told_apart_by_their_addresses() {
 }
 
 #[test]
-fn a_plain_voter_does_not_hide_the_service_host_of_the_same_name() {
+fn plain_voter_does_not_hide_service_host_of_same_name() {
     let mut reports = Reports::of([Role::Service, Role::Service, Role::Server].map(|it| (it, Fault::None)));
     reports.voter(2).node = "h1".to_owned();
     assert_eq!(reports.view(1).successors(), ["h1"]);
@@ -192,7 +192,7 @@ fn a_plain_voter_does_not_hide_the_service_host_of_the_same_name() {
 }
 
 #[test]
-fn a_component_of_a_later_release_still_blocks() {
+fn unknown_impaired_component_blocks_switchover() {
     let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
     let text = r#"{"node":"b","addr":"10.0.0.2:340","role":"server","impaired":{"fan":"stalls"},"new":1}"#;
     *reports.voter(1) = serde_json::from_str(text).unwrap();
@@ -200,7 +200,7 @@ fn a_component_of_a_later_release_still_blocks() {
 }
 
 #[test]
-fn an_older_release_is_no_successor_for_a_store_of_format_4() {
+fn older_release_cannot_take_over_format_4_store() {
     let mut reports = Reports::of([(Role::Server, Fault::None); 3]);
     reports.voter(1).grows = false;
     assert_eq!(reports.view(1).successors(), ["h1", "h2"]);
@@ -209,7 +209,7 @@ fn an_older_release_is_no_successor_for_a_store_of_format_4() {
 }
 
 #[test]
-fn a_standby_that_any_voter_cannot_reach_is_no_successor_and_no_target() {
+fn unreachable_standby_is_neither_successor_nor_move_target() {
     for peer in [0, 2] {
         let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 3]);
         reports
@@ -226,7 +226,7 @@ fn a_standby_that_any_voter_cannot_reach_is_no_successor_and_no_target() {
 }
 
 #[test]
-fn a_host_that_cannot_report_has_neither_other_settings_nor_a_failed_gateway() {
+fn non_reporting_host_causes_no_false_warnings() {
     let mut reports: Reports =
         Reports::of([Fault::Failed(Part::Gateway), Fault::None].map(|it| (Role::Server, it)));
     reports.voter(0).gateway = Some([("max-txn-ops".to_owned(), "9".to_owned())].into());
@@ -242,7 +242,7 @@ fn a_host_that_cannot_report_has_neither_other_settings_nor_a_failed_gateway() {
 }
 
 #[test]
-fn an_unreported_release_is_narrowed_down_as_far_as_the_leader_relays() {
+fn infers_unreported_release_from_capabilities() {
     for (release, grows, expected) in [
         (Some("0.7.0"), [true, true], [Some("0.7.0"), Some("0.6.0")]),
         (None, [true, true], [Some("0.6.0"), Some("0.6.0 or later")]),
@@ -258,7 +258,7 @@ fn an_unreported_release_is_narrowed_down_as_far_as_the_leader_relays() {
 }
 
 #[test]
-fn what_an_older_release_cannot_report_is_named() {
+fn lists_checks_unavailable_on_older_releases() {
     let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 2]);
     for (host, words) in [(0, "until the leader is upgraded"), (1, "hosts before 0.7.0")] {
         assert!(reports.view(1).unchecked().unwrap().ends_with(words));
@@ -268,7 +268,7 @@ fn what_an_older_release_cannot_report_is_named() {
 }
 
 #[test]
-fn a_handback_is_explained_by_the_targets_fault_or_else_by_its_log() {
+fn handback_message_cites_target_fault_or_log() {
     for (fault, words) in [(Fault::Setup, "back: unfit"), (Fault::Checking, "See its log")] {
         let reports: Reports = Reports::of([Fault::None, fault].map(|it| (Role::Server, it)));
         let why: String = reports.view(1).why_handed_back(9, "h1");
@@ -277,7 +277,7 @@ fn a_handback_is_explained_by_the_targets_fault_or_else_by_its_log() {
 }
 
 #[test]
-fn a_closed_client_port_counts_only_if_the_peers_is_open() {
+fn closed_client_port_blocks_only_if_peer_port_is_open() {
     let addr = |host: u8| -> std::net::SocketAddr { ([10, 0, 0, host], 2379).into() };
     for (is_peers_open, successors) in [(None, 1), (Some(false), 1), (Some(true), 0)] {
         let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 2]);
@@ -296,7 +296,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn every_combination_of_role_fault_host_count_and_quorum_agrees_with_core() {
+    fn successor_view_agrees_with_core_for_all_combinations() {
         assert!(
             Part::WATCHED
                 .iter()

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_needs_a_prefix_and_an_interface() {
+    fn address_needs_a_prefix_and_an_interface() {
         for text in ["10.0.0.100/24@eth0", "fd00::9/64@bond0.7"] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), text);
         }
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_of_the_host_stays_when_an_earlier_one_of_the_service_goes_or_expires() {
+    fn host_address_survives_removal_of_service_address() {
         in_own_network(|floating| {
             floating.add().unwrap();
             ip("address add 10.0.0.1/24 dev eth0");
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_gives_the_first_place_back_to_the_host() {
+    fn renewal_restores_host_address_as_primary() {
         in_own_network(|floating| {
             floating.add().unwrap();
             ip("address add 10.0.0.1/24 dev eth0");
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_the_host_has_itself_is_neither_taken_nor_removed() {
+    fn existing_host_address_is_not_added_or_removed() {
         in_own_network(|floating| {
             for (time, how) in [("forever", "permanently"), ("3600", "DHCP")] {
                 ip(&format!(

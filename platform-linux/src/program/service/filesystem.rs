@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn type_and_options_reach_the_command() {
+    fn mount_command_includes_type_and_options() {
         let command = |text: &str| Ok::<_, String>(text.parse::<Filesystem>()?.mount_command().join(" "));
         assert_eq!(command("/dev/a=/srv").unwrap(), "mount -w /dev/a /srv");
         assert_eq!(

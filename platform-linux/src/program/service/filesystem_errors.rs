@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_result_can_be_read_while_a_check_hangs() {
+    fn latest_result_can_be_read_while_a_check_hangs() {
         let ((begin, begun), (end, ended)) = (mpsc::channel(), mpsc::channel());
         let check = move || {
             let _ = begin.send(());
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn old_and_new_kernels_show_an_error_in_the_options_of_the_filesystem() {
+    fn detects_forced_read_only_on_old_and_new_kernels() {
         for (mount, filesystem, is_forced) in [
             ("rw,relatime", "rw,errors=remount-ro", false),
             ("ro,relatime", "ro", false),

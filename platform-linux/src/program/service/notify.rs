@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_several_lines_and_nonsense_is_ignored() {
+    fn parses_multiline_notification_and_ignores_garbage() {
         let mut said = NotifyState::default();
         said.apply(b"STATUS=READY=1\nREADY=10\nMAINPID=-1\nEXTEND_TIMEOUT_USEC=x\nWATCHDOG=1\n\xff");
         assert!(!said.is_ready && !said.has_failed && said.main.is_none() && said.needs_until.is_none());

@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_is_read_in_each_unit_and_for_the_right_role_and_depth() {
+    fn parses_ocf_timeouts_by_unit_role_and_depth() {
         let meta_data = r#"a warning
             <?xml version="1.0"?><!DOCTYPE resource-agent SYSTEM "ra-api-1.dtd">
             <resource-agent name="a"><actions>
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_degraded_resource_runs_and_only_zero_confirms_a_stop() {
+    fn interprets_ocf_exit_codes() {
         for code in 0..=255 {
             let status = ExitStatus::from_raw(code << 8);
             assert_eq!(

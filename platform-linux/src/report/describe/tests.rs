@@ -191,7 +191,7 @@ fn every_event_keeps_its_name_and_fields() {
 }
 
 #[test]
-fn fences_belong_to_the_term_in_which_this_mount_was_elected() {
+fn fence_events_carry_own_election_term() {
     let mut narrator = narrator();
     narrator.describe(&HostEvent::Mount(Event::Elected(ballot(9, 0xab))));
     let victim = ballot(8, 1);
@@ -200,7 +200,7 @@ fn fences_belong_to_the_term_in_which_this_mount_was_elected() {
 }
 
 #[test]
-fn every_fault_has_a_kind_and_words_of_its_own() {
+fn every_fault_has_unique_kind() {
     let at = BlockNo(77);
     let faults = [
         Fault::Super(SuperError::Unsettled),
@@ -235,7 +235,7 @@ fn every_fault_has_a_kind_and_words_of_its_own() {
 }
 
 #[test]
-fn notices_of_the_platform_have_names_too() {
+fn platform_notices_have_event_names() {
     let request = DiskRequest::Flush {
         id: IoId(1),
         limit: Duration::ZERO,
@@ -269,7 +269,7 @@ fn notices_of_the_platform_have_names_too() {
 }
 
 #[test]
-fn lines_for_people_begin_with_the_time_of_day() {
+fn text_lines_start_with_timestamp() {
     let mut narrator = narrator();
     let unmounting = narrator.describe(&HostEvent::Mount(Event::Unmounting));
     let at_ms = ((23 * 60 + 59) * 60 + 58) * 1000 + 7 + 86_400_000 * 3;
@@ -282,7 +282,7 @@ fn lines_for_people_begin_with_the_time_of_day() {
 }
 
 #[test]
-fn words_of_others_reach_neither_a_terminal_nor_the_service_manager_raw() {
+fn untrusted_text_is_escaped_in_output() {
     let report = FenceReport {
         victim: ballot(4, 1),
         how: None,

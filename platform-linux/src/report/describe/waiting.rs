@@ -101,7 +101,7 @@ mod tests {
     use crate::host::Occasion;
 
     #[test]
-    fn each_wait_says_what_would_end_it() {
+    fn wait_messages_include_remedy() {
         let ballot = Ballot {
             term: Term(1),
             rid: Rid::new(0x28d5).unwrap(),

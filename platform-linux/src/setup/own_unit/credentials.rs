@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_and_capabilities_are_read_as_systemctl_shows_them() {
+    fn parses_groups_and_capabilities_from_systemctl() {
         let of = |settings: &str| Credentials::of(&Properties::of_text(settings));
         let packaged: Credentials = of(include_str!("../../../packaging/ostrakon-etcd@.service")).unwrap();
         assert_eq!(

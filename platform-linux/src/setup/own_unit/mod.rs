@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_the_sandbox_hides_or_protects_is_found_unless_a_drop_in_allows_it() {
+    fn reports_sandboxed_path_unless_drop_in_allows_it() {
         for (path, usage, words, drop_in) in [
             ("/var/tmp/key", FileUsage::Read, "PrivateTmp", "PrivateTmp=no"),
             (
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_read_as_systemctl_shows_them() {
+    fn parses_environment_from_systemctl() {
         let shown: OwnUnit = unit("Environment=\"A=b c\"\nEnvironmentFiles=/e (ignore_errors=yes)");
         assert_eq!(shown.environment().next(), Some(("A".into(), "b c".into())));
         assert!(shown.environment_files().eq([(Path::new("/e"), true)]));

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_deepest_mount_decides_unless_one_above_it_is_inaccessible() {
+    fn deepest_mount_decides_unless_one_above_it_is_inaccessible() {
         for (settings, path, expected) in [
             ("ProtectSystem=full", "/etc/a.sock", Protected),
             ("ProtectSystem=yes", "/etc/a.sock", Writable),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listed_path_must_exist_unless_systemd_creates_it() {
+    fn listed_path_must_exist_unless_systemd_creates_it() {
         let settings: &str = "ReadWritePaths=/none /var/lib/none\nStateDirectory=none/a";
         assert_eq!(
             Mounts::of(&Properties::of_text(settings)).missing,

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_higher_latency_is_a_bar_to_the_left_and_a_missing_one_is_no_bar() {
+    fn chart_draws_worse_latency_leftward_and_omits_missing_values() {
         let column = |ms: u64| vec![Figure::latency("range", &[Duration::from_millis(ms)])];
         let svg: String = draw(&[("Reads", [&column(5), &column(20), &column(10), &Vec::new()])]);
         assert!(

@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_told_in_the_words_of_a_linux_mount() {
+    fn guest_output_parses_into_linux_events() {
         let connected =
             event("0a", "connected", &["3", "0000000000000007", "127.0.0.1:7"]).expect("an event");
         assert_eq!((connected.term, connected.rid.as_deref()), (Some(3), Some("0a")));
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_statuses_are_those_of_the_image() {
+    fn exit_statuses_match_guest_image() {
         let text = include_str!("../../../../platform-qemu/devices/src/exit.rs");
         for (name, status) in [
             ("Left", EXIT_LEFT),

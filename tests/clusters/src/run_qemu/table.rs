@@ -305,12 +305,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_keys_fit_a_small_terminal() {
+    fn key_help_fits_80_columns() {
         assert!(KEYS.chars().count() < 80, "{KEYS}");
     }
 
     #[test]
-    fn arrows_are_understood_in_both_modes_of_a_terminal() {
+    fn parses_arrow_keys_in_both_terminal_modes() {
         let mut keys = Keys::default();
         // Page Up and ESC alone mean nothing, and do not swallow the next key.
         let bytes = b"k\x1b[A\x1bOB\x1b[1;5B\x1b[5~2\x1bq\x1b[\x03";

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_record_and_a_late_one_are_found() {
+    fn detects_lost_and_late_records() {
         let said = ["READY", "DURABLE 1 0", "TERM 2 BEGINS AFTER 1", "DURABLE 2 0"].map(|text| Line {
             at: Instant::now(),
             text: text.to_owned(),

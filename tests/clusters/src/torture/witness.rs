@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_child_of_the_program_is_not_taken_for_a_lost_write() {
+    fn killed_child_of_program_is_not_mistaken_for_lost_write() {
         let last_numbers: [u64; 3] = [0, 1, 2].map(|victim: usize| {
             let witness: Witness = run_with_killed_child(victim).expect("no false alarm");
             witness.last.1
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn one_writer_after_the_other_is_fine() {
+    fn accepts_sequential_writers() {
         let witness = judged(&FINE).expect("fine");
         assert_eq!(
             (witness.programs(), witness.records(), witness.leader()),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_writes_beside_its_successor_or_loses_a_record_is_found_out() {
+    fn detects_concurrent_writers_and_lost_records() {
         for (line, word) in [
             ("4 5 .", "TWO WRITERS"),
             ("6 begins on 0", "TWO PROGRAMS"),

@@ -63,7 +63,7 @@ fn script(bench: &Bench, body: &str) -> (PathBuf, String) {
 }
 
 #[test]
-fn a_script_finds_the_victim_and_the_map_in_its_environment() {
+fn script_finds_the_victim_and_the_map_in_its_environment() {
     let bench = Bench::formatted("1");
     let (_, line) = script(&bench, "env | grep OSTRAKON_ | sort >told");
     let map = write_map(&bench, "10.9.9.9 plug=8\nparam:node-1 plug=3 login-name=x\n");
@@ -108,7 +108,7 @@ fn settling(bench: &Bench) -> (Mount, u64) {
 }
 
 #[test]
-fn a_refusal_keeps_the_next_leader_from_serving_until_a_fence_is_confirmed() {
+fn failed_fence_blocks_successor_until_confirmed() {
     let bench = Bench::formatted("1");
     let (path, line) = script(&bench, "test -e mended || { echo no power switch >&2; exit 1; }");
     let (mut second, first) = second_after_crash(&bench, &["--fence", &format!("script:{line}")]);
@@ -141,7 +141,7 @@ fn a_refusal_keeps_the_next_leader_from_serving_until_a_fence_is_confirmed() {
 }
 
 #[test]
-fn a_victim_that_the_map_does_not_know_is_not_fenced_before_it_is_mended() {
+fn unmapped_victim_is_fenced_only_after_map_is_fixed() {
     let bench = Bench::formatted("1");
     let map = write_map(&bench, "10.9.9.9 plug=8\n");
     let options = ["--fence", "agent:true", "--fence-map", map.to_str().unwrap()];
@@ -159,7 +159,7 @@ fn a_victim_that_the_map_does_not_know_is_not_fenced_before_it_is_mended() {
 }
 
 #[test]
-fn a_host_without_a_line_in_its_own_map_says_so_when_it_starts() {
+fn warns_at_startup_if_host_is_missing_from_map() {
     let bench = Bench::formatted("1");
     let map = write_map(&bench, "* username=fence\n10.9.9.9 plug=8\n");
     let options = ["--fence", "agent:true", "--fence-map", map.to_str().unwrap()];
@@ -170,7 +170,7 @@ fn a_host_without_a_line_in_its_own_map_says_so_when_it_starts() {
 
 /// A wrong address or plug in the map must be found before it switches off the wrong host.
 #[test]
-fn an_agent_that_takes_this_host_for_off_is_told_of_when_a_mount_starts() {
+fn warns_at_startup_if_agent_reports_host_off() {
     let bench = Bench::formatted("1");
     let (agent, _) = script(&bench, "cat >asked; exit 2");
     let named = agent.with_file_name("fence_test");
@@ -193,7 +193,7 @@ fn an_agent_that_takes_this_host_for_off_is_told_of_when_a_mount_starts() {
 }
 
 #[test]
-fn an_agent_that_is_gone_when_it_is_needed_is_told_of() {
+fn reports_agent_missing_at_fence_time() {
     let bench = Bench::formatted("1");
     let (path, line) = script(&bench, "exit 0");
     let mut first = voter(&bench, "one", &["--fence", "agent:true"]);
@@ -210,7 +210,7 @@ fn an_agent_that_is_gone_when_it_is_needed_is_told_of() {
 }
 
 #[test]
-fn a_lying_agent_is_believed_and_the_deposed_leader_finds_out_and_stops() {
+fn deposed_leader_stops_after_false_fence_confirmation() {
     let bench = Bench::formatted("1");
     let mut first = voter(&bench, "one", &["--fence", "agent:true"]);
     first.wait("serving");
@@ -226,7 +226,7 @@ fn a_lying_agent_is_believed_and_the_deposed_leader_finds_out_and_stops() {
 }
 
 #[test]
-fn an_agent_of_the_distribution_works_unchanged() {
+fn distribution_fence_agent_works_unmodified() {
     if !Path::new("/usr/sbin/fence_dummy").exists() {
         return skipped::note(
             "an agent of the distribution",
@@ -248,7 +248,7 @@ fn an_agent_of_the_distribution_works_unchanged() {
 }
 
 #[test]
-fn an_operator_can_fence_by_hand() {
+fn operator_can_fence_by_hand() {
     let bench = Bench::formatted("1");
     let (mut second, serving) = second_after_crash(&bench, &["--fence", "agent:false"]);
     second.wait("fence_failed");
@@ -321,7 +321,7 @@ fn traced_voter(bench: &Bench, addr: &str, more: &[&str]) -> Command {
 }
 
 #[test]
-fn a_leader_that_is_killed_and_started_again_is_never_switched_off_by_itself() {
+fn restarted_leader_does_not_power_off_its_own_host() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
     let options = ["--io-timeout-ms", "1500"];
@@ -346,7 +346,7 @@ fn a_leader_that_is_killed_and_started_again_is_never_switched_off_by_itself() {
 }
 
 #[test]
-fn an_earlier_boot_of_this_host_is_gone_when_it_was_silent_and_no_agent_is_asked() {
+fn idle_earlier_boot_is_fenced_without_agent() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
     let options = ["--io-timeout-ms", "1500"];
@@ -376,7 +376,7 @@ fn an_earlier_boot_of_this_host_is_gone_when_it_was_silent_and_no_agent_is_asked
 
 /// The kernel may still have a write of the container's last start.
 #[test]
-fn a_new_boot_id_of_a_container_is_no_reboot() {
+fn container_boot_id_change_is_not_a_reboot() {
     let (bench, addr) = (Bench::formatted("1"), free_addr());
     let contained = |command: &Command| with_boot_id_in(&bench.image().with_file_name("id"), command);
     let tried = contained(&Command::new("true")).status();
@@ -393,7 +393,7 @@ fn a_new_boot_id_of_a_container_is_no_reboot() {
 }
 
 #[test]
-fn what_others_would_not_believe_is_not_published() {
+fn rejects_forbidden_fence_param() {
     let bench = Bench::formatted("1");
     let publish = |param: &str| {
         let own = [
@@ -415,7 +415,7 @@ fn what_others_would_not_believe_is_not_published() {
 }
 
 #[test]
-fn a_map_that_others_can_read_is_refused_with_the_remedy() {
+fn rejects_world_readable_fence_map() {
     let bench = Bench::formatted("1");
     let map = write_map(&bench, "* passwd=x");
     fs::set_permissions(&map, fs::Permissions::from_mode(0o644)).unwrap();
@@ -433,7 +433,7 @@ fn a_map_that_others_can_read_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn the_script_of_the_porting_guide_ends_a_process_and_no_other_with_its_number() {
+fn porting_guide_script_kills_only_intended_process() {
     let bench = Bench::empty();
     let guide = include_str!("../../../../docs/firmware/c.md");
     let (_, rest) = guide.split_once("#!/bin/sh\n").unwrap();
@@ -462,7 +462,7 @@ fn the_script_of_the_porting_guide_ends_a_process_and_no_other_with_its_number()
 
 /// A host that can write to the device says more of itself than its plug.
 #[test]
-fn an_agent_gets_a_plug_from_its_victim_and_nothing_else() {
+fn victim_can_supply_only_plug_to_agent() {
     let bench = Bench::formatted("1");
     let mut first = voter(
         &bench,
@@ -498,7 +498,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn a_slow_agent_is_killed_and_the_next_one_asked() {
+    fn slow_agent_is_killed_and_next_is_tried() {
         let bench = Bench::formatted("1");
         let options = [
             "--fence",
@@ -516,7 +516,7 @@ mod timed {
     }
 
     #[test]
-    fn an_earlier_boot_that_still_acts_as_leader_elsewhere_is_not_believed_to_be_gone() {
+    fn earlier_boot_that_still_writes_is_not_considered_fenced() {
         let bench = Bench::formatted("1");
         let addr = free_addr();
         let mut tried = on_another_boot(&Command::new("true"));
@@ -561,7 +561,7 @@ mod timed {
 
     /// Its successor would start its program at once.
     #[test]
-    fn nobody_stops_cleanly_before_the_last_write_of_a_fenced_leader_is_over() {
+    fn clean_stop_waits_for_fenced_leaders_late_writes() {
         let (mut second, fenced) = settling(&Bench::formatted("1"));
         second.signal(Signal::TERM);
         let stopped = second.wait("stopped_serving")["at_ms"].as_u64().unwrap();
@@ -570,7 +570,7 @@ mod timed {
     }
 
     #[test]
-    fn nothing_is_started_before_the_last_write_of_a_fenced_leader_is_over() {
+    fn hooks_wait_for_fenced_leaders_late_writes() {
         let (mut second, fenced) = settling(&Bench::formatted("1"));
         let started = second.wait("hook")["at_ms"].as_u64().unwrap();
         assert!(started >= fenced + 1000, "started after {} ms", started - fenced);

@@ -73,7 +73,7 @@ fn fill_log(bench: &Bench, index: u64, quiet_ms: u32) {
 }
 
 #[test]
-fn a_log_full_of_leases_is_emptied_and_terms_and_keys_stay() {
+fn clear_log_keeps_terms_and_keys() {
     let bench = Bench::empty();
     let format = "format IMAGE --size 8M --clients-max 100 --quorum-count 1 --store";
     bench.expect(0, &Vec::from_iter(format.split(' ')));
@@ -113,7 +113,7 @@ fn a_log_full_of_leases_is_emptied_and_terms_and_keys_stay() {
 }
 
 #[test]
-fn a_leader_without_a_lease_is_not_taken_for_silent() {
+fn clear_log_refuses_leader_without_lease() {
     let bench = Bench::formatted("1");
     fill_log(&bench, 0, 0);
     let before = std::fs::read(bench.image()).unwrap();
@@ -123,7 +123,7 @@ fn a_leader_without_a_lease_is_not_taken_for_silent() {
 }
 
 #[test]
-fn a_write_to_the_region_during_the_wait_ends_the_command() {
+fn clear_log_aborts_on_concurrent_write() {
     let bench = Bench::formatted("1");
     fill_log(&bench, 0, 3_000);
     let mut command = bench.command(&["clear-log", "IMAGE"]);

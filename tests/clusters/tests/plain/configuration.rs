@@ -55,7 +55,7 @@ fn stop(mut node: Mount) {
 }
 
 #[test]
-fn one_file_serves_the_daemon_and_the_commands() {
+fn daemon_and_commands_share_one_config_file() {
     for (daemon, unit, keys) in [
         ("mount", "ostrakon@a", String::new()),
         ("etcd", "ostrakon-etcd@a", listen_key()),
@@ -110,7 +110,7 @@ fn check_reports_the_settings_that_the_unit_would_ignore() {
 }
 
 #[test]
-fn check_refuses_a_file_that_only_an_unconfined_root_can_read() {
+fn check_refuses_file_that_only_unconfined_root_can_read() {
     let (bench, file) = configured(&listen_key());
     let yaml: String = write(&bench, "etcd.yml", "name: a");
     let check: [&str; 4] = ["check", &file, "--config-file", &yaml];
@@ -122,7 +122,7 @@ fn check_refuses_a_file_that_only_an_unconfined_root_can_read() {
 }
 
 #[test]
-fn a_seat_survives_the_creation_of_a_machine_id_but_no_change_of_it() {
+fn seat_survives_creation_of_machine_id_but_no_change_of_it() {
     let (bench, file) = configured("");
     let on_machine = |id: &str, command: &Command| {
         // An overlay, because this machine may have no such file to mount over.

@@ -29,7 +29,7 @@ fn scsi_disk(bench: &Bench) -> PathBuf {
 }
 
 #[test]
-fn a_lease_that_the_time_outs_of_the_disk_outlast_is_refused_until_they_are_set() {
+fn rejects_lease_until_disk_timeouts_are_lowered() {
     let bench = Bench::formatted("1");
     let disk = scsi_disk(&bench);
     let (addr, sysfs) = (free_addr(), disk.to_str().unwrap());
@@ -81,7 +81,7 @@ fn a_lease_that_the_time_outs_of_the_disk_outlast_is_refused_until_they_are_set(
 }
 
 #[test]
-fn a_lease_is_refused_on_a_driver_that_never_gives_up_and_warned_of_on_an_unknown_one() {
+fn lease_rejects_unbounded_driver_and_warns_on_unknown_one() {
     let bench = Bench::formatted("1");
     let addr = format!("--server-addr={}", free_addr());
     let on = |disk| {
@@ -105,7 +105,7 @@ fn a_lease_is_refused_on_a_driver_that_never_gives_up_and_warned_of_on_an_unknow
 }
 
 #[test]
-fn a_voter_on_a_read_only_device_or_a_taken_port_is_refused_at_its_start() {
+fn voter_on_read_only_device_or_taken_port_is_rejected_at_its_start() {
     let bench = Bench::formatted("1");
     let disk = scsi_disk(&bench);
     fs::write(disk.join("ro"), "1").unwrap();
@@ -134,7 +134,7 @@ fn a_voter_on_a_read_only_device_or_a_taken_port_is_refused_at_its_start() {
 }
 
 #[test]
-fn a_voter_is_refused_on_a_layer_that_may_hide_the_writes_of_other_hosts() {
+fn voter_is_rejected_on_layer_that_may_hide_writes_of_other_hosts() {
     for (file, text, refused) in [
         ("md/level", "raid0", false),
         ("dm/name", "san-votes", false),
@@ -163,7 +163,7 @@ fn a_voter_is_refused_on_a_layer_that_may_hide_the_writes_of_other_hosts() {
 }
 
 #[test]
-fn check_and_mount_refuse_alike() {
+fn check_and_mount_reject_same_configurations() {
     let bench = Bench::formatted("1");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let (taken, free) = (taken.local_addr().unwrap().to_string(), free_addr());
@@ -183,7 +183,7 @@ fn check_and_mount_refuse_alike() {
 }
 
 #[test]
-fn check_beside_a_leader_objects_only_to_a_map_that_lacks_it() {
+fn check_requires_running_leader_in_fence_map() {
     let bench = Bench::formatted("1");
     let (addr, map) = (free_addr(), bench.image().with_file_name("map"));
     let voter = [
@@ -214,7 +214,7 @@ fn check_beside_a_leader_objects_only_to_a_map_that_lacks_it() {
 }
 
 #[test]
-fn check_asks_a_resource_agent() {
+fn check_queries_resource_agent() {
     let bench = Bench::formatted("1");
     let (root, addr) = (bench.image().with_file_name("ocf"), free_addr());
     let agent = root.join("resource.d/test/agent");

@@ -22,7 +22,7 @@ fn maintenance(bench: &Bench, on: bool) -> Output {
 }
 
 #[test]
-fn maintenance_is_on_the_disk_when_the_command_has_succeeded() {
+fn maintenance_is_persisted_before_command_returns() {
     let (bench, state) = (Bench::formatted("1"), tempfile::tempdir().unwrap());
     let mut host = host(&bench, state.path());
     let volume = host.so_far()[0]["volume"].as_str().unwrap().to_owned();
@@ -35,7 +35,7 @@ fn maintenance_is_on_the_disk_when_the_command_has_succeeded() {
 }
 
 #[test]
-fn a_host_that_cannot_save_a_directive_obeys_it_and_the_command_fails() {
+fn unsaved_directive_takes_effect_but_command_fails() {
     let bench = Bench::formatted("1");
     let state = bench.image().with_file_name("state");
     fs::write(&state, "not a folder").unwrap();

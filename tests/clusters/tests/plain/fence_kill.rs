@@ -23,7 +23,7 @@ fn feed(mut command: Command, input: &str) -> std::process::Output {
 }
 
 #[test]
-fn a_mount_is_on_then_killed_then_off() {
+fn status_is_on_before_kill_and_off_after() {
     let bench = Bench::formatted("1");
     let mut victim = bench.client(&[]);
     let rid = victim.rid();
@@ -42,7 +42,7 @@ fn a_mount_is_on_then_killed_then_off() {
 /// The victim's rid comes from the device. A member of one volume could write the rid of another
 /// volume's mount there.
 #[test]
-fn a_mount_of_another_volume_is_left_alone() {
+fn does_not_kill_node_of_other_volume() {
     let bench = Bench::formatted("1");
     let mut victim = bench.client(&[]);
     let rid = victim.rid();
@@ -64,7 +64,7 @@ fn a_mount_of_another_volume_is_left_alone() {
 }
 
 #[test]
-fn it_speaks_the_protocol_of_fence_agents() {
+fn implements_fence_agent_protocol() {
     let bench = Bench::formatted("1");
     let mut victim = bench.client(&[]);
     let rid = victim.rid();
@@ -94,7 +94,7 @@ fn it_speaks_the_protocol_of_fence_agents() {
 }
 
 #[test]
-fn a_frozen_mount_is_killed_too() {
+fn kills_frozen_node() {
     let bench = Bench::formatted("1");
     let mut victim = bench.client(&[]);
     let rid = victim.rid();
@@ -104,7 +104,7 @@ fn a_frozen_mount_is_killed_too() {
 }
 
 #[test]
-fn a_mount_that_nobody_here_knows_is_not_said_to_be_dead() {
+fn unknown_node_is_not_reported_dead() {
     let bench = Bench::formatted("1");
     let (_, error) = bench.expect(1, &["fence-kill", "--rid", "00000000deadbeef"]);
     assert!(error.contains("cannot be confirmed dead"), "{error}");
@@ -118,7 +118,7 @@ fn lock_of(bench: &Bench, rid: &str) -> PathBuf {
 }
 
 #[test]
-fn a_process_that_has_the_number_of_a_dead_mount_is_left_alone() {
+fn does_not_kill_process_with_reused_pid() {
     let bench = Bench::formatted("1");
     let mut victim = bench.client(&[]);
     let rid = victim.rid();
@@ -142,7 +142,7 @@ fn a_process_that_has_the_number_of_a_dead_mount_is_left_alone() {
 }
 
 #[test]
-fn locks_in_a_folder_that_another_user_could_change_are_not_believed() {
+fn distrusts_locks_in_insecure_directory() {
     if !rustix::process::geteuid().is_root() {
         return skipped::note("a folder of another user", "only root can give it away");
     }

@@ -17,7 +17,7 @@ fn voter(bench: &Bench, options: &[&str]) -> Mount {
 }
 
 #[test]
-fn a_mount_says_at_its_start_what_its_way_of_fencing_survives() {
+fn reports_fence_coverage_at_startup() {
     let bench = Bench::formatted("1");
     let told = voter(&bench, &[]).wait("silencing");
     assert_eq!(told["method"], json!("lease"));
@@ -54,7 +54,7 @@ fn a_mount_says_at_its_start_what_its_way_of_fencing_survives() {
 }
 
 #[test]
-fn a_watchdog_that_is_none_or_too_slow_is_refused() {
+fn rejects_invalid_or_slow_watchdog() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
     let own = ["mount", "IMAGE", "--server-addr", &addr];
@@ -73,7 +73,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn a_watchdog_is_fed_while_the_lease_holds_and_stopped_only_by_who_leaves() {
+    fn watchdog_is_fed_during_lease_and_disarmed_on_clean_exit() {
         let bench = Bench::formatted("1");
         let path = bench.image().with_file_name("watchdog");
         let fed = || fs::read(&path).unwrap();
@@ -126,7 +126,7 @@ mod timed {
 
     /// The kernel lets nobody open a watchdog that is open, so `wdctl` cannot stop it.
     #[test]
-    fn the_watchdog_stays_open_after_the_death_of_a_leader_but_not_after_a_clean_stop() {
+    fn watchdog_stays_open_after_crash_but_not_clean_stop() {
         let bench = Bench::formatted("1");
         let path = bench.image().with_file_name("watchdog");
         fs::write(&path, "").unwrap();
@@ -155,7 +155,7 @@ mod timed {
     }
 
     #[test]
-    fn a_leader_whose_write_hangs_in_the_kernel_ends_and_lets_its_watchdog_reset_the_host() {
+    fn hung_write_aborts_leader_and_leaves_watchdog_armed() {
         let bench = Bench::formatted("1");
         let watchdog = bench.image().with_file_name("watchdog");
         let stall = bench.image().with_file_name("stall");

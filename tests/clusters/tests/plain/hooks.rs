@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 #[test]
-fn hooks_are_run_in_order_and_the_next_leader_waits_for_the_last() {
+fn hooks_run_in_order_and_delay_clean_stop() {
     let bench = Bench::formatted("1");
     let told = bench.image().with_file_name("told");
     let command = format!("echo $OSTRAKON_HOOK $OSTRAKON_TERM >>{}", told.display());
@@ -41,7 +41,7 @@ fn hooks_are_run_in_order_and_the_next_leader_waits_for_the_last() {
 }
 
 #[test]
-fn a_hook_for_the_connected_that_takes_long_holds_up_no_leader() {
+fn slow_on_connected_hook_does_not_block_leader() {
     let bench = Bench::formatted("1");
     // It ends only when the test has removed its folder.
     let slow = format!(
@@ -65,7 +65,7 @@ fn a_hook_for_the_connected_that_takes_long_holds_up_no_leader() {
 
 /// Another host starts its program as soon as this one has stopped cleanly.
 #[test]
-fn nothing_of_a_hook_that_failed_runs_on() {
+fn failed_hook_leaves_no_processes() {
     let bench = Bench::formatted("1");
     let written = bench.image().with_file_name("written");
     let elected = format!(
@@ -113,7 +113,7 @@ fn run(bench: &Bench, elected: &str, deposed: &str, program: &str) -> Mount {
 }
 
 #[test]
-fn the_program_runs_between_its_hooks() {
+fn program_runs_between_its_hooks() {
     let bench = Bench::formatted("1");
     let told = bench.image().with_file_name("told");
     let say = |word: &str| format!("echo {word} >>{}", told.display());
@@ -131,7 +131,7 @@ fn the_program_runs_between_its_hooks() {
 }
 
 #[test]
-fn where_the_hook_for_the_elected_fails_no_program_runs_and_another_host_leads() {
+fn failed_on_elected_hook_hands_over_without_starting_program() {
     let bench = Bench::formatted("1");
     let mut first = run(&bench, "exit 3", "true", "sleep 300");
     let hook = first.wait("hook");
@@ -152,7 +152,7 @@ fn where_the_hook_for_the_elected_fails_no_program_runs_and_another_host_leads()
 }
 
 #[test]
-fn where_the_hook_for_the_deposed_fails_the_host_has_not_stopped_cleanly() {
+fn failed_on_deposed_hook_makes_stop_unclean() {
     let bench = Bench::formatted("1");
     let mut host = bench.voter(&["--on-elected", "true", "--on-deposed", "exit 3"]);
     host.wait("hook");
@@ -164,7 +164,7 @@ fn where_the_hook_for_the_deposed_fails_the_host_has_not_stopped_cleanly() {
 }
 
 #[test]
-fn what_the_hook_for_the_elected_began_is_undone_after_a_crash_before_the_host_counts_as_silent() {
+fn on_deposed_runs_after_crash_before_fence_completes() {
     let bench = Bench::formatted("1");
     let mounted = bench.image().with_file_name("mounted");
     let (mount, unmount) = (
@@ -191,7 +191,7 @@ fn what_the_hook_for_the_elected_began_is_undone_after_a_crash_before_the_host_c
 
 /// The program may have asked a daemon for something that only --on-deposed ends.
 #[test]
-fn on_deposed_runs_after_a_crash_also_without_on_elected() {
+fn on_deposed_runs_after_crash_without_on_elected() {
     let bench = Bench::formatted("1");
     let undone = bench.image().with_file_name("undone");
     let deposed = format!("touch {}", undone.display());
@@ -217,7 +217,7 @@ fn on_deposed_runs_after_a_crash_also_without_on_elected() {
 }
 
 #[test]
-fn a_hook_that_outlives_its_mount_has_ended_before_it_is_undone() {
+fn orphaned_hook_finishes_before_cleanup() {
     let bench = Bench::formatted("1");
     let told = bench.image().with_file_name("told");
     let say = |word: &str| format!("echo {word} >>{}", told.display());
@@ -244,7 +244,7 @@ fn a_hook_that_outlives_its_mount_has_ended_before_it_is_undone() {
 }
 
 #[test]
-fn a_service_manager_is_told_of_readiness_life_and_the_end() {
+fn notifies_systemd_of_ready_watchdog_and_stopping() {
     let bench = Bench::formatted("1");
     let path = bench.image().with_file_name("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -282,7 +282,7 @@ fn a_service_manager_is_told_of_readiness_life_and_the_end() {
 
 /// A process that mounts again may wait for its device longer than `WatchdogSec=`.
 #[test]
-fn a_service_manager_hears_of_life_while_the_device_does_not_answer() {
+fn systemd_watchdog_is_fed_while_device_hangs() {
     let bench = Bench::formatted("1");
     let path = bench.image().with_file_name("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -297,7 +297,7 @@ fn a_service_manager_hears_of_life_while_the_device_does_not_answer() {
 
 /// The killed leader may have been waiting for the last write of its own victim.
 #[test]
-fn a_kill_skips_the_wait_only_if_nothing_else_has_confirmed_a_fence() {
+fn kill_skips_late_write_wait_unless_another_fence_confirmed() {
     let waits = |more: &[&str], by_operator: bool| {
         let bench = Bench::formatted("1");
         let hooks = ["--on-elected", "true", "--on-deposed", "true"];

@@ -46,7 +46,7 @@ fn expect_recovery(bench: &Bench, voter: &mut Mount) {
 }
 
 #[test]
-fn a_leader_reports_its_store_as_impaired_until_it_gets_the_memory() {
+fn leader_reports_its_store_as_impaired_until_it_gets_memory() {
     let (bench, _leader, mut voter) = take_over_without_memory("100");
     while voter.wait("impaired")["part"] != "store" {}
     assert_eq!(voter.wait("store_off")["why"], "no_memory");
@@ -66,7 +66,7 @@ fn a_leader_reports_its_store_as_impaired_until_it_gets_the_memory() {
 }
 
 #[test]
-fn a_voter_without_memory_for_the_client_table_becomes_a_candidate_again() {
+fn voter_recovers_from_client_table_allocation_failure() {
     let (bench, _leader, mut voter) = take_over_without_memory("300000");
     while voter.wait("error")["kind"] != "table_too_large" {}
     expect_recovery(&bench, &mut voter);

@@ -68,7 +68,7 @@ fn one_voter_serves_a_client_and_both_leave() {
 }
 
 #[test]
-fn a_killed_leader_is_fenced_and_its_clients_are_served_by_the_next() {
+fn killed_leader_is_fenced_and_clients_fail_over() {
     let bench = Bench::formatted("2");
     let mut voters = [bench.voter(&[]), bench.voter(&[]), bench.voter(&[])];
     let mut client = bench.client(&[]);
@@ -100,7 +100,7 @@ fn elections_complete_on_a_slow_disk() {
 }
 
 #[test]
-fn a_mount_without_a_server_can_be_cancelled() {
+fn leaderless_node_can_be_cancelled() {
     let bench = Bench::formatted("2");
     for mut mount in [bench.client(&[]), bench.voter(&[])] {
         mount.wait("started");
@@ -112,7 +112,7 @@ fn a_mount_without_a_server_can_be_cancelled() {
 }
 
 #[test]
-fn a_hangup_ends_a_mount_cleanly_and_one_of_nohup_not_at_all() {
+fn sighup_exits_cleanly_unless_under_nohup() {
     let bench = Bench::formatted("1");
     for signal in [Signal::HUP, Signal::QUIT] {
         let mut mount = bench.voter(&[]);
@@ -136,7 +136,7 @@ fn a_hangup_ends_a_mount_cleanly_and_one_of_nohup_not_at_all() {
 }
 
 #[test]
-fn a_second_signal_leaves_by_force() {
+fn second_signal_forces_exit() {
     let bench = Bench::formatted("2");
     let (mut one, mut two) = (bench.voter(&[]), bench.voter(&[]));
     one.wait("connected");
@@ -153,7 +153,7 @@ fn a_second_signal_leaves_by_force() {
 }
 
 #[test]
-fn an_unmount_without_a_quorum_gives_up_after_its_time() {
+fn unmount_without_quorum_times_out() {
     let bench = Bench::formatted("2");
     let (mut one, mut two) = (bench.voter(&[]), bench.voter(&["--unmount-timeout-ms", "500"]));
     one.wait("connected");
@@ -166,7 +166,7 @@ fn an_unmount_without_a_quorum_gives_up_after_its_time() {
 }
 
 #[test]
-fn nobody_who_reads_standard_output_stops_a_mount() {
+fn closed_stdout_does_not_stop_node() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
     let own = [
@@ -223,7 +223,7 @@ fn events_come_in_order_with_their_common_fields() {
 }
 
 #[test]
-fn a_frozen_leader_is_fenced_and_killed_and_never_writes_again() {
+fn frozen_leader_is_fenced_and_killed_and_never_writes_again() {
     let bench = Bench::formatted("1");
     let mut first = bench.voter(&[]);
     first.wait("serving");
@@ -238,7 +238,7 @@ fn a_frozen_leader_is_fenced_and_killed_and_never_writes_again() {
 }
 
 #[test]
-fn a_client_that_was_evicted_mounts_anew_under_another_identity() {
+fn evicted_client_rejoins_with_new_node_id() {
     let bench = Bench::formatted("1");
     let quick = ["--recovery-ms", "400"];
     let mut voter = bench.voter(&quick);
@@ -256,7 +256,7 @@ fn a_client_that_was_evicted_mounts_anew_under_another_identity() {
 }
 
 #[test]
-fn numbers_for_a_collector_are_kept_up_to_date() {
+fn metrics_file_is_refreshed() {
     let bench = Bench::formatted("1");
     let path = bench.image().with_file_name("ostrakon.prom");
     let mut voter = bench.voter(&["--metrics-file", path.to_str().unwrap()]);
@@ -286,7 +286,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn the_lease_alone_carries_a_fail_over() {
+    fn fails_over_with_lease_only() {
         let bench = Bench::formatted("1");
         let lease = |addr: &str| {
             let own = [
@@ -319,7 +319,7 @@ mod timed {
     }
 
     #[test]
-    fn garbage_silence_and_a_flood_on_the_port_disturb_nobody() {
+    fn server_tolerates_garbage_idle_connections_and_floods() {
         let bench = Bench::formatted("1");
         let mut voter = bench.voter(&[]);
         let addr = voter.wait("serving")["server_addr"].as_str().unwrap().to_owned();

@@ -87,7 +87,7 @@ fn every_command_looks_for_the_configured_device() {
 }
 
 #[test]
-fn a_line_that_means_a_local_file_never_reaches_the_configured_volume() {
+fn local_file_argument_never_touches_configured_volume() {
     const SCRIPT: &str = r#"cd "$0" && mount -t overlay -o "lowerdir=$0/etc:/etc" none /etc && exec "$@""#;
     let bench: Bench = Bench::empty();
     let directory: PathBuf = bench.image().parent().unwrap().to_owned();

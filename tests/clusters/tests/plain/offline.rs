@@ -17,7 +17,7 @@ fn write_at(bench: &Bench, bytes: &[u8], at: u64) {
 }
 
 #[test]
-fn a_new_volume_says_what_it_was_made_for() {
+fn status_shows_new_volume_parameters() {
     let bench = Bench::formatted("2");
     let status = bench.status();
     for (field, value) in [
@@ -40,7 +40,7 @@ fn a_new_volume_says_what_it_was_made_for() {
 }
 
 #[test]
-fn an_image_file_is_for_its_owner_alone_because_it_holds_the_key() {
+fn image_file_has_owner_only_permissions() {
     let bench = Bench::formatted("1");
     let mode = || fs::metadata(bench.image()).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(), 0o600);
@@ -87,7 +87,7 @@ fn dump_shows_every_block_and_never_the_key() {
 /// Two hosts change the volume at once, each from the state before. With one number for two states, neither
 /// copy would be believed.
 #[test]
-fn two_changes_of_one_state_have_different_numbers() {
+fn concurrent_changes_get_distinct_sequence_numbers() {
     let bench = Bench::formatted("1");
     let before = std::fs::read(bench.image()).unwrap();
     let changed = || {
@@ -99,7 +99,7 @@ fn two_changes_of_one_state_have_different_numbers() {
 }
 
 #[test]
-fn format_refuses_what_holds_something_unless_forced_and_says_what() {
+fn format_refuses_existing_volume_unless_forced() {
     let bench = Bench::formatted("1");
     let before = bench.status()["volume"].clone();
     let (_, error) = bench.expect(3, &["format", "IMAGE", "--quorum-count", "1"]);
@@ -114,7 +114,7 @@ fn format_refuses_what_holds_something_unless_forced_and_says_what() {
 }
 
 #[test]
-fn format_overwrites_nobodys_data_unless_forced() {
+fn format_refuses_foreign_data_unless_forced() {
     let bench = Bench::empty();
     let format = ["format", "IMAGE", "--quorum-count", "1"];
     // A Ceph OSD, a VDO volume, and the last block of a device.
@@ -156,7 +156,7 @@ fn format_names_what_it_would_destroy() {
 }
 
 #[test]
-fn a_damaged_volume_is_still_somebodys_volume() {
+fn format_refuses_corrupt_volume() {
     let bench = Bench::formatted("1");
     write_at(&bench, &[0xff; 100], 16 * BLOCK + 300);
     write_at(&bench, &[0xff; 100], 32 * BLOCK + 300);
@@ -203,7 +203,7 @@ fn format_checks_its_arguments() {
 }
 
 #[test]
-fn a_volume_for_electors_can_be_read_but_not_mounted() {
+fn volume_for_electors_can_be_read_but_not_mounted() {
     let bench = Bench::empty();
     bench.expect(
         0,
@@ -222,7 +222,7 @@ fn a_volume_for_electors_can_be_read_but_not_mounted() {
 }
 
 #[test]
-fn an_existing_file_is_never_made_anew() {
+fn format_never_recreates_existing_file() {
     let bench = Bench::empty();
     fs::write(bench.image(), "precious").unwrap();
     let (_, error) = bench.expect(
@@ -242,7 +242,7 @@ fn an_existing_file_is_never_made_anew() {
 }
 
 #[test]
-fn what_is_no_volume_is_told_so() {
+fn rejects_unformatted_device() {
     let bench = Bench::empty();
     bench.expect(1, &["status", "IMAGE"]);
     for content in [
@@ -262,7 +262,7 @@ fn what_is_no_volume_is_told_so() {
 }
 
 #[test]
-fn a_truncated_volume_is_an_error_that_says_by_how_much() {
+fn truncated_volume_error_shows_sizes() {
     let bench = Bench::formatted("1");
     let file = OpenOptions::new().write(true).open(bench.image()).unwrap();
     file.set_len(100 * BLOCK).unwrap();
@@ -283,7 +283,7 @@ fn a_truncated_volume_is_an_error_that_says_by_how_much() {
 }
 
 #[test]
-fn one_lost_copy_of_the_super_block_is_survived_and_shown() {
+fn tolerates_and_reports_one_corrupt_superblock() {
     let bench = Bench::formatted("4");
     write_at(&bench, &[0xee; 512], 16 * BLOCK + 512);
     let status = bench.status();
@@ -297,7 +297,7 @@ fn one_lost_copy_of_the_super_block_is_survived_and_shown() {
 }
 
 #[test]
-fn both_copies_lost_is_an_error_with_both_reasons() {
+fn reports_both_errors_when_both_superblocks_are_corrupt() {
     let bench = Bench::formatted("1");
     write_at(&bench, &[0xee; 512], 16 * BLOCK + 512);
     write_at(&bench, &[0; 4096], 32 * BLOCK);
@@ -312,7 +312,7 @@ fn both_copies_lost_is_an_error_with_both_reasons() {
 }
 
 #[test]
-fn damaged_blocks_are_shown_with_their_reasons_and_hide_nothing_else() {
+fn status_and_dump_list_corrupt_blocks_with_reasons() {
     let bench = Bench::formatted("1");
     let quorum = fs::read(bench.image()).unwrap()[64 * 4096..65 * 4096].to_vec();
     write_at(&bench, &quorum, 70 * BLOCK);
@@ -339,7 +339,7 @@ fn damaged_blocks_are_shown_with_their_reasons_and_hide_nothing_else() {
 }
 
 #[test]
-fn a_region_of_garbage_never_panics_anything() {
+fn garbage_region_causes_no_panic() {
     let bench = Bench::formatted("1");
     let mut noise = 0x9e37_79b9_7f4a_7c15_u64;
     let garbage: Vec<u8> = std::iter::repeat_with(|| {
@@ -356,7 +356,7 @@ fn a_region_of_garbage_never_panics_anything() {
 }
 
 #[test]
-fn the_quorum_count_is_changed_in_both_copies() {
+fn quorum_count_is_changed_in_both_copies() {
     let bench = Bench::formatted("1");
     bench.expect(2, &["set-quorum-count", "IMAGE", "0"]);
     bench.expect(2, &["set-quorum-count", "IMAGE", "70000"]);
@@ -384,7 +384,7 @@ fn spellings(key: &[u8]) -> [String; 4] {
 }
 
 #[test]
-fn nobody_prints_the_key() {
+fn commands_never_print_volume_key() {
     let bench = Bench::formatted("1");
     let [key, copy] = keys(&bench);
     assert_eq!(key, copy);
@@ -428,7 +428,7 @@ fn help_names_every_command_and_the_exit_codes() {
 }
 
 #[test]
-fn status_looks_again_until_nobody_reads_and_says_how_long_it_took() {
+fn status_watch_repeats_until_stdout_closes() {
     use std::io::{BufRead, BufReader};
     let bench = Bench::formatted("2");
     let status = bench.status();
@@ -449,7 +449,7 @@ fn status_looks_again_until_nobody_reads_and_says_how_long_it_took() {
 }
 
 #[test]
-fn a_full_standard_output_is_an_error_and_no_panic() {
+fn full_stdout_fails_without_panic() {
     let bench = Bench::formatted("1");
     for (arguments, count) in [
         (&["format", "IMAGE", "--quorum-count", "2", "--force"][..], 2),

@@ -95,7 +95,7 @@ const UNITS: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn a_service_with_wrong_arguments_is_not_started_again() {
+fn units_do_not_restart_on_usage_error() {
     let bench = Bench::formatted("1");
     for (verb, unit) in UNITS {
         let wrong = [verb, "IMAGE", "--server-addr", "nowhere"];
@@ -112,7 +112,7 @@ fn a_service_with_wrong_arguments_is_not_started_again() {
 const EXPOSURE_MAX: &str = "--threshold=39";
 
 #[test]
-fn a_mount_as_a_service_may_do_little_beyond_its_work() {
+fn unit_meets_systemd_exposure_limit() {
     if Command::new("systemd-analyze").arg("--version").output().is_err() {
         return skipped::note("the bounds of the unit", "systemd-analyze is not there");
     }
@@ -131,7 +131,7 @@ fn a_mount_as_a_service_may_do_little_beyond_its_work() {
 /// Any user can take a port from 1024 on before the service starts, and so keep the host from
 /// voting.
 #[test]
-fn a_mount_as_a_service_may_listen_where_no_other_user_may() {
+fn unit_can_bind_privileged_port() {
     if !rustix::process::geteuid().is_root() || Command::new("setpriv").arg("--version").output().is_err() {
         return skipped::note("the ports of the unit", "it takes root and setpriv");
     }
@@ -165,7 +165,7 @@ fn a_mount_as_a_service_may_listen_where_no_other_user_may() {
 }
 
 #[test]
-fn a_host_can_mount_a_share_of_its_own_cluster_after_each_unit() {
+fn units_have_no_ordering_cycle_with_cluster_share() {
     let (packaging, directory) = (
         workspace().join("platform-linux/packaging"),
         tempfile::tempdir().unwrap(),
@@ -207,7 +207,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_debian_package_holds_the_program_and_all_that_belongs_beside_it() {
+    fn debian_package_has_expected_contents() {
         for tool in ["dpkg-deb", "strip", "objdump", "gzip"] {
             if Command::new(tool).arg("--version").output().is_err() {
                 return skipped::note("the Debian package", &format!("{tool} is not there"));

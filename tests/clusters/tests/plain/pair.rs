@@ -113,7 +113,7 @@ impl Pair {
 }
 
 #[test]
-fn a_successor_waits_for_the_longer_io_timeout_of_its_victim_even_after_a_restart() {
+fn successor_honors_victims_longer_io_timeout_after_restart() {
     let pair = Pair::new(["io-timeout = '4s'", "io-timeout = '1s'"]);
     let [mut a, mut b] = pair.start();
     assert_eq!(b.wait("io_timeout")["longest_ms"], 4_000);
@@ -137,7 +137,7 @@ fn a_successor_waits_for_the_longer_io_timeout_of_its_victim_even_after_a_restar
 }
 
 #[test]
-fn a_leader_that_hands_over_keeps_the_longer_io_timeout_of_its_heir() {
+fn handover_keeps_successors_longer_io_timeout() {
     let pair = Pair::new(["io-timeout = '2s'", "io-timeout = '3s'"]);
     let [mut a, _b] = pair.start();
     a.wait("io_timeout");
@@ -152,7 +152,7 @@ fn a_leader_that_hands_over_keeps_the_longer_io_timeout_of_its_heir() {
 }
 
 #[test]
-fn a_standby_reaches_another_host() {
+fn standby_command_applies_to_remote_host() {
     let pair = Pair::new(["", ""]);
     let [mut a, _b] = pair.start();
     await_successors(&mut a);
@@ -205,7 +205,7 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
 }
 
 #[test]
-fn a_risky_finding_degrades_the_verdict_but_blocks_no_takeover() {
+fn warning_degrades_health_but_allows_takeover() {
     let pair: Pair = Pair::new(["", "on-connected = '/no/such'"]);
     let [mut a, _b]: [Mount; 2] = pair.start();
     await_successors(&mut a);
@@ -217,7 +217,7 @@ fn a_risky_finding_degrades_the_verdict_but_blocks_no_takeover() {
 }
 
 #[test]
-fn a_host_with_a_lease_alone_is_no_successor_of_a_leader_without_one() {
+fn lease_only_host_cannot_succeed_leader_without_lease() {
     let pair = Pair::new(["", "fence = 'lease'\nfence-map = []"]);
     let [_a, mut b] = pair.start();
     b.wait("unfit");
@@ -225,7 +225,7 @@ fn a_host_with_a_lease_alone_is_no_successor_of_a_leader_without_one() {
 }
 
 #[test]
-fn a_move_is_refused_while_its_target_lacks_the_program() {
+fn move_is_rejected_while_its_target_lacks_the_program() {
     let pair = Pair::new(["", ""]);
     let install = || pair.write("served", "#!/bin/sh\nexec sleep 300");
     install();
@@ -252,7 +252,7 @@ fn a_move_is_refused_while_its_target_lacks_the_program() {
 }
 
 #[test]
-fn check_answers_a_mistake_in_the_file_with_json_too() {
+fn check_reports_config_errors_as_json() {
     let pair = Pair::new(["io_timeot = '1s'", "fence = ['no_kind']"]);
     for node in ["a", "b"] {
         pair.expect(node, &["check", "--json"], 2, r#""ok":false"#);
@@ -260,7 +260,7 @@ fn check_answers_a_mistake_in_the_file_with_json_too() {
 }
 
 #[test]
-fn a_drill_visits_each_host_and_fences_only_with_consent() {
+fn drill_visits_each_host_and_fences_only_with_consent() {
     let pair = Pair::new(["", ""]);
     let [mut a, mut b] = pair.start();
     await_successors(&mut a);
@@ -298,7 +298,7 @@ fn leader_without_the_service_hands_over() {
 }
 
 #[test]
-fn a_drill_finds_a_plug_that_is_not_the_hosts() {
+fn drill_detects_wrong_plug() {
     let pair = Pair::new(["", ""]);
     let [mut a, _b] = pair.start();
     await_successors(&mut a);
@@ -314,7 +314,7 @@ fn a_drill_finds_a_plug_that_is_not_the_hosts() {
 }
 
 #[test]
-fn a_full_stderr_does_not_spoil_a_stop() {
+fn full_stderr_does_not_prevent_clean_stop() {
     let lines = r#"on-deposed = "echo deposed >&2"
         [program]
         exec = ["sh", "-c", "trap 'echo ends >&2; exit' TERM; touch traps; while :; do sleep 0.1; done"]"#;
@@ -335,7 +335,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_alert_rules_use_real_metrics_and_pass_their_tests() {
+    fn alert_rules_use_real_metrics_and_pass_their_tests() {
         let packaging = concat!(env!("CARGO_MANIFEST_DIR"), "/../../platform-linux/packaging");
         let pair = Pair::new(["", ""]);
         let _a = Mount::start(pair.command("a", "run"));

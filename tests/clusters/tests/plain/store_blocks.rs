@@ -93,7 +93,7 @@ fn status_and_dump_show_the_store() {
 }
 
 #[test]
-fn a_leader_says_why_its_store_is_off() {
+fn leader_reports_why_store_is_disabled() {
     let [unlabelled, mirrored] = [(); 2].map(|()| formatted());
     for label in LABELS {
         damage(&unlabelled, label);
@@ -112,7 +112,7 @@ fn a_leader_says_why_its_store_is_off() {
 }
 
 #[test]
-fn a_stuck_store_names_the_block_and_answers_reads_of_the_past() {
+fn stuck_store_reports_block_and_serves_old_revisions() {
     let bench = formatted();
     let block = damage(&bench, FIRST_MAP);
     let mut leader = bench.voter(&[]);
@@ -124,7 +124,7 @@ fn a_stuck_store_names_the_block_and_answers_reads_of_the_past() {
 }
 
 #[test]
-fn a_leader_stops_at_a_damaged_marker_and_the_next_one_answers() {
+fn corrupt_epoch_record_starts_new_generation() {
     let bench = formatted();
     let mut leader = bench.voter(&[]);
     assert_eq!(leader.wait("store_ready")["generation"], 1);
@@ -145,7 +145,7 @@ fn voter_that_can_stall(bench: &Bench) -> (Mount, PathBuf) {
 
 /// The write could land when a later generation has the same turn.
 #[test]
-fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
+fn leader_with_hung_store_write_is_fenced() {
     let bench = formatted();
     let (mut leader, stall) = voter_that_can_stall(&bench);
     leader.wait("store_ready");
@@ -162,7 +162,7 @@ fn a_leader_with_a_write_that_hangs_does_not_stop_cleanly_and_is_fenced() {
 
 /// Two such writes of two leaders could replace both copies of a block.
 #[test]
-fn a_leader_with_a_hung_write_of_the_client_table_is_fenced_too() {
+fn leader_with_hung_client_table_write_is_fenced() {
     let bench = formatted();
     let (mut leader, stall) = voter_that_can_stall(&bench);
     leader.wait("store_ready");
@@ -178,7 +178,7 @@ fn a_leader_with_a_hung_write_of_the_client_table_is_fenced_too() {
 
 /// With `--fence scsi`, the lock keeps the host from registering beside that write.
 #[test]
-fn a_mount_that_leaves_while_its_write_hangs_keeps_its_lock() {
+fn exit_with_hung_write_keeps_lock_file() {
     let bench = formatted();
     bench.expect(0, &["set-quorum-count", "IMAGE", "2"]);
     fs::write(bench.image().with_file_name("stall"), "one write").unwrap();

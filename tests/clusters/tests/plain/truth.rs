@@ -23,7 +23,7 @@ const SEEDS: u64 = 40;
 const LOOKS: u64 = 4;
 
 #[test]
-fn status_says_of_a_world_what_is_so() {
+fn status_matches_simulated_cluster_state() {
     let bench = Bench::empty();
     let mut seen = Seen::default();
     for seed in FIRST_SEED..FIRST_SEED + SEEDS {
@@ -55,7 +55,7 @@ const CUT_SEEDS: u64 = 16;
 const CUT_WITHIN: u64 = 30_000_000;
 
 #[test]
-fn after_a_power_cut_status_says_what_is_so() {
+fn status_matches_simulated_state_after_power_cut() {
     let bench = Bench::empty();
     let (mut seen, mut cuts) = (Seen::default(), 0);
     let kinds = [Cut::Lost, Cut::Whole, Cut::Torn, Cut::Mixed];

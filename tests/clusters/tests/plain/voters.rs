@@ -99,7 +99,7 @@ impl Seats {
 }
 
 #[test]
-fn status_move_and_drill_take_the_file_of_a_unit() {
+fn status_move_and_drill_accept_unit_config_file() {
     let seats = Seats::new();
     let (unit, mut first) = (
         seats.unit_file("--listen-client-urls http://127.0.0.1:2379"),
@@ -136,7 +136,7 @@ fn status_move_and_drill_take_the_file_of_a_unit() {
 }
 
 #[test]
-fn differing_settings_degrade_the_verdict_but_block_no_move() {
+fn mismatched_settings_degrade_health_but_allow_move() {
     let seats: Seats = Seats::new();
     let start = |seat: usize, options: &[&str]| -> Mount {
         let mut command: Command = seats.command("etcd", seat, "IMAGE");
@@ -164,7 +164,7 @@ fn differing_settings_degrade_the_verdict_but_block_no_move() {
 }
 
 #[test]
-fn status_tells_a_frozen_leader_from_a_live_one_and_keeps_its_exit_code() {
+fn status_distinguishes_frozen_from_live_leader() {
     let seats = Seats::new();
     let leader = seats.leader();
     until("an answer", || {
@@ -184,7 +184,7 @@ fn status_tells_a_frozen_leader_from_a_live_one_and_keeps_its_exit_code() {
 }
 
 #[test]
-fn check_takes_the_options_of_the_front() {
+fn check_accepts_gateway_options() {
     let seats = Seats::new();
     let url = format!("--listen-client-urls=http://{}", free_addr());
     seats.says(0, &["check", &seats.unit_file(&url)], "the gateway can listen");
@@ -206,7 +206,7 @@ fn check_takes_the_options_of_the_front() {
 }
 
 #[test]
-fn a_voter_with_a_copied_disk_does_not_lead_even_after_its_restart() {
+fn voter_with_copied_disk_does_not_lead_even_after_its_restart() {
     let seats = Seats::new();
     let (mut leader, copy) = (seats.leader(), seats.path("copy"));
     fs::copy(seats.0.image(), &copy).unwrap();
@@ -240,7 +240,7 @@ fn a_voter_with_a_copied_disk_does_not_lead_even_after_its_restart() {
 }
 
 #[test]
-fn a_copy_from_an_earlier_term_does_not_lead_either() {
+fn disk_clone_from_earlier_term_is_detected() {
     for is_copied_while_off in [false, true] {
         let seats = Seats::new();
         let (mut leader, copy) = (seats.leader(), seats.path("copy"));
@@ -299,7 +299,7 @@ fn unidentified_leader_blocks_again_after_a_record_was_cleared() {
 }
 
 #[test]
-fn a_leader_without_room_for_status_is_not_called_dead() {
+fn status_reports_full_client_table_instead_of_dead_leader() {
     let seats = Seats::new();
     let format = "format IMAGE --force --quorum-count=1 --store --no-fence --clients-max=2";
     seats.0.expect(0, &Vec::from_iter(format.split(' ')));
@@ -309,7 +309,7 @@ fn a_leader_without_room_for_status_is_not_called_dead() {
 }
 
 #[test]
-fn only_the_journal_gets_priorities() {
+fn priority_prefixes_are_written_only_to_journal() {
     let seats = Seats::new();
     for (is_journal, start) in [(true, "<3>ostrakon: "), (false, "ostrakon: ")] {
         let (journal, stream) = UnixStream::pair().unwrap();

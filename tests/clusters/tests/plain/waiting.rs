@@ -20,7 +20,7 @@ fn expect(mount: &mut Mount, what: &str, words: &str) -> Value {
 }
 
 #[test]
-fn a_client_waits_for_a_voter_and_a_voter_for_votes() {
+fn client_and_voter_report_what_they_wait_for() {
     let bench = Bench::formatted("2");
     let (mut voter, mut leader) = (bench.voter(&[]), bench.voter(&[]));
     leader.wait("connected");
@@ -50,7 +50,7 @@ fn a_client_waits_for_a_voter_and_a_voter_for_votes() {
 
 /// A host must finish booting while the other hosts are off.
 #[test]
-fn a_voter_is_ready_without_a_quorum() {
+fn voter_is_ready_without_a_quorum() {
     let bench = Bench::formatted("2");
     let manager = bench.image().with_file_name("notify");
     let heard = UnixDatagram::bind(&manager).unwrap();
@@ -65,7 +65,7 @@ fn a_voter_is_ready_without_a_quorum() {
 }
 
 #[test]
-fn a_volume_without_a_super_block_is_not_taken_for_a_severed_network() {
+fn lost_superblock_is_not_reported_as_network_failure() {
     let bench = Bench::formatted("1");
     let mut leader = bench.voter(&[]);
     leader.wait("connected");
@@ -80,7 +80,7 @@ fn a_volume_without_a_super_block_is_not_taken_for_a_severed_network() {
 }
 
 #[test]
-fn a_mount_that_leaves_names_the_fence_that_fails_and_the_device_that_is_gone() {
+fn exiting_node_reports_failing_fence_and_lost_device() {
     let bench = Bench::formatted("1");
     let stall = bench.image().with_file_name("stall");
     let voter = |more: &[&str]| bench.voter_with_agent("false", more);
@@ -108,7 +108,7 @@ fn a_mount_that_leaves_names_the_fence_that_fails_and_the_device_that_is_gone() 
 }
 
 #[test]
-fn a_voter_that_is_outvoted_names_the_leader_that_it_cannot_reach() {
+fn outvoted_voter_reports_unreachable_leader() {
     let lan = match Lan::new(2) {
         Ok(lan) => lan,
         Err(failure) => return skipped::note("a voter that is outvoted", &failure.to_string()),

@@ -57,7 +57,7 @@ impl Drop for Loop {
 const FORMAT: [&str; 6] = ["format", "IMAGE", "--quorum-count", "1", "--clients-max", "100"];
 
 #[test]
-fn a_block_device_is_formatted_mounted_and_taken_over() {
+fn block_device_is_formatted_mounted_and_taken_over() {
     let Some(device) = Loop::attach("a volume on a block device") else {
         return;
     };
@@ -86,7 +86,7 @@ fn a_block_device_is_formatted_mounted_and_taken_over() {
 }
 
 #[test]
-fn a_service_on_a_block_device_must_name_its_disks() {
+fn service_on_a_block_device_must_name_its_disks() {
     let Some(device) = Loop::attach("a service without named disks") else {
         return;
     };
@@ -118,7 +118,7 @@ fn a_service_on_a_block_device_must_name_its_disks() {
 
 /// Holds the device as a file system or a volume manager does.
 #[test]
-fn a_block_device_that_the_system_uses_is_not_formatted() {
+fn format_refuses_block_device_in_use() {
     let Some(device) = Loop::attach("a block device in use") else {
         return;
     };
@@ -135,7 +135,7 @@ fn a_block_device_that_the_system_uses_is_not_formatted() {
 }
 
 #[test]
-fn a_mount_claims_its_block_device_and_warns_if_it_cannot() {
+fn node_opens_block_device_exclusively_or_warns() {
     let Some(device) = Loop::attach("the claim of a mount") else {
         return;
     };
@@ -165,7 +165,7 @@ fn a_mount_claims_its_block_device_and_warns_if_it_cannot() {
 }
 
 #[test]
-fn a_voter_is_refused_on_a_block_device_that_the_kernel_keeps_read_only() {
+fn rejects_voter_on_read_only_block_device() {
     let bench = Bench::on_disk().with_image("1");
     let Ok(disk) = LoopDevice::attach(&bench.image(), &["--read-only"]) else {
         return skipped::note("a read-only block device", "no loop devices");

@@ -108,7 +108,7 @@ fn host(bench: &Bench, addr: &str, port: u16, bind: &str, wrap: impl Fn(Command)
 }
 
 #[test]
-fn redis_moves_to_the_other_host_and_loses_no_acknowledged_write() {
+fn redis_moves_to_other_host_and_loses_no_acknowledged_write() {
     if !has_redis("redis moves to the other host") {
         return;
     }
@@ -138,7 +138,7 @@ fn redis_moves_to_the_other_host_and_loses_no_acknowledged_write() {
 /// Each host is a network namespace. All processes in it are killed at once: ostrakon, its guard
 /// and the database.
 #[test]
-fn redis_answers_on_the_other_host_after_all_of_its_host_is_killed() {
+fn redis_fails_over_after_whole_host_is_killed() {
     const TEST: &str = "redis moves when all of its host is killed";
     if !has_redis(TEST) {
         return;
@@ -177,7 +177,7 @@ fn redis_answers_on_the_other_host_after_all_of_its_host_is_killed() {
 
 /// The commands of the manual, run in a shell exactly as they are printed.
 #[test]
-fn what_the_manual_tells_to_try_works_as_written() {
+fn manual_commands_work_as_written() {
     const TEST: &str = "the manual's example of two hosts on one machine";
     if !has_redis(TEST) {
         return;

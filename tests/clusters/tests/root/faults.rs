@@ -9,7 +9,7 @@ use ostrakon_harness::wait::until;
 
 /// The rows run at once, because they mostly wait.
 #[test]
-fn a_half_dead_host_hands_over_or_says_so_and_comes_back() {
+fn partially_failed_host_hands_over_or_reports_and_recovers() {
     if let Err(why) = Lan::new(0) {
         return skipped::note("half-dead hosts", &format!("no network namespaces: {why}"));
     }
@@ -50,7 +50,7 @@ fn a_half_dead_host_hands_over_or_says_so_and_comes_back() {
 }
 
 #[test]
-fn a_witness_beside_a_replica_degrades_the_verdict_except_on_loopback() {
+fn witness_on_replica_host_degrades_verdict_except_on_loopback() {
     let lan: Lan = match Lan::new(3) {
         Ok(lan) => lan,
         Err(why) => return skipped::note("a local witness", &format!("no network namespaces: {why}")),

@@ -21,7 +21,7 @@ fn host(stage: &Stage, number: usize, mount_option: &str, more: &[&str], script:
 }
 
 #[test]
-fn a_service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
+fn service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
     for fault in [CAUSE_ERROR, SHUT_DOWN] {
         let Some(stage) = Stage::new("an ext4 that refuses writes") else {
             return;
@@ -37,7 +37,7 @@ fn a_service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
 }
 
 #[test]
-fn a_filesystem_that_is_read_only_on_purpose_or_goes_on_after_an_error_is_no_failure() {
+fn intentional_read_only_and_errors_continue_do_not_fail_service() {
     for (option, action) in [
         ("ro", "true"),
         ("rw", "mount -o remount,ro $FOLDER"),
@@ -65,7 +65,7 @@ fn a_filesystem_that_is_read_only_on_purpose_or_goes_on_after_an_error_is_no_fai
 }
 
 #[test]
-fn a_service_fails_if_its_btrfs_cannot_write_to_the_disk() {
+fn service_fails_if_its_btrfs_cannot_write_to_the_disk() {
     let test = "a btrfs that refuses writes";
     if command("mkfs.btrfs", &["--version"]).is_err() || !std::path::Path::new("/sys/fs/btrfs").exists() {
         return ostrakon_harness::skipped::note(test, "no btrfs here");
@@ -84,7 +84,7 @@ fn a_service_fails_if_its_btrfs_cannot_write_to_the_disk() {
 }
 
 #[test]
-fn a_write_protected_disk_is_mounted_only_with_the_option_ro() {
+fn write_protected_disk_is_mounted_only_with_the_option_ro() {
     let Some(mut stage) = Stage::new("a write-protected disk") else {
         return;
     };

@@ -95,19 +95,19 @@ fn must_be_undone(elected: &str, undo: &str, named: &str) {
 }
 
 #[test]
-fn a_filesystem_that_is_still_mounted_is_no_clean_stop() {
+fn leftover_mount_prevents_clean_stop() {
     must_be_undone("mount disk data", "umount data", "is still in use");
 }
 
 #[test]
-fn an_address_that_is_still_there_is_no_clean_stop() {
+fn leftover_address_prevents_clean_stop() {
     let [add, del] = ["add", "del"].map(|verb| format!("ip address {verb} 10.9.8.7/32 dev lo"));
     must_be_undone(&add, &del, "10.9.8.7");
 }
 
 /// The host would otherwise keep the address through its next clean stop.
 #[test]
-fn an_address_of_a_killed_program_keeps_its_host_from_serving() {
+fn leftover_address_of_killed_program_blocks_serving() {
     let Some(host) = Host::new("an address of a killed program") else {
         return;
     };
@@ -138,7 +138,7 @@ fn an_address_of_a_killed_program_keeps_its_host_from_serving() {
 
 /// Neither process shows the disk in `/proc/PID/fd`.
 #[test]
-fn a_writer_with_only_a_mapping_or_without_its_first_thread_is_no_clean_stop() {
+fn hidden_disk_writer_prevents_clean_stop() {
     let maps = "libc.mmap(None, 4096, 3, 1, disk, ctypes.c_long(0)); os.close(disk)";
     let ends = "libc.pthread_exit(None)";
     for hides in [maps, ends] {
@@ -173,7 +173,7 @@ fn a_writer_with_only_a_mapping_or_without_its_first_thread_is_no_clean_stop() {
 /// A daemon of the host, such as docker, may have mounted the disk for the program. A loop device
 /// does not claim its disk.
 #[test]
-fn a_named_disk_that_the_host_has_mounted_is_no_clean_stop_also_without_hooks() {
+fn host_mount_of_data_disk_prevents_clean_stop() {
     for mount in ["mount disk data", "mount -o loop disk data"] {
         let Some(host) = Host::new("a mount by a daemon") else {
             return;
@@ -190,7 +190,7 @@ fn a_named_disk_that_the_host_has_mounted_is_no_clean_stop_also_without_hooks() 
 
 /// The kernel and lvmpolld go on with the move, although nothing is mounted or open.
 #[test]
-fn a_pvmove_on_a_named_disk_is_no_clean_stop() {
+fn active_pvmove_prevents_clean_stop() {
     let Some(host) = Host::new("a pvmove") else { return };
     let pretend = "holders=/sys/block/$(basename $(readlink disk))/holders; mount -t tmpfs none $holders && \
                    mkdir -p $holders/dm-9/dm && echo vg-pvmove0 >$holders/dm-9/dm/name";
@@ -206,7 +206,7 @@ fn a_pvmove_on_a_named_disk_is_no_clean_stop() {
 
 /// udev removes the links of a disk that has lost its path.
 #[test]
-fn a_named_disk_is_checked_although_its_link_has_vanished() {
+fn data_disk_is_checked_after_its_symlink_vanishes() {
     let Some(host) = Host::new("a link that vanishes") else {
         return;
     };
@@ -223,7 +223,7 @@ fn a_named_disk_is_checked_although_its_link_has_vanished() {
 
 /// No event tells udev that the path is back, so the link would stay away until a reboot.
 #[test]
-fn a_mount_asks_udev_for_a_link_that_has_vanished() {
+fn missing_disk_symlink_triggers_udev() {
     let Some(host) = Host::new("a link that stays away") else {
         return;
     };
@@ -240,7 +240,7 @@ fn a_mount_asks_udev_for_a_link_that_has_vanished() {
 }
 
 #[test]
-fn a_mount_that_cannot_search_for_writers_says_so() {
+fn warns_when_writer_scan_lacks_privileges() {
     for (bounding, warns) in [("+all", false), ("-sys_ptrace", true)] {
         let Some(host) = Host::new("a sandbox") else {
             return;
@@ -255,7 +255,7 @@ fn a_mount_that_cannot_search_for_writers_says_so() {
 }
 
 #[test]
-fn a_filesystem_that_cannot_write_may_stay_mounted() {
+fn filesystem_that_cannot_write_may_stay_mounted() {
     for (kind, code) in [("squashfs", 0), ("ext4", 5)] {
         let Some(host) = Host::new(kind) else { return };
         let forge = "touch table; mount --bind table /proc/$$/mountinfo";
@@ -283,14 +283,14 @@ fn must_be_written(test: &str, forge: &str) {
 }
 
 #[test]
-fn the_cache_of_a_network_filesystem_is_written_before_a_clean_stop() {
+fn cache_of_network_filesystem_is_written_before_clean_stop() {
     let as_nfs = "grep '/data ' /proc/self/mountinfo | sed 's/ - ext4 / - nfs4 /' >table; \
                   mount --bind table /proc/$$/mountinfo";
     must_be_written("a network filesystem", as_nfs);
 }
 
 #[test]
-fn all_caches_are_written_before_a_clean_stop_if_a_disk_is_offline() {
+fn all_caches_are_written_before_clean_stop_if_disk_is_offline() {
     // No driver has this number, so the node fails like that of an offline disk.
     let offline = "(mount -t tmpfs x /sys/dev/block; cd /sys/dev/block; mknod node b 4000 0; \
                    mkdir 4000:0; echo DEVNAME=$PWD/node >4000:0/uevent)";
@@ -303,7 +303,7 @@ const DEAD_SHARE: &str = "touch share; exec 3<>/dev/fuse; echo \"1 1 0:1 / $PWD/
                           mount -i -t fuse -o fd=3,rootmode=10000,user_id=0,group_id=0 x share";
 
 #[test]
-fn a_file_server_that_does_not_answer_is_no_clean_stop() {
+fn unresponsive_file_server_prevents_clean_stop() {
     let forge = |pid| format!("mount --bind table /proc/{pid}/mountinfo");
     let mut found = Vec::new();
     for (by_host, by_program) in [(forge("$$"), String::new()), (String::new(), forge("1"))] {
@@ -332,7 +332,7 @@ fn with_failing_share(test: &str) -> Option<(Host, String)> {
 }
 
 #[test]
-fn an_error_in_place_of_a_file_servers_answer_is_no_clean_stop() {
+fn file_server_error_prevents_clean_stop() {
     let Some((host, share)) = with_failing_share("a soft share") else {
         return;
     };
@@ -343,7 +343,7 @@ fn an_error_in_place_of_a_file_servers_answer_is_no_clean_stop() {
 }
 
 #[test]
-fn a_share_that_is_hidden_from_the_service_is_not_checked() {
+fn share_that_is_hidden_from_the_service_is_not_checked() {
     let Some((host, share)) = with_failing_share("a hidden share") else {
         return;
     };
@@ -353,7 +353,7 @@ fn a_share_that_is_hidden_from_the_service_is_not_checked() {
 }
 
 #[test]
-fn a_share_delays_the_successor_of_a_dead_process_only_if_that_had_duties() {
+fn share_delays_takeover_only_if_dead_process_had_hooks() {
     for hooks in [&[][..], &["--on-deposed", "true"]] {
         let Some((host, share)) = with_failing_share("a share and a dead process") else {
             return;
@@ -385,7 +385,7 @@ const DISK_ERROR: &str = "echo 0x4 >scsi/ioerr_cnt";
 
 /// A program that dies by the stop signal cannot report that its last write has failed.
 #[test]
-fn after_an_error_of_a_disk_the_clean_stop_waits_for_the_failed_write() {
+fn clean_stop_waits_for_failed_write_after_disk_error() {
     for (sectors, error, age_s, waits) in [
         (8, "true", 0, false),
         (8, DISK_ERROR, 0, true),
@@ -408,7 +408,7 @@ fn after_an_error_of_a_disk_the_clean_stop_waits_for_the_failed_write() {
 
 /// The hook and the wait together take longer than a hook alone may.
 #[test]
-fn a_write_that_fails_during_on_deposed_delays_the_clean_stop() {
+fn write_that_fails_during_on_deposed_delays_the_clean_stop() {
     let Some(host) = Host::new("a failed write of a hook") else {
         return;
     };
@@ -421,7 +421,7 @@ fn a_write_that_fails_during_on_deposed_delays_the_clean_stop() {
 
 /// Some parents pass this on. Each agent and hook would then seem to fail.
 #[test]
-fn a_voter_that_inherits_an_ignored_sigchld_still_gets_exit_codes() {
+fn voter_that_inherits_ignored_sigchld_still_gets_exit_codes() {
     let Some(host) = Host::new("an ignored SIGCHLD") else {
         return;
     };
@@ -434,7 +434,7 @@ fn a_voter_that_inherits_an_ignored_sigchld_still_gets_exit_codes() {
 
 /// Podman hides this folder. The checks for what is left would then find nothing.
 #[test]
-fn a_voter_with_hooks_is_refused_if_the_list_of_block_devices_is_hidden() {
+fn voter_with_hooks_is_rejected_if_list_of_block_devices_is_hidden() {
     let Some(host) = Host::new("a hidden /sys/dev/block") else {
         return;
     };
@@ -445,7 +445,7 @@ fn a_voter_with_hooks_is_refused_if_the_list_of_block_devices_is_hidden() {
 
 /// A container may have a node for a disk, and none for a mounted partition of it.
 #[test]
-fn a_named_disk_that_cannot_be_opened_may_be_in_use() {
+fn unopenable_data_disk_prevents_clean_stop() {
     let Some(host) = Host::new("a disk that cannot be opened") else {
         return;
     };

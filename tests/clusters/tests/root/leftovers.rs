@@ -33,7 +33,7 @@ fn enter(pid: &str) -> Child {
 }
 
 #[test]
-fn a_program_that_ends_in_time_and_leaves_nothing_is_a_clean_stop() {
+fn timely_program_exit_gives_clean_stop() {
     let Some(stage) = Stage::new("a clean stop with a filesystem") else {
         return;
     };
@@ -55,7 +55,7 @@ fn a_program_that_ends_in_time_and_leaves_nothing_is_a_clean_stop() {
 }
 
 #[test]
-fn a_program_that_had_to_be_killed_is_no_clean_stop() {
+fn killed_program_prevents_clean_stop() {
     let Some(stage) = Stage::new("a killed program with a filesystem") else {
         return;
     };
@@ -74,7 +74,7 @@ fn a_program_that_had_to_be_killed_is_no_clean_stop() {
 }
 
 #[test]
-fn a_filesystem_that_somebody_else_holds_is_no_clean_stop() {
+fn busy_filesystem_prevents_clean_stop() {
     let Some(stage) = Stage::new("a filesystem that is held from outside") else {
         return;
     };
@@ -103,12 +103,12 @@ fn a_filesystem_that_somebody_else_holds_is_no_clean_stop() {
 }
 
 #[test]
-fn a_host_whose_killed_mount_left_a_filesystem_does_not_call_itself_silent() {
+fn leftover_filesystem_blocks_self_fence_after_kill() {
     kill_with_a_filesystem_left(false);
 }
 
 #[test]
-fn a_filesystem_on_a_named_disk_is_found_even_if_the_killed_mount_never_heard_of_it() {
+fn unrecorded_filesystem_on_data_disk_is_found_after_kill() {
     kill_with_a_filesystem_left(true);
 }
 
@@ -142,7 +142,7 @@ fn kill_with_a_filesystem_left(is_named: bool) {
 }
 
 #[test]
-fn what_a_killed_mounts_program_wrote_to_a_disk_is_written_before_its_host_counts_as_silent() {
+fn self_fence_flushes_writes_of_killed_program() {
     let Some(stage) = Stage::new("writes of a killed mount") else {
         return;
     };
@@ -184,7 +184,7 @@ os._exit(call(426, ring, 32, 0, 0, None, 0) != 32)
 
 /// The writes of io_uring would outlive the program, and hit what the next leader's program writes.
 #[test]
-fn a_program_gets_no_io_uring() {
+fn program_cannot_use_io_uring() {
     let Some(stage) = Stage::new("io_uring") else {
         return;
     };
@@ -199,7 +199,7 @@ fn a_program_gets_no_io_uring() {
 
 /// Before a program starts, the kernel drops its cache of all disks. One of them is slow, and has much to write.
 #[test]
-fn a_program_is_not_started_after_its_host_was_told_to_leave() {
+fn program_is_not_started_after_its_host_was_told_to_leave() {
     let Some(stage) = Stage::new("a slow disk at the start") else {
         return;
     };
@@ -219,7 +219,7 @@ fn a_program_is_not_started_after_its_host_was_told_to_leave() {
 }
 
 #[test]
-fn a_loop_device_that_a_program_leaves_attached_is_no_clean_stop() {
+fn leftover_loop_device_prevents_clean_stop() {
     let Some(stage) = Stage::new("a loop device that is left") else {
         return;
     };
@@ -231,7 +231,7 @@ fn a_loop_device_that_a_program_leaves_attached_is_no_clean_stop() {
 }
 
 #[test]
-fn an_address_that_is_left_is_no_clean_stop() {
+fn leftover_address_prevents_clean_stop() {
     let Some(stage) = Stage::new("an address that is left") else {
         return;
     };
@@ -265,7 +265,7 @@ const CLAIM: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups unshare 
                      sh -c 'mount -t tmpfs $CLAIMED /mnt && echo claimed && exec sleep 300'";
 
 #[test]
-fn what_the_kernel_keeps_for_a_disk_that_others_have_open_is_written_before_a_clean_stop() {
+fn clean_stop_flushes_cache_of_disk_held_open_by_others() {
     // A container may lack this capability. A process without it cannot tell the kernel to flush a
     // disk.
     let limited = ["setpriv", "--bounding-set=-sys_admin"];
@@ -319,7 +319,7 @@ fn copy(mut shell: Command) -> Child {
 }
 
 #[test]
-fn endless_mount_tables_of_other_users_do_not_delay_a_clean_stop() {
+fn huge_mount_tables_do_not_delay_clean_stop() {
     let Some(stage) = Stage::new("endless mount tables of other users") else {
         return;
     };
@@ -341,7 +341,7 @@ fn endless_mount_tables_of_other_users_do_not_delay_a_clean_stop() {
 }
 
 #[test]
-fn a_filesystem_that_a_copied_namespace_keeps_is_no_clean_stop() {
+fn mount_in_copied_namespace_prevents_clean_stop() {
     let Some(stage) = Stage::new("a filesystem in a copied namespace") else {
         return;
     };
@@ -370,7 +370,7 @@ fn a_filesystem_that_a_copied_namespace_keeps_is_no_clean_stop() {
 }
 
 #[test]
-fn a_program_that_claims_a_disk_of_others_does_not_get_its_host_fenced() {
+fn claiming_unrelated_disk_does_not_prevent_clean_stop() {
     let Some(stage) = Stage::new("a program that claims a disk") else {
         return;
     };
@@ -390,7 +390,7 @@ fn a_program_that_claims_a_disk_of_others_does_not_get_its_host_fenced() {
 }
 
 #[test]
-fn a_program_reads_what_other_hosts_wrote_to_a_disk_that_this_host_has_open() {
+fn program_sees_remote_writes_despite_local_cache() {
     let Some(stage) = Stage::new("a disk with an old state in memory") else {
         return;
     };
@@ -415,7 +415,7 @@ fn a_program_reads_what_other_hosts_wrote_to_a_disk_that_this_host_has_open() {
 }
 
 #[test]
-fn a_filesystem_in_a_namespace_within_the_programs_is_no_clean_stop() {
+fn mount_in_nested_namespace_prevents_clean_stop() {
     let Some(stage) = Stage::new("a filesystem in a nested namespace") else {
         return;
     };
@@ -437,7 +437,7 @@ fn a_filesystem_in_a_namespace_within_the_programs_is_no_clean_stop() {
 }
 
 #[test]
-fn whoever_is_killed_nothing_is_written_for_a_host_that_was_succeeded() {
+fn killed_host_writes_nothing_after_takeover() {
     let Some(stage) = Stage::new("killed hosts with a filesystem") else {
         return;
     };
@@ -466,7 +466,7 @@ fn whoever_is_killed_nothing_is_written_for_a_host_that_was_succeeded() {
 }
 
 #[test]
-fn under_a_lease_alone_the_program_has_no_block_devices() {
+fn lease_only_fencing_hides_block_devices_from_program() {
     let Some(stage) = Stage::new("a lease without a watchdog") else {
         return;
     };
@@ -498,7 +498,7 @@ fn with_watchdog(stage: &Stage, number: usize, script: &str) -> Mount {
 }
 
 #[test]
-fn the_filesystem_of_a_killed_mount_does_not_outlive_its_lease() {
+fn filesystem_of_killed_node_does_not_outlive_lease() {
     let Some(stage) = Stage::new("a killed mount with a lease") else {
         return;
     };
@@ -513,7 +513,7 @@ fn the_filesystem_of_a_killed_mount_does_not_outlive_its_lease() {
 }
 
 #[test]
-fn under_a_lease_with_a_watchdog_what_is_not_written_in_time_is_dropped() {
+fn watchdog_lease_drops_writes_not_flushed_in_time() {
     let Some(stage) = Stage::new("a lease with a watchdog") else {
         return;
     };
@@ -537,7 +537,7 @@ fn under_a_lease_with_a_watchdog_what_is_not_written_in_time_is_dropped() {
 
 /// A process of the program hangs in the kernel, and cannot be killed. Another host must take over.
 #[test]
-fn a_program_of_which_something_hangs_does_not_keep_its_host_in_office() {
+fn unkillable_program_does_not_retain_leadership() {
     let Some(stage) = Stage::new("a process that hangs") else {
         return;
     };
@@ -561,7 +561,7 @@ fn a_program_of_which_something_hangs_does_not_keep_its_host_in_office() {
 
 /// The hooks of a first leadership have left a note of the disk. In a second one the disk is mounted again.
 #[test]
-fn what_a_killed_mount_had_mounted_in_its_second_leadership_is_unmounted() {
+fn filesystem_from_second_term_is_unmounted_after_kill() {
     let Some(stage) = Stage::new("a second leadership with hooks") else {
         return;
     };

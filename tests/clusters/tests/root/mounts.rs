@@ -16,7 +16,7 @@ fn is_empty(folder: &str) -> bool {
 }
 
 #[test]
-fn a_relative_path_leads_to_the_filesystem_that_was_mounted_over_the_working_directory() {
+fn relative_path_follows_mount_over_working_directory() {
     let Some(stage) = Stage::new("a mount over the working directory") else {
         return;
     };
@@ -43,7 +43,7 @@ fn a_relative_path_leads_to_the_filesystem_that_was_mounted_over_the_working_dir
 }
 
 #[test]
-fn a_service_mounts_two_subvolumes_of_one_btrfs() {
+fn service_mounts_two_subvolumes_of_one_btrfs() {
     let test = "two subvolumes of a btrfs";
     if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
         return ostrakon_harness::skipped::note(test, "no btrfs here");
@@ -65,7 +65,7 @@ fn a_service_mounts_two_subvolumes_of_one_btrfs() {
 
 /// The writes of the unmount may have failed, and may still land. Only SCSI disks count errors.
 #[test]
-fn a_host_whose_disk_is_lost_at_the_stop_waits_for_the_last_write() {
+fn disk_loss_during_stop_waits_for_late_writes() {
     let Some(stage) = Stage::new("a disk that is lost at the stop") else {
         return;
     };
@@ -85,7 +85,7 @@ fn a_host_whose_disk_is_lost_at_the_stop_waits_for_the_last_write() {
 /// A virtual machine or a container opens a raw disk without claiming it. It stays if the command
 /// that should stop it reports a false success.
 #[test]
-fn a_process_of_the_host_that_can_still_write_to_a_named_disk_is_no_clean_stop() {
+fn open_writer_on_data_disk_prevents_clean_stop() {
     let hook = ["--on-deposed", "true"];
     for (more, writes, code) in [(&[][..], true, 5), (&hook, true, 5), (&hook, false, 0)] {
         let Some(stage) = Stage::new("a writer outside the service") else {
@@ -124,7 +124,7 @@ fn fail_unmount(stage: &Stage) {
 
 /// The operator repairs on the second host, whose cache has the super block from before the failure.
 #[test]
-fn a_mount_by_hand_loses_nothing_after_rescue_journal() {
+fn operator_mount_loses_nothing_after_journal_rescue() {
     let Some(stage) = Stage::new("a rescue by hand") else {
         return;
     };
@@ -138,7 +138,7 @@ fn a_mount_by_hand_loses_nothing_after_rescue_journal() {
 
 /// A purge fails without `CAP_SYS_ADMIN`, as it does on sectors of 4096 bytes.
 #[test]
-fn rescue_journal_fails_while_the_cache_keeps_an_old_super_block() {
+fn rescue_journal_fails_while_cache_keeps_old_superblock() {
     for cached_before_mkfs in [false, true] {
         let Some(stage) = Stage::new("an old super block") else {
             return;
@@ -186,7 +186,7 @@ fn rescue_journal_refuses_an_inactive_physical_volume() {
 }
 
 #[test]
-fn rescue_journal_refuses_a_folder_and_a_disk_that_is_in_use() {
+fn rescue_journal_refuses_directory_and_disk_that_is_in_use() {
     let Some(stage) = Stage::new("a refused rescue") else {
         return;
     };
@@ -204,7 +204,7 @@ fn rescue_journal_refuses_a_folder_and_a_disk_that_is_in_use() {
 }
 
 #[test]
-fn a_journal_that_a_failed_unmount_has_marked_as_empty_is_replayed() {
+fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
     let Some(stage) = after_failed_unmount("a failed unmount") else {
         return;
     };
@@ -222,7 +222,7 @@ fn a_journal_that_a_failed_unmount_has_marked_as_empty_is_replayed() {
 
 /// A failed thaw leaves no error in the super block. The formats place their journals in different ways.
 #[test]
-fn a_journal_is_saved_without_a_recorded_error_and_an_empty_one_is_left_alone() {
+fn rescue_saves_unflagged_journal_and_skips_empty_one() {
     for format in [
         "-t ext4 -b 4096",
         "-t ext3",
@@ -260,7 +260,7 @@ rm $0"#;
 
 /// A failed write stays in the kernel's cache while a process has the disk open.
 #[test]
-fn a_journal_is_not_discarded_if_the_write_that_saves_it_fails() {
+fn journal_is_not_discarded_if_write_that_saves_it_fails() {
     let Some(stage) = after_failed_unmount("a failed rescue of a journal") else {
         return;
     };
@@ -281,7 +281,7 @@ fn a_journal_is_not_discarded_if_the_write_that_saves_it_fails() {
 
 /// A loop device reports a cache.
 #[test]
-fn a_volatile_cache_of_a_data_disk_is_reported() {
+fn volatile_cache_of_a_data_disk_is_reported() {
     let Some(stage) = Stage::new("the cache of a data disk") else {
         return;
     };
@@ -295,7 +295,7 @@ fn a_volatile_cache_of_a_data_disk_is_reported() {
 
 /// A backup on a host that does not lead has stalled. Its pipe holds a page of the disk's cache.
 #[test]
-fn a_program_reads_no_old_page_that_a_pipe_holds() {
+fn program_does_not_read_stale_page_pinned_by_pipe() {
     let Some(stage) = Stage::new("an old page in a pipe") else {
         return;
     };
@@ -309,7 +309,7 @@ fn a_program_reads_no_old_page_that_a_pipe_holds() {
 
 /// An operator's unmount does not reach a copy of the mount in another namespace.
 #[test]
-fn nothing_starts_while_another_namespace_has_a_named_disk_mounted() {
+fn nothing_starts_while_another_namespace_has_named_disk_mounted() {
     let starts = "echo starts >>$W";
     let hooks = ["--on-elected", starts, "--on-deposed", starts];
     for (options, event) in [(&[][..], "program_failed"), (&hooks, "hook")] {
@@ -339,7 +339,7 @@ fn nothing_starts_while_another_namespace_has_a_named_disk_mounted() {
 /// A purge could drop what a writer of the service has just written. An old page shows whether there
 /// was one.
 #[test]
-fn the_cache_is_not_purged_after_the_hook_or_the_first_run() {
+fn cache_is_not_purged_after_the_hook_or_the_first_run() {
     let waits = "echo waits >>$W; until grep -q go $W; do sleep 0.01; done";
     let script =
         format!("if grep -q go $W; then head -n 1 $DISK >>$W; echo read >>$W; sleep 300; fi; {waits}");

@@ -51,16 +51,16 @@ fn loses_nothing(recipe: &Recipe) -> Result<()> {
 }
 
 #[test]
-fn postgresql() {
+fn postgresql_fails_over_without_data_loss() {
     loses_nothing(&PG).unwrap();
 }
 
 #[test]
-fn etcd() {
+fn etcd_fails_over_without_data_loss() {
     loses_nothing(&ETCD).unwrap();
 }
 
 #[test]
-fn samba() {
+fn samba_fails_over_without_data_loss() {
     loses_nothing(&SAMBA).unwrap();
 }

@@ -98,7 +98,7 @@ impl Pair {
 }
 
 #[test]
-fn no_replica_is_created_below_a_mount_point_and_a_new_disk_is_adopted() -> Result<()> {
+fn replica_requires_mounted_disk_and_adopts_new_one() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());
     };
@@ -157,7 +157,7 @@ fn small_and_volatile_storage_is_reported_and_never_filled() -> Result<()> {
 }
 
 #[test]
-fn new_replicas_on_btrfs_are_overwritten_in_place() -> Result<()> {
+fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());
     };
@@ -208,7 +208,7 @@ fn a_bind_mount_does_not_separate_the_replica_from_the_witness() -> Result<()> {
 }
 
 #[test]
-fn a_hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
+fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());
     };

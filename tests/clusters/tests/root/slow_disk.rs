@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 #[test]
-fn a_disk_to_which_the_kernel_writes_for_too_long_is_named() {
+fn reports_disk_with_slow_writeback() {
     let Some(stage) = Stage::new("a disk that takes too long") else {
         return;
     };

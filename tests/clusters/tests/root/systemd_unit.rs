@@ -149,7 +149,7 @@ pub(crate) fn booted() -> Option<(Stage, Systemd)> {
 }
 
 #[test]
-fn a_unit_whose_stop_does_not_end_its_writers_is_refused() {
+fn unit_whose_stop_does_not_end_its_writers_is_rejected() {
     let Some((_stage, systemd)) = booted() else { return };
     for (unit, words) in [
         ("basic.target", "expected a service"),
@@ -167,7 +167,7 @@ fn a_unit_whose_stop_does_not_end_its_writers_is_refused() {
 
 /// On a host that does not lead, nothing would stop it.
 #[test]
-fn a_unit_that_already_runs_is_refused() {
+fn unit_that_already_runs_is_rejected() {
     let Some((_stage, systemd)) = booted() else { return };
     assert!(systemd.does("systemctl start part"));
     assert!(systemd.does(&format!(
@@ -178,7 +178,7 @@ fn a_unit_that_already_runs_is_refused() {
 
 /// `systemctl stop` succeeds in all cases.
 #[test]
-fn a_stop_command_that_fails_or_a_process_that_remains_is_no_clean_stop() {
+fn failed_stop_command_or_leftover_process_prevents_clean_stop() {
     for (unit, end) in [
         ("--unit=stuck", "pkill -o -x ostrakon"),
         ("--unit=stubborn", "pkill -o -x ostrakon"),
@@ -197,7 +197,7 @@ fn a_stop_command_that_fails_or_a_process_that_remains_is_no_clean_stop() {
 }
 
 #[test]
-fn a_disk_that_a_unit_leaves_in_use_is_no_clean_stop_even_after_a_restart() {
+fn disk_left_in_use_by_unit_prevents_clean_stop_across_restart() {
     let Some((stage, systemd)) = booted() else { return };
     let (options, folder) = (
         ["--unit=mounts", "--disk", &stage.disks[0]],
@@ -217,7 +217,7 @@ fn a_disk_that_a_unit_leaves_in_use_is_no_clean_stop_even_after_a_restart() {
 }
 
 #[test]
-fn a_unit_does_not_go_on_without_its_filesystem() {
+fn unit_stops_when_its_filesystem_is_unmounted() {
     let Some((stage, systemd)) = booted() else { return };
     let folder = stage.path("folder0");
     let filesystem = format!("--filesystem={}={folder}", stage.disks[0]);
@@ -238,7 +238,7 @@ fn a_unit_does_not_go_on_without_its_filesystem() {
 }
 
 #[test]
-fn a_unit_runs_on_its_filesystem_and_ends_with_the_leadership_also_after_a_kill() {
+fn unit_stops_with_leadership_even_after_kill() {
     let Some((stage, systemd)) = booted() else { return };
     let start = || {
         let filesystem = format!("--filesystem={}={}", stage.disks[0], stage.path("folder0"));

@@ -18,11 +18,11 @@ fn torture(method: &str) {
 }
 
 #[test]
-fn hosts_that_fail_and_are_restarted_lose_no_record_while_the_power_switch_misbehaves() {
+fn no_record_is_lost_with_unreliable_power_fencing() {
     torture("agent");
 }
 
 #[test]
-fn under_a_lease_hosts_that_fail_and_are_restarted_lose_no_record() {
+fn no_record_is_lost_with_lease_fencing() {
     torture("lease");
 }

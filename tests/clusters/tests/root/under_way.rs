@@ -67,14 +67,14 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
 }
 
 #[test]
-fn a_clean_stop_waits_for_a_direct_write_that_is_under_way() {
+fn clean_stop_waits_for_in_flight_direct_write() {
     stop_beside_a_direct_write(&[], true);
     stop_beside_a_direct_write(&["--disk", "DISK"], true);
 }
 
 /// A counter that cannot be read must not count as zero.
 #[test]
-fn a_shortage_of_file_descriptors_does_not_end_the_wait_for_a_write() {
+fn shortage_of_file_descriptors_does_not_end_wait_for_write() {
     let Some(stage) = Stage::new("a passing shortage") else {
         return;
     };
@@ -98,14 +98,14 @@ fn a_shortage_of_file_descriptors_does_not_end_the_wait_for_a_write() {
 }
 
 #[test]
-fn a_clean_stop_does_not_wait_for_a_disk_that_is_not_named() {
+fn clean_stop_ignores_unlisted_disk() {
     stop_beside_a_direct_write(&["--disk", "none"], false);
 }
 
 /// No counter has a write that waits in the I/O scheduler. But it keeps its file open, as this test
 /// does.
 #[test]
-fn a_device_that_stays_open_in_the_namespace_of_the_program_is_no_clean_stop() {
+fn open_device_in_program_namespace_prevents_clean_stop() {
     let Some(stage) = Stage::new("a device that stays open") else {
         return;
     };
@@ -119,7 +119,7 @@ fn a_device_that_stays_open_in_the_namespace_of_the_program_is_no_clean_stop() {
 /// Two things are wrong at the stop: a disk counts no requests, and a device is open. The next mount
 /// of this host can check only the disk. So a repair of the disk must not be enough.
 #[test]
-fn a_host_that_starts_again_does_not_forget_an_open_device() {
+fn open_device_is_remembered_across_restart() {
     let Some(stage) = Stage::new("an open device and no counters") else {
         return;
     };
@@ -136,7 +136,7 @@ fn a_host_that_starts_again_does_not_forget_an_open_device() {
 
 /// The mounts below this `/dev` cannot be unmounted, so they keep it busy.
 #[test]
-fn a_user_namespace_with_the_devices_of_its_host_stops_cleanly() {
+fn user_namespace_with_devices_of_its_host_stops_cleanly() {
     let test = "/dev in a user namespace";
     let Some(stage) = Stage::new(test) else { return };
     let unshare = [
@@ -163,7 +163,7 @@ fn a_user_namespace_with_the_devices_of_its_host_stops_cleanly() {
 }
 
 #[test]
-fn the_current_folder_and_shared_memory_keep_no_device_open() {
+fn current_directory_and_shared_memory_keep_no_device_open() {
     let Some(stage) = Stage::new("a folder in /dev") else {
         return;
     };
@@ -196,7 +196,7 @@ fn start_with_fake(fake: &str, real: &str, host: &Command) -> Mount {
 }
 
 #[test]
-fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
+fn disabled_iostats_prevents_start_and_clean_stop() {
     let Some(stage) = Stage::new("a disk without counters") else {
         return;
     };
@@ -211,7 +211,7 @@ fn a_disk_that_counts_no_requests_permits_no_clean_stop_and_no_start() {
 }
 
 #[test]
-fn a_lasting_shortage_of_file_descriptors_ends_the_process() {
+fn lasting_shortage_of_file_descriptors_ends_the_process() {
     let Some(stage) = Stage::new("no file descriptors") else {
         return;
     };
@@ -272,7 +272,7 @@ fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks
 }
 
 #[test]
-fn a_host_in_a_sandbox_leaves_out_a_disk_that_another_service_has_mounted() {
+fn sandboxed_host_ignores_disk_mounted_by_other_service() {
     let Some(stage) = Stage::new("a mount of another service") else {
         return;
     };
@@ -280,7 +280,7 @@ fn a_host_in_a_sandbox_leaves_out_a_disk_that_another_service_has_mounted() {
 }
 
 #[test]
-fn a_host_leaves_out_all_disks_of_a_mounted_btrfs() {
+fn stop_ignores_all_disks_of_mounted_btrfs() {
     let test = "a btrfs on two disks";
     if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
         return ostrakon_harness::skipped::note(test, "no btrfs here");
@@ -336,7 +336,7 @@ fn assert_left(mut host: Mount, words: &str) {
 }
 
 #[test]
-fn the_socket_of_a_session_that_was_logged_out_is_no_clean_stop() {
+fn logged_out_iscsi_socket_prevents_clean_stop() {
     let Some(stage) = Stage::new("a session that was logged out") else {
         return;
     };
@@ -350,7 +350,7 @@ fn the_socket_of_a_session_that_was_logged_out_is_no_clean_stop() {
 
 /// A failed write may wait in the network card. No counter and no socket shows it there.
 #[test]
-fn a_stop_is_clean_only_while_each_path_that_has_carried_writes_is_up() {
+fn clean_stop_requires_all_written_paths_to_be_up() {
     let session = "session1/iscsi_session/session1/state";
     for (state, writes, is_clean) in [("LOGGED_IN", 1, true), ("FREE", 0, true), ("FREE", 1, false)] {
         let Some(stage) = Stage::new("a lost path") else {
@@ -377,7 +377,7 @@ fn a_stop_is_clean_only_while_each_path_that_has_carried_writes_is_up() {
 }
 
 #[test]
-fn a_closed_socket_with_data_is_no_clean_stop_on_a_host_with_nbd() {
+fn unsent_nbd_data_prevents_clean_stop() {
     let Some(stage) = Stage::new("a socket of NBD") else {
         return;
     };
@@ -416,11 +416,11 @@ fn restart_while_a_socket_holds_a_write(signal: Signal) {
 }
 
 #[test]
-fn a_killed_mount_is_not_silent_while_a_socket_of_its_host_holds_a_write() {
+fn self_fence_waits_for_write_held_in_socket() {
     restart_while_a_socket_holds_a_write(Signal::KILL);
 }
 
 #[test]
-fn a_host_whose_stop_left_a_write_serves_again_when_that_write_is_over() {
+fn host_serves_again_after_leftover_write_drains() {
     restart_while_a_socket_holds_a_write(Signal::TERM);
 }

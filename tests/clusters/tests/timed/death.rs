@@ -29,7 +29,7 @@ fn until_succeeded(voter: &mut Mount) -> Duration {
 }
 
 #[test]
-fn a_leader_that_is_killed_is_succeeded_at_once() {
+fn killed_leader_is_replaced_immediately() {
     let bench = Bench::formatted("1");
     let (leader, mut voter) = two_voters(&bench);
     leader.signal(Signal::KILL);
@@ -38,7 +38,7 @@ fn a_leader_that_is_killed_is_succeeded_at_once() {
 }
 
 #[test]
-fn a_leader_that_is_made_to_leave_is_succeeded_at_once() {
+fn forced_leader_exit_fails_over_immediately() {
     let bench = Bench::formatted("1");
     // Both run the service: a voter without it first leaves the election to the others.
     let start = || -> Mount {
@@ -62,7 +62,7 @@ fn a_leader_that_is_made_to_leave_is_succeeded_at_once() {
 }
 
 #[test]
-fn a_leader_that_is_stopped_for_a_moment_is_not_taken_for_dead() {
+fn briefly_paused_leader_is_not_declared_dead() {
     let bench = Bench::formatted("1");
     let (leader, mut voter) = two_voters(&bench);
     leader.signal(Signal::STOP);
@@ -77,7 +77,7 @@ fn a_leader_that_is_stopped_for_a_moment_is_not_taken_for_dead() {
 }
 
 #[test]
-fn a_leader_outlives_its_reporter_and_its_death_is_noticed_without_one() {
+fn leader_survives_reporter_loss_and_still_fails_over() {
     let bench = Bench::formatted("1");
     let (leader, mut voter) = two_voters(&bench);
     let reporters = children(leader.pid());

@@ -175,7 +175,7 @@ fn come_back_through_a_flood(sources: Vec<Ipv4Addr>) -> Option<Duration> {
 }
 
 #[test]
-fn clients_from_elsewhere_come_back_through_a_flood_at_once() {
+fn clients_reconnect_quickly_during_flood_from_other_address() {
     if let Some(took) = come_back_through_a_flood(vec![Ipv4Addr::new(127, 0, 9, 9)]) {
         // The flood fills only its own queue. The rest of this time is for a busy machine.
         assert!(took < Duration::from_secs(6), "{took:?}");
@@ -183,12 +183,12 @@ fn clients_from_elsewhere_come_back_through_a_flood_at_once() {
 }
 
 #[test]
-fn nobody_is_evicted_while_a_flood_from_its_own_address_keeps_it_out() {
+fn flood_from_clients_own_address_causes_no_eviction() {
     come_back_through_a_flood(Vec::new());
 }
 
 #[test]
-fn a_client_gets_in_among_thousands_of_strangers_who_come_again_and_again() {
+fn client_connects_despite_thousands_of_unauthenticated_peers() {
     if let Err(why) = fits(STRANGERS + CLIENTS) {
         skipped::note("a flood of strangers", &why);
         return;

@@ -28,7 +28,7 @@ const SERVER_BYTES_PER_SECOND: u64 = 2 * 4 * 4096;
 const VOTER_BYTES: u64 = (6 + 6) * 4096;
 
 #[test]
-fn voters_and_clients_do_next_to_no_io_while_a_server_runs() -> Result<()> {
+fn idle_cluster_does_almost_no_io() -> Result<()> {
     let mut cluster = Cluster::unformatted(binary(), folder(), "idle")?;
     // The image is written in full. Reading a hole of a sparse file would not count as storage I/O.
     let mut image = std::fs::File::create(cluster.image()).during("making the image")?;

@@ -243,7 +243,7 @@ fn misbehave(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
 /// `Insider::knock` fails if it does not get this build's offer. So both sides can show that they
 /// differ.
 #[test]
-fn a_peer_of_another_release_is_turned_away_and_both_can_show_why() -> Result<()> {
+fn version_mismatch_is_rejected_and_reported_to_both_sides() -> Result<()> {
     let (cluster, _) = voters("release", 2, 1)?;
     let from = cluster.log().mark();
     let status = cluster.status()?;
@@ -288,7 +288,7 @@ fn a_peer_of_another_release_is_turned_away_and_both_can_show_why() -> Result<()
 
 /// A peer with the key greets with the rid of each real mount, to stay and to leave.
 #[test]
-fn nobody_speaks_for_another_mount() -> Result<()> {
+fn nodes_cannot_be_impersonated() -> Result<()> {
     let (mut cluster, _) = voters("impostor", 2, 1)?;
     let client = cluster.client("client")?;
     cluster.wait_connected(&[client], Mark::START)?;
@@ -320,31 +320,31 @@ fn nobody_speaks_for_another_mount() -> Result<()> {
 }
 
 #[test]
-fn half_open_connections_and_slow_bytes_disturb_nobody() -> Result<()> {
+fn tolerates_half_open_and_slow_connections() -> Result<()> {
     nobody_is_disturbed("half-open", &[half_open, slow_bytes])
 }
 
 #[test]
-fn what_was_recorded_is_good_for_nothing() -> Result<()> {
+fn tolerates_replayed_sessions() -> Result<()> {
     nobody_is_disturbed("replay", &[replay, replay])
 }
 
 #[test]
-fn insiders_that_misbehave_disturb_nobody() -> Result<()> {
+fn tolerates_misbehaving_authenticated_peers() -> Result<()> {
     nobody_is_disturbed("insiders", &[misbehave])
 }
 
 #[test]
-fn silence_disturbs_nobody() -> Result<()> {
+fn tolerates_idle_connections() -> Result<()> {
     nobody_is_disturbed("silence", &[silence])
 }
 
 #[test]
-fn garbage_disturbs_nobody() -> Result<()> {
+fn tolerates_garbage_input() -> Result<()> {
     nobody_is_disturbed("garbage", &[garbage])
 }
 
 #[test]
-fn a_flood_disturbs_nobody() -> Result<()> {
+fn tolerates_connection_flood() -> Result<()> {
     nobody_is_disturbed("flood", &[flood, silence])
 }

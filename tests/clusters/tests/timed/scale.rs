@@ -125,7 +125,7 @@ fn attack(cluster: &Cluster, port: SocketAddr, load: &Load) -> Result<()> {
 }
 
 #[test]
-fn a_thousand_clients_come_at_once_stand_an_attack_survive_a_fail_over_and_leave() -> Result<()> {
+fn thousand_clients_survive_flood_and_failover() -> Result<()> {
     if let Err(why) = fits(CLIENTS + HALF_OPEN) {
         skipped::note("a thousand clients", &why);
         return Ok(());

@@ -24,7 +24,7 @@ const IO_TIMEOUT_MS: &str = "30000";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
-fn a_disk_that_hangs_never_stops_the_network() -> Result<()> {
+fn hung_disk_does_not_block_networking() -> Result<()> {
     let binary = binary_under_test();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut cluster = Cluster::format(binary, folder, "stalled-disk", 1)?;

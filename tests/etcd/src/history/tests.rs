@@ -73,7 +73,7 @@ fn begin_last(history: &mut History, index: usize) {
 }
 
 #[test]
-fn a_correct_history_passes_whichever_answer_is_lost() {
+fn correct_history_passes_with_any_response_lost() {
     let actions = [
         GET,
         PUT,
@@ -95,7 +95,7 @@ fn a_correct_history_passes_whichever_answer_is_lost() {
 }
 
 #[test]
-fn an_old_value_may_be_read_only_during_the_write() {
+fn checker_allows_old_value_only_during_write() {
     let during = |history: &mut History| {
         begin_last(history, 1);
         answer(history, 2).ended = Duration::from_secs(102);
@@ -106,7 +106,7 @@ fn an_old_value_may_be_read_only_during_the_write() {
 }
 
 #[test]
-fn writes_in_the_wrong_order_are_rejected() {
+fn checker_rejects_misordered_writes() {
     assert_eq!(
         broken(&[PUT, PUT_AGAIN], |history| begin_last(history, 0)),
         Some(Rule::RealTime)
@@ -114,7 +114,7 @@ fn writes_in_the_wrong_order_are_rejected() {
 }
 
 #[test]
-fn a_value_that_is_read_before_its_failed_write_began_is_rejected() {
+fn checker_rejects_value_read_before_its_write_began() {
     let spoil = |history: &mut History| {
         history.operations[0].answer = None;
         begin_last(history, 0);
@@ -123,13 +123,13 @@ fn a_value_that_is_read_before_its_failed_write_began_is_rejected() {
 }
 
 #[test]
-fn an_old_value_under_a_new_revision_is_rejected() {
+fn checker_rejects_old_value_with_new_revision() {
     let spoil = |history: &mut History| answer(history, 3).found = answer(history, 1).found.clone();
     assert_eq!(broken(&[PUT, GET, PUT_AGAIN, GET], spoil), Some(Rule::Answer));
 }
 
 #[test]
-fn a_lost_write_and_half_a_transaction_are_rejected() {
+fn checker_rejects_lost_write_and_partial_transaction() {
     for last in [PUT_AGAIN, PUT_TWO, DELETE] {
         let spoil = |history: &mut History| history.log.truncate(history.log.len() - 1);
         assert_eq!(broken(&[PUT, last], spoil), Some(Rule::Answer));
@@ -137,7 +137,7 @@ fn a_lost_write_and_half_a_transaction_are_rejected() {
 }
 
 #[test]
-fn an_update_that_ignores_its_condition_is_rejected() {
+fn checker_rejects_update_that_ignores_its_condition() {
     let spoil = |history: &mut History| history.operations[2].action = update(2, 8);
     assert_eq!(
         broken(&[PUT, update(2, 7), update(3, 8)], spoil),
@@ -146,7 +146,7 @@ fn an_update_that_ignores_its_condition_is_rejected() {
 }
 
 #[test]
-fn a_write_that_happens_twice_is_rejected() {
+fn checker_rejects_duplicate_write() {
     for is_answered in [true, false] {
         let spoil = |history: &mut History| {
             history.operations.remove(0);
@@ -158,13 +158,13 @@ fn a_write_that_happens_twice_is_rejected() {
 }
 
 #[test]
-fn two_deletions_of_one_value_are_rejected() {
+fn checker_rejects_duplicate_delete() {
     let spoil = |history: &mut History| history.operations.push(history.operations[1].clone());
     assert_eq!(broken(&[PUT, DELETE], spoil), Some(Rule::Once));
 }
 
 #[test]
-fn a_log_with_a_gap_or_a_wrong_previous_value_is_rejected() {
+fn checker_rejects_log_gap_or_wrong_previous_value() {
     let actions = [PUT, Action::Put { key: 1, value: 9 }, PUT_AGAIN];
     assert_eq!(
         broken(&actions, |history| _ = history.log.remove(1)),
@@ -177,7 +177,7 @@ fn a_log_with_a_gap_or_a_wrong_previous_value_is_rejected() {
 }
 
 #[test]
-fn a_watch_that_skips_repeats_reorders_or_splits_is_rejected() {
+fn checker_rejects_inconsistent_watch_stream() {
     let spoilers: [fn(&mut Vec<Vec<Change>>); 5] = [
         |answers| _ = answers.remove(0),
         |answers| _ = answers.remove(1),

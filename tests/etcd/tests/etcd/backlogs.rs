@@ -32,7 +32,7 @@ fn store_requests(addr: SocketAddr) -> Result<u64> {
 }
 
 #[test]
-fn a_backlog_of_keep_alives_survives_a_failover_and_repeats_share_a_renewal() -> Result<()> {
+fn keepalive_backlog_is_coalesced_and_survives_failover() -> Result<()> {
     const LEASES: i64 = 100;
     // These ids take 15 bytes per keep-alive, so the backlog exceeds a stream's window of 1 MiB.
     const UNKNOWN_ID: i64 = 1 << 60;
@@ -64,7 +64,7 @@ fn a_backlog_of_keep_alives_survives_a_failover_and_repeats_share_a_renewal() ->
 }
 
 #[test]
-fn pipelined_watch_creations_survive_a_failover_and_share_store_requests() -> Result<()> {
+fn pipelined_watch_creations_survive_failover_and_share_store_requests() -> Result<()> {
     const WATCHES: i64 = 20_000;
     on(&HOSTS, |fronts| {
         let client: Client = Client::connect(fronts.addr(2))?;

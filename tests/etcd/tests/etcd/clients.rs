@@ -44,7 +44,7 @@ fn wait_for(file: &Path, is_expected: impl Fn(&str) -> bool) -> Result<()> {
 }
 
 #[test]
-fn etcdctl_writes_watches_and_keeps_its_lease_and_lock_through_fail_overs() -> Result<()> {
+fn etcdctl_works_across_failovers() -> Result<()> {
     if !has("etcdctl", "version", "etcd-client") {
         return Ok(());
     }
@@ -95,7 +95,7 @@ mod timed {
 
     /// `tests/etcd/client` is the program, and checks each answer.
     #[test]
-    fn the_crate_etcd_client_counts_through_fail_overs() -> Result<()> {
+    fn etcd_client_crate_works_across_failovers() -> Result<()> {
         if let Some(reason) = without_protoc() {
             skipped::note("the etcd front", reason);
             return Ok(());

@@ -14,7 +14,7 @@ const PUTS: usize = 150;
 
 /// The puts go through another front, so the readers' front learns of them only from the leader.
 #[test]
-fn each_of_many_gets_of_one_key_shows_the_puts_that_were_answered_before_it() -> Result<()> {
+fn concurrent_gets_see_acknowledged_puts() -> Result<()> {
     on(&[Role::Both, Role::Front], |fronts| {
         let (writer, readers_addr) = (Client::connect(fronts.addr(0))?, fronts.addr(1));
         let (answered, is_over) = (AtomicI64::new(0), AtomicBool::new(false));

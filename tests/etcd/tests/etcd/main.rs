@@ -34,7 +34,7 @@ fn compare_with_etcd(mix: Mix) -> Result<Option<Tally>> {
 }
 
 #[test]
-fn random_requests_and_watches_get_the_answers_of_etcd() -> Result<()> {
+fn random_requests_and_watches_match_etcd() -> Result<()> {
     if let Some(tally) = compare_with_etcd(Mix::All)? {
         assert!(
             tally.answers > 250 && tally.events > 50 && tally.refusals.len() > 4,
@@ -45,7 +45,7 @@ fn random_requests_and_watches_get_the_answers_of_etcd() -> Result<()> {
 }
 
 #[test]
-fn users_get_the_answers_and_the_refusals_of_etcd_from_either_front() -> Result<()> {
+fn auth_responses_match_etcd_on_both_gateways() -> Result<()> {
     if let Some(tally) = compare_with_etcd(Mix::Users)? {
         let denied = tally.refusals.get("etcdserver: permission denied");
         assert!(
@@ -85,7 +85,7 @@ mod timed {
     }
 
     #[test]
-    fn clients_are_linearizable_without_a_fence_when_frozen_leaders_wake() -> Result<()> {
+    fn clients_are_linearizable_without_fence_when_frozen_leaders_wake() -> Result<()> {
         let freeze = |(leaders, ms)| Freeze {
             leaders,
             then: Duration::from_millis(ms),
@@ -102,7 +102,7 @@ mod timed {
     }
 
     #[test]
-    fn clients_are_linearizable_when_each_part_of_two_copies_is_lost() -> Result<()> {
+    fn clients_are_linearizable_through_mirror_faults() -> Result<()> {
         if let Err(why) = Lan::new(0) {
             skipped::note("two copies in network namespaces", &why.to_string());
             return Ok(());
@@ -130,7 +130,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn long_keys_and_large_transactions_get_the_answers_of_etcd() -> Result<()> {
+    fn long_keys_and_large_transactions_match_etcd() -> Result<()> {
         if let Some(tally) = compare_with_etcd(Mix::Large)? {
             let too_many = tally
                 .refusals

@@ -28,7 +28,7 @@ pub(crate) fn on(roles: &[Role], test: impl FnOnce(&mut Fronts) -> Result<()>) -
 
 /// <https://github.com/k3s-io/k3s/issues/5969>. `cargo xtask etcd kubernetes` does this with kubectl.
 #[test]
-fn either_of_two_hosts_may_die_without_an_error_on_the_other() -> Result<()> {
+fn either_host_can_crash_without_client_errors_on_other() -> Result<()> {
     on(&[Role::Both, Role::Both], |fronts| {
         let mut modified = 0;
         for strikes_leader in [true, false] {
@@ -55,7 +55,7 @@ fn either_of_two_hosts_may_die_without_an_error_on_the_other() -> Result<()> {
 
 /// <https://github.com/openshift/enhancements/pull/1675>
 #[test]
-fn one_host_alone_has_every_answered_write_after_both_died() -> Result<()> {
+fn single_host_has_all_acknowledged_writes_after_both_crash() -> Result<()> {
     on(&[Role::Both, Role::Both], |fronts| {
         let clients = [Client::connect(fronts.addr(0))?, Client::connect(fronts.addr(1))?];
         let mut written = Vec::new();
@@ -84,7 +84,7 @@ fn one_host_alone_has_every_answered_write_after_both_died() -> Result<()> {
 
 /// <https://github.com/k3s-io/kine/pull/568>
 #[test]
-fn a_quiet_watch_reports_the_revision_of_other_keys() -> Result<()> {
+fn idle_watch_reports_progress() -> Result<()> {
     on(&[], |fronts| {
         let host = fronts.add(Role::Both, &["--watch-progress-notify-interval", "1s"])?;
         let client = Client::connect(fronts.addr(host))?;
@@ -115,7 +115,7 @@ fn a_quiet_watch_reports_the_revision_of_other_keys() -> Result<()> {
 
 /// <https://github.com/xline-kv/Xline/issues/471> and <https://github.com/xline-kv/Xline/issues/410>
 #[test]
-fn nested_transactions_get_the_answers_of_etcd() -> Result<()> {
+fn nested_transactions_match_etcd() -> Result<()> {
     if let Some(tally) = compare_with_etcd(Mix::Nested)? {
         let has_duplicates = tally.refusals.keys().any(|text| text.contains("duplicate key"));
         assert!(tally.answers > 200 && has_duplicates, "{tally:?}");
@@ -125,7 +125,7 @@ fn nested_transactions_get_the_answers_of_etcd() -> Result<()> {
 
 /// <https://github.com/kubernetes/kubernetes/issues/110210>
 #[test]
-fn the_end_of_a_lease_with_1000_keys_is_one_answer_of_a_watch() -> Result<()> {
+fn lease_end_with_1000_keys_is_one_watch_response() -> Result<()> {
     on(&[Role::Both], |fronts| {
         let client = Client::connect(fronts.addr(0))?;
         let lease = client.call(&HOUR)?.id;
@@ -160,7 +160,7 @@ fn the_end_of_a_lease_with_1000_keys_is_one_answer_of_a_watch() -> Result<()> {
 
 /// <https://github.com/etcd-io/etcd/issues/16028>
 #[test]
-fn a_restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
+fn restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
     let kv = |fronts: &Fronts, verb: &str| {
         let mut command = fronts.cluster.tool().command(&["kv", verb]);
         command.arg(fronts.cluster.image());
@@ -261,7 +261,7 @@ mod slow {
 
     /// <https://github.com/xline-kv/Xline/issues/677>
     #[test]
-    fn watches_from_old_revisions_lose_no_event_during_writes_and_fail_overs() -> Result<()> {
+    fn watches_from_old_revisions_lose_no_event_during_writes_and_failovers() -> Result<()> {
         let plan = Plan {
             seed: 2,
             faults: history::Faults::Fenced(vec![Fault::Kill; 3]),

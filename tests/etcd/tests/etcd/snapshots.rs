@@ -79,7 +79,7 @@ fn restore(fronts: &mut Fronts) -> Result<Etcd> {
 }
 
 #[test]
-fn etcd_verifies_and_restores_a_snapshot_of_the_front_and_works_on_it() -> Result<()> {
+fn etcd_verifies_and_restores_gateway_snapshot() -> Result<()> {
     let Some(mut fronts) = front()? else { return Ok(()) };
     script(&fronts.cluster, fronts.addr(0), FILL)?;
     let (keys, leases) = content(&fronts, fronts.addr(0))?;
@@ -112,7 +112,7 @@ fn etcd_verifies_and_restores_a_snapshot_of_the_front_and_works_on_it() -> Resul
 }
 
 #[test]
-fn an_import_keeps_the_queue_of_a_lock_with_many_leases() -> Result<()> {
+fn import_keeps_lock_order_with_many_leases() -> Result<()> {
     const LEASES: usize = 80;
     let (Some(old), Some(new)) = (front()?, front()?) else {
         return Ok(());
@@ -154,7 +154,7 @@ fn an_import_keeps_the_queue_of_a_lock_with_many_leases() -> Result<()> {
 }
 
 #[test]
-fn a_snapshot_of_an_empty_store_is_an_empty_etcd() -> Result<()> {
+fn empty_snapshot_restores_to_empty_etcd() -> Result<()> {
     let Some(mut fronts) = front()? else { return Ok(()) };
     let snapshot = save(&fronts, fronts.addr(0), "")?;
     let etcd = restore(&mut fronts)?;
@@ -168,7 +168,7 @@ fn a_snapshot_of_an_empty_store_is_an_empty_etcd() -> Result<()> {
 }
 
 #[test]
-fn a_snapshot_of_etcd_is_imported_whole_or_changes_nothing() -> Result<()> {
+fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
     let Some(mut fronts) = front()? else { return Ok(()) };
     let etcd = Etcd::start(&mut fronts.cluster, "etcd", None)?;
     let too_long = "key=$(seq -f %05000g 1); etcdctl put $key v; etcdctl del $key";
@@ -226,7 +226,7 @@ fn a_snapshot_of_etcd_is_imported_whole_or_changes_nothing() -> Result<()> {
 }
 
 #[test]
-fn users_pass_from_etcd_through_a_snapshot_and_an_export_back_to_etcd() -> Result<()> {
+fn users_round_trip_through_snapshot_and_export() -> Result<()> {
     let (Some(mut first), Some(mut second)) = (front()?, front()?) else {
         return Ok(());
     };

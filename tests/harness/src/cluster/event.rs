@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_binary_is_understood() {
+    fn parses_event_line() {
         let line =
             r#"{"event":"serving","rid":"00000000000000ff","at_ms":12,"term":3,"server_addr":"[::1]:7"}"#;
         let event = Event::parse(line).expect("a good line");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_not_an_event_is_refused() {
+    fn line_that_is_not_an_event_is_rejected() {
         for line in [
             "",
             "panicked",

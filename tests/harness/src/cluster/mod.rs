@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_settled_when_all_are_connected_to_the_newest_server() {
+    fn cluster_is_settled_when_all_are_connected_to_newest_server() {
         let serving = |mount, term, rid| {
             record(
                 mount,

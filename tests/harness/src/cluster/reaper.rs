@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_watched_ends_with_the_owner() {
+    fn reaper_kills_watched_processes_on_drop() {
         let folder = folder("ends");
         let reaper = Reaper::start(&folder).expect("sh starts");
         let (mut watched, mut forgotten) = (sleeper(), sleeper());
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_ends_with_the_owner_even_if_its_leader_went_before() {
+    fn reaper_kills_group_after_its_leader_exits() {
         let folder = folder("group");
         let reaper = Reaper::start(&folder).expect("sh starts");
         let mut leader = Command::new("sh")
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_may_be_kept() {
+    fn reaper_can_keep_directory() {
         let folder = folder("kept");
         let reaper = Reaper::start(&folder).expect("sh starts");
         reaper.keep_folder();

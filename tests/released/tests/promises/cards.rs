@@ -57,7 +57,7 @@ fn boot(card: &[u8], volume_bytes: u64, value_bytes: usize) -> Appliance {
 }
 
 #[test]
-fn a_pair_serves_a_prepared_card_and_its_restored_backup() {
+fn pair_serves_a_prepared_card_and_its_restored_backup() {
     let (trial, blank): (Trial, Vec<u8>) = (Trial::new(binary_under_test()).unwrap(), vec![0; CARD_BYTES]);
     let mut rig: Appliance = boot(&run_block(&trial, "format", &blank), 4 << 20, 256);
     let entries: Vec<(Vec<u8>, Vec<u8>)> =
@@ -75,7 +75,7 @@ fn a_pair_serves_a_prepared_card_and_its_restored_backup() {
 }
 
 #[test]
-fn a_prepared_card_has_the_layout_that_the_firmware_would_choose() {
+fn prepared_card_matches_firmware_layout() {
     let trial: Trial = Trial::new(binary_under_test()).unwrap();
     // The superblock's geometry, and the store's label.
     let layout = || -> (Vec<u8>, Value) {

@@ -18,7 +18,7 @@ fn after(lines: &[&str]) -> Trial {
 }
 
 #[test]
-fn a_small_fenced_store_for_few_clients_suits_firmware_unless_an_option_says_otherwise() {
+fn small_fenced_store_defaults_to_firmware_format() {
     for (volume, store, expected) in [
         ("--size 8M --clients-max 8", "", 3),
         ("--size 128M --clients-max 64", "", 3),
@@ -45,7 +45,7 @@ fn a_small_fenced_store_for_few_clients_suits_firmware_unless_an_option_says_oth
 }
 
 #[test]
-fn a_growth_and_a_plain_upgrade_keep_the_format_that_was_chosen() {
+fn growth_and_plain_upgrade_keep_format_that_was_chosen() {
     let format: &str = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
     for (option, expected) in [("", 3), ("--store-for-linux", 4)] {
         let trial: Trial = after(&[
@@ -58,7 +58,7 @@ fn a_growth_and_a_plain_upgrade_keep_the_format_that_was_chosen() {
 }
 
 #[test]
-fn only_an_explicit_upgrade_takes_a_store_away_from_firmware() {
+fn only_explicit_upgrade_drops_firmware_compatibility() {
     for name in ["c2783ba9/store", "0.2.0/store", "e92dfa57/fenced"] {
         let trial: Trial = Trial::of_stored(binary_under_test(), &format!("{name}.img")).unwrap();
         let was_current: bool = store_format(&trial) == Some(3);

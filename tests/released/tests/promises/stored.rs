@@ -88,7 +88,7 @@ fn refusal(trial: &Trial, line: &str, code: i32) -> String {
 }
 
 #[test]
-fn each_command_names_the_upgrade_for_the_first_layout() {
+fn commands_suggest_upgrade_for_original_layout() {
     let trial = open("5e30c49/clean");
     let remedy = format!("`ostrakon upgrade {}`", trial.cluster.image().display());
     let voter = format!(
@@ -128,7 +128,7 @@ fn each_command_names_the_upgrade_for_the_first_layout() {
 }
 
 #[test]
-fn the_first_layout_is_whole_after_its_upgrade() {
+fn original_layout_is_intact_after_upgrade() {
     let mut trial = open("5e30c49/clean");
     trial.run("upgrade IMAGE").unwrap();
     assert_status(&trial, "5e30c49/clean", &[]);
@@ -141,7 +141,7 @@ fn the_first_layout_is_whole_after_its_upgrade() {
 }
 
 #[test]
-fn an_upgrade_forgets_no_leader_that_may_live() {
+fn upgrade_requires_confirmation_if_leader_may_be_alive() {
     let mut trial = open("5e30c49/killed");
     assert!(refusal(&trial, "upgrade IMAGE", 3).contains("--confirmed"));
     trial.run("upgrade IMAGE --confirmed").unwrap();
@@ -183,7 +183,7 @@ fn assert_keys_and_history(trial: &Trial, release: &str) {
 }
 
 #[test]
-fn a_store_of_format_1_keeps_its_history_through_an_upgrade_and_a_growth() {
+fn store_of_format_1_keeps_its_history_through_upgrade_and_growth() {
     let mut trial = open("c2783ba9/store");
     fs::File::options()
         .write(true)
@@ -245,7 +245,7 @@ fn stores_with_seats_open_unchanged_in_either_seat() {
 }
 
 #[test]
-fn either_of_two_copies_opens_with_its_witness() {
+fn either_replica_opens_with_its_witness() {
     for (release, seat) in [("0.5.0", 1), ("0.5.0", 2), ("0.6.0", 1), ("0.6.0", 2)] {
         let mut trial = open(&format!("{release}/witness"));
         let cards = trial.status().unwrap()["mirror"]["copies"].take();
@@ -346,7 +346,7 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
 }
 
 #[test]
-fn a_store_that_is_upgraded_for_firmware_stays_in_format_3() {
+fn store_that_is_upgraded_for_firmware_stays_in_format_3() {
     let trial = open("0.2.0/store");
     trial.run("upgrade IMAGE --store-for-firmware").unwrap();
     assert!(refusal(&trial, "upgrade IMAGE", 0).contains("already"));
@@ -358,7 +358,7 @@ fn a_store_that_is_upgraded_for_firmware_stays_in_format_3() {
 }
 
 #[test]
-fn a_stale_replica_of_0_5_0_is_not_taken_for_current() {
+fn stale_replica_of_0_5_0_is_not_mistaken_for_current() {
     let mut trial = open("e92dfa57/witness");
     trial
         .write("copy", stored("e92dfa57/copy1.img").unwrap())
@@ -379,7 +379,7 @@ fn a_stale_replica_of_0_5_0_is_not_taken_for_current() {
 }
 
 #[test]
-fn the_export_and_the_snapshot_of_0_5_0_are_imported() {
+fn imports_0_5_0_export_and_snapshot() {
     let pairs = |text: &str| {
         let entries = lines(text);
         let found = entries
@@ -410,7 +410,7 @@ fn the_export_and_the_snapshot_of_0_5_0_are_imported() {
 }
 
 #[test]
-fn an_export_of_format_1_is_imported() {
+fn export_of_format_1_is_imported() {
     let (mut old, mut new) = (open("c2783ba9/store"), Trial::new(binary_under_test()).unwrap());
     new.run("format IMAGE --size 8M --quorum-count 1 --store")
         .unwrap();
@@ -425,7 +425,7 @@ fn an_export_of_format_1_is_imported() {
 }
 
 #[test]
-fn an_upgrade_that_would_fill_the_store_is_refused() {
+fn upgrade_that_would_fill_the_store_is_rejected() {
     let mut trial = open("e92dfa57/fenced");
     let (voters, _) = trial.elect(1).unwrap();
     let keys = (1000..8000).map(|number| json!({ "key": format!("{number:x<590}"), "value": "" }));

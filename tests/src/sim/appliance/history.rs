@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_visible_as_its_result_says() {
+    fn write_visibility_must_match_its_result() {
         let put = |end: End| (Call::Put(keys::key(0), keys::value(1)), end, None);
         let get = |read: Option<ValueId>| (Call::Get(keys::key(0)), End::Ok(true), read);
         let (unknown, refused) = (

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_reason_is_shortened() {
+    fn long_reason_is_shortened() {
         assert_eq!(shortened("two leaders"), "two leaders");
         assert_eq!(shortened("two\nleaders"), "two…");
         assert_eq!(shortened(&"é".repeat(400)).chars().count(), LETTERS_MAX + 1);

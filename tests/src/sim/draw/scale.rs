@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_is_further_right_and_everything_fits() {
+    fn time_scale_is_monotonic_and_fits_width() {
         let moments = vec![0, 10, 20, 5_000_000, 90_000_000];
         let scale = Scale::new(moments.clone(), 100.0, 500.0);
         let places: Vec<f64> = moments.iter().map(|&time| scale.x(time)).collect();

@@ -20,7 +20,7 @@ fn served() -> (World, usize) {
 }
 
 #[test]
-fn a_fence_is_drawn_on_the_process_that_it_is_meant_for() {
+fn fence_is_drawn_on_its_target_process() {
     let (mut world, first) = served();
     let victim = world.newest_process_of(first);
     let died = world.now;
@@ -48,7 +48,7 @@ fn a_fence_is_drawn_on_the_process_that_it_is_meant_for() {
 }
 
 #[test]
-fn a_fence_on_one_who_lives_is_drawn_when_it_acts() {
+fn fence_of_live_process_is_drawn_when_it_takes_effect() {
     let (mut world, first) = served();
     let victim = world.newest_process_of(first);
     world.pause(first);
@@ -64,7 +64,7 @@ fn a_fence_on_one_who_lives_is_drawn_when_it_acts() {
 }
 
 #[test]
-fn a_failure_is_marked_where_it_happened_with_what_it_was() {
+fn violation_is_marked_on_affected_process() {
     let (mut world, _) = served();
     let fine = world.draw("a run", None);
     assert!(!fine.contains("#c00\" class=\"b\""), "nothing went wrong");
@@ -80,7 +80,7 @@ fn a_failure_is_marked_where_it_happened_with_what_it_was() {
 }
 
 #[test]
-fn every_word_stays_within_the_picture() {
+fn labels_stay_within_picture() {
     let (mut world, _) = served();
     world.run_for(2_000_000);
     let picture = world.draw("a run", None);

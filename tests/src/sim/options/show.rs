@@ -241,7 +241,7 @@ mod tests {
     use crate::sim::dice::Dice;
 
     #[test]
-    fn times_and_verbs_are_written_for_people() {
+    fn durations_and_faults_display_readably() {
         assert_eq!(Span(25, 50).to_string(), "25 us to 50 us");
         assert_eq!(Span(2_751, 2_751).to_string(), "2.751 ms");
         assert_eq!(Span(0, 2_498_721).to_string(), "0 us to 2.499 s");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn options_hold_nothing_that_only_a_programmer_reads() {
+    fn options_display_has_no_debug_syntax() {
         for seed in 0..200 {
             let mut options = Options::draw(&mut Dice::new(seed));
             options.draw_extras(seed);

@@ -16,7 +16,7 @@ use crate::sim::scenario::voters;
 use crate::sim::trace::Listen;
 
 #[test]
-fn an_orderly_succession_is_fine() {
+fn accepts_orderly_succession() {
     let mut world = world(1);
     let first = lead(&mut world, 1, 0);
     write_table(&mut world, 0, 1, &[0, 1, 4]);
@@ -33,7 +33,7 @@ fn an_orderly_succession_is_fine() {
 }
 
 #[test]
-fn taking_over_without_being_elected() {
+fn detects_takeover_without_election() {
     let mut world = world(1);
     let state = takes_over(&world, ballot(&world, 1, 0));
     write_super(&mut world, 0, 0, &state);
@@ -41,7 +41,7 @@ fn taking_over_without_being_elected() {
 }
 
 #[test]
-fn taking_over_without_a_seal() {
+fn detects_takeover_without_seal() {
     let mut world = world(1);
     let early = ballot(&world, 1, 0);
     world.elected(0, early);
@@ -51,7 +51,7 @@ fn taking_over_without_a_seal() {
 }
 
 #[test]
-fn taking_over_under_the_name_of_another() {
+fn detects_takeover_with_foreign_ballot() {
     let mut world = world(1);
     let other = seal(&mut world, 1, 0);
     let state = takes_over(&world, other);
@@ -60,7 +60,7 @@ fn taking_over_under_the_name_of_another() {
 }
 
 #[test]
-fn taking_over_before_the_predecessor_is_silent() {
+fn detects_takeover_before_predecessor_is_fenced() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     lead(&mut world, 2, 1);
@@ -68,7 +68,7 @@ fn taking_over_before_the_predecessor_is_silent() {
 }
 
 #[test]
-fn a_clean_stop_in_one_copy_is_not_clean() {
+fn clean_stop_in_one_copy_does_not_permit_takeover() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -80,7 +80,7 @@ fn a_clean_stop_in_one_copy_is_not_clean() {
 }
 
 #[test]
-fn a_clean_stop_that_stands_is_clean_though_the_zeros_behind_it_are_to_come() {
+fn clean_stop_counts_before_trailing_zeros_land() {
     for dies in [false, true] {
         let mut world = world(1);
         let first = lead(&mut world, 1, 0);
@@ -103,7 +103,7 @@ fn a_clean_stop_that_stands_is_clean_though_the_zeros_behind_it_are_to_come() {
 }
 
 #[test]
-fn a_clean_stop_of_which_only_the_zeros_stand_is_not_clean() {
+fn clean_stop_does_not_count_if_only_zeros_landed() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -124,7 +124,7 @@ fn a_clean_stop_of_which_only_the_zeros_stand_is_not_clean() {
 }
 
 #[test]
-fn one_late_write_of_a_fenced_leader_is_fine_and_two_lose_what_its_successor_wrote() {
+fn tolerates_one_late_write_but_detects_two() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -143,7 +143,7 @@ fn one_late_write_of_a_fenced_leader_is_fine_and_two_lose_what_its_successor_wro
 }
 
 #[test]
-fn an_older_state_in_the_copy_that_holds_it_still() {
+fn stale_superblock_write_is_allowed_only_if_issued_before_fence() {
     for fenced in [false, true] {
         let mut world = world(1);
         lead(&mut world, 1, 0);
@@ -166,7 +166,7 @@ fn an_older_state_in_the_copy_that_holds_it_still() {
 }
 
 #[test]
-fn one_that_gave_up_and_acts_all_the_same_is_not_silent() {
+fn detects_leader_acting_after_giving_up() {
     for acts in [false, true] {
         let scenario = voters(3).quorum(1).nobody_started();
         let mut world = scenario.world(1, Listen::Nobody);
@@ -196,7 +196,7 @@ fn one_that_gave_up_and_acts_all_the_same_is_not_silent() {
 }
 
 #[test]
-fn writing_the_super_block_after_a_newer_leader_took_over() {
+fn detects_superblock_write_by_superseded_leader() {
     let mut world = world(1);
     let first = lead(&mut world, 1, 0);
     world.procs[0].fenced = true;
@@ -214,7 +214,7 @@ fn writing_the_super_block_after_a_newer_leader_took_over() {
 }
 
 #[test]
-fn fields_of_the_super_block_that_go_back() {
+fn detects_superblock_field_regression() {
     type Change = fn(&mut SuperBlock);
     let changes: [(Change, &str); 6] = [
         (|state| state.silent_up_to = Mark::NONE, "silent_up_to goes back"),
@@ -242,7 +242,7 @@ fn fields_of_the_super_block_that_go_back() {
 }
 
 #[test]
-fn an_address_that_is_not_the_servers() {
+fn detects_wrong_server_address() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     let mut state = takes_over(&world, leader);
@@ -252,7 +252,7 @@ fn an_address_that_is_not_the_servers() {
 }
 
 #[test]
-fn writing_the_table_before_leading() {
+fn detects_table_write_before_leadership() {
     let mut world = world(1);
     let leader = seal(&mut world, 1, 0);
     let state = takes_over(&world, leader);
@@ -263,7 +263,7 @@ fn writing_the_table_before_leading() {
 }
 
 #[test]
-fn writing_where_nobody_may() {
+fn detects_write_outside_permitted_blocks() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     write(&mut world, 0, BlockNo(3), &[0; 4096]);
@@ -271,14 +271,14 @@ fn writing_where_nobody_may() {
 }
 
 #[test]
-fn a_plain_client_that_votes() {
+fn detects_vote_by_plain_client() {
     let mut world = world(1);
     write_region(&mut world, 4, 0, &[]);
     expect_violation(&world, "is no voter");
 }
 
 #[test]
-fn two_region_writes_at_once() {
+fn detects_concurrent_region_writes() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 3, &[]);
     write(&mut world, 0, at, &block);
@@ -288,7 +288,7 @@ fn two_region_writes_at_once() {
 }
 
 #[test]
-fn a_region_block_under_the_name_of_another() {
+fn detects_region_block_with_wrong_writer() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 3, &[]);
     write(&mut world, 1, at, &block);
@@ -297,7 +297,7 @@ fn a_region_block_under_the_name_of_another() {
 }
 
 #[test]
-fn a_sealed_ballot_that_is_forgotten() {
+fn detects_lost_sealed_ballot() {
     let mut world = world(1);
     seal(&mut world, 1, 0);
     for index in 0..26 {
@@ -307,7 +307,7 @@ fn a_sealed_ballot_that_is_forgotten() {
 }
 
 #[test]
-fn a_mark_of_a_fence_that_was_not() {
+fn detects_false_fence_mark() {
     let mut world = world(1);
     let first = seal(&mut world, 1, 0);
     mark(&mut world, 1, 40, first);
@@ -315,7 +315,7 @@ fn a_mark_of_a_fence_that_was_not() {
 }
 
 #[test]
-fn a_sealed_ballot_is_missed_until_its_fence_is_marked() {
+fn sealed_ballot_may_vanish_only_after_fence_mark() {
     for marked in [false, true] {
         let mut world = world(1);
         let first = seal(&mut world, 1, 0);
@@ -336,7 +336,7 @@ fn a_sealed_ballot_is_missed_until_its_fence_is_marked() {
 }
 
 #[test]
-fn a_ballot_used_twice() {
+fn detects_ballot_reuse() {
     let mut world = world(1);
     let twice = ballot(&world, 1, 0);
     world.elected(0, twice);
@@ -345,7 +345,7 @@ fn a_ballot_used_twice() {
 }
 
 #[test]
-fn giving_up_after_the_point_of_no_return() {
+fn detects_giving_up_after_claim() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     world.gave_up(leader);
@@ -353,7 +353,7 @@ fn giving_up_after_the_point_of_no_return() {
 }
 
 #[test]
-fn fencing_one_who_had_withdrawn() {
+fn detects_fence_of_withdrawn_candidate() {
     for overwritten in [false, true] {
         let mut world = world(1);
         let first = seal(&mut world, 1, 0);
@@ -377,7 +377,7 @@ fn fencing_one_who_had_withdrawn() {
 }
 
 #[test]
-fn fencing_one_who_had_stopped() {
+fn detects_fence_of_cleanly_stopped_leader() {
     let mut world = world(1);
     let first = lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -392,7 +392,7 @@ fn fencing_one_who_had_stopped() {
 }
 
 #[test]
-fn a_log_entry_that_says_what_is_not_true() {
+fn detects_incorrect_log_entry() {
     let mut world = world(1);
     let first = lead(&mut world, 1, 0);
     seal(&mut world, 2, 1);
@@ -403,7 +403,7 @@ fn a_log_entry_that_says_what_is_not_true() {
 }
 
 #[test]
-fn a_mount_that_is_told_of_a_record_which_is_not_there() {
+fn detects_admission_without_record() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     world.client_connected(4, leader);
@@ -411,7 +411,7 @@ fn a_mount_that_is_told_of_a_record_which_is_not_there() {
 }
 
 #[test]
-fn a_mount_that_is_told_of_a_record_which_is_gone() {
+fn detects_admission_after_record_removal() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     write_table(&mut world, 0, 1, &[0, 4]);
@@ -424,7 +424,7 @@ fn a_mount_that_is_told_of_a_record_which_is_gone() {
 }
 
 #[test]
-fn a_barrier_that_releases_one_who_stays() {
+fn detects_barrier_releasing_active_client() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     write_table(&mut world, 0, 1, &[0, 4]);
@@ -436,7 +436,7 @@ fn a_barrier_that_releases_one_who_stays() {
 }
 
 #[test]
-fn a_mount_that_left_and_is_in_the_table() {
+fn detects_record_left_after_unmount() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     write_table(&mut world, 0, 1, &[0, 4]);
@@ -447,7 +447,7 @@ fn a_mount_that_left_and_is_in_the_table() {
 }
 
 #[test]
-fn a_mount_that_comes_back_into_the_table() {
+fn detects_resurrected_client_record() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     world.procs[4].dead = true;
@@ -457,7 +457,7 @@ fn a_mount_that_comes_back_into_the_table() {
 }
 
 #[test]
-fn a_mount_that_leaves_without_being_asked() {
+fn detects_unrequested_unmount() {
     let mut world = world(1);
     world.procs[4].ended = Some(Unmounted::Barrier);
     world.check_end(4);
@@ -465,7 +465,7 @@ fn a_mount_that_leaves_without_being_asked() {
 }
 
 #[test]
-fn a_void_ballot_is_no_longer_missed() {
+fn void_ballot_may_vanish_from_region() {
     let mut world = world(1);
     let leader = seal(&mut world, 1, 0);
     world.gave_up(leader);
@@ -477,7 +477,7 @@ fn a_void_ballot_is_no_longer_missed() {
 }
 
 #[test]
-fn more_fences_on_the_innocent_than_chance_explains() {
+fn detects_excessive_fencing_of_healthy_nodes() {
     let counts = |fences, innocent_fenced| Counts {
         fences,
         innocent_fenced,

@@ -12,7 +12,7 @@ use crate::sim::checksum::{checksum, padded};
 use crate::sim::disk::{Device, DiskStep, Flight, Piece};
 
 #[test]
-fn a_read_that_overlaps_a_write_returns_a_mixture_and_nothing_goes_back() {
+fn split_write_lands_piecewise_and_only_once() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
     let old = world.device.blocks(at.0, 1).to_vec();
@@ -32,7 +32,7 @@ fn a_read_that_overlaps_a_write_returns_a_mixture_and_nothing_goes_back() {
 }
 
 #[test]
-fn a_split_read_is_shown_what_it_saw_and_the_medium_stays_as_it_is() {
+fn split_read_does_not_modify_medium() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
     let before = world.device.blocks(at.0, 1).to_vec();
@@ -63,7 +63,7 @@ fn a_split_read_is_shown_what_it_saw_and_the_medium_stays_as_it_is() {
 }
 
 #[test]
-fn zeros_that_were_seen_are_not_believed_when_they_were_written() {
+fn write_invalidates_cached_zero_ranges() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
     world.device.write_sectors(at.0, 0, &block);
@@ -77,7 +77,7 @@ fn zeros_that_were_seen_are_not_believed_when_they_were_written() {
 }
 
 #[test]
-fn a_write_has_landed_when_the_device_holds_all_of_it() {
+fn write_counts_as_landed_once_device_matches_it() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -90,7 +90,7 @@ fn a_write_has_landed_when_the_device_holds_all_of_it() {
 }
 
 #[test]
-fn a_region_write_that_was_seen_may_come_again_while_it_is_outstanding() {
+fn outstanding_region_write_may_land_again() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
     let mut flight = Flight::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
@@ -106,7 +106,7 @@ fn a_region_write_that_was_seen_may_come_again_while_it_is_outstanding() {
 }
 
 #[test]
-fn region_writes_are_torn_as_often_as_the_budget_says_and_no_more() {
+fn torn_writes_stay_within_budget() {
     let mut world = world(3);
     let leader = seal(&mut world, 1, 0);
     // The log must be longer than a sector, or the tear would not show.
@@ -133,7 +133,7 @@ fn region_writes_are_torn_as_often_as_the_budget_says_and_no_more() {
 }
 
 #[test]
-fn the_budget_ends_while_a_live_ballot_is_carried_by_few() {
+fn fault_budget_is_finite_while_ballot_is_unsealed() {
     let mut world = world(3);
     let few = super::puppet::ballot(&world, 1, 0);
     world.elected(0, few);
@@ -146,7 +146,7 @@ fn the_budget_ends_while_a_live_ballot_is_carried_by_few() {
 }
 
 #[test]
-fn a_resealed_region_renews_the_budget() {
+fn sealed_region_renews_fault_budget() {
     let mut world = world(3);
     seal(&mut world, 1, 0);
     let torn = (0..100).filter(|_| world.spend_torn()).count();
@@ -154,7 +154,7 @@ fn a_resealed_region_renews_the_budget() {
 }
 
 #[test]
-fn a_write_lands_within_w_or_never() {
+fn write_lands_within_timeout_or_never() {
     for seed in 0..60 {
         let mut world = world(seed);
         world.options.disk.error_ppm = 1_000_000;
@@ -168,7 +168,7 @@ fn a_write_lands_within_w_or_never() {
 }
 
 #[test]
-fn a_fence_leaves_nothing_of_its_victim_under_way() {
+fn fence_cancels_victims_in_flight_writes() {
     for seed in 0..60 {
         let mut world = world(seed);
         world.options.disk.error_ppm = 1_000_000;
@@ -192,7 +192,7 @@ fn a_fence_leaves_nothing_of_its_victim_under_way() {
 }
 
 #[test]
-fn bad_medium_is_healed_by_a_write() {
+fn write_repairs_bad_block() {
     let mut world = world(1);
     let first = world.device.geometry().region.0;
     world.device.spoil(first + 5);
@@ -203,7 +203,7 @@ fn bad_medium_is_healed_by_a_write() {
 }
 
 #[test]
-fn one_copy_of_the_super_block_rots_and_never_both() {
+fn bit_rot_hits_at_most_one_superblock_copy() {
     for seed in 0..40 {
         let mut world = world(seed);
         for _ in 0..20 {
@@ -214,7 +214,7 @@ fn one_copy_of_the_super_block_rots_and_never_both() {
 }
 
 #[test]
-fn a_super_block_write_that_is_outstanding_lets_no_other_be_issued() {
+fn detects_concurrent_superblock_writes() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let state = *world.check.super_block().unwrap();

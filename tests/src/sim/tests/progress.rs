@@ -40,7 +40,7 @@ fn expect_too_late(world: &World, says: &str, limit: u64) {
 }
 
 #[test]
-fn a_server_in_time_is_fine() {
+fn accepts_timely_election() {
     let (mut world, server) = calm(&voters(3).clients(1));
     world.crash(server);
     world.restart(server);
@@ -51,7 +51,7 @@ fn a_server_in_time_is_fine() {
 }
 
 #[test]
-fn no_server_in_time() {
+fn detects_missed_election_deadline() {
     let (mut world, server) = calm(&voters(3));
     world.options.fence.refuse_ppm = 1_000_000;
     world.pause(server);
@@ -60,7 +60,7 @@ fn no_server_in_time() {
 }
 
 #[test]
-fn a_client_that_is_not_connected_in_time() {
+fn detects_missed_connection_deadline() {
     let (mut world, _) = calm(&voters(3).clients(1));
     world.isolate(3);
     world.run_for(3_000);
@@ -74,7 +74,7 @@ fn a_client_that_is_not_connected_in_time() {
 }
 
 #[test]
-fn a_strike_that_changes_nothing_is_not_counted() {
+fn ineffective_fault_is_not_counted() {
     let mut scenario = voters(2);
     scenario.options.chaos.weights[Mischief::ALL
         .iter()
@@ -90,7 +90,7 @@ fn a_strike_that_changes_nothing_is_not_counted() {
 }
 
 #[test]
-fn verbs_say_whether_they_change_anything() {
+fn fault_actions_report_whether_they_had_effect() {
     let (mut world, _) = calm(&voters(3));
     assert!(!world.resume(0) && world.pause(0) && !world.pause(0) && world.resume(0));
     assert!(!world.restart(0) && world.crash(0) && !world.crash(0) && world.restart(0));
@@ -103,7 +103,7 @@ fn verbs_say_whether_they_change_anything() {
 }
 
 #[test]
-fn what_many_runs_come_to() {
+fn aggregates_run_statistics() {
     let course = |served_in_chaos, seconds| Course {
         served_in_chaos,
         to_server: Some(seconds),
@@ -121,7 +121,7 @@ fn what_many_runs_come_to() {
 }
 
 #[test]
-fn a_voter_starts_where_another_has_left() {
+fn departed_voter_must_be_replaced_for_progress() {
     for replaced in [true, false] {
         let (mut world, _) = calm(&voters(1));
         world.unmount(0);
@@ -150,7 +150,7 @@ fn beside_the_server(rest: Rest) -> (World, usize) {
 }
 
 #[test]
-fn a_core_does_without_the_others() {
+fn quorum_progresses_without_other_voters() {
     for rest in [
         Rest::Frozen,
         Rest::CutOff,
@@ -176,7 +176,7 @@ fn a_core_does_without_the_others() {
 }
 
 #[test]
-fn a_core_that_gets_no_server() {
+fn detects_quorum_that_elects_no_leader() {
     let (mut world, _) = beside_the_server(Rest::Frozen);
     // Two voters are frozen, and the third one counts as a quorum.
     world.options.quorum_count = 1;
@@ -185,7 +185,7 @@ fn a_core_that_gets_no_server() {
 }
 
 #[test]
-fn there_is_no_core_without_voters_that_stay_or_without_others_beside_it() {
+fn quorum_check_is_skipped_when_not_applicable() {
     let (mut world, server) = beside_the_server(Rest::Frozen);
     world.options.quorum_count = 3;
     world.expect_a_core();
@@ -204,7 +204,7 @@ fn there_is_no_core_without_voters_that_stay_or_without_others_beside_it() {
 }
 
 #[test]
-fn only_the_healthy_must_not_be_taken_out_of_the_table() {
+fn detects_eviction_only_of_healthy_clients() {
     let (mut world, server) = calm(&voters(3).clients(1));
     world.run_for(20_000);
     let client = world.process_on(3).expect("it is connected");
@@ -229,7 +229,7 @@ fn only_the_healthy_must_not_be_taken_out_of_the_table() {
 /// The next leader, which can reach that voter, removes its record after the voter has given back
 /// its place.
 #[test]
-fn who_was_evicted_while_it_was_away_may_give_its_place_back_in_health() {
+fn previously_evicted_voter_may_release_its_slot() {
     let (mut world, server) = calm(&voters(3));
     world.run_for(20_000);
     let procs = [0, 1, 2].map(|host| world.process_on(host).expect("it runs"));
@@ -245,7 +245,7 @@ fn who_was_evicted_while_it_was_away_may_give_its_place_back_in_health() {
 }
 
 #[test]
-fn who_writes_the_region_is_not_at_rest() {
+fn region_write_means_cluster_is_not_settled() {
     let (mut world, server) = calm(&voters(3));
     world.run_for(60_000);
     assert!(world.is_settled());
@@ -258,7 +258,7 @@ fn who_writes_the_region_is_not_at_rest() {
 }
 
 #[test]
-fn longer_chaos_is_drawn_in_small_worlds_only() {
+fn extended_chaos_is_limited_to_small_clusters() {
     let drawn = (0..400).map(|seed| {
         let mut options = Options::draw(&mut Dice::new(seed));
         let usual = options.chaos_ms;
@@ -272,7 +272,7 @@ fn longer_chaos_is_drawn_in_small_worlds_only() {
 }
 
 #[test]
-fn chaos_ends_when_enough_has_happened() {
+fn chaos_ends_at_event_limit() {
     let endless = (0..400).filter(|&seed| {
         let mut options = Options::draw(&mut Dice::new(seed));
         options.draw_extras(seed);
@@ -306,7 +306,7 @@ fn deaf_to_leaving() -> (World, Time) {
 }
 
 #[test]
-fn one_that_was_told_to_leave_and_does_not() {
+fn detects_missed_unmount_deadline() {
     let (mut world, time_ms) = deaf_to_leaving();
     world.run_for(time_ms - 100);
     assert_eq!(world.wrong, None);
@@ -316,7 +316,7 @@ fn one_that_was_told_to_leave_and_does_not() {
 }
 
 #[test]
-fn one_that_does_not_run_is_given_the_time_to_leave_again() {
+fn pause_extends_unmount_deadline() {
     let (mut world, time_ms) = deaf_to_leaving();
     world.pause(0);
     world.run_for(3 * time_ms);
@@ -329,7 +329,7 @@ fn one_that_does_not_run_is_given_the_time_to_leave_again() {
 }
 
 #[test]
-fn who_tells_an_impostor_more_than_a_hello() {
+fn detects_data_sent_to_impostor() {
     let mut world = voters(2).world(1, Listen::Nobody);
     world.impersonate(1, Guise::Mute);
     for (bytes, fine) in [(HELLO_BYTES, true), (HELLO_BYTES + 1, false)] {
@@ -344,7 +344,7 @@ fn who_tells_an_impostor_more_than_a_hello() {
 }
 
 #[test]
-fn a_weight_is_found_by_its_mischief() {
+fn fault_kinds_match_weight_indices() {
     for (place, &mischief) in Mischief::ALL.iter().enumerate() {
         assert_eq!(mischief as usize, place, "{mischief:?}");
     }

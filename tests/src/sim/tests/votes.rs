@@ -16,7 +16,7 @@ fn says(first: impl FnOnce(&mut QuorumHead), second: impl FnOnce(&mut QuorumHead
 }
 
 #[test]
-fn voting_for_one_after_the_other_in_one_term() {
+fn detects_double_vote_in_one_term() {
     let rids = [1, 2].map(|proc| world(1).procs[proc].rid);
     let votes = |nth: usize| move |head: &mut QuorumHead| head.vote_for = Some(rids[nth]);
     expect_violation(&says(votes(0), votes(1)), "votes twice");
@@ -32,13 +32,13 @@ fn voting_for_one_after_the_other_in_one_term() {
 }
 
 #[test]
-fn going_back_to_an_earlier_term() {
+fn detects_term_regression() {
     let in_term = |term| move |head: &mut QuorumHead| head.term = Term(term);
     expect_violation(&says(in_term(3), in_term(2)), "earlier term");
 }
 
 #[test]
-fn giving_two_writes_one_number() {
+fn detects_write_number_reuse() {
     let number = |nr| move |head: &mut QuorumHead| head.write_nr = WriteNr(nr);
     for again in [7, 6] {
         expect_violation(&says(number(7), number(again)), "one number");
@@ -46,7 +46,7 @@ fn giving_two_writes_one_number() {
 }
 
 #[test]
-fn leaving_a_ballot_that_is_neither_void_nor_covered() {
+fn detects_invalid_ballot_transitions() {
     let own = ballot(&world(1), 2, 0);
     let names = move |head: &mut QuorumHead| (head.term, head.own) = (Term(2), Some(own));
     let voids = |head: &mut QuorumHead| (head.term, head.void_term) = (Term(2), Term(2));

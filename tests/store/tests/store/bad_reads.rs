@@ -19,7 +19,7 @@ fn filled() -> World {
 }
 
 #[test]
-fn recovery_requests_scrub_and_verification_read_again() {
+fn all_read_paths_retry_transient_errors() {
     let mut world: World = filled();
     let (expected, intact): (Vec<String>, Device) =
         (read_all(&mut world, 0, false).lines, world.device.clone());
@@ -64,7 +64,7 @@ fn recovery_requests_scrub_and_verification_read_again() {
 }
 
 #[test]
-fn a_repair_through_timeouts_drops_only_the_corrupt_leaf() {
+fn repair_with_read_timeouts_drops_only_corrupt_leaf() {
     let mut world: World = filled();
     world.stop_cleanly();
     for at in leaves_with(&world, b"\x02key000150") {

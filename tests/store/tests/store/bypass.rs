@@ -29,7 +29,7 @@ fn begin_deletion(world: &mut World, lease_ms: u64) -> (usize, LeaseId) {
 }
 
 #[test]
-fn a_read_sees_all_keys_or_none_while_they_are_deleted() {
+fn range_delete_is_atomic_to_readers() {
     let mut world = world(8000, Machine::SMALLEST);
     let (deletion, lease) = begin_deletion(&mut world, 60_000);
     let (began, mut longest, mut counts) = (world.now, Duration(0), Vec::new());
@@ -54,7 +54,7 @@ fn a_read_sees_all_keys_or_none_while_they_are_deleted() {
 }
 
 #[test]
-fn the_next_leader_knows_a_keep_alive_that_has_passed_a_deletion() {
+fn keepalive_during_large_delete_survives_failover() {
     for wait_ms in [5, 60, 120] {
         let mut world = world(8000, Machine::SMALLEST);
         let (deletion, lease) = begin_deletion(&mut world, 60_000);

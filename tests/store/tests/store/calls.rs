@@ -25,7 +25,7 @@ fn invited(world: &mut World) -> Lane {
 }
 
 #[test]
-fn an_invitation_for_a_cancelled_call_does_not_repeat_the_next_one() {
+fn cancelled_call_does_not_make_next_call_execute_twice() {
     let mut world = world(1000, Machine::SMALLEST);
     put(&mut world, b"lock", b"");
     let lane = invited(&mut world);
@@ -58,7 +58,7 @@ fn an_invitation_for_a_cancelled_call_does_not_repeat_the_next_one() {
 }
 
 #[test]
-fn a_held_call_does_not_keep_memory_that_it_was_invited_to() {
+fn paused_call_releases_granted_memory() {
     let mut world = world(1000, Machine::SMALLEST);
     let lane = invited(&mut world);
     world.users[1].client.hold(lane, true);
@@ -69,7 +69,7 @@ fn a_held_call_does_not_keep_memory_that_it_was_invited_to() {
 
 /// The refusal is from a moment before the store began to run.
 #[test]
-fn a_late_refusal_frees_the_slot_of_a_watch() {
+fn late_refusal_frees_the_slot_of_a_watch() {
     let mut world = world(1000, Machine::SMALLEST);
     let watch = Request::Watch(Watch {
         keys: Keys::One(b"k"),
@@ -86,7 +86,7 @@ fn a_late_refusal_frees_the_slot_of_a_watch() {
 }
 
 #[test]
-fn each_lane_has_its_turn_when_slots_are_short() {
+fn request_lanes_share_scarce_slots_fairly() {
     let mut world = world(1000, Machine::SMALLEST);
     let watch = Watch {
         keys: Keys::One(b"k"),
@@ -105,7 +105,7 @@ fn each_lane_has_its_turn_when_slots_are_short() {
 }
 
 #[test]
-fn many_watches_get_quick_changes_together_and_miss_none() {
+fn rapid_changes_are_batched_for_many_watches() {
     let (watchers, puts) = (1..300, 40);
     let machine = Machine {
         calls: 512,

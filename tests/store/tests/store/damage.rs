@@ -51,7 +51,7 @@ pub(crate) fn is_of(block: &[u8], kind: Kind) -> bool {
 
 /// Damages each block in turn.
 #[test]
-fn no_damaged_block_changes_an_answer() {
+fn corrupt_block_never_yields_wrong_data() {
     let mut world = filled();
     let (expected, whole) = (read_all(&mut world, 0, false).lines, world.device.clone());
     let (mut failed, mut stuck) = (0, 0);
@@ -98,7 +98,7 @@ fn no_damaged_block_changes_an_answer() {
 
 /// The log and the first root of a generation matter only until a checkpoint, which needs no load.
 #[test]
-fn a_quiet_store_survives_the_loss_of_its_log_and_of_any_root() {
+fn idle_store_survives_loss_of_log_or_any_checkpoint_record() {
     let mut world = second_format(1000, Machine::LARGE);
     put(&mut world, b"k", b"");
     world.run_for(Duration::from_secs(6));
@@ -131,7 +131,7 @@ pub(crate) fn assert_stuck_at_one_of(world: &mut World, blocks: &[u64]) {
 }
 
 #[test]
-fn an_unreadable_end_of_the_log_is_not_taken_for_a_crash() {
+fn unreadable_end_of_the_log_is_not_mistaken_for_a_crash() {
     let mut world = world(1000, Machine::LARGE);
     (0..9).for_each(|number| _ = put(&mut world, &key(number), b""));
     let whole = world.device.clone();
@@ -146,7 +146,7 @@ fn an_unreadable_end_of_the_log_is_not_taken_for_a_crash() {
 }
 
 #[test]
-fn the_loss_of_all_roots_of_a_generation_does_not_bring_an_older_one_back() {
+fn losing_all_checkpoint_records_does_not_roll_back_generation() {
     for (generation, seconds, is_readable) in [(1, 6, true), (2, 6, true), (2, 0, false)] {
         let mut world = world(1000, Machine::LARGE);
         if generation == 2 {
@@ -172,7 +172,7 @@ fn the_loss_of_all_roots_of_a_generation_does_not_bring_an_older_one_back() {
 }
 
 #[test]
-fn unreadable_roots_of_an_older_generation_do_no_harm() {
+fn tolerates_unreadable_old_checkpoint_records() {
     let mut world = world(1000, Machine::LARGE);
     put(&mut world, b"k", b"");
     let whole = world.device.clone();
@@ -191,7 +191,7 @@ fn unreadable_roots_of_an_older_generation_do_no_harm() {
 }
 
 #[test]
-fn a_page_whose_write_was_lost_is_not_believed() {
+fn detects_lost_page_write() {
     let mut world = filled();
     // Each round uses every place of the store.
     let [old, new] = [1, 2].map(|round| {
@@ -234,7 +234,7 @@ pub(crate) fn leaves_with(world: &World, bytes: &[u8]) -> Vec<u64> {
 }
 
 #[test]
-fn a_compaction_frees_the_history_around_damaged_pages() {
+fn compaction_frees_the_history_around_corrupt_pages() {
     let mut world = world(2000, Machine::SMALLEST);
     let value = |number: u64| if number == 20 { [0xee; 1000] } else { [1; 1000] };
     let revision = (0..400)
@@ -255,7 +255,7 @@ fn a_compaction_frees_the_history_around_damaged_pages() {
 }
 
 #[test]
-fn the_keys_of_a_gone_mount_are_deleted_when_their_page_is_readable_again() {
+fn departed_clients_keys_are_deleted_once_page_is_readable() {
     let mut world = world(2000, Machine::SMALLEST);
     assert_eq!(
         put_with(&mut world, 1, b"a lock", LeaseId::of_mount(rid(1))),
@@ -280,7 +280,7 @@ fn run_until_stuck_and_fail_over(world: &mut World) {
 
 /// A checkpoint would free the records that were not applied.
 #[test]
-fn a_stuck_replay_keeps_its_log_for_the_next_leader() {
+fn stuck_replay_keeps_its_log_for_the_next_leader() {
     let layout = Layout::plan_for(8000, 4000).unwrap().in_second_format();
     let mut world = World::new(1, layout, Machine::SMALLEST, 1);
     // These are half of the ring. So a checkpoint is due, but the leader dies first.
@@ -306,7 +306,7 @@ fn a_stuck_replay_keeps_its_log_for_the_next_leader() {
 }
 
 #[test]
-fn a_record_that_is_stuck_at_a_page_stays_in_the_log_for_the_next_leader() {
+fn unapplied_record_stays_in_log_for_next_leader() {
     let mut world = world(20_000, Machine::SMALLEST);
     put(&mut world, b"first", &[[1; 20_000], [0xee; 20_000]].concat());
     (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
@@ -319,7 +319,7 @@ fn a_record_that_is_stuck_at_a_page_stays_in_the_log_for_the_next_leader() {
 
 /// The mark counts pieces, and one piece stands for all keys of a damaged page.
 #[test]
-fn a_salvage_fails_if_the_next_server_finds_other_damage() {
+fn salvage_fails_if_corruption_differs_after_failover() {
     for is_damaged_first in [false, true] {
         let mut world = world(2000, Machine::SMALLEST);
         (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
@@ -345,7 +345,7 @@ fn a_salvage_fails_if_the_next_server_finds_other_damage() {
 }
 
 #[test]
-fn a_volume_without_a_label_has_no_store_and_is_not_written() {
+fn volume_without_a_label_has_no_store_and_is_not_written() {
     let mut world = world(1000, Machine::SMALLEST);
     [0, 21]
         .into_iter()
@@ -355,7 +355,7 @@ fn a_volume_without_a_label_has_no_store_and_is_not_written() {
 }
 
 #[test]
-fn an_unreadable_label_is_reported_less_and_less_often() {
+fn unreadable_label_reports_back_off() {
     let mut world = world(1000, Machine::SMALLEST);
     world.device.unreadable.extend([0, 21]);
     world.run_for(Duration::from_secs(20));
@@ -369,7 +369,7 @@ pub(crate) fn mend_checksum(block: &mut [u8]) {
 }
 
 #[test]
-fn a_store_whose_newest_root_has_a_second_member_is_not_written() {
+fn store_with_mirror_member_in_checkpoint_is_not_written() {
     let mut world = filled();
     let whole = world.device.clone();
     let roots = whole
@@ -482,7 +482,7 @@ fn mangled_requests_cause_no_panic() {
 
 /// The markers and the roots of turn 0 are neighbours. Without them, generation 4 has left no trace.
 #[test]
-fn a_store_waits_while_a_marker_and_its_roots_cannot_be_read() {
+fn store_waits_while_epoch_and_checkpoint_records_are_unreadable() {
     let mut world = second_format(1000, Machine::SMALLEST);
     for generation in 1..=4 {
         put(&mut world, &key(generation), b"");
@@ -497,7 +497,7 @@ fn a_store_waits_while_a_marker_and_its_roots_cannot_be_read() {
 
 /// S7. The first leader has no fence, and sends an answer that a look has confirmed long ago.
 #[test]
-fn a_superseded_leader_does_not_take_reused_pages_for_damage() {
+fn superseded_leader_does_not_report_reused_pages_as_corrupt() {
     let mut world = world(700, Machine::SMALLEST);
     let put_all =
         |world: &mut World, value| (0..600).for_each(|number| _ = put(world, &key(number), &[value; 300]));
@@ -527,7 +527,7 @@ fn a_superseded_leader_does_not_take_reused_pages_for_damage() {
 
 /// S1. The leader dies while the pages of its checkpoint are under way.
 #[test]
-fn only_a_store_that_does_not_keep_the_zones_uses_the_places_of_late_pages() {
+fn allocation_zones_prevent_reuse_of_pages_with_late_writes() {
     for (rules, spares) in [
         (rules::Rules::ALL, true),
         (rules::Rules::without(rules::Rule::KeepZones), false),
@@ -550,7 +550,7 @@ fn only_a_store_that_does_not_keep_the_zones_uses_the_places_of_late_pages() {
 }
 
 #[test]
-fn no_leader_opens_a_store_with_a_closed_copy_of_its_label() {
+fn leader_refuses_store_marked_closed() {
     for copy in [0, 1, 21] {
         let mut world = world(1000, Machine::SMALLEST);
         world.device.block(copy)[100] |= 1;

@@ -128,7 +128,7 @@ fn run(seed: u64, machine: Machine) {
 }
 
 #[test]
-fn the_store_and_redb_give_the_same_keys_and_values() {
+fn store_and_redb_give_the_same_keys_and_values() {
     run(1, Machine::SMALLEST);
     run(2, Machine::LARGE);
 }

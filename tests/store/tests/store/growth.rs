@@ -84,7 +84,7 @@ fn assert_keys(world: &mut World, count: u32) {
 }
 
 #[test]
-fn a_full_store_takes_more_keys_and_longer_requests_under_the_same_leader() {
+fn online_growth_raises_capacity_and_request_limit() {
     let mut world = world(1, false, Rules::ALL);
     let before: u32 = fill(&mut world, 0);
     // The zones grow too, and the map takes a second block.
@@ -129,7 +129,7 @@ fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
 }
 
 #[test]
-fn a_crash_at_any_step_loses_no_request_and_repeats_none() {
+fn crash_at_any_step_loses_no_request_and_repeats_none() {
     for has_seats in [false, true] {
         let steps: Option<u64> = (0..2_000)
             .step_by(2)
@@ -168,13 +168,13 @@ fn wake_after_two_growths(kind: Kind, rules: Rules) {
 }
 
 #[test]
-fn a_leader_that_is_paused_across_two_growths_overwrites_no_page() {
+fn leader_that_is_paused_across_two_growths_overwrites_no_page() {
     wake_after_two_growths(Kind::StoreLog, Rules::ALL);
     wake_after_two_growths(Kind::StoreMap, Rules::ALL);
 }
 
 #[test]
-fn the_store_is_damaged_without_a_rule() {
+fn growth_corrupts_store_with_rules_disabled() {
     for (rule, kind) in [
         (Rule::AnnounceGrowth, Kind::StoreMap),
         (Rule::KeepPlan, Kind::StoreMap),
@@ -203,7 +203,7 @@ fn labels_from_before_a_growth_are_overruled_and_rewritten() {
 }
 
 #[test]
-fn a_growth_takes_no_turn_while_a_fenced_predecessor_may_write() {
+fn growth_waits_for_late_writes_of_fenced_predecessor() {
     let mut world = world(4, false, Rules::ALL);
     let quiet_at = world.now + Duration::from_secs(4);
     world.store().expect_late_writes(quiet_at);
@@ -218,7 +218,7 @@ fn a_growth_takes_no_turn_while_a_fenced_predecessor_may_write() {
 }
 
 #[test]
-fn a_layout_that_reuses_blocks_is_refused_and_an_offline_growth_frees_them() {
+fn online_growth_cannot_reuse_blocks_until_offline_growth() {
     let mut world = world(5, false, Rules::ALL);
     assert_eq!(plan(BLOCKS).in_third_format().grown_online(700, &plan(700)), None);
     for count in 1..=ONLINE_GROWTHS_MAX as u64 {

@@ -36,7 +36,7 @@ fn history_fills_the_free_space_without_raising_the_usage() {
 }
 
 #[test]
-fn history_yields_to_puts_but_not_to_fragmentation() {
+fn puts_shrink_history_but_fragmentation_does_not() {
     let mut world: World = large(900);
     churn(&mut world, 120);
     Shape::random(20, 300).fill(&mut world, 0..u32::MAX);
@@ -47,7 +47,7 @@ fn history_yields_to_puts_but_not_to_fragmentation() {
 }
 
 #[test]
-fn old_and_compacted_history_is_not_counted_as_young() {
+fn old_or_compacted_history_is_not_counted_as_recent_drop() {
     for (seconds, compacts, is_counted) in [(270, false, true), (300, false, false), (0, true, false)] {
         let mut world: World = large(900);
         let revision: u64 = churn(&mut world, 70);
@@ -66,7 +66,7 @@ fn old_and_compacted_history_is_not_counted_as_young() {
 }
 
 #[test]
-fn history_of_a_fixed_size_neither_grows_nor_yields() {
+fn fixed_size_history_neither_grows_nor_shrinks() {
     const SIZE: u64 = 500_000;
     let mut world = World::new(1, large(900).layout.with_history(SIZE), Machine::LARGE, 1);
     let (revision, shape) = (churn(&mut world, 70), Shape::sorted(20, 3000));
@@ -102,7 +102,7 @@ fn deletions_that_outgrow_the_history_report_exact_counts() {
 }
 
 #[test]
-fn a_long_value_finds_room_behind_a_deletion_that_fills_the_store() {
+fn large_put_succeeds_after_delete_that_fills_store() {
     let mut world = World::new(
         1,
         Layout::plan_large(1700, Some(400_000)).unwrap(),

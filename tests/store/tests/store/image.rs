@@ -29,7 +29,7 @@ fn value(number: u64) -> Vec<u8> {
 }
 
 #[test]
-fn the_memory_of_the_bare_image_serves_ten_thousand_items() {
+fn bare_metal_memory_serves_ten_thousand_items() {
     let layout = Layout::plan_for(sizes::STORE_BLOCKS_MAX, sizes::REQUEST_BYTES).unwrap();
     assert!(2 * layout.map_bytes() <= sizes::MAP_BYTES);
     let mut world = World::new(1, layout, IMAGE, 1);

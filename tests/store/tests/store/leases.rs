@@ -17,7 +17,7 @@ pub(crate) fn ask(world: &mut World, extension: Extension<'_>) -> Call {
 }
 
 #[test]
-fn a_lease_ends_after_its_time_and_the_pauses_however_often_leaders_change() {
+fn lease_expires_on_time_across_leader_changes() {
     const TIME: Duration = Duration::from_secs(4);
     const PAUSE: Duration = Duration::from_secs(30);
     for (end, rounds_max) in [(World::stop_cleanly as fn(&mut World), 7), (World::crash, 9)] {
@@ -38,7 +38,7 @@ fn a_lease_ends_after_its_time_and_the_pauses_however_often_leaders_change() {
 }
 
 #[test]
-fn a_store_without_a_lease_stops_recording_its_clock() {
+fn store_without_a_lease_stops_recording_its_clock() {
     let mut world = world(1000, Machine::SMALLEST);
     let lease = grant(&mut world, 3_600_000);
     world.run_for(Duration::from_secs(1));
@@ -50,7 +50,7 @@ fn a_store_without_a_lease_stops_recording_its_clock() {
 }
 
 #[test]
-fn a_chosen_id_is_given_once_and_the_store_chooses_around_it() {
+fn chosen_lease_id_is_unique_and_skipped_by_allocator() {
     let mut world = world(1000, Machine::SMALLEST);
     let mut choose = |id| {
         ask(
@@ -75,7 +75,7 @@ fn a_chosen_id_is_given_once_and_the_store_chooses_around_it() {
 }
 
 #[test]
-fn the_keys_of_a_lease_are_listed_in_parts() {
+fn lease_key_listing_is_paginated() {
     let mut world = world(1000, Machine::SMALLEST);
     let (lease, other) = (grant(&mut world, 60_000), grant(&mut world, 60_000));
     let padded = |number| {
@@ -105,7 +105,7 @@ fn the_keys_of_a_lease_are_listed_in_parts() {
 }
 
 #[test]
-fn an_advance_raises_revisions_and_ids_for_good() {
+fn advance_durably_raises_revisions_and_ids() {
     let mut world = world(1000, Machine::SMALLEST);
     put(&mut world, b"k", b"");
     for revision in [1000, 500] {
@@ -126,7 +126,7 @@ fn an_advance_raises_revisions_and_ids_for_good() {
 
 /// The first release would be stuck at such a record.
 #[test]
-fn a_store_of_format_1_keeps_its_limits() {
+fn store_of_format_1_keeps_its_limits() {
     let mut world = first_format(1000, Machine::SMALLEST);
     assert_eq!(put_with(&mut world, 0, &[1; 512], LeaseId::NONE), Ok(()));
     assert_eq!(

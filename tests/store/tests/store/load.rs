@@ -31,7 +31,7 @@ fn has_wave(world: &mut World) -> bool {
 }
 
 #[test]
-fn no_further_wave_of_a_checkpoint_overtakes_a_write_of_the_log() {
+fn checkpoint_writes_wait_for_pending_log_write() {
     let (mut world, mut held) = (world(4_000, Machine::LARGE), 0);
     for _ in 0..20_000 {
         keep_busy(&mut world);
@@ -53,7 +53,7 @@ fn no_further_wave_of_a_checkpoint_overtakes_a_write_of_the_log() {
 }
 
 #[test]
-fn a_long_history_is_cut_by_whole_leaves_and_its_oldest_revision_can_be_read() {
+fn history_is_trimmed_by_leaves_and_stays_readable() {
     let size = 16 * BLOCK_BYTES as u64;
     let layout = Layout::plan(4_000).unwrap().with_history(size);
     let mut world = World::new(1, layout, Machine::SMALLEST, 1);

@@ -42,7 +42,7 @@ fn harmful_damages(mut world: World) -> usize {
 }
 
 #[test]
-fn no_single_damaged_block_of_the_log_loses_an_answered_request() {
+fn single_corrupt_log_block_loses_no_acknowledged_request() {
     let odd = Machine {
         transfer_blocks: 3,
         ..Machine::SMALLEST
@@ -56,7 +56,7 @@ fn no_single_damaged_block_of_the_log_loses_an_answered_request() {
 }
 
 #[test]
-fn the_longest_requests_pass_the_shortest_ring_while_leaders_die() {
+fn largest_requests_fit_smallest_log_across_failovers() {
     // The head of format 2 makes these records one block longer than the ring was planned for.
     let layout = Layout::plan_for(700, 5 * 3992 - 39).unwrap();
     let value =
@@ -72,7 +72,7 @@ fn the_longest_requests_pass_the_shortest_ring_while_leaders_die() {
 }
 
 #[test]
-fn after_a_clean_stop_the_whole_log_may_be_lost() {
+fn log_is_not_needed_after_clean_stop() {
     for mut world in [world(1000, Machine::SMALLEST), first_format(1000, Machine::LARGE)] {
         (0..5).for_each(|number| _ = put(&mut world, &key(number), b"answered"));
         let expected = read_all(&mut world, 0, false).lines;

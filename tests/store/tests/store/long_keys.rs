@@ -129,7 +129,7 @@ pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
 }
 
 #[test]
-fn every_answer_with_long_keys_is_that_of_a_plain_map() {
+fn long_key_responses_match_reference_map() {
     let run = |seed: u64| run_with_keys(seed, family(seed, [5, 30, 150][seed as usize % 3]), 150, None);
     let failed = Vec::from_iter(
         seeds("0..12")
@@ -141,7 +141,7 @@ fn every_answer_with_long_keys_is_that_of_a_plain_map() {
 
 /// The zone of this store is so small that checkpoints begin between the rows of one key.
 #[test]
-fn power_cuts_leave_no_key_unreachable_and_no_branch_behind() {
+fn power_cuts_leave_no_unreachable_keys_or_orphan_branches() {
     let (mut world, mut oracle, mut cuts) = (world(1200, 40_000, Machine::SMALLEST), Oracle::new(), 0);
     let leases: [LeaseId; 16] = [(); _].map(|()| grant(&mut world, u64::MAX));
     let mut ask = |request: Request<'_>| {
@@ -188,7 +188,7 @@ fn power_cuts_leave_no_key_unreachable_and_no_branch_behind() {
 }
 
 #[test]
-fn long_keys_fill_and_leave_a_store_with_its_smallest_cache() {
+fn long_keys_fill_and_empty_store_with_smallest_cache() {
     for offset in [0, LARGE_KEY_BYTES_MAX - 8] {
         let mut world: World = world(600, 10_000, Machine::SMALLEST);
         let fits = |&number: &u64| {
@@ -216,7 +216,7 @@ fn long_keys_fill_and_leave_a_store_with_its_smallest_cache() {
 }
 
 #[test]
-fn the_keys_of_a_lease_are_listed_in_order_across_failovers_within_a_key() {
+fn lease_key_listing_stays_ordered_across_failovers() {
     let (mut world, mut keys) = (world(3000, 10_000, Machine::SMALLEST), family(1, 25));
     let lease: LeaseId = grant(&mut world, u64::MAX);
     keys.iter()
@@ -250,7 +250,7 @@ fn the_keys_of_a_lease_are_listed_in_order_across_failovers_within_a_key() {
 }
 
 #[test]
-fn a_client_without_long_keys_gets_an_error_and_no_part_of_one() {
+fn client_without_long_key_support_gets_error() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
     world.users[1].client.application.takes_long_keys = false;
     for length in [KEY_BYTES_MAX, KEY_BYTES_MAX + 1] {
@@ -270,7 +270,7 @@ fn a_client_without_long_keys_gets_an_error_and_no_part_of_one() {
 }
 
 #[test]
-fn watches_on_long_keys_leave_the_memory_for_long_requests_free() {
+fn long_key_watches_do_not_block_large_requests() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
     let keys: [Vec<u8>; 4] = [0, 1, 2, 3].map(|number| longest(number, 4000));
     let watches =
@@ -285,7 +285,7 @@ fn watches_on_long_keys_leave_the_memory_for_long_requests_free() {
 }
 
 #[test]
-fn each_operation_of_the_longest_transaction_sees_those_before() {
+fn operations_in_largest_transaction_see_earlier_ones() {
     let mut world: World = world(8000, 400_000, Machine::LARGE);
     let keys = Vec::from_iter(
         (0..100)
@@ -331,7 +331,7 @@ fn each_operation_of_the_longest_transaction_sees_those_before() {
 }
 
 #[test]
-fn a_request_past_the_limits_of_its_volume_is_refused() {
+fn request_past_the_limits_of_its_volume_is_rejected() {
     for layout in [
         Layout::plan_for(1000, 40_000),
         Layout::plan_large(1000, Some(40_000)),
@@ -364,7 +364,7 @@ fn a_request_past_the_limits_of_its_volume_is_refused() {
 }
 
 #[test]
-fn no_damaged_page_changes_a_long_key_or_stops_the_store() {
+fn no_corrupt_page_changes_a_long_key_or_stops_the_store() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
     family(2, 30)
         .iter()

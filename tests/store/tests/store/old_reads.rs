@@ -69,26 +69,26 @@ fn only_reads_fill_a_large_cache() {
 }
 
 #[test]
-fn an_old_range_of_busy_keys_reads_little_of_a_long_history() {
+fn historical_range_of_hot_keys_reads_little_history() {
     let [(_, few), (waits, many)] = [500, 5_000].map(|count| waits_and_reads(&scattered(count), 300));
     assert!(many < 4 * few && waits < many / 2, "{few} {many} {waits}");
 }
 
 #[test]
-fn an_old_range_is_linear_if_keys_change_one_after_another() {
+fn historical_range_cost_is_linear_for_sequential_changes() {
     let in_turn = |each: u64| Vec::from_iter((0..KEYS * each).map(|change| change / each));
     let [few, many] = [5, 50].map(|each| waits_and_reads(&in_turn(each), 300).1);
     assert!(many <= 12 * few, "{few} {many}");
 }
 
 #[test]
-fn an_old_range_reads_long_values_ahead() {
+fn historical_range_prefetches_large_values() {
     let (waits, reads) = waits_and_reads(&scattered(300), 4_000);
     assert!(waits < reads / 2, "{waits} of {reads}");
 }
 
 #[test]
-fn a_watch_waits_once_for_several_pages_and_reads_each_once() {
+fn watch_batches_page_reads_without_repeats() {
     for (keys, value_bytes, changes, events) in [
         (Keys::One(b"quiet"), 300, 2_000, 0),
         (Keys::Prefix(b"key"), 4_000, 300, 300),

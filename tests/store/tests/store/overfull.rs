@@ -90,13 +90,13 @@ fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders
 }
 
 #[test]
-fn a_store_that_older_leaders_have_stopped_says_so_and_recovers() {
+fn store_overfilled_by_old_release_reports_and_recovers() {
     let layout: Layout = layout_of(4, 1700, 100_000).with_history(0);
     assert!(recover_stuck_store(0, layout, &Pattern::sparsest(&layout), 6));
 }
 
 #[test]
-fn any_store_that_older_leaders_have_filled_recovers() {
+fn random_overfilled_stores_recover() {
     for seed in seeds("0..1") {
         let mut rng = Rng::with_seed(seed);
         let layout: Layout = layout_of([3, 4, 4][rng.usize(..3)], rng.u64(700..2000), 100_000);
@@ -108,7 +108,7 @@ fn any_store_that_older_leaders_have_filled_recovers() {
 }
 
 #[test]
-fn a_transaction_that_may_not_fit_is_refused_below_the_quota_and_its_parts_succeed() {
+fn transaction_that_may_not_fit_is_rejected_but_succeeds_in_parts() {
     const PUTS: u32 = 25;
     let mut world = World::new(1, layout_of(3, 1000, 30_000).with_history(0), Machine::ROOMY, 1);
     let keys = Vec::from_iter((0..PUTS).map(|number| [&[b'k'; 500][..], &number.to_be_bytes()].concat()));

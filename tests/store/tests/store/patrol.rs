@@ -51,7 +51,7 @@ fn reported(world: &World) -> Vec<BlockNo> {
 }
 
 #[test]
-fn each_page_is_checked_without_a_request() {
+fn scrub_checks_every_page() {
     let mut world = filled();
     let pages = pages(&mut world);
     world.device.read_blocks.clear();
@@ -81,7 +81,7 @@ fn each_page_is_checked_without_a_request() {
 }
 
 #[test]
-fn the_patrol_goes_on_behind_a_damaged_inner_page() {
+fn scrub_continues_past_corrupt_inner_page() {
     let mut world = filled();
     world.await_idle_checkpoint();
     let (pages, last) = (pages(&mut world), leaves_with(&world, &long_key(299)));
@@ -102,7 +102,7 @@ fn the_patrol_goes_on_behind_a_damaged_inner_page() {
 }
 
 #[test]
-fn the_patrol_is_slow_and_leaves_the_cache_to_the_clients() {
+fn scrub_is_throttled_and_does_not_evict_cache() {
     let mut world = world(8000, Machine::LARGE);
     (0..200).for_each(|number| _ = put(&mut world, &key(number), &[1; 12_000]));
     world.run_for(Duration::from_secs(10));
@@ -119,7 +119,7 @@ fn the_patrol_is_slow_and_leaves_the_cache_to_the_clients() {
 
 /// The patrol's read is so slow that its page leaves the tree, and another page gets the place.
 #[test]
-fn a_page_that_changes_is_not_reported() {
+fn scrub_does_not_report_reused_page() {
     let mut world = world(600, Machine::LARGE);
     let change_all =
         |world: &mut World| (0..300).for_each(|number| _ = put(world, &key(number * 7 % 50), &[1; 1000]));
@@ -154,7 +154,7 @@ fn a_page_that_changes_is_not_reported() {
 }
 
 #[test]
-fn a_round_ends_although_the_history_grows_faster_than_the_patrol_goes() {
+fn scrub_pass_completes_despite_growing_history() {
     let mut world = filled();
     // Only the table of keys, because the sweep reports damaged history again and again.
     let row = [vec![2], long_key(0)].concat();

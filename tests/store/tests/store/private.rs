@@ -41,7 +41,7 @@ pub(crate) fn status(world: &mut World) -> StoreStatus {
 }
 
 #[test]
-fn a_private_value_is_no_key_and_makes_no_revision() {
+fn private_value_is_not_listed_and_adds_no_revision() {
     let mut world = world(1000, Machine::SMALLEST);
     let revision = put(&mut world, b"k", b"");
     set(&mut world, 0, b"secret");
@@ -56,7 +56,7 @@ fn a_private_value_is_no_key_and_makes_no_revision() {
 }
 
 #[test]
-fn a_private_value_is_whole_whenever_its_leader_dies() {
+fn private_value_is_atomic_across_leader_crash() {
     let mut world = world(1000, Machine::SMALLEST);
     set(&mut world, 2, b"neighbour");
     for round in 0..60 {
@@ -85,7 +85,7 @@ fn a_private_value_is_whole_whenever_its_leader_dies() {
 }
 
 #[test]
-fn a_request_with_an_old_version_changes_nothing() {
+fn request_with_an_old_version_changes_nothing() {
     let mut world = world(1000, Machine::LARGE);
     let put_if = |world: &mut World, version| {
         let request = bytes_of(version, |bytes| Request::of(&[Op::put(b"k", b"")]).encode(bytes));
@@ -104,7 +104,7 @@ fn a_request_with_an_old_version_changes_nothing() {
 }
 
 #[test]
-fn no_answer_mixes_two_private_values() {
+fn read_never_mixes_two_private_value_versions() {
     let mut world = world(1000, Machine::LARGE);
     set(&mut world, 0, &[1; 50_000]);
     world.users[1].is_deaf = true;
@@ -120,7 +120,7 @@ fn no_answer_mixes_two_private_values() {
 }
 
 #[test]
-fn a_guarded_store_refuses_older_clients_and_ends_their_watches() {
+fn guarded_store_refuses_older_clients_and_ends_their_watches() {
     let mut world = world(1000, Machine::LARGE);
     world.old_user = Some(1);
     let old_get = |world: &mut World| world.ask(1, &Request::of(&[Op::get(b"k")])).result.unwrap();
@@ -145,7 +145,7 @@ fn a_guarded_store_refuses_older_clients_and_ends_their_watches() {
 }
 
 #[test]
-fn a_store_of_format_2_has_a_status_and_no_private_values() {
+fn store_of_format_2_has_a_status_and_no_private_values() {
     let mut world = second_format(1000, Machine::LARGE);
     assert_eq!(status(&mut world).private_version, None);
     for (version, request) in [(None, Extension::Guard(true)), (Some(0), Extension::Status)] {
@@ -155,7 +155,7 @@ fn a_store_of_format_2_has_a_status_and_no_private_values() {
 }
 
 #[test]
-fn the_status_shows_what_only_the_patrol_has_found() {
+fn status_reports_corruption_found_by_scrub() {
     let mut world = world(1000, Machine::LARGE);
     (0..30).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
     world.run_for(Duration::from_secs(6));
@@ -172,7 +172,7 @@ fn the_status_shows_what_only_the_patrol_has_found() {
 }
 
 #[test]
-fn a_full_store_says_so_and_still_takes_a_private_value() {
+fn full_store_still_accepts_private_value() {
     let mut world = world(1000, Machine::LARGE);
     let mut keys = (0..).map(key);
     while world

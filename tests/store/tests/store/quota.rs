@@ -103,7 +103,7 @@ impl Shape {
 }
 
 #[test]
-fn puts_are_refused_when_the_usage_reaches_the_quota() {
+fn puts_are_rejected_when_the_usage_reaches_the_quota() {
     let leased = |shape: Shape| Shape {
         lease: LeaseId(77),
         ..shape
@@ -152,7 +152,7 @@ fn puts_are_refused_when_the_usage_reaches_the_quota() {
 }
 
 #[test]
-fn a_refusal_keeps_the_history_and_a_deletion_frees_the_quota_at_once() {
+fn rejected_put_keeps_history_and_delete_frees_quota() {
     let (mut world, shape) = (large(900), Shape::sorted(20, 3000));
     let count: u32 = shape.fill(&mut world, 0..u32::MAX);
     assert_eq!(usage(&mut world).oldest, 1);
@@ -169,7 +169,7 @@ fn a_refusal_keeps_the_history_and_a_deletion_frees_the_quota_at_once() {
 }
 
 #[test]
-fn the_usage_follows_replacements_deletions_and_leases_through_crashes() {
+fn usage_follows_replacements_deletions_and_leases_through_crashes() {
     let mut world: World = large(900);
     let lease: LeaseId = grant(&mut world, 1 << 40);
     let mut charges: [(u64, LeaseId); 200] = [(0, LeaseId::NONE); _];
@@ -213,7 +213,7 @@ fn the_usage_follows_replacements_deletions_and_leases_through_crashes() {
 }
 
 #[test]
-fn an_upgraded_store_recounts_its_usage_while_keys_change() {
+fn upgraded_store_recounts_its_usage_while_keys_change() {
     let (new, shape) = (large(1500), Shape::random(20, 300));
     let mut world = World::new(1, new.layout.in_third_format(), Machine::SMALLEST, 1);
     shape.fill(&mut world, 0..2000);
@@ -232,7 +232,7 @@ fn an_upgraded_store_recounts_its_usage_while_keys_change() {
 }
 
 #[test]
-fn a_full_store_for_firmware_is_restored_to_the_same_layout() {
+fn full_store_for_firmware_is_restored_to_the_same_layout() {
     for shape in [
         Shape::sorted(9, 256),
         Shape::sorted(128, 0),
@@ -266,7 +266,7 @@ fn a_full_store_for_firmware_is_restored_to_the_same_layout() {
 }
 
 #[test]
-fn the_densest_store_of_format_3_is_restored_with_the_reserve() {
+fn densest_store_of_format_3_is_restored_with_the_reserve() {
     for shape in [
         Shape::sorted(20, 300),
         Shape::sorted(20, 1024),
@@ -314,7 +314,7 @@ fn the_densest_store_of_format_3_is_restored_with_the_reserve() {
 }
 
 #[test]
-fn a_bulk_load_writes_in_proportion_to_its_keys_and_reads_nothing_back() {
+fn bulk_load_writes_linearly_with_few_reads() {
     let [small, big] = [600, 6000].map(|count| {
         let mut world: World = large(3000);
         // A new leader drops no history at first.
@@ -329,7 +329,7 @@ fn a_bulk_load_writes_in_proportion_to_its_keys_and_reads_nothing_back() {
 }
 
 #[test]
-fn a_long_transaction_fits_a_nearly_full_store_although_each_put_splits_a_leaf() {
+fn leaf_splitting_transaction_fits_nearly_full_store() {
     for (shape, length) in [(Shape::sorted(20, 300), 1024), (Shape::random(591, 0), 200)] {
         let mut world: World = large(1500);
         let count = (world.layout.capacity_bytes() * 9 / 10 / shape.charge()) as u32;

@@ -423,7 +423,7 @@ fn check_that_no_page_leaks(world: &mut World) {
 }
 
 #[test]
-fn every_answer_is_that_of_a_plain_map() {
+fn responses_match_reference_map() {
     let failed = Vec::from_iter(
         seeds("0..80")
             .filter(|&seed| catch_unwind(|| run(seed, Rules::ALL, None)).is_err())
@@ -440,7 +440,7 @@ fn mixed_features_lose_nothing_and_make_progress() {
 }
 
 #[test]
-fn mixed_features_stop_the_store_if_a_record_need_not_fit() {
+fn simulation_exhausts_pages_without_space_check() {
     let stops = |&seed: &u64| {
         let panic = catch_unwind(|| run_mixed(seed, Rules::without(Rule::RecordFits))).err();
         panic.is_some_and(|panic| {
@@ -460,7 +460,7 @@ fn mixed_features_stop_the_store_if_a_record_need_not_fit() {
 }
 
 #[test]
-fn a_power_cut_at_any_write_loses_nothing() {
+fn power_cut_at_any_write_loses_nothing() {
     let is_short = |&seed: &u64| {
         let plan = Plan::new(&mut Rng::with_seed(seed));
         plan.requests == 40 && plan.value_bytes_max == 4000 && plan.compacts
@@ -475,7 +475,7 @@ fn a_power_cut_at_any_write_loses_nothing() {
 /// covers: they need a ring that wraps within a record, or a long race with an unfenced leader.
 /// `KeepZones` and `GenerationFirst` have scenarios.
 #[test]
-fn a_run_fails_without_a_rule() {
+fn simulation_fails_with_rules_disabled() {
     let is_rare = |rule: &Rule| {
         matches!(
             rule,

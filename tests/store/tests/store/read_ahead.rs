@@ -50,7 +50,7 @@ pub(crate) fn measure(world: &mut World, request: &Request<'_>) -> (usize, u64, 
 }
 
 #[test]
-fn a_long_range_waits_once_for_several_pages() {
+fn long_range_batches_page_reads() {
     for value_bytes in [300, 1_500, 9_000] {
         let range = Range::of(Keys::Between(b"a", b"z"));
         let (waits, reads) = waits_and_reads(&mut cold_store(value_bytes), range, KEYS);
@@ -62,7 +62,7 @@ fn a_long_range_waits_once_for_several_pages() {
 }
 
 #[test]
-fn a_range_reads_no_value_behind_its_limit_and_none_that_it_does_not_give() {
+fn range_reads_only_values_it_returns() {
     let (mut world, mut range) = (cold_store(4_000), Range::of(Keys::Between(b"a", b"z")));
     range.limit = 2;
     let (_, reads) = waits_and_reads(&mut world, range, 2);
@@ -73,7 +73,7 @@ fn a_range_reads_no_value_behind_its_limit_and_none_that_it_does_not_give() {
 }
 
 #[test]
-fn a_bad_block_in_a_read_of_several_pages_costs_only_its_own_page() {
+fn bad_block_in_multi_page_read_affects_only_its_page() {
     let mut world = cold_store(9_000);
     let mut range = Range::of(Keys::Between(b"a", b"z"));
     range.salvage = true;

@@ -107,7 +107,7 @@ fn damage_leaves_with(world: &mut World, part: &[u8]) {
 }
 
 #[test]
-fn any_one_damaged_block_is_repaired_and_only_a_leaf_costs_keys() {
+fn single_block_repair_loses_keys_only_for_leaves() {
     for (keys, prefix_bytes) in [(1, 0), (150, 0), (50, 500)] {
         let (mut world, content) = filled(keys, prefix_bytes);
         let (whole, mut losses) = (world.device.clone(), 0);
@@ -148,7 +148,7 @@ fn any_one_damaged_block_is_repaired_and_only_a_leaf_costs_keys() {
 }
 
 #[test]
-fn a_repair_of_several_pages_survives_power_cuts() {
+fn repair_of_several_pages_survives_power_cuts() {
     let (mut world, content) = filled(50, 500);
     let (whole, mut interrupted) = (world.device.clone(), 0);
     let mut pages = needed_blocks(&mut world, &whole);
@@ -183,7 +183,7 @@ fn a_repair_of_several_pages_survives_power_cuts() {
 }
 
 #[test]
-fn only_a_leader_with_maintenance_takes_up_an_unfinished_repair() {
+fn resuming_repair_requires_maintenance_support() {
     let (mut world, content) = filled(150, 0);
     world.fail_over();
     let inner = world
@@ -206,7 +206,7 @@ fn only_a_leader_with_maintenance_takes_up_an_unfinished_repair() {
 }
 
 #[test]
-fn a_page_that_the_cache_still_has_is_found_and_costs_nothing() {
+fn repair_restores_corrupt_page_from_cache() {
     let (mut world, content) = filled(20, 0);
     world.await_idle_checkpoint();
     damage_leaves_with(&mut world, b"\x02key000007");
@@ -218,7 +218,7 @@ fn a_page_that_the_cache_still_has_is_found_and_costs_nothing() {
 }
 
 #[test]
-fn damage_to_the_metadata_of_a_running_leader_is_found_and_replaced() {
+fn corrupt_metadata_is_detected_and_repaired_online() {
     for kind in [Kind::StoreLabel, Kind::StoreRoot, Kind::StoreMap, Kind::StoreLog] {
         let (mut world, content) = filled(20, 0);
         world
@@ -235,7 +235,7 @@ fn damage_to_the_metadata_of_a_running_leader_is_found_and_replaced() {
 }
 
 #[test]
-fn nothing_is_given_up_before_the_client_has_heard_and_then_watches_end() {
+fn repair_reports_losses_before_dropping_keys_and_ending_watches() {
     let (mut world, _) = filled(150, 0);
     world.stop_cleanly();
     damage_leaves_with(&mut world, b"\x02key000070");
@@ -268,7 +268,7 @@ fn nothing_is_given_up_before_the_client_has_heard_and_then_watches_end() {
 }
 
 #[test]
-fn lost_leases_and_results_end_no_key_early_and_keep_none_for_ever() {
+fn keys_expire_correctly_after_lease_records_are_lost() {
     let (mut world, _) = filled(150, 0);
     let lease = grant(&mut world, 5000);
     put_with(&mut world, 0, b"key000070 leased", lease).unwrap();
@@ -292,7 +292,7 @@ fn lost_leases_and_results_end_no_key_early_and_keep_none_for_ever() {
 }
 
 #[test]
-fn a_full_store_survives_the_loss_of_all_inner_pages() {
+fn full_store_survives_the_loss_of_all_inner_pages() {
     let (mut world, mut content) = filled(1, 0);
     for key in (1..).map(|number| key(number * 7919 % 100_000)) {
         if world
@@ -318,7 +318,7 @@ fn a_full_store_survives_the_loss_of_all_inner_pages() {
 }
 
 #[test]
-fn lost_roots_or_labels_are_left_to_the_offline_repair() {
+fn lost_checkpoint_records_or_labels_need_offline_repair() {
     for kind in [Kind::StoreRoot, Kind::StoreLabel] {
         let (mut world, content) = filled(20, 0);
         let flip = |world: &mut World| {
@@ -339,7 +339,7 @@ fn lost_roots_or_labels_are_left_to_the_offline_repair() {
 }
 
 #[test]
-fn requests_that_meet_an_inspection_are_carried_out_once() {
+fn requests_during_verify_or_repair_execute_once() {
     let (mut world, _) = filled(150, 0);
     let first = put(&mut world, b"k", b"");
     for round in 1..100 {
@@ -352,7 +352,7 @@ fn requests_that_meet_an_inspection_are_carried_out_once() {
 }
 
 #[test]
-fn a_leaf_that_fails_after_its_check_is_reported_too() {
+fn leaf_that_fails_after_its_check_is_reported_too() {
     let (mut world, content) = filled(150, 0);
     world.stop_cleanly();
     damage_leaves_with(&mut world, b"\x02key000120");

@@ -52,7 +52,7 @@ fn expect_new_store(world: &mut World) {
 }
 
 #[test]
-fn a_reset_ends_watches_and_keeps_the_leader_and_rising_revisions() {
+fn reset_ends_watches_and_keeps_revisions_increasing() {
     for layout in [
         layout(),
         layout().in_second_format(),
@@ -80,7 +80,7 @@ fn a_reset_ends_watches_and_keeps_the_leader_and_rising_revisions() {
 
 /// Nobody repeats the request, and a second cut hits the leader that resumes.
 #[test]
-fn a_power_cut_at_any_write_leaves_the_old_store_or_an_overwritten_one() {
+fn reset_is_atomic_across_power_cuts() {
     let (mut old, mut new) = (0, 0);
     for seed in 0..200 {
         let mut world = used(seed, layout(), Machine::LARGE);
@@ -111,7 +111,7 @@ fn a_power_cut_at_any_write_leaves_the_old_store_or_an_overwritten_one() {
 }
 
 #[test]
-fn a_late_write_of_the_predecessor_is_overwritten_too() {
+fn reset_overwrites_predecessors_late_write() {
     let mut world = used(1, layout(), Machine::LARGE);
     let call = world.begin(0, &Request::of(&[Op::put(b"late", SECRET)]));
     let mut late = loop {
@@ -135,7 +135,7 @@ fn a_late_write_of_the_predecessor_is_overwritten_too() {
 }
 
 #[test]
-fn a_store_is_reset_whatever_it_has_lost() {
+fn reset_succeeds_despite_any_corruption() {
     let kinds = [
         Kind::StoreLabel,
         Kind::StoreRoot,
@@ -170,7 +170,7 @@ fn a_store_is_reset_whatever_it_has_lost() {
 }
 
 #[test]
-fn a_block_that_cannot_be_overwritten_is_reported() {
+fn block_that_cannot_be_overwritten_is_reported() {
     let mut world = used(1, layout(), Machine::LARGE);
     world.run_for(Duration::from_secs(6));
     let bad = *secret_blocks(&world).last().unwrap();
@@ -182,7 +182,7 @@ fn a_block_that_cannot_be_overwritten_is_reported() {
 }
 
 #[test]
-fn a_change_whose_answer_the_reset_has_cut_off_is_not_repeated() {
+fn write_interrupted_by_reset_is_not_repeated() {
     let mut world = used(1, layout(), Machine::LARGE);
     world.users[0].is_deaf = true;
     let call = world.begin(0, &Request::of(&[Op::put(b"once", SECRET)]));
@@ -194,7 +194,7 @@ fn a_change_whose_answer_the_reset_has_cut_off_is_not_repeated() {
 }
 
 #[test]
-fn a_reset_whose_answer_is_lost_is_not_repeated() {
+fn reset_with_lost_response_is_not_repeated() {
     let mut world = used(1, layout(), Machine::LARGE);
     world.users[1].is_deaf = true;
     let reset = begin(&mut world, Maintenance::FactoryReset);
@@ -207,7 +207,7 @@ fn a_reset_whose_answer_is_lost_is_not_repeated() {
 }
 
 #[test]
-fn a_store_without_maintenance_or_without_a_fence_refuses() {
+fn reset_requires_maintenance_and_fencing() {
     let world = |layout| World::new(1, layout, Machine::SMALLEST, 2);
     for mut world in [world(layout()), world(layout().with_seats()).maintained()] {
         put(&mut world, b"k", b"");

@@ -55,7 +55,7 @@ fn fill(mut world: World) -> u64 {
 }
 
 #[test]
-fn keys_and_history_fill_most_of_the_stated_room() {
+fn keys_and_history_fill_most_of_stated_capacity() {
     for (blocks, machine) in [(4000, Machine::LARGE), (1000, Machine::SMALLEST)] {
         let percent = fill(world(blocks, machine));
         println!("{blocks} blocks: {percent} %");
@@ -64,7 +64,7 @@ fn keys_and_history_fill_most_of_the_stated_room() {
 }
 
 #[test]
-fn a_compaction_succeeds_if_the_history_has_ended_by_its_size() {
+fn compaction_succeeds_after_size_based_trimming() {
     let mut world = World::new(1, Layout::plan(1000).unwrap().with_history(0), Machine::LARGE, 1);
     (0..9).for_each(|_| _ = put(&mut world, b"k", b""));
     world.run_for(Duration::from_secs(11));

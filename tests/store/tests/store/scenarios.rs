@@ -61,7 +61,7 @@ pub(crate) fn grant(world: &mut World, time_ms: u64) -> LeaseId {
 }
 
 #[test]
-fn a_value_of_one_and_a_half_mib_goes_in_and_comes_back_while_servers_die() {
+fn large_value_round_trips_across_failovers() {
     let mut world = world(20_000, Machine::LARGE);
     let value = Vec::from_iter((0..3 << 19).map(|_| world.rng.u8(..)));
     let call = world.begin(0, &Request::of(&[Op::put(b"k", &value), Op::get(b"k")]));
@@ -80,7 +80,7 @@ fn a_value_of_one_and_a_half_mib_goes_in_and_comes_back_while_servers_die() {
 }
 
 #[test]
-fn a_lease_of_format_1_lasts_while_it_is_kept_alive_and_begins_anew_with_each_server() {
+fn format_1_lease_timer_restarts_on_failover() {
     let mut world = first_format(1000, Machine::SMALLEST);
     let lease = grant(&mut world, 1000);
     assert_eq!(put_with(&mut world, 0, b"k", lease), Ok(()));
@@ -111,7 +111,7 @@ fn a_lease_of_format_1_lasts_while_it_is_kept_alive_and_begins_anew_with_each_se
 
 /// A walk through the leases may begin between the decision on a grant and its row.
 #[test]
-fn a_lease_ends_although_its_grant_had_to_wait() {
+fn delayed_lease_grant_still_expires() {
     let mut world = world(1000, Machine::SMALLEST);
     for round in 0..30 {
         // This record leaves too little room in its last block for the next one.
@@ -133,7 +133,7 @@ fn a_lease_ends_although_its_grant_had_to_wait() {
 }
 
 #[test]
-fn leases_are_listed_in_parts() {
+fn lease_listing_is_paginated() {
     let mut world = world(1000, Machine::SMALLEST);
     let granted = Vec::from_iter((0..150).map(|_| format!("lease {}", grant(&mut world, 60_000).0)));
     let (mut listed, mut above) = (Vec::new(), LeaseId::NONE);
@@ -150,7 +150,7 @@ fn leases_are_listed_in_parts() {
 }
 
 #[test]
-fn the_keys_of_a_mount_go_with_it_also_if_the_server_dies_first() {
+fn session_keys_are_deleted_even_across_failover() {
     for server_dies in [false, true] {
         let mut world = world(1000, Machine::SMALLEST);
         let [own, other] = [0, 1].map(|user| LeaseId::of_mount(rid(user)));
@@ -170,7 +170,7 @@ fn the_keys_of_a_mount_go_with_it_also_if_the_server_dies_first() {
 }
 
 #[test]
-fn a_full_store_refuses_puts_and_still_deletes_and_compacts() {
+fn full_store_refuses_puts_and_still_deletes_and_compacts() {
     // Small values leave the most history when they are deleted.
     for (value_bytes, keys_per_put) in [(3000, 1), (0, 20)] {
         let mut world = World::new(
@@ -208,7 +208,7 @@ fn a_full_store_refuses_puts_and_still_deletes_and_compacts() {
 
 /// Each lane of each mount keeps a result, and a compaction adds one even to a full store.
 #[test]
-fn the_results_of_very_many_mounts_leave_room_to_delete() {
+fn cached_results_of_many_clients_leave_space_to_delete() {
     let mut world = World::new(1, Layout::plan_for(500, 4000).unwrap(), Machine::LARGE, 2);
     let is_put = |world: &mut World, number| {
         world
@@ -240,7 +240,7 @@ fn the_results_of_very_many_mounts_leave_room_to_delete() {
 }
 
 #[test]
-fn a_reader_that_holds_its_answer_back_reads_one_revision_and_delays_nobody() {
+fn paused_reader_keeps_snapshot_without_blocking_others() {
     let mut world = World::new(
         1,
         Layout::plan(4000).unwrap().with_history(0),
@@ -263,7 +263,7 @@ fn a_reader_that_holds_its_answer_back_reads_one_revision_and_delays_nobody() {
 }
 
 #[test]
-fn a_read_of_an_old_revision_keeps_its_history_also_at_the_next_server() {
+fn historical_read_pins_history_across_failover() {
     let mut world = world(4000, Machine::SMALLEST);
     let revision = (0..100)
         .map(|number| put(&mut world, &key(number), &[1; 200]))
@@ -293,7 +293,7 @@ fn a_read_of_an_old_revision_keeps_its_history_also_at_the_next_server() {
 }
 
 #[test]
-fn a_watch_without_changes_outlives_its_history_and_its_server() {
+fn idle_watch_survives_compaction_and_failover() {
     let mut world = World::new(
         1,
         Layout::plan(1000).unwrap().with_history(20_000),
@@ -321,7 +321,7 @@ fn a_watch_without_changes_outlives_its_history_and_its_server() {
 }
 
 #[test]
-fn a_request_beyond_a_limit_is_refused() {
+fn request_beyond_a_limit_is_rejected() {
     let mut world = world(1000, Machine::SMALLEST);
     let long = vec![0; 1 << 20];
     let at = |revision| {
@@ -346,7 +346,7 @@ fn a_request_beyond_a_limit_is_refused() {
 }
 
 #[test]
-fn a_recovery_reads_about_as_much_of_a_large_store_as_of_a_small_one() {
+fn recovery_reads_barely_grow_with_store_size() {
     let reads = [200, 20_000].map(|keys| {
         let mut world = world(8000, Machine::LARGE);
         for first in (0..keys).step_by(100) {

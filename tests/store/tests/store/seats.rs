@@ -90,14 +90,14 @@ fn wakes_everywhere(rules: Rules) {
 }
 
 #[test]
-fn every_answer_is_that_of_a_plain_map() {
+fn responses_match_reference_map() {
     let fails = |&seed: &u64| catch_unwind(|| run_with_seats(seed, Rules::ALL)).is_err();
     let failed = Vec::from_iter(seeds("0..40").filter(fails).take(3));
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
 #[test]
-fn a_run_fails_without_a_rule() {
+fn simulation_fails_with_rules_disabled() {
     for rule in [Rule::OtherTurn, Rule::LookAtAll, Rule::LookForSuccessor] {
         let fails = |seed| catch_unwind(|| run_with_seats(seed, Rules::without(rule))).is_err();
         assert!((0..600).any(fails), "{rule:?}");
@@ -105,7 +105,7 @@ fn a_run_fails_without_a_rule() {
 }
 
 #[test]
-fn a_leader_may_wake_at_any_step_of_its_recovery() {
+fn leader_may_pause_at_any_recovery_step() {
     wakes_everywhere(Rules::ALL);
 }
 
@@ -136,14 +136,14 @@ fn recovery_steps(world: &mut World, seat: SeatNumber) -> String {
 }
 
 #[test]
-fn a_recovery_looks_before_it_copies_the_log_and_before_its_first_root() {
+fn recovery_checks_leadership_before_log_copy_and_checkpoint() {
     let steps = |rules| recovery_steps(&mut world(rules), TWO);
     assert_eq!(steps(Rules::ALL), "rLMMrLrLWL");
     assert_eq!(steps(Rules::without(Rule::LookBeforeRoot)), "rLMMrLrWL");
 }
 
 #[test]
-fn a_root_with_one_copy_is_completed_before_the_turn_of_its_fallback_is_used() {
+fn checkpoint_record_is_duplicated_before_fallback_is_reused() {
     let whole_roots = |rules| {
         let mut world = world(rules);
         recovery_steps(&mut world, ONE);
@@ -162,7 +162,7 @@ fn a_root_with_one_copy_is_completed_before_the_turn_of_its_fallback_is_used() {
 }
 
 #[test]
-fn one_bad_copy_of_any_marker_costs_nothing() {
+fn tolerates_one_bad_copy_of_any_epoch_record() {
     for at in (0..TURNS).flat_map(Codec::seat_marker_blocks) {
         let mut world = world(Rules::ALL);
         lead(&mut world, ONE);
@@ -177,7 +177,7 @@ fn one_bad_copy_of_any_marker_costs_nothing() {
 }
 
 #[test]
-fn a_marker_without_a_valid_copy_stops_the_store_and_is_named() {
+fn lost_epoch_record_stops_store_and_is_reported() {
     let mut world = world(Rules::ALL);
     lead(&mut world, ONE);
     put(&mut world, b"a");
@@ -193,7 +193,7 @@ fn a_marker_without_a_valid_copy_stops_the_store_and_is_named() {
 }
 
 #[test]
-fn a_host_answers_nothing_and_takes_no_turn_once_its_seat_names_another() {
+fn host_stops_serving_once_seat_is_reassigned() {
     let goes_on = |rules| {
         let mut world = world(rules);
         lead(&mut world, ONE);
@@ -219,7 +219,7 @@ fn a_host_answers_nothing_and_takes_no_turn_once_its_seat_names_another() {
 }
 
 #[test]
-fn a_new_leader_keeps_the_locks_of_an_unknown_mount_for_a_second() {
+fn new_leader_keeps_unknown_clients_locks_for_one_second() {
     let mut world = world(Rules::ALL);
     lead(&mut world, ONE);
     let lock = Op::Put {

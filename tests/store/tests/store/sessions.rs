@@ -26,7 +26,7 @@ fn readmit(world: &mut World) -> (Result<(), Failure>, String) {
 }
 
 #[test]
-fn without_sessions_the_request_is_carried_out_twice() {
+fn request_executes_twice_without_sessions() {
     assert_eq!(
         readmit(&mut first_format(1000, Machine::LARGE)),
         (Ok(()), "Found k c3 m4 v2 l0 ".to_owned())
@@ -34,7 +34,7 @@ fn without_sessions_the_request_is_carried_out_twice() {
 }
 
 #[test]
-fn a_request_of_an_ended_session_is_refused_and_the_next_one_opens_another() {
+fn ended_session_rejects_request_and_new_session_opens() {
     let mut world = world(1000, Machine::LARGE);
     assert_eq!(
         readmit(&mut world),
@@ -45,7 +45,7 @@ fn a_request_of_an_ended_session_is_refused_and_the_next_one_opens_another() {
 
 /// An eviction may come while one lane has its session, and another one still opens it.
 #[test]
-fn no_moment_of_an_eviction_repeats_a_request() {
+fn eviction_never_duplicates_request() {
     for seed in 0..300 {
         let mut world = world(1000, Machine::LARGE);
         world.run_until(World::has_one_leader);

@@ -30,7 +30,7 @@ fn is_stuck(world: &World) -> bool {
 }
 
 #[test]
-fn a_block_that_fails_slowly_costs_what_one_costs_that_fails_at_once() {
+fn slow_and_immediate_read_failures_give_same_result() {
     for mut world in [world(1000, Machine::LARGE), with_seats()].map(filled) {
         let whole = world.device.clone();
         for &at in whole.blocks.keys() {
@@ -48,7 +48,7 @@ fn a_block_that_fails_slowly_costs_what_one_costs_that_fails_at_once() {
 }
 
 #[test]
-fn a_put_that_waits_for_a_slow_leaf_holds_back_no_read() {
+fn put_waiting_on_slow_leaf_does_not_block_reads() {
     let mut world = filled(world(1000, Machine::LARGE));
     world.stop_cleanly();
     let leaves = leaves_with(&world, b"\x02key000030");
@@ -68,7 +68,7 @@ fn a_put_that_waits_for_a_slow_leaf_holds_back_no_read() {
 }
 
 #[test]
-fn the_patrol_and_the_look_bear_a_slow_block() {
+fn scrub_and_leadership_check_tolerate_slow_block() {
     let mut world = filled(with_seats());
     world.run_for(Duration::from_secs(6));
     let blocks = leaves_with(&world, b"\x02key000030").into_iter().chain([22]);
@@ -83,7 +83,7 @@ fn the_patrol_and_the_look_bear_a_slow_block() {
 }
 
 #[test]
-fn a_lost_path_is_no_damage() {
+fn path_outage_is_not_reported_as_corruption() {
     for steps in (0..400).step_by(20) {
         let mut world = filled(world(1000, Machine::LARGE));
         let expected = read_all(&mut world, 0, false).lines;
@@ -108,7 +108,7 @@ fn a_lost_path_is_no_damage() {
 }
 
 #[test]
-fn a_stuck_leader_goes_on_when_its_block_can_be_read_again() {
+fn stuck_leader_resumes_when_block_is_readable() {
     for kind in [Kind::StoreRoot, Kind::StoreMap, Kind::StoreLog, Kind::StorePage] {
         for mut world in [world(1000, Machine::SMALLEST), with_seats()].map(filled) {
             let expected = read_all(&mut world, 0, false).lines;
@@ -132,7 +132,7 @@ fn a_stuck_leader_goes_on_when_its_block_can_be_read_again() {
 }
 
 #[test]
-fn a_record_that_was_stuck_is_applied_once_when_its_page_is_back() {
+fn stuck_record_is_applied_once_after_page_recovers() {
     let mut world = world(2000, Machine::SMALLEST);
     put(&mut world, b"first", &[[1; 20_000], [0xee; 20_000]].concat());
     let revision = (0..600)
@@ -152,7 +152,7 @@ fn a_record_that_was_stuck_is_applied_once_when_its_page_is_back() {
 }
 
 #[test]
-fn leaders_give_way_for_a_read_error_but_not_for_ever_and_not_for_wrong_bytes() {
+fn read_errors_cause_bounded_handovers_and_corruption_causes_none() {
     for (is_readable, leaders) in [(false, 6), (true, 2)] {
         let mut world = filled(world(1000, Machine::LARGE));
         world.fail_over();
@@ -170,7 +170,7 @@ fn leaders_give_way_for_a_read_error_but_not_for_ever_and_not_for_wrong_bytes() 
 }
 
 #[test]
-fn a_lease_does_not_age_in_a_stall_of_the_disk_and_ends_afterwards() {
+fn lease_timer_pauses_during_disk_stall() {
     for mut world in [world(1000, Machine::LARGE), first_format(1000, Machine::LARGE)] {
         let (lease, _) = world
             .ask(0, &Request::Control(Control::Grant(3000)))
@@ -200,7 +200,7 @@ fn lose_first_root(world: World, writes: usize) -> World {
 }
 
 #[test]
-fn a_lost_first_root_costs_nothing_in_format_3_and_is_named_otherwise() {
+fn lost_first_checkpoint_is_tolerated_or_reported() {
     assert!(exists(
         &mut lose_first_root(world(1000, Machine::LARGE), 1),
         b"new"
@@ -219,7 +219,7 @@ fn a_lost_first_root_costs_nothing_in_format_3_and_is_named_otherwise() {
 }
 
 #[test]
-fn no_64_kib_of_the_labels_and_roots_stop_a_store_of_format_3() {
+fn format_3_survives_losing_any_64_kib_of_metadata() {
     let mut world = filled(world(1000, Machine::LARGE));
     let (expected, whole) = (read_all(&mut world, 0, false).lines, world.device.clone());
     for first in 0..=5 {
@@ -230,7 +230,7 @@ fn no_64_kib_of_the_labels_and_roots_stop_a_store_of_format_3() {
 }
 
 #[test]
-fn a_recovery_sees_the_log_behind_64_kib_of_zeros() {
+fn recovery_detects_log_beyond_64_kib_of_zeros() {
     let mut world = second_format(2000, Machine::LARGE);
     (0..14).for_each(|number| _ = put(&mut world, &key(number), b""));
     world.fail_over();
@@ -241,7 +241,7 @@ fn a_recovery_sees_the_log_behind_64_kib_of_zeros() {
 
 /// S3. The leader dies while its root is under way, and that lands after its successor has served.
 #[test]
-fn a_late_root_does_not_hide_the_next_generation() {
+fn late_checkpoint_record_does_not_hide_next_generation() {
     for (rules, is_kept) in [(Rules::ALL, true), (Rules::without(Rule::GenerationFirst), false)] {
         let mut world = world(1000, Machine::LARGE);
         world.rules = rules;
@@ -262,7 +262,7 @@ fn a_late_root_does_not_hide_the_next_generation() {
 
 /// S1. Generation 5 would take the turn of generation 1, whose root is the fallback of that of 2.
 #[test]
-fn a_leader_spares_the_turn_of_the_root_before_one_that_has_one_copy() {
+fn leader_preserves_fallback_of_single_copy_checkpoint() {
     for (rules, expected) in [(Rules::ALL, 7), (Rules::without(Rule::SpareFallback), 5)] {
         let mut world = world(1000, Machine::LARGE);
         world.rules = rules;
@@ -286,7 +286,7 @@ fn a_leader_spares_the_turn_of_the_root_before_one_that_has_one_copy() {
 }
 
 #[test]
-fn no_64_kib_of_the_log_and_no_lost_write_of_it_cost_a_put_in_format_3() {
+fn format_3_log_survives_lost_write_or_64_kib_loss() {
     for machine in [Machine::SMALLEST, Machine::LARGE] {
         let mut world = World::new(1, Layout::plan_for(2000, 9000).unwrap(), machine, 1);
         (0..5).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 1200]));
@@ -309,7 +309,7 @@ fn no_64_kib_of_the_log_and_no_lost_write_of_it_cost_a_put_in_format_3() {
 }
 
 #[test]
-fn no_passing_error_hides_a_lost_first_root() {
+fn transient_error_does_not_hide_lost_first_checkpoint() {
     for (kind, generation) in [(Kind::StoreLog, 1), (Kind::StoreMap, 2), (Kind::StoreLog, 2)] {
         let mut world = lose_first_root(second_format(1000, Machine::LARGE), 1);
         world

@@ -155,7 +155,7 @@ fn run(seed: u64, rules: Rules) -> bool {
 }
 
 #[test]
-fn each_answered_put_is_there_or_its_loss_is_named() {
+fn acknowledged_put_survives_or_its_loss_is_reported() {
     let results =
         Vec::from_iter(seeds("0..150").map(|seed| (seed, catch_unwind(|| run(seed, Rules::ALL)).ok())));
     let with = |result| Vec::from_iter(results.iter().filter(|run| run.1 == result).map(|run| run.0));
@@ -169,6 +169,6 @@ fn each_answered_put_is_there_or_its_loss_is_named() {
 }
 
 #[test]
-fn a_run_fails_if_the_log_does_not_show_a_lost_root() {
+fn simulation_fails_without_lost_checkpoint_detection() {
     assert!((0..2000).any(|seed| catch_unwind(|| run(seed, Rules::without(Rule::LogShowsRoot))).is_err()));
 }

@@ -16,7 +16,7 @@ fn smallest() -> Layout {
 }
 
 #[test]
-fn the_cache_follows_the_size_of_the_store() {
+fn minimum_cache_scales_with_store_size() {
     let pages =
         [893, 1917, 16_384, 1 << 30].map(|blocks| Layout::plan_for(blocks, 0).unwrap().cache_pages_min());
     assert_eq!((smallest().cache_pages_min(), pages), (14, [17, 20, 26, 35]));
@@ -24,7 +24,7 @@ fn the_cache_follows_the_size_of_the_store() {
 
 /// Keys that differ only at their end make the longest separators.
 #[test]
-fn the_longest_keys_fill_and_leave_a_store_with_its_smallest_cache() {
+fn longest_keys_fill_and_empty_store_with_smallest_cache() {
     for layout in [smallest(), Layout::plan_for(893, 0).unwrap()] {
         for step in [1, 7919, 99_999] {
             let mut world = World::new(step, layout, Machine::SMALLEST, 1);
@@ -53,7 +53,7 @@ fn the_longest_keys_fill_and_leave_a_store_with_its_smallest_cache() {
 }
 
 #[test]
-fn a_deletion_that_outgrows_its_own_history_succeeds() {
+fn delete_larger_than_history_succeeds() {
     for before in [None, Some(Op::put(b"a", b""))] {
         let mut world = World::new(1, smallest(), Machine::SMALLEST, 1);
         (0..1000).for_each(|number| _ = put(&mut world, &key(number), &[1; 160]));

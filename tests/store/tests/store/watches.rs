@@ -8,7 +8,7 @@ use crate::scenarios::put;
 use crate::world::World;
 
 #[test]
-fn each_kind_of_watch_gets_just_its_changes_beside_others() {
+fn each_watch_kind_gets_only_matching_changes() {
     let name = |length: usize, last: u8| {
         [&b"/registry/pods/default/a-long-name-of-a-pod"[..length], &[last]].concat()
     };

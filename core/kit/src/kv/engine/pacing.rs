@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_catch_up_is_proportional_and_bounded() {
+    fn catch_up_turns_scale_with_delay_up_to_a_limit() {
         for (delay_us, expected) in [(0, 1), (999, 1), (20_000, 40), (100_000, 200), (9_000_000, 200)] {
             assert_eq!(turns(Duration(delay_us), Duration(1_000)), expected);
         }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_ends_if_the_board_cannot_sleep() {
+    fn pacing_pause_ends_if_board_cannot_sleep() {
         let mut pacer: Pacer = Pacer::NEW;
         for now in [Instant(100_000), Instant(200_000)] {
             assert_eq!(pacer.end_turn(now, Duration::ZERO, true), PAUSE);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_outlasts_a_wakeup_but_not_a_clock_that_goes_back() {
+    fn pause_survives_wakeup_but_not_backward_clock_step() {
         let mut pacer: Pacer = Pacer::NEW;
         assert_eq!(pacer.end_turn(Instant(100_000), Duration::ZERO, true), PAUSE);
         assert_eq!(pacer.begin_turn(Instant(100_500)), Some(Duration(1_500)));

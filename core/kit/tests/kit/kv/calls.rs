@@ -8,7 +8,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use super::*;
 
 #[test]
-fn both_boards_agree_with_a_map() {
+fn both_boards_match_reference_map() {
     let ((chassis, ..), mut map) = (Chassis::pair(), BTreeMap::<Vec<u8>, Vec<u8>>::new());
     let mut random = Xoshiro256PlusPlus::seed_from_u64(1);
     let mut below = |limit: usize| random.next_u32() as usize % limit;
@@ -58,7 +58,7 @@ fn both_boards_agree_with_a_map() {
 }
 
 #[test]
-fn limits_are_exact_and_refused_at_once() {
+fn enforces_exact_key_and_value_limits() {
     let chassis = Chassis::blank();
     chassis.boot(0);
     let (mut node, key, value) = (chassis.node(0), [1; kv::KEY_BYTES_MAX + 1], [2; VALUE_BYTES + 1]);
@@ -83,7 +83,7 @@ fn limits_are_exact_and_refused_at_once() {
 }
 
 #[test]
-fn a_swap_is_applied_once_whenever_the_leader_dies() {
+fn compare_and_swap_applies_once_across_leader_crash() {
     let (chassis, _, mut standby) = Chassis::pair();
     chassis.node(standby).put(b"n", &[0]).unwrap();
     for steps in 0..12 {
@@ -104,7 +104,7 @@ fn a_swap_is_applied_once_whenever_the_leader_dies() {
 }
 
 #[test]
-fn a_listing_keeps_its_snapshot_across_a_write_and_a_failover() {
+fn listing_keeps_its_snapshot_across_a_write_and_a_failover() {
     let (chassis, active, standby) = Chassis::pair();
     (0..50).for_each(|key| chassis.node(active).put(&[key], b"old").unwrap());
     let mut found = Vec::new();
@@ -122,7 +122,7 @@ fn a_listing_keeps_its_snapshot_across_a_write_and_a_failover() {
 }
 
 #[test]
-fn a_timeout_says_whether_the_write_may_be_applied() {
+fn timeout_error_distinguishes_unknown_outcome() {
     let (chassis, active, standby) = Chassis::pair();
     chassis.nodes[active].take();
     chassis.fence_works.set(false);
@@ -136,7 +136,7 @@ fn a_timeout_says_whether_the_write_may_be_applied() {
 }
 
 #[test]
-fn deleting_from_a_full_store_makes_room() {
+fn delete_frees_space_in_full_store() {
     let (chassis, active, _) = Chassis::pair();
     let put = |key: u16| chassis.node(active).put(&key.to_be_bytes(), &[7; VALUE_BYTES]);
     let count = (0..2000).find(|&key| put(key).is_err()).unwrap();
@@ -146,7 +146,7 @@ fn deleting_from_a_full_store_makes_room() {
 }
 
 #[test]
-fn a_switchover_and_an_unmount_need_no_fence() {
+fn switchover_and_unmount_need_no_fence() {
     let (chassis, active, standby) = Chassis::pair();
     chassis.fence_works.set(false);
     chassis.node(active).resign();

@@ -94,7 +94,7 @@ impl Executor {
 }
 
 #[test]
-fn tasks_take_turns_across_a_failover() {
+fn tasks_are_served_round_robin_across_failover() {
     let ((mut executor, store), order) = (Executor::start(), &RefCell::new(Vec::new()));
     let chassis = &executor.chassis.clone();
     executor.finish((0..3).map(|task| -> Task<'_> {
@@ -111,7 +111,7 @@ fn tasks_take_turns_across_a_failover() {
 }
 
 #[test]
-fn each_call_of_the_handle_works() {
+fn async_handle_supports_every_operation() {
     let (mut executor, store) = Executor::start();
     executor.block_on(async {
         let mut watch = store.watch(b"cfg/").await.unwrap();
@@ -150,7 +150,7 @@ fn each_call_of_the_handle_works() {
 }
 
 #[test]
-fn dropped_calls_free_their_places_and_a_dropped_runner_fails_the_rest() {
+fn dropped_calls_free_slots_and_dropped_runner_fails_pending_calls() {
     let (mut executor, store) = Executor::start();
     let mut calls = Vec::from_iter((0..WAITING_CALLS_MAX).map(|_| Box::pin(store.delete(b"cfg/a"))));
     calls
@@ -168,7 +168,7 @@ fn dropped_calls_free_their_places_and_a_dropped_runner_fails_the_rest() {
 }
 
 #[test]
-fn a_refused_call_yields_so_that_a_retry_loop_cannot_starve_the_runner() {
+fn rejected_call_yields_to_executor() {
     let (_executor, store) = Executor::start();
     assert_eq!(
         after_yield(store.put(b"", b"")),
@@ -179,7 +179,7 @@ fn a_refused_call_yields_so_that_a_retry_loop_cannot_starve_the_runner() {
 }
 
 #[test]
-fn a_successor_does_not_repeat_a_factory_reset() {
+fn successor_does_not_repeat_a_factory_reset() {
     let (mut executor, store) = Executor::start();
     let chassis = executor.chassis.clone();
     executor.block_on(async { store.put(b"old", b"").await.unwrap() });

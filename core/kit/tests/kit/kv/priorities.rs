@@ -179,13 +179,13 @@ fn back_to_back_calls_do_not_starve_lower_priorities() {
 }
 
 #[test]
-fn the_mutex_decides_the_order_without_the_sleep_hook() {
+fn callers_run_in_priority_order_without_sleep_hook() {
     let [_, served]: [Vec<usize>; 2] = run_callers::<false>(None);
     assert_eq!(served, [4, 3, 2, 1].map(|priority| [priority; ROUNDS]).concat());
 }
 
 #[test]
-fn a_suspended_caller_is_overtaken() {
+fn suspended_caller_does_not_block_others() {
     for [_, served] in [run_callers::<false>(Some(3)), run_callers::<true>(Some(3))] {
         assert_eq!(served[(CALLERS - 1) * ROUNDS..], [3; ROUNDS]);
     }

@@ -132,7 +132,7 @@ fn application(store: Client<'_, Threads>) {
 }
 
 #[test]
-fn threads_with_small_stacks_lose_no_update_across_a_failover() {
+fn threads_with_small_stacks_lose_no_update_across_failover() {
     let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     let rtos: &Threads = &Threads::new();
     let (store, node): (Client<'_, Threads>, _) = chassis.nodes[standby].take().unwrap().share(rtos).unwrap();
@@ -152,7 +152,7 @@ fn threads_with_small_stacks_lose_no_update_across_a_failover() {
 }
 
 #[test]
-fn a_dropped_node_task_fails_the_waiting_call() {
+fn dropped_node_task_fails_the_waiting_call() {
     let (chassis, rtos): (Rc<Chassis>, &Threads) = (Chassis::blank(), &Threads::new());
     (0..2).for_each(|slot| chassis.boot(slot));
     let (store, node): (Client<'_, Threads>, _) = chassis.nodes[0].take().unwrap().share(rtos).unwrap();

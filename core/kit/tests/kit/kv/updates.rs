@@ -5,7 +5,7 @@ use ostrakon_kit::kv::{Found, KEY_BYTES_MAX, Request, STEPS_MAX, Step};
 use super::*;
 
 #[test]
-fn a_transaction_writes_in_order_if_all_its_conditions_held_before() {
+fn transaction_checks_conditions_then_writes_in_order() {
     let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     let run = |steps: &[Step<'_>]| -> bool { chassis.node(standby).transaction(steps).unwrap() };
     assert!(run(&[]));
@@ -41,7 +41,7 @@ fn a_transaction_writes_in_order_if_all_its_conditions_held_before() {
 }
 
 #[test]
-fn a_transaction_may_reach_each_limit_but_not_exceed_it() {
+fn transaction_may_reach_each_limit_but_not_exceed_it() {
     let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     let run = |steps: &[Step<'_>]| -> Result<bool, Error> { chassis.node(standby).transaction(steps) };
     let (long, max): (&[u8], usize) = (&[7; VALUE_BYTES], 2 * VALUE_BYTES + 320);
@@ -77,7 +77,7 @@ fn a_transaction_may_reach_each_limit_but_not_exceed_it() {
 }
 
 #[test]
-fn put_if_changed_tells_missing_empty_and_long_values_apart() {
+fn put_if_changed_distinguishes_missing_empty_and_long_values() {
     let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     let key: &[u8] = &[b'k'; KEY_BYTES_MAX];
     for value in [&[][..], &[7; VALUE_BYTES], &[7; VALUE_BYTES - 1]] {
@@ -88,7 +88,7 @@ fn put_if_changed_tells_missing_empty_and_long_values_apart() {
 }
 
 #[test]
-fn a_begun_call_excludes_others_until_its_result_is_taken() {
+fn pending_call_blocks_others_until_result_is_taken() {
     let (chassis, active, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     chassis.node(active).put(b"a", b"1").unwrap();
     chassis.node(standby).begin(Request::Get(b"a")).unwrap();

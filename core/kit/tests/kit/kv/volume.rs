@@ -12,7 +12,7 @@ fn places(chassis: &Chassis, text: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn a_disk_that_is_not_ready_keeps_its_data() {
+fn disk_that_is_not_ready_keeps_its_data() {
     let chassis = Chassis::blank();
     chassis.boot(0);
     chassis.node(0).put(b"k", b"1").unwrap();
@@ -33,7 +33,7 @@ fn a_disk_that_is_not_ready_keeps_its_data() {
 }
 
 #[test]
-fn a_foreign_disk_is_erased_only_on_request() {
+fn foreign_disk_is_erased_only_on_request() {
     let chassis = Chassis::blank();
     chassis.medium.bytes.borrow_mut()[3..8].copy_from_slice(b"FAT32");
     let before = chassis.medium.bytes.borrow().clone();
@@ -53,7 +53,7 @@ fn a_foreign_disk_is_erased_only_on_request() {
 }
 
 #[test]
-fn a_disk_or_a_volume_that_does_not_fit_the_declaration_is_refused() {
+fn rejects_disk_or_volume_that_mismatches_declared_size() {
     let chassis = Chassis::blank();
     chassis
         .medium
@@ -66,7 +66,7 @@ fn a_disk_or_a_volume_that_does_not_fit_the_declaration_is_refused() {
 }
 
 #[test]
-fn either_board_makes_a_factory_reset() {
+fn either_board_can_factory_reset() {
     let (chassis, ..) = Chassis::pair();
     let watches = [0, 1].map(|slot| chassis.node(slot).watch(b"").unwrap());
     for resetter in 0..2 {
@@ -93,7 +93,7 @@ fn maintenance_needs_the_option_on_both_boards() {
 }
 
 #[test]
-fn a_repair_reports_exactly_the_keys_that_it_drops() {
+fn repair_reports_exactly_the_keys_that_it_drops() {
     let chassis = Chassis::blank();
     chassis.boot(0);
     let keys = Vec::from_iter((0..100).map(|number| format!("key{number:03}").into_bytes()));
@@ -136,7 +136,7 @@ fn a_repair_reports_exactly_the_keys_that_it_drops() {
 }
 
 #[test]
-fn a_reformat_outlasts_the_timeout_and_never_claims_that_nothing_changed() {
+fn reformat_continues_past_call_timeout() {
     // The shorter timeout ends before the election that follows the format.
     for (timeout_ms, result) in [(10_000, Ok(())), (10, Err(Error::OutcomeUnknown))] {
         let mut chassis = Chassis::blank();

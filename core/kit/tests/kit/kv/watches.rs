@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_watch_reports_each_change_once_although_its_queue_overflows() {
+fn watch_reports_each_change_once_although_its_queue_overflows() {
     let (chassis, active, standby) = Chassis::pair();
     let keys = Vec::from_iter((0..150).map(|number| format!("cfg/{number:060}")));
     let put = |key: &String| {
@@ -42,7 +42,7 @@ fn a_watch_reports_each_change_once_although_its_queue_overflows() {
 }
 
 #[test]
-fn a_watch_that_falls_behind_the_history_starts_over() {
+fn watch_that_falls_behind_the_history_starts_over() {
     let (chassis, active, _) = Chassis::pair();
     chassis.run(active, 11);
     let watch = chassis.node(active).watch(b"").unwrap();
@@ -57,7 +57,7 @@ fn a_watch_that_falls_behind_the_history_starts_over() {
 }
 
 #[test]
-fn an_evicted_standby_remounts_and_reloads() {
+fn evicted_standby_remounts_and_reloads() {
     let (chassis, active, standby) = Chassis::pair();
     let watch = chassis.node(standby).watch(b"").unwrap();
     chassis.changes_until(standby, &watch, "Synced");
@@ -74,7 +74,7 @@ fn an_evicted_standby_remounts_and_reloads() {
 }
 
 #[test]
-fn each_board_gets_exactly_its_declared_watches() {
+fn watch_count_is_limited_per_board() {
     let (chassis, ..) = Chassis::pair();
     let watches = [0, 0, 1, 1].map(|slot| (slot, chassis.node(slot).watch(b"").unwrap()));
     chassis.run(0, 1);
@@ -93,7 +93,7 @@ fn each_board_gets_exactly_its_declared_watches() {
 }
 
 #[test]
-fn a_value_above_a_lowered_limit_blocks_neither_listings_nor_watches() {
+fn value_above_lowered_limit_blocks_neither_listings_nor_watches() {
     let (chassis, active, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     chassis.medium.bytes.borrow_mut().resize(2 * VOLUME_BYTES, 0);
     let (time, link): (Time, Link<'_, Port>) = (chassis.medium.time.clone(), chassis.ports[standby].link(0));

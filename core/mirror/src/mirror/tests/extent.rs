@@ -15,7 +15,7 @@ fn extend(rig: &mut Rig, host: usize) {
 }
 
 #[test]
-fn the_store_may_grow_only_when_both_labels_have_the_extent() {
+fn growth_requires_new_size_in_both_labels() {
     let mut rig = paired(Rules::ALL);
     extend(&mut rig, 0);
     assert_eq!(rig.hosts[0].mirror.shared_extent(), 0);
@@ -35,7 +35,7 @@ fn the_store_may_grow_only_when_both_labels_have_the_extent() {
 }
 
 #[test]
-fn a_resync_waits_for_equal_extents_and_covers_them() {
+fn resync_waits_for_equal_sizes_and_covers_new_blocks() {
     for larger in 0..2 {
         let mut rig = before_resync(Rules::ALL);
         extend(&mut rig, larger);

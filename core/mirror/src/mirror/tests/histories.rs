@@ -97,7 +97,7 @@ pub(super) fn leader_changes_its_branch_after_missed_heartbeats(rules: Rules) ->
 }
 
 #[test]
-fn serving_leader_survives_a_promotion_that_missed_its_heartbeats() {
+fn serving_leader_survives_promotion_that_missed_its_heartbeats() {
     let mut rig: Rig = before_resync(Rules::ALL);
     let mut promoted: History = History::unknown(&PROMOTED, BranchId::MIN);
     promoted.abandon(&History {
@@ -113,7 +113,7 @@ fn serving_leader_survives_a_promotion_that_missed_its_heartbeats() {
 }
 
 #[test]
-fn each_leadership_begins_a_branch() {
+fn each_leader_starts_new_history_branch() {
     let mut rig: Rig = before_resync(Rules::ALL);
     let before: History = history(&rig, 0).unwrap();
     rig.power_cycle(0);
@@ -122,7 +122,7 @@ fn each_leadership_begins_a_branch() {
 }
 
 #[test]
-fn witness_keeps_a_restored_replica_from_leading_each_time() {
+fn witness_blocks_restored_replica_from_leading() {
     let mut rig: Rig = before_resync(Rules::ALL);
     let snapshot: Disk = rig.hosts[0].replica.clone();
     rig.elect(0, 2);
@@ -152,7 +152,7 @@ fn pair_migrates_rolls_back_and_migrates_again() {
 }
 
 #[test]
-fn old_release_promotion_overwrites_only_a_replica_that_has_not_served_since() {
+fn old_release_promotion_never_overwrites_newer_writes() {
     // A proof that names the histories is from this release, whose host was rolled back afterwards.
     for (has_served, names_histories) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut rig: Rig = before_resync(Rules::ALL);

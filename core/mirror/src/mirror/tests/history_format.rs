@@ -72,7 +72,7 @@ fn version_4_has_the_documented_bytes() {
 }
 
 #[test]
-fn corrupt_or_stale_history_does_not_count_as_unmigrated() {
+fn corrupt_or_stale_history_is_not_mistaken_for_old_format() {
     let label: CopyLabel = CopyLabel {
         seq: 5,
         names_histories: true,

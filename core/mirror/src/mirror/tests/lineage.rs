@@ -55,13 +55,13 @@ pub(super) fn a_promoted_replica_takes_nothing(rules: Rules) -> bool {
 }
 
 #[test]
-fn a_promoted_leader_of_an_older_release_gets_no_block() {
+fn promoted_leader_on_old_release_is_not_repaired_from_peer() {
     let rig: Rig = before_resync([OLD, Rules::ALL], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
     assert!(outcome(rig) == [BLANK; 2]);
 }
 
 #[test]
-fn a_replica_that_missed_the_last_pairing_gives_nothing() {
+fn replica_that_missed_last_pairing_is_no_repair_source() {
     let of_earlier_epoch: Head = Head {
         epoch: EPOCH - 1,
         ..OUTRANKED
@@ -81,7 +81,7 @@ fn a_replica_that_missed_the_last_pairing_gives_nothing() {
 }
 
 #[test]
-fn a_rejected_block_is_not_replaced_from_an_abandoned_history() {
+fn rejected_block_is_not_replaced_from_an_abandoned_history() {
     let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [map(3), map(9)]);
     rig.hosts[0]
         .mirror
@@ -90,7 +90,7 @@ fn a_rejected_block_is_not_replaced_from_an_abandoned_history() {
 }
 
 #[test]
-fn an_unreadable_block_does_not_let_an_abandoned_one_survive() {
+fn resync_overwrites_abandoned_block_despite_read_errors() {
     for unreadable in [&[0][..], &[1], &[0, 1]] {
         let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
         for &host in unreadable {
@@ -108,7 +108,7 @@ fn an_unreadable_block_does_not_let_an_abandoned_one_survive() {
 
 /// Release 0.6.0 leaves the same head after an interrupted promotion as after an outage.
 #[test]
-fn a_peer_of_the_same_pairing_heals_unless_its_promotion_has_begun() {
+fn peer_is_repair_source_unless_its_promotion_has_begun() {
     for (generation, is_taken) in [(4, true), (GENERATIONS_PER_LEAP + 1, false)] {
         let blocks: [Block; 2] = [CORRUPT, map_of(generation)];
         let rig: Rig = before_resync([Rules::ALL; 2], [head(Alone), OUTRANKED], blocks);
@@ -117,7 +117,7 @@ fn a_peer_of_the_same_pairing_heals_unless_its_promotion_has_begun() {
 }
 
 #[test]
-fn a_resumed_resync_keeps_the_lineage_of_the_first_attempt() {
+fn resumed_resync_keeps_the_lineage_of_the_first_attempt() {
     for (own, expected) in [(head(Alone), map(9)), (PROMOTED, CORRUPT)] {
         let mut rig: Rig = before_resync([Rules::ALL, OLD], [own, OUTRANKED], [CORRUPT, map(9)]);
         rig.hosts[1].holds = reads_store;
@@ -147,13 +147,13 @@ fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
 }
 
 #[test]
-fn a_promoted_replica_does_not_yield_to_a_promotion_that_never_saw_it() {
+fn promoted_replica_does_not_yield_to_independent_promotion() {
     assert_eq!(after_missed_promotion(Rules::ALL), [(Alone, true); 2]);
     assert_eq!(after_missed_promotion(OLD), [(Behind, false), (Alone, false)]);
 }
 
 #[test]
-fn a_restored_promoted_replica_does_not_adopt_its_lost_rank() {
+fn restored_promoted_replica_does_not_adopt_its_lost_rank() {
     let epoch: u64 = 2_049;
     let mut rig: Rig = Rig::new(Rules::ALL, [protected(2_048), Head { epoch, ..OUTRANKED }]);
     rig.hosts[1].mirror.node.highest_rank = Rank {
@@ -169,7 +169,7 @@ fn a_restored_promoted_replica_does_not_adopt_its_lost_rank() {
 }
 
 #[test]
-fn an_outranked_promoted_replica_waits_for_the_witness() {
+fn outranked_promoted_replica_waits_for_the_witness() {
     let mut rig: Rig = Rig::new(Rules::ALL, [2_048, 4_096].map(protected));
     rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
     rig.link();

@@ -307,7 +307,7 @@ fn scene(rule: Rule) -> Option<Scene> {
 }
 
 #[test]
-fn the_mirror_misbehaves_without_each_rule() {
+fn each_mirror_rule_is_necessary() {
     let behaves = |&rule: &Rule| Some((rule, [Rules::ALL, Rules::ALL.without(rule)].map(scene(rule)?)));
     let wrong = Rule::ALL
         .iter()
@@ -321,7 +321,7 @@ fn the_mirror_misbehaves_without_each_rule() {
 }
 
 #[test]
-fn a_leader_that_consents_fails_its_requests() {
+fn leader_fails_requests_after_yielding_to_successor() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[0].holds = reads_store;
     let open = rig.read(0);
@@ -339,7 +339,7 @@ fn a_leader_that_consents_fails_its_requests() {
 }
 
 #[test]
-fn a_claim_ends_with_its_role() {
+fn witness_claim_has_no_effect_after_leadership_loss() {
     let mut rig = apart(Rules::ALL, [head(Paired); 2]);
     rig.hosts[0].holds =
         |device, request| device == Device::Witness && matches!(request, DiskRequest::Write { .. });
@@ -353,7 +353,7 @@ fn a_claim_ends_with_its_role() {
 }
 
 #[test]
-fn a_peer_that_was_paired_is_resynced_too() {
+fn peer_marked_paired_is_still_resynced() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[1].holds = writes_store;
     rig.write(0, 3, true);
@@ -368,7 +368,7 @@ fn a_peer_that_was_paired_is_resynced_too() {
 }
 
 #[test]
-fn the_leader_is_paired_before_its_peer() {
+fn leader_records_pairing_before_peer() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[0].holds = |device, request| {
         device == Device::Copy
@@ -383,7 +383,7 @@ fn the_leader_is_paired_before_its_peer() {
 }
 
 #[test]
-fn a_leader_invites_only_when_its_store_has_recovered() {
+fn resync_starts_only_after_store_recovery() {
     let mut rig = before_resync(Rules::ALL);
     rig.write(0, 3, true);
     // Longer than a store that has not written may take to open.
@@ -393,7 +393,7 @@ fn a_leader_invites_only_when_its_store_has_recovered() {
 }
 
 #[test]
-fn an_epoch_that_no_label_can_keep_ends_the_link() {
+fn out_of_range_epoch_closes_link() {
     let mut rig = Rig::new(Rules::ALL, [head(Paired); 2]);
     rig.link();
     let (epoch, pair, mirror) = (u64::MAX, OTHER_PAIR, &mut rig.hosts[1].mirror);
@@ -405,7 +405,7 @@ fn an_epoch_that_no_label_can_keep_ends_the_link() {
 }
 
 #[test]
-fn a_copy_works_with_each_spelling_of_its_peers_address() {
+fn accepts_ipv4_mapped_peer_address() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[1].mirror.node.io.settings.addr = "[::ffff:10.0.0.1]:341".parse().unwrap();
     let mut rig = resync(rig);

@@ -212,7 +212,7 @@ fn split_brain_ends_when_one_replica_is_deleted() {
 }
 
 #[test]
-fn a_resync_reads_only_the_changed_region() {
+fn resync_reads_only_the_changed_region() {
     let mut rig = standalone(paired(Rules::ALL), 0);
     rig.write(0, 3, true);
     rig.power_cycle(1);
@@ -224,7 +224,7 @@ fn a_resync_reads_only_the_changed_region() {
 }
 
 #[test]
-fn a_full_resync_resumes_after_both_hosts_have_restarted() {
+fn full_resync_resumes_after_both_hosts_have_restarted() {
     let mut rig = stuck_resync(before_resync(Rules::ALL));
     rig.pass(Duration::from_millis(1_200));
     (0..2).for_each(|host| rig.power_cycle(host));
@@ -244,7 +244,7 @@ fn a_full_resync_resumes_after_both_hosts_have_restarted() {
 }
 
 #[test]
-fn a_failed_undo_file_is_reported_and_the_resync_continues() {
+fn failed_undo_file_is_reported_and_the_resync_continues() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[1].undo.is_full = true;
     let rig = stuck_resync(rig);
@@ -256,7 +256,7 @@ fn a_failed_undo_file_is_reported_and_the_resync_continues() {
 }
 
 #[test]
-fn a_slow_undo_file_interrupts_the_resync_and_stays() {
+fn undo_file_timeout_interrupts_resync_but_keeps_undo_data() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[1].undo.timeouts = Vec::from([place()]);
     rig.tell_recovered(0);
@@ -265,7 +265,7 @@ fn a_slow_undo_file_interrupts_the_resync_and_stays() {
 }
 
 #[test]
-fn an_older_block_never_replaces_one_whose_reads_time_out() {
+fn read_timeout_never_causes_repair_from_older_block() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[0].replica.timeouts = Vec::from([place()]);
     rig.tell_recovered(0);
@@ -278,7 +278,7 @@ fn an_older_block_never_replaces_one_whose_reads_time_out() {
 }
 
 #[test]
-fn a_block_that_the_store_has_rejected_never_replaces_a_newer_one() {
+fn block_that_store_has_rejected_never_replaces_newer_one() {
     let mut rig = standalone(after_lost_write(Rules::ALL, 0, 6), 0);
     rig.hosts[0]
         .mirror
@@ -287,7 +287,7 @@ fn a_block_that_the_store_has_rejected_never_replaces_a_newer_one() {
 }
 
 #[test]
-fn a_resync_gets_past_a_block_whose_reads_time_out() {
+fn resync_continues_past_read_timeout() {
     for host in 0..2 {
         let mut rig = before_resync(Rules::ALL);
         rig.hosts[host].replica.timeouts = Vec::from([BlockNo(place().0 + 1)]);
@@ -298,7 +298,7 @@ fn a_resync_gets_past_a_block_whose_reads_time_out() {
 }
 
 #[test]
-fn a_disk_that_fails_as_a_whole_takes_no_older_block() {
+fn failed_disk_is_not_repaired_with_older_blocks() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[0].replica.timeouts = Vec::from([place(), LABELS[0]]);
     rig.tell_recovered(0);
@@ -307,7 +307,7 @@ fn a_disk_that_fails_as_a_whole_takes_no_older_block() {
 }
 
 #[test]
-fn a_link_that_keeps_breaking_is_named_until_the_resync_makes_progress() {
+fn flapping_link_reports_stalled_resync_until_progress() {
     let mut rig = before_resync(Rules::ALL);
     (0..3).for_each(|_| rig.power_cycle(1));
     assert_eq!(
@@ -321,7 +321,7 @@ fn a_link_that_keeps_breaking_is_named_until_the_resync_makes_progress() {
 }
 
 #[test]
-fn the_scrub_repairs_a_lost_write_of_either_replica() {
+fn scrub_repairs_a_lost_write_of_either_replica() {
     for host in 0..2 {
         let mut rig = after_lost_write(Rules::ALL, host, 6);
         rig.pass(Duration::from_secs(4));
@@ -330,7 +330,7 @@ fn the_scrub_repairs_a_lost_write_of_either_replica() {
 }
 
 #[test]
-fn the_scrub_reports_a_difference_that_nothing_decides() {
+fn scrub_reports_unresolvable_mismatch() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[1].replica.durable.insert(place(), version(9));
     rig.pass(Duration::from_secs(4));
@@ -339,7 +339,7 @@ fn the_scrub_reports_a_difference_that_nothing_decides() {
 }
 
 #[test]
-fn an_idle_store_is_read_once_in_a_scrub_period() {
+fn idle_store_is_read_once_in_a_scrub_period() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[1].replica.blocks_read.clear();
     rig.pass(Duration::from_secs(10));
@@ -354,7 +354,7 @@ fn an_idle_store_is_read_once_in_a_scrub_period() {
 }
 
 #[test]
-fn a_leader_stays_until_its_resync_has_ended() {
+fn leader_shutdown_waits_for_resync() {
     let mut rig = stuck_resync(before_resync(Rules::ALL));
     assert!(!rig.hosts[0].mirror.request_shutdown(rig.now));
     rig.pass(Duration::from_secs(4));
@@ -367,7 +367,7 @@ fn a_leader_stays_until_its_resync_has_ended() {
 }
 
 #[test]
-fn a_standby_stays_until_the_leader_is_standalone() {
+fn standby_shutdown_waits_until_leader_is_standalone() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[0].holds = |device, _| device == Device::Witness;
     assert!(rig.hosts[1].mirror.request_shutdown(rig.now) && rig.hosts[1].mirror.is_needed_by_peer(rig.now));
@@ -377,7 +377,7 @@ fn a_standby_stays_until_the_leader_is_standalone() {
 }
 
 #[test]
-fn a_link_that_delivers_parts_of_a_message_is_alive() {
+fn partial_messages_count_as_link_activity() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[0].is_mute = true;
     for _ in 0..20 {
@@ -388,7 +388,7 @@ fn a_link_that_delivers_parts_of_a_message_is_alive() {
 }
 
 #[test]
-fn a_misread_block_is_read_again_before_it_reaches_the_peer() {
+fn misread_block_is_read_again_before_it_reaches_the_peer() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[1].replica.durable.insert(place(), [0xAA; _]);
     rig.hosts[0].replica.garbles = true;

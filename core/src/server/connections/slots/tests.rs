@@ -14,7 +14,7 @@ fn authenticate(conns: &mut Conns, slots: &mut [ConnSlot], count: u32) {
 }
 
 #[test]
-fn names_and_slots_belong_together() {
+fn connection_ids_map_to_slots() {
     assert_eq!(slot(ConnId::LOCAL, 0), None);
     assert_eq!(slot(ConnId::LOCAL, 3), Some(2));
     assert_eq!(slot(ConnId(1), 3), Some(1));
@@ -25,7 +25,7 @@ fn names_and_slots_belong_together() {
 }
 
 #[test]
-fn the_oldest_unauthenticated_makes_room() {
+fn oldest_unauthenticated_connection_is_evicted_first() {
     let mut slots = slots::<{ UNAUTHENTICATED_MAX + 4 }>();
     let mut conns = Conns::new(&mut slots, 4);
     let mut first = None;
@@ -40,7 +40,7 @@ fn the_oldest_unauthenticated_makes_room() {
 }
 
 #[test]
-fn memory_for_fewer_strangers_than_usual_lets_clients_in_all_the_same() {
+fn small_unauthenticated_pool_still_admits_clients() {
     const CLIENTS: usize = 8;
     const STRANGERS: u64 = 4;
     let mut slots = slots::<{ CLIENTS + STRANGERS as usize }>();
@@ -76,7 +76,7 @@ fn memory_for_fewer_strangers_than_usual_lets_clients_in_all_the_same() {
 }
 
 #[test]
-fn memory_for_more_strangers_holds_more_and_a_young_one_is_not_pushed_out() {
+fn large_unauthenticated_pool_keeps_recent_connections() {
     const CLIENTS: usize = 4;
     const MAX: usize = 3 * UNAUTHENTICATED_MAX;
     let mut slots = slots::<{ CLIENTS + MAX }>();
@@ -99,7 +99,7 @@ fn memory_for_more_strangers_holds_more_and_a_young_one_is_not_pushed_out() {
 }
 
 #[test]
-fn however_many_strangers_there_is_room_for_none_keeps_the_door_shut_for_longer_than_the_bound() {
+fn unauthenticated_connections_block_accept_for_bounded_time() {
     const MAX: usize = 16 * UNAUTHENTICATED_MAX;
     let mut slots = slots::<{ 4 + MAX }>();
     let mut conns = Conns::new(&mut slots, 4);
@@ -110,7 +110,7 @@ fn however_many_strangers_there_is_room_for_none_keeps_the_door_shut_for_longer_
 }
 
 #[test]
-fn many_accepts_in_one_turn_close_only_old_strangers() {
+fn accept_burst_closes_only_old_unauthenticated_connections() {
     // With three clients and the own mount, the volume is full.
     for clients in 1..=3 {
         let mut slots = slots::<{ 4 + UNAUTHENTICATED_MAX }>();
@@ -133,7 +133,7 @@ fn many_accepts_in_one_turn_close_only_old_strangers() {
 }
 
 #[test]
-fn closing_the_own_mount_makes_no_room_for_others() {
+fn closing_local_connection_frees_no_remote_slot() {
     let mut slots = slots::<8>();
     let mut conns = Conns::new(&mut slots, 4);
     let own = conns.open_local(Instant(0), &mut slots, Fingerprint::default());
@@ -144,7 +144,7 @@ fn closing_the_own_mount_makes_no_room_for_others() {
 }
 
 #[test]
-fn turns_go_round() {
+fn connections_are_served_round_robin() {
     let mut slots = slots::<8>();
     let mut conns = Conns::new(&mut slots, 3);
     for _ in 0..3 {
@@ -165,7 +165,7 @@ fn turns_go_round() {
 }
 
 #[test]
-fn a_crowd_that_waits_for_keys_holds_up_nobody_who_has_them() {
+fn pending_handshakes_do_not_starve_authenticated_connections() {
     let mut slots = slots::<10>();
     let mut conns = Conns::new(&mut slots, 3);
     for slot in 0..7 {
@@ -185,7 +185,7 @@ fn a_crowd_that_waits_for_keys_holds_up_nobody_who_has_them() {
 }
 
 #[test]
-fn a_crowd_at_the_door_holds_up_nobody_inside_and_those_inside_do_not_close_the_door() {
+fn new_and_established_connections_alternate() {
     let mut slots = slots::<12>();
     let mut conns = Conns::new(&mut slots, 4);
     for slot in 0..9 {
@@ -210,7 +210,7 @@ fn a_crowd_at_the_door_holds_up_nobody_inside_and_those_inside_do_not_close_the_
 }
 
 #[test]
-fn a_full_house_takes_nobody_and_keeps_the_place_of_the_own_mount() {
+fn full_table_reserves_local_connection_slot() {
     let mut slots = slots::<3>();
     let mut conns = Conns::new(&mut slots, 3);
     authenticate(&mut conns, &mut slots, 2);

@@ -134,7 +134,7 @@ mod tests {
     const MIB_BLOCKS: u64 = 256;
 
     #[test]
-    fn new_and_upgraded_stores_are_valid_and_lose_no_limit_and_little_room() {
+    fn new_and_upgraded_layouts_keep_limits_and_most_capacity() {
         for mib in (3..2100).chain([40_000]) {
             let old: Layout = Layout::plan(mib * MIB_BLOCKS).unwrap().for_large_caches();
             let (new, upgraded) = (
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_keeps_chosen_limits_and_leaves_a_store_to_firmware() {
+    fn upgrade_keeps_custom_limits_and_firmware_layouts() {
         let plan = |bytes: usize| {
             Layout::plan_large(256 * MIB_BLOCKS, Some(bytes))
                 .unwrap()

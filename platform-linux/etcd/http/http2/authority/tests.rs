@@ -194,7 +194,7 @@ fn connection(seed: u64, requests: u32) -> (Vec<u8>, Vec<Vec<(String, String)>>)
 }
 
 #[test]
-fn h2_decodes_all_other_headers_from_every_valid_encoding() {
+fn authority_filter_preserves_other_headers() {
     use futures_util::FutureExt;
 
     for seed in 0..100 {
@@ -242,7 +242,7 @@ fn corrupt_input_has_the_same_outcome_however_it_is_split() {
 }
 
 #[test]
-fn each_violation_is_named() {
+fn reports_each_protocol_violation() {
     let begun: Vec<u8> = frame(HEADERS, 0, 1, b"\x83");
     let endless: Vec<u8> = frame(CONTINUATION, 0, 1, &[]).repeat(BLOCK_BYTES_MAX / HEAD_BYTES);
     for (frames, reason) in [

@@ -38,7 +38,7 @@ impl Sysfs {
 }
 
 #[test]
-fn a_volume_on_a_partition_and_on_two_paths_is_walked_in_both_directions() {
+fn traverses_partition_and_multipath_stack_both_ways() {
     let folder = tempfile::tempdir().unwrap();
     let sys = Sysfs::at(folder.path());
     let [a, b, disk, used, free] = [
@@ -88,7 +88,7 @@ fn a_volume_on_a_partition_and_on_two_paths_is_walked_in_both_directions() {
 }
 
 #[test]
-fn a_loop_device_is_found_whatever_the_name_of_its_node() {
+fn loop_device_is_found_whatever_the_name_of_its_node() {
     let folder = tempfile::tempdir().unwrap();
     let (sys, node) = (
         Sysfs::at(folder.path()),

@@ -11,7 +11,7 @@ const GOOD_MAP: &str = r#"map "$OWN plug=0a\n192.0.2.2 plug=0b\n192.0.2.3 plug=0
 const WATCHED: &str = "--fence lease --watchdog @/dev/watchdog3";
 
 #[test]
-fn each_host_of_the_map_is_asked_for() {
+fn queries_fence_status_of_each_mapped_host() {
     let host = Host::new();
     host.sh(GOOD_MAP).expect(false, "blocks fence_status: ", MAPPED);
     host.expect(false, "warning fence_status: ", "--fence lease --fence-map @/map");
@@ -53,7 +53,7 @@ fn each_host_of_the_map_is_asked_for() {
 }
 
 #[test]
-fn a_standby_finds_what_would_keep_it_from_taking_over() {
+fn standby_detects_takeover_blockers() {
     let host = Host::new();
     let all = format!("agent fence_mock; program served :; rm -rf dev/sdb proc; disk sdb; {GOOD_MAP}");
     let (setup, _) = Setup::examine(
@@ -82,7 +82,7 @@ fn a_standby_finds_what_would_keep_it_from_taking_over() {
 }
 
 #[test]
-fn agents_that_do_not_suit() {
+fn reports_unsuitable_fence_agents() {
     let host = Host::new();
     host.sh("agent fence_ipmilan; agent fence_brocade; agent fence_dummy");
     host.differs(
@@ -107,7 +107,7 @@ fn agents_that_do_not_suit() {
 }
 
 #[test]
-fn a_watchdog_is_examined_without_opening_it() {
+fn watchdog_is_examined_without_opening_it() {
     let host = Host::new();
     for (finding, spoil) in [
         ("refusal watchdog: cannot be opened", ":"),

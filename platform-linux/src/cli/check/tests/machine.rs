@@ -6,7 +6,7 @@ use crate::runtime::RuntimeDir;
 const LEASE: &str = "--fence lease";
 
 #[test]
-fn settings_of_the_machine() {
+fn checks_host_settings() {
     let host = Host::new();
     let shared = format!(
         "mounted {}/ostrakon tmpfs rw",
@@ -51,7 +51,7 @@ fn settings_of_the_machine() {
 }
 
 #[test]
-fn a_virtual_machine_needs_the_agent_of_its_hypervisor() {
+fn virtual_machine_warns_without_hypervisor_fence_agent() {
     let host = Host::new();
     host.sh("says systemd-detect-virt vmware; agent fence_redfish");
     for fence in ["lease", "scsi", "agent:@/sbin/fence_redfish"] {
@@ -63,7 +63,7 @@ fn a_virtual_machine_needs_the_agent_of_its_hypervisor() {
 }
 
 #[test]
-fn the_store_cache_fits_into_the_memory_of_host_and_container() {
+fn rejects_cache_too_large_for_host_or_container() {
     let host = Host::new();
     host.sh("put proc/meminfo 'MemTotal: 4194304 kB'");
     host.differs("refusal machine: at most 2048M", "--store-cache [2049M|2G]");
@@ -75,7 +75,7 @@ fn the_store_cache_fits_into_the_memory_of_host_and_container() {
 }
 
 #[test]
-fn address_and_port() {
+fn checks_address_and_port() {
     let host = Host::new();
     host.differs(
         "refusal port: no such address",
@@ -91,7 +91,7 @@ fn address_and_port() {
 }
 
 #[test]
-fn files_that_a_mount_writes() {
+fn checks_output_file_paths() {
     let host = Host::new();
     host.changes(
         "refusal files: mkdir -p",

@@ -167,7 +167,7 @@ impl Host {
 }
 
 #[test]
-fn each_rule_about_options() {
+fn rejects_invalid_option_combinations() {
     let host = Host::new();
     for (words, line) in [
         ("--ready notify", "--unit a [--ready notify|]"),
@@ -214,7 +214,7 @@ fn each_rule_about_options() {
 }
 
 #[test]
-fn the_report_has_all_findings_and_the_verdict_of_a_start() {
+fn report_lists_all_findings_and_startup_verdict() {
     let (host, file) = (Host::new(), &ServiceFile::default());
     let options = host.options("--fence script:true --watchdog @/none --disk @/gone -- '/no\x1b[2J'");
     let refusal = Setup::examine_for_start(options.clone()).1.accept().unwrap_err();
@@ -246,7 +246,7 @@ fn the_report_has_all_findings_and_the_verdict_of_a_start() {
 }
 
 #[test]
-fn a_start_tells_warnings_and_goes_on() {
+fn startup_continues_after_warnings() {
     let host = Host::new();
     let told = || {
         format!(

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_parts_that_the_options_name() {
+fn checks_resources_named_by_options() {
     let host = Host::new();
     for (finding, line) in [
         ("refusal program: no such program", "-- [@/none|true]"),
@@ -57,7 +57,7 @@ fn the_parts_that_the_options_name() {
 }
 
 #[test]
-fn units() {
+fn checks_systemd_units() {
     let host = Host::new();
     host.changes("refusal unit: systemctl is not", "--unit a", ":", "unit ''");
     for (finding, shown) in [
@@ -87,7 +87,7 @@ fn units() {
 }
 
 #[test]
-fn shares() {
+fn warns_about_network_shares() {
     let host = Host::new();
     for (words, line, options) in [
         ("after the lease", "--fence lease -- true", "hard"),
@@ -104,7 +104,7 @@ fn shares() {
 }
 
 #[test]
-fn a_data_disk_that_the_host_mounts_by_itself() {
+fn rejects_data_disk_mounted_at_boot() {
     let host = Host::new();
     host.sh("disk sdb1 sdb; put sys/class/block/sdb1/partition 1");
     host.sh("disk sdc; multipath; link dev/disk/by-uuid/1f dev/sdb; says blkid 'a b'");
@@ -138,7 +138,7 @@ fn a_data_disk_that_the_host_mounts_by_itself() {
 }
 
 #[test]
-fn a_program_that_needs_namespaces() {
+fn rejects_missing_namespace_support_when_required() {
     let host = Host::new();
     let is_refused = |line, granted| {
         let mut findings = Findings::default();
@@ -160,7 +160,7 @@ fn a_program_that_needs_namespaces() {
 
 /// Capabilities belong to a thread, so other tests keep theirs.
 #[test]
-fn a_user_without_the_rights_of_root() {
+fn reports_missing_root_privileges() {
     let host = Host::new();
     let without_rights = move || {
         let mut rights = rustix::thread::capabilities(None).unwrap();

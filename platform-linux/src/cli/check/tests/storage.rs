@@ -4,7 +4,7 @@ use super::*;
 use crate::offline::format::{StoreOptions, format_with};
 
 #[test]
-fn the_volume_and_its_device() {
+fn checks_volume_and_device() {
     let host = Host::new();
     host.sh("cp dev/sda good").format(0);
     for (finding, spoil) in [
@@ -43,7 +43,7 @@ fn the_volume_and_its_device() {
 }
 
 #[test]
-fn nothing_vouches_for_what_lies_below_an_image_file() {
+fn image_file_gets_no_cache_or_write_time_finding() {
     let host = Host::new();
     host.expect(true, "good write_cache: no disk", SERVICE);
     let mut options = host.options(SERVICE);
@@ -57,7 +57,7 @@ fn nothing_vouches_for_what_lies_below_an_image_file() {
 }
 
 #[test]
-fn seats_need_no_scheduler_and_may_sleep() {
+fn warns_about_io_scheduler_and_suspend() {
     let host = Host::new();
     let (options, store) = (
         FormatOptions {
@@ -80,7 +80,7 @@ fn seats_need_no_scheduler_and_may_sleep() {
 }
 
 #[test]
-fn paths_and_their_time_outs() {
+fn checks_storage_paths_and_timeouts() {
     let host = Host::new();
     host.sh("session targetname iqn.a; multipath");
     let wait = |time| format!("says iscsiadm 'node.session.iscsi.DefaultTime2Wait = {time}'");
@@ -144,7 +144,7 @@ fn paths_and_their_time_outs() {
 }
 
 #[test]
-fn features_of_a_real_ext4() {
+fn checks_ext4_features() {
     if Root::default().program("mkfs.ext4").is_none() {
         return ostrakon_harness::skipped::note("the features of an ext4", "mkfs.ext4 is not there");
     }
@@ -183,7 +183,7 @@ fn features_of_a_real_ext4() {
 }
 
 #[test]
-fn what_else_a_data_disk_holds() {
+fn checks_data_disk_contents() {
     let host = Host::new();
     host.changes(
         "blocks disk: cannot be read",
@@ -241,7 +241,7 @@ fn what_else_a_data_disk_holds() {
 }
 
 #[test]
-fn a_data_disk_that_is_not_free() {
+fn reports_data_disk_in_use() {
     let (host, scsi) = (Host::new(), "--fence scsi --disk @/dev/sdb");
     let mount = |disk| format!("put proc/self/mountinfo '2 1 8:0 / /srv rw - xfs /dev/{disk} rw'");
     host.changes(
@@ -263,7 +263,7 @@ fn a_data_disk_that_is_not_free() {
 }
 
 #[test]
-fn a_lease_examines_the_drivers_of_data_disks() {
+fn lease_fencing_checks_data_disk_drivers() {
     let host = Host::new();
     host.sh("disk rbd0; disk vdb; disk nvme0n1");
     for (finding, disks) in [

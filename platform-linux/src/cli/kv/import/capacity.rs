@@ -254,7 +254,7 @@ mod tests {
     use crate::cli::Exit;
 
     #[test]
-    fn refuses_a_backup_over_the_quota_if_the_leader_has_no_reserve() {
+    fn refuses_backup_over_quota_if_leader_has_no_reserve() {
         let backup: OverQuota = OverQuota {
             needed: 2048,
             quota: 1024,

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn tiny_objects_within_an_object_take_no_memory() {
+    fn nested_json_fields_are_bounded() {
         let many =
             |count| serde_json::Map::from_iter((0..count).map(|name: usize| (name.to_string(), json!({}))));
         let nested =

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_is_the_same_however_it_was_saved() {
+    fn import_accepts_any_encoding_and_formatting() {
         let (text, records) = export(&Users::default());
         let mut objects = Value::from_iter(text.lines().map(|line| line.parse::<Value>().unwrap()));
         objects.sort_all_objects();
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_export_with_users_has_the_second_version() {
+    fn export_uses_version_2_only_with_users() {
         for (users, start) in [
             (
                 Users::default(),
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_or_changed_export_is_refused() {
+    fn rejects_truncated_or_modified_export() {
         let (text, _) = export(&users());
         let bytes = text.trim().as_bytes();
         assert!((0..bytes.len()).all(|at| all(&bytes[..at]).is_err() && all(&bytes[at + 1..]).is_err()));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_other_programs_are_read() {
+    fn imports_etcdctl_and_plain_json() {
         let etcd = r#"{"header":{"revision":9},"kvs":[{"key":"YQ==","value":"/w=="},{"key":"Yg==","lease":7}],"count":2}"#;
         assert_eq!(
             all(etcd.as_bytes()),
@@ -322,7 +322,7 @@ mod tests {
         use super::*;
 
         #[test]
-        fn endless_input_is_refused() {
+        fn endless_input_is_rejected() {
             for (start, byte) in [("", 0), ("", b'y'), ("", b'['), ("{\"key\":\"", b'a')] {
                 assert!(all(io::BufReader::new(start.as_bytes().chain(io::repeat(byte)))).is_err());
             }

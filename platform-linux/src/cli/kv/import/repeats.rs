@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_repeats_are_refused_and_a_few_of_each_key_are_not() {
+    fn rejects_excessive_duplicate_keys() {
         assert!(refused_after(std::iter::repeat_n(7, 70_000), b"v").is_some());
         assert!(refused_after(std::iter::repeat_n(7, 100), &vec![0; 1 << 20]).is_some());
         assert!(refused_after((0..1000).cycle().take(90_000), b"v").is_some());

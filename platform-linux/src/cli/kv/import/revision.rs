@@ -51,7 +51,7 @@ mod tests {
     const NOW_MS: u64 = EPOCH_MS + 60_000_000_000;
 
     #[test]
-    fn a_later_restore_begins_above_what_an_earlier_one_can_have_counted() {
+    fn later_restore_starts_at_higher_revision() {
         let restored = after(7, NOW_MS).unwrap();
         for original in [7, restored, 1 << 50] {
             let [first, second] = [1, 1001].map(|ms| after(original, NOW_MS + ms).unwrap());
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_still_gives_a_revision_above_the_original() {
+    fn wrong_clock_still_gives_a_revision_above_the_original() {
         let restored = after(7, NOW_MS).unwrap();
         for unix_ms in [0, NOW_MS - 5_000, u64::MAX] {
             assert!((restored + GAP..=REVISION_MAX).contains(&after(restored, unix_ms).unwrap()));

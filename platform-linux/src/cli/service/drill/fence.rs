@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_host_is_fenced_during_work_or_a_move() {
+    fn fence_drill_requires_stable_cluster() {
         let refusal = |change: fn(&mut Bulletin)| {
             let mut bulletin = Bulletin::default();
             bulletin.hosts.extend([0, 1].map(|id| (id, Default::default())));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_confirmed_fence_that_silences_its_victim_alone_passes() {
+    fn drill_passes_only_if_exactly_the_target_is_fenced() {
         let of = |ids: &[MountId]| {
             let mut bulletin = Bulletin::default();
             ids.iter()

@@ -370,7 +370,7 @@ fall = 2
 "#;
 
     #[test]
-    fn keys_become_options_and_the_command_line_wins() {
+    fn command_line_overrides_config_keys() {
         let arguments = |given: &[&str]| {
             let given = Vec::from_iter(given.iter().map(OsString::from));
             file(PG).unwrap().arguments(&given).unwrap().join(OsStr::new("|"))
@@ -389,14 +389,14 @@ fall = 2
     }
 
     #[test]
-    fn the_file_of_a_host_replaces_keys_also_by_nothing() {
+    fn host_file_overrides_and_clears_keys() {
         let mut file = file("device = \"/dev/v\"\njson = true\ndisk = [\"/dev/a\"]\nnode = \"a\"").unwrap();
         file.overlay(parse(&file.path, b"json = false\ndisk = []\nnode = \"b\"").unwrap());
         assert_eq!(file.arguments(&[]).unwrap(), ["/dev/v", "--node=b"]);
     }
 
     #[test]
-    fn an_error_names_file_line_and_remedy() {
+    fn error_names_file_line_and_remedy() {
         for (text, error) in [
             (
                 "\nfense = 1",
@@ -439,7 +439,7 @@ fall = 2
     }
 
     #[test]
-    fn a_message_about_an_option_gets_the_line_of_its_key() {
+    fn option_error_points_to_config_line() {
         for (message, origin) in [
             ("--filesystem /dev/d=/srv: no such block device", "pg.toml:5: "),
             ("invalid value '0' for '--check-fall <N>'", "pg.toml:16: "),
@@ -464,7 +464,7 @@ fall = 2
 
     /// Hosts of different versions compare this hash.
     #[test]
-    fn the_hash_is_that_of_the_first_release_however_the_file_was_saved() {
+    fn config_hash_is_stable_across_releases_and_encodings() {
         let windows = format!("\u{feff}{}", PG.replace('\n', "\r\n"));
         let wide = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
         for text in [PG.as_bytes(), windows.as_bytes(), &wide] {
@@ -477,7 +477,7 @@ fall = 2
     }
 
     #[test]
-    fn spellings_of_systemd_and_fstab_mean_the_same() {
+    fn accepts_systemd_and_fstab_syntax() {
         for (text, options) in [
             ("io-timeout = \"1min 30s\"", &["--io-timeout-ms=90000"][..]),
             ("io-timeout = \" 1.5 sec\"", &["--io-timeout-ms=1500"]),
@@ -509,7 +509,7 @@ fall = 2
     }
 
     #[test]
-    fn a_command_finds_the_device_despite_a_mistake_in_another_line() {
+    fn command_finds_device_despite_mistake_in_another_line() {
         for mistake in [
             &b"fense = 1"[..],
             b"node \"a",
@@ -534,7 +534,7 @@ fall = 2
     }
 
     #[test]
-    fn a_missing_file_is_named() {
+    fn missing_file_error_names_the_path() {
         assert!(
             ServiceFile::find("NO.TOML".as_ref())
                 .unwrap_err()
@@ -564,7 +564,7 @@ fall = 2
     }
 
     #[test]
-    fn the_keys_decide_which_daemon_takes_a_file() {
+    fn config_keys_determine_daemon() {
         let shared =
             b"device = '/dev/v'\ncors = ['a', 'b']\nenable-grpc-gateway = false\nsnapshot-count = 1_000";
         let (_folder, path) = written(shared, "seat = 2");

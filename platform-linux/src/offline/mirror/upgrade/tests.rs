@@ -46,7 +46,7 @@ fn revision(path: &Path) -> u64 {
 }
 
 #[test]
-fn a_replica_whose_peer_has_claimed_the_witness_is_not_converted() {
+fn replica_whose_peer_has_claimed_witness_is_not_converted() {
     let images = images();
     let (_folder, [witness, ours, theirs]) = unpack(&images);
     // The peer dies before its card shows the claim.
@@ -62,7 +62,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_upgrade_of_replicas_survives_a_power_cut_at_any_write() {
+    fn upgrade_of_replicas_survives_a_power_cut_at_any_write() {
         let images = images();
         let expected: u64 = revision(&unpack(&images).1[1]);
         let completes = |&cut: &usize| {

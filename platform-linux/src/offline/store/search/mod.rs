@@ -125,12 +125,12 @@ fn search(seeds: Range<u64>) {
 }
 
 #[test]
-fn the_tools_rewrite_any_store_that_a_leader_leaves() {
+fn offline_tools_rewrite_random_stores() {
     search(seeds(0..1));
 }
 
 #[test]
-fn a_verification_that_the_leader_overtakes_reports_exactly_the_corrupt_pages() {
+fn verify_under_load_reports_exactly_the_corrupt_pages() {
     let is_overtaken = |&seed: &u64| -> bool {
         let rng: &mut Rng = &mut Rng::with_seed(seed);
         let layout: Layout = draw_layout(rng);
@@ -151,7 +151,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_tools_rewrite_the_stores_of_further_seeds() {
+    fn offline_tools_rewrite_random_stores_with_more_seeds() {
         search(1..4);
     }
 }

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn boards_do_not_wait_for_each_other_after_an_interrupted_failover() {
+    fn boards_do_not_wait_for_each_other_after_interrupted_failover() {
         for mut pair in pairs(Bus::I2c) {
             let leader: usize = settle(&mut pair);
             pair.chassis().reset(leader, 60 * SECOND);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn swapped_chip_ends_the_leadership_before_the_standby_takes_over() {
+    fn swapped_chip_ends_leadership_before_standby_takes_over() {
         // Chips that name no leader, either board, or a clean stop, with lower and higher terms.
         let mut donor: Pair = Pair::new(Setup::new(Bus::Spi), 99);
         donor.run_until(SECOND, |chassis| chassis.counts.elections > 0);

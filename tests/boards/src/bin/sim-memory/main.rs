@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_hangs_on_the_bus_is_replaced_only_if_the_driver_resets_it() {
+    fn leader_that_hangs_on_bus_is_replaced_only_if_driver_resets_it() {
         for (bus_hold_us_max, is_replaced) in [(50 * MS, true), (NEVER, false)] {
             let mut pair: Pair = Pair::new(
                 Setup {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_election_log_fits_its_frames_and_empties() {
+    fn full_election_log_fits_frames_and_recovers() {
         let mut pair: Pair = Pair::new(
             Setup {
                 fence_param_bytes: 8,
@@ -224,7 +224,7 @@ mod tests {
 
     mod slow {
         #[test]
-        fn the_page_has_the_measured_table() {
+        fn benchmark_page_matches_measured_table() {
             let (page, table): (&str, String) =
                 (include_str!("../../../../../docs/benchmarks.md"), crate::table());
             assert!(

@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_host_of_the_last_mark_may_write() {
+    fn detects_write_by_superseded_host() {
         let is_found = |last: (usize, &str)| {
             let mut writers = Writers::default();
             for (host, data) in [(0, "MARK 1 0"), (0, "data"), (1, "MARK 3 0"), last] {

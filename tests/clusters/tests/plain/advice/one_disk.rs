@@ -29,7 +29,7 @@ fn seated(bench: &Bench, options: &str) -> Mount {
 }
 
 #[test]
-fn a_volume_without_a_fence_is_formatted_reseated_and_repaired() {
+fn suggested_commands_work_on_fenceless_volume() {
     let (bench, shell, image): (Bench, Shell, String) = empty();
     let [old, new]: [String; 2] = [(); 2].map(|()| {
         format!(
@@ -73,7 +73,7 @@ fn a_volume_without_a_fence_is_formatted_reseated_and_repaired() {
 }
 
 #[test]
-fn a_missing_store_is_added_and_a_full_one_grows() {
+fn suggested_commands_add_and_grow_store() {
     let (bench, shell, image): (Bench, Shell, String) = empty();
     shell.run(&format!(
         "format {image} --size 8M --clients-max 100 --quorum-count 1"
@@ -97,7 +97,7 @@ fn a_missing_store_is_added_and_a_full_one_grows() {
 }
 
 #[test]
-fn a_service_returns_from_standby_and_maintenance() {
+fn suggested_commands_end_standby_and_maintenance() {
     let (bench, shell, image): (Bench, Shell, String) = empty();
     shell.run(&format!("format {image} --size 8M --quorum-count 1"));
     let mut run: Command = bench.command(&["run", "IMAGE", "--json", "--server-addr", &free_addr()]);

@@ -40,7 +40,7 @@ fn replace_and_fail_over(hosts: &mut Mirrored, lost: usize) -> Result<()> {
 }
 
 #[test]
-fn after_a_power_cut_that_destroys_peer_and_witness_the_replica_is_promoted() -> Result<()> {
+fn suggests_promotion_after_losing_peer_and_witness() -> Result<()> {
     let (mut hosts, lost): (Mirrored, usize) = paired()?;
     let (shell, status, check): (Shell, String, String) = operator(&hosts, 1 - lost);
     (0..2).try_for_each(|host| hosts.process(host).freeze())?;
@@ -65,7 +65,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_new_witness_does_not_hide_that_the_survivor_must_be_promoted() -> Result<()> {
+    fn suggests_promotion_even_after_witness_replacement() -> Result<()> {
         for survivor_leads in [true, false] {
             let (mut hosts, leader): (Mirrored, usize) = paired()?;
             let lost: usize = if survivor_leads { 1 - leader } else { leader };
@@ -92,7 +92,7 @@ mod slow {
     }
 
     #[test]
-    fn a_deleted_or_overwritten_witness_is_replaced() -> Result<()> {
+    fn deleted_or_overwritten_witness_is_replaced() -> Result<()> {
         let (hosts, leader): (Mirrored, usize) = paired()?;
         let (shell, status, check): (Shell, String, String) = operator(&hosts, leader);
         hosts.delete(leader, Device::Witness)?;
@@ -112,7 +112,7 @@ mod slow {
     }
 
     #[test]
-    fn the_loss_of_the_only_current_replica_ends_in_a_promotion() -> Result<()> {
+    fn suggests_promotion_after_losing_only_current_replica() -> Result<()> {
         let (mut hosts, lost): (Mirrored, usize) = paired()?;
         let (shell, status, _): (Shell, String, String) = operator(&hosts, 1 - lost);
         hosts.stop(1 - lost)?;
@@ -128,7 +128,7 @@ mod slow {
     }
 
     #[test]
-    fn a_third_voter_is_not_sent_to_a_taken_seat_and_a_refused_repair_names_its_steps() -> Result<()> {
+    fn errors_suggest_remedy_for_taken_seat_and_refused_repair() -> Result<()> {
         let (mut hosts, _): (Mirrored, usize) = paired()?;
         let (shell, status, _): (Shell, String, String) = operator(&hosts, 0);
         let third: String = format!(

@@ -66,7 +66,7 @@ fn region(cluster: &Cluster) -> Result<Vec<u64>> {
 }
 
 #[test]
-fn without_both_super_blocks_there_is_an_error_and_no_mount() -> Result<()> {
+fn node_fails_with_both_superblocks_corrupt() -> Result<()> {
     let mut dice = Dice::new()?;
     let mut cluster = volume("no-super", 1)?;
     for block in SUPER_COPIES {
@@ -91,7 +91,7 @@ fn ends_with_words(cluster: &mut Cluster, id: MountId) -> Result<()> {
 }
 
 #[test]
-fn truncated_devices_are_answered_in_words() -> Result<()> {
+fn truncated_device_gives_clear_error() -> Result<()> {
     let blocks = [0, 1, 16, 17, 33, 40, 64, 100, 128, 129];
     let lengths = blocks
         .map(|block| block * BLOCK_BYTES as u64)
@@ -114,7 +114,7 @@ fn truncated_devices_are_answered_in_words() -> Result<()> {
 
 /// Damages as many blocks as the seal allows. The successor must still know its predecessor.
 #[test]
-fn damage_within_the_budget_hides_no_leader() -> Result<()> {
+fn leader_is_fenced_despite_tolerable_corruption() -> Result<()> {
     let mut dice = Dice::new()?;
     let (cluster, ids) = voters("hidden-leader", 3, 2)?;
     fences_frozen_leader(cluster, &ids, |cluster| {
@@ -128,7 +128,7 @@ fn damage_within_the_budget_hides_no_leader() -> Result<()> {
 
 /// The region is as large as a chunk of a RAID. The super block still names the leader.
 #[test]
-fn a_frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
+fn frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
     let (cluster, ids) = voters("lost-region", 3, 2)?;
     fences_frozen_leader(cluster, &ids, |cluster| {
         let mut region = region(cluster)?.into_iter();
@@ -138,7 +138,7 @@ fn a_frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
 
 /// The disk returns old blocks (A1): the whole region is as it was under the leader before.
 #[test]
-fn a_frozen_leader_is_fenced_though_the_region_has_gone_back() -> Result<()> {
+fn frozen_leader_is_fenced_after_region_rollback() -> Result<()> {
     let (mut cluster, ids) = voters("old-region", 4, 2)?;
     let blocks = region(&cluster)?.into_iter();
     let old: Vec<_> = blocks.map(|block| (block, read_block(&cluster, block))).collect();
@@ -154,7 +154,7 @@ fn a_frozen_leader_is_fenced_though_the_region_has_gone_back() -> Result<()> {
 
 /// Two writes of an earlier leader land late, and erase the leader's address.
 #[test]
-fn a_new_voter_finds_the_leader_though_the_super_block_has_gone_back() -> Result<()> {
+fn new_voter_finds_leader_after_superblock_rollback() -> Result<()> {
     let (mut cluster, ids) = voters("gone-back", 3, 2)?;
     let old = leader(&cluster)?;
     let late = SUPER_COPIES.map(|copy| (copy.0, read_block(&cluster, copy.0)));
@@ -173,7 +173,7 @@ fn a_new_voter_finds_the_leader_though_the_super_block_has_gone_back() -> Result
 /// The disk loses a volatile cache that has all writes of an election (A2). The ledger in
 /// `docs/internals/design.md` warns of the result: the next leader does not know the one before.
 #[test]
-fn a_leader_is_fenced_unless_the_disk_has_lost_its_whole_election() -> Result<()> {
+fn leader_is_fenced_unless_disk_loses_all_election_writes() -> Result<()> {
     for is_lost in [false, true] {
         let mut cluster = volume("lost-cache", 1)?;
         let durable = std::fs::read(cluster.image()).during("reading the image")?;
@@ -222,7 +222,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn random_bytes_in_any_block_are_answered_in_words() -> Result<()> {
+    fn status_survives_any_single_corrupt_block() -> Result<()> {
         let mut dice = Dice::new()?;
         let (mut cluster, ids) = voters("random-bytes", 2, 2)?;
         for &id in &ids {

@@ -24,7 +24,7 @@ fn in_order(kinds: &[Kind], expected: &[Kind]) -> bool {
 }
 
 #[test]
-fn a_life_is_told_from_start_to_end() -> Result<()> {
+fn events_cover_node_lifecycle() -> Result<()> {
     let (mut cluster, ids) = voters("events", 2, 1)?;
     let server = leader(&cluster)?;
     let other = without(&ids, server)[0];

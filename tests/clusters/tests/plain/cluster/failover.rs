@@ -12,7 +12,7 @@ use super::watch::Watch;
 use crate::common::support::{Dice, leader, volume, voters, without};
 
 #[test]
-fn elections_complete_on_a_disk_that_takes_40_ms_for_everything() -> Result<()> {
+fn elections_complete_with_40_ms_disk_latency() -> Result<()> {
     let mut cluster = volume("slow-disk", 2)?;
     let started = Instant::now();
     let mut ids = Vec::new();
@@ -32,7 +32,7 @@ fn elections_complete_on_a_disk_that_takes_40_ms_for_everything() -> Result<()> 
 }
 
 #[test]
-fn a_lease_takes_the_place_of_a_fence_when_the_leader_is_killed() -> Result<()> {
+fn lease_replaces_fence_after_leader_kill() -> Result<()> {
     let mut cluster = volume("lease", 2)?;
     let mut ids = Vec::new();
     for name in ["lease0", "lease1", "lease2"] {
@@ -58,7 +58,7 @@ fn a_lease_takes_the_place_of_a_fence_when_the_leader_is_killed() -> Result<()> 
 }
 
 #[test]
-fn a_voter_that_cannot_silence_anybody_is_refused() -> Result<()> {
+fn rejects_voter_without_fence_method() -> Result<()> {
     let mut cluster = volume("no-fence", 1)?;
     let options = Options {
         fence: None,
@@ -80,7 +80,7 @@ mod timed {
     const GENEROUS: Duration = Duration::from_secs(5);
 
     #[test]
-    fn a_survivors_client_is_served_soon_after_the_leader_was_killed() -> Result<()> {
+    fn client_reconnects_soon_after_leader_kill() -> Result<()> {
         let (mut cluster, mut ids) = voters("failover", 3, 2)?;
         let client = cluster.client("client")?;
         cluster.wait_connected(&[client], Mark::START)?;
@@ -117,7 +117,7 @@ mod timed {
     /// How long a leader is frozen: from a moment to long after its successor serves. With these times
     /// it is fenced after about five seconds.
     #[test]
-    fn a_leader_that_thaws_at_any_moment_does_no_harm() -> Result<()> {
+    fn thawed_leader_never_causes_split_brain() -> Result<()> {
         let mut dice = Dice::new()?;
         let mut cluster = volume("thaw", 2)?;
         let doors = (0..3).map(|_| cluster.free_addr()).collect::<Result<Vec<_>>>()?;

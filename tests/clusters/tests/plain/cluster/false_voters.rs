@@ -23,7 +23,7 @@ use crate::common::support::{leader, volume, voters, without};
 /// The test uses an old copy of the device: a backup, a snapshot, or the disk of a host that has
 /// left.
 #[test]
-fn an_old_copy_of_the_device_opens_nothing_once_another_server_is_elected() -> Result<()> {
+fn old_device_copy_grants_no_access_after_new_election() -> Result<()> {
     let (mut cluster, ids) = voters("old-copy", 2, 1)?;
     let port = |cluster: &Cluster| -> Result<SocketAddr> {
         cluster
@@ -60,7 +60,7 @@ mod timed {
     /// False voters claim the address of a healthy host, take every free place, and leave. Then a real
     /// voter comes and finds no place.
     #[test]
-    fn false_voters_get_no_healthy_host_fenced() -> Result<()> {
+    fn impostor_voters_cannot_get_healthy_host_fenced() -> Result<()> {
         let mut cluster = volume("false-voters", 1)?;
         let io = |error: std::io::Error| Failure::new(error.to_string());
         // The agent only writes down its victims.

@@ -32,7 +32,7 @@ fn all_leave(cluster: &mut Cluster, ids: &[MountId]) -> Result<()> {
 }
 
 #[test]
-fn a_killed_client_keeps_nobody_from_unmounting() -> Result<()> {
+fn killed_client_does_not_block_unmount() -> Result<()> {
     let (mut cluster, ids) = voters("killed-client", 2, 2)?;
     let client = cluster.client("client")?;
     cluster.wait_connected(&[client], Mark::START)?;
@@ -42,7 +42,7 @@ fn a_killed_client_keeps_nobody_from_unmounting() -> Result<()> {
 }
 
 #[test]
-fn a_killed_voter_keeps_nobody_from_unmounting() -> Result<()> {
+fn killed_voter_does_not_block_unmount() -> Result<()> {
     let (mut cluster, ids) = voters("killed-voter", 3, 2)?;
     let victim = without(&ids, leader(&cluster)?)[0];
     cluster.kill(victim)?;
@@ -51,7 +51,7 @@ fn a_killed_voter_keeps_nobody_from_unmounting() -> Result<()> {
 }
 
 #[test]
-fn a_plain_client_holds_the_last_quorum_until_it_leaves() -> Result<()> {
+fn voters_needed_for_quorum_wait_for_client_to_leave() -> Result<()> {
     let (mut cluster, ids) = voters("client-holds", 2, 2)?;
     let client = cluster.client("client")?;
     cluster.wait_connected(&[client], Mark::START)?;
@@ -72,7 +72,7 @@ fn a_plain_client_holds_the_last_quorum_until_it_leaves() -> Result<()> {
 }
 
 #[test]
-fn a_leader_that_leaves_is_succeeded_without_a_fence() -> Result<()> {
+fn clean_leader_exit_needs_no_fence() -> Result<()> {
     let (mut cluster, ids) = voters("resign", 3, 2)?;
     let old = leader(&cluster)?;
     let from = cluster.log().mark();
@@ -90,7 +90,7 @@ fn a_leader_that_leaves_is_succeeded_without_a_fence() -> Result<()> {
 }
 
 #[test]
-fn a_mount_that_waits_for_a_quorum_can_be_cancelled() -> Result<()> {
+fn wait_for_quorum_can_be_cancelled() -> Result<()> {
     let mut cluster = volume("cancel", 2)?;
     let alone = cluster.voter("alone")?;
     cluster.rid(alone)?;
@@ -100,7 +100,7 @@ fn a_mount_that_waits_for_a_quorum_can_be_cancelled() -> Result<()> {
 }
 
 #[test]
-fn a_second_signal_leaves_by_force() -> Result<()> {
+fn second_signal_forces_exit() -> Result<()> {
     let (mut cluster, ids) = voters("force", 2, 2)?;
     let last = without(&ids, leader(&cluster)?)[0];
     cluster.get_mut(last).terminate()?;
@@ -118,7 +118,7 @@ fn a_second_signal_leaves_by_force() -> Result<()> {
 }
 
 #[test]
-fn the_quorum_count_changes_only_while_nobody_is_mounted() -> Result<()> {
+fn quorum_count_changes_only_while_nobody_is_mounted() -> Result<()> {
     let (mut cluster, ids) = voters("set-quorum", 2, 2)?;
     let output = cluster.tool().run("set-quorum-count", &["1"])?;
     ensure(!output.status.success(), || {

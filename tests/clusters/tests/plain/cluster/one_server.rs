@@ -18,7 +18,7 @@ fn addresses(cluster: &Cluster, count: usize) -> Result<Vec<std::net::SocketAddr
 
 /// Twice the quorum count. So two pairs of voters could each elect one of them.
 #[test]
-fn four_voters_with_two_votes_never_have_two_servers() -> Result<()> {
+fn four_voters_with_quorum_two_never_have_two_leaders() -> Result<()> {
     let mut cluster = volume("four", 2)?;
     let doors = addresses(&cluster, 4)?;
     let watch = Watch::start(cluster.tool(), doors.clone());
@@ -48,7 +48,7 @@ fn four_voters_with_two_votes_never_have_two_servers() -> Result<()> {
 
 /// A restarted voter has forgotten its vote. For the rules, each mount is another voter.
 #[test]
-fn a_voter_that_restarts_again_and_again_never_makes_two_servers() -> Result<()> {
+fn restarting_voter_never_causes_two_leaders() -> Result<()> {
     let mut dice = Dice::new()?;
     let mut cluster = volume("restarts", 2)?;
     let doors = addresses(&cluster, 3)?;
@@ -95,7 +95,7 @@ mod timed {
 
     /// More voters than the seal allows for (A5) start at once. The leader is then frozen, twice.
     #[test]
-    fn a_crowd_of_voters_never_has_two_servers() -> Result<()> {
+    fn excess_voters_never_cause_two_leaders() -> Result<()> {
         let mut cluster = volume("crowd", 2)?;
         let mut ids = (0..VOTERS_MAX + 4)
             .map(|number| cluster.voter(&format!("crowd{number}")))

@@ -12,7 +12,7 @@ use crate::common::support::{leader, volume};
 
 /// Any user of a host can listen on a free port. That must not keep the host from serving.
 #[test]
-fn nobody_takes_the_port_of_a_voter_that_does_not_serve_yet() -> Result<()> {
+fn standby_reserves_its_server_port() -> Result<()> {
     let mut cluster = volume("taken-port", 1)?;
     let first = cluster.voter("first")?;
     cluster.wait_connected(&[first], Mark::START)?;

@@ -121,7 +121,7 @@ fn opens(door: &SocketAddr) -> bool {
 }
 
 #[test]
-fn two_open_doors_are_noticed() -> Result<()> {
+fn detects_two_listening_leaders() -> Result<()> {
     use ostrakon_harness::failure::During;
 
     let open = |_| std::net::TcpListener::bind("127.0.0.1:0").during("opening a door");
@@ -139,7 +139,7 @@ fn two_open_doors_are_noticed() -> Result<()> {
 }
 
 #[test]
-fn a_super_block_that_goes_back_is_noticed() -> Result<()> {
+fn detects_superblock_rollback() -> Result<()> {
     let ballot = |term, rid: &str| Ballot {
         term,
         rid: rid.to_owned(),

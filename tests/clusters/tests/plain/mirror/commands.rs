@@ -57,7 +57,7 @@ fn use_both_copies(hosts: &mut Mirrored) -> Result<()> {
 }
 
 #[test]
-fn a_shared_volume_becomes_the_witness_and_back() -> Result<()> {
+fn converts_shared_volume_to_witness_and_back() -> Result<()> {
     let mut hosts = bare()?;
     hosts.run(0, "format WITNESS --size 16M --quorum-count 1 --store --no-fence")?;
     with_leader(&mut hosts, "WITNESS", "kv put WITNESS town Athens")?;
@@ -82,7 +82,7 @@ fn a_shared_volume_becomes_the_witness_and_back() -> Result<()> {
 }
 
 #[test]
-fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
+fn converts_volume_to_replica_grows_and_converts_back() -> Result<()> {
     let mut hosts = bare()?;
     hosts.run(0, "format COPY --size 16M --quorum-count 1 --store --no-fence")?;
     with_leader(&mut hosts, "COPY", "kv put COPY town Athens")?;
@@ -115,7 +115,7 @@ fn a_volume_becomes_a_copy_and_back_and_grows_meanwhile() -> Result<()> {
 }
 
 #[test]
-fn no_command_changes_one_device_alone() -> Result<()> {
+fn refuses_commands_that_modify_only_one_mirror_device() -> Result<()> {
     let hosts = bare()?;
     hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
     let before = contents(&hosts);
@@ -176,7 +176,7 @@ fn no_command_changes_one_device_alone() -> Result<()> {
 }
 
 #[test]
-fn a_voter_refuses_a_foreign_file_and_the_copy_of_the_other_seat() -> Result<()> {
+fn rejects_foreign_file_and_other_seats_replica() -> Result<()> {
     let (mut hosts, _) = paired()?;
     (0..2).try_for_each(|host| hosts.stop(host))?;
     let [first, second] = [0, 1].map(|host| hosts.path(host, Device::Copy));
@@ -191,7 +191,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_conversion_that_is_killed_at_any_sync_ends_in_the_next_run() -> Result<()> {
+    fn interrupted_conversion_completes_on_rerun() -> Result<()> {
         if !is_there("strace") {
             skipped::note("system calls", "strace is missing");
             return Ok(());

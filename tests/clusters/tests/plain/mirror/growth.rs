@@ -17,7 +17,7 @@ fn replica_mib(hosts: &Mirrored) -> [u64; 2] {
 }
 
 #[test]
-fn nothing_grows_unless_both_replicas_can() -> Result<()> {
+fn growth_requires_both_replicas() -> Result<()> {
     let (mut hosts, leader) = paired()?;
     let replica = fs::File::options()
         .write(true)
@@ -40,7 +40,7 @@ fn nothing_grows_unless_both_replicas_can() -> Result<()> {
 }
 
 #[test]
-fn the_replicas_grow_without_their_witness() -> Result<()> {
+fn replicas_grow_without_their_witness() -> Result<()> {
     let (hosts, leader) = paired()?;
     hosts.delete(leader, Device::Witness)?;
     says(&hosts, leader, 0, "grow WITNESS --size 32M", "store with room")?;
@@ -52,7 +52,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn both_replicas_grow_and_so_does_the_replacement_of_a_lost_one() -> Result<()> {
+    fn both_replicas_grow_and_so_does_replacement_of_lost_one() -> Result<()> {
         let (mut hosts, leader) = paired()?;
         let config = format!("device = {:?}\n", hosts.path(0, Device::Witness));
         fs::write(hosts.cluster.folder().join("db.toml"), config).unwrap();

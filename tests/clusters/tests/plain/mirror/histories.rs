@@ -64,7 +64,7 @@ mod slow {
     }
 
     #[test]
-    fn returned_disk_leaves_the_leader_serving_and_can_be_deleted() -> Result<()> {
+    fn returned_disk_leaves_leader_serving_and_can_be_deleted() -> Result<()> {
         let (mut hosts, _) = paired()?;
         hosts.stop(1)?;
         hosts.stop(0)?;
@@ -99,7 +99,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn restored_host_that_serves_first_does_not_overwrite_the_newer_replica() -> Result<()> {
+    fn restored_host_that_serves_first_does_not_overwrite_newer_replica() -> Result<()> {
         let (mut hosts, _) = paired()?;
         // With the witness restored too, nothing can reveal the rollback before the host serves.
         let devices: [PathBuf; 2] = [Device::Copy, Device::Witness].map(|device| hosts.path(0, device));

@@ -39,7 +39,7 @@ fn start_in_vain(hosts: &mut Mirrored, host: usize) -> Result<()> {
 }
 
 #[test]
-fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
+fn restored_replica_waits_for_current_replica() -> Result<()> {
     let (mut hosts, restored) = paired()?;
     let (current, path) = (1 - restored, hosts.path(restored, Device::Copy));
     hosts.stop(current)?;
@@ -75,7 +75,7 @@ fn a_restored_copy_waits_for_the_current_one() -> Result<()> {
 }
 
 #[test]
-fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
+fn hosts_start_without_witness_and_adopt_replacement() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.delete(0, Device::Witness)?;
     kill_both(&mut hosts)?;
@@ -96,7 +96,7 @@ fn both_hosts_start_without_the_witness_and_take_a_new_one() -> Result<()> {
 }
 
 #[test]
-fn a_witness_that_is_mounted_after_the_start_allows_a_failover() -> Result<()> {
+fn witness_that_is_mounted_after_start_allows_failover() -> Result<()> {
     let (mut hosts, _) = paired()?;
     kill_both(&mut hosts)?;
     let witness: PathBuf = hosts.path(0, Device::Witness);
@@ -134,7 +134,7 @@ fn blocks_with(hosts: &Mirrored, host: usize, text: &str) -> Vec<usize> {
 }
 
 #[test]
-fn damaged_blocks_of_either_copy_heal_in_a_sweep() -> Result<()> {
+fn resync_repairs_corrupt_blocks_of_either_replica() -> Result<()> {
     let (mut hosts, _) = paired()?;
     for (damaged, text) in [(0, "Olympia"), (1, "Corinth")] {
         hosts.run(0, &format!("kv put WITNESS town {text}"))?;
@@ -191,7 +191,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn a_damaged_page_of_the_leader_heals_when_it_is_read() -> Result<()> {
+    fn corrupt_leader_page_is_repaired_on_read() -> Result<()> {
         let (mut hosts, leader, long) = with_long_value()?;
         damage_long_value(&hosts, leader);
         assert!(hosts.run(leader, "kv get WITNESS long")? == long);
@@ -208,7 +208,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_older_copy_serves_only_after_its_promotion_and_with_higher_revisions() -> Result<()> {
+    fn stale_replica_serves_only_after_promotion_with_higher_revisions() -> Result<()> {
         let (mut hosts, current) = paired()?;
         let old = 1 - current;
         hosts.kill(old)?;
@@ -277,7 +277,7 @@ mod slow {
     }
 
     #[test]
-    fn damage_is_told_while_the_other_copy_is_away_and_heals_at_its_return() -> Result<()> {
+    fn corruption_is_reported_while_degraded_and_repaired_later() -> Result<()> {
         let (mut hosts, leader, long) = with_long_value()?;
         hosts.kill(1 - leader)?;
         damage_long_value(&hosts, leader);

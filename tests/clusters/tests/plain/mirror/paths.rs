@@ -28,7 +28,7 @@ fn traced(hosts: &Mirrored, options: &[&str], line: &str) -> Option<Command> {
 
 /// So the witness may start to hang at any moment of a command.
 #[test]
-fn the_main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
+fn main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
     let (hosts, _) = paired()?;
     let witness = hosts.path(0, Device::Witness);
     fs::write(hosts.cluster.folder().join("backup"), "").unwrap();
@@ -76,7 +76,7 @@ fn each_diagnosis_gives_up_on_a_hung_volume_and_names_it() -> Result<()> {
 }
 
 #[test]
-fn a_replica_that_cannot_be_locked_is_refused() -> Result<()> {
+fn replica_that_cannot_be_locked_is_rejected() -> Result<()> {
     let hosts = bare()?;
     hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
     for line in [
@@ -104,7 +104,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_move_waits_for_the_resync_and_the_new_leader_may_then_be_lost() -> Result<()> {
+    fn move_waits_for_resync_and_survives_new_leader_loss() -> Result<()> {
         let mut hosts = bare()?;
         hosts.run(0, "mirror create WITNESS --copy COPY --size 128M")?;
         hosts.boot(0)?;

@@ -31,7 +31,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_promotion_that_misses_another_is_reported_and_the_last_one_survives_a_failover() -> Result<()> {
+    fn conflicting_promotions_are_reported_and_last_one_survives() -> Result<()> {
         let (mut hosts, _) = paired()?;
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;
         (0..2).try_for_each(|host| hosts.kill(host))?;
@@ -58,7 +58,7 @@ mod slow {
     }
 
     #[test]
-    fn promotions_that_no_witness_recorded_do_not_overwrite_a_later_one() -> Result<()> {
+    fn promotions_that_no_witness_recorded_do_not_overwrite_later_one() -> Result<()> {
         let (mut hosts, _) = paired()?;
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;
         (0..2).try_for_each(|host| hosts.kill(host))?;

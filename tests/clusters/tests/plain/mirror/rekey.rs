@@ -12,7 +12,7 @@ use super::{has_town, paired, says};
 const REKEY: &str = "rekey WITNESS --copy COPY --voters-are-stopped";
 
 #[test]
-fn a_rekey_on_one_host_reaches_all_devices_even_if_it_ends_after_the_witness() -> Result<()> {
+fn interrupted_rekey_still_reaches_all_devices() -> Result<()> {
     let (mut hosts, last) = paired()?;
     let first: usize = 1 - last;
     let (witness, replica) = (hosts.path(last, Device::Witness), hosts.path(last, Device::Copy));

@@ -56,7 +56,7 @@ fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
 }
 
 #[test]
-fn verify_salvage_and_promote_find_the_state_from_before_a_resync() -> Result<()> {
+fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
     let (mut hosts, _) = paired()?;
     (0..2).try_for_each(|host| hosts.stop(host))?;
     hosts.delete(1, Device::Copy)?;
@@ -84,7 +84,7 @@ fn verify_salvage_and_promote_find_the_state_from_before_a_resync() -> Result<()
 }
 
 #[test]
-fn a_resync_leaves_a_foreign_file_with_the_name_of_its_undo_file_alone() -> Result<()> {
+fn resync_does_not_overwrite_foreign_file_at_undo_path() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.stop(1)?;
     let foreign: PathBuf = hosts.path(1, Device::Copy).with_extension("undo");
@@ -102,7 +102,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn the_hosts_restart_in_turn_without_the_witness() -> Result<()> {
+    fn rolling_restart_works_without_witness() -> Result<()> {
         let (mut hosts, leader) = paired()?;
         hosts.delete(0, Device::Witness)?;
         for (host, town) in [(1 - leader, "Delphi"), (leader, "Sparta")] {

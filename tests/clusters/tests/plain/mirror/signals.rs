@@ -22,7 +22,7 @@ fn will_have_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
 }
 
 #[test]
-fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
+fn all_monitoring_outputs_report_replica_count() -> Result<()> {
     // On a disk, because `check` fails for a replica in memory.
     let mut hosts = Mirrored::new(binary_under_test(), None)?;
     hosts.options = bare()?.options;
@@ -61,7 +61,7 @@ fn each_signal_says_whether_there_are_two_copies() -> Result<()> {
 }
 
 #[test]
-fn a_lost_witness_is_told_with_its_remedy() -> Result<()> {
+fn lost_witness_is_reported_with_remedy() -> Result<()> {
     let (hosts, leader) = paired()?;
     hosts.delete(leader, Device::Witness)?;
     will_say(&hosts, leader, 0, "status WITNESS", "no other host can take over")?;
@@ -86,7 +86,7 @@ fn a_lost_witness_is_told_with_its_remedy() -> Result<()> {
 }
 
 #[test]
-fn a_cloned_witness_is_found() -> Result<()> {
+fn detects_cloned_witness() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.stop(1)?;
     let (witness, clone) = (

@@ -7,7 +7,7 @@ use ostrakon_harness::processes::Wrapper;
 use super::*;
 
 #[test]
-fn the_program_inherits_nothing_that_is_ostrakons() {
+fn program_inherits_no_secrets_or_descriptors() {
     let stage = Stage::new();
     let mut command = stage
         .bench
@@ -40,7 +40,7 @@ fn the_program_inherits_nothing_that_is_ostrakons() {
 }
 
 #[test]
-fn no_process_that_holds_the_volumes_key_dumps_core() {
+fn process_holding_volume_key_does_not_dump_core() {
     use std::os::unix::process::ExitStatusExt;
     let bench = Bench::formatted("1");
     let aborts = |command: &str| {
@@ -80,7 +80,7 @@ fn stage_of(user: u32) -> Option<Stage> {
 
 /// Each limit refuses another thread or process of the start.
 #[test]
-fn no_limit_of_tasks_causes_a_panic_or_an_agent_without_its_input() {
+fn task_limits_cause_no_panic_or_missing_agent_input() {
     // The kernel counts the tasks of each user, so no other test may have this one.
     let user = 40_000 + std::process::id() % 10_000;
     let (mut inputs, mut successes) = (Vec::new(), 0);
@@ -116,7 +116,7 @@ fn no_limit_of_tasks_causes_a_panic_or_an_agent_without_its_input() {
 }
 
 #[test]
-fn whoever_may_not_make_namespaces_runs_programs_without_and_is_told() {
+fn runs_without_namespaces_and_warns_if_unprivileged() {
     let Some(stage) = stage_of(65534) else { return };
     let child = "sh -c 'while :; do sleep 0.1; done' $W.child";
     let host = stage.command(AGENT, &format!("(setsid {child} &); {WITNESS}"));
@@ -136,7 +136,7 @@ fn whoever_may_not_make_namespaces_runs_programs_without_and_is_told() {
 
 /// A user has mounted something whose name is no text. A container runtime has mounted a disk as a file.
 #[test]
-fn strange_mounts_take_away_no_protection() {
+fn unusual_mounts_do_not_weaken_isolation() {
     let stage = Stage::new();
     let file = stage.witness().with_file_name("disk");
     fs::write(&file, [0; 1 << 16]).unwrap();

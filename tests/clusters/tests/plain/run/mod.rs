@@ -116,7 +116,7 @@ fn running(word: &str) -> usize {
 }
 
 #[test]
-fn the_program_moves_to_another_host_when_its_host_is_killed() {
+fn program_moves_to_another_host_when_its_host_is_killed() {
     let stage = Stage::new();
     let mut first = stage.host(AGENT, WITNESS);
     let started = first.wait("program_started");
@@ -147,7 +147,7 @@ fn nothing_that_the_program_started_outlives_a_killed_host() {
 }
 
 #[test]
-fn a_frozen_host_is_fenced_with_its_program_even_if_the_supervisor_is_frozen_too() {
+fn frozen_host_is_fenced_even_with_frozen_supervisor() {
     for supervisor_too in [false, true] {
         let stage = Stage::new();
         let mut first = stage.host(AGENT, WITNESS);
@@ -171,7 +171,7 @@ fn a_frozen_host_is_fenced_with_its_program_even_if_the_supervisor_is_frozen_too
 
 /// Only the supervisor ends the program, also when the lease runs out.
 #[test]
-fn a_stopped_supervisor_still_ends_its_program() {
+fn stopped_supervisor_still_ends_its_program() {
     let stage = Stage::new();
     let mut host = stage.host(LEASE, WITNESS);
     let supervisor = Pid::from_raw(pid_of(&host.wait("program_started")) as i32).unwrap();
@@ -182,7 +182,7 @@ fn a_stopped_supervisor_still_ends_its_program() {
 }
 
 #[test]
-fn events_that_nobody_reads_keep_no_host_from_leaving() {
+fn unread_events_do_not_block_exit() {
     let stage = Stage::new();
     let addr = free_addr();
     let own = ["run", "IMAGE", "--disk=none", "--server-addr", &addr];
@@ -208,7 +208,7 @@ fn events_that_nobody_reads_keep_no_host_from_leaving() {
 }
 
 #[test]
-fn leaving_asks_the_program_to_end_and_waits_for_it() {
+fn shutdown_signals_program_and_waits() {
     let stage = Stage::new();
     let mut host = stage.host(
         AGENT,
@@ -236,7 +236,7 @@ fn leaving_asks_the_program_to_end_and_waits_for_it() {
 }
 
 #[test]
-fn a_program_that_does_not_end_is_killed() {
+fn program_that_does_not_end_is_killed() {
     let stage = Stage::new();
     let options = [AGENT, &["--stop-timeout-ms", "300"]].concat();
     let mut host = stage.host(&options, DEAF);
@@ -257,7 +257,7 @@ fn a_program_that_does_not_end_is_killed() {
 }
 
 #[test]
-fn the_exit_code_comes_through_when_the_policy_is_to_leave() {
+fn leave_policy_propagates_exit_code() {
     let stage = Stage::new();
     for (script, code) in [("exit 7", 7), ("kill -9 $$", 137), ("exit 0", 0)] {
         let mut host = stage.host(&[AGENT, &["--on-exit", "leave"]].concat(), script);
@@ -267,7 +267,7 @@ fn the_exit_code_comes_through_when_the_policy_is_to_leave() {
 }
 
 #[test]
-fn a_program_that_ends_is_taken_over_by_another_host_or_started_again() {
+fn exited_program_fails_over_or_restarts() {
     let stage = Stage::new();
     let mut first = stage.host(AGENT, "until [ -e $W.go ]; do sleep 0.01; done; exit 1");
     first.wait("program_started");
@@ -290,7 +290,7 @@ fn a_program_that_ends_is_taken_over_by_another_host_or_started_again() {
 
 /// The host leaves already, because its program has ended. One signal asks for no more than that.
 #[test]
-fn one_signal_does_not_force_a_host_that_leaves_already() {
+fn first_signal_during_shutdown_does_not_force_exit() {
     let stage = Stage::new();
     let mut host = stage.host(&[AGENT, &["--on-exit", "leave"]].concat(), "exit 7");
     host.wait("program_ended");
@@ -301,7 +301,7 @@ fn one_signal_does_not_force_a_host_that_leaves_already() {
 
 /// A program may fail because the disk did not take a write. The disk may still carry it out.
 #[test]
-fn the_last_write_of_a_program_that_fails_is_waited_for() {
+fn waits_for_late_writes_of_failed_program() {
     let stage = Stage::new();
     let script = "trap 'exit 1' TERM; echo on >>$W; until rm $W.fail; do sleep 0.01; done; exit 1";
     let options = [AGENT, &["--io-timeout-ms", "6000", "--on-exit", "restart"]].concat();
@@ -326,7 +326,7 @@ fn the_last_write_of_a_program_that_fails_is_waited_for() {
 }
 
 #[test]
-fn signals_are_passed_on() {
+fn signals_are_forwarded_to_program() {
     let stage = Stage::new();
     let mut host = stage.host(
         AGENT,
@@ -341,7 +341,7 @@ fn signals_are_passed_on() {
 }
 
 #[test]
-fn the_program_is_told_where_it_runs_and_its_output_comes_through() {
+fn program_gets_environment_and_output_is_forwarded() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
     let (out, err) = bench.expect(
@@ -362,7 +362,7 @@ fn the_program_is_told_where_it_runs_and_its_output_comes_through() {
 
 /// With exit code 2, a service is not started again. So what depends on the host has another code.
 #[test]
-fn what_cannot_work_is_refused() {
+fn rejects_invalid_run_options() {
     let bench = Bench::formatted("1");
     let addr = free_addr();
     for (code, options, word) in [
@@ -417,7 +417,7 @@ fn what_cannot_work_is_refused() {
 }
 
 #[test]
-fn the_client_of_a_daemon_gets_no_filesystem_that_the_daemon_cannot_see() {
+fn rejects_filesystem_invisible_to_programs_daemon() {
     let bench = Bench::formatted("1");
     for (program, code) in [
         ("/bin/docker run", 2),
@@ -433,7 +433,7 @@ fn the_client_of_a_daemon_gets_no_filesystem_that_the_daemon_cannot_see() {
 }
 
 #[test]
-fn a_second_signal_kills_the_program_and_leaves_at_once() {
+fn second_signal_kills_the_program_and_leaves_immediately() {
     let stage = Stage::new();
     // Nobody should wait for this long.
     let options = [AGENT, &["--stop-timeout-ms", "86400000"]].concat();
@@ -448,7 +448,7 @@ fn a_second_signal_kills_the_program_and_leaves_at_once() {
 }
 
 #[test]
-fn a_program_gets_the_signal_that_it_expects() {
+fn program_gets_configured_stop_signal() {
     let stage = Stage::new();
     let options = [AGENT, &["--stop-signal", "INT"]].concat();
     let script = "trap '' TERM; trap 'exit 0' INT; echo ready >>$W; while :; do sleep 0.01; done";
@@ -466,7 +466,7 @@ mod timed {
     const SHORT_LEASE: &[&str] = &["--fence", "lease", "--lease-ms", "600", "--io-timeout-ms", "500"];
 
     #[test]
-    fn under_a_lease_the_supervisor_ends_the_program_of_a_frozen_host_in_time() {
+    fn under_lease_supervisor_ends_program_of_frozen_host_in_time() {
         let stage = Stage::new();
         let mut first = stage.host(SHORT_LEASE, WITNESS);
         let started = first.wait("program_started");
@@ -502,7 +502,7 @@ mod timed {
         until [ -e $W.1 -a -e $W.2 ]; do sleep 0.1; done;";
 
     #[test]
-    fn a_program_with_endless_mount_tables_does_not_outlive_its_lease() {
+    fn huge_mount_tables_do_not_let_program_outlive_lease() {
         let unshare = ["--user", "--map-root-user", "--mount", "true"];
         if !std::process::Command::new("unshare")
             .args(unshare)
@@ -538,7 +538,7 @@ mod timed {
     }
 
     #[test]
-    fn a_program_may_take_longer_than_the_lease_to_end_when_its_host_leaves() {
+    fn graceful_stop_may_take_longer_than_lease() {
         let stage = Stage::new();
         let options = ["--fence", "lease", "--lease-ms", "1500", "--io-timeout-ms", "500"];
         let slow = "trap 'sleep 4; exit 0' TERM; echo ready >>$W; while :; do sleep 0.01; done";
@@ -553,7 +553,7 @@ mod timed {
 
     /// The disk answers so late that the program is told to end. Then the next look gives the right back.
     #[test]
-    fn a_program_whose_lease_nearly_ran_out_ends_and_is_started_again() {
+    fn program_restarts_after_near_lease_expiry() {
         for script in [
             "trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.01; done",
             "exec sleep 1000",

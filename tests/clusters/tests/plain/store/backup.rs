@@ -13,7 +13,7 @@ use super::upkeep::lines;
 use super::{Running, Site, words};
 
 #[test]
-fn an_export_and_its_name_are_durable_before_it_ends() {
+fn export_syncs_file_and_directory() {
     let site = Site::of_size("4M");
     site.says(0, "kv put IMAGE town Delphi");
     let file = site.bench.image().with_file_name("backup");
@@ -35,7 +35,7 @@ fn an_export_and_its_name_are_durable_before_it_ends() {
 }
 
 #[test]
-fn a_failed_export_leaves_the_older_backup() {
+fn failed_export_leaves_the_older_backup() {
     let site = Site::of_size("4M");
     let file = site.bench.image().with_file_name("backup");
     fs::write(&file, "older").unwrap();
@@ -49,7 +49,7 @@ fn a_failed_export_leaves_the_older_backup() {
 }
 
 #[test]
-fn force_overwrites_a_key_that_differs_behind_equal_ones() {
+fn forced_import_overwrites_changed_key_among_unchanged_ones() {
     let site = Site::of_size("4M");
     assert!(
         site.feed("kv import IMAGE", lines(5, 1).as_bytes())
@@ -66,7 +66,7 @@ fn force_overwrites_a_key_that_differs_behind_equal_ones() {
 }
 
 #[test]
-fn two_restores_of_one_export_repeat_no_number() {
+fn repeated_restore_never_reuses_revisions() {
     let export = Site::of_size("4M").says(0, "kv export IMAGE");
     let numbers = |site: &Site| {
         let store = site.connect();
@@ -91,7 +91,7 @@ fn two_restores_of_one_export_repeat_no_number() {
 }
 
 #[test]
-fn a_compressed_file_is_named() {
+fn compressed_input_suggests_zcat() {
     let said = Site::of_size("4M")
         .feed("kv import IMAGE", b"\x1f\x8b\x08\0")
         .stderr;
@@ -99,7 +99,7 @@ fn a_compressed_file_is_named() {
 }
 
 #[test]
-fn the_backup_of_a_full_store_is_restored_to_the_same_size() {
+fn backup_of_a_full_store_is_restored_to_the_same_size() {
     const FIRMWARE: &str = "4M --store-for-firmware --store-history 4K";
     for (from, to) in [("4M", "4M"), (FIRMWARE, "4M"), (FIRMWARE, FIRMWARE)] {
         let (old, new) = (Site::of_size(from), Site::of_size(to));
@@ -121,7 +121,7 @@ fn the_backup_of_a_full_store_is_restored_to_the_same_size() {
 }
 
 #[test]
-fn a_backup_above_the_quota_is_restored_with_a_warning() {
+fn backup_above_the_quota_is_restored_with_a_warning() {
     let (old, new) = (Site::of_size("8M"), Site::of_size("4M"));
     let keys: u64 = new.connect().usage().unwrap().used_bytes_max / 20_000;
     assert!(
@@ -140,7 +140,7 @@ fn a_backup_above_the_quota_is_restored_with_a_warning() {
 }
 
 #[test]
-fn an_import_commits_once_per_longest_transaction() {
+fn import_batches_into_maximal_transactions() {
     let site = Site::of_size("128M");
     assert!(
         site.feed("kv import IMAGE", lines(3 * 1024, 10).as_bytes())
@@ -151,7 +151,7 @@ fn an_import_commits_once_per_longest_transaction() {
 }
 
 #[test]
-fn an_import_beside_other_keys_neither_exceeds_the_quota_nor_compacts() {
+fn import_into_nonempty_store_respects_quota_and_history() {
     let site = Site::of_size("4M");
     let store = site.connect();
     let keys = (store.usage().unwrap().used_bytes_max / 24_000) as usize;
@@ -177,7 +177,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_import_that_fills_the_store_is_finished_after_a_kill() {
+    fn import_that_fills_the_store_is_finished_after_a_kill() {
         for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
             let site = Site::of_size("4M");
             let (store, file) = (site.connect(), site.bench.image().with_file_name("keys"));
@@ -215,7 +215,7 @@ mod slow {
     }
 
     #[test]
-    fn a_stream_that_repeats_one_key_is_refused_and_a_file_is_not() {
+    fn excessive_duplicates_are_rejected_from_stream_but_not_file() {
         let (site, line) = (
             Site::new(),
             format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),

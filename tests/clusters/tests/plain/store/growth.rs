@@ -12,7 +12,7 @@ fn image_mib(site: &Site) -> u64 {
 }
 
 #[test]
-fn the_store_grows_twice_under_load_and_a_standby_from_before_takes_over() {
+fn store_grows_twice_under_load_and_fails_over() {
     let site = Site::of_size("8M");
     let (mut standby, store) = (site.bench.voter(&[]), site.connect());
     standby.wait("connected");
@@ -44,7 +44,7 @@ fn the_store_grows_twice_under_load_and_a_standby_from_before_takes_over() {
 }
 
 #[test]
-fn a_growth_that_cannot_work_changes_nothing_and_says_what_to_do() {
+fn rejected_growth_changes_nothing_and_gives_advice() {
     let site = Site::of_size("8M");
     for (options, expected) in [
         ("--size 4M", "cannot shrink"),
@@ -75,7 +75,7 @@ fn a_growth_that_cannot_work_changes_nothing_and_says_what_to_do() {
 
 /// A large store may lack the space for a second copy of them.
 #[test]
-fn an_offline_growth_rewrites_few_of_many_inner_pages() {
+fn offline_growth_rewrites_few_inner_pages() {
     let mut site = Site::of_size("8M");
     let store = site.connect();
     // Separators are as long as the shared prefix, so an inner page has few children.
@@ -106,7 +106,7 @@ fn an_offline_growth_rewrites_few_of_many_inner_pages() {
 }
 
 #[test]
-fn a_chosen_request_limit_is_never_taken_for_a_lagging_default() {
+fn growth_preserves_custom_request_limit() {
     use ostrakon_harness::bench::Bench;
     let bench: Bench = Bench::formatted("1");
     std::fs::remove_file(bench.image()).unwrap();

@@ -3,7 +3,7 @@
 use super::Site;
 
 #[test]
-fn a_key_or_value_is_never_taken_for_an_option_in_silence() {
+fn hyphenated_key_or_value_is_never_silently_an_option() {
     let site = Site::of_size("8M");
     for word in [
         "-V",

@@ -54,7 +54,7 @@ pub(super) fn syncs_of(bench: &Bench, arguments: &[&str], stdout: Stdio) -> Opti
 }
 
 #[test]
-fn format_syncs_the_folder_of_a_new_image() {
+fn format_syncs_the_directory_of_a_new_image() {
     let bench = Bench::empty();
     if let Some(synced) = syncs_of(
         &bench,
@@ -82,7 +82,7 @@ fn format_does_not_wait_for_a_wipefs_that_hangs() {
 }
 
 #[test]
-fn a_refused_io_uring_is_told_once_and_the_store_works() {
+fn store_works_and_warns_once_without_io_uring() {
     let bench = Bench::empty();
     bench.expect(
         0,
@@ -115,7 +115,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn each_time_out_holds_while_a_connected_leader_answers_nothing() {
+    fn timeouts_apply_while_leader_is_unresponsive() {
         let mut site = Site::of_size("4M");
         site.leader.expect_unchallenged_end();
         let stall = site.bench.image().with_file_name("stall");

@@ -66,7 +66,7 @@ fn names(line: &Value, key: &str) -> bool {
 }
 
 #[test]
-fn long_keys_are_exported_in_order_with_and_without_a_leader_and_imported() {
+fn long_keys_export_in_order_and_reimport() {
     let (mut old, new) = (Site::of_size("8M"), Site::of_size("8M"));
     fill(&old.connect(), LeaseId::NONE);
     assert!(exported(&old.says(0, "kv export IMAGE")) == content());
@@ -80,7 +80,7 @@ fn long_keys_are_exported_in_order_with_and_without_a_leader_and_imported() {
 }
 
 #[test]
-fn a_damaged_leaf_costs_few_long_keys_and_the_repair_names_them() {
+fn repair_reports_long_keys_lost_with_corrupt_leaf() {
     let mut site = Site::of_size("8M");
     let store: Connection = site.connect();
     let lease: LeaseId = store.grant(3_600_000).unwrap().id;

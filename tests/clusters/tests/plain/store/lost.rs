@@ -25,7 +25,7 @@ fn stop_with(site: &mut Site, store: &[u8]) {
 }
 
 #[test]
-fn the_puts_of_a_leader_whose_roots_are_lost_come_back() {
+fn repair_recovers_puts_after_checkpoint_record_loss() {
     let mut site = Site::of_size("4M");
     site.says(0, "kv put IMAGE town Delphi");
     site.leader.expect_unchallenged_end();
@@ -56,7 +56,7 @@ fn the_puts_of_a_leader_whose_roots_are_lost_come_back() {
 }
 
 #[test]
-fn a_repair_keeps_the_guard_and_names_a_private_value_that_lacks_a_part() {
+fn repair_keeps_guard_and_reports_incomplete_private_value() {
     let mut site = Site::of_size("4M");
     let (store, long) = (
         site.connect(),

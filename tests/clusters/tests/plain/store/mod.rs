@@ -144,7 +144,7 @@ fn runs(pid: &str) -> bool {
 }
 
 #[test]
-fn keys_are_put_read_compared_watched_deleted_and_leased() {
+fn basic_kv_commands_work() {
     let site = Site::new();
     assert_eq!(site.says(7, "kv get IMAGE town/a"), "");
     let first: u64 = site.says(0, "kv put IMAGE town/a Delphi").trim().parse().unwrap();
@@ -220,7 +220,7 @@ fn keys_end_with_their_leases(site: &Site) {
 }
 
 #[test]
-fn a_volume_without_a_store_or_a_server_is_named() {
+fn reports_missing_store_or_leader() {
     let (bench, unserved) = (Bench::formatted("1"), Bench::empty());
     unserved.expect(0, &words("format IMAGE --size 8M --quorum-count 1 --store"));
     let said = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
@@ -280,7 +280,7 @@ impl Drop for Stopper<'_> {
 }
 
 #[test]
-fn killed_leaders_lose_no_request_repeat_none_and_leave_no_gap_in_a_watch() {
+fn leader_kills_cause_no_lost_or_duplicate_requests_or_events() {
     let mut site = Site::new();
     let stores = [site.connect(), site.connect()];
     let first = stores[0].put(b"counter", b"0").unwrap();
@@ -318,7 +318,7 @@ fn killed_leaders_lose_no_request_repeat_none_and_leave_no_gap_in_a_watch() {
 }
 
 #[test]
-fn a_slow_reader_fills_no_memory_and_gets_the_whole_answer() {
+fn slow_reader_gets_full_response_with_bounded_memory() {
     let site = Site::new();
     let value = long_value(0);
     assert!(site.feed("kv put IMAGE long", &value).status.success());
@@ -337,7 +337,7 @@ fn a_slow_reader_fills_no_memory_and_gets_the_whole_answer() {
 }
 
 #[test]
-fn an_export_brings_one_revision_to_a_new_volume() {
+fn export_restores_consistent_revision_to_new_volume() {
     let (old, new) = (Site::new(), Site::new());
     let store = old.connect();
     let keys = Vec::from_iter((0..300_u16).map(u16::to_be_bytes));
@@ -380,7 +380,7 @@ fn an_export_brings_one_revision_to_a_new_volume() {
 }
 
 #[test]
-fn an_export_fits_into_a_small_store_of_the_same_size() {
+fn export_fits_into_a_small_store_of_the_same_size() {
     let (old, new) = (Site::of_size("4M"), Site::of_size("4M"));
     let store = old.connect();
     for key in 0..300_u16 {
@@ -391,7 +391,7 @@ fn an_export_fits_into_a_small_store_of_the_same_size() {
 }
 
 #[test]
-fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
+fn corrupt_value_fails_export_and_other_keys_are_salvaged() {
     let mut site = Site::new();
     let store = site.connect();
     let (mark, mut value) = ([b'!'; 64], vec![b'v'; 100_000]);
@@ -433,7 +433,7 @@ fn a_damaged_value_fails_an_export_and_the_other_keys_are_salvaged() {
 }
 
 #[test]
-fn two_lockers_take_turns_across_a_fail_over() {
+fn lock_is_exclusive_across_failover() {
     let site = Site::new();
     let script = "echo begin $OSTRAKON_LOCK_TOKEN >>log; until [ -e go ]; do sleep 0.02; done; echo end >>log; exit 42";
     let mut lockers = [(); 2].map(|()| site.lock("job", script));
@@ -456,7 +456,7 @@ fn two_lockers_take_turns_across_a_fail_over() {
 }
 
 #[test]
-fn a_lock_without_a_lease_of_its_own_ends_with_its_mount() {
+fn session_lock_is_released_on_disconnect() {
     let site = Site::new();
     let (holder, next) = (site.connect(), site.connect());
     let lock = holder.lock(b"job", b"", Tenure::Mount).unwrap();
@@ -467,7 +467,7 @@ fn a_lock_without_a_lease_of_its_own_ends_with_its_mount() {
 }
 
 #[test]
-fn a_locker_says_that_it_waits_for_a_key_without_a_lease() {
+fn lock_warns_when_waiting_on_key_without_lease() {
     let site = Site::new();
     site.says(0, "kv put IMAGE job mine");
     let said = File::create(site.bench.image().with_file_name("said")).unwrap();
@@ -479,7 +479,7 @@ fn a_locker_says_that_it_waits_for_a_key_without_a_lease() {
 
 /// With `--fence scsi`, a voter does not start beside another mount that has a lock.
 #[test]
-fn a_client_of_the_store_takes_no_lock_of_a_mount() {
+fn store_client_creates_no_lock_file() {
     let site = Site::new();
     let _holder = site.lock("name", "echo > held; exec sleep 1000");
     site.lines_of("held", 1);
@@ -490,7 +490,7 @@ fn a_client_of_the_store_takes_no_lock_of_a_mount() {
 }
 
 #[test]
-fn a_transaction_puts_with_a_lease_and_takes_no_value_for_a_wish_for_help() {
+fn txn_accepts_lease_and_does_not_treat_value_as_help_flag() {
     let site = Site::new();
     site.says(2, "kv txn IMAGE --then put job -h");
     let lease = site.says(0, "kv lease grant IMAGE 60000");
@@ -507,7 +507,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn a_program_and_its_children_end_before_their_lock_can() {
+    fn program_and_children_exit_before_lock_expires() {
         let site = Site::new();
         let start = |name: &str, options: &str| {
             let locker = site.lock(

@@ -68,7 +68,7 @@ impl Pair {
 }
 
 #[test]
-fn voters_refuse_programs_hooks_and_fences_and_say_why() {
+fn fenceless_voters_reject_programs_hooks_and_fences() {
     let pair = Pair::new();
     for line in [
         "run IMAGE --server-addr ADDR0 --seat 1 -- true",
@@ -112,7 +112,7 @@ fn voters_refuse_programs_hooks_and_fences_and_say_why() {
 }
 
 #[test]
-fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
+fn seat_of_another_host_is_rejected_until_it_is_handed_over() {
     let mut pair = Pair::new();
     let old = pair.start(0, 1);
     pair.says(
@@ -175,7 +175,7 @@ fn a_seat_of_another_host_is_refused_until_it_is_handed_over() {
 }
 
 #[test]
-fn a_seat_that_was_killed_leads_again_only_after_its_writes_and_a_third_voter_never() {
+fn restarted_leader_waits_for_late_writes_and_third_voter_never_leads() {
     let mut pair = Pair::new();
     let first = pair.start(0, 1);
     let options = Options {
@@ -199,7 +199,7 @@ fn a_seat_that_was_killed_leads_again_only_after_its_writes_and_a_third_voter_ne
 }
 
 #[test]
-fn only_the_last_user_of_a_seat_can_spare_the_next_one_its_wait() {
+fn only_last_seat_holder_can_skip_write_wait() {
     let mut pair = Pair::new();
     let first = pair.start(0, 1);
     pair.stop(first);
@@ -228,7 +228,7 @@ fn only_the_last_user_of_a_seat_can_spare_the_next_one_its_wait() {
 }
 
 #[test]
-fn a_mount_waits_while_a_request_of_the_last_one_hangs() {
+fn restart_waits_for_hung_request_of_previous_process() {
     let mut pair = Pair::new();
     let first = pair.start(0, 1);
     pair.cluster.kill(first).unwrap();
@@ -256,7 +256,7 @@ fn a_mount_waits_while_a_request_of_the_last_one_hangs() {
 }
 
 #[test]
-fn a_store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
+fn store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     let mut pair = Pair::new();
     let voter = pair.start(0, 1);
     pair.says(0, "kv put IMAGE town Delphi", "");
@@ -325,7 +325,7 @@ fn repairs_corrupt_seat_records_after_a_crash() {
 }
 
 #[test]
-fn a_leader_is_frozen_across_two_online_growths_and_an_offline_one_follows() {
+fn store_grows_with_frozen_leader_then_offline() {
     let mut pair = Pair::new();
     let (frozen, other) = (pair.start(0, 1), pair.start(1, 2));
     pair.says(0, "kv put IMAGE town Athens", "");

@@ -18,7 +18,7 @@ pub(super) fn lines(keys: usize, value_bytes: usize) -> String {
 }
 
 #[test]
-fn a_damaged_leaf_is_shown_and_repaired() {
+fn corrupt_leaf_is_shown_and_repaired() {
     let mut site = Site::of_size("8M");
     assert!(
         site.feed("kv import IMAGE -", lines(1000, 300).as_bytes())
@@ -70,7 +70,7 @@ fn a_damaged_leaf_is_shown_and_repaired() {
 }
 
 #[test]
-fn a_restored_store_repeats_no_number_of_its_original() {
+fn restored_store_never_reuses_revisions_or_ids() {
     let mut old = Site::of_size("4M");
     for _ in 0..2 {
         let export = old.says(0, "kv export IMAGE");
@@ -103,7 +103,7 @@ fn a_restored_store_repeats_no_number_of_its_original() {
 }
 
 #[test]
-fn an_image_is_allocated_and_clients_hear_of_holes_in_a_full_filesystem() {
+fn image_is_preallocated_and_full_filesystem_is_reported() {
     const SCRIPT: &str = r#"
         mkdir fs; mount -t tmpfs -o size=8M none fs
         "$0" format whole --size 4M --quorum-count 1 --store; cp --sparse=always whole fs/v
@@ -129,7 +129,7 @@ mod timed {
     use super::*;
 
     #[test]
-    fn a_lease_gets_a_chosen_id_and_is_kept_alive_until_it_is_ended() {
+    fn lease_with_chosen_id_is_kept_alive_until_revoked() {
         let site = Site::of_size("4M");
         assert_eq!(site.says(0, "kv lease grant IMAGE 8s --id cafe"), "cafe\n");
         let mut keeper = Running::start(
@@ -164,7 +164,7 @@ mod timed {
 }
 
 #[test]
-fn dropping_young_history_is_an_event() {
+fn dropping_recent_history_emits_event() {
     let mut site = Site::of_size("4M");
     let store = site.connect();
     for _ in 0..60 {
@@ -178,7 +178,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_import_is_refused_beforehand_or_fits() {
+    fn import_either_fits_or_is_rejected_up_front() {
         for value_bytes in [250, 1000, 20_000] {
             let site = Site::of_size("4M");
             let room = site.connect().usage().unwrap().used_bytes_max;

@@ -45,7 +45,7 @@ fn site(of_client: &[&str]) -> Option<Site> {
 }
 
 #[test]
-fn a_client_that_waits_for_a_dead_host_gets_a_reset_from_the_next() {
+fn successor_resets_connections_to_dead_host() {
     let Some(mut site) = site(&["fd77::3/64"]) else {
         return;
     };
@@ -82,7 +82,7 @@ fn a_client_that_waits_for_a_dead_host_gets_a_reset_from_the_next() {
 }
 
 #[test]
-fn neither_a_rival_for_an_address_nor_a_short_loss_of_the_link_stops_the_service() {
+fn service_survives_address_conflict_and_brief_link_loss() {
     let addresses = ["10.77.0.100/24", "fd77::100/64"];
     let Some(mut site) = site(&addresses) else { return };
     let has_rival = |more| {

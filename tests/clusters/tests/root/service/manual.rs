@@ -78,7 +78,7 @@ fn scratch() -> Cluster {
 }
 
 #[test]
-fn the_trial_of_the_store_keeps_its_key() {
+fn store_tutorial_works_as_written() {
     let scratch = scratch();
     let script = commands(STORE).next().unwrap();
     let script = script.replace("127.0.0.1:4790", &scratch.free_addr().unwrap().to_string());
@@ -88,7 +88,7 @@ fn the_trial_of_the_store_keeps_its_key() {
 }
 
 #[test]
-fn the_walk_through_has_each_command_of_the_readmes_service() {
+fn tutorial_contains_all_readme_service_commands() {
     let service = commands(README)
         .find(|block| block.contains("systemctl"))
         .unwrap();
@@ -163,7 +163,7 @@ impl Drop for Hosts {
 }
 
 #[test]
-fn the_walk_through_ends_with_a_database_that_moves() {
+fn tutorial_produces_database_that_fails_over() {
     let hosts = match Hosts::new() {
         Ok(hosts) => hosts,
         Err(why) => return skipped::note("the walk-through", &why.to_string()),

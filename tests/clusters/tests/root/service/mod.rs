@@ -86,7 +86,7 @@ fn break_fence(site: &Site, host: usize) {
 }
 
 #[test]
-fn a_service_starts_on_the_preferred_host_and_moves_with_all_its_parts() {
+fn service_starts_on_preferred_host_and_moves_with_resources() {
     // The kill at the end may drop what is not on the disk.
     let program = PROGRAM.replace("note starts;", "note starts; sync /srv/test/notes;");
     let Some(mut site) = site("", &program) else {
@@ -108,7 +108,7 @@ fn a_service_starts_on_the_preferred_host_and_moves_with_all_its_parts() {
 }
 
 #[test]
-fn an_address_lasts_while_its_host_runs_and_expires_when_ostrakon_stands_still() {
+fn address_is_renewed_while_running_and_expires_on_freeze() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start(1).unwrap();
     site.await_service(1).unwrap();
@@ -120,7 +120,7 @@ fn an_address_lasts_while_its_host_runs_and_expires_when_ostrakon_stands_still()
 
 /// The client's entries for the addresses would stay valid for minutes.
 #[test]
-fn clients_learn_at_once_where_an_address_is() {
+fn address_move_updates_client_neighbor_cache() {
     let more = "[[address]]\nip = \"fd77::100/64\"\nnic = \"eth0\"\n";
     let Some(mut site) = site("", &format!("{more}{PROGRAM}")) else {
         return;
@@ -153,7 +153,7 @@ fn clients_learn_at_once_where_an_address_is() {
 }
 
 #[test]
-fn a_service_that_fails_everywhere_stays_down_with_the_reason_until_a_cleanup() {
+fn service_failing_on_all_hosts_stays_down_until_cleanup() {
     let Some(mut site) = site("failure-limit = 1", PROGRAM) else {
         return;
     };
@@ -181,7 +181,7 @@ fn a_service_that_fails_everywhere_stays_down_with_the_reason_until_a_cleanup() 
 }
 
 #[test]
-fn status_names_a_fence_that_fails_and_the_command_that_ends_the_wait() {
+fn status_reports_failing_fence_and_remedy() {
     let Some(mut site) = site("fence-timeout = \"1s\"", PROGRAM) else {
         return;
     };
@@ -204,7 +204,7 @@ fn status_names_a_fence_that_fails_and_the_command_that_ends_the_wait() {
 }
 
 #[test]
-fn a_service_that_never_becomes_ready_fails_and_is_tried_again_after_the_time_out() {
+fn service_is_retried_after_readiness_timeout() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"200ms\"";
     let Some(mut site) = site("failure-limit = 1\nfailure-timeout = \"2s\"", program) else {
         return;
@@ -223,7 +223,7 @@ fn a_service_that_never_becomes_ready_fails_and_is_tried_again_after_the_time_ou
 }
 
 #[test]
-fn starts_that_take_longer_than_the_failure_time_out_reach_the_limit() {
+fn slow_starts_count_toward_failure_limit() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"3s\"\non-exit = \"restart\"";
     let Some(mut site) = site("failure-limit = 2\nfailure-timeout = \"2s\"", program) else {
         return;
@@ -233,7 +233,7 @@ fn starts_that_take_longer_than_the_failure_time_out_reach_the_limit() {
 }
 
 #[test]
-fn status_warns_of_a_host_that_cannot_be_fenced_and_of_a_changed_file() {
+fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
     let Some(mut site) = site("", PROGRAM) else { return };
     fs::write(site.folder().join("fences"), "10.77.0.1 plug=a\n").unwrap();
     site.start(1).unwrap();
@@ -252,7 +252,7 @@ fn status_warns_of_a_host_that_cannot_be_fenced_and_of_a_changed_file() {
 }
 
 #[test]
-fn status_warns_if_the_other_hosts_are_no_quorum() {
+fn status_warns_if_remaining_hosts_lack_quorum() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let (binary, votes) = (
         binary_under_test().to_str().unwrap(),
@@ -268,7 +268,7 @@ fn status_warns_if_the_other_hosts_are_no_quorum() {
 }
 
 #[test]
-fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
+fn standby_mode_survives_restart_and_can_stop_last_host() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
     assert!(site.order(1, "standby", &[]).unwrap().contains("on a for "));
@@ -294,7 +294,7 @@ fn a_standby_outlasts_a_restart_and_stops_the_service_on_the_last_host() {
 
 /// The leader keeps its term during the repair, and a pipe holds an old page of its disk.
 #[test]
-fn the_service_sees_a_repair_that_another_host_made_during_a_standby() {
+fn service_sees_remote_disk_repair_after_standby() {
     let file = "device = \"/dev/disk/by-id/VOTES\"\ndisk = [\"/dev/disk/by-id/DATA\"]\n\
                 [program]\nexec = [\"sleep\", \"300\"]\n";
     let Some(mut site) = site_of(file) else { return };
@@ -315,7 +315,7 @@ fn the_service_sees_a_repair_that_another_host_made_during_a_standby() {
 }
 
 #[test]
-fn a_service_is_not_reported_as_stopped_while_its_hook_runs() {
+fn service_is_not_reported_as_stopped_while_its_hook_runs() {
     let hooks = "on-elected = \"true\"\non-deposed = \"touch $SITE/hook; while test -e $SITE/hook; do sleep 0.05; done\"";
     let Some(mut site) = site(hooks, PROGRAM) else {
         return;
@@ -332,7 +332,7 @@ fn a_service_is_not_reported_as_stopped_while_its_hook_runs() {
 }
 
 #[test]
-fn in_maintenance_nothing_is_stopped_or_started_even_after_a_restart_of_all_hosts() {
+fn maintenance_freezes_service_state_across_restarts() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
     site.order(0, "maintenance", &[]).unwrap();
@@ -358,7 +358,7 @@ fn in_maintenance_nothing_is_stopped_or_started_even_after_a_restart_of_all_host
 }
 
 #[test]
-fn a_host_without_a_link_hands_over_and_asks_for_no_votes() {
+fn host_without_link_hands_over_and_stops_campaigning() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
     site.lan.sever(host).unwrap();
@@ -373,7 +373,7 @@ fn a_host_without_a_link_hands_over_and_asks_for_no_votes() {
 
 /// A second mount would share the first, which outlives the service.
 #[test]
-fn a_filesystem_that_another_namespace_has_mounted_is_not_mounted() {
+fn refuses_filesystem_mounted_in_another_namespace() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let mut holder = Command::new("unshare");
     holder.args([
@@ -403,7 +403,7 @@ fn a_filesystem_that_another_namespace_has_mounted_is_not_mounted() {
 
 /// The program would write to the disk of its host, and the next host would lack that data.
 #[test]
-fn a_program_runs_only_while_its_filesystem_is_at_its_directory() {
+fn program_runs_only_while_its_filesystem_is_mounted() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let file = site.folder().join("a/test.toml");
     let text = fs::read_to_string(&file).unwrap();
@@ -430,7 +430,7 @@ fn a_program_runs_only_while_its_filesystem_is_at_its_directory() {
 
 /// ostrakon may be frozen while the filesystem is mounted, and so never hear of the mount.
 #[test]
-fn after_a_kill_a_host_checks_a_filesystem_whose_mount_was_not_reported() {
+fn unreported_filesystem_is_checked_after_kill() {
     let parts = PARTS.replace("directory =", "type = \"unknown\"\ndirectory =");
     let program = "[program]\nexec = [\"true\"]\non-exit = \"restart\"";
     let Some(mut site) = site_of(&format!("{parts}{program}")) else {
@@ -454,7 +454,7 @@ fn in_mount_namespace(site: &Site, host: usize, script: &str) {
 }
 
 #[test]
-fn a_mount_by_hand_on_another_host_holds_the_service_back() {
+fn operator_mount_on_other_host_blocks_service() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
     for host in [0, 1] {
@@ -477,7 +477,7 @@ fn a_mount_by_hand_on_another_host_holds_the_service_back() {
 }
 
 #[test]
-fn an_address_of_an_administrator_does_not_count_against_a_program_that_cannot_add_one() {
+fn admin_added_address_is_not_blamed_on_unprivileged_program() {
     let Some(mut site) = site("", "[program]\nexec = [\"sleep\", \"99\"]\nuser = \"nobody\"") else {
         return;
     };
@@ -501,7 +501,7 @@ fn an_address_of_an_administrator_does_not_count_against_a_program_that_cannot_a
 
 /// The first host keeps its link, and goes on asking for votes. Nobody reaches the second.
 #[test]
-fn a_host_that_is_cut_off_beyond_its_link_does_not_take_a_healthy_service_back() {
+fn partitioned_host_does_not_take_back_healthy_service() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\n[check]\nexec = \"test ! -e $SITE/cut-$NODE\"\ninterval = \"50ms\"";
     let Some(mut site) = site("", program) else { return };
     let host = site.start_both().unwrap();
@@ -521,7 +521,7 @@ fn a_host_that_is_cut_off_beyond_its_link_does_not_take_a_healthy_service_back()
 }
 
 #[test]
-fn what_cannot_work_is_refused_with_file_line_and_remedy() {
+fn config_errors_include_file_line_and_remedy() {
     let Some(site) = site("", PROGRAM) else { return };
     let plan = site.order(0, "check", &[]).unwrap();
     assert!(plan.contains("3. add and announce 10.77.0.100/24@eth0"), "{plan}");

@@ -59,7 +59,7 @@ fn begin_move(site: &Site, host: usize) {
 
 /// On a host that does not lead, nothing would stop it.
 #[test]
-fn an_ocf_resource_that_already_runs_is_refused() {
+fn ocf_resource_that_already_runs_is_rejected() {
     let Some(mut site) = site_with_agent() else { return };
     fs::write(site.folder().join("runs-b"), "").unwrap();
     site.start(1).unwrap();
@@ -71,7 +71,7 @@ fn an_ocf_resource_that_already_runs_is_refused() {
 
 /// An agent's resource may be outside the namespaces, as a virtual machine is.
 #[test]
-fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
+fn unstopped_ocf_agent_prevents_clean_stop() {
     let Some(mut site) = site_with_agent() else { return };
     site.start(1).unwrap();
     let supervisor = site.await_service(1).unwrap()["hosts"][0]["pid"].clone();
@@ -87,7 +87,7 @@ fn an_ocf_agent_that_was_never_asked_to_stop_is_no_clean_stop() {
 /// The agent may have asked a daemon, which goes on after the agent was killed. A stop would then
 /// find nothing to do, and succeed.
 #[test]
-fn the_start_of_an_ocf_agent_is_waited_for_or_else_the_stop_is_not_clean() {
+fn unfinished_ocf_start_prevents_clean_stop() {
     let Some(mut site) = site_with_agent() else { return };
     let folder = site.folder().to_owned();
     let actions = || fs::read_to_string(folder.join("actions")).unwrap_or_default();
@@ -121,7 +121,7 @@ fn the_start_of_an_ocf_agent_is_waited_for_or_else_the_stop_is_not_clean() {
 }
 
 #[test]
-fn only_a_contained_agent_gets_filesystems_and_its_start_may_time_out_without_a_fence() {
+fn contained_agent_gets_filesystems_and_times_out_without_fence() {
     let Some(open) = site_with_ocf(PARTS, "") else {
         return;
     };
@@ -138,7 +138,7 @@ fn only_a_contained_agent_gets_filesystems_and_its_start_may_time_out_without_a_
 }
 
 #[test]
-fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
+fn host_killed_during_ocf_run_needs_fence_confirmation() {
     let Some(mut site) = site_with_agent() else { return };
     break_fence(&site, 1);
     site.start(1).unwrap();
@@ -162,7 +162,7 @@ fn a_host_that_was_killed_while_an_ocf_agent_ran_does_not_succeed_itself() {
 }
 
 #[test]
-fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
+fn runs_ocf_lifecycle_and_fences_on_failed_stop() {
     let Some(mut site) = site_with_ocf(PARTS, "contained = true") else {
         return;
     };
@@ -186,7 +186,7 @@ fn an_ocf_agent_is_started_monitored_and_stopped_and_a_failed_stop_is_fenced() {
 }
 
 #[test]
-fn an_agent_gets_the_time_limits_that_it_advises_unless_the_operator_has_set_them() {
+fn ocf_timeouts_default_to_agent_metadata() {
     let head = "device = \"/dev/disk/by-id/VOTES\"\ndisk = [\"none\"]\n";
     let Some(mut site) = site_with_ocf(head, "ready-timeout = \"70s\"") else {
         return;

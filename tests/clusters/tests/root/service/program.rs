@@ -33,7 +33,7 @@ fn await_words(site: &Site, words: &str) {
 }
 
 #[test]
-fn a_program_is_heard_as_any_user_and_for_its_whole_life_but_other_processes_are_not() {
+fn notifications_are_accepted_only_from_program() {
     let script = r#"set -e; echo "socket $NOTIFY_SOCKET ."; until test -e $SITE/go; do sleep 0.05; done
         say() { setpriv --reuid=65534 --regid=65534 --clear-groups systemd-notify "$@"; }
         say --ready; for n in $(seq 12); do say --status=$n; done; say WATCHDOG=trigger; sleep 99"#;
@@ -56,7 +56,7 @@ fn a_program_is_heard_as_any_user_and_for_its_whole_life_but_other_processes_are
 }
 
 #[test]
-fn a_program_may_ask_for_more_time_and_go_on_in_another_process() {
+fn program_can_extend_timeout_and_change_main_pid() {
     let script = r#"systemd-notify EXTEND_TIMEOUT_USEC=60000000
         setsid sh -c "trap 'echo main ends; exit' TERM; sleep 3.2; systemd-notify --ready; sleep 99 & wait" &
         systemd-notify MAINPID=$!"#;
@@ -70,7 +70,7 @@ fn a_program_may_ask_for_more_time_and_go_on_in_another_process() {
 }
 
 #[test]
-fn a_mount_that_hangs_fails_the_service() {
+fn hung_filesystem_mount_fails_service() {
     let program = PROGRAM.replace("[check]", "ready-timeout = '1s'\n[check]");
     let Some(site) = site("", &program) else { return };
     let mount = site.folder().join("mount");
@@ -91,7 +91,7 @@ fn a_mount_that_hangs_fails_the_service() {
 }
 
 #[test]
-fn a_program_gets_its_variables_its_group_and_any_stop_signal() {
+fn program_gets_configured_environment_group_and_stop_signal() {
     let script = r#"trap 'echo got 37; exit' 37
         echo "is $(/usr/bin/id -u):$(/usr/bin/id -g) $WORD $PATH $HOME $OSTRAKON_PROCESS."; /bin/sleep 99 & wait"#;
     let keys =

@@ -67,7 +67,7 @@ async fn error_message(response: ResponseFuture) -> String {
 }
 
 #[tokio::test]
-async fn an_excess_request_is_refused_before_its_transfer_and_a_stalled_one_yields() {
+async fn rejects_over_budget_request_early_and_drops_stalled_one() {
     let bench: Bench = store("8M");
     let front: Front = Front::alone(
         &bench,
@@ -97,7 +97,7 @@ async fn an_excess_request_is_refused_before_its_transfer_and_a_stalled_one_yiel
 }
 
 #[tokio::test]
-async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
+async fn concurrent_large_requests_to_leader_are_bounded() {
     const PUTS: u64 = 30;
     let bench: Bench = store("64M");
     let voter: Mount = bench.voter(&[]);
@@ -120,7 +120,7 @@ async fn only_a_few_large_requests_are_copied_for_the_leader_at_once() {
 }
 
 #[tokio::test]
-async fn large_reads_wait_for_their_turn_and_are_complete() {
+async fn large_reads_are_queued_and_complete() {
     const READS: u64 = 8;
     let bench: Bench = Bench::empty();
     bench.expect(

@@ -14,7 +14,7 @@ use super::front::{Front, store};
 use crate::reports::on;
 
 #[test]
-fn the_history_is_compacted_after_its_retention_and_through_a_failover() -> Result<()> {
+fn auto_compaction_honors_retention_across_failover() -> Result<()> {
     const RETENTION: Duration = Duration::from_millis(500);
     on(&[], |fronts| {
         for _ in 0..2 {
@@ -46,7 +46,7 @@ fn the_history_is_compacted_after_its_retention_and_through_a_failover() -> Resu
 }
 
 #[test]
-fn the_log_names_the_retention_or_why_there_is_none() {
+fn logs_retention_setting_or_parse_error() {
     let bench: Bench = store("8M");
     let variables: [(&str, &str); 2] = [
         ("ETCD_AUTO_COMPACTION_MODE", "revision"),

@@ -23,7 +23,7 @@ for target in sys.argv[1:]:
 "#;
 
 #[test]
-fn a_client_on_the_c_core_works_with_two_endpoints_and_with_a_unix_socket() {
+fn grpc_c_core_client_works_over_tcp_and_unix_socket() {
     if processes::run(PYTHON, &["-c", "import grpc"]).is_err() {
         return skipped::note(
             "gRPC's C core",
@@ -41,7 +41,7 @@ fn a_client_on_the_c_core_works_with_two_endpoints_and_with_a_unix_socket() {
 }
 
 #[test]
-fn each_connection_that_the_gateway_closes_is_logged_with_the_reason() {
+fn each_connection_that_gateway_closes_is_logged_with_reason() {
     const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let bench: Bench = store("8M");
     let front: Front = Front::alone(&bench, &[]);

@@ -35,7 +35,7 @@ async fn alarm(client: &Client) -> Value {
 }
 
 #[tokio::test]
-async fn a_store_whose_only_leaf_is_damaged_has_an_alarm_until_its_repair() {
+async fn store_whose_only_leaf_is_corrupt_has_alarm_until_its_repair() {
     let bench = damaged_store(0).await;
     let mut front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -53,7 +53,7 @@ async fn a_store_whose_only_leaf_is_damaged_has_an_alarm_until_its_repair() {
 }
 
 #[tokio::test]
-async fn a_request_that_meets_damage_raises_an_alarm_until_it_is_disarmed() {
+async fn corruption_raises_alarm_until_disarmed() {
     let bench = damaged_store(40).await;
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -68,7 +68,7 @@ async fn a_request_that_meets_damage_raises_an_alarm_until_it_is_disarmed() {
 
 /// The leader notes what its patrol finds in the same way.
 #[tokio::test]
-async fn damage_that_no_request_of_the_front_has_met_raises_the_alarm_too() {
+async fn corruption_found_by_other_client_raises_alarm() {
     let bench = damaged_store(40).await;
     let front = Front::with_voter(&bench, &[]);
     bench.expect(1, &["kv", "get", "IMAGE", "z"]);

@@ -47,7 +47,7 @@ async fn call(
 }
 
 #[tokio::test]
-async fn gzip_works_and_all_else_is_refused_as_the_specification_says() {
+async fn accepts_gzip_and_rejects_unsupported_encodings() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -100,7 +100,7 @@ struct Chunk {
 }
 
 #[tokio::test]
-async fn the_chunks_of_a_stream_together_are_the_answer_of_a_range() {
+async fn range_stream_chunks_equal_range_response() {
     let bench = store("32M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -213,7 +213,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
-    async fn the_service_of_health_follows_the_leader() {
+    async fn health_service_tracks_leader_availability() {
         let bench = store("8M");
         let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
         let client = front.client().await;

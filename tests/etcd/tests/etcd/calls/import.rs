@@ -38,7 +38,7 @@ fn start_etcd(bench: &Bench, addr: &str) -> Mount {
 }
 
 #[tokio::test]
-async fn keys_leases_and_the_queue_of_a_lock_are_copied_above_the_old_revision() {
+async fn import_copies_keys_leases_and_lock_order() {
     if !is_there("etcd") || !is_there("etcdctl") {
         return skipped::note("an import from etcd", "etcd or etcdctl is missing");
     }
@@ -101,7 +101,7 @@ async fn keys_leases_and_the_queue_of_a_lock_are_copied_above_the_old_revision()
 }
 
 #[test]
-fn an_etcd_that_does_not_answer_changes_nothing() {
+fn import_from_unreachable_etcd_changes_nothing() {
     let (bench, url) = (store("8M"), format!("http://{}", free_addr()));
     let (_, error) = bench.expect(1, &["kv", "import", "IMAGE", "--from-etcd", &url]);
     assert!(

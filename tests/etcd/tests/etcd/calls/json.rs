@@ -86,7 +86,7 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
 }
 
 #[tokio::test]
-async fn the_front_describes_itself() {
+async fn gateway_reports_members_status_and_version() {
     let bench = store("8M");
     let front = Front::with_voter(
         &bench,
@@ -135,7 +135,7 @@ async fn the_front_describes_itself() {
 }
 
 #[tokio::test]
-async fn a_full_store_has_an_alarm_until_it_has_room() {
+async fn nospace_alarm_clears_when_space_is_freed() {
     let bench = store("6M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -179,7 +179,7 @@ async fn a_full_store_has_an_alarm_until_it_has_room() {
 }
 
 #[tokio::test]
-async fn a_compaction_succeeds_once_although_the_history_has_ended_by_size() {
+async fn compaction_succeeds_once_after_size_based_trimming() {
     let bench = store("8M");
     let (first, second) = (Front::with_voter(&bench, &[]), Front::alone(&bench, &[]));
     let (client, other) = (first.client().await, second.client().await);

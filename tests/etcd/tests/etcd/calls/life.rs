@@ -12,7 +12,7 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::wait::find;
 
 #[test]
-fn options_that_cannot_work_or_would_open_the_store_are_refused() {
+fn rejects_invalid_or_insecure_options() {
     // This volume has no store. So nothing listens, even if a check is missing.
     let bench = Bench::formatted("1");
     let files = "--cert-file c --key-file k";
@@ -78,7 +78,7 @@ fn options_that_cannot_work_or_would_open_the_store_are_refused() {
 }
 
 #[test]
-fn a_voter_that_is_refused_starts_no_front() {
+fn voter_that_is_rejected_starts_no_gateway() {
     let line = format!(
         "etcd IMAGE --listen-client-urls http://{} --server-addr {} --seat 1",
         free_addr(),
@@ -92,7 +92,7 @@ fn a_voter_that_is_refused_starts_no_front() {
 }
 
 #[test]
-fn a_port_in_use_causes_no_election() {
+fn port_in_use_causes_no_election() {
     let (bench, taken) = (store("8M"), TcpListener::bind(free_addr()).unwrap());
     let line = format!(
         "etcd IMAGE --listen-client-urls http://{} --server-addr {} --fence lease",
@@ -107,7 +107,7 @@ fn a_port_in_use_causes_no_election() {
 }
 
 #[tokio::test]
-async fn a_front_that_dies_starts_again_and_the_voter_goes_on() {
+async fn crashed_gateway_restarts_without_election() {
     let bench = store("8M");
     let mut front = Front::with_voter(&bench, &[]);
     for round in 1..=2 {
@@ -130,7 +130,7 @@ async fn a_front_that_dies_starts_again_and_the_voter_goes_on() {
 }
 
 #[tokio::test]
-async fn a_signal_to_either_stops_both_cleanly() {
+async fn signal_to_gateway_or_voter_stops_both() {
     let bench = store("8M");
     for signals_front in [false, true] {
         let mut front = Front::with_voter(&bench, &[]);
@@ -155,7 +155,7 @@ async fn a_signal_to_either_stops_both_cleanly() {
 }
 
 #[test]
-fn a_front_does_not_outlive_its_command() {
+fn gateway_exits_with_its_parent() {
     let bench = store("8M");
     for front in [Front::with_voter(&bench, &[]), Front::alone(&bench, &[])] {
         front.command.signal(Signal::KILL);
@@ -164,7 +164,7 @@ fn a_front_does_not_outlive_its_command() {
 }
 
 #[test]
-fn a_front_logs_each_change_of_its_leader() {
+fn gateway_logs_each_change_of_its_leader() {
     let bench = store("8M");
     let front = Front::alone(&bench, &[]);
     front.wait_for_log("waiting for a leader");
@@ -179,7 +179,7 @@ fn a_front_logs_each_change_of_its_leader() {
 }
 
 #[tokio::test]
-async fn no_thread_of_the_front_has_real_time_priority() {
+async fn no_thread_of_the_gateway_has_real_time_priority() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     front.client().await.put("a", "1").await;
@@ -195,7 +195,7 @@ async fn no_thread_of_the_front_has_real_time_priority() {
 }
 
 #[tokio::test]
-async fn an_evicted_front_mounts_again_and_its_watches_lose_nothing() {
+async fn evicted_gateway_rejoins_without_losing_watch_events() {
     let bench = store("8M");
     let mut voter = bench.voter(&["--recovery-ms", "100"]);
     let front = Front::alone(&bench, &[]);
@@ -218,7 +218,7 @@ async fn an_evicted_front_mounts_again_and_its_watches_lose_nothing() {
 }
 
 #[test]
-fn the_voter_links_none_of_the_crates_of_the_front() {
+fn voter_binary_links_no_gateway_crates() {
     let has = |program: &std::path::Path, name: &[u8]| {
         let grep = std::process::Command::new("grep")
             .args(["-qaF", std::str::from_utf8(name).unwrap()])
@@ -238,7 +238,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
-    async fn a_front_alone_waits_for_a_leader_and_says_when_there_is_none() {
+    async fn standalone_gateway_reports_missing_leader() {
         let bench = store("8M");
         let mut front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
         let client = front.client().await;
@@ -284,7 +284,7 @@ mod timed {
     }
 
     #[tokio::test]
-    async fn a_pause_of_the_front_is_no_time_without_a_leader() {
+    async fn gateway_pause_does_not_count_toward_no_leader_timeout() {
         let bench = store("8M");
         let voter = bench.voter(&[]);
         let front = Front::alone(&bench, &["--no-leader-timeout", "5s"]);

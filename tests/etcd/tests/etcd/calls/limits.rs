@@ -14,7 +14,7 @@ use ostrakon_harness::wait::find;
 const TOO_MANY: &str = "etcdserver: too many requests";
 
 #[tokio::test]
-async fn the_request_after_the_last_one_is_refused_at_once_and_the_others_are_carried_out() {
+async fn request_over_limit_is_rejected_while_others_complete() {
     let bench = store("8M");
     let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
     let (greedy, other) = (front.client().await, front.client().await);
@@ -62,7 +62,7 @@ async fn streams_are_bounded_and_end_with_their_client() {
 }
 
 #[test]
-fn a_connection_after_the_last_one_is_closed() {
+fn connection_over_limit_is_closed() {
     let mut files = getrlimit(Resource::Nofile);
     if files.maximum.is_some_and(|files| files < 11_000) {
         return ostrakon_harness::skipped::note("10,000 connections", "`ulimit -Hn` is below 11000");
@@ -89,7 +89,7 @@ fn a_connection_after_the_last_one_is_closed() {
 }
 
 #[tokio::test]
-async fn the_bytes_of_waiting_requests_are_bounded() {
+async fn bytes_of_waiting_requests_are_bounded() {
     let bench = store("64M");
     let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
     let (greedy, other) = (front.client().await, front.client().await);
@@ -125,7 +125,7 @@ fn revisions(line: &Value) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn an_answer_counts_until_it_is_read() {
+async fn response_counts_toward_budget_until_read() {
     let bench = store("64M");
     let front = Front::with_voter(&bench, &[]);
     let (slow, other) = (front.client().await, front.client().await);
@@ -142,7 +142,7 @@ mod slow {
     use super::*;
 
     #[tokio::test]
-    async fn a_watch_after_the_last_one_is_refused_and_its_stream_goes_on() {
+    async fn watch_over_limit_is_rejected_without_closing_stream() {
         let bench = store("8M");
         let front = Front::with_voter(&bench, &[]);
         let (greedy, other) = (front.client().await, front.client().await);
@@ -167,7 +167,7 @@ mod slow {
     }
 
     #[tokio::test]
-    async fn a_watcher_that_reads_nothing_costs_little_and_misses_nothing() {
+    async fn stalled_watcher_uses_bounded_memory_and_misses_nothing() {
         const PUTS: i64 = 60;
         let bench = store("256M");
         let front = Front::with_voter(&bench, &[]);

@@ -21,7 +21,7 @@ async fn with_leases(front: &Front) -> Client {
 }
 
 #[tokio::test]
-async fn a_waiter_that_gives_up_leaves_the_queue_and_one_that_lost_its_lease_gets_no_lock() {
+async fn cancelled_or_expired_waiter_gets_no_lock() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     let client = with_leases(&front).await;
@@ -46,7 +46,7 @@ async fn a_waiter_that_gives_up_leaves_the_queue_and_one_that_lost_its_lease_get
 }
 
 #[tokio::test]
-async fn a_call_that_was_given_up_in_a_pause_does_not_free_the_lock_of_the_next_call() {
+async fn timed_out_call_does_not_release_later_lock() {
     let bench = store("8M");
     let voter = bench.voter(&[]);
     let front = Front::alone(&bench, &[]);
@@ -70,7 +70,7 @@ async fn a_call_that_was_given_up_in_a_pause_does_not_free_the_lock_of_the_next_
 }
 
 #[tokio::test]
-async fn calls_that_were_all_given_up_in_a_pause_leave_no_key_unless_it_held_the_lock() {
+async fn timed_out_lock_calls_leave_no_orphan_key() {
     let bench = store("8M");
     let voter = bench.voter(&[]);
     let front = Front::alone(&bench, &[]);
@@ -94,7 +94,7 @@ async fn calls_that_were_all_given_up_in_a_pause_leave_no_key_unless_it_held_the
 }
 
 #[tokio::test]
-async fn a_stop_answers_a_waiter_and_deletes_its_key() {
+async fn shutdown_fails_waiter_and_deletes_its_key() {
     let bench = store("8M");
     let _voter = bench.voter(&[]);
     let mut front = Front::alone(&bench, &[]);
@@ -112,7 +112,7 @@ async fn a_stop_answers_a_waiter_and_deletes_its_key() {
 }
 
 #[tokio::test]
-async fn an_observer_sees_each_leader_and_a_deposed_one_cannot_proclaim() {
+async fn observer_sees_each_leader_and_deposed_one_cannot_proclaim() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     let client = with_leases(&front).await;
@@ -138,7 +138,7 @@ async fn an_observer_sees_each_leader_and_a_deposed_one_cannot_proclaim() {
 }
 
 #[tokio::test]
-async fn of_nested_transactions_that_race_only_one_finds_the_key_missing() {
+async fn only_one_racing_nested_transaction_creates_key() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -157,7 +157,7 @@ async fn of_nested_transactions_that_race_only_one_finds_the_key_missing() {
 }
 
 #[tokio::test]
-async fn a_put_that_keeps_the_value_undoes_no_other_put() {
+async fn ignore_value_put_does_not_undo_concurrent_put() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;

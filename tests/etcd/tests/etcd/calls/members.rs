@@ -50,7 +50,7 @@ fn with_seats() -> Bench {
 }
 
 #[tokio::test]
-async fn both_fronts_list_both_also_while_one_is_down_until_it_is_removed() {
+async fn member_stays_listed_until_removed() {
     let (bench, addrs) = (with_seats(), [free_addr(), free_addr()]);
     let seat = |seat: usize| {
         Front::alone(
@@ -97,7 +97,7 @@ async fn both_fronts_list_both_also_while_one_is_down_until_it_is_removed() {
 }
 
 #[tokio::test]
-async fn the_leader_moves_to_a_member_with_a_voter() {
+async fn move_leader_requires_voting_member() {
     let bench = with_seats();
     let seat = |seat| Front::alone(&bench, &["--server-addr", &free_addr(), "--seat", seat]);
     let mut first = seat("1");
@@ -126,7 +126,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
-    async fn before_the_first_election_the_status_has_a_size_to_divide_by() {
+    async fn status_reports_nonzero_sizes_before_first_election() {
         let bench = store("8M");
         let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
         let client = front.client().await;

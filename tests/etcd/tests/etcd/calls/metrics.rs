@@ -70,7 +70,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
-    async fn a_slow_disk_raises_an_alert() {
+    async fn slow_disk_raises_an_alert() {
         if !has_promtool() {
             return;
         }

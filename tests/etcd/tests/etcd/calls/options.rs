@@ -19,7 +19,7 @@ fn exchange(mut socket: impl Read + Write, method_and_path: &str, lines: &str) -
 }
 
 #[tokio::test]
-async fn variables_and_a_file_are_obeyed_and_what_has_no_effect_is_named() {
+async fn applies_environment_and_file_and_logs_ignored_options() {
     let bench = store("8M");
     let file = bench.image().with_file_name("etcd.yml").display().to_string();
     std::fs::write(
@@ -64,7 +64,7 @@ async fn variables_and_a_file_are_obeyed_and_what_has_no_effect_is_named() {
 }
 
 #[tokio::test]
-async fn each_port_gives_only_what_it_is_for() {
+async fn each_port_serves_only_its_endpoints() {
     let bench = store("8M");
     let (metrics, http, socket) = (
         free_addr(),
@@ -121,7 +121,7 @@ async fn each_port_gives_only_what_it_is_for() {
 }
 
 #[test]
-fn a_socket_replaces_no_other_file() {
+fn unix_socket_does_not_replace_regular_file() {
     let bench = store("8M");
     let url = format!("unix://{}", bench.image().display());
     let (_, error) = bench.expect(1, &["etcd", "IMAGE", "--listen-client-urls", &url]);
@@ -129,7 +129,7 @@ fn a_socket_replaces_no_other_file() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_cannot_be_spooled_fails_with_a_code_that_clients_do_not_retry() {
+async fn snapshot_spool_failure_is_not_retryable() {
     const FAILED_PRECONDITION: &str = "code\":9";
     let bench = store("8M");
     let _voter = bench.voter(&[]);

@@ -72,7 +72,7 @@ impl List {
 }
 
 #[tokio::test]
-async fn concurrent_lists_count_their_keys_once_while_keys_come_and_go() {
+async fn concurrent_paginated_lists_count_keys_once() {
     let bench = store("32M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -125,7 +125,7 @@ async fn concurrent_lists_count_their_keys_once_while_keys_come_and_go() {
 }
 
 #[tokio::test]
-async fn watches_that_resume_together_get_their_own_events_before_a_progress() {
+async fn resumed_watches_get_events_before_progress_notification() {
     const WATCHES: usize = 100;
     let bench = store("32M");
     let front = Front::with_voter(&bench, &[]);
@@ -192,7 +192,7 @@ async fn watches_that_fall_behind_together_share_a_scan() {
 }
 
 #[tokio::test]
-async fn the_permission_check_of_a_lease_skips_permitted_keys_and_finds_each_other_one() {
+async fn lease_permission_check_finds_every_forbidden_key() {
     let bench = store("32M");
     let front = Front::with_voter(&bench, &[QUICK_HASHES]);
     let client = front.client().await;

@@ -38,7 +38,7 @@ async fn refusal(client: &Client, path: &str, body: Value) -> String {
 }
 
 #[tokio::test]
-async fn the_options_raise_the_limits_of_their_gateway() {
+async fn options_raise_limits_per_gateway() {
     let bench = store_with("--size 144M --store-request-max 10M");
     let (front, plain) = (Front::with_voter(&bench, &RAISED), Front::alone(&bench, &[]));
     let (client, other) = (front.client().await, plain.client().await);
@@ -71,7 +71,7 @@ async fn the_options_raise_the_limits_of_their_gateway() {
 }
 
 #[test]
-fn what_etcd_accepts_under_a_limit_is_accepted_under_the_same_limit() {
+fn request_size_limit_matches_etcd() {
     const LIMIT: usize = 2 << 20;
     let bench: Bench = store_with("--size 64M --store-request-max 2M");
     let front: Front = Front::with_voter(&bench, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
@@ -126,7 +126,7 @@ fn what_etcd_accepts_under_a_limit_is_accepted_under_the_same_limit() {
 }
 
 #[tokio::test]
-async fn a_lower_limit_of_the_store_is_named_at_the_start_by_check_and_in_the_log() {
+async fn lower_store_limit_is_reported_by_check_and_log() {
     let bench = store_with("--size 8M --store-request-max 16K");
     let front = Front::with_voter(&bench, &RAISED);
     let checked = bench
@@ -176,7 +176,7 @@ async fn a_lower_limit_of_the_store_is_named_at_the_start_by_check_and_in_the_lo
 }
 
 #[tokio::test]
-async fn locks_and_permissions_tell_long_keys_apart_by_their_last_bytes() {
+async fn locks_and_permissions_distinguish_long_keys() {
     let bench = store("16M");
     let front = Front::with_voter(&bench, &["--bcrypt-cost=4"]);
     let client = front.client().await;
@@ -221,7 +221,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
-    async fn a_gateway_that_outlives_an_upgrade_misses_no_long_key() {
+    async fn gateway_handles_long_keys_after_store_upgrade() {
         let (bench, long): (Bench, String) = (Bench::empty(), "k".repeat(700));
         std::fs::write(bench.image(), stored("0.2.0/store.img").unwrap()).unwrap();
         let mut voter: Mount = bench.voter(&["--recovery-ms", "500"]);

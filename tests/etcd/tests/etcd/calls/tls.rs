@@ -63,7 +63,7 @@ impl Papers {
 }
 
 #[test]
-fn only_clients_of_the_trusted_authority_get_in_and_a_renewed_certificate_needs_no_restart() {
+fn requires_trusted_client_ca_and_reloads_certificates() {
     let (bench, target) = (store("8M"), store("8M"));
     let Some(papers) = Papers::new(&bench) else { return };
     let path = |name| papers.path(name);
@@ -122,7 +122,7 @@ fn only_clients_of_the_trusted_authority_get_in_and_a_renewed_certificate_needs_
 }
 
 #[test]
-fn a_wrong_file_is_named_with_its_fault() {
+fn invalid_tls_file_error_names_file_and_cause() {
     let bench = store("8M");
     let Some(papers) = Papers::new(&bench) else { return };
     papers.sign("server", "ca", Some("127.0.0.1"));
@@ -191,7 +191,7 @@ impl Papers {
 }
 
 #[test]
-fn certificates_that_only_go_takes_work_and_are_checked_like_others() {
+fn accepts_and_validates_go_compatible_certificates() {
     let bench = store("8M");
     let Some(papers) = Papers::new(&bench) else { return };
     // Before 3.2, openssl gives a certificate without extensions version 1.
@@ -244,7 +244,7 @@ fn certificates_that_only_go_takes_work_and_are_checked_like_others() {
 }
 
 #[test]
-fn each_option_that_restricts_tls_is_obeyed() {
+fn enforces_tls_restriction_options() {
     let bench = store("8M");
     let Some(papers) = Papers::new(&bench) else { return };
     papers.sign("near", "ca", Some("127.0.0.7"));
@@ -278,7 +278,7 @@ fn each_option_that_restricts_tls_is_obeyed() {
 }
 
 #[test]
-fn a_client_that_is_trusted_by_its_own_certificate_cannot_sign_another_name() {
+fn directly_trusted_client_cannot_sign_other_names() {
     let bench = store("8M");
     let Some(papers) = Papers::new(&bench) else { return };
     papers.sign("app", "other-ca", Some("127.0.0.1"));
@@ -308,7 +308,7 @@ fn a_client_that_is_trusted_by_its_own_certificate_cannot_sign_another_name() {
 }
 
 #[test]
-fn the_command_line_of_kubeadm_starts_the_front() {
+fn gateway_starts_with_kubeadm_command_line() {
     let bench = store("8M");
     let Some(papers) = Papers::new(&bench) else { return };
     let line = format!(
@@ -326,7 +326,7 @@ fn the_command_line_of_kubeadm_starts_the_front() {
 }
 
 #[tokio::test]
-async fn the_name_in_a_certificate_is_a_user_only_with_client_cert_auth() {
+async fn certificate_name_authenticates_only_with_client_cert_auth() {
     let bench = store("8M");
     let Some(papers) = Papers::new(&bench) else { return };
     let plain = Front::with_voter(&bench, &[users::QUICK_HASHES]);

@@ -46,7 +46,7 @@ fn key(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn each_call_checks_the_rights_that_it_needs() {
+async fn each_call_checks_permissions() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[QUICK_HASHES]);
     let nobody = front.client().await;
@@ -132,7 +132,7 @@ async fn each_call_checks_the_rights_that_it_needs() {
 }
 
 #[tokio::test]
-async fn a_token_and_each_change_hold_at_once_on_the_other_front_and_after_a_fail_over() {
+async fn auth_changes_apply_across_gateways_and_failover() {
     let bench = store("8M");
     let (first, second) = (
         Front::with_voter(&bench, &[QUICK_HASHES]),
@@ -172,7 +172,7 @@ async fn a_token_and_each_change_hold_at_once_on_the_other_front_and_after_a_fai
 }
 
 #[tokio::test]
-async fn a_slow_hash_holds_up_no_other_client() {
+async fn slow_password_hash_does_not_block_other_clients() {
     let bench = store("8M");
     // Such a hash takes hours.
     let front = Front::with_voter(&bench, &["--bcrypt-cost=28"]);
@@ -189,7 +189,7 @@ async fn a_slow_hash_holds_up_no_other_client() {
 }
 
 #[tokio::test]
-async fn users_that_do_not_fit_are_refused_and_the_earlier_ones_stay() {
+async fn rejected_auth_changes_keep_existing_state() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[QUICK_HASHES]);
     let client = front.client().await;
@@ -225,7 +225,7 @@ async fn users_that_do_not_fit_are_refused_and_the_earlier_ones_stay() {
 }
 
 #[tokio::test]
-async fn a_store_of_format_2_works_as_before_and_says_how_to_get_users() {
+async fn format_2_store_works_and_suggests_upgrade_for_auth() {
     let bench = store("8M");
     let packed = std::fs::File::open(concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -267,7 +267,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
-    async fn a_token_ends_only_when_no_front_has_seen_it_for_its_time() {
+    async fn token_expires_only_when_unused_on_all_gateways() {
         let bench = store("8M");
         let options = [QUICK_HASHES, "--auth-token-ttl=4"];
         let (first, second) = (
@@ -289,7 +289,7 @@ mod timed {
     }
 
     #[tokio::test]
-    async fn a_waiter_keeps_its_token_and_leaves_the_queue_if_it_loses_its_rights() {
+    async fn lock_waiter_keeps_token_and_is_dequeued_on_permission_loss() {
         let bench = store("8M");
         let front = Front::with_voter(&bench, &[QUICK_HASHES, "--auth-token-ttl=3"]);
         let client = front.client().await;
@@ -335,7 +335,7 @@ mod timed {
 }
 
 #[tokio::test]
-async fn a_rekey_revokes_tokens_and_keeps_users_leases_and_history() {
+async fn rekey_revokes_tokens_and_keeps_users_leases_and_history() {
     let bench = store("8M");
     let mut front = Front::with_voter(&bench, &[QUICK_HASHES]);
     let nobody: Client = front.client().await;

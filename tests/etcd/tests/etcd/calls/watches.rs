@@ -38,7 +38,7 @@ impl Watcher {
 }
 
 #[tokio::test]
-async fn an_event_that_is_too_large_for_all_watchers_at_once_reaches_each_in_turn() {
+async fn large_event_reaches_all_watchers_within_memory_budget() {
     let bench = store("64M");
     let front = Front::with_voter(&bench, &[]);
     let (client, other) = (front.client().await, front.client().await);
@@ -55,7 +55,7 @@ async fn an_event_that_is_too_large_for_all_watchers_at_once_reaches_each_in_tur
 }
 
 #[tokio::test]
-async fn connections_that_hoard_are_closed_and_small_events_pass_meanwhile() {
+async fn stalled_connections_are_closed_while_small_events_flow() {
     let bench = store("64M");
     let front = Front::with_voter(&bench, &[]);
     let (client, other) = (front.client().await, front.client().await);
@@ -84,7 +84,7 @@ fn keys(line: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_large_revision_is_split_only_for_a_watch_that_asks_for_fragments() {
+async fn large_revision_is_split_only_for_watch_that_asks_for_fragments() {
     let bench = store("64M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -109,7 +109,7 @@ async fn a_large_revision_is_split_only_for_a_watch_that_asks_for_fragments() {
 }
 
 #[tokio::test]
-async fn no_progress_names_a_revision_before_the_start_of_a_watch() {
+async fn progress_revision_never_precedes_watch_start() {
     let bench = store("8M");
     let front = Front::with_voter(&bench, &[]);
     let client = front.client().await;
@@ -126,7 +126,7 @@ async fn no_progress_names_a_revision_before_the_start_of_a_watch() {
 }
 
 #[tokio::test]
-async fn a_new_watch_waits_its_turn_and_a_keep_alive_does_not() {
+async fn keepalive_bypasses_queue_but_new_watch_does_not() {
     const PUTS: u64 = 1500;
     let bench = store("8M");
     let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
@@ -177,7 +177,7 @@ mod slow {
     use super::*;
 
     #[tokio::test]
-    async fn a_deletion_that_is_larger_than_the_history_reaches_the_watches_that_are_up_to_date() {
+    async fn delete_larger_than_history_reaches_current_watches() {
         let bench = Bench::empty();
         let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
         bench.expect(0, &Vec::from_iter(format.split(' ')));

@@ -48,7 +48,7 @@ impl Facts {
 }
 
 #[test]
-fn all_that_was_released_still_holds() {
+fn released_interfaces_are_unchanged() {
     let mut today = Facts::default();
     for collect in [
         command_line::collect,
