@@ -4,8 +4,8 @@ jobs:
   ci:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    # As root on Debian, `.ci/run` installs what it needs. The tests make loop devices, mounts and
-    # namespaces, and need a first process that collects orphans.
+    # As root on Debian, `.ci/run` installs what it needs. The tests create loop devices, mounts and
+    # namespaces, and need an init process that reaps orphans.
     container:
       image: rust:1-bookworm
       options: --privileged --init --volume /dev:/dev

@@ -12,10 +12,10 @@ use std::time::Duration;
 #[path = "../examples/common/mod.rs"]
 mod common;
 
-/// Only bounds a hang.
+/// This timeout only catches hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Cargo builds the examples of a package with its tests, in a folder beside them.
+/// Cargo builds the examples of a package with its tests, in a directory beside them.
 fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let folder = test.parent().and_then(|deps| deps.parent()).unwrap();

@@ -1,5 +1,5 @@
-//! Volumes as released formats left them: they are read, and taken over. Nothing of this may ever have to be changed; what a
-//! change of the disk format means is stated in `docs/internals/formats.md#versions`.
+//! Volumes in released formats can still be read and taken over. These fixtures must never change. See
+//! `docs/internals/formats.md#versions` for the rules on format changes.
 
 #![forbid(unsafe_code)]
 
@@ -93,7 +93,7 @@ fn decodes_every_block_of_version_1_image() {
     );
 }
 
-/// A mount on the image, alone and with a fence that always works, until it serves. Returns what it told.
+/// Runs a single node on the image until it serves, with a fence that always succeeds. Returns its events.
 fn takes_over(image: &mut [u8], transfer_blocks: u32) -> Vec<Event> {
     let rid = Rid::new(77).expect("not 0");
     let addr = ([127, 0, 0, 1], 7200).into();

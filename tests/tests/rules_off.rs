@@ -1,7 +1,7 @@
-//! Switches off each rule of safety in the real core, and checks that the simulator notices. `cargo
-//! xtask ci rules-off` runs this, because an ordinary build of core cannot leave a rule out.
+//! Switches off each safety rule in the real core, and checks that the simulator notices.
+//! `cargo xtask ci rules-off` runs this, because an ordinary build of core cannot leave a rule out.
 //!
-//! Each violation needs a certain sequence of events, which a story tells. So this takes seconds
+//! Each violation needs a specific sequence of events, which a scripted story provides. So this takes seconds
 //! and does not depend on luck. `cargo xtask sim --rules-off RULE --minutes 10` searches at random.
 
 #![forbid(unsafe_code)]
@@ -21,8 +21,7 @@ static TURN: Mutex<()> = Mutex::new(());
 /// Rules without a story. Only the exhaustive search shows what becomes unsafe without them
 /// (`tests/model/tests/rules.rs`).
 ///
-/// - `MergeAllTerms`: the super block names a frozen leader, so it is silenced even if no log lists
-///   it.
+/// - `MergeAllTerms`: the superblock names a frozen leader, so it is silenced even if no log lists it.
 /// - `AbortForFenced`: a candidate goes on below a fenced one whose claim has not landed yet. This
 ///   needs the death of two other processes.
 /// - `BallotBeforeNumber`: a late write has the same number as a claim only for a moment.

@@ -1,4 +1,4 @@
-//! `cargo xtask cross`: the Linux programs and the C library on other processors.
+//! `cargo xtask cross`: the Linux programs and the C library on other architectures.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -32,7 +32,7 @@ struct Target {
     part: &'static str,
     name: &'static str,
     compiler: &'static str,
-    /// The command line before a program.
+    /// The command prefix that runs a program for this target.
     launcher: &'static [&'static str],
 }
 

@@ -87,7 +87,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
             command.arg(name);
             command
         }
-        // Rules can be left out only of a core that was built with this feature.
+        // Rules can be disabled only if core is built with this feature.
         "sim" if arguments.iter().any(|word| word.starts_with("--rules-off")) => {
             search("--package ostrakon-tests --features rules-off")
         }
@@ -97,7 +97,7 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         "sim-memory" => search("--package ostrakon-boards --bin sim-memory"),
         "model" => search("--package ostrakon-model"),
         "bench" => Command::new(build("ostrakon-bench", !wants_help)?),
-        // In the build of the tests: what has grown there has grown in every build.
+        // Reuse the test build: a regression there is a regression in every build.
         "counts" | "size" => Command::new(build(&format!("ostrakon-{name}"), false)?),
         "failover" => Command::new(build("ostrakon-boards", false)?),
         "etcd" => Command::new(build("ostrakon-etcd-tests", false)?),
@@ -116,13 +116,13 @@ fn script(path: &str) -> Command {
     command
 }
 
-/// The simulator or the model, optimized for this processor, with keys that cost no time. That
-/// changes the speed of a run and nothing else.
+/// The simulator or the model, optimized for this CPU and with fast, insecure keys. This affects only the
+/// speed of a run.
 fn search(package: &str) -> Command {
     let flags = std::env::var("RUSTFLAGS").unwrap_or_default() + " -Ctarget-cpu=native --cfg ostrakon_sim";
     let mut command = cargo(&format!("run --quiet --profile sim {package} --manifest-path"));
     command.arg(workspace().join("Cargo.toml")).arg("--");
-    // The program writes its files to the user's current folder.
+    // The program writes its files to the user's current directory.
     command.env("RUSTFLAGS", flags).current_dir(".");
     command
 }

@@ -1,4 +1,4 @@
-//! The static library exports only the names of its interface, and leaves a program its own routines.
+//! The static library exports only its API symbols, and does not override the program's own routines.
 //!
 //! The library is built here with the guide's commands for a build without CMake. `package.rs` and
 //! `pair.rs` check that of CMake. With `OSTRAKON_ALL_TARGETS`, more targets are checked.
@@ -16,7 +16,7 @@ use common::{
 
 const CORTEX_M4: &str = "thumbv7em-none-eabi";
 
-/// Calls ostrakon, and needs routines that Rust has too.
+/// Calls ostrakon, and uses runtime routines that Rust also defines.
 const PROGRAM: &str = "#include \"ostrakon.h\"\n\
     void *memcpy(void *, const void *, size_t);\n\
     double sqrt(double);\n\

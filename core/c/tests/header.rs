@@ -1,4 +1,4 @@
-//! The header that is checked in is the one that the sources give, and C and C++ take it without a warning.
+//! The checked-in header matches the sources, and compiles without warnings as C and C++.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,7 +18,7 @@ fn generate() -> String {
         .expect("the sources of this crate parse")
         .write(&mut header);
     let header = String::from_utf8(header).expect("a header of plain text");
-    // Rust's heading above what a caller must see to; in C that goes without saying.
+    // Drop rustdoc's heading for the caller's obligations, which C headers do not use.
     let header = header.replace("// # Safety\n", "");
     let conditions = [
         "defined(OSTRAKON_DURABLE)",

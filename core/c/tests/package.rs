@@ -14,7 +14,7 @@ use common::{SOURCE, assert_exports_only_the_interface, cargo_folder, from_guide
 use ostrakon_harness::processes::is_there;
 use ostrakon_harness::skipped;
 
-/// An election takes a second. The rest is room for a slow machine.
+/// An election takes a second. The rest is margin for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const BOARD: &str = "thumbv7em-none-eabi";

@@ -15,7 +15,7 @@ use common::{
     from_guide, has_programs, has_target, new_volume, succeed,
 };
 
-/// A fail-over takes some ten seconds. The rest is room for a slow machine.
+/// A failover takes about ten seconds. The rest is margin for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 const SLOTS: [&str; 2] = ["A", "B"];
@@ -111,7 +111,7 @@ fn fails_over(firmware: PathBuf, clients: u32, standby: &str) {
     chassis.switch_on(0);
     chassis.run_until("the first leader", |chassis| chassis.active == Some(0));
     chassis.switch_on(1);
-    // On a machine that stands still for seconds, the fail-over may come before the freeze.
+    // On a machine that stalls for seconds, the failover may come before the freeze.
     chassis.run_until("a standby", |chassis| {
         let is_standby = |(slot, line): &Line| *slot == 1 && line.starts_with(standby);
         chassis.seen.iter().any(is_standby) || chassis.boards[0].is_none()

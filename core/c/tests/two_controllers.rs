@@ -1,5 +1,5 @@
-//! The C example is built as a C programmer would build it, and run: two controllers elect, a Linux mount of the same
-//! volume is their client, and the second controller takes over when the first leaves, is killed or is frozen.
+//! Builds and runs the C example as a user would: two controllers elect a leader, a Linux node is their
+//! client, and the second controller takes over when the first stops, is killed or is frozen.
 
 mod common;
 
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::{scratch, skipped};
 
-/// Longest time for anything here: detection and a fence take seconds, the rest is room for a slow machine.
+/// The timeout of every wait. Detection and fencing take seconds; the rest is margin for a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn folder() -> &'static Path {
@@ -40,7 +40,7 @@ impl Process {
         std::thread::spawn(move || {
             let lines = BufReader::new(stdout).lines().map_while(Result::ok);
             lines.for_each(|line| {
-                // Nobody listens any more when the test is over.
+                // The receiver is gone once the test ends.
                 let _ = sender.send(line);
             });
         });
@@ -52,7 +52,7 @@ impl Process {
         }
     }
 
-    /// Whether a line that holds `words` has come within `time`, from now on.
+    /// Whether a line containing `words` arrives within `time`.
     fn says_within(&mut self, words: &str, time: Duration) -> bool {
         let until = Instant::now() + time;
         while let Ok(line) = self
@@ -99,7 +99,7 @@ impl Process {
             .expect("it runs");
     }
 
-    /// Waits for its end, and returns whether it ended well.
+    /// Waits for the process to exit, and returns whether it succeeded.
     fn ends_well(&mut self) -> bool {
         let until = Instant::now() + PATIENCE;
         while Instant::now() < until {

@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-/// Only a bound for a hang. A run takes about 20 s.
+/// This timeout only catches hangs. A run takes about 20 s.
 const TIME_MAX: Duration = Duration::from_secs(300);
 
 fn fails_over(kind: &str) {
-    // Cargo builds the examples of a package with its tests, in a folder beside them.
+    // Cargo builds the examples of a package with its tests, in a directory beside them.
     let test = std::env::current_exe().unwrap();
     let example = test.ancestors().nth(2).unwrap().join("examples/embassy");
     let process = Command::new(example).arg(kind).stdout(Stdio::piped()).spawn();

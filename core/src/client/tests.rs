@@ -34,7 +34,7 @@ fn session_keys_are_dropped_on_disconnect() {
     let ways: [(&str, Way); 5] = [
         ("it breaks", World::cut),
         ("nothing is heard of the server", |world, plain| {
-            // The first silence passes for a pause of this host.
+            // The client attributes the first timeout to a pause of its own host.
             for times in [1, 2] {
                 let later = world.now + world.nodes[plain].config.silence_max.times(times);
                 world.nodes[plain].client.poll(later);
@@ -458,14 +458,14 @@ fn leave_request_waits_for_pending_responses() {
     assert_eq!(sent, 2);
 }
 
-/// A client that has connected to a server whose part the test plays.
+/// A client connected to a scripted server.
 fn greeted_by(world: &mut World, offer: crate::format::hello::Offer, key: VolumeKey) -> usize {
     let plain = world.informed();
     answered_by(world, plain, offer, key);
     plain
 }
 
-/// Connects a client to a played server with these versions and this key.
+/// Connects a client to a scripted server with these versions and this key.
 fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Offer, key: VolumeKey) {
     use crate::session::handshake::{Arrived, Entropy, Responder, Secret};
     let state = world.disk.super_block();

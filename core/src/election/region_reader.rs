@@ -290,7 +290,7 @@ impl Voter {
 mod tests {
     use super::*;
 
-    /// How often the blocks that stay invalid are read again, and what comes then.
+    /// How often persistently invalid blocks are re-read, and the outcome.
     fn rereads(bad: usize) -> (u8, CollectProgress) {
         let mut collect = Collect::new();
         collect.due = Blocks::NONE;

@@ -298,7 +298,7 @@ mod tests {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     enum Fault {
         None,
-        /// Each side keeps what it read.
+        /// Each side caches its reads.
         ReadCache,
         /// Writes that are not durable stay with the writer, even after a flush.
         WriteBack,

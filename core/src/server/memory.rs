@@ -314,7 +314,7 @@ mod tests {
     use super::*;
     use crate::format::ids::{BootId, Fingerprint, HostId, Rid};
 
-    /// A client that wants to vote, or not, and has a voter's place, or not.
+    /// A client with the given wish to vote, with or without a voter slot.
     fn client(wants: bool, voter: bool) -> ClientSlot {
         let mut client = ClientSlot::default();
         let record = ClientRecord {
@@ -384,7 +384,7 @@ mod tests {
                 ..client(true, true)
             };
             assert_eq!(given.may_vote(), told, "{this} {next}");
-            // An evicted voter keeps its place, so it may still vote.
+            // An evicted voter keeps its slot, so it may still vote.
             let goes = ClientSlot {
                 state: MemberState::EvictedVoter,
                 ..given

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn recovery_time_covers_slowest_reconnect() {
-        // Let in at 500 a second at least.
+        // Clients are admitted at 500 per second or more.
         for crowd in [0, 1_000, 10_000, 30_000] {
             let notices = patience(SILENCE, ping_ms(SILENCE, crowd, false));
             let comes_in = Duration::from_millis(2).times(u64::from(crowd));

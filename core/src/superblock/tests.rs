@@ -1,4 +1,4 @@
-//! The two copies on a device that tears, rots and stops between any two writes.
+//! The two superblock copies under torn writes, bit rot, and a crash between any two writes.
 
 extern crate std;
 
@@ -113,8 +113,8 @@ fn torn_copy_is_ignored_and_other_copy_reread() {
     );
 }
 
-/// A reading in which both copies are asked for at once, and come in this order; each pass finds what the next of `passes`
-/// holds. Says how many passes it took.
+/// Requests both copies at once, and completes them in this order. Each pass sees the next entry of `passes`.
+/// Returns the number of passes taken.
 fn read_passes(order: [usize; 2], passes: &[Device]) -> (u32, Result<SuperView, SuperError>) {
     let mut reader = SuperReader::new(None);
     reader.start();

@@ -194,7 +194,7 @@ mod tests {
 
     use super::*;
 
-    /// Notes each write, and takes only as many bytes as it has room for.
+    /// Records each write, and accepts only as many bytes as it has space for.
     #[derive(Clone, Default)]
     struct Socket(Arc<Mutex<(usize, Vec<Vec<u8>>)>>);
 
@@ -225,8 +225,8 @@ mod tests {
         }
     }
 
-    /// Writes and flushes each answer, while the socket gets this much room before each poll. Returns
-    /// the writes of the socket.
+    /// Writes and flushes each response, while the socket gets this much room before each poll. Returns the
+    /// writes of the socket.
     fn writes(answers: &[Vec<u8>], room: usize) -> Vec<Vec<u8>> {
         let (socket, account) = (Socket::default(), Account::new(Arc::default()));
         let cork = Corked::new(Box::new(socket.clone()), Arc::clone(&account));

@@ -1,4 +1,4 @@
-//! Each cell of the proof's table, with a kernel that is played.
+//! Each cell of the proof's table, with a mock kernel.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ const OCCASIONS: [Occasion; 4] = [ProgramEnded, Deposed, DeadNode, Registering];
 const W: Duration = Duration::from_secs(3600);
 const VOLUME: VolumeId = VolumeId([1; 16]);
 
-/// A host on which one thing is left.
+/// A host with one leftover resource.
 struct Scene {
     fault: &'static str,
     asked: RefCell<Vec<&'static str>>,

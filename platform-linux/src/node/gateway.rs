@@ -253,7 +253,7 @@ impl GatewayProcess {
 mod tests {
     use super::*;
 
-    /// `+` is a sign of life, and `.` a second without one.
+    /// `+` is a heartbeat, and `.` a second without one.
     struct Line(std::vec::IntoIter<u8>);
 
     impl Read for Line {

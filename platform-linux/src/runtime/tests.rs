@@ -94,7 +94,7 @@ ctypes.CDLL(None).syscall({'x86_64': 60, 'aarch64': 93}[platform.machine()], 0)
     lock.end();
     assert!(matches!(dir.look(VOLUME, rid), Found::Alive(_)));
     supervisor.kill().unwrap();
-    // Nobody has collected it yet.
+    // It has not been reaped yet.
     while !matches!(dir.look(VOLUME, rid), Found::Dead) {
         std::thread::sleep(std::time::Duration::from_millis(5));
     }

@@ -35,7 +35,7 @@ valgrind (Debian: apt-get install valgrind).
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/benchmarks.md");
 
-/// The head of our table in that page. An empty line ends the table.
+/// The header of our table in that page. An empty line ends the table.
 const HEAD: &str = "| what | instructions |\n|---|--:|\n";
 
 const VOLUME: VolumeId = VolumeId([7; 16]);

@@ -1,4 +1,4 @@
-//! Fail-over: from the end of the leader until its successor serves.
+//! Failover time: from the leader's failure until its successor serves.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -92,8 +92,8 @@ fn ostrakon(
             rounds,
         )?;
         let label = format!("{build}, agent, disk slower by {delay} ms");
-        // Each operation that another one waits for adds its delay to the whole time. One of 1 ms
-        // is lost in the noise.
+        // Each operation on the critical path adds its delay to the total. A delay of 1 ms would be lost in
+        // the noise.
         let operations = (median(&times.killed) - fast) / f64::from(delay);
         row(rows, &label, &times, Some(operations).filter(|_| delay > 1));
     }
@@ -125,7 +125,7 @@ fn fail_overs(
     let mut times = Times::default();
     let signals = [Signal::KILL, Signal::TERM].repeat(rounds);
     for (round, signal) in signals.into_iter().chain([Signal::STOP]).enumerate() {
-        // Lets the work that follows an election end. After a switch, that takes W more.
+        // Let post-election work finish. After a power-switch fence, that takes another W.
         let after_switch = matches!(fence, Fence::Other(_)) && signal == Signal::TERM;
         std::thread::sleep(Duration::from_millis(if after_switch { 4_500 } else { 500 }));
         let (leader, term) = server(&cluster)?;

@@ -1,4 +1,4 @@
-//! The etcd gateway beside etcd, through etcd's own client.
+//! Compares the etcd gateway with etcd, using etcd's own client.
 
 mod chart;
 mod figure;

@@ -92,7 +92,7 @@ fn freeze(
         |what| first.iter().for_each(|&id| signal(cluster.get(id).pid(), what)),
         Instant::now(),
     );
-    // The second time finds what was started before its parent stopped.
+    // The second pass catches processes that were spawned before their parent stopped.
     all(Signal::STOP);
     std::thread::sleep(Duration::from_millis(20));
     all(Signal::STOP);

@@ -1,4 +1,4 @@
-//! I/O, processor time and memory of idle hosts. All systems are measured in one window.
+//! I/O, CPU time and memory of idle hosts. All systems are measured in one window.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{Bench, server};
 const TEXT: &str = "\
 The cost of one host with a fence. The leader's row counts all operations on the shared disk.";
 
-/// A new disk in the folder of a cluster.
+/// A new disk in the directory of a cluster.
 fn disk(cluster: &Cluster, mebibytes: usize) -> Result<LoopDevice> {
     let file = cluster.folder().join("disk");
     fill(&file, mebibytes)?;
@@ -32,7 +32,7 @@ fn operations(device: &LoopDevice) -> Result<u64> {
 /// The kernel's counters of a process.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
-    /// Processor time.
+    /// CPU time.
     pub(crate) cpu: Duration,
     /// Bytes read from and written to storage.
     storage: u64,
@@ -49,14 +49,14 @@ impl Usage {
     }
 }
 
-/// The processor time of one process, and its resident memory in MiB.
+/// The CPU time of one process, and its resident memory in MiB.
 pub(crate) fn cpu_and_memory(pid: u32) -> Result<(Duration, f64)> {
     let read = |name: &str| {
         let path = format!("/proc/{pid}/{name}");
         std::fs::read_to_string(&path).during(format!("reading {path}"))
     };
     let (stat, status) = (read("stat")?, read("status")?);
-    // Processor time in ticks, in the 12th and 13th field after the name in brackets.
+    // CPU time in ticks, in the 12th and 13th field after the name in brackets.
     let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
     let ticks: u64 = fields
         .skip(11)
@@ -131,7 +131,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     if let Some(etcd) = &etcd {
         kinds.push(kind("etcd, member", &etcd.cluster, etcd.members.clone(), None));
     }
-    // Lets the work that follows an election or a join end.
+    // Let the work that follows an election or a join finish.
     std::thread::sleep(Duration::from_secs(5));
     let before: Vec<_> = kinds.iter().map(Kind::look).collect();
     let seconds = if bench.quick { 5.0 } else { 20.0 };

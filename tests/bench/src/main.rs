@@ -126,7 +126,7 @@ impl Bench {
         if self.quick { 1 } else { 3 }
     }
 
-    /// A folder for the processes of other systems.
+    /// A directory for the processes of other systems.
     fn sandbox(&self, name: &str) -> Result<Cluster> {
         Cluster::unformatted(&self.binary, &target_folder(), &format!("bench-{name}"))
     }
@@ -156,7 +156,7 @@ fn voter(cluster: &mut Cluster, name: &str, fence: &Fence, arguments: &[&str]) -
     }
 }
 
-/// A fence of which ostrakon knows only that it has confirmed, as of a power switch.
+/// A fence that gives only a confirmation, like a power switch.
 fn switch() -> Result<Fence> {
     let script = target_folder().join("bench-switch");
     let text = "kill -KILL \"$(cat \"$1/$OSTRAKON_VICTIM_PARAM/pid\")\" 2>/dev/null\nexit 0\n";

@@ -274,8 +274,8 @@ impl Etcd {
     }
 }
 
-/// Starts one write after the other until one is accepted, without waiting for answers. A member
-/// answers late if a write reached it before it missed the dead leader.
+/// Starts one write after the other until one is accepted, without waiting for answers. A member answers late
+/// if a write reached it before it detected the leader's death.
 fn first_put(addrs: &[SocketAddr]) -> Result<()> {
     let (send, done) = mpsc::channel();
     until("etcd to accept a write", || {
@@ -290,8 +290,8 @@ fn first_put(addrs: &[SocketAddr]) -> Result<()> {
     })
 }
 
-/// The answer of etcd's JSON gateway, if it is `200 OK`. Starting etcd's command-line client for
-/// each request would take longer than the request.
+/// The response of etcd's JSON gateway, if it is `200 OK`. Starting etcd's command-line client for each
+/// request would take longer than the request.
 fn post(addr: SocketAddr, path: &str, body: &str) -> Option<Value> {
     let limit = Duration::from_secs(5);
     let mut stream = TcpStream::connect_timeout(&addr, limit).ok()?;
@@ -311,7 +311,7 @@ fn post(addr: SocketAddr, path: &str, body: &str) -> Option<Value> {
     serde_json::from_str(object).ok()
 }
 
-/// Two hosts of sanlock on one image, each a daemon with its own folder, without a watchdog.
+/// Two hosts of sanlock on one image, each a daemon with its own directory, without a watchdog.
 pub(crate) struct Sanlock {
     pub(crate) cluster: Cluster,
     pub(crate) daemons: Vec<MountId>,
@@ -320,7 +320,7 @@ pub(crate) struct Sanlock {
 }
 
 impl Sanlock {
-    /// Formats an image in the folder of a new cluster, and starts both hosts.
+    /// Formats an image in the directory of a new cluster, and starts both hosts.
     pub(crate) fn start(bench: &Bench, io_timeout: u32) -> Result<Self> {
         let cluster = bench.sandbox("sanlock")?;
         let image = cluster.folder().join("sanlock.img");
@@ -341,7 +341,7 @@ impl Sanlock {
         let spaces = [0, 1, 2].map(space);
         for (what, which) in [("-s", &spaces[0]), ("-r", &sanlock.resource())] {
             let mut command = Command::new("sanlock");
-            // The time to join a lockspace depends on the time-out that it was formatted with.
+            // The time to join a lockspace depends on the timeout that it was formatted with.
             command.args(["direct", "init", what, which, "-o", &timeout]);
             output(&mut command)?;
         }

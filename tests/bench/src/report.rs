@@ -1,4 +1,4 @@
-//! The document: the tables of one run. `docs/internals/testing.md#how-the-benchmarks-measure` has the methods.
+//! The report: the tables of one run. `docs/internals/testing.md#how-the-benchmarks-measure` has the methods.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -91,7 +91,7 @@ pub(crate) fn median(times: &[Duration]) -> f64 {
         .map_or(f64::NAN, |time| time.as_secs_f64() * 1e3)
 }
 
-/// `median (least-most)`, in milliseconds.
+/// `median (min-max)`, in milliseconds.
 pub(crate) fn spread(times: &[Duration]) -> String {
     let ms = |time: &Duration| number(time.as_secs_f64() * 1e3);
     match times {
@@ -109,7 +109,7 @@ pub(crate) fn spread(times: &[Duration]) -> String {
     }
 }
 
-/// The day, and the machine without what identifies it.
+/// The date, and an anonymous description of the machine.
 fn machine() -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpus = read("/proc/cpuinfo");

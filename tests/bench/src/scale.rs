@@ -1,4 +1,4 @@
-//! Thousands of clients: memory, greetings, idle cost, fail-over and leaving.
+//! Thousands of clients: memory, handshakes, idle cost, failover and shutdown.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! A healthy pair is left alone, and its writes are counted. All times are virtual, and the fence of a
-//! board that has power panics.
+//! A healthy pair runs undisturbed, and its writes are counted. All times are virtual, and fencing a board
+//! that has power panics.
 
 use ostrakon_core::platform::event::GaveUp;
 use ostrakon_core::{Duration, Event, Instant};

@@ -17,14 +17,14 @@ use super::words;
 
 const KEY: &str = "town";
 
-/// Puts and watches one key, and tells what it sees.
+/// Puts and watches one key, and prints what it sees.
 pub(crate) struct Client {
     started: Instant,
-    /// The puts that were answered. The key's version must be the same.
+    /// The number of acknowledged puts, which must equal the key's version.
     puts: u64,
 }
 
-/// A front, and a watch of the key there.
+/// A gateway, and a watch of the key there.
 pub(crate) struct Watch(SocketAddr, Answers);
 
 impl Client {
@@ -87,7 +87,7 @@ impl Client {
         Ok(())
     }
 
-    /// Prints the steps of a fail-over, if there was one.
+    /// Prints the steps of a failover, if there was one.
     fn narrate(&self, cluster: &Cluster, from: Mark) {
         let steps = [Kind::Elected, Kind::Fencing, Kind::Fenced, Kind::Serving];
         for record in cluster.log().since(from) {
@@ -107,7 +107,7 @@ impl Client {
     }
 }
 
-/// The answers to one call. Each is a line of JSON.
+/// The responses to one call. Each is a line of JSON.
 struct Answers(Lines<BufReader<TcpStream>>);
 
 fn call(addr: SocketAddr, path: &str, request: &Value) -> Result<Answers> {
@@ -138,7 +138,7 @@ fn encoded(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
-/// etcd's JSON has numbers of 64 bits in quotes.
+/// etcd's JSON encodes 64-bit numbers as strings.
 fn number(value: &Value) -> Result<u64> {
     let number = value.as_str().and_then(|text| text.parse().ok());
     number.ok_or_else(|| Failure::new(format!("expected a number in quotes, found {value}")))

@@ -45,7 +45,7 @@ fn play(hosts: &mut Mirrored, client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// Waits for two copies, and prints what the leader has said of its sweep.
+/// Waits until both replicas are in sync, and prints the leader's resync report.
 fn narrate(hosts: &Mirrored, client: &Client, from: Mark) -> Result<()> {
     let leader = hosts.wait_for_two_copies()?;
     let records = hosts.cluster.log().since(from);

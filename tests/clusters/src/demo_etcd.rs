@@ -1,4 +1,4 @@
-//! `cargo xtask demo --etcd`: shows an etcd client through two fail-overs.
+//! `cargo xtask demo --etcd`: shows an etcd client through two failovers.
 
 use ostrakon_harness::cargo::{build_with_front, target_folder};
 use ostrakon_harness::cluster::Cluster;

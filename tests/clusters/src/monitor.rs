@@ -1,10 +1,10 @@
-//! The monitor of QEMU, which pauses a machine, ends it, or pulls its cables.
+//! The QEMU monitor, used to pause, terminate or disconnect a machine.
 
 use std::io::{Read, Result, Write};
 
-/// Gives an order on a new connection, and waits until QEMU has carried it out or has ended.
+/// Sends a command on a new connection, and waits until QEMU has executed it or exited.
 pub(crate) fn order(mut monitor: impl Read + Write, order: &str) -> Result<()> {
-    // The monitor prompts before and after an order.
+    // The monitor prompts before and after a command.
     for line in [format!("{order}\n"), String::new()] {
         let (mut said, mut byte) = (Vec::new(), [0]);
         while !said.ends_with(b"(qemu) ") {

@@ -1,4 +1,4 @@
-//! The acts that the demonstration and `run-qemu` share. Each is verified on the device.
+//! The steps shared by the demo and `run-qemu`. Each is verified on the device.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -22,7 +22,7 @@ const WATCH: Duration = Duration::from_secs(1);
 /// it counts as quiet.
 const HELD: Duration = Duration::from_millis(500);
 
-/// What a host is.
+/// The kind of host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Machine {
     /// A process of this host.
@@ -94,7 +94,7 @@ pub(crate) struct Lost {
 pub(crate) struct Story {
     pub(crate) cluster: Cluster,
     pub(crate) hosts: Vec<Host>,
-    /// Further arguments of Linux mounts.
+    /// Extra arguments of Linux mounts.
     times: &'static [&'static str],
     /// Starts bare machines, and Linux mounts beside them.
     pub(crate) qemu: Option<Qemu>,
@@ -279,7 +279,7 @@ impl Story {
         Ok(Lost { host, mount, ballot })
     }
 
-    /// Lets a host fail.
+    /// Injects a fault into a host.
     pub(crate) fn strike(&mut self, number: usize, fault: Fault) -> Result<()> {
         let host = &self.hosts[number];
         let id = host
@@ -365,8 +365,7 @@ impl Story {
             &format!("{name} is thawed, and watched for {} s", WATCH.as_secs()),
         );
         while started.elapsed() < WATCH {
-            // Checks at every look, not only at the end: the new leader could overwrite a wrong
-            // super block.
+            // Checks at every poll, not only at the end: the new leader could overwrite a wrong superblock.
             let (_, now) = self.leader()?;
             ensure(now == leader, || {
                 format!("after the thaw the device names {now:?} as leader")
@@ -402,9 +401,8 @@ impl Story {
         Ok(())
     }
 
-    /// The image with zeros in place of the quorum region, where votes may be written at any time.
-    /// Empty for `run-qemu`: under its short time-outs a new leader soon writes the client table
-    /// again.
+    /// The image with zeros in place of the quorum region, where votes may be written at any time. Empty for
+    /// `run-qemu`: under its short timeouts a new leader soon writes the client table again.
     fn outside_region(&self, dump: &Dump) -> Result<Vec<u8>> {
         if self.qemu.is_some() {
             return Ok(Vec::new());

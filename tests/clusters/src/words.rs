@@ -1,4 +1,4 @@
-//! Events of a cluster, in words for people who watch it.
+//! Human-readable descriptions of cluster events.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ pub(crate) fn line(time: Duration, sentence: &str) -> String {
     format!("   {:7.3} s  {sentence}", time.as_secs_f32())
 }
 
-/// The name of a mount's host. The name of the mount may have a number behind it.
+/// The name of a mount's host. The name of the mount may have a numeric suffix.
 pub(crate) fn host(cluster: &Cluster, mount: MountId) -> &str {
     cluster.name(mount).split(' ').next().unwrap_or_default()
 }
 
-/// What the host of this event does. `None` if only programs need the event.
+/// Describes an event. `None` if it is not worth showing to a user.
 pub(crate) fn deed(cluster: &Cluster, record: &Record) -> Option<String> {
     let event = &record.event;
     let other = |field| {
@@ -61,7 +61,7 @@ pub(crate) fn deed(cluster: &Cluster, record: &Record) -> Option<String> {
     })
 }
 
-/// What the host of these events is at the end of them, in a word or two.
+/// The host's role after these events, in a word or two.
 pub(crate) fn role(records: &[&Record], votes: bool) -> &'static str {
     let known = records.iter().rev().find_map(|record| {
         let event = &record.event;

@@ -20,7 +20,7 @@ use crate::messages::{Call, Event, Progress, Watch, WatchAnswer, WatchOp, WatchR
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
-/// Each message follows a flag of compression and its length.
+/// Each message is prefixed with a compression flag and its length.
 const PREFIX_BYTES: usize = 5;
 
 /// gRPC's code for a thing that does not exist.
@@ -30,7 +30,7 @@ pub const OUT_OF_RANGE: u32 = 11;
 /// gRPC's code for a server that cannot answer now.
 pub const UNAVAILABLE: u32 = 14;
 
-/// Why a call has no answer.
+/// Why a call has no response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
     /// The server has ended the call with this code and this text.
@@ -56,12 +56,12 @@ pub struct Client {
     sender: SendRequest<Bytes>,
     addr: SocketAddr,
     needs_leader: bool,
-    /// Each later call shows this token.
+    /// Each later call sends this token.
     pub token: Option<String>,
 }
 
 impl Client {
-    /// Connects to a front or to etcd.
+    /// Connects to a gateway or to etcd.
     pub fn connect(addr: SocketAddr) -> Result<Self, Error> {
         Self::with_timeout(addr, PATIENCE)
     }
@@ -117,7 +117,7 @@ impl Client {
         });
     }
 
-    /// Sends a request, and waits for its answer.
+    /// Sends a request, and waits for its response.
     pub fn call<C: Call>(&self, request: &C) -> Result<C::Answer, Error> {
         self.call_method(C::METHOD, request)
     }
@@ -139,7 +139,7 @@ impl Client {
         }
     }
 
-    /// Begins a watch on a stream of its own. Returns it with its first answer.
+    /// Begins a watch on a stream of its own. Returns it with its first response.
     pub fn watch(&self, watch: Watch) -> Result<(Watcher, WatchAnswer), Error> {
         let mut watcher = Watcher(self.open("Watch/Watch")?);
         watcher.send(WatchOp::Create(watch))?;
@@ -178,14 +178,14 @@ impl Client {
 pub struct Watcher(Stream);
 
 impl Watcher {
-    /// Waits for the next answer.
+    /// Waits for the next response.
     pub fn answer(&mut self) -> Result<WatchAnswer, Error> {
         self.0
             .receive()?
             .ok_or_else(|| broken("the stream of a watch has ended"))
     }
 
-    /// Waits for the next answer that has events. A canceled watch is an error.
+    /// Waits for the next response that has events. A canceled watch is an error.
     pub fn events(&mut self) -> Result<Vec<Event>, Error> {
         loop {
             let answer = self.answer()?;

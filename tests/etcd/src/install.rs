@@ -1,6 +1,6 @@
-//! Finds the programs of the long tests, or installs them below the target folder.
+//! Finds the programs of the long tests, or installs them below the target directory.
 //!
-//! Each function returns the folder of the programs. A folder that the user has chosen comes first.
+//! Each function returns the directory of the programs. A directory that the user has chosen comes first.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -32,7 +32,7 @@ pub(crate) fn kubernetes(chosen: Option<PathBuf>) -> Result<PathBuf> {
 pub(crate) fn patroni(chosen: Option<PathBuf>) -> Result<PathBuf> {
     let prefix = target_folder().join("patroni");
     find(chosen, &["patroni"], prefix.join("bin"), || {
-        // The Python in PATH may lie in a home folder, where the user postgres cannot run it.
+        // The Python in PATH may lie in a home directory, where the user postgres cannot run it.
         let python = if Path::new(SYSTEM_PYTHON).exists() {
             SYSTEM_PYTHON
         } else {

@@ -1,4 +1,4 @@
-//! API servers of Kubernetes: on two hosts through fail-overs, and on a move from etcd and back.
+//! API servers of Kubernetes: on two hosts through failovers, and on a move from etcd and back.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ const ROUNDS: [(Fault, bool); 3] = [(Fault::Kill, true), (Fault::Freeze, true), 
 /// kubectl creates at least this many objects before a fault, and as many after the host's return.
 const OBJECTS: usize = 5;
 
-/// Each host has a voter, a front and an API server. kubectl uses the host that survives.
+/// Each host has a voter, a gateway and an API server. kubectl uses the host that survives.
 pub(crate) fn run(binary: &Path, bin: &Path) -> Result<()> {
     let mut fronts = Fronts::start(binary, &target_folder(), "256M", &[Role::Both, Role::Both])?;
     let played = play(&mut fronts, bin);
@@ -34,7 +34,7 @@ fn play(fronts: &mut Fronts, bin: &Path) -> Result<()> {
     let [first, second] = [0, 1].map(|host| fronts.addr(host));
     let servers = [
         Server::start(&mut fronts.cluster, "apiserver0", first, Cache::On, bin, &token)?,
-        // This server has no cache, so that its lists and watches reach the front.
+        // This server has no cache, so that its lists and watches reach the gateway.
         Server::start(&mut fronts.cluster, "apiserver1", second, Cache::Off, bin, &token)?,
     ];
     for (round, (fault, strikes_leader)) in ROUNDS.into_iter().enumerate() {
@@ -88,7 +88,7 @@ fn make_secrets(folder: &Path) -> Result<String> {
     Ok(token)
 }
 
-/// Takes the objects of an API server from etcd to the front and back, by snapshots.
+/// Takes the objects of an API server from etcd to the gateway and back, by snapshots.
 pub(crate) fn move_in_and_out(binary: &Path, bin: &Path) -> Result<()> {
     let mut fronts = Fronts::start(binary, &target_folder(), "256M", &[Role::Both])?;
     let moved = travel(&mut fronts, bin);
@@ -117,14 +117,14 @@ fn travel(fronts: &mut Fronts, bin: &Path) -> Result<()> {
 struct Journey<'a> {
     bin: &'a Path,
     token: String,
-    /// The objects of the last stay, without their revisions.
+    /// The objects from the previous store, without their revisions.
     objects: String,
     /// The revision of the last list.
     revision: u64,
 }
 
 impl Journey<'_> {
-    /// Runs an API server on this store. It must have the objects of the last stay, and changes them.
+    /// Runs an API server on this store. It must have the objects from the previous store, and changes them.
     /// Then it ends, and the store is saved as `snap.db`.
     fn stay(&mut self, cluster: &mut Cluster, place: &str, store: SocketAddr) -> Result<()> {
         // Events have leases.
@@ -258,7 +258,7 @@ impl Server {
             folder: cluster.folder().join(name),
             token: token.to_owned(),
         };
-        // The start needs much processor time, so it gets twice the usual patience.
+        // Startup is CPU-heavy, so it gets twice the usual timeout.
         server
             .wait_ready()
             .or_else(|_| server.wait_ready())
@@ -272,7 +272,7 @@ impl Server {
         })
     }
 
-    /// kubectl with arguments that blanks separate. It reads no configuration of the user.
+    /// kubectl with space-separated arguments. It ignores the user's configuration.
     fn kubectl(&self, arguments: &str) -> Command {
         let mut command = Command::new(self.bin.join("kubectl"));
         command

@@ -1,8 +1,8 @@
 //! Tests of the etcd gateway as a black box. `docs/internals/testing.md#the-etcd-gateway` has the methods.
 //!
 //! - [`client`], [`messages`] and [`requests`]: a small blocking client of etcd v3.
-//! - [`compare`]: sends random requests to real etcd and to the front.
-//! - [`history`]: records concurrent clients through fail-overs, and checks what they saw.
+//! - [`compare`]: sends random requests to real etcd and to the gateway.
+//! - [`history`]: records concurrent clients through failovers, and checks what they saw.
 //! - [`real`]: starts etcd itself, and runs its tools.
 //! - [`steady`]: full load on two hosts without a fence.
 

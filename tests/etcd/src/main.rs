@@ -1,4 +1,4 @@
-//! `cargo xtask etcd`: the long tests of the etcd front.
+//! `cargo xtask etcd`: the long tests of the etcd gateway.
 
 #![forbid(unsafe_code)]
 

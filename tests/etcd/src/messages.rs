@@ -1,6 +1,6 @@
 //! The messages of etcd v3 that the tests use.
 //!
-//! They share no code with the front. The comparison with real etcd checks their numbers. A header
+//! They share no code with the gateway. The comparison with real etcd checks their field numbers. A header
 //! has only its revision, because ids and terms differ between any two servers.
 
 #![expect(missing_docs, reason = "etcd's `rpc.proto` describes the fields")]

@@ -1,6 +1,6 @@
-//! Two hosts, each with a voter, a front, Patroni and PostgreSQL.
+//! Two hosts, each with a voter, a gateway, Patroni and PostgreSQL.
 //!
-//! A fail-over of the store must not move the primary. The loss of the primary's host must move it.
+//! A failover of the store must not move the primary. The loss of the primary's host must move it.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ const LEADER_KEY: &str = "/service/test/leader";
 /// The primary writes its position in the log here, in each round of its loop.
 const STATUS_KEY: &str = "/service/test/status";
 
-/// Each look costs a process or a request to Python.
+/// Each poll costs a process or a request to Python.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn run(binary: &Path, patroni_bin: &Path, postgres_bin: &Path) -> Result<()> {
@@ -123,7 +123,7 @@ impl Databases {
             0 => Some((id(&["-u", "postgres"])?, id(&["-g", "postgres"])?)),
             _ => None,
         };
-        // The user postgres may be unable to reach the target folder.
+        // The user postgres may be unable to reach the target directory.
         let cluster = Cluster::unformatted(binary, &std::env::temp_dir(), "ostrakon-patroni")?;
         std::os::unix::fs::chown(cluster.folder(), owner.map(|(user, _)| user), None)
             .during("giving a folder away")?;
@@ -157,7 +157,7 @@ impl Databases {
         command
     }
 
-    /// Starts a member that knows only this front.
+    /// Starts a member that knows only this gateway.
     fn add(&mut self, front: SocketAddr) -> Result<()> {
         let (name, folder) = (format!("patroni{}", self.members.len()), self.cluster.folder());
         let (rest, postgres, data) = (
@@ -237,7 +237,7 @@ impl Databases {
         })
     }
 
-    /// Ends a member as a loss of power does: Patroni does not give its lease back.
+    /// Kills a member as a power loss would: Patroni does not release its lease.
     fn stop(&mut self, member: usize) -> Result<()> {
         let killed = self.cluster.kill(self.members[member].patroni);
         // PostgreSQL has left the process group of Patroni.

@@ -18,7 +18,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts an etcd with its data in the folder `name` of the cluster, from a snapshot or empty.
+    /// Starts an etcd with its data in the directory `name` of the cluster, from a snapshot or empty.
     pub fn start(cluster: &mut Cluster, name: &str, snapshot: Option<&Path>) -> Result<Self> {
         let (addr, peer) = (cluster.free_addr()?, cluster.free_addr()?);
         let member = format!(
@@ -53,7 +53,7 @@ pub fn offline_tool() -> Command {
     command
 }
 
-/// Runs a script in the folder of the cluster. Its `etcdctl` talks to this server.
+/// Runs a script in the directory of the cluster. Its `etcdctl` talks to this server.
 pub fn script(cluster: &Cluster, server: SocketAddr, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
     shell.args(["-ec", script]).current_dir(cluster.folder());

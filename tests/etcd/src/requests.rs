@@ -1,4 +1,4 @@
-//! Short ways to write common requests.
+//! Constructors for common requests.
 
 use bytes::Bytes;
 
@@ -81,7 +81,7 @@ pub fn compare(key: &str, relation: Relation, operand: Operand) -> Compare {
     }
 }
 
-/// One list of a transaction.
+/// One branch of a transaction.
 pub fn steps(ops: impl IntoIterator<Item = Op>) -> Vec<Step> {
     ops.into_iter().map(|op| Step { op: Some(op) }).collect()
 }

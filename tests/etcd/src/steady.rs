@@ -1,4 +1,4 @@
-//! Puts two hosts without a fence under full load. Their short time-outs must cause no election.
+//! Puts two hosts without a fence under full load. Their short timeouts must cause no election.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -135,7 +135,7 @@ fn judge(bytes: &[u8], at: BlockNo, volume: VolumeId) {
         same(again);
     }
     assert!(believed <= 1, "a block was taken for two kinds at once");
-    // The mirror replaces a block that is not whole.
+    // The mirror replaces a block that is not intact.
     let is_whole = is_whole(bytes, at, &volume, checksum);
     assert!(is_whole || believed == 0, "a valid block counts as damaged");
     let named: Option<VolumeId> = intact_header(bytes, at, checksum).map(|(_, volume)| volume);

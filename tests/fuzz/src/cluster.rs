@@ -2,10 +2,10 @@
 //!
 //! [`run`] is this target. Other targets use a cluster whose platform works well.
 //!
-//! Completions may carry any bytes, blocks on the device may be forged, and peers may send
-//! anything. The simulator checks the rules of safety, because they hold only under the assumptions
-//! of the design. This target checks that a mount never panics, makes a bounded number of requests,
-//! never writes to the boot loader's blocks, and ends when it is forced to.
+//! Completions may carry any bytes, blocks on the device may be forged, and peers may send anything. The
+//! simulator checks the safety rules, because they hold only under the assumptions of the design. This target
+//! checks that a mount never panics, makes a bounded number of requests, never writes to the boot loader's
+//! blocks, and ends when it is forced to.
 
 use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};

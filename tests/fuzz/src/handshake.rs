@@ -77,8 +77,8 @@ fn read_offers(u: &mut Unstructured<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A client connects to a stranger that sends a challenge and then anything. The client must not
-/// take it for a server.
+/// A client connects to an unauthenticated peer that sends a challenge and then anything. The client must not
+/// mistake it for a server.
 fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
     let (volume, key) = (VolumeId(u.arbitrary()?), VolumeKey(u.arbitrary()?));
     let secret = Secret {

@@ -98,7 +98,7 @@ impl Target {
     /// # Panics
     /// If the target finds an error.
     pub fn run(&self, bytes: &[u8]) {
-        // Too few bytes are no error.
+        // Running out of input is not a failure.
         let _ = (self.run)(&mut Unstructured::new(bytes));
     }
 }

@@ -1,7 +1,7 @@
-//! Fuzzes the mirror of two copies: its blocks, a stranger on its link, and a peer that has the key.
+//! Fuzzes the mirror: its blocks, and both unauthenticated and authenticated peers on its link.
 //!
-//! The simulator checks the rules of safety. This target checks that a mirror never panics, and that
-//! no message makes it write outside its devices.
+//! The simulator checks the safety rules. This target checks that a mirror never panics, and that no message
+//! makes it write outside its devices.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ const IDENTITY: Identity = Identity {
 
 const STORE_BLOCKS: u64 = 256;
 
-/// A mirror that is not done with one input after so many turns never will be.
+/// A mirror that is not done with one input after this many turns never will be.
 const TURNS_MAX: usize = 1_000;
 
 /// Runs one of the three tests.
@@ -78,7 +78,7 @@ fn any_label(u: &mut Unstructured<'_>) -> Result<CopyLabel> {
     })
 }
 
-/// At most one decoder accepts a block, and its result comes back from the encoder.
+/// At most one decoder accepts a block, and its result round-trips through the encoder.
 fn read_blocks(u: &mut Unstructured<'_>) -> Result<()> {
     let (at, seat, witness) = (LABELS[0], SeatNumber::One, WitnessId::MIN);
     let Settings { codec, addr, .. } = settings();

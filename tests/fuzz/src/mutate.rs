@@ -1,4 +1,4 @@
-//! Damages bytes, and corrects checksums that would hide the damage.
+//! Corrupts bytes, and recomputes checksums so that the corruption reaches the parser.
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 

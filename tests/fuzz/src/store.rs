@@ -165,7 +165,7 @@ impl World {
         self.client.begin_stream();
     }
 
-    /// Most blocks are of the log, so the kind is chosen first. The next leader reads the block.
+    /// Most blocks are log blocks, so the kind is chosen first. The next leader reads the block.
     fn harm_block(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         self.elect();
         let kind = u
@@ -179,7 +179,7 @@ impl World {
             0 => u
                 .choose_iter(block.chunks_mut(SECTOR_BYTES))?
                 .fill(u.arbitrary()?),
-            // The fields stand behind the header, and the rows of a page at its end.
+            // Fields follow the header, and a page's rows are at its end.
             part => {
                 damage(
                     u,
@@ -212,7 +212,7 @@ impl World {
         (0..u.int_in_range(0..=255)?).try_for_each(|_| self.turn(u, 0))
     }
 
-    /// Moves one frame in each direction, and carries out one transfer.
+    /// Moves one frame in each direction, and executes one transfer.
     fn turn(&mut self, u: &mut Unstructured<'_>, odds: u8) -> Result<()> {
         self.now += Duration(100);
         let (mut frame, rid) = ([0; _], Rid::new(1).expect("it is not 0"));

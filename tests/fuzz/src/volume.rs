@@ -20,7 +20,7 @@ pub const CLIENTS: u32 = 8;
 pub struct Harm {
     /// Number of region blocks that may be invalid.
     pub region: usize,
-    /// Number of super block copies that may be invalid.
+    /// Number of superblock copies that may be invalid.
     pub supers: usize,
     /// Whether the damage exceeds the limits: a checksum was corrected, the device was cut short,
     /// or the client table was damaged.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const FUZZ: &str = env!("CARGO_MANIFEST_DIR");
 
-/// The folders that decode bytes of a device or of a peer.
+/// The directories that decode bytes of a device or of a peer.
 const ROOMS: [&str; 4] = [
     "../../core/src/durable",
     "../../core/src/format",

@@ -9,24 +9,24 @@ use serde_json::Value;
 use crate::failure::{Failure, Result};
 use crate::processes::{output, run};
 
-/// The folder of the workspace.
+/// The directory of the workspace.
 pub fn workspace() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.ancestors().nth(2).unwrap_or(package).to_path_buf()
 }
 
-/// The folder for builds.
+/// The directory for builds.
 pub fn target_folder() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from)
 }
 
-/// Cargo in the folder of the workspace, with arguments that blanks separate. It is the cargo that
-/// started this program, so the toolchain is the same.
+/// Cargo in the workspace root, with space-separated arguments. Uses the cargo that started this program, so
+/// the toolchain is the same.
 pub fn cargo(arguments: &str) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(program);
-    // Cargo has described the calling package in these variables. The build script of ring watches
-    // them, so each caller would build ring and all that depends on it again.
+    // Cargo sets these variables for the calling package. ring's build script tracks them, so each caller
+    // would rebuild ring and its dependents.
     for (name, _) in std::env::vars_os() {
         let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
         if prefixes
@@ -56,7 +56,7 @@ pub fn build(name: &str, release: bool) -> Result<PathBuf> {
     program.ok_or_else(|| Failure::new(format!("cargo built no program {name}")))
 }
 
-/// Environment variable with the path of a built `ostrakon`, which has the front beside it.
+/// Environment variable with the path of a built `ostrakon`, which has the gateway beside it.
 pub const BINARY_VARIABLE: &str = "OSTRAKON_UNDER_TEST";
 
 /// The `ostrakon` binary. Without [`BINARY_VARIABLE`], the first call brings it up to date.

@@ -1,4 +1,4 @@
-//! One error for commands and tests: a sentence for a human.
+//! The error type of commands and tests: a human-readable message.
 
 use std::fmt;
 use std::io::Write as _;
@@ -9,7 +9,7 @@ const EXIT_FAILED: u8 = 1;
 /// Exit code after a usage error, the same as clap's.
 const EXIT_USAGE: u8 = 2;
 
-/// Why a command or a step of a test failed, as a sentence.
+/// Why a command or a test step failed.
 pub struct Failure {
     sentence: String,
     exit_code: u8,
@@ -19,7 +19,7 @@ pub struct Failure {
 pub type Result<T> = std::result::Result<T, Failure>;
 
 impl Failure {
-    /// A failure with a sentence that says what was found, and what was expected.
+    /// A failure with a message that says what was found, and what was expected.
     pub fn new(sentence: impl Into<String>) -> Self {
         Self {
             sentence: sentence.into(),
@@ -42,7 +42,7 @@ impl fmt::Display for Failure {
     }
 }
 
-// A test that returns an error prints it with `Debug`, and people need the sentence.
+// A test that returns an error prints it with `Debug`, so show the plain message.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.sentence)
@@ -61,7 +61,7 @@ pub fn exit(outcome: Result<()>) -> ExitCode {
     ExitCode::from(failure.exit_code)
 }
 
-/// Adds to an error what was being done.
+/// Adds context to an error.
 pub trait During<T> {
     /// Returns the value, or a failure that reads `doing: error`.
     fn during(self, doing: impl fmt::Display) -> Result<T>;
@@ -73,7 +73,7 @@ impl<T, E: fmt::Display> During<T> for std::result::Result<T, E> {
     }
 }
 
-/// Fails with a sentence unless a condition holds.
+/// Fails with a message unless a condition holds.
 pub fn ensure(holds: bool, sentence: impl FnOnce() -> String) -> Result<()> {
     if holds {
         Ok(())

@@ -1,4 +1,4 @@
-//! Hosts that serve etcd's protocol from one volume, and their fail-overs.
+//! Hosts that run etcd gateways on one volume, and their failovers.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -13,9 +13,9 @@ use crate::wait::retry;
 /// What a host runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// `ostrakon etcd` with a voter. Its front ends with the voter.
+    /// `ostrakon etcd` with a voter. Its gateway ends with the voter.
     Both,
-    /// `ostrakon etcd` without a voter. It survives each fail-over.
+    /// `ostrakon etcd` without a voter. It survives each failover.
     Front,
     /// `ostrakon mount`.
     Voter,
@@ -67,7 +67,7 @@ impl Fronts {
         }
     }
 
-    /// Like [`start`](Self::start), without a fence. The voters get further arguments.
+    /// Like [`start`](Self::start), without a fence. The voters get extra arguments.
     pub fn start_with_seats(
         binary: &Path,
         parent: &Path,
@@ -99,7 +99,7 @@ impl Fronts {
         Ok(fronts)
     }
 
-    /// Starts a host with further arguments, and waits until it serves. A voter must come first.
+    /// Starts a host with extra arguments, and waits until it serves. A voter must come first.
     pub fn add(&mut self, role: Role, arguments: &[&str]) -> Result<usize> {
         self.hosts.push(Host {
             role,
@@ -112,7 +112,7 @@ impl Fronts {
         self.boot(host).map(|()| host)
     }
 
-    /// Where the front of a host listens. A restart keeps the address.
+    /// Where the gateway of a host listens. A restart keeps the address.
     pub fn addr(&self, host: usize) -> SocketAddr {
         self.hosts[host].clients
     }
@@ -176,7 +176,7 @@ impl Fronts {
         }
     }
 
-    /// Lets a frozen voter go on.
+    /// Resumes a frozen voter.
     pub fn thaw(&mut self, host: usize) -> Result<()> {
         let mount = self.mount(host);
         self.cluster.get_mut(mount).thaw()
@@ -189,7 +189,7 @@ impl Fronts {
             .map(drop)
     }
 
-    /// Waits until the voter of a host has ended, and its front listens no more.
+    /// Waits until a host's voter has exited and its gateway has stopped listening.
     pub fn wait_down(&mut self, host: usize) -> Result<()> {
         let (mount, clients) = (self.mount(host), self.addr(host));
         let ended = self.cluster.get_mut(mount).wait_exit(PATIENCE);
@@ -200,7 +200,7 @@ impl Fronts {
         .map(drop)
     }
 
-    /// Strikes the leader, waits until its successor serves, and starts the host again.
+    /// Injects a fault into the leader, waits until its successor serves, and restarts the host.
     pub fn fail_over(&mut self, fault: Fault) -> Result<()> {
         let (leader, mark) = (self.leader()?, self.cluster.log().mark());
         let victim = self.mount(leader);
@@ -214,7 +214,7 @@ impl Fronts {
         }
     }
 
-    /// Waits for the end of a host that was struck, and starts it again.
+    /// Waits for a host to exit after a fault, and restarts it.
     pub fn revive(&mut self, host: usize) -> Result<()> {
         self.wait_down(host)?;
         self.boot(host)
@@ -226,7 +226,7 @@ impl Fronts {
     }
 }
 
-/// Whether `/health` of a front or of etcd says that a leader answers.
+/// Whether `/health` of a gateway or of etcd says that a leader answers.
 pub fn is_healthy(addr: SocketAddr) -> Result<bool> {
     let (status, body) = http::get(addr, "/health", PATIENCE)?;
     Ok(status == 200 && body.contains("true"))

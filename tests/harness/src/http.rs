@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::failure::{During, Failure, Result};
 
-/// Sends a request such as `GET /health`. Returns the connection, on which the answer arrives
-/// without chunks. Each read waits for at most `limit`.
+/// Sends a request such as `GET /health`. Returns the connection, on which the response arrives unchunked.
+/// Each read waits for at most `limit`.
 pub fn send(addr: SocketAddr, request: &str, body: &str, limit: Duration) -> Result<TcpStream> {
     let text = format!(
         "{request} HTTP/1.0\r\nHost: {addr}\r\nContent-Length: {}\r\n\r\n{body}",
@@ -21,7 +21,7 @@ pub fn send(addr: SocketAddr, request: &str, body: &str, limit: Duration) -> Res
     sent.during(format!("sending {request} to {addr}"))
 }
 
-/// The status and the body of the answer to `GET path`.
+/// The status and the body of the response to `GET path`.
 pub fn get(addr: SocketAddr, path: &str, limit: Duration) -> Result<(u16, String)> {
     exchange(addr, "GET", path, "", limit)
 }

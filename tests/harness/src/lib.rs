@@ -4,15 +4,15 @@
 //! - [`cargo`]: builds the programs of this workspace.
 //! - [`cluster`]: formats an image, runs mounts of it as processes, follows their events, and reads
 //!   the device through `ostrakon status` and `ostrakon dump`.
-//! - [`failure`]: the error type, a sentence for people.
-//! - [`fronts`]: hosts that serve etcd's protocol from one volume, and their fail-overs.
+//! - [`failure`]: the error type, a human-readable message.
+//! - [`fronts`]: hosts that serve etcd's protocol from one volume, and their failovers.
 //! - [`http`]: one plain HTTP request.
 //! - [`lan`]: hosts as network namespaces.
 //! - [`loop_device`]: a file as a block device.
-//! - [`mirrored`]: hosts that keep a store in two copies.
+//! - [`mirrored`]: hosts that keep a store in two replicas.
 //! - [`processes`]: runs other programs, and finds their children.
 //! - [`released`]: files and sources of earlier releases.
-//! - [`scratch`]: a folder whose writes wait for no disk.
+//! - [`scratch`]: a temporary directory, in memory if possible.
 //! - [`site`]: two hosts that run a service, and its clients.
 //! - [`skipped`]: how a test reports that it could not run.
 //! - [`wait`]: repeats an attempt until it succeeds.

@@ -18,7 +18,7 @@ pub struct LoopDevice {
 }
 
 impl LoopDevice {
-    /// Attaches a file, with further options of `losetup`.
+    /// Attaches a file, with extra options of `losetup`.
     pub fn attach(file: &Path, options: &[&str]) -> Result<Self> {
         let mut losetup = Command::new("losetup");
         let path = output(losetup.args(["--find", "--show"]).args(options).arg(file))?;

@@ -1,7 +1,7 @@
-//! Hosts that serve etcd's protocol from two copies and a witness.
+//! Hosts that serve etcd's protocol from two replicas and a witness.
 //!
-//! Hosts 0 and 1 have the seats 1 and 2. Host 2 has only a front. Each has its own runtime folder, so
-//! that it finds only its own copy.
+//! Hosts 0 and 1 have the seats 1 and 2. Host 2 has only a gateway. Each has its own runtime directory, so
+//! that it finds only its own replica.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,13 +21,13 @@ use crate::lan::Lan;
 use crate::processes::{in_own_thread, output};
 use crate::wait::retry;
 
-/// The hosts with a copy.
+/// The hosts with a replica.
 pub const VOTERS: usize = 2;
 
 /// A device of a voter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Device {
-    /// Its own copy.
+    /// Its own replica.
     Copy,
     /// The witness.
     Witness,
@@ -45,14 +45,13 @@ pub struct Mirrored {
     pub cluster: Cluster,
     /// `None` if all hosts use loopback addresses.
     pub lan: Option<Arc<Lan>>,
-    /// Further options of each voter.
+    /// Extra options of each voter.
     pub options: String,
-    /// Whether a voter that starts from now on obeys [`stall`](Self::stall). Its requests then take
-    /// another way to the kernel.
+    /// Whether voters started from now on support [`stall`](Self::stall). They then use a different I/O path.
     pub can_stall: bool,
     /// The seat of each voter.
     pub seats: [usize; VOTERS],
-    /// The replica of each host, relative to the cluster's folder.
+    /// The replica of each host, relative to the cluster's directory.
     pub replicas: Vec<PathBuf>,
     hosts: Vec<Host>,
 }
@@ -63,11 +62,11 @@ impl Mirrored {
         Self::below(binary, &target_folder(), lan)
     }
 
-    /// The same, with the devices in a new folder below `parent`.
+    /// The same, with the devices in a new directory below `parent`.
     pub fn below(binary: &Path, parent: &Path, lan: Option<Lan>) -> Result<Self> {
         let cluster = Cluster::unformatted(binary, parent, "copies")?;
         let host = |host: usize| {
-            // The port above that of the voter is for its copy.
+            // The mirror uses the voter's port plus one.
             let [voter, _, clients] = match &lan {
                 Some(lan) => [lan.addr(host), lan.addr(host), (Ipv4Addr::LOCALHOST, 2379).into()],
                 None => [cluster.free_addr()?, cluster.free_addr()?, cluster.free_addr()?],
@@ -90,7 +89,7 @@ impl Mirrored {
         })
     }
 
-    /// Creates a store of a size such as `16M`, starts both voters, and waits for two copies.
+    /// Creates a store of a size such as `16M`, starts both voters, and waits until they are in sync.
     pub fn create(&mut self, size: &str) -> Result<()> {
         self.run(0, &format!("mirror create WITNESS --copy COPY --size {size}"))?;
         (0..VOTERS).try_for_each(|host| self.boot(host))?;
@@ -109,7 +108,7 @@ impl Mirrored {
         self.cluster.folder().join(format!("stall-{device:?}{host}"))
     }
 
-    /// Where the front of a host listens. On a LAN, only that host reaches it.
+    /// Where the gateway of a host listens. On a LAN, only that host reaches it.
     pub fn addr(&self, host: usize) -> SocketAddr {
         self.hosts[host].clients
     }
@@ -151,12 +150,12 @@ impl Mirrored {
         command
     }
 
-    /// The output of a line that must succeed.
+    /// Runs a command line that must succeed, and returns its output.
     pub fn run(&self, host: usize, line: &str) -> Result<String> {
         self.explain(output(&mut self.command(host, line)))
     }
 
-    /// Starts a host that does not run.
+    /// Starts a stopped host.
     pub fn start(&mut self, host: usize) -> Result<()> {
         let voter = if host < VOTERS { "VOTER" } else { "" };
         let line = format!(
@@ -181,7 +180,7 @@ impl Mirrored {
         Ok(())
     }
 
-    /// The same, and waits until its front serves.
+    /// The same, and waits until its gateway serves.
     pub fn boot(&mut self, host: usize) -> Result<()> {
         self.start(host)?;
         let (lan, addr) = (self.lan.as_deref(), self.addr(host));
@@ -192,7 +191,7 @@ impl Mirrored {
         self.explain(in_own_thread(wait))
     }
 
-    /// Kills a host, and waits until its front has ended too.
+    /// Kills a host, and waits until its gateway has ended too.
     pub fn kill(&mut self, host: usize) -> Result<()> {
         self.cluster.kill(self.mount(host))?;
         match &self.lan {
@@ -204,13 +203,13 @@ impl Mirrored {
         }
     }
 
-    /// Lets a host leave cleanly.
+    /// Shuts a host down cleanly.
     pub fn stop(&mut self, host: usize) -> Result<()> {
         self.process(host).terminate()?;
         self.cluster.wait_clean_exit(self.mount(host))
     }
 
-    /// Lets each request of a host to a device hang, until [`release`](Self::release).
+    /// Makes a host's I/O to a device hang, until [`release`](Self::release).
     pub fn stall(&self, host: usize, device: Device) -> Result<()> {
         fs::write(self.stall_file(host, device), "").during("stalling a device")
     }
@@ -232,7 +231,7 @@ impl Mirrored {
         fs::remove_file(self.path(host, device)).during("deleting a device")
     }
 
-    /// Turns each byte of a device into zero, under its users.
+    /// Zeroes a device while it is in use.
     pub fn wipe(&self, host: usize, device: Device) -> Result<()> {
         let file = File::options()
             .write(true)
@@ -277,7 +276,7 @@ impl Mirrored {
         }))
     }
 
-    /// Waits for an event of a host with this name, whose fields pass a test.
+    /// Waits for a host's event with this name whose fields match a predicate.
     pub fn wait_for(
         &self,
         host: usize,

@@ -27,7 +27,7 @@ impl Wrapper for Command {
     }
 }
 
-/// Whether `PATH` has this program. It is not run, because programs share no option.
+/// Whether this program is in `PATH`. It is not run, because no probe option works for all programs.
 pub fn is_there(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| {
@@ -36,10 +36,10 @@ pub fn is_there(program: &str) -> bool {
     })
 }
 
-/// Lets the children of this process begin with the default action of each signal.
+/// Makes child processes start with default signal dispositions.
 ///
-/// A child inherits what its parent ignores, as under `nohup`. It inherits no handler. So each
-/// ignored signal gets a handler that does nothing.
+/// A child inherits ignored signals, as under `nohup`, but not handlers. So install a no-op handler for each
+/// ignored signal.
 pub fn pass_on_default_signals() {
     static DONE: Once = Once::new();
     DONE.call_once(|| {
@@ -54,7 +54,7 @@ pub fn pass_on_default_signals() {
     });
 }
 
-/// Runs a command that must succeed. Its output goes where ours goes.
+/// Runs a command that must succeed. It inherits stdout and stderr.
 pub fn succeed(command: &mut Command) -> Result<()> {
     let status = command.status().during(format!("running {command:?}"))?;
     ensure(status.success(), || format!("{command:?} ended with {status}"))

@@ -1,4 +1,4 @@
-//! What earlier releases have left: files that they wrote, and their sources.
+//! Fixtures from earlier releases: the files that they wrote, and their sources.
 
 use std::fs;
 use std::path::PathBuf;
@@ -57,7 +57,7 @@ pub fn stored(name: &str) -> Result<Vec<u8>> {
     Ok(unpacked.stdout)
 }
 
-/// Unpacks a commit from the repository's history into the target folder, and returns its folder.
+/// Unpacks a commit from the repository's history into the target directory, and returns its directory.
 pub fn sources(commit: &str) -> Result<PathBuf> {
     let folder = target_folder().join("released").join(commit);
     fs::create_dir_all(&folder).during(format!("making {}", folder.display()))?;

@@ -9,7 +9,7 @@ const SHARED_MEMORY: &str = "/dev/shm";
 /// The images of all tests that run at once fit into this.
 const ROOM_BYTES_MIN: u64 = 4 << 30;
 
-/// A folder in memory if the machine has room for one, and else the temporary folder.
+/// An in-memory directory if it has enough free space, otherwise the temporary directory.
 ///
 /// On one disk, each durable write waits for those of other tests and of builds. That takes most
 /// of a test's time, and can outlast a short lease.

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use crate::failure::{During, Failure, Result, ensure};
 use crate::processes::succeed;
 
-/// Only a bound for a hang. A step takes some seconds.
+/// This timeout only catches hangs. A step takes a few seconds.
 const PATIENCE: Duration = Duration::from_secs(180);
 const DISK_BYTES: u64 = 4 << 20;
 const SLOTS: [&str; 2] = ["A", "B"];
 
-/// One boot of a board, and what its console has said.
+/// One boot of a board, and its console output.
 struct Board {
     process: Child,
     is_active: bool,

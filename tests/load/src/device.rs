@@ -1,4 +1,4 @@
-//! Reads the super block for clients that look for a server.
+//! Reads the superblock for clients that look for a server.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
@@ -21,7 +21,7 @@ pub(super) struct Device {
     wishes: Vec<Wish>,
 }
 
-/// The answer to a read: the client, the id of its request, and the bytes or an error.
+/// The response to a read: the client, the id of its request, and the bytes or an error.
 pub(super) type Answer<'a> = (usize, IoId, std::result::Result<&'a [u8], DiskError>);
 
 impl Device {

@@ -27,7 +27,7 @@ use super::{LoadOptions, Shared, open};
 /// Socket events taken from the system at once.
 const EVENTS_MAX: usize = 1024;
 
-/// The longest wait for events. The orders are read after it.
+/// The longest wait for events. Commands are read after it.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// All clients of one thread.
@@ -153,8 +153,8 @@ impl Driver {
         }
     }
 
-    /// Polls each client with something to do, and serves the reads that they ask for. Clients that
-    /// got an answer are polled again.
+    /// Polls each client with something to do, and serves the reads that they ask for. Clients that got a
+    /// response are polled again.
     fn drive_touched(&mut self) -> Result<()> {
         for index in std::mem::take(&mut self.touched) {
             self.is_touched[index] = false;

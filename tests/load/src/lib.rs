@@ -3,10 +3,10 @@
 //!
 //! - `unit`: one client, its socket, and what it asks of them.
 //! - `driver`: the loop that serves all clients.
-//! - `device`: the clients' reads of the super block.
+//! - `device`: the clients' reads of the superblock.
 //!
-//! One thread stands for thousands of hosts. So the reads that were asked for at one moment are
-//! made once and answered to all. The connections come from several loopback addresses.
+//! One thread simulates thousands of hosts, so simultaneous reads are coalesced into one. The connections
+//! come from several loopback addresses.
 
 #![forbid(unsafe_code)]
 
@@ -78,7 +78,7 @@ pub struct LoadOptions {
     pub sources: Vec<Ipv4Addr>,
 }
 
-/// Many clients. They vanish without a farewell when this value is dropped.
+/// Many clients. They disconnect abruptly when this value is dropped.
 pub struct Load {
     shared: Arc<Shared>,
     clients: usize,
@@ -177,7 +177,7 @@ impl Load {
                     self.clients
                 )));
             };
-            // Thousands of news arrive. Looking at all of them after each would be slower than the
+            // Thousands of events arrive. Scanning all of them after each one would be slower than the
             // clients.
             let nap = left.min(Duration::from_millis(5));
             drop(news);

@@ -32,7 +32,7 @@ pub(super) struct Socket {
     connecting: bool,
     input: Vec<u8>,
     output: Vec<u8>,
-    /// News that core hears at the next poll.
+    /// Reported to core at the next poll.
     closed: bool,
     connected: bool,
 }
@@ -105,7 +105,7 @@ impl Unit {
 }
 
 impl Socket {
-    /// Carries out what core asks of the network.
+    /// Executes what core asks of the network.
     pub(super) fn request(
         &mut self,
         request: NetRequest,

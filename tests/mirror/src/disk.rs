@@ -1,4 +1,4 @@
-//! A device with a volatile cache, and the transfers on their way to it.
+//! A device with a volatile cache, and its in-flight I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -83,7 +83,7 @@ impl Disk {
     }
 }
 
-/// The way of one host to one device.
+/// One host's I/O path to one device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Path {
     #[default]
@@ -100,7 +100,7 @@ pub(crate) enum Path {
 pub(crate) struct Flight {
     pub(crate) host: usize,
     pub(crate) device: Device,
-    /// The opening of the device that it belongs to.
+    /// Which open of the device it belongs to.
     opening: u64,
     request: DiskRequest,
     bytes: Vec<u8>,
@@ -150,7 +150,7 @@ impl World {
         }
     }
 
-    /// Whether the disk acknowledges this write of the store without carrying it out.
+    /// Whether the disk acknowledges this store write but drops it.
     fn drops(&mut self, flight: &Flight) -> bool {
         let origin: Option<Origin> = flight.bytes.first_chunk().and_then(Origin::of);
         let is_due = |spares_log: &mut bool| {
@@ -224,7 +224,7 @@ impl World {
         self.answer(&mut flight, outcome);
     }
 
-    /// Lets the hung transfers of a host go on. Those for the witness may take their time.
+    /// Lets the hung transfers of a host continue. Those for the witness may take their time.
     pub(crate) fn release_hung(&mut self, host: usize) {
         let hung = self
             .flights

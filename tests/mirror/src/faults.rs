@@ -1,4 +1,4 @@
-//! The faults that pass. Any number of them may overlap.
+//! Transient faults. Any number of them may overlap.
 
 use ostrakon_mirror::Device;
 
@@ -18,7 +18,7 @@ pub(crate) enum Fault {
         loses_power: bool,
     },
     Freeze(usize),
-    /// The two hosts do not reach each other.
+    /// The two hosts are partitioned from each other.
     Part,
     /// A host loses its network, and knows that.
     CutOff(usize),
@@ -28,7 +28,7 @@ pub(crate) enum Fault {
     Witness(Path),
     /// A host opens the witness again.
     Reopen(usize),
-    /// A read of the sweep gives wrong bytes.
+    /// A resync read returns wrong bytes.
     Garble(usize),
     Move,
 }
@@ -58,7 +58,7 @@ impl World {
         }
     }
 
-    /// Begins a fault, and plans its end.
+    /// Injects a fault, and schedules its end.
     pub(crate) fn strike(&mut self, fault: Fault) {
         self.begin(fault);
         let time = self.dice.scattered(20 * MS, 4 * SECOND);
@@ -82,7 +82,7 @@ impl World {
             }
             Fault::CrashSoon { host, loses_power } => {
                 self.hosts[host].fuse = Some((self.dice.scattered(1, 150), loses_power));
-                // An election or a sweep has the most steps that matter.
+                // Elections and resyncs have the most critical steps.
                 let next = self
                     .dice
                     .pick(&[Fault::Move, Fault::Reset])

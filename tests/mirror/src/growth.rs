@@ -9,10 +9,10 @@ use crate::process::Process;
 use crate::volume;
 use crate::world::World;
 
-/// Each growth adds so many blocks.
+/// Each growth adds this many blocks.
 pub(crate) const STEP_BLOCKS: u64 = 300;
 
-/// A host needs about so many turns to extend its replica.
+/// A host needs about this many turns to extend its replica.
 const ALLOCATION_TURNS: u64 = 20;
 
 /// The blocks of the store that the operator wants, and those of the last leader that served.

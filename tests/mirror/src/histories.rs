@@ -21,7 +21,7 @@ pub(crate) struct Histories {
     rank: Rank,
     /// This host's replica is from a promotion that the last one has missed, so its rank does not count.
     pub(crate) rival: Option<usize>,
-    /// By host: what clients had heard when its replica was last up to date. Its promotion must keep that.
+    /// By host: what was acknowledged when its replica was last up to date. Its promotion must keep that.
     guaranteed: [Rc<Ledger>; 2],
     /// The same for the last pairing, with its epoch. The standby's label may land after its end.
     of_pairing: Option<(u64, Rc<Ledger>)>,

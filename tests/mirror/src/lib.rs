@@ -1,8 +1,8 @@
-//! Runs the real election, store and mirror on two simulated copies and a witness, in virtual time.
-//! One seed decides a run.
+//! Runs the real election, store and mirror on two simulated replicas and a witness, in virtual time. One
+//! seed determines a run.
 //!
 //! - `run`: the episodes of a run, and what each must lead to.
-//! - `faults`: the faults that pass.
+//! - `faults`: transient faults.
 //! - `promotion`, `maintenance`: episodes with the real offline tools, which run on `images` of the disks.
 //! - `histories`: what a promotion may lose, and what it must not.
 //! - `operator`, `losses`: a careless operator, and what a resync must not destroy even then.

@@ -1,4 +1,4 @@
-//! Plays random runs on all cores. `cargo xtask sim-copies` runs this program.
+//! Runs random simulations on all cores, for `cargo xtask sim-copies`.
 
 #![forbid(unsafe_code)]
 

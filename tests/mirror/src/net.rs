@@ -1,4 +1,4 @@
-//! Connections that keep their order, stall during a cut, and break.
+//! Ordered connections that stall during a partition, and can break.
 
 use std::collections::VecDeque;
 
@@ -104,7 +104,7 @@ impl World {
             && !self.hosts[sender].is_cut_off
     }
 
-    /// Lets the packets go on that a cut has held.
+    /// Delivers the packets that a partition held back.
     pub(crate) fn resume_net(&mut self) {
         for id in Vec::from_iter(
             self.ends

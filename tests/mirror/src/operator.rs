@@ -1,7 +1,7 @@
 //! A careless operator, who promotes at any time, and restores, swaps or returns any earlier device.
 //!
-//! Clients can get stale responses then, so only `losses` judges these runs. At the end the operator follows
-//! the real advice of `ostrakon status`, which must lead to a healthy pair.
+//! Clients can get stale responses then, so only `losses` validates these runs. At the end the operator
+//! follows the real advice of `ostrakon status`, which must lead to a healthy pair.
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
@@ -15,7 +15,7 @@ use crate::run::{RECOVERY_TIME, is_calm};
 use crate::volume;
 use crate::world::{MS, SECOND, Time, World, note};
 
-/// After so many promotions, the advice counts as circular.
+/// After this many promotions, the advice counts as circular.
 const ADVISED_PROMOTIONS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug)]

@@ -102,7 +102,7 @@ impl World {
         self.pass(time);
     }
 
-    /// Each restart begins a generation.
+    /// Each restart begins a new leader epoch.
     fn serve_standalone(&mut self, host: usize) {
         for restarts_left in (0..self.dice.scattered(1, 4)).rev() {
             self.enable(host);

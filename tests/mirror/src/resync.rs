@@ -38,7 +38,7 @@ impl World {
         one != other && intact_or_empty(at, *one) != intact_or_empty(at, *other)
     }
 
-    /// Finds a block that a resync has skipped, before the scrub hides that. Writes under way may end first.
+    /// Finds a block that a resync has skipped, before the scrub hides that. Writes in flight may end first.
     pub(crate) fn check_equal(&mut self) {
         let mut suspects: Vec<u64> = self.store_blocks().collect();
         let (end, healed) = (self.now + 500 * MS, self.tally.healed);

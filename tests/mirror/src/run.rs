@@ -1,4 +1,4 @@
-//! A run is one or two episodes. Each begins and ends with two copies and a store that answers.
+//! A run is one or two episodes. Each begins and ends with two replicas and an available store.
 
 use std::ops::AddAssign;
 
@@ -61,10 +61,10 @@ pub enum Episode {
     CarelessOperator,
 }
 
-/// Decides a run.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Decides all that the other fields leave open.
+    /// Determines everything that the other fields leave open.
     pub seed: u64,
     /// The rules of the mirror.
     pub rules: Rules,
@@ -82,7 +82,7 @@ impl Plan {
     }
 }
 
-/// What has happened in some runs.
+/// Statistics over several runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tally {
     /// Steps of the simulator.
@@ -93,7 +93,7 @@ pub struct Tally {
     pub leaders: u64,
     /// Requests that were answered and checked.
     pub answers: u64,
-    /// Blocks that the other copy has healed.
+    /// Blocks repaired from the other replica.
     pub healed: u64,
     /// Writes that a disk has dropped.
     pub lost_writes: u64,
@@ -137,10 +137,10 @@ impl AddAssign for Tally {
     }
 }
 
-/// Plays one run.
+/// Executes one run.
 ///
 /// # Errors
-/// The first wrong answer, or the first promise that was not kept.
+/// The first incorrect response or violated guarantee.
 pub fn run(plan: &Plan) -> Result<Tally, String> {
     use Episode::{
         CarelessOperator, Cut, Damage, Growth, InterruptedResync, LostCopy, LostHost, LostWitness, LostWrite,
@@ -252,7 +252,7 @@ impl World {
         self.expect(what, end.saturating_sub(self.now), holds);
     }
 
-    /// Waits for the answer to a request that begins from now on.
+    /// Waits for the response to a request that begins from now on.
     pub(crate) fn expect_service(&mut self, time: Time) {
         let from = self.now;
         self.expect("an answer", time, |world| world.answered_from > from);
@@ -353,7 +353,7 @@ impl World {
         self.after(50 * MS, Happening::Start(host));
     }
 
-    /// Makes the witness anew in its place, or restores it. No host is told.
+    /// Recreates the witness in place, or restores it, without notifying the hosts.
     pub(crate) fn replace_witness(&mut self, old: Option<&Disk>) {
         note!(
             self,
@@ -380,7 +380,7 @@ impl World {
             0 => self.mend(fault),
             1 => self.replace_copy(host, volume::blank()),
             _ => {
-                // The old copy meets only the witness, or only its peer.
+                // The stale replica can reach only the witness, or only its peer.
                 self.pass(SECOND);
                 let fault = self
                     .dice
@@ -439,7 +439,7 @@ impl World {
     }
 
     fn cut(&mut self, host: usize) {
-        // A witness on NFS lies behind the same cable.
+        // A witness on NFS uses the same cable.
         let faults = [
             Fault::Part,
             Fault::CutOff(host),
@@ -511,7 +511,7 @@ impl World {
         });
     }
 
-    /// Reads each key, and compares the copies.
+    /// Reads each key, and compares the replicas.
     fn expect_all_keys(&mut self) {
         self.has_work = false;
         for key in 0..KEYS {

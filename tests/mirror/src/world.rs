@@ -27,10 +27,10 @@ pub(crate) type Time = u64;
 pub(crate) const MS: Time = 1_000;
 pub(crate) const SECOND: Time = 1_000_000;
 
-/// The first two hosts have the copies. The third one is a plain client.
+/// The first two hosts have the replicas. The third one is a plain client.
 pub(crate) const HOSTS: usize = 3;
 
-/// No run needs so many steps, unless a loop never rests.
+/// Only a livelock takes this many steps.
 const STEPS_MAX: u64 = 5_000_000;
 
 macro_rules! note {
@@ -46,7 +46,7 @@ pub(crate) use note;
 pub(crate) enum Happening {
     Land(u64),
     Deliver(EndId),
-    /// These name a host, and the life of its process.
+    /// These identify a host and the incarnation (life) of its process.
     Input(usize, u64, Input),
     Wake(usize, u64),
     OpenCopy(usize, u64),
@@ -57,14 +57,14 @@ pub(crate) enum Happening {
 
 pub(crate) struct Host {
     pub(crate) process: Option<Box<Process>>,
-    /// Counts the processes.
+    /// The incarnation number of the process.
     pub(crate) life: u64,
     pub(crate) copy: Disk,
     pub(crate) undo: Disk,
-    /// The disk drops one of its next writes. If `true`, that is none of the log.
+    /// The disk drops one of its next writes. If `true`, it is not a log write.
     pub(crate) drops_write: Option<bool>,
 
-    /// By device: the way there, and how often it was opened or closed.
+    /// By device: its I/O path, and how often it was opened or closed.
     pub(crate) paths: [Path; 3],
     pub(crate) openings: [u64; 3],
     pub(crate) has_power: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Host {
     pub(crate) runs_old_release: bool,
     /// The next read of a whole part gives wrong bytes.
     pub(crate) garbles: bool,
-    /// The process dies after so many outputs of its mirror. If `true`, its power fails too.
+    /// The process dies after this many outputs of its mirror. If `true`, its power fails too.
     pub(crate) fuse: Option<(u64, bool)>,
     report: Option<Report>,
 }
@@ -97,7 +97,7 @@ pub(crate) struct World {
     pub(crate) has_client: bool,
     pub(crate) flights: BTreeMap<u64, Flight>,
     pub(crate) ends: BTreeMap<EndId, End>,
-    /// The hosts of the copies do not reach each other.
+    /// The two replica hosts are partitioned from each other.
     pub(crate) is_parted: bool,
     pub(crate) is_stormy: bool,
     /// The faults whose end is planned.
@@ -108,7 +108,7 @@ pub(crate) struct World {
     pub(crate) has_store_met_damage: bool,
     /// The first block that a dropped write should have replaced.
     pub(crate) stale_block: Option<(u64, Block)>,
-    /// A copy was restored, and has not paired again.
+    /// A replica was restored, and has not paired again.
     pub(crate) has_old_copy: bool,
     /// Split brain has two histories, and the ledger only one.
     pub(crate) checks_answers: bool,
@@ -122,7 +122,7 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) histories: Histories,
     pub(crate) losses: Losses,
-    /// When the newest request began that has an answer.
+    /// The start time of the newest request that has a response.
     pub(crate) answered_from: Time,
     pub(crate) tally: Tally,
     pub(crate) growth: Growth,
@@ -343,7 +343,7 @@ impl World {
         self.hosts[host].report
     }
 
-    /// A voter starts if it can read its copy or the witness.
+    /// A voter starts if it can read its replica or the witness.
     fn start(&mut self, host: usize) {
         let machine = &self.hosts[host];
         if machine.process.is_some() || machine.is_disabled {
@@ -430,7 +430,7 @@ impl World {
         true
     }
 
-    /// Whether the mount of this host has all its answers.
+    /// Whether the mount of this host has all its responses.
     pub(crate) fn is_answered(&self, host: usize) -> bool {
         let process = self.hosts[host].process.as_ref();
         process.is_some_and(|process| !self.ledger.waits(process.mount.rid()))
@@ -476,7 +476,7 @@ impl World {
         }
     }
 
-    /// The head on the copy of a host.
+    /// The head on a host's replica.
     pub(crate) fn head(&self, host: usize) -> Head {
         match volume::label(&self.hosts[host].copy) {
             Some(Label::Copy(label)) => label.head,

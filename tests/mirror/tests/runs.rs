@@ -1,4 +1,4 @@
-//! A few seeded runs. `cargo xtask sim-copies` plays many.
+//! A few seeded runs. `cargo xtask sim-copies` runs many.
 
 #![forbid(unsafe_code)]
 

@@ -5,8 +5,7 @@ use std::fmt;
 /// One step. The numbers are processes, blocks or ballots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// A process reads the super block. `Some` names one copy, and says whether it was being
-    /// written.
+    /// A process reads the superblock. `Some` names one copy, and says whether it was being written.
     ReadSuper(u8, Option<(u8, bool)>),
     /// A process reads a block.
     Read(u8, u8),
@@ -14,7 +13,7 @@ pub enum Action {
     Probe(u8, u8),
     /// A process leaves an invalid block out of its collect.
     LeaveOut(u8, u8),
-    /// A process takes an invalid block for empty.
+    /// A process treats an invalid block as empty.
     TakeForEmpty(u8, u8),
     /// A process writes a block. With a ballot, it declares itself elected, and the block has its
     /// log entry.
@@ -41,11 +40,11 @@ pub enum Action {
     Purge(u8),
     /// A process has waited until the leases of its predecessors have ended.
     WaitedOut(u8),
-    /// A process's write to the super block completes.
+    /// A process's write to the superblock completes.
     EndUpdate(u8),
-    /// A process's write to the super block fails.
+    /// A process's write to the superblock fails.
     FailUpdate(u8, bool),
-    /// A process dies during a write to the super block.
+    /// A process dies during a write to the superblock.
     DieUpdating(u8, bool),
     /// A leader begins to stop.
     Stop(u8),
@@ -53,9 +52,9 @@ pub enum Action {
     Cycle(u8),
     /// A write of a dead process lands.
     LateWrite(u8),
-    /// A write to the super block lands late.
+    /// A write to the superblock lands late.
     LateUpdate,
-    /// A late write to the super block is dropped.
+    /// A late write to the superblock is dropped.
     DropUpdate,
     /// Every block of the region is lost.
     LoseRegion,
@@ -64,17 +63,17 @@ pub enum Action {
 /// A violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Violation {
-    /// A ballot can still write outside the region, though the super block names a higher one.
+    /// A ballot can still write outside the region, though the superblock names a higher one.
     NotSilent(u8),
     /// Two ballots can write outside the region at once.
     TwoLeaders,
-    /// `silent_up_to` or the server of the newest state went back.
+    /// `silent_up_to` or the server of the newest state regressed.
     WentBack,
     /// An update was overwritten by one that did not include it.
     LostUpdate,
     /// Too few blocks carry a live, sealed ballot, so a collect may miss it.
     Forgotten(u8),
-    /// A reader believed a state of the super block that was already old when the reading began.
+    /// A reader accepted a superblock state that was already stale when its read began.
     Stale,
     /// No election can follow from this device.
     Stuck,

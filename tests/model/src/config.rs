@@ -13,7 +13,7 @@ pub struct Rules {
     pub abort: bool,
     /// R6 and R8: a process gives up a ballot that `silent_up_to` covers.
     pub check_silent: bool,
-    /// R8: a candidate reads the super block again after the fences.
+    /// R8: a candidate reads the superblock again after the fences.
     pub read_again: bool,
     /// R7 and A4: a fence stops writes that are in flight.
     pub fence_stops_writes: bool,
@@ -23,7 +23,7 @@ pub struct Rules {
     pub abort_for_fenced: bool,
     /// R8: of two states, the one with the higher ballot is newer.
     pub ballot_before_number: bool,
-    /// R7: the server that the super block names is a predecessor.
+    /// R7: the server that the superblock names is a predecessor.
     pub silence_named: bool,
     /// R7: the log names a fence as confirmed only after that is true.
     pub fence_confirmed: bool,
@@ -31,15 +31,15 @@ pub struct Rules {
     pub invalid_is_not_empty: bool,
     /// R11: a fenced ballot leaves the log only when its writes cannot land any more.
     pub purge_waits: bool,
-    /// R12: a process goes on after a partial collect.
+    /// R12: a process continues after a partial collect.
     pub overflow_recovery: bool,
     /// R12: a write after a partial collect goes to a block whose entries were all merged.
     pub merged_blocks_only: bool,
     /// R12: no seal rests on a partial collect.
     pub no_partial_seal: bool,
-    /// R3: a process does not stand again after a stop that was not clean.
+    /// R3: a process does not run for election again after an unclean stop.
     pub one_ballot: bool,
-    /// R3: after a failed claim, a process waits W before it reads the super block.
+    /// R3: after a failed claim, a process waits W before it reads the superblock.
     pub wait_for_failed_claim: bool,
     /// R3: a process does not declare a ballot void after its claim was issued.
     pub no_void_after_claim: bool,
@@ -49,7 +49,7 @@ pub struct Rules {
     pub stop_in_both: bool,
     /// R10: a single valid copy counts only if two readings agree.
     pub two_passes: bool,
-    /// Read lease: a look ends with a read of the super block.
+    /// Read lease: a renewal (look) ends with a read of the superblock.
     pub look_ends_with_super: bool,
     /// Read lease: a leader writes its clean stop only while it may act.
     pub stop_within_right: bool,
@@ -104,7 +104,7 @@ pub struct Config {
     pub name: &'static str,
     /// Number of processes. Each may crash and come back as a new mount any number of times.
     pub processes: usize,
-    /// Q: number of region blocks. With 0 the region is perfect, to explore only the super block.
+    /// Q: number of region blocks. With 0 the region is perfect, to explore only the superblock.
     pub blocks: usize,
     /// Number of candidacies in all.
     pub ballots: u8,
@@ -116,21 +116,21 @@ pub struct Config {
     pub late: u8,
     /// K: number of blocks that a collect may leave out.
     pub left_out: u8,
-    /// Copies of the super block. 1 is an atomic register, 2 is a real device.
+    /// Copies of the superblock. 1 is an atomic register, 2 is a real device.
     pub copies: u8,
-    /// Number of super block writes that may tear when their process crashes or is fenced.
+    /// Number of superblock writes that may tear when their process crashes or is fenced.
     pub torn_updates: u8,
     /// Whether reads may overlap region writes.
     pub overlap: bool,
     /// With `overlap`: whether a region write may land any number of times before it completes, as the
     /// kit's retries on shared memory do.
     pub retries: bool,
-    /// Number of super block writes that may fail or outlive their process.
+    /// Number of superblock writes that may fail or outlive their process.
     pub failing_updates: u8,
     /// Whether candidates that fence, and leaders, go on writing to the region.
     pub keeps_writing: bool,
-    /// Whether a process without a sealed ballot may skip the super block before a collect. It then
-    /// assumes the oldest state.
+    /// Whether a process without a sealed ballot may skip the superblock before a collect. It then assumes
+    /// the oldest state.
     pub region_only: bool,
     /// Whether a sealing candidate may probe one block instead of collecting (R2), and counts all
     /// its own writes for the seal (R4). It may also collect each time, as release 0.5.0 does.
@@ -145,8 +145,7 @@ pub struct Config {
     /// Number of entries that a process can merge (R12). With a limit, it is a violation if no
     /// election can follow from a state.
     pub log_limit: Option<u32>,
-    /// Whether a super block write that a fenced process had in flight may land at any later time,
-    /// or never.
+    /// Whether a superblock write that a fenced process had in flight may land at any later time, or never.
     pub outlives_fence: bool,
     /// Whether the whole region may be lost once, while only a leader has a ballot.
     pub loses_region: bool,
@@ -157,9 +156,9 @@ pub struct Config {
     /// Whether it is a violation if fewer than K + 1 blocks carry a live, sealed ballot. The proof
     /// excludes this at every moment after a seal. It happens long before two ballots act.
     pub watch_seals: bool,
-    /// Whether to explore fewer interleavings, to find a violation sooner. Processes then do not
-    /// crash or give up without a reason, and read the super block at once after a write. Every run
-    /// of this world is also a run of the world without this option.
+    /// Whether to explore fewer interleavings, to find a violation sooner. Processes then do not crash or
+    /// give up without a reason, and read the superblock at once after a write. Every run of this world is
+    /// also a run of the world without this option.
     pub calm: bool,
     /// The search ends after this many states.
     pub states_max: u64,

@@ -15,7 +15,7 @@ impl World<'_> {
         self.config.rules.check_silent && succession::is_overtaken(view, self.real.ballot(own))
     }
 
-    /// R6, and the victims of R7. The process has read the super block after its seal.
+    /// R6, and the victims of R7. The process has read the superblock after its seal.
     pub(crate) fn after_seal(&self, p: usize, view: &SuperView, next: &mut State) {
         let me = &mut next.processes[p];
         if self.is_overtaken(view, me.own) {
@@ -37,7 +37,7 @@ impl World<'_> {
         }
     }
 
-    /// The live server that the super block names, as a set to merge into the log.
+    /// The live server that the superblock names, as a set to merge into the log.
     pub(crate) fn named(&self, view: &SuperView) -> Ballots {
         let named = view.live_server().filter(|_| self.config.rules.silence_named);
         named.map_or(0, |server| 1 << self.real.number(server))
@@ -47,8 +47,8 @@ impl World<'_> {
         self.real.merge((me.log, me.confirmed), 0, 0, me.own)
     }
 
-    /// All victims are silent, so R8 is next. After waiting for leases, the process first takes
-    /// another look.
+    /// All victims are silent, so R8 is next. After waiting for leases, the process first performs another
+    /// check (look).
     fn silenced(&self, p: usize, next: &mut State, look: bool) {
         let me = &mut next.processes[p];
         me.stage = Stage::Claim;
@@ -153,8 +153,8 @@ impl World<'_> {
         }
     }
 
-    /// The leases of all victims have ended. Every right from a look before the seal is over, and
-    /// all writes under it have landed or failed.
+    /// The leases of all victims have ended. Every lease renewed before the seal has expired, and all writes
+    /// under it have landed or failed.
     fn wait_out(&mut self, p: usize) {
         let bit = 1 << p;
         let under_way = |process: &Process| process.step == Step::Update && process.right_before & bit != 0;
@@ -173,7 +173,7 @@ impl World<'_> {
         self.emit(Action::WaitedOut(p as u8), next);
     }
 
-    /// R8: decides after the second reading of the super block.
+    /// R8: decides after the second reading of the superblock.
     pub(crate) fn before_claim(&self, p: usize, view: &SuperView, next: &mut State) {
         let me = &mut next.processes[p];
         if self.is_overtaken(view, me.own) {
@@ -197,7 +197,7 @@ impl World<'_> {
         });
     }
 
-    /// Issues a write to the super block.
+    /// Issues a write to the superblock.
     fn issue(
         &self,
         p: usize,
@@ -303,7 +303,7 @@ impl World<'_> {
         self.emit(Action::FailUpdate(p as u8, true), failed);
     }
 
-    /// A leader stops, takes a look, or takes part in the region.
+    /// A leader stops, renews its lease, or takes part in the region.
     pub(crate) fn lead(&mut self, p: usize) {
         let mut stop = *self.state;
         (stop.processes[p].stage, stop.processes[p].step) = (Stage::Stop, Step::Stopping);
@@ -315,7 +315,7 @@ impl World<'_> {
         }
     }
 
-    /// Ends a look.
+    /// Completes a lease check (look).
     pub(crate) fn end_look(&self, p: usize, view: &SuperView, next: &mut State) {
         let me = &mut next.processes[p];
         if self.is_overtaken(view, me.own) {

@@ -7,7 +7,7 @@
 //!
 //! - `Log` merges (R1), and `SealCheck` seals (R4).
 //! - `election::rules::succession` gives up, silences, claims and stops (R3, R5 to R9, the lease).
-//! - `superblock` reads the super block (R7, R10).
+//! - `superblock` reads the superblock (R7, R10).
 //!
 //! The modules of the model:
 //!

@@ -198,7 +198,7 @@ impl<'a> Real<'a> {
         members(victims).next_back().map_or(0, |highest| 1 << highest)
     }
 
-    /// Everything up to this mark is silent for good, by this reading of the super block.
+    /// According to this superblock read, no ballot up to this mark can ever write again.
     pub fn silent_up_to(&self, view: &SuperView) -> Mark {
         if self.config.rules.stop_in_both {
             view.silent_up_to()
@@ -270,7 +270,7 @@ impl<'a> Real<'a> {
         })
     }
 
-    /// The model's bytes for a state of the super block.
+    /// The model's bytes for a state of the superblock.
     pub fn copy_of(&self, state: &SuperBlock) -> Super {
         Super {
             seq: state.seq as u8,
@@ -306,7 +306,7 @@ impl<'a> Real<'a> {
         belief([first.as_ref(), second.as_ref()], repeats).ok_or(found)
     }
 
-    /// The state of an atomic super block, which has only one copy.
+    /// The state of an atomic superblock, which has only one copy.
     pub fn atomic_view(&self, copy: Super) -> SuperView {
         SuperView {
             state: self.state_of(copy).expect("an atomic super block is valid"),

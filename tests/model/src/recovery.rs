@@ -12,7 +12,7 @@ use crate::world::{Successor, World};
 pub(crate) struct Recovery(HashMap<State, bool>);
 
 impl Recovery {
-    /// Whether no sequence of steps lets a lone process merge the region, with room for its entry.
+    /// Whether no sequence of steps lets a lone process merge the region, with space for its entry.
     pub(crate) fn is_stuck(&mut self, config: &Config, state: &State) -> bool {
         if config.log_limit.is_none() {
             return false;

@@ -29,8 +29,8 @@ pub struct Block {
     pub term: u8,
 }
 
-/// One copy of the super block, in core's order: by server, then by number. `silent_up_to` is 0 for
-/// nothing, `2b - 1` for everything below ballot b, and `2b` for everything up to b.
+/// One copy of the superblock, in core's order: by server, then by number. `silent_up_to` is 0 for nothing,
+/// `2b - 1` for everything below ballot b, and `2b` for everything up to b.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, IntoBytes, Immutable)]
 #[repr(C)]
 pub struct Super {
@@ -46,7 +46,7 @@ pub struct Super {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, IntoBytes, Immutable)]
 #[repr(u8)]
 pub enum Step {
-    /// Reads the super block before a collect.
+    /// Reads the superblock before a collect.
     #[default]
     Begin,
     /// Reads the region.
@@ -55,19 +55,19 @@ pub enum Step {
     Collected,
     /// Waits for its region write.
     Writing,
-    /// Is sealed, and reads the super block (R6).
+    /// Is sealed, and reads the superblock (R6).
     AfterSeal,
     /// Silences its victims (R7).
     SilenceNext,
-    /// Reads the super block again (R8).
+    /// Reads the superblock again (R8).
     BeforeClaim,
-    /// Waits for its write to the super block.
+    /// Waits for its write to the superblock.
     Update,
     /// Leads, and does nothing in the region.
     Idle,
-    /// Reads the super block at the end of a look.
+    /// Reads the superblock at the end of a lease check (look).
     EndLook,
-    /// Reads the super block, after a stop or a failed claim (R9, R3).
+    /// Reads the superblock, after a stop or a failed claim (R9, R3).
     Stopping,
 }
 
@@ -82,7 +82,7 @@ pub enum Stage {
     Seal,
     /// The ballot is sealed. The process silences its predecessors.
     Silence,
-    /// The predecessors are silent. The process claims the super block.
+    /// The predecessors are silent. The process claims the superblock.
     Claim,
     /// The process leads.
     Lead,
@@ -132,7 +132,7 @@ pub struct Process {
     pub looked: bool,
     /// Under a lease: whether the process may act.
     pub right: bool,
-    /// Under a lease: whether the current look began too long ago.
+    /// Under a lease: whether the current lease check began too long ago.
     pub look_expired: bool,
     /// Whether the second write of an update is still to come.
     pub second_due: bool,
@@ -166,9 +166,9 @@ pub struct Process {
     pub only_copy: u8,
     /// The state in that copy.
     pub only: Super,
-    /// Processes that have sealed since the start of the look that gave the current right.
+    /// Processes that have sealed since the start of the check that last renewed the lease.
     pub right_before: u8,
-    /// Processes that have sealed since the start of the current look.
+    /// Processes that have sealed since the start of the current lease check.
     pub look_before: u8,
     /// Number of blocks left out of the current collect.
     pub left_out: u8,
@@ -196,7 +196,7 @@ pub struct LateWrite {
     pub block: Block,
 }
 
-/// A super block write that outlives its process, or that its process believes to have failed.
+/// A superblock write that outlives its process, or that its process believes to have failed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, IntoBytes, Immutable)]
 #[repr(C)]
 pub struct LateUpdate {
@@ -219,21 +219,21 @@ pub struct State {
     pub processes: [Process; PROCESSES_MAX],
     /// The region.
     pub blocks: [Block; BLOCKS_MAX],
-    /// The copies of the super block.
+    /// The copies of the superblock.
     pub supers: [Super; 2],
     /// Rid of each ballot, by its number. 0 for an unused ballot.
     pub rids: [u8; BALLOTS_MAX + 1],
     /// Region writes that have outlived their process.
     pub late: [LateWrite; LATE_WRITES_MAX],
-    /// A super block write that has outlived its process.
+    /// A superblock write that has outlived its process.
     pub late_update: LateUpdate,
     /// How many region writes may still tear.
     pub torn_left: u8,
     /// How many region writes may still land late.
     pub late_left: u8,
-    /// How many super block writes may still tear.
+    /// How many superblock writes may still tear.
     pub torn_updates_left: u8,
-    /// How many super block writes may still fail or outlive their process.
+    /// How many superblock writes may still fail or outlive their process.
     pub failing_updates_left: u8,
     /// Whether the whole region may still be lost.
     pub region_left: bool,
@@ -261,7 +261,7 @@ impl State {
         }
     }
 
-    /// The newest valid state of the super block.
+    /// The newest valid state of the superblock.
     pub fn newest(&self) -> Super {
         self.supers[0].max(self.supers[1])
     }

@@ -11,7 +11,7 @@ use crate::world::{World, give_up, highest, land, let_go};
 const CYCLES_2019: u8 = 2;
 
 impl World<'_> {
-    /// Handles a reading of the super block before a collect.
+    /// Handles a reading of the superblock before a collect.
     pub(crate) fn begin(&self, p: usize, view: &SuperView, next: &mut State) {
         let silent_up_to = self.real.mark_number(self.real.silent_up_to(view));
         let me = &mut next.processes[p];
@@ -201,7 +201,7 @@ impl World<'_> {
         }
     }
 
-    /// Notes that every look begun so far is older than this seal.
+    /// Notes that every lease check begun so far is older than this seal.
     fn mark_older_looks(&self, sealer: usize, next: &mut State) {
         if self.config.lease {
             for (_, process) in next
@@ -230,7 +230,7 @@ impl World<'_> {
         }
     }
 
-    /// Renews the right to act. It counts from the beginning of the look.
+    /// Renews the lease, counting from the start of the check.
     pub(crate) fn renew(&self, me: &mut Process) {
         if !me.look_expired {
             (me.right, me.right_before) = (true, me.look_before);
@@ -291,9 +291,9 @@ impl World<'_> {
         }
     }
 
-    /// Declares the process elected. The model does not count votes, because safety does not depend
-    /// on them. The new ballot is higher than all in the merged log, but not necessarily higher
-    /// than the server in the super block.
+    /// Declares the process elected. The model does not count votes, because safety does not depend on them.
+    /// The new ballot is higher than all in the merged log, but not necessarily higher than the server in the
+    /// superblock.
     fn elect(&mut self, p: usize, at: Option<usize>) {
         let me = self.state.processes[p];
         if self.config.one_term && me.rid != 0 {
@@ -385,7 +385,7 @@ impl World<'_> {
         self.die_writing(p, at);
     }
 
-    /// The write tears. The writer goes on, or dies in a later step.
+    /// The write tears. The writer continues, or dies in a later step.
     fn tear(&mut self, p: usize, at: usize) {
         let mut next = *self.state;
         next.torn_left -= 1;

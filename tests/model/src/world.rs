@@ -104,13 +104,13 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Whether every ballot in use belongs to a leader that the super block names.
+    /// Whether every ballot in use belongs to a leader that the superblock names.
     fn only_a_leader_stands(&self) -> bool {
         let mut standing = self.state.processes.iter().filter(|process| process.own != 0);
         self.state.late_update.at == 0 && standing.all(|process| process.step == Step::Idle)
     }
 
-    /// Reads one copy of the super block, and handles the result if the reading is complete.
+    /// Reads one copy of the superblock, and handles the result if the reading is complete.
     fn read(&mut self, p: usize) {
         if self.config.copies == 1 {
             let view = self.real.atomic_view(self.state.supers[0]);
@@ -206,7 +206,7 @@ impl<'a> World<'a> {
         } else if after.seq == 0 || after.silent_up_to < before.silent_up_to || after.server < before.server {
             return Some(Violation::WentBack);
         }
-        // Two different copies of the same order. No reader would believe either of them.
+        // Two different copies of the same order. No reader would accept either of them.
         let [first, second] = &next.supers;
         let one_order = first.server == second.server || !self.config.rules.ballot_before_number;
         let twice = self.config.copies == 2 && first != second && first.seq == second.seq && one_order;
@@ -326,7 +326,7 @@ fn may_probe(config: &Config, process: &Process) -> bool {
     config.probes && process.stage == Stage::Seal && !(config.calm && process.looked)
 }
 
-/// Makes processes that are about to begin a cycle read the super block at once.
+/// Makes processes that are about to begin a cycle read the superblock at once.
 fn begin_at_once(config: &Config, next: &mut State) {
     for p in 0..config.processes {
         if next.processes[p].step != Step::Begin || may_probe(config, &next.processes[p]) {
@@ -429,7 +429,7 @@ pub(crate) fn kill(next: &mut State, rid: u8) {
     }
 }
 
-/// Gives up the own ballot for good.
+/// Gives up the own ballot permanently.
 pub(crate) fn give_up(process: &mut Process) {
     process.voided = process.own;
     let_go(process);

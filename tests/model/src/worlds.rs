@@ -41,7 +41,7 @@ const CONFIRMED: Config = Config {
     ..TWO_BLOCKS
 };
 
-/// One write to the super block lands after the fence of its process was confirmed.
+/// One write to the superblock lands after the fence of its process was confirmed.
 const OUTLIVES: Config = Config {
     name: "two copies of the super block, a write lands after the fence, calm",
     copies: 2,

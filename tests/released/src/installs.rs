@@ -18,7 +18,7 @@ const CRATES: [&str; 6] = [
     "ostrakon-mirror",
 ];
 
-/// `install` gets an empty folder outside the checkout, and returns the program.
+/// `install` gets an empty directory outside the checkout, and returns the program.
 pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
     let folder = tempfile::tempdir().during("making a folder")?;
     let mut trial = Trial::new(&install(folder.path())?)?;

@@ -1,4 +1,4 @@
-//! A volume in a folder of its own, on which the programs of several releases can work.
+//! A volume in a directory of its own, on which the programs of several releases can work.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -26,7 +26,7 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// A folder without an image.
+    /// A directory without an image.
     pub fn new(program: &Path) -> Result<Self> {
         Ok(Self {
             cluster: Cluster::unformatted(program, &scratch::folder(), "released")?,
@@ -34,14 +34,14 @@ impl Trial {
         })
     }
 
-    /// A folder with an image that a release wrote.
+    /// A directory with an image that a release wrote.
     pub fn of_stored(program: &Path, name: &str) -> Result<Self> {
         let trial = Self::new(program)?;
         trial.write(trial.cluster.image(), released::stored(name)?)?;
         Ok(trial)
     }
 
-    /// Writes a file into the folder, for its owner alone.
+    /// Writes a file into the directory, for its owner alone.
     pub fn write(&self, name: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<PathBuf> {
         let path = self.cluster.folder().join(name);
         fs::write(&path, content)
@@ -50,7 +50,7 @@ impl Trial {
         Ok(path)
     }
 
-    /// The command of a line. Blanks separate its words, and `''` is the empty word.
+    /// Builds a command from space-separated arguments. `''` is an empty argument.
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
         for word in line.split_whitespace() {

@@ -58,7 +58,7 @@ fn build_commit(commit: &str) -> Result<PathBuf> {
     Ok(kept.join("bin/ostrakon"))
 }
 
-/// A release before 0.5.0 neither uses nor changes a copy or a witness.
+/// A release before 0.5.0 neither uses nor changes a replica or a witness.
 fn refuses_two_copies(old: &Path) -> Result<()> {
     for name in ["0.5.0/witness.img", "0.5.0/copy1.img"] {
         let trial = Trial::of_stored(old, name)?;
@@ -137,7 +137,7 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
     Ok(())
 }
 
-/// One seat has each release. Each leads in turn, and both fronts read what both have written.
+/// One seat has each release. Each leads in turn, and both gateways read what both have written.
 fn seats_with_fronts(old: &Path, new: &Path) -> Result<()> {
     let mut trial = Trial::new(old)?;
     trial.run("format IMAGE --size 16M --quorum-count 1 --store --no-fence")?;

@@ -94,12 +94,12 @@ fn cargo_in(folder: &Path, arguments: &str) -> Command {
         .current_dir(folder)
         .env("CARGO_TARGET_DIR", build_folder())
         .env("RUSTC_BOOTSTRAP", "1");
-    // Cargo would add up the settings of the checkout and of the released sources within it.
+    // Cargo would merge the settings of the checkout and of the released sources within it.
     command.env("RUSTFLAGS", "--cap-lints=allow");
     command
 }
 
-/// Describes each library with all its features. `name` names the folder of the descriptions.
+/// Describes each library with all its features. `name` names the directory of the descriptions.
 fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
     let libraries = libraries(sources)?;
     let (made, kept) = (build_folder().join("doc"), build_folder().join(name));
@@ -107,7 +107,7 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
     for folder in [&made, &kept].into_iter().filter(|folder| folder.exists()) {
         fs::remove_dir_all(folder).during(format!("removing {}", folder.display()))?;
     }
-    // Until the version is raised, cargo takes a release's builds for today's. All others depend on core.
+    // Until the version is raised, cargo mistakes a release's builds for today's. All others depend on core.
     succeed(&mut cargo_in(sources, "clean --package ostrakon-core"))?;
     // One at a time. With `PACKAGE/FEATURE`, only a dependency of the kit's tests would get a feature.
     for (name, features) in &libraries {

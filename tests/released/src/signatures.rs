@@ -56,7 +56,7 @@ pub(crate) fn lost<'a>(old: &'a BTreeSet<String>, new: &'a BTreeSet<String>) -> 
     lost.map(String::as_str).collect()
 }
 
-/// Lines for each public path: its type, its traits, and the members that cannot become more.
+/// Lines for each public path: its type, its traits, and the member lists that must not grow.
 pub(crate) fn read(path: &Path) -> Result<BTreeSet<String>> {
     let document: Value =
         serde_json::from_slice(&std::fs::read(path).during(path.display())?).during(path.display())?;
@@ -142,7 +142,7 @@ fn closed_members<'a>(document: &'a Value, item: &Value) -> Option<BTreeSet<&'a 
     (!is_open).then(|| required.filter_map(|member| member["name"].as_str()).collect())
 }
 
-/// A type without what may change: names of parameters, and the modules in which types stand.
+/// A type without what may change: names of parameters, and the modules that define types.
 fn shape(document: &Value, value: &Value) -> String {
     let list = |parts: Vec<String>| format!("({})", parts.join(" "));
     match value {

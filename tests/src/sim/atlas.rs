@@ -1,22 +1,20 @@
-//! The atlas of faults: every fault that the simulator may cause. It demands nothing that the
-//! design does not promise, and excuses nothing that it does. Each row names a fault, how often it
-//! may happen, and the assumption (A1 to A5) or number (P, T, D, K, W) of the design document
-//! behind it.
+//! The fault model (atlas): every fault that the simulator may inject, which is exactly what the design
+//! claims to tolerate. Each row gives a fault, how often it may happen, and the assumption (A1 to A5) or
+//! parameter (P, T, D, K, W) of the design document behind it.
 //!
 //! # How the budgets are kept
 //!
-//! T torn (or rotten, misdirected, unreadable) and D late region writes are allowed *in one reseal
-//! period*. If the simulator wants another such fault, it first tries to begin a new period. It may
-//! do so at a moment when at least N blocks carry every live ballot of any log, and no block is
-//! damaged. The proof needs exactly this: "at some instant N blocks carry b; after that at most T
-//! torn, D late". While a live ballot is in fewer blocks, the old period goes on.
+//! T torn (or rotten, misdirected, unreadable) and D late region writes are allowed *in one reseal period*.
+//! If the simulator wants another such fault, it first tries to begin a new period. It may do so at a moment
+//! when at least N blocks carry every live ballot of any log, and no block is damaged. The proof needs
+//! exactly this: "at some instant N blocks carry b; after that at most T torn, D late". While a live ballot
+//! is in fewer blocks, the old period continues.
 //!
 //! # Faults that are left out, and why
 //!
-//! - A freeze *between* a look at the clock and a write, under a lease. Only a watchdog covers it.
-//! - The loss of an acknowledged write to the super block or the client table. A2 excludes it.
-//! - Rot of the newest copy of a client table block. The second copy is for torn writes, not for
-//!   rot.
+//! - A freeze *between* a clock read and a write, under a lease. Only a watchdog covers it.
+//! - The loss of an acknowledged write to the superblock or the client table. A2 excludes it.
+//! - Bit rot in the newest copy of a client table block. The second copy is for torn writes, not for rot.
 //! - A clock that jumps during a write, or under a lease. Clocks measure both W and the lease.
 
 use ostrakon_core::bounds::{LATE_MAX, LEFT_OUT_MAX, SEAL_BLOCKS, TORN_MAX, VOTERS_MAX};
@@ -34,7 +32,7 @@ pub enum Limit {
     OtherCopyIntact,
     /// At most one block at a time.
     OneBlock,
-    /// Only while the super block names every elected leader.
+    /// Only while the superblock names every elected leader.
     NoCandidate,
     /// Never.
     Never,
@@ -49,7 +47,7 @@ pub struct Row {
     pub place: &'static str,
     /// How often it may happen.
     pub limit: Limit,
-    /// The assumption or number of the design behind it.
+    /// The assumption or parameter of the design behind it.
     pub source: &'static str,
 }
 
@@ -241,7 +239,7 @@ pub const ELSEWHERE: &[Row] = &[
         "garbage, silence, floods of connections",
         "listener",
         Limit::Unlimited,
-        "hole 12",
+        "none: a port scan must not stop the leader",
     ),
     row(
         "somebody else answers at an address: with garbage, with what servers said, not at all, or for half a greeting",

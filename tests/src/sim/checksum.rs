@@ -17,7 +17,7 @@ thread_local! {
     static LENT: RefCell<Lent> = const { RefCell::new(Lent::NOTHING) };
 }
 
-/// Knowledge about a block.
+/// Cached checksum data for a block.
 #[derive(Clone, Copy, Default, Debug)]
 struct Known {
     sum: Option<u32>,
@@ -27,7 +27,7 @@ struct Known {
     zeros: usize,
 }
 
-/// The knowledge about the device that is being read, and the address of the device's bytes.
+/// The checksum cache of the device that is being read, and the address of the device's bytes.
 struct Lent {
     start: usize,
     known: Vec<Known>,
@@ -39,8 +39,8 @@ impl Lent {
         known: Vec::new(),
     };
 
-    /// The knowledge about the block that these bytes belong to. They must begin at `from` and
-    /// reach the block's end.
+    /// The cache entry of the block that these bytes belong to. They must begin at `from` and reach the
+    /// block's end.
     fn block_of(&mut self, bytes: &[u8], from: usize) -> Option<&mut Known> {
         let offset = (bytes.as_ptr() as usize).checked_sub(self.start)?;
         let so = offset % BLOCK_BYTES == from && bytes.len() == BLOCK_BYTES - from;
@@ -48,12 +48,12 @@ impl Lent {
     }
 }
 
-/// Knowledge about the blocks of a device that were not written since.
+/// A device's checksum cache. A write invalidates its block's entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory(RefCell<Vec<Known>>);
 
 impl Memory {
-    /// No knowledge about this many blocks.
+    /// An empty cache for this many blocks.
     pub(crate) fn new(blocks: usize) -> Self {
         Self(RefCell::new(vec![Known::default(); blocks]))
     }
@@ -63,7 +63,7 @@ impl Memory {
         self.0.get_mut()[blocks].fill(Known::default());
     }
 
-    /// Lends the knowledge to the routines while these bytes of the whole device are borrowed.
+    /// Lends the cache to the routines while these bytes of the whole device are borrowed.
     pub(crate) fn lend<'a>(&'a self, bytes: &'a [u8]) -> Loan<'a> {
         let mine = Lent {
             start: bytes.as_ptr() as usize,

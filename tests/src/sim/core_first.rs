@@ -1,4 +1,4 @@
-//! Faults stop for a core quorum first. It must work without the other voters.
+//! Liveness check: faults stop for just a quorum first, which must progress without the other voters.
 
 use std::fmt;
 

@@ -1,19 +1,19 @@
-//! How a run went. The summary of many runs uses this.
+//! Per-run statistics, for the summary of many runs.
 
 use ostrakon_core::format::Kind;
 use ostrakon_core::format::ids::BlockNo;
 
 use super::clock::Time;
 
-/// How a run went.
+/// Statistics of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Course {
     /// The block that wore out.
     pub worn_out: Option<(Kind, BlockNo)>,
     /// Leaders that began to serve before the faults stopped.
     pub served_in_chaos: u64,
-    /// Leaders that began to serve after that, and had been evicted before. Each stops at once, and
-    /// mounts anew.
+    /// Leaders that began to serve after that, and had been evicted before. Each stops at once, and mounts
+    /// again.
     pub served_evicted: u64,
     /// Leaders that began to serve from then until the world became calm.
     pub served_after: u64,
@@ -61,7 +61,7 @@ impl Longest {
     }
 }
 
-/// Summary of how many runs went.
+/// Aggregated statistics of many runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Courses {
     /// Runs in which at least two leaders served before the faults stopped.
@@ -81,7 +81,7 @@ pub struct Courses {
 }
 
 impl Courses {
-    /// Adds the course of another run.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, seed: u64, course: &Course) {
         self.contested += u64::from(course.served_in_chaos > 1);
         self.unserved += u64::from(course.served_in_chaos == 0);

@@ -12,7 +12,7 @@ use super::machine::{Machine, Rules};
 use super::options::{Mischief, Options};
 use super::world::World;
 
-/// Faults that cannot touch an elector.
+/// Faults that cannot affect an elector.
 const OF_THE_NETWORK: [Mischief; 9] = [
     Mischief::Isolate,
     Mischief::IsolateLeader,
@@ -38,8 +38,8 @@ impl Options {
         }
     }
 
-    /// The same for a random run. Half of these runs have the default time-out. Those with an odd
-    /// seed have one disk buffer.
+    /// The same for a random run. Half of these runs have the default timeout. Those with an odd seed have
+    /// one disk buffer.
     pub(super) fn draw_for_electors(&mut self, seed: u64, dice: &mut Dice) {
         self.for_electors();
         self.one_buffer = seed % 2 == 1;
@@ -47,7 +47,7 @@ impl Options {
             self.silence_max_ms = 600;
         }
         if let Some((_, Handicap::SlowDisk)) = self.weak {
-            // As the guide says. A follower's ring may overwrite one beat.
+            // As the guide says. A follower's doorbell write may overwrite one heartbeat.
             let beat = self.disk.latency.1 * SLOWER + BEAT_INTERVAL.0;
             self.silence_max_ms = self.silence_max_ms.max(3 * beat / 1_000);
         }

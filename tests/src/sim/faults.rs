@@ -136,8 +136,7 @@ impl World {
         process.paused = false;
         self.procs[proc].runs_since = self.now;
         let held = process.held.take();
-        // All input is delivered before the mount is polled, so that no time-out comes before a
-        // message.
+        // All input is delivered before the mount is polled, so that no timeout comes before a message.
         let (offers, inputs): (Vec<_>, Vec<_>) = std::mem::take(&mut process.inbox)
             .into_iter()
             .partition(|what| matches!(what, Stashed::Offer(..)));
@@ -171,8 +170,7 @@ impl World {
         !std::mem::replace(&mut host.crash_in_write, true) && host.process.is_some()
     }
 
-    /// Makes the next crash of this host's process tear its writes under way, as far as the budget
-    /// allows.
+    /// Makes the next crash of this host's process tear its writes in flight, as far as the budget allows.
     pub fn tear_next_write(&mut self, host: usize) {
         self.hosts[host].tear_next_write = true;
     }
@@ -280,7 +278,7 @@ impl World {
         self.refuse_writes(block);
     }
 
-    /// Damages a copy of the super block, if both are valid, the same, and not being written.
+    /// Damages a copy of the superblock, if both are valid, the same, and not being written.
     pub fn rot_super(&mut self, medium: bool) -> bool {
         if self.is_of_2019() {
             // The 2019 rules have only one copy, and never promised to survive this.
@@ -298,13 +296,13 @@ impl World {
         may
     }
 
-    /// The content of one copy of the super block.
+    /// The content of one copy of the superblock.
     pub fn super_copy(&self, copy: usize) -> Vec<u8> {
         self.device.blocks(SUPER_COPIES[copy].0, 1).to_vec()
     }
 
-    /// An old write to a copy of the super block lands long after W, which breaks A3. The checks
-    /// are not told, because no process has done wrong.
+    /// An old write to a copy of the superblock lands long after W, which breaks A3. The checks are not told,
+    /// because no process has done wrong.
     pub fn land_overdue(&mut self, copy: usize, bytes: &[u8]) {
         note!(
             self,
@@ -326,7 +324,7 @@ impl World {
         if self.is_of_electors() {
             // The volume has no table. The heartbeat is damaged instead.
             let bell = self.dice.below(2);
-            // Bad medium stays, and one doorbell must work.
+            // Medium errors persist, and one doorbell must work.
             let medium = bell == u64::from(self.volume.0[0] & 1) && self.dice.one_in(2);
             self.damage(self.device.geometry().doorbell.0 + bell, medium);
             return true;
@@ -370,8 +368,8 @@ impl World {
         self.disturb_all();
     }
 
-    /// Makes the clock jump forward, if no write is under way anywhere and no host has a lease. See
-    /// the atlas.
+    /// Makes the clock jump forward, if no write is in flight anywhere and no host has a lease. See the
+    /// atlas.
     pub fn jump_clock(&mut self, host: usize, by: Time) -> bool {
         let may = !self.options.silence.has_lease() && !self.is_written(|_| true);
         if may {

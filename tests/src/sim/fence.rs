@@ -134,7 +134,7 @@ impl World {
 
     fn act(&mut self, by: ProcId, victim: Ballot) {
         let Some(&proc) = self.by_rid.get(&victim.rid) else {
-            // No mount ever had this rid, so a torn log was believed.
+            // No mount ever had this rid, so a torn log was accepted.
             return;
         };
         let host = self.procs[proc].host;

@@ -1,5 +1,5 @@
-//! Records faults, votes and changes of the super block for a drawing. Mounts do not report these.
-//! Nothing is recorded if no drawing is wanted.
+//! Records faults, votes and changes of the superblock for a drawing. Mounts do not report these. Nothing is
+//! recorded if no drawing is wanted.
 
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
 use ostrakon_core::format::{RegionBlock, SuperBlock, VoteKind};
@@ -42,7 +42,7 @@ pub enum Shot {
     Link(usize, usize, bool),
     /// A host loses its disk or gets it back.
     Path(usize, bool),
-    /// The newest state of the super block has changed.
+    /// The newest state of the superblock has changed.
     Super(Box<SuperBlock>),
     /// Faults stop.
     Calm,
@@ -95,7 +95,7 @@ impl World {
         }
     }
 
-    /// Records the newest state of the super block.
+    /// Records the newest state of the superblock.
     pub(crate) fn shoot_super(&mut self) {
         let Some(state) = self.check.super_block().copied() else {
             return;

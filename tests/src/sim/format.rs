@@ -14,7 +14,7 @@ use super::store::growth::GROWN_BLOCKS_MAX;
 pub struct Volume {
     /// The blocks of the volume.
     pub bytes: Vec<u8>,
-    /// Content of the super block.
+    /// Content of the superblock.
     pub super_block: SuperBlock,
 }
 

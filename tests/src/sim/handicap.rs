@@ -1,4 +1,4 @@
-//! Lasting faults of one host, while all others are healthy.
+//! Persistent faults of one host, while all others are healthy.
 
 use std::fmt;
 

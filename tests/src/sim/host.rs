@@ -59,7 +59,7 @@ pub enum Stashed {
 
 /// A running or paused process.
 pub struct Process {
-    /// Which.
+    /// The process's ID.
     pub id: ProcId,
     /// The mount under test.
     pub mount: Machine,
@@ -86,7 +86,7 @@ pub struct Proc {
     pub boot: BootId,
     /// Whether the mount is a voter.
     pub voter: bool,
-    /// Whether the process is cut off from the disk for good.
+    /// Whether the process is cut off from the disk permanently.
     pub cut: bool,
     /// Whether a fence has acted on the process.
     pub fenced: bool,
@@ -108,13 +108,13 @@ pub struct Proc {
     pub connected: Option<Ballot>,
     /// Whether the mount was ever connected.
     pub was_connected: bool,
-    /// Whether the server had no place for another voter.
+    /// Whether the server had no slot for another voter.
     pub turned_down: bool,
     /// Whether the process was started with too little memory to serve.
     pub small_memory: bool,
     /// Whether a server has reported that it evicted the mount.
     pub evicted: bool,
-    /// Whether the mount knows that. All that it still does is to say farewell.
+    /// Whether the mount knows that. It then only sends its leave request.
     pub told_evicted: bool,
     /// Number of disk requests so far.
     pub requests: u64,
@@ -158,11 +158,11 @@ pub struct Host {
     pub freeze_in_write: bool,
     /// Crash the process after it has issued its next write.
     pub crash_in_write: bool,
-    /// Crash the process after its next write to this copy of the super block.
+    /// Crash the process after its next write to this copy of the superblock.
     pub crash_in_super: Option<usize>,
     /// Plan for the next write to a certain area.
     pub plot: Option<Plot>,
-    /// Whether the next crash tears the writes under way.
+    /// Whether the next crash tears the writes in flight.
     pub tear_next_write: bool,
     /// When something last changed for this host.
     pub disturbed: Time,

@@ -20,7 +20,7 @@ impl World {
         let began = self.now;
         self.options.restart_after = None;
         self.forget_plans(|plan| !matches!(plan, Happening::Start(_)));
-        // A mount cannot say farewell to a server that it cannot reach.
+        // A mount cannot deregister from a server that it cannot reach.
         if !std::mem::take(&mut self.options.parted).is_empty() {
             self.heal();
         }

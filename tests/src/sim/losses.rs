@@ -1,4 +1,4 @@
-//! Lasting losses: the loss of the whole region, and blocks that refuse writes.
+//! Permanent failures: the loss of the whole region, and unwritable blocks.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS};
 use ostrakon_core::format::ids::BlockNo;
@@ -27,8 +27,8 @@ impl World {
         self.device.accept(block.0);
     }
 
-    /// Makes a block refuse all writes: of the region, of the client table, or a copy of the super
-    /// block. At most one block may do so.
+    /// Makes a block refuse all writes: of the region, of the client table, or a copy of the superblock. At
+    /// most one block may do so.
     pub(super) fn refuse_some_writes(&mut self) -> bool {
         if self.is_of_2019() || self.device.refuses_any() {
             return false;
@@ -97,8 +97,8 @@ impl World {
         }
     }
 
-    /// Erases the region, unless only the region lists a leader that may still claim the super
-    /// block. See "A lost region" in the design document.
+    /// Erases the region, unless only the region lists a leader that may still claim the superblock. See "A
+    /// lost region" in the design document.
     pub(super) fn lose_region(&mut self) -> bool {
         let may = !self.is_of_2019() && (self.options.has_seats() || !self.has_candidate());
         if may {

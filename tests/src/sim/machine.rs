@@ -1,5 +1,5 @@
-//! The mount in a process: the real one, an elector, or one under the 2019 rules. All have
-//! the same functions.
+//! The state machine in a process: a real node, an elector, or a node under the 2019 rules, behind one
+//! interface.
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::{Command, RequestId};

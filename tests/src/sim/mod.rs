@@ -15,7 +15,7 @@
 //! - [`store`]: runs in which the volume has a store, with their requests and checks.
 //! - [`seats`]: such runs without a fence.
 //! - [`durable`]: runs with an application's own server.
-//! - [`handicap`]: lasting faults of one host.
+//! - [`handicap`]: persistent faults of one host.
 //! - [`program`]: the program that runs while a host leads, and does not always stop in time.
 //!
 //! Runs and their results:

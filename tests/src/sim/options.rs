@@ -1,5 +1,5 @@
-//! The options of a random run. The seed decides all of them, so that each run is extreme in
-//! another way.
+//! The options of a random run. The seed determines all of them, so that each run is extreme in a different
+//! way.
 
 mod extras;
 mod show;
@@ -40,12 +40,12 @@ pub struct DiskProfile {
     pub stall: Span,
     /// Share of requests that fail.
     pub error_ppm: u32,
-    /// Share of super block writes that fail. In a quarter of these cases the host is then told to leave.
+    /// Share of superblock writes that fail. In a quarter of these cases the host is then told to leave.
     pub super_error_ppm: u32,
-    /// A kind of block, and how many more writes of this kind succeed. The block of the next one
-    /// *wears out*: it takes no write any more.
+    /// A kind of block, and how many more writes of this kind succeed. The block of the next one *wears out*:
+    /// it becomes unwritable.
     pub wears_out: Option<(Kind, u32)>,
-    /// Share of writes that land, and reads that look, in pieces.
+    /// Share of writes and reads that are split into pieces.
     pub split_ppm: u32,
     /// Share of acknowledged region writes that never land.
     pub lost_ppm: u32,
@@ -111,9 +111,9 @@ pub struct FenceProfile {
     pub refuse_ppm: u32,
     /// Share of requests that succeed, but report a failure.
     pub false_alarm_ppm: u32,
-    /// Share of requests without an answer before the time-out. They may succeed or not.
+    /// Share of requests without a response before the timeout. They may succeed or not.
     pub hang_ppm: u32,
-    /// Share of a victim's writes under way that land within W, although its fence was confirmed.
+    /// Share of a victim's writes in flight that land within W, although its fence was confirmed.
     pub late_ppm: u32,
 }
 
@@ -132,7 +132,7 @@ impl FenceProfile {
     }
 }
 
-/// How leaders are silenced.
+/// How leaders are stopped from writing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Silence {
     /// Every host can fence, and no host has a lease.
@@ -275,12 +275,11 @@ pub struct Options {
     pub tunings: Vec<Tuning>,
     /// A known client that does not return within this time is evicted.
     pub recovery_ms: u64,
-    /// An unmount that waits longer than this for a quorum leaves its record behind. `None` to wait
-    /// for ever.
+    /// An unmount that waits longer than this for a quorum leaves its record behind. `None` to wait forever.
     pub unmount_time_max_ms: Option<u64>,
-    /// Time-out of a fence.
+    /// Timeout of a fence.
     pub fence_time_max_ms: u64,
-    /// How leaders are silenced.
+    /// How leaders are stopped from writing.
     pub silence: Silence,
     /// The disk.
     pub disk: DiskProfile,
@@ -298,7 +297,7 @@ pub struct Options {
     pub restart_after: Option<Span>,
     /// The random faults.
     pub chaos: Chaos,
-    /// How long the random faults go on.
+    /// How long the random faults continue.
     pub chaos_ms: u64,
     /// Part of that time that was added for several successions.
     pub longer_ms: u64,
@@ -353,8 +352,7 @@ impl Options {
         let write_time_max_ms = dice.scattered(400, 6_000);
         let disk = draw_disk(dice, write_time_max_ms * 1_000);
         let transfer_blocks = dice.pick(&[64, 64, 128, 16, 8, 1]).unwrap_or(64);
-        // A lease must be longer than a few looks at the region. No leader could keep a shorter
-        // one.
+        // A lease must be longer than a few reads of the region. No leader could keep a shorter one.
         let look_ms = disk.latency.1 * (64 / u64::from(transfer_blocks) + 4) / 1_000;
         let lease_ms = dice.scattered(400, 8_000) + 8 * look_ms;
         let silence = match dice.below(10) {
@@ -413,7 +411,7 @@ impl Options {
         (Handicap::SmallMemory, "a host has no memory"),
     ];
 
-    /// The name of the condition that a block takes no write until the end of the faults.
+    /// The name of the condition that a block is unwritable until the end of the faults.
     pub(super) const BAD_BLOCK: &'static str = "a block takes no write";
 
     /// The other conditions, by name.
@@ -538,7 +536,7 @@ fn draw_chaos(dice: &mut Dice) -> Chaos {
             Mischief::Restart | Mischief::Resume | Mischief::Heal | Mischief::FindDisk => {
                 dice.between(20, 100) as u32
             }
-            // These end processes for good, so they must be rare.
+            // These end processes permanently, so they must be rare.
             Mischief::Unmount | Mischief::Force => dice.between(0, 15) as u32,
             _ if dice.one_in(2) => 0,
             _ => dice.scattered(1, 60) as u32,

@@ -45,9 +45,9 @@ impl Options {
         GRACE + (waits + 2 * self.lease_ms()) * 1_000 + 25 * self.cycle() + 6 * self.fence.delay.1
     }
 
-    /// Time within which a process must end after it was told to leave. `None` if it may wait for
-    /// ever. It includes the farewell, the end of its work, and the wait after it hears of its
-    /// eviction. Clocks may be slow, and schedulers late.
+    /// Time within which a process must end after it was told to leave. `None` if it may wait forever. It
+    /// includes the farewell, the end of its work, and the wait after it hears of its eviction. Clocks may be
+    /// slow, and schedulers late.
     pub(super) fn time_to_leave(&self) -> Option<Time> {
         let once = self.unmount_time_max_ms? * 1_000;
         let platform = STEP_DOWN_MS * 1_000 + STEP_DOWN_LATE_MAX.0;
@@ -63,9 +63,9 @@ impl Options {
 }
 
 impl World {
-    /// Virtual time after which a world is given up, whatever it waits for. The pause between two
-    /// rings of the doorbell may have grown to 20 s. The place of an evicted voter is free only
-    /// after two minutes of silence. Each of the other time-outs may have to pass a few times.
+    /// Virtual time after which a world is given up, whatever it waits for. The pause between two rings of
+    /// the doorbell may have grown to 20 s. The slot of an evicted voter is free only after two minutes of
+    /// silence. Each of the other timeouts may have to pass a few times.
     pub fn patience(&self) -> Time {
         let options = &self.options;
         let waits = 8 * options.write_time_max_ms + 6 * options.silence_max_ms + 4 * options.recovery_ms;
@@ -86,8 +86,8 @@ impl World {
         if connected {
             self.course.to_connect.get_or_insert(after);
         }
-        // The 2019 rules have no such time limits. There is also none if a voter waits for the
-        // place of an evicted one, which must first be forgotten.
+        // The 2019 rules have no such time limits. There is also none if a voter waits for the slot of an
+        // evicted one, which must first be forgotten.
         if self.is_of_2019() || self.waits_for_a_place() {
             return;
         }
@@ -147,7 +147,7 @@ impl World {
         );
     }
 
-    /// Whether the server may have no place for a living mount.
+    /// Whether the server may have no slot for a living mount.
     fn waits_for_a_place(&self) -> bool {
         if self.options.clients_max as usize == self.hosts.len() {
             return true;

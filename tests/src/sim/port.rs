@@ -1,4 +1,4 @@
-//! The platform of a simulated process. It carries out what the mount asks for in one turn.
+//! The platform of a simulated process. It executes what the mount asks for in one turn.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Power cuts. Every scenario is ended at some write by a loss of all power, also of the device's.
+//! Interrupts each scenario at some write with a total power loss, including the device.
 //!
 //! [`Scenario::play`](super::Scenario::play) cuts each scenario at a few of its writes. With
 //! `OSTRAKON_CUTS=all` it cuts at every write, with each kind of [`Cut`]. Short scenarios are cut a
@@ -41,8 +41,8 @@ const SHORT_WRITES: u64 = 400;
 /// All mounts start again within this time.
 const RESTART_WITHIN_MS: u64 = 500;
 
-/// What a power cut does to the writes under way, within A1 to A3 and the budget of torn blocks.
-/// None of them lands later, because the device has lost its queue.
+/// What a power cut does to the writes in flight, within A1 to A3 and the budget of torn blocks. None of them
+/// lands later, because the device has lost its queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cut {
     /// Parts that have not landed are lost.
@@ -79,7 +79,7 @@ impl Cut {
 /// One cut: the number of the write, from 1, and the kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CutAt {
-    /// Number of the write that is under way.
+    /// Number of the write that is in flight.
     pub write: u64,
     /// Kind of the cut.
     pub cut: Cut,
@@ -151,7 +151,7 @@ impl Supply {
         self.out.is_some()
     }
 
-    /// Result of a write under way, if the power is out.
+    /// Result of a write in flight, if the power is out.
     pub(crate) fn fate(&self, dice: &mut Dice) -> Option<Fate> {
         self.out.map(|cut| cut.fate(dice))
     }
@@ -243,7 +243,7 @@ impl World {
     fn come_back(&mut self) {
         self.expect_nothing_wrong();
         self.calm();
-        // Without a writable copy of the super block, there is no volume.
+        // Without a writable copy of the superblock, there is no volume.
         for copy in SUPER_COPIES {
             self.accept_writes(copy);
         }

@@ -1,5 +1,5 @@
-//! The program that runs because a mount leads. It writes to the shared device, takes some time to
-//! stop, and sometimes leaves something behind that goes on.
+//! The program that runs while a node leads. It writes to the shared device, takes time to stop, and
+//! sometimes leaves something running.
 //!
 //! The program outlives the mount's process. It ends when it is told to, when it is fenced, when
 //! its host loses power, or, under a lease, when the lease ends.
@@ -20,7 +20,7 @@ use super::world::{World, violate};
 pub struct ProgramProfile {
     /// Time that a program takes to stop.
     pub stop: Span,
-    /// Share of programs that never stop without anybody knowing, in parts per million.
+    /// Share of programs that keep running undetected, in parts per million.
     pub silent_ppm: u32,
     /// Share of programs that leave something behind, and their platform reports it.
     pub remains_ppm: u32,
@@ -60,9 +60,9 @@ pub struct Program {
 enum Stopping {
     /// The program ends completely at this time.
     Done(Instant),
-    /// The program goes on, and nobody knows.
+    /// The program keeps running undetected.
     Never,
-    /// The program goes on, and its platform knows.
+    /// The program keeps running, and its platform knows.
     Remains,
 }
 

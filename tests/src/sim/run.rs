@@ -1,5 +1,5 @@
-//! A random run. First there are any faults. Then they stop for a live quorum, which must get a
-//! server. Then all mounts leave.
+//! A random run: arbitrary faults, then a fault-free quorum that must elect a leader, then a shutdown of all
+//! nodes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -47,7 +47,7 @@ pub struct Outcome {
     pub verdict: Verdict,
     /// Counts of the run.
     pub counts: Counts,
-    /// Course of the run.
+    /// Statistics of the run.
     pub course: Course,
     /// Rare conditions of the run.
     pub conditions: Vec<&'static str>,
@@ -68,14 +68,13 @@ pub(super) enum Phase {
     All,
 }
 
-/// How long a healthy world is watched for changes without a reason.
+/// How long a healthy world is watched for spurious changes.
 const WATCH: Time = 8_000_000;
 
 /// The longest pause of a voter beside a slow one that seals: `CYCLES_MAX` of core.
 const PAUSE_FOR_A_SLOW_SEAL: Time = 20_000_000;
 
-/// So many leaders may serve after the faults have stopped, until one stays. Evicted ones do not
-/// count.
+/// This many leaders may serve after the faults have stopped, until one stays. Evicted ones do not count.
 const SERVED_AFTER_MAX: u64 = 6;
 
 /// Further leaderships that are allowed for each voter with a cut link.
@@ -232,7 +231,7 @@ impl World {
         if self.raise_a_quorum() {
             self.expect_convergence();
             if self.is_of_2019() {
-                // These rules are known not to become calm, and leaving is not compared.
+                // These rules are known not to stabilize, and leaving is not compared.
                 return;
             }
             self.expect_calm();
@@ -305,7 +304,7 @@ impl World {
         let weak = self.options.weak.filter(|&(weak, _)| weak == host);
         machine.handicap = weak.map(|(_, what)| what);
         self.resume(host);
-        // A process that was cut off from the disk for good must be mounted again by an operator.
+        // A process that was cut off from the disk permanently must be mounted again by an operator.
         if let Some(proc) = self.process_on(host).filter(|&proc| self.procs[proc].cut) {
             self.crash_process(proc);
         }
@@ -362,7 +361,7 @@ impl World {
         self.run_until_so(what, |world| holds(world))
     }
 
-    /// The same, but the condition may take notes.
+    /// The same, but the condition may mutate state.
     pub(super) fn run_until_so(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
         let end = self.now + self.patience();
         self.at(end, Happening::Nothing);
@@ -422,7 +421,7 @@ impl World {
     /// second. A write may hang for W before it fails, and then the mount waits for W.
     pub(super) fn is_settled(&self) -> bool {
         let pause = 2 * self.options.write_time_max_ms * 1_000 + 4 * self.options.slowest_cycle();
-        // Nobody ends a seat that stands still in its seal. So it may publish a very slow cycle.
+        // Nothing stops a seat that is paused while sealing, so it may publish a very slow cycle.
         let pause = pause + u64::from(self.options.has_seats()) * PAUSE_FOR_A_SLOW_SEAL;
         if self.now - self.check.stood_at < pause {
             return false;
@@ -449,8 +448,8 @@ impl World {
         (self.options.recovery_ms + self.options.silence_max_ms) * 1_000 + 2_000_000
     }
 
-    /// Checks that a healthy world becomes calm and stays so: no elections, no fences, and no I/O
-    /// except the server's.
+    /// Checks that a healthy world becomes stable and stays so: no elections, no fences, and no I/O except
+    /// the server's.
     fn expect_calm(&mut self) {
         self.expect_rest();
         self.expect_no_change(self.may_replace_a_leader() || self.leader_lacks_application());
@@ -464,7 +463,7 @@ impl World {
         !self.options.parted.is_empty() && 2 * quorum <= self.options.voters
     }
 
-    /// Runs until the world is calm. Few leaders may serve until then.
+    /// Runs until the world is stable. Few leaders may serve until then.
     fn expect_rest(&mut self) {
         if self.wrong.is_some() {
             return;
@@ -485,7 +484,7 @@ impl World {
         }
     }
 
-    /// Watches a calm world, in which nothing may happen, except changes of leader if `may_replace`.
+    /// Watches a stable world, in which nothing may happen, except changes of leader if `may_replace`.
     fn expect_no_change(&mut self, may_replace: bool) {
         if self.wrong.is_some() {
             return;
@@ -511,7 +510,7 @@ impl World {
         for (id, before) in requests.into_iter().enumerate() {
             let proc = &self.procs[id];
             let outside = Some(proc.host) == server || self.is_parted_from_the_server(proc.host);
-            // An elector reads the heartbeat, and the super block after a beat that it has missed.
+            // An elector reads the heartbeat, and the superblock after a beat that it has missed.
             let allowed = match self.is_of_electors() {
                 true => self.elector_reads_max(proc.host),
                 false => u64::from(proc.voter) * self.idle_reads_max(),
@@ -553,8 +552,8 @@ impl World {
         (3 * WATCH / interval).max(u64::from(is_slow) * 6 * WATCH / BEAT_INTERVAL.0)
     }
 
-    /// The reads of an idle voter during [`WATCH`]. It tries its disk, once a second after trouble,
-    /// and a damaged copy of the super block takes two passes. It may also look for its record.
+    /// The reads of an idle voter during [`WATCH`]. It tries its disk, once a second after trouble, and a
+    /// damaged copy of the superblock takes two passes. It may also look for its record.
     fn idle_reads_max(&self) -> u64 {
         4 * (1 + WATCH / 1_000_000) + 2 * u64::from(self.device.geometry().clients_blocks)
     }

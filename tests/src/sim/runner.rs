@@ -1,4 +1,4 @@
-//! Makes many random runs on all cores.
+//! Executes many random runs on all cores.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -72,7 +72,7 @@ pub struct Summary {
     pub gave_up: bool,
     /// Counts of all runs.
     pub counts: Counts,
-    /// Summary of their courses.
+    /// Summary of their statistics.
     pub courses: Courses,
     /// Summary of the runs with each condition.
     pub conditions: BTreeMap<&'static str, Condition>,
@@ -202,7 +202,7 @@ pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
     format!("cargo xtask sim{rules}{off} --seed {seed} --verbose")
 }
 
-/// Makes all runs. Calls `tell` after each run, with the summary so far.
+/// Executes all runs. Calls `tell` after each run, with the summary so far.
 pub fn run_many(plan: Plan, tell: impl FnMut(u64, &Outcome, &Summary)) -> Summary {
     run_many_of(
         &|seed| random_run_under(plan.rules, seed, Listen::Nobody),

@@ -1,8 +1,8 @@
 //! Runs on a volume without a fence. The first two voters have its seats.
 //!
-//! Nobody is silenced, and writes land without a bound. So the rules of the election do not hold,
-//! and are not checked. The store must still give no wrong answer, and the election must make
-//! progress when the faults have stopped.
+//! Nobody is fenced, and writes may land arbitrarily late. So the rules of the election do not hold, and are
+//! not checked. The store must still give no wrong response, and the election must make progress when the
+//! faults have stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ const SEED: u64 = 0x73_65_61_74_73;
 /// Longer than the faults of any run. What has not landed by then lands when they stop.
 const OVERDUE_MAX: Time = 100_000_000;
 
-/// Limits that leave room for several leaders while the faults go on.
+/// Limits that leave room for several leaders while the faults continue.
 const CHAOS_MORE_MS: u64 = 6_000;
 const FAULT_PAUSE_MIN: Time = 500_000;
 const WRITE_TIME_MAX_MS: u64 = 1_500;
@@ -43,8 +43,8 @@ const REGION_RARER: u32 = 50;
 pub struct OverdueProfile {
     /// The write times out, and lands later.
     pub hangs_ppm: u32,
-    /// A write outside the store succeeds, and lands a second time later. This is worse than any
-    /// delay, because its writer goes on.
+    /// A write outside the store succeeds, and lands a second time later. This is worse than any delay,
+    /// because its writer continues.
     pub echoes_ppm: u32,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Seats {
 }
 
 impl Options {
-    /// Takes the fence from a random run with a store.
+    /// Removes the fence from a random run with a store.
     pub(super) fn draw_seats(&mut self, seed: u64) {
         let mut dice = Dice::new(seed ^ SEED);
         let mut rate = |most| dice.pick(&[0, most / 30, most]).unwrap_or(0);
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Takes over what the device shows now. Any of it may go back.
+    /// Adopts the device's current state. Any of it may have regressed.
     pub(super) fn landed_with_seats(&mut self, first: u64, count: u32) {
         for block in first..first + u64::from(count) {
             self.rotted(self.device.area(block, 1));

@@ -1,8 +1,7 @@
-//! A story for each rule of safety. A violation without the rule needs a sequence of rare events,
-//! which random runs seldom have. With all rules the stories end well (`tests/tests/scenarios/rules.rs`).
+//! A scripted scenario (story) for each safety rule. A violation without the rule needs a sequence of rare
+//! events, which random runs seldom have. With all rules the stories pass (`tests/tests/scenarios/rules.rs`).
 //! Without its rule, each story finds a violation (`cargo xtask sim --rules-off`,
-//! `tests/tests/rules_off.rs`). The latter file lists the rules without a story, and why they have
-//! none.
+//! `tests/tests/rules_off.rs`). The latter file lists the rules without a story, and why they have none.
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::platform::event::Event;
@@ -13,7 +12,7 @@ use super::options::{Options, Span};
 use super::scenario::{Scenario, voters};
 use super::world::World;
 
-/// A story, and the rule that it needs.
+/// A scripted scenario, and the rule that it exercises.
 #[derive(Clone)]
 pub struct Story {
     /// The rule.
@@ -155,7 +154,7 @@ pub fn stories() -> Vec<Story> {
     ]
 }
 
-/// A cycle consists almost only of its collect, so the super block is read rarely.
+/// A cycle consists almost only of its collect, so the superblock is read rarely.
 fn slow_collects(options: &mut Options) {
     options.transfer_blocks = 1;
     options.disk.latency = Span(4_000, 6_000);
@@ -302,7 +301,7 @@ fn two_leaders_die_in_their_updates(world: &mut World) {
     world.expect_connected_all();
 }
 
-/// A copy is damaged after the leader's last look. Its stop must not begin with the only good copy.
+/// A copy is damaged after the leader's last check. Its stop must not begin with the only good copy.
 fn a_leader_dies_in_its_stop_beside_a_damaged_copy(world: &mut World) {
     let server = world.expect_server();
     world.expect_connected_all();
@@ -376,9 +375,9 @@ fn a_lower_candidate_goes_on_beside_a_higher_one(world: &mut World) {
     world.expect_connected_all();
 }
 
-/// A candidate is elected, and freezes before it has sealed its ballot. Others wait for the end of
-/// its lease, serve, stop cleanly and leave. The last voter writes to the region until no block
-/// lists them. When the candidate wakes up, only the super block shows that it was overtaken.
+/// A candidate is elected, and freezes before it has sealed its ballot. Others wait for the end of its lease,
+/// serve, stop cleanly and leave. The last voter writes to the region until no block lists them. When the
+/// candidate wakes up, only the superblock shows that it was overtaken.
 fn a_candidate_sleeps_through_a_whole_leadership(world: &mut World) {
     let sleeper = expect_told(world, "somebody who has won", is_elected);
     world.pause(sleeper);
@@ -399,9 +398,9 @@ fn a_candidate_sleeps_through_a_whole_leadership(world: &mut World) {
     assert!(world.told(sleeper, gave_up) > 0, "it has found out");
 }
 
-/// A leader is paused. The others elect another one, which asks for its fence. At that moment the
-/// old leader wakes up and is told to leave. It writes its clean stop just before the fence acts.
-/// The successor's last reading of the super block is older than that.
+/// A leader is paused. The others elect another one, which asks for its fence. At that moment the old leader
+/// wakes up and is told to leave. It writes its clean stop just before the fence acts. The successor's last
+/// reading of the superblock is older than that.
 fn a_leader_stops_at_the_moment_when_it_is_fenced(world: &mut World) {
     let old = world.expect_server();
     let ballot = world.serves(old).expect("it serves");
@@ -419,7 +418,7 @@ fn a_leader_stops_at_the_moment_when_it_is_fenced(world: &mut World) {
     world.expect_connected_all();
 }
 
-/// A leader is paused during a look. Its successor serves, stops cleanly and leaves. The last voter
+/// A leader is paused during a lease check. Its successor serves, stops cleanly and leaves. The last voter
 /// writes to the region until no block lists that successor.
 fn a_leader_is_paused_in_a_look_until_its_successor_is_forgotten(world: &mut World) {
     let old = world.expect_server();
@@ -454,7 +453,7 @@ fn a_leader_is_paused_for_longer_than_its_lease(world: &mut World) {
     world.expect_connected_all();
 }
 
-/// The leader has read that the super block names it. It relies on that when it wakes up.
+/// The leader has read that the superblock names it. It relies on that when it wakes up.
 fn a_leader_is_paused_in_its_clean_stop(world: &mut World) {
     let old = world.expect_server();
     world.expect_connected_all();
@@ -476,7 +475,7 @@ const fn writes_outlive_fences(options: &mut Options) {
     options.fence.late_ppm = 1_000_000;
 }
 
-/// All 64 blocks with the leader's log entry are lost. The super block still names the leader.
+/// All 64 blocks with the leader's log entry are lost. The superblock still names the leader.
 fn the_region_is_lost_under_a_frozen_leader(world: &mut World) {
     let old = world.expect_server();
     world.expect_connected_all();
@@ -487,8 +486,8 @@ fn the_region_is_lost_under_a_frozen_leader(world: &mut World) {
     world.run_for(3_000);
 }
 
-/// The next write to this area lands after eight seconds. Its leader is fenced as soon as the write
-/// is under way.
+/// The next write to this area lands after eight seconds. Its leader is fenced as soon as the write is in
+/// flight.
 fn lands_after_the_fence(world: &mut World, kind: fn(Area) -> bool, cause: impl Fn(&mut World, usize)) {
     let old = world.expect_server();
     world.hosts[old].plot = Some(Plot {

@@ -138,13 +138,13 @@ pub struct World {
     pub now: Time,
     /// All events of all mounts, with their time and process.
     pub history: Vec<(Time, ProcId, Event)>,
-    /// Memory of the checks.
+    /// State of the checks.
     pub check: Check,
     /// Machines.
     pub hosts: Vec<Host>,
     /// Every process that ever ran.
     pub procs: Vec<Proc>,
-    /// Course of the run.
+    /// Statistics of the run.
     pub course: Course,
     /// The first failure.
     pub wrong: Option<Wrong>,
@@ -434,8 +434,8 @@ impl World {
         self.hosts[host].process.as_ref().map(|process| process.id)
     }
 
-    /// The ballot with which this host serves. The mount must report that it serves, must run, and
-    /// must not be cut off. The super block must name it.
+    /// The ballot with which this host serves. The mount must report that it serves, must run, and must not
+    /// be cut off. The superblock must name it.
     pub fn serves(&self, host: usize) -> Option<Ballot> {
         let id = self.process_on(host)?;
         let newest = self.check.server?;

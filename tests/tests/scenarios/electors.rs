@@ -1,4 +1,4 @@
-//! Hosts without a network. They elect through the disk, and the leader shows there that it lives.
+//! Hosts without a network. They elect through the disk, and the leader writes its heartbeat there.
 
 use ostrakon_core::platform::event::{Fault, GaveUp};
 use ostrakon_core::{BlockNo, Eagerness, Elector, Event, Unmounted};
@@ -13,7 +13,7 @@ use ostrakon_tests::sim::{Options, Scenario, World, voters};
 
 const DOORBELLS: [BlockNo; 2] = [BlockNo(128), BlockNo(129)];
 
-/// Electors with the default time-out. One vote elects, and a disk request takes 1 ms.
+/// Electors with the default timeout. One vote elects, and a disk request takes 1 ms.
 fn electors(count: usize) -> Scenario {
     let scenario = voters(count).quorum(1).disk_latency(1_000, 1_000).seeds(4);
     scenario.with(Options::for_electors).with(|options| {
@@ -310,7 +310,7 @@ fn electors_and_voters_reject_each_others_volumes() {
 
 #[test]
 fn random_elector_runs_pass() {
-    // In the first two, candidates rang a doorbell that took no write, and overtook one another.
+    // In the first two, candidates rang a doorbell that was unwritable, and overtook one another.
     for seed in [1432, 2400].into_iter().chain(1..=200) {
         let failure = random_run_under(Rules::Electors, seed, Listen::Nobody)
             .verdict

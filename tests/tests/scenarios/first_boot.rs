@@ -21,7 +21,7 @@ fn expect_working_pair(rig: &mut Appliance) {
     assert_eq!(keys(rig, 1), [b"a"]);
 }
 
-/// Runs until a board has a write under way, after so many others. Returns that board.
+/// Runs until a board has a write in flight, after this many others. Returns that board.
 fn writer_after(rig: &mut Appliance, writes: u64) -> usize {
     rig.until(|chassis| chassis.disk.writes >= writes && chassis.writer().is_some());
     rig.chassis().writer().unwrap()
@@ -394,7 +394,7 @@ fn commissioned_unit_formats_a_blank_disk_only_on_request() {
     }
 }
 
-/// A mount would take the missing bytes for corruption.
+/// A mount would mistake the missing bytes for corruption.
 #[test]
 fn leader_retries_incomplete_reads_and_reports_no_corruption() {
     for is_async in [false, true] {

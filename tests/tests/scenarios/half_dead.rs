@@ -1,4 +1,4 @@
-//! The table of half-dead hosts, and hand-overs between hosts that have lost their links.
+//! The partial-failure matrix, and handovers between hosts that have lost their links.
 
 use ostrakon_core::Event;
 use ostrakon_tests::sim::half_dead::Case;
@@ -18,7 +18,7 @@ fn all_partial_failure_cases_pass() {
     }
 }
 
-/// Pairs with the default time-out: with fences and either quorum, and with seats.
+/// Pairs with the default timeout: with fences and either quorum, and with seats.
 fn pairs() -> [Scenario; 3] {
     let pair = |quorum| {
         voters(2)
@@ -48,7 +48,7 @@ fn tell_reachable(world: &mut World, host: usize, reachable: bool) {
 #[test]
 fn leader_hands_over_only_once_standby_has_link() {
     for pair in pairs() {
-        // The standby is not evicted meanwhile, and so need not mount anew.
+        // The standby is not evicted meanwhile, and so need not mount again.
         pair.with(|options| options.recovery_ms = 200_000).play(|world| {
             let (leader, standby) = settled(world);
             let ballot = world.serves(leader);

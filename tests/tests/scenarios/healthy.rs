@@ -1,4 +1,4 @@
-//! Healthy clients must get a place, have time to return after an outage, and be able to leave.
+//! Healthy clients must get a slot, have time to return after an outage, and be able to leave.
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::Rid;
@@ -40,8 +40,7 @@ fn crash_looping_voter_rejoins_small_client_table() {
                 world.crash(follower);
                 world.run_for(100);
                 world.restart(follower);
-                // The server frees the places of earlier mounts when these were silent for two
-                // minutes.
+                // The server frees the slots of earlier mounts when these were silent for two minutes.
                 world.expect_within(150_000, "the follower is back", |world| {
                     world.is_connected(follower)
                 });
@@ -191,8 +190,8 @@ fn all_hosts_rejoin_full_client_table_after_power_cut() {
         });
 }
 
-/// A stop takes W if one copy of the super block takes no write. That is longer than the first
-/// pauses of a voter that cannot serve.
+/// A stop takes W if one copy of the superblock is unwritable. That is longer than the first pauses of a
+/// voter that cannot serve.
 #[test]
 fn slow_stopping_unfit_voters_do_not_starve_others() {
     voters(5)
@@ -215,8 +214,8 @@ fn slow_stopping_unfit_voters_do_not_starve_others() {
         });
 }
 
-/// An asker that has been alone reads rarely. The other voter says yes only in the block that
-/// follows the question, and never asks itself.
+/// A voter that has long requested votes alone reads rarely. The other voter grants the request only in its
+/// next block, and never requests votes itself.
 #[test]
 fn lone_candidate_sees_vote_of_vote_only_node() {
     voters(3).nobody_started().seeds(4).play(|world| {

@@ -1,7 +1,7 @@
-//! Scenarios for each way in which the 2019 version was unsafe or got stuck.
+//! Regression scenarios for each safety or liveness flaw (hole) of the 2019 version.
 //!
-//! The simulator checks its invariants after every step. Two servers, a forgotten leader, a super
-//! block that goes back or a lost record end any scenario.
+//! The simulator checks its invariants after every step. Two leaders, a forgotten leader, a superblock
+//! rollback or a lost record fail any scenario.
 
 use ostrakon_core::platform::event::{Event, GaveUp, Unmounted};
 use ostrakon_tests::sim::options::{FenceKind, Span};
@@ -79,8 +79,8 @@ fn thawed_leader_cannot_overwrite_superblock() {
         voters(3).quorum(2).clients(1).fence(kind).play(|world| {
             let old = world.expect_server();
             world.expect_connected_all();
-            // The old leader decides on a write to the super block or the client table, and freezes
-            // before it issues the write.
+            // The old leader decides on a write to the superblock or the client table, and freezes before it
+            // issues the write.
             world.freeze_in_write(old);
             let leaving = world.options.voters;
             world.unmount(leaving);

@@ -113,15 +113,15 @@ fn leader_hidden_by_impostor_is_replaced() {
     }
 }
 
-/// Whoever can forge packets can make a healthy leader look dead to all others. That may cost it
-/// its office. Nobody may be switched off because of it.
+/// Whoever can forge packets can make a healthy leader look dead to all others. That may depose it. Nobody
+/// may be switched off because of it.
 #[test]
 fn forged_connection_refusals_cause_no_fence() {
     for (count, quorum) in [(2, 1), (3, 2), (5, 3)] {
         voters(count).quorum(quorum).clients(1).seeds(6).play(|world| {
             let server = world.expect_server();
             world.expect_connected_all();
-            // Idle hosts: the leader looks at the doorbell as rarely as it ever does.
+            // When idle, the leader polls the doorbell at its lowest rate.
             world.run_for(5_000);
             world.impersonate(server, Guise::Refuser);
             world.run_for(20_000);

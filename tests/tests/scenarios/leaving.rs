@@ -119,8 +119,8 @@ fn volume_can_be_mounted_again_after_everybody_left() {
     });
 }
 
-/// Two dead processes hold both places of the table, so that the new server's own mount gets none.
-/// Then the only mount that has a place leaves. The server stays, and must admit others.
+/// Two dead processes hold both slots of the table, so that the new server's own mount gets none. Then the
+/// only mount that has a slot leaves. The server stays, and must admit others.
 #[test]
 fn leader_without_client_slot_serves_after_last_client_leaves() {
     let full = |options: &mut Options| options.clients_max = 2;
@@ -166,7 +166,7 @@ fn expect_two_leave_within(ms: u64, fault: impl Fn(&mut World, usize) -> bool) {
 #[test]
 fn unmount_does_not_wait_for_dead_voter() {
     expect_two_leave_within(3_000, World::crash);
-    // The silence of the connection, 2 s to come back, and a sweep for each.
+    // The connection timeout, 2 s to reconnect, and a timeout scan for each.
     expect_two_leave_within(6_500, World::power_off);
 }
 

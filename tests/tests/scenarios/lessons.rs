@@ -275,7 +275,7 @@ fn client_with_flapping_link_is_not_evicted() {
     });
 }
 
-/// The host that has no place as voter. There are seventeen hosts and sixteen places.
+/// The host without a voter slot. There are seventeen hosts and sixteen slots.
 fn one_without_a_place(world: &World) -> Option<usize> {
     let turned_down = |&host: &usize| world.procs[world.newest_process_of(host)].turned_down;
     (0..17).find(turned_down)

@@ -1,4 +1,4 @@
-//! Any links between voters are cut. If a voter can reach a quorum, such a voter must lead and stay.
+//! Arbitrary network partitions. If any voter can reach a quorum, such a voter must lead and stay leader.
 
 use ostrakon_core::platform::event::Event;
 use ostrakon_tests::sim::dice::Dice;
@@ -25,7 +25,7 @@ fn cut_links(world: &mut World, dice: &mut Dice, quorum: usize) -> bool {
 
 #[test]
 fn voter_that_reaches_a_quorum_leads() {
-    // Evicted mounts begin anew.
+    // Evicted mounts begin again.
     let restarts = |options: &mut Options| options.restart_after = Some(Span(500_000, 1_000_000));
     for seed in 0..24 {
         let mut dice = Dice::new(seed);
@@ -50,7 +50,7 @@ fn voter_that_reaches_a_quorum_leads() {
     }
 }
 
-/// Only the hub reaches a quorum, and it is the last to stand. Returns the elections until it serves.
+/// Only the hub reaches a quorum, and it is the last to run. Returns the elections until it serves.
 fn cut_to_a_star(world: &mut World, within_ms: u64) -> u64 {
     let leader = world.expect_server();
     world.expect_connected_all();
@@ -69,7 +69,7 @@ fn cut_to_a_star(world: &mut World, within_ms: u64) -> u64 {
     world.check.counts.elected - before
 }
 
-/// A leader that was deposed may be elected again before the hub, and must then make room again.
+/// A leader that was deposed may be elected again before the hub, and must then yield again.
 #[test]
 fn star_topology_converges_within_two_elections_per_voter() {
     let usual = |options: &mut Options| (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
@@ -82,8 +82,8 @@ fn star_topology_converges_within_two_elections_per_voter() {
     }
 }
 
-/// The leader's first write after a ring has no answer yet. Voters that then stop ringing for one
-/// election time-out never get the answer, because a slow leader makes this time-out long.
+/// The leader's first write after a ring has no response yet. Voters that then stop ringing for one election
+/// timeout never get the response, because a slow leader makes this timeout long.
 #[test]
 fn leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
     let by_block = |options: &mut Options| (options.transfer_blocks, options.write_time_max_ms) = (1, 4_000);
@@ -102,7 +102,7 @@ fn leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
         });
 }
 
-/// The voter at the other end of the link may lead for a moment, and must make room each time.
+/// The voter at the other end of the link may lead for a moment, and must yield each time.
 #[test]
 fn link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
     let usual = |options: &mut Options| {
@@ -125,8 +125,8 @@ fn link_that_fails_every_two_minutes_leaves_no_voter_waiting() {
     });
 }
 
-/// A slow disk lengthens the election time-out of all voters, and so each turn must be longer too.
-/// The time-outs are random, and in about one world of 15 a turn still ends too soon.
+/// A slow disk lengthens the election timeout of all voters, and so each turn must be longer too. The
+/// timeouts are random, and in about one world of 15 a turn still ends too soon.
 #[test]
 fn fully_connected_voter_wins_despite_slow_peer() {
     let usual = |options: &mut Options| {

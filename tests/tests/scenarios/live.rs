@@ -1,5 +1,5 @@
-//! A live quorum must get a server and keep it, whatever is wrong with one host or with the
-//! network. There is a scenario for each way in which this once failed.
+//! A live quorum must elect a leader and keep it, whatever is wrong with one host or with the network. There
+//! is a scenario for each way in which this once failed.
 
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::event::{Event, Fault};
@@ -12,7 +12,7 @@ fn elections(world: &World) -> usize {
     world.told_by_anybody(|event| matches!(event, Event::Elected(_)))
 }
 
-/// Of all voters that ask at the same time, the one with the highest rid stands first.
+/// Of all voters that ask at the same time, the one with the highest rid becomes a candidate first.
 fn next_candidate(world: &World, server: usize) -> usize {
     let rid = |host: usize| world.procs[world.newest_process_of(host)].rid;
     let others = world.other_voters(server).into_iter();
@@ -179,8 +179,8 @@ fn formerly_isolated_leader_helps_replace_next_one() {
     });
 }
 
-/// Each dead process keeps its record, because its host did not reboot. So nobody has a place, not
-/// even the leader, and one of the others cannot reach it.
+/// Each dead process keeps its record, because its host did not reboot. So nobody has a slot, not even the
+/// leader, and one of the others cannot reach it.
 #[test]
 fn leader_with_full_table_stays_until_slots_free_up() {
     let full = |options: &mut Options| options.clients_max = 3;
@@ -203,7 +203,7 @@ fn leader_with_full_table_stays_until_slots_free_up() {
         });
 }
 
-/// An eviction is final. So the survivor reads it on the device, and mounts anew while the leader lives.
+/// An eviction is final. So the survivor reads it on the device, and mounts again while the leader lives.
 #[test]
 fn evicted_survivor_rejoins_and_takes_over() {
     voters(2).quorum(1).play(|world| {
@@ -342,7 +342,7 @@ fn candidate_without_disk_does_not_retry_fence() {
 
 #[test]
 fn thawed_candidate_does_not_fence_rebooted_host() {
-    // This fence lets the candidate's process go on.
+    // This fence lets the candidate's process continue.
     voters(5).fence(FenceKind::CutDisk).seeds(3).play(|world| {
         let (victim, candidate) = fail_a_fence(world);
         world.pause(candidate);
@@ -420,7 +420,7 @@ fn candidate_whose_disk_stalls_is_not_fenced() {
     });
 }
 
-/// Each evicted voter mounts anew, and has then forgotten that it yielded.
+/// Each evicted voter mounts again, and has then forgotten that it yielded.
 #[test]
 fn elections_back_off_under_full_partition() {
     let restarts = |options: &mut Options| options.restart_after = Some(Span(500_000, 1_000_000));
@@ -459,7 +459,7 @@ fn voter_avoids_an_unwritable_block_also_in_later_elections() {
     });
 }
 
-/// Each change of leader helps, and the network is whole for more than a minute in between.
+/// Each change of leader helps, and the network is healthy for more than a minute in between.
 #[test]
 fn intermittent_link_failures_do_not_accumulate_backoff() {
     voters(3).quorum(3).seeds(2).play(|world| {
@@ -497,7 +497,7 @@ fn leader_that_answers_doorbell_avoids_unwritable_block() {
     });
 }
 
-/// Under the lease, the leader must also look while it may not write (R2).
+/// Under the lease, the leader must also renew while it may not write (R2).
 #[test]
 fn leader_keeps_serving_after_region_write_failure() {
     let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
@@ -530,8 +530,8 @@ fn leader_answering_doorbell_avoids_destroyed_block() {
     });
 }
 
-/// The leader answers while the askers may not write (R2). The first asker that goes on may
-/// overwrite that answer.
+/// The leader responds while the requesting voters may not write (R2). The first of them to resume may
+/// overwrite that response.
 #[test]
 fn missed_doorbell_response_causes_no_fence() {
     let usual = |options: &mut Options| (options.silence_max_ms, options.write_time_max_ms) = (3_000, 4_000);

@@ -1,5 +1,5 @@
-//! Writes that land when the next leader serves. Those that come long after W can erase its address,
-//! and the leader has to write it again.
+//! Writes that land after the next leader has begun to serve. Those that arrive long after the write time
+//! bound W can erase its address, which it must then rewrite.
 
 use ostrakon_core::bounds::LOOK_INTERVAL;
 use ostrakon_core::format::SUPER_COPIES;

@@ -1,5 +1,5 @@
-//! How many disk operations wait for one another in a fail-over. No noisy machine changes this
-//! number: it is the slope of the time over the latency of a simulated disk.
+//! Counts the sequential disk operations in a failover, as the slope of failover time over simulated disk
+//! latency. Machine load cannot affect it.
 
 use std::cell::RefCell;
 
@@ -39,7 +39,7 @@ fn failover(hosts: usize, latency: u64) -> u64 {
     times[times.len() / 2]
 }
 
-/// Disk operations of a fail-over that wait for one another.
+/// The number of sequential disk operations in a failover.
 fn operations(hosts: usize) -> u64 {
     (failover(hosts, 40_000) - failover(hosts, 10_000)).div_ceil(30_000)
 }

@@ -1,4 +1,4 @@
-//! Two boards, blocking or async, that get their power within seconds of each other.
+//! Two boards, blocking or async, that power on within seconds of each other.
 
 use ostrakon_core::Duration;
 use ostrakon_tests::sim::appliance::{Appliance, Chassis};

@@ -1,5 +1,5 @@
-//! Scenarios for each rule of progress. There must be no fence loop and no livelock, and a live
-//! quorum must always get a server. Healthy hosts must not be harmed meanwhile.
+//! Scenarios for each liveness rule. There must be no fence loop and no livelock, and a live quorum must
+//! always elect a leader. Healthy hosts must not be harmed meanwhile.
 
 use ostrakon_core::bounds::LOG_ENTRIES_MAX;
 use ostrakon_core::platform::event::{Event, GaveUp, Silenced};
@@ -119,7 +119,7 @@ fn idle_voters_only_probe_disk_and_clients_do_no_io() {
         world.run_for(60_000);
         let after: Vec<u64> = others.iter().map(|&host| world.requests_of(host)).collect();
         for ((&host, before), after) in others.iter().zip(before).zip(after) {
-            // A voter reads both copies of the super block every 5 s.
+            // A voter reads both copies of the superblock every 5 s.
             let expected = if world.hosts[host].voter { 22..=26 } else { 0..=0 };
             assert!(expected.contains(&(after - before)), "{before} and {after}");
         }
@@ -214,7 +214,7 @@ fn clean_stop_fails_over_quickly_without_fence() {
 
 #[test]
 fn candidate_that_gave_up_is_not_fenced() {
-    // All voters start at once, so there are duels. The loser of a duel must not be fenced.
+    // All voters start at once, so there are competing candidates. The loser must not be fenced.
     voters(5)
         .quorum(1)
         .with(|options| options.start_within_ms = 1)
@@ -525,8 +525,8 @@ fn lone_host_does_not_serve_after_failed_program_cleanup() {
     world.expect_server();
 }
 
-/// A look at a lost region takes longer than the lease. Without a new region, the leader would lose
-/// its right again and again.
+/// Reading a lost region takes longer than the lease. Without a new region, the leader would lose its lease
+/// repeatedly.
 #[test]
 fn leader_under_a_lease_repairs_a_region_that_was_lost() {
     let slow = |options: &mut ostrakon_tests::sim::Options| options.write_time_max_ms = 1_780;

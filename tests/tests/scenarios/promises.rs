@@ -1,4 +1,4 @@
-//! How long a cluster is without a server after one fault. `docs/internals/design.md` promises these times.
+//! How long a cluster is without a leader after one fault. `docs/internals/design.md` promises these times.
 
 use ostrakon_core::platform::event::Event;
 use ostrakon_tests::sim::scenario::Scenario;
@@ -106,7 +106,7 @@ fn one_way_link_failure_causes_no_fence() {
     });
 }
 
-/// The leader has evicted the voter meanwhile, and looks at the doorbell less often.
+/// The leader has evicted the voter meanwhile, and polls the doorbell less often.
 #[test]
 fn resumed_voter_without_network_does_not_fence() {
     voters(2).quorum(1).with(defaults).seeds(40).play(|world| {

@@ -38,18 +38,18 @@ fn random_runs_pass() {
 /// Runs that once failed, for as long as these seeds still draw the same worlds:
 ///
 /// - 153001364: a server that had released everybody refused the newcomers that it needed to leave.
-/// - 152003847: the others waited for ever for a voter that had become slow.
+/// - 152003847: the others waited forever for a voter that had become slow.
 /// - 3000072022: voters were released because a newcomer would stay, which was never welcomed.
-/// - 3000352983: a check took a late welcome for the end of an eviction.
+/// - 3000352983: a check mistook a late welcome for the end of an eviction.
 /// - 3000431605: the simulator destroyed both copies of a table block.
 /// - 3000476441: a delayed greeting made a new record for a client that had left.
 /// - 3000519999: a check overlooked the late claim of a fenced candidate.
 /// - 3000579036: fast voters kept overwriting the blocks that a very slow candidate needed.
 /// - 3000735383: a check overlooked a change of leader that had begun just before it.
-/// - 3000792990: a check forgot that a copy of the super block had been invalid.
-/// - 4000007809: a leader took its own freeze for a slow disk, and gave others a turn of minutes.
+/// - 3000792990: a check forgot that a copy of the superblock had been invalid.
+/// - 4000007809: a leader mistook its own freeze for a slow disk, and gave others a turn of minutes.
 /// - 4000093759: a check forgot that voters take turns while they are cut off.
-/// - 4000314374: a check took the deletion of a client's second record for its eviction.
+/// - 4000314374: a check mistook the deletion of a client's second record for its eviction.
 /// - 4000636372: a voter whose port was taken left just before another one needed its vote.
 #[test]
 fn regression_seeds_pass() {

@@ -1,5 +1,5 @@
-//! Scenarios for the rules of safety. With all rules they end well. `rules_off.rs` checks that each
-//! story fails without its rule.
+//! Scenarios for the safety rules. With all rules they pass. `rules_off.rs` checks that each story fails
+//! without its rule.
 
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
 use ostrakon_core::platform::event::{Event, Fault};
@@ -78,10 +78,10 @@ fn failed_claim_is_retried() {
     });
 }
 
-/// Seed 244606 of the random runs. The second write of a clean stop has all its content in the
-/// first sector. That sector has landed, and the zeros after it have not. So both copies record the
-/// stop, but the leader still waits, is told that the write failed, or has died. Its successor must
-/// believe the copies. The late zeros change nothing.
+/// Seed 244606 of the random runs. The second write of a clean stop has all its content in the first sector.
+/// That sector has landed, and the zeros after it have not. So both copies record the stop, but the leader
+/// still waits, is told that the write failed, or has died. Its successor must trust the copies. The late
+/// zeros change nothing.
 /// Covers safety rule R7.
 #[test]
 fn unacknowledged_clean_stop_needs_no_fence() {
@@ -151,8 +151,8 @@ fn late_clean_stop_write_is_harmless() {
     });
 }
 
-/// One copy of the super block takes no write. The leader's stop is under way to the other one when the leader is fenced,
-/// and lands after its successor has claimed that copy.
+/// One copy of the superblock is unwritable. The leader's stop is in flight to the other one when the leader
+/// is fenced, and lands after its successor has claimed that copy.
 #[test]
 fn late_stop_write_to_only_good_copy_is_harmless() {
     let late = |options: &mut Options| {

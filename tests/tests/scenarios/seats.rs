@@ -1,4 +1,4 @@
-//! Whole mounts on a volume without a fence. `src/sim/seats.rs` says what is checked.
+//! Complete nodes on a volume without a fence. `src/sim/seats.rs` says what is checked.
 
 use ostrakon_core::platform::event::Event;
 use ostrakon_tests::sim::disk::{Area, Plot};

@@ -34,7 +34,7 @@ fn specification_offsets_match_golden_fields() {
         ("\n### Greeting\n", GREETING, false),
         ("\n### Welcome\n", WELCOME, false),
     ] {
-        // Parts that stand in several places (addresses, ballots, entries, records) have tables of their own.
+        // Shared structures (addresses, ballots, entries, records) have their own tables.
         let repeated_from = match heading {
             "\n## Quorum block\n" => 208,
             "\n## Client table\n" => 100,

@@ -21,7 +21,7 @@ fn play(scenario: &Scenario, elections_max: u64, story: impl Fn(&mut World, u64)
     for seed in 0..20 {
         let wrong = scenario.play_seed(seed, Listen::Nobody, |world| {
             story(world, seed);
-            // The first leader's election is not the fault's.
+            // The first election does not count against the fault.
             let found = world.check.counts;
             counts.borrow_mut().push((found.elected - 1, found.fences));
         });

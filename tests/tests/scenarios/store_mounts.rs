@@ -1,4 +1,4 @@
-//! Whole mounts with a store. `src/sim/store/` checks every answer and every write.
+//! Complete nodes with a store. `src/sim/store/` checks every response and every write.
 
 use ostrakon_core::Event;
 use ostrakon_core::format::Kind;

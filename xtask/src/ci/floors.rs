@@ -1,11 +1,11 @@
-//! A module imports only from lower floors. Its tests do too.
+//! Checks layering: a module and its tests may import only from lower layers, called floors here.
 
-/// The modules below one module, from the lowest floor on.
+/// The layers of one module's children, lowest first.
 struct House {
-    /// The folder of the crate's sources, and the path of that module in the crate.
+    /// The directory of the crate's sources, and the path of that module in the crate.
     sources: &'static str,
     within: &'static [&'static str],
-    /// Only the modules of the lowest floor may import one another.
+    /// Only modules in the lowest layer may import one another.
     floors: &'static [&'static [&'static str]],
 }
 
@@ -89,10 +89,10 @@ const HOUSES: [House; 5] = [
     },
 ];
 
-/// `memory.rs` names the slots of `serve/`, which takes its `Areas`. Both are parts of the store's front.
+/// `memory.rs` and `serve/` import each other (slots and `Areas`). Both belong to the store's top layer.
 const FRONT: &str = "core/src/store/memory.rs";
 
-/// The complaints about one source file.
+/// Returns the layering violations in one source file.
 pub(super) fn check(name: &str, text: &str) -> Vec<String> {
     HOUSES
         .iter()
@@ -136,7 +136,7 @@ impl House {
     }
 }
 
-/// The paths that begin with `crate` or `super`, from the crate's root. A list gives one for each name.
+/// Resolves `crate` and `super` paths from the crate root. A `use` group yields one path per name.
 fn paths<'a>(code: &'a str, module: &[&'a str]) -> Vec<Vec<&'a str>> {
     let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
     let starts = code.match_indices("crate::").chain(code.match_indices("super::"));

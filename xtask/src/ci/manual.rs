@@ -1,4 +1,4 @@
-//! The manual: links lead somewhere, sources name only pages that exist, and guides stay short.
+//! Checks the manual: links resolve, sources refer only to existing pages, and guides stay short.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::Path;
 use ostrakon_harness::cargo::workspace;
 use ostrakon_harness::failure::{During, Result, ensure};
 
-/// The most words of the README, without its code and tables.
+/// The README's word limit, excluding code and tables.
 const README_WORDS_MAX: usize = 1_000;
 
-/// The most words of a guide, as `wc -w` counts them.
+/// A guide's word limit, as counted by `wc -w`.
 const GUIDE_WORDS_MAX: usize = 3_000;
 
 /// Prefixes of the reference pages, which have no word limit.
@@ -18,13 +18,13 @@ const REFERENCES: [&str; 3] = ["CHANGELOG.md", "docs/benchmarks.md", "docs/inter
 /// One of these must link each page below `docs/`.
 const INDEXES: [&str; 2] = ["docs/README.md", "README.md"];
 
-/// Names of files that programs write, and that are no pages.
+/// Generated files, which are not manual pages.
 const GENERATED: [&str; 2] = ["bench.md", "target/bench.md"];
 
 /// Where the Debian package has the manual.
 const INSTALLED: &str = "usr/share/doc/ostrakon/";
 
-/// Each file and folder by its path in the repository, with its text if it has one.
+/// Each file and directory by its path in the repository, with its text if it has one.
 type Tree = BTreeMap<String, String>;
 
 pub(super) fn check() -> Result<Vec<String>> {
@@ -132,7 +132,7 @@ fn page_names(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.starts_with("//") && !GENERATED.contains(word))
 }
 
-/// Whether a target, as seen from this file, is there with its anchor.
+/// Whether a link target, relative to this file, exists and has the anchor.
 fn exists(tree: &Tree, from: &str, target: &str) -> bool {
     let (path, wanted) = target.split_once('#').unwrap_or((target, ""));
     let text = resolve(from, path).and_then(|path| tree.get(&path));
@@ -154,7 +154,7 @@ fn resolve(from: &str, path: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// The anchor that forges give to this line, if it is a heading.
+/// The GitHub-style anchor of this line, if it is a heading.
 fn anchor(line: &str) -> Option<String> {
     let title = line
         .strip_prefix('#')?

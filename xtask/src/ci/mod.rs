@@ -122,8 +122,8 @@ const STEPS: &[Step] = &[
     },
 ];
 
-/// These steps only compute. They run at the lowest priority beside their neighbours in [`WAITING`].
-/// `size` is the first of them, because its builds do not lock the folder of the other builds.
+/// CPU-bound steps. They run at the lowest priority, in parallel with their neighbours in [`WAITING`]. `size`
+/// comes first, because it does not lock the shared build directory.
 const COMPUTING: [&str; 8] = [
     "size",
     "no-std",
@@ -238,12 +238,12 @@ fn run_step(step: &Step, options: Options, failed: &AtomicBool) -> String {
     lines
 }
 
-/// Runs a command that checks everything on every machine.
+/// Runs a command that never skips a check.
 fn all(command: &mut Command) -> Result<Vec<String>> {
     succeed(command).map(|()| Vec::new())
 }
 
-/// Cargo with a build folder of its own. The tests run cargo too, and must not wait for its lock.
+/// Cargo with a build directory of its own. The tests run cargo too, and must not wait for its lock.
 fn cargo_apart(arguments: &str) -> Command {
     let mut command = cargo(arguments);
     command.env("CARGO_TARGET_DIR", target_folder().join("checks"));
@@ -264,9 +264,9 @@ fn with_skips(command: &mut Command) -> Result<Vec<String>> {
     Ok(skipped)
 }
 
-/// The tests mostly wait, so the searches run beside them at the lowest priority.
+/// The tests mostly wait, so the searches run in parallel, at the lowest priority.
 fn tests_and_searches() -> Result<Vec<String>> {
-    // These are the builds of the tests, so nothing else is compiled, and every assertion holds.
+    // Reuse the test build: nothing else is compiled, and assertions are enabled.
     let searches = [
         (build("sim", false)?, &SIM_ARGUMENTS[..]),
         (build("sim", false)?, &HALF_DEAD_ARGUMENTS),
@@ -287,14 +287,14 @@ fn clippy() -> Result<Vec<String>> {
     if let Some(reason) = without_protoc() {
         return Ok(vec![reason.to_owned()]);
     }
-    // In the folder of its test, which needs the same macros and build scripts.
+    // In the directory of its test, which needs the same macros and build scripts.
     let mut command = cargo(&format!(
         "clippy --locked --manifest-path {ETCD_CLIENT}/Cargo.toml -- -D warnings"
     ));
     all(command.env("CARGO_TARGET_DIR", target_folder().join("etcd-client")))
 }
 
-/// Shares the build folder of the tests, and replaces their `sim`. The next [`build`] restores it.
+/// Shares the build directory of the tests, and replaces their `sim`. The next [`build`] restores it.
 fn rules_off() -> Result<Vec<String>> {
     all(cargo("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
 }
@@ -309,7 +309,7 @@ fn deny() -> Result<Vec<String>> {
             "deny --config deny.toml --manifest-path {folder}/Cargo.toml {verb}"
         ))
     };
-    // An old list would miss the newest vulnerabilities.
+    // A stale advisory database would miss the newest vulnerabilities.
     let fetched = output(&mut deny(".", "fetch db")).inspect_err(|failure| eprintln!("{failure}"));
     for folder in [".", "platform-qemu", "platform-qemu/firmware", ETCD_CLIENT] {
         succeed(deny(folder, "check licenses bans sources").args(fetched.is_ok().then_some("advisories")))?;
@@ -349,7 +349,7 @@ fn bare_targets() -> Result<Vec<String>> {
     Ok(skipped)
 }
 
-/// Builds core's tests of bytes for s390x (IBM Z), and runs them with QEMU.
+/// Builds core's encoding tests for s390x (IBM Z), and runs them with QEMU.
 fn big_endian() -> Result<Vec<String>> {
     let (target, linker) = ("s390x-unknown-linux-gnu", "s390x-linux-gnu-gcc");
     let mut emulators = ["qemu-s390x-static", "qemu-s390x"].into_iter();

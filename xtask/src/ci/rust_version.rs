@@ -1,4 +1,4 @@
-//! The README names the oldest Rust that builds every crate of the workspace, and its dependencies.
+//! Checks that the README states the minimum Rust version of the workspace and its dependencies.
 
 use ostrakon_harness::cargo::{cargo, workspace};
 use ostrakon_harness::failure::{During, Result, ensure};

@@ -2,7 +2,7 @@
 
 use ostrakon_harness::failure::{Result, ensure};
 
-/// One piece of a reason a line. Comments say why CI cannot help it.
+/// The allowed skip reasons, one substring per line. Comments say why each is unavoidable.
 const ALLOWED: &str = include_str!("../../../.ci/allowed-skips");
 
 pub(super) fn check(reasons: &[String]) -> Result<()> {

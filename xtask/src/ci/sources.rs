@@ -8,8 +8,8 @@ use ostrakon_harness::failure::{During, Failure, Result};
 /// The longest source file, in lines.
 const LINES_MAX: usize = 600;
 
-/// The workspace denies `unsafe`. Only platforms may allow it again, and code that speaks C or
-/// names symbols for a linker.
+/// The workspace denies `unsafe`. Only platforms may allow it again, and code that uses the C ABI or defines
+/// linker symbols.
 const WITH_UNSAFE: [&str; 5] = [
     "platform-",
     "core/c/",
@@ -18,10 +18,10 @@ const WITH_UNSAFE: [&str; 5] = [
     "tests/fuzz/src/bin/guided.rs",
 ];
 
-/// Folders that hold sources.
+/// Directories that hold sources.
 const PACKAGES: [&str; 5] = ["core", "platform-linux", "platform-qemu", "tests", "xtask"];
 
-/// Words by which code asks for its platform. Core must not: its source is the same everywhere.
+/// Signs of platform-specific code. Core must have none: its source is the same everywhere.
 const ASKS_FOR_PLATFORM: [&str; 8] = [
     "target_os",
     "target_arch",
@@ -85,7 +85,7 @@ fn allows_unsafe(name: &str, text: &str) -> Option<String> {
     allows.then(|| format!("{name}: this file may only forbid {UNSAFE}"))
 }
 
-/// The Rust sources below a folder, sorted.
+/// The Rust sources below a directory, sorted.
 fn sources(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_path_buf()];

@@ -16,7 +16,7 @@ pub(super) fn describe(suite: &str, selector: &str, output: &str) -> String {
         let lines = output_of(name, output);
         let seed = lines.iter().find(|line| line.starts_with("OSTRAKON_SEED="));
         let seed = seed.map(|line| format!("{line} ")).unwrap_or_default();
-        // rustdoc splits a filter at blanks, so an example is selected by its file.
+        // rustdoc splits a filter at spaces, so a doctest is selected by its file.
         let filter = name
             .split_once(' ')
             .map_or_else(|| format!("--exact {name}"), |(file, _)| file.to_owned());

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: builds all tests once, and runs their programs side by side.
+//! `cargo xtask test`: builds all tests once, and runs the test binaries in parallel.
 
 mod failures;
 mod suite;
@@ -55,7 +55,7 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
     report.outcome
 }
 
-/// Runs the suites in four lanes, and then those that need the machine alone.
+/// Runs the suites in four parallel lanes, then those that need the machine to themselves.
 pub(crate) fn run(extent: Extent) -> Result<Report> {
     let started = Instant::now();
     let (binary, suites) = suite::build()?;
@@ -71,7 +71,7 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
             }
         }
     };
-    // All at the same priority: on a busy machine, a lower one would get next to no processor time.
+    // All at the same priority: on a busy machine, a lower one would get next to no CPU time.
     thread::scope(|scope| {
         for class in [Class::Root, Class::Light, Class::Plain] {
             scope.spawn(move || lane(class));
@@ -133,7 +133,7 @@ fn through_cargo(arguments: &[&str]) -> Result<Report> {
     Ok(Report { totals, outcome })
 }
 
-/// Makes the file into which the tests write why they were skipped.
+/// Creates the file in which tests record their skip reasons.
 fn new_reasons() -> Result<NamedTempFile> {
     NamedTempFile::new().during("making a temporary file")
 }

@@ -1,4 +1,4 @@
-//! The programs of the tests, and what each needs of the machine.
+//! The test binaries, and the resources that each needs.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::Extent;
 /// What a suite needs. The suites of one class run one after the other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Class {
-    /// Only the processors.
+    /// CPU only.
     Computing,
     /// Real processes, which mostly wait for timeouts.
     Plain,
@@ -29,7 +29,7 @@ pub(super) enum Class {
     Timed,
 }
 
-/// The suites that do not only compute, by the beginning of their names.
+/// The suites that need more than CPU, by name prefix.
 const CLASSES: [(&str, Class); 15] = [
     ("tests/clusters: plain", Class::Plain),
     ("tests/clusters: root", Class::Root),
@@ -80,10 +80,10 @@ impl Class {
     }
 }
 
-/// One program of tests, or the part of it that has one class.
+/// One test binary, or the part of it that belongs to one class.
 #[derive(Clone)]
 pub(super) struct Suite {
-    /// The folder of its package, and its target.
+    /// The directory of its package, and its target.
     pub(super) name: String,
     pub(super) class: Class,
     /// The arguments of `cargo test` that select its program.
@@ -91,7 +91,7 @@ pub(super) struct Suite {
     /// The arguments of its program that select its tests.
     filter: &'static [&'static str],
     folder: PathBuf,
-    /// `None` for the examples in the documentation, which only cargo can run.
+    /// `None` for doctests, which only cargo can run.
     program: Option<PathBuf>,
 }
 

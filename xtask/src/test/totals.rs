@@ -19,7 +19,7 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// Takes a line of a suite. Its result is `test result: ok. 3 passed; 0 failed; 1 ignored; …`.
+    /// Parses a line of suite output, looking for `test result: ok. 3 passed; 0 failed; 1 ignored; …`.
     pub(super) fn add(&mut self, line: &str) {
         if let Some(test) = line
             .strip_prefix("test ")
@@ -43,7 +43,7 @@ impl Totals {
         }
     }
 
-    /// Takes the file of reasons. Cargo has counted these tests as passed.
+    /// Adds the skip reasons. Cargo counted these tests as passed.
     pub(super) fn add_skips(&mut self, file: &str) {
         let (count, reasons) = skipped::read(file);
         self.passed = self.passed.saturating_sub(count);
@@ -51,7 +51,7 @@ impl Totals {
         self.reasons.extend(reasons.into_iter().map(str::to_owned));
     }
 
-    /// Takes the description of a failed suite. One that has crashed counts as one failure.
+    /// Records a failed suite. A crash counts as one failure.
     pub(super) fn add_failures(&mut self, text: &str) {
         self.failed = self.failed.max(1);
         self.failures.push_str(text);

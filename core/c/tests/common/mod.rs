@@ -1,4 +1,4 @@
-//! What the tests that build C share.
+//! Shared helpers for the tests that build C.
 
 #![allow(dead_code, reason = "each program of tests uses a part")]
 
@@ -91,7 +91,7 @@ pub(crate) fn assert_exports_only_the_interface(archive: &Path) {
     );
 }
 
-/// Takes the symbols of two programs.
+/// Checks the symbol tables of two programs.
 pub(crate) fn assert_only_the_mount_has_cryptography(mount: &str, elector: &str) {
     // All crates share one instance of this generic copy, and its symbol names the crate that made it.
     let elector: String = elector

@@ -1,4 +1,4 @@
-//! Wrong boards, configurations and calls.
+//! Invalid boards, configurations and calls.
 
 use std::ffi::CStr;
 use std::mem::offset_of;

@@ -40,7 +40,7 @@ pub(crate) struct Hardware {
     pub(crate) world: Rc<World>,
     slot: usize,
     pub(crate) kit: Cell<*mut ostrakon_kit>,
-    /// The answer of the disk, unless it is 0.
+    /// The disk's error code, or 0 for success.
     pub(crate) disk_fault: Cell<u32>,
     pub(crate) unflushed: Cell<bool>,
     pub(crate) has_entropy: Cell<bool>,
@@ -48,7 +48,7 @@ pub(crate) struct Hardware {
     pub(crate) leads: Cell<bool>,
     pub(crate) fence: Cell<Option<ostrakon_fence_request>>,
     pub(crate) heard: Cell<ostrakon_ballot>,
-    /// The last time left that the watchdog got.
+    /// The remaining time last passed to the watchdog.
     pub(crate) watchdog_us: Cell<u64>,
     /// The result of the call that `follow` made to the kit.
     pub(crate) reentry: Cell<i32>,

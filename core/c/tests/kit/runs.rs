@@ -1,4 +1,4 @@
-//! Elections, fail-overs and ends.
+//! Elections, failovers and shutdowns.
 
 use std::ffi::c_void;
 use std::ptr::null_mut;

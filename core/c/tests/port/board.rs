@@ -6,7 +6,7 @@ use std::ptr;
 use ostrakon_c::*;
 use ostrakon_error as E;
 
-/// Clients that its volume has room for.
+/// The volume's client capacity.
 pub(crate) const CLIENTS: u32 = 8;
 const BYTES: usize = OSTRAKON_MOUNT_BASE_BYTES + CLIENTS as usize * OSTRAKON_MOUNT_CLIENT_BYTES;
 const DEVICE_BLOCKS: usize = 192;
@@ -69,15 +69,15 @@ pub(crate) struct Board {
     pub(crate) events: Vec<ostrakon_event>,
     /// The fences that were requested. The board does not answer them.
     pub(crate) victims: Vec<ostrakon_ballot>,
-    /// What `follow` was told last, and how often it has been told to step down.
+    /// The last leadership passed to `follow`, and the number of step-down requests.
     pub(crate) leadership: Option<ostrakon_leadership>,
     pub(crate) steps_down: u32,
-    /// What is left of a leadership, and how often `follow` is told to step down before it says so.
+    /// What `follow` reports as still running, and after how many step-down requests it does so.
     pub(crate) remains: u32,
     pub(crate) stepped_down_after: u32,
     /// Leaves once it leads.
     pub(crate) leaves: bool,
-    /// The mount that `tell` calls back, and what it was answered.
+    /// The mount that `tell` re-enters, and the result of that call.
     pub(crate) calls_back: *mut ostrakon_mount,
     pub(crate) answered: Option<E>,
 }
@@ -114,7 +114,7 @@ impl Board {
         };
         let mut block = vec![0; OSTRAKON_BLOCK_BYTES];
         let context = (&raw mut board).cast();
-        // SAFETY: memory of ours, as large as it must be.
+        // SAFETY: our own memory, as large as it must be.
         let error = unsafe { ostrakon_format(&volume, block.as_mut_ptr(), context, Some(write_block)) };
         assert_eq!(error, E::None);
         board
@@ -157,7 +157,7 @@ impl Board {
         self.events.iter().any(|event| event.kind == kind)
     }
 
-    /// Carries the disk request out, if there is one. `answer` takes its id and the bytes read.
+    /// Executes the disk request, if there is one. `answer` takes its id and the bytes read.
     pub(crate) fn carry_out(&mut self, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
         let Some(request) = self.asked.take() else {
             return false;
@@ -174,7 +174,7 @@ impl Board {
         true
     }
 
-    /// Carries the disk request out, or waits until the deadline. Returns whether to leave.
+    /// Executes the disk request, or waits until the deadline. Returns whether to leave.
     fn pass(&mut self, deadline: u64, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
         if self.carry_out(answer) {
             self.now += 100;
@@ -236,7 +236,7 @@ unsafe extern "C" fn now(context: *mut c_void) -> u64 {
 }
 
 unsafe extern "C" fn wait(context: *mut c_void, mount: *mut ostrakon_mount, deadline: u64) {
-    // SAFETY: see `board`; the mount lives.
+    // SAFETY: see `board`; the mount is alive.
     unsafe {
         let board = board(context);
         let now = board.now;
@@ -249,7 +249,7 @@ unsafe extern "C" fn wait(context: *mut c_void, mount: *mut ostrakon_mount, dead
 }
 
 unsafe extern "C" fn wait_as_elector(context: *mut c_void, elector: *mut ostrakon_elector, deadline: u64) {
-    // SAFETY: see `board`; the elector lives.
+    // SAFETY: see `board`; the elector is alive.
     unsafe {
         let board = board(context);
         let now = board.now;
@@ -262,7 +262,7 @@ unsafe extern "C" fn wait_as_elector(context: *mut c_void, elector: *mut ostrako
 }
 
 unsafe extern "C" fn follow(context: *mut c_void, leadership: *const ostrakon_leadership) -> u32 {
-    // SAFETY: see `board`; the leadership is one.
+    // SAFETY: see `board`; the leadership pointer is valid.
     let (board, leadership) = unsafe { (board(context), *leadership) };
     board.leadership = Some(leadership);
     if leadership.kind == ostrakon_leadership_kind::StepDown {
@@ -275,7 +275,7 @@ unsafe extern "C" fn follow(context: *mut c_void, leadership: *const ostrakon_le
 }
 
 unsafe extern "C" fn tell(context: *mut c_void, event: *const ostrakon_event) {
-    // SAFETY: see `board`; the event is one, and the mount lives or is null.
+    // SAFETY: see `board`; the event is valid, and the mount is alive or null.
     unsafe {
         let board = board(context);
         board.events.push(*event);
@@ -292,7 +292,7 @@ unsafe extern "C" fn send(_: *mut c_void, _: u32, _: *const u8, _: usize) -> u32
 }
 
 unsafe extern "C" fn fence(context: *mut c_void, request: *const ostrakon_fence_request) -> u32 {
-    // SAFETY: see `board`; the request is one.
+    // SAFETY: see `board`; the request pointer is valid.
     unsafe { board(context).victims.push((*request).victim) };
     ostrakon_fence_outcome::Pending as u32
 }
@@ -307,6 +307,6 @@ unsafe extern "C" fn disk_buffer(context: *mut c_void) -> *mut u8 {
 }
 
 unsafe extern "C" fn disk(context: *mut c_void, request: *const ostrakon_disk_request) {
-    // SAFETY: see `board`; the request is one.
+    // SAFETY: see `board`; the request pointer is valid.
     unsafe { board(context).asked = Some(*request) }
 }

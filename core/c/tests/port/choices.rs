@@ -29,7 +29,7 @@ impl Host {
 
     fn status(&self) -> ostrakon_status {
         let mut status = MaybeUninit::uninit();
-        // SAFETY: the mount lives, and the call fills the status.
+        // SAFETY: the mount is alive, and the call fills the status.
         unsafe {
             let error = ostrakon_read_status(self.mount, self.board.now, status.as_mut_ptr());
             assert_eq!(error, E::None);
@@ -47,7 +47,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
     let mounts = hosts.each_ref().map(|host| host.mount);
     share(hosts.map(|host| &mut host.board), seconds, |index, board| {
         let (now, mount) = (board.now, mounts[index]);
-        // SAFETY: the mount lives, and the board is not touched during the turn.
+        // SAFETY: the mount is alive, and the board is not touched during the turn.
         unsafe {
             board.carry_out(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
             ostrakon_turn(mount, &board.platform(), &mut 0);
@@ -59,7 +59,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
 fn unwilling_voter_leads_only_after_eagerness_is_restored() {
     let mut host = Host::new(1);
     let mount = host.mount;
-    // SAFETY: the mount lives.
+    // SAFETY: the mount is alive.
     let set = |eagerness| unsafe { ostrakon_set_eagerness(mount, eagerness) };
     assert_eq!(set(ostrakon_eagerness::Unwilling as u32), E::None);
     assert_eq!(set(4), E::UnknownValue);
@@ -74,7 +74,7 @@ fn unwilling_voter_leads_only_after_eagerness_is_restored() {
 fn useful_alone_flag_keeps_isolated_leader_serving() {
     for useful in [0, 1] {
         let (mut first, mut second) = (Host::new(1), Host::new(2));
-        // SAFETY: the mount lives.
+        // SAFETY: the mount is alive.
         unsafe {
             assert_eq!(ostrakon_set_useful_alone(first.mount, useful), E::None);
             assert_eq!(ostrakon_set_useful_alone(first.mount, 2), E::UnknownValue);
@@ -90,7 +90,7 @@ fn useful_alone_flag_keeps_isolated_leader_serving() {
 fn unreachable_leader_hands_over_to_waiting_voter() {
     let (mut first, mut second) = (Host::new(1), Host::new(2));
     run([&mut first], 10);
-    // SAFETY: the mount lives.
+    // SAFETY: the mount is alive.
     unsafe {
         assert_eq!(ostrakon_set_useful_alone(first.mount, 1), E::None);
         assert_eq!(ostrakon_set_reachable(first.mount, first.board.now, 0), E::None);
@@ -171,7 +171,7 @@ fn status_tracks_mount_lifecycle() {
         (status.writes_until_us, status.clients_mounted, status.ended),
         (u64::MAX, 1, 0)
     );
-    // SAFETY: the mount lives.
+    // SAFETY: the mount is alive.
     assert_eq!(unsafe { ostrakon_force(host.mount) }, E::None);
     assert_eq!((host.status().writes_until_us, host.status().ended), (0, 1));
 }

@@ -49,7 +49,7 @@ impl Host {
 
     fn status(&self) -> ostrakon_status {
         let mut status = MaybeUninit::uninit();
-        // SAFETY: the elector lives, and the call fills the status.
+        // SAFETY: the elector is alive, and the call fills the status.
         unsafe {
             let error = ostrakon_elector_read_status(self.elector, self.board.now, status.as_mut_ptr());
             assert_eq!(error, E::None);
@@ -67,7 +67,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
     let electors = hosts.each_ref().map(|host| host.elector);
     share(hosts.map(|host| &mut host.board), seconds, |index, board| {
         let (now, elector) = (board.now, electors[index]);
-        // SAFETY: the elector lives, and the board is not touched during the turn.
+        // SAFETY: the elector is alive, and the board is not touched during the turn.
         unsafe {
             board.carry_out(|id, bytes, length| {
                 ostrakon_elector_handle_disk(elector, now, id, 0, bytes, length)
@@ -91,13 +91,13 @@ fn pair() -> (Host, Host) {
 fn elector_leads_after_fence_is_confirmed() {
     let (first, mut second) = pair();
     let victim = first.status().leadership.ballot;
-    // SAFETY: the elector lives.
+    // SAFETY: the elector is alive.
     assert_eq!(unsafe { ostrakon_elector_force(first.elector) }, E::None);
     assert_eq!((first.status().ended, first.status().writes_until_us), (1, 0));
     run([&mut second], 10);
     assert!(second.board.victims == [victim] && !second.leads());
     let drained = ostrakon_fence_outcome::Drained as u32;
-    // SAFETY: the elector lives.
+    // SAFETY: the elector is alive.
     let error = unsafe { ostrakon_elector_handle_fence(second.elector, second.board.now, victim, drained) };
     assert_eq!(error, E::None);
     run([&mut second], 2);
@@ -127,7 +127,7 @@ fn elector_memory_is_wiped_on_release() {
     let mut host = Host::new(1);
     host.board.leaves = true;
     let mut how = ostrakon_detail::None;
-    // SAFETY: the elector lives, and its memory is read only after the release.
+    // SAFETY: the elector is alive, and its memory is read only after the release.
     unsafe {
         assert_eq!(ostrakon_elector_release(host.elector), E::NotEnded);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What C gets wrong is answered, not believed.
+//! Invalid calls from C return errors.
 
 use std::ffi::{CStr, c_void};
 use std::ptr;
@@ -58,7 +58,7 @@ fn rejects_null_misaligned_small_or_used_memory() {
     assert_eq!(memory.start_with(Memory::BYTES, 0, &config).0, E::ConfigClients);
     let mut mount = ptr::null_mut();
     let at = memory.0.as_mut_ptr();
-    // SAFETY: whatever is passed here is memory of ours, or null.
+    // SAFETY: whatever is passed here is our own memory, or null.
     unsafe {
         let askew = at.byte_add(4).cast();
         assert_eq!(
@@ -85,7 +85,7 @@ fn rejects_null_misaligned_small_or_used_memory() {
 #[test]
 fn rejects_invalid_mount_handle() {
     let (mut memory, config) = (Memory::new(), voter());
-    // SAFETY: memory of ours, larger than anything that is read of it.
+    // SAFETY: our own memory, larger than anything that is read of it.
     unsafe {
         assert_eq!(ostrakon_resign(ptr::null_mut(), 0), E::NullPointer);
         assert_eq!(ostrakon_resign(memory.0.as_mut_ptr().cast(), 0), E::NotAMount);
@@ -126,7 +126,7 @@ fn validates_arguments_and_buffers() {
     let (mut conn, mut length, mut id) = (0, 0, 0);
     let nobody = ostrakon_ballot { term: 1, rid: 0 };
     let somebody = ostrakon_ballot { term: 1, rid: 1 };
-    // SAFETY: memory of ours, as large as is said or null.
+    // SAFETY: each pointer is null, or points to our own memory of the stated size.
     unsafe {
         assert_eq!(
             ostrakon_handle_disk(mount, 0, 0, 4, ptr::null(), 0),
@@ -220,7 +220,7 @@ fn rejects_reentrant_call_from_callback() {
     let (error, mount) = memory.start(&config);
     assert_eq!(error, E::None);
     board.leaves = true;
-    // SAFETY: the mount lives, and the caller is touched before and after it only.
+    // SAFETY: the mount is alive, and the caller is touched before and after it only.
     unsafe {
         (*context).mount = mount;
         assert_eq!(ostrakon_run(mount, &board.platform(), ptr::null_mut()), E::None);
@@ -231,7 +231,7 @@ fn rejects_reentrant_call_from_callback() {
 #[test]
 fn every_error_has_its_own_text() {
     let text = |code| {
-        // SAFETY: a constant that ends with a zero.
+        // SAFETY: a NUL-terminated constant.
         unsafe { CStr::from_ptr(ostrakon_error_text(code)) }
     };
     let known: Vec<_> = (0..=E::DiskStale as i32).map(text).collect();
@@ -270,7 +270,7 @@ fn format_rejects_invalid_volume_parameters() {
         };
         change(&mut volume);
         let mut block = vec![0; OSTRAKON_BLOCK_BYTES];
-        // SAFETY: memory of ours, as large as is said.
+        // SAFETY: our own memory, of the stated size.
         let found =
             unsafe { ostrakon_format(&volume, block.as_mut_ptr(), ptr::null_mut(), Some(takes_block)) };
         assert_eq!(found, expected, "case {index}");
@@ -285,7 +285,7 @@ unsafe extern "C" fn takes_block(_context: *mut c_void, _at: u64, _block: *const
 fn every_event_has_a_description() {
     let (mut kind, mut detail) = (ptr::null(), ptr::null());
     for code in 0..=ostrakon_detail::VolumeForMounts as u32 {
-        // SAFETY: constants that end with a zero.
+        // SAFETY: NUL-terminated constants.
         let texts = unsafe {
             ostrakon_event_text(code, code, &mut kind, &mut detail);
             [CStr::from_ptr(kind), CStr::from_ptr(detail)]

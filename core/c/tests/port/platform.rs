@@ -1,4 +1,4 @@
-//! A port in C: its functions are judged before the first is called, and the loop hands out what a port is to do.
+//! A C port's callbacks are validated before the first call, and the poll loop hands out its requests.
 
 use std::ffi::c_void;
 use std::ptr;
@@ -28,7 +28,7 @@ fn rejects_platform_with_missing_function() {
         if optional.contains(&at) {
             continue;
         }
-        // SAFETY: memory of ours; a missing function is what is tested.
+        // SAFETY: our own memory; a missing function is what is tested.
         unsafe {
             let mut functions = [0_usize; WORDS];
             functions.as_mut_ptr().cast::<ostrakon_platform>().write(whole);
@@ -39,7 +39,7 @@ fn rejects_platform_with_missing_function() {
             assert_eq!(turn, if at == wait { E::None } else { E::PlatformFunction });
         }
     }
-    // SAFETY: null, or memory of ours.
+    // SAFETY: null, or our own memory.
     unsafe {
         assert_eq!(ostrakon_run(mount, ptr::null(), ptr::null_mut()), E::NullPointer);
         assert_eq!(
@@ -56,7 +56,7 @@ fn mount_memory_is_wiped_on_release() {
     board.leaves = true;
     let (_, mount) = memory.start(&voter());
     let mut how = ostrakon_detail::None;
-    // SAFETY: the mount lives, and its memory is read only after the release.
+    // SAFETY: the mount is alive, and its memory is read only after the release.
     unsafe {
         assert_eq!(ostrakon_run(mount, &board.platform(), &mut how), E::None);
         assert_eq!(ostrakon_release(mount), E::None);
@@ -70,7 +70,7 @@ fn leader_unmount_completes_after_step_down() {
     (board.leaves, board.stepped_down_after) = (true, 5);
     let (_, mount) = memory.start(&voter());
     let mut how = ostrakon_detail::None;
-    // SAFETY: the mount lives, and the board is touched again when the mount has ended.
+    // SAFETY: the mount is alive, and the board is touched again when the mount has ended.
     unsafe {
         assert_eq!(ostrakon_run(mount, &board.platform(), &mut how), E::None);
         assert_eq!(ostrakon_release(mount), E::None);
@@ -117,9 +117,9 @@ fn only_wait_callback_may_reenter_mount() {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
     None,
-    /// Reads nothing, and says that it did.
+    /// Reports success without reading.
     Unread,
-    /// Writes nothing, and says that it did.
+    /// Reports success without writing.
     Unwritten,
     Slow,
     Broken,
@@ -186,7 +186,7 @@ fn disk_test_identifies_each_violation() {
             reserved: 0,
         };
         let mut found = ostrakon_disk_violation::default();
-        // SAFETY: memory of ours, as large as is said.
+        // SAFETY: our own memory, of the stated size.
         let error = unsafe { ostrakon_test_disk(&test, &mut found) };
         assert_eq!(error, expected, "{fault:?}");
         assert_eq!(found.took_us, if fault == Fault::Slow { 2_000 } else { 0 });

@@ -27,7 +27,7 @@ const REQUEST_BYTES: usize = 4096;
 struct Bench {
     board: Board,
     wants_connection: bool,
-    /// The leader's name of the connection.
+    /// The leader's ID for the connection.
     conn: Option<ConnId>,
     up: Vec<u8>,
     down: Vec<u8>,
@@ -229,7 +229,7 @@ impl Pair {
     }
 
     fn bench(&mut self) -> &mut Bench {
-        // SAFETY: no call of the library is under way.
+        // SAFETY: no library call is in progress.
         unsafe { &mut *self.bench }
     }
 
@@ -248,7 +248,7 @@ impl Pair {
     /// Gives both a turn in each millisecond.
     fn run(&mut self, time_ms: u64) {
         for _ in 0..time_ms {
-            // SAFETY: no call of the library is under way.
+            // SAFETY: no library call is in progress.
             let bench = unsafe { &mut *self.bench };
             bench.board.now += 1000;
             bench.wait(&mut self.leader, None);
@@ -266,7 +266,7 @@ impl Pair {
             ..self.bench().board.platform()
         };
         let (mut down, mut consumed) = (std::mem::take(&mut self.bench().down), 0);
-        // SAFETY: the mount lives, and the bench is not borrowed while its functions are called.
+        // SAFETY: the mount is alive, and the bench is not borrowed while its functions are called.
         unsafe {
             let board = &mut self.bench().board;
             board.carry_out(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
@@ -285,7 +285,7 @@ impl Pair {
     }
 
     fn begin(&mut self, lane: u32, request: &'static [u8]) -> E {
-        // SAFETY: the mount lives, and the request stays for ever.
+        // SAFETY: the mount is alive, and the request is never freed.
         unsafe { ostrakon_store_begin(self.mount, lane, request.as_ptr(), request.len()) }
     }
 
@@ -410,7 +410,7 @@ fn c_client_locks_reads_and_watches() {
     assert_eq!(kinds(&pair.pieces(1)), [Kind::Put, Kind::Value]);
 
     let mut own = 0;
-    // SAFETY: the mount lives.
+    // SAFETY: the mount is alive.
     let error = unsafe { ostrakon_store_mount_lease(pair.mount, &mut own) };
     assert_eq!(error, E::None);
     assert_eq!(pair.ask(lock(own, b"")), (End::Complete, 0));
@@ -451,7 +451,7 @@ fn c_client_locks_reads_and_watches() {
         (End::TooLong, REQUEST_BYTES as u64)
     );
 
-    // SAFETY: the mount lives.
+    // SAFETY: the mount is alive.
     assert_eq!(unsafe { ostrakon_store_cancel(pair.mount, 1) }, E::None);
     assert_eq!(pair.ask(lock(own, b"")), (End::Complete, 0));
     assert_eq!((pair.pieces(0)[0].flag, pair.pieces(1).len()), (1, 0));

@@ -114,7 +114,7 @@ fn run_tasks(folder: &Path) {
     print!("{}", succeed(&mut Command::new(folder.join("tasks"))));
 }
 
-/// The compiler's complaint, if it has one.
+/// The compiler's diagnostics, if any.
 fn complaint(code: &str) -> Option<String> {
     let folder = tempdir().unwrap();
     let source = folder.path().join("code.c");

@@ -1,4 +1,4 @@
-//! The requests, on a device that ends them when the test says so.
+//! Requests on a mock device whose completions the test controls.
 
 extern crate std;
 
@@ -74,7 +74,7 @@ fn write() -> DiskRequest {
     }
 }
 
-/// Lets the device end a slot, and returns the error of each answer.
+/// Completes a slot on the device, and returns the error of each completion.
 fn answers(disk: &mut Requests<Played>, ms: u64, ended: Option<(usize, bool)>) -> Vec<Option<DiskError>> {
     let mut errors = Vec::new();
     disk.device.ended = ended;

@@ -28,7 +28,7 @@ struct Inside {
     turns: Cell<u32>,
     /// The driver's writes end only after this time.
     stalls_until: Cell<Instant>,
-    /// The writes that have begun and not ended.
+    /// The writes in flight.
     open_writes: Cell<u32>,
     /// Reads of the port end at once, without a byte.
     port_has_ended: Cell<bool>,
@@ -221,7 +221,7 @@ fn run(medium: &Medium, seconds: u64, tasks: &mut [&mut Task]) {
     }
 }
 
-/// A leader and its spare. The ports of voters send only in their flush.
+/// A leader and its standby. The voters' ports transmit only when flushed.
 fn pair(has_line: bool) -> (Medium, [Port; 2], [Task; 2]) {
     let medium = Medium::formatted(&Time::default(), if has_line { 8 } else { 0 });
     let ports = line(&medium.time, 115_200, None, 1);

@@ -21,7 +21,7 @@ fn write(first: u64, count: u32, durable: bool) -> DiskRequest {
     }
 }
 
-/// Carries out a request after a delay. Returns its error, and the calls of the driver.
+/// Executes a request after a delay. Returns its error, and the calls of the driver.
 fn outcome(medium: &Medium, request: DiskRequest, delay: Duration) -> (Option<DiskError>, Vec<Call>) {
     let (mut disk, mut errors) = (medium.disk(2), Vec::new());
     disk.submit(medium.time.now(), request);

@@ -61,7 +61,7 @@ impl Medium {
         }
     }
 
-    /// A volume on which one vote elects.
+    /// A volume with a quorum of one.
     pub(crate) fn formatted(time: &Time, clients: u32) -> Self {
         let medium = Self::new(time, 512);
         let geometry = Geometry::plan(DISK_BLOCKS, clients).unwrap();
@@ -113,7 +113,7 @@ impl Driver for Medium {
     }
 }
 
-/// A board that notes what the kit tells it.
+/// A mock board that records the kit's calls.
 pub(crate) struct Played {
     /// `None` gives bytes that are all the same.
     pub(crate) random: Option<Xoshiro256PlusPlus>,
@@ -128,7 +128,7 @@ pub(crate) struct Played {
     pub(crate) links: Vec<LinkState>,
     pub(crate) longest_sleep: Duration,
     pub(crate) guarded: Option<Instant>,
-    /// The longest time for which the work or the watchdog was allowed to go on.
+    /// The longest time for which the work or the watchdog was allowed to continue.
     pub(crate) longest_right: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! A serial line that damages, loses, invents and delays bytes, as its seed decides.
+//! A seeded serial line that corrupts, drops, inserts and delays bytes.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -18,18 +18,18 @@ const PACKET_BYTES: usize = 64;
 
 /// One direction.
 pub(crate) struct Wire {
-    /// Each byte with its arrival. `None` is an error of the port.
+    /// Each byte with its arrival time. `None` is a port error.
     pub(crate) bytes: VecDeque<(Instant, Option<u8>)>,
-    /// One byte in so many meets a fault.
+    /// One in this many bytes has a fault.
     pub(crate) noise: Option<u32>,
-    /// The receiver keeps so many bytes, and loses those that come on top.
+    /// The receive buffer's capacity. Excess bytes are dropped.
     pub(crate) room: usize,
     pub(crate) overflowed: usize,
-    /// The bytes that the sender's port takes before it has sent them.
+    /// The capacity of the sender's transmit queue.
     pub(crate) queue_bytes: u64,
     /// If this is `Some`, the sender's port keeps up to [`PACKET_BYTES`] here until its flush.
     pub(crate) unflushed: Option<Vec<u8>>,
-    /// So many flushes fail.
+    /// This many flushes fail.
     pub(crate) flush_errors: u32,
     busy_until: Instant,
     random: Xoshiro256PlusPlus,

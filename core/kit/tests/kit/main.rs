@@ -1,4 +1,4 @@
-//! The kit on played hardware, in virtual time.
+//! The kit on simulated hardware, in virtual time.
 
 #![forbid(unsafe_code)]
 

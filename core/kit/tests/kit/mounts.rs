@@ -1,4 +1,4 @@
-//! Two voters elect and fail over: on a noisy serial line, and on a played Ethernet.
+//! Two voters elect and fail over: on a noisy serial line, and on simulated Ethernet.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -31,7 +31,7 @@ pub(crate) fn ip(number: u8) -> Ipv4Addr {
 fn mount(kit: &mut Parts<impl Network>, number: u8) -> Node {
     let (place, addr) = (Box::leak(Box::new_uninit()), (ip(number), 7000).into());
     let mount = kit.start_mount(place, Some(addr), |config| {
-        // The same sums as the kit's default, in less time.
+        // The same checksums as the kit's default, in less time.
         config.checksum = platform::checksum::portable;
         NoService
     });
@@ -190,10 +190,10 @@ fn no_message_is_sent_after_clock_failure() {
 
 pub(crate) type Frames = Rc<RefCell<VecDeque<Vec<u8>>>>;
 
-/// A card takes no more frames while so many wait.
+/// The card rejects frames while this many are queued.
 pub(crate) const RING_FRAMES: usize = 1_000;
 
-/// One end of an Ethernet cable: the frames that come, and those that go.
+/// One end of an Ethernet cable: its incoming and outgoing frames.
 pub(crate) struct Card(Frames, Frames);
 pub(crate) struct Received(Vec<u8>);
 pub(crate) struct ToSend(Frames);

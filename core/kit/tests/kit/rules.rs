@@ -199,7 +199,7 @@ fn narrow_counter_limits_lease_and_failed_counter_blocks_start() {
 
 #[test]
 fn freeze_beyond_counter_range_ends_lease() {
-    // A turn that writes a heartbeat, and the wait after it, have more readings than these.
+    // A turn that writes a heartbeat, and the wait after it, read the clock more often than this.
     for freeze_at in 1..=9 {
         let medium = Medium::formatted(&Time::default(), 0);
         let (counter, readings_left) = (Cell::new(0), Cell::new(u32::MAX));
@@ -293,7 +293,7 @@ fn electors_fail_over_with_heartbeat_on_separate_medium() {
         let mut kit = Kit::new(time.clone(), disk, Played::new(number, number.into()), ());
         (kit.start_elector(place(), |_| {}).unwrap(), kit)
     });
-    // Returns who of these controllers leads after 5 s, and whether each medium was written.
+    // Returns which of these controllers leads after 5 s, and whether each medium was written.
     let mut run = |from: usize, to: usize| {
         for _ in 0..2_500 {
             time.pass(Duration::from_millis(2));
@@ -319,7 +319,7 @@ fn electors_fail_over_with_heartbeat_on_separate_medium() {
     assert_eq!(run(1, 2), (Some(1), [true, true]));
 }
 
-/// A disk that takes no request any more.
+/// A disk that no longer accepts requests.
 struct Lost;
 
 impl Disk for Lost {

@@ -1,4 +1,4 @@
-//! Parts from the traits of `embedded-sdmmc` and `rand_core`.
+//! Adapters for the `embedded-sdmmc` and `rand_core` traits.
 
 use std::cell::Cell;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! The tests play the server, and send what a real server sends rarely, late or never.
+//! A scripted server sends what a real one sends rarely, late or never.
 
 extern crate std;
 
@@ -23,7 +23,7 @@ use crate::testing::client::TestClient;
 use crate::testing::sessions::{ADD, World};
 use crate::testing::{addr, rid};
 
-/// A voter that has read the super block. The test plays its local server, so nothing is encrypted.
+/// A voter that has read the superblock. The test plays its local server, so nothing is encrypted.
 struct Pair {
     client: TestClient,
     now: Instant,
@@ -56,7 +56,7 @@ impl Pair {
         Greeting::decode(&body).unwrap()
     }
 
-    /// What the client says next.
+    /// The client's next message.
     fn hear(&mut self) -> Option<(Command, RequestId, Vec<u8>)> {
         let mut buffer = [0; MESSAGE_BYTES_MAX];
         let (conn, length) = self.client.poll_transmit(self.now, &mut buffer)?;
@@ -123,7 +123,7 @@ impl Pair {
     }
 }
 
-/// A super block that names a server.
+/// A superblock that names a server.
 fn names(server: Ballot) -> SuperView {
     let mut view = World::new(1).view();
     view.state.server = Some(server);
@@ -227,7 +227,7 @@ fn promotion_to_voter_is_reported_after_reconnect() {
     pair.begin(1);
     pair.welcome(ballot(1), false);
     assert!(pair.news().contains(&Event::PlainClient));
-    // The client got the place while it was disconnected.
+    // The client got the voter slot while it was disconnected.
     pair.client.handle_closed(pair.now, ConnId::LOCAL);
     pair.come();
     pair.welcome(ballot(1), true);
@@ -258,7 +258,7 @@ fn unmount_deadline_depends_on_admission_state() {
         view
     });
     let patience = Config::client(rid(0)).recovery_time;
-    // Each case: whether the client was welcomed, the super block, and how long the client waits.
+    // Each case: whether the client was welcomed, the superblock, and how long the client waits.
     for (welcomed, view, waits) in [
         (true, serves, None),
         (true, gone, None),
@@ -376,7 +376,7 @@ fn client_follows_server_ping_interval_and_answers_pings() {
         "a ping may have been held back on its way"
     );
     assert_eq!(pair.news(), []);
-    // An answer without the ping interval breaks the protocol.
+    // A response without the ping interval violates the protocol.
     pair.answer(Command::PING, Status::Ok, 0, &[]);
     assert_eq!(pair.news(), [Event::Disconnected { server: ballot(1) }]);
 }
@@ -473,7 +473,7 @@ fn stale_close_does_not_affect_next_connection() {
     let silence_max = world.nodes[plain].config.silence_max;
     let later = world.now + silence_max.times(2);
     let client = &mut world.nodes[plain].client;
-    // The first silence passes for a pause of this host.
+    // The client attributes the first timeout to a pause of its own host.
     client.poll(world.now + silence_max);
     client.poll(later);
     assert_eq!(client.poll_net(), Some(NetRequest::Close(ConnId::CLIENT)));

@@ -179,8 +179,8 @@ fn earlier_backoff_does_not_slow_retries_after_server_loss() {
     assert!(tries > 12, "{tries}");
 }
 
-/// A client that is shown the super block has just lost its server, and every connect is refused.
-/// Returns when the next connect begins.
+/// A client that is shown the superblock has just lost its server, and every connect is refused. Returns when
+/// the next connect begins.
 fn refused_until(world: &mut World, plain: usize) -> Instant {
     let view = world.view();
     let client = &mut world.nodes[plain].client;

@@ -66,11 +66,11 @@ mod tests {
             (1, 1, 2, LeaderSeen::Dead, GoOnAsking),
             // Two controllers with a severed link, quorum 1: the leader stays.
             (1, 1, 1, answers(1), Outvoted),
-            // A leader cut off from the majority goes.
+            // A leader cut off from the majority steps down.
             (2, 2, 2, answers(1), Stand),
             (2, 2, 2, answers(2), Outvoted),
             (2, 2, 3, answers(1), Outvoted),
-            // The asker was alone too when it last led.
+            // The requester was also isolated when it last led.
             (2, 1, 2, answers(1), Outvoted),
         ] {
             assert_eq!(

@@ -70,7 +70,7 @@ fn fenced_leader_stops_writing() {
     let supers = |world: &World| SUPER_COPIES.map(|at| world.disk.view(at).to_vec());
     let before = supers(&world);
     world.nodes[leader].election.voter.seen.log.confirm_fence(ballot);
-    // The leader reads the region when a voter rings.
+    // The leader reads the region when a voter rings the doorbell.
     world.lose(leader, false);
     let abandoned = |world: &World| world.nodes[leader].election.is_abandoned();
     world.expect(SECOND.times(5), abandoned);

@@ -1,4 +1,4 @@
-//! Elections on a shared disk. The tests play the client and the server of each voter.
+//! Elections on a shared disk. The tests simulate the client and the server of each voter.
 
 extern crate std;
 

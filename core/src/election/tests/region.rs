@@ -48,7 +48,7 @@ fn leader_never_yields_to_lower_ballot() {
     let own = world.nodes[leader].served.expect("it serves");
     let lower = ballot(own.term.0 - 1, 40);
     let now = world.now;
-    // The leader reads the region as long as a voter rings.
+    // The leader reads the region as long as a voter rings the doorbell.
     for nr in 1..40 {
         let winner = |head: &mut QuorumHead| {
             (head.own, head.won, head.kind) = (Some(lower), true, VoteKind::Leader);
@@ -136,7 +136,7 @@ fn leader_repairs_seal_every_ten_minutes() {
     let writes = world.hosts[leader].writes;
     world.pass(RESEAL_INTERVAL - SECOND.times(20));
     assert_eq!(world.hosts[leader].writes, writes, "quiet");
-    // The leader writes one block per look, so that others need not wait for the disk.
+    // The leader writes one block per check, so that others need not wait for the disk.
     world.pass(SECOND.times(20) + BELL_INTERVAL.times(SEAL_BLOCKS as u64));
     assert!(carriers(&world) >= SEAL_BLOCKS, "{} carry it", carriers(&world));
     let writes = world.hosts[leader].writes;

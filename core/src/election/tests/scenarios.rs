@@ -1,4 +1,4 @@
-//! Elections and fail-overs from beginning to end.
+//! Elections and failovers from beginning to end.
 
 use super::*;
 use crate::bounds::{DEAD_AFTER_MIN, YIELD_MEMORY_TIME};
@@ -297,7 +297,7 @@ fn clock_jump_before_seal_does_not_delay_fence() {
     };
     world.expect(SECOND.times(3), |world| elected(world, None).is_some());
     let first = elected(&world, None).unwrap();
-    // The winner dies before it claims. The super block does not name it, so no voter rings for it.
+    // The winner dies before it claims. The superblock does not name it, so no voter rings for it.
     world.pass(Duration::from_millis(6));
     world.hosts[first].alive = false;
     world.expect(SECOND.times(9), |world| elected(world, Some(first)).is_some());

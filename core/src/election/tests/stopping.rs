@@ -255,7 +255,7 @@ fn leased_leader_exits_for_remount_when_successor_dies() {
     world.expect(SECOND.times(30), |world| world.leaders() == [fresh]);
 }
 
-/// A leader, and a candidate whose ballot stands in many blocks already.
+/// A leader, and a candidate whose ballot is already in many blocks.
 fn half_sealed() -> (World, usize) {
     let mut world = World::voters(1, 2);
     let first = world.establish_leader();
@@ -415,7 +415,7 @@ fn thawed_candidate_votes_again_after_missed_term() {
     world.nodes[first].election.resign(now);
     world.nodes[first].election.set_wanted(now, false, None);
 
-    // Seven others are left, and overwrite what stands in the region. They need one more vote.
+    // Seven others are left, and overwrite the region's contents. They need one more vote.
     let others = (0..15).filter(|&n| n != first && n != frozen);
     others
         .take(7)

@@ -9,8 +9,8 @@ use crate::{Ballot, Config, DiskError, DiskOutcome, DiskRequest, Duration, Fence
 
 const MS: Duration = Duration::from_millis(1);
 
-/// Whether the follower takes the living leader for dead within 20 s. `write` says when a write to
-/// a doorbell ends, and whether it fails. The follower starts `late`.
+/// Whether the follower wrongly declares the leader dead within 20 s. `write` says when a write to a doorbell
+/// ends, and whether it fails. The follower starts `late`.
 fn is_taken_for_dead(
     silence_ms: u64,
     late: Duration,
@@ -63,7 +63,7 @@ fn is_taken_for_dead(
     })
 }
 
-/// Whether that happens with any of several time-outs and starts of the follower.
+/// Whether that happens with any of several timeouts and starts of the follower.
 fn is_ever_taken_for_dead(write: impl Fn(Instant, usize) -> (Instant, bool)) -> bool {
     let mut cases = [600, 700]
         .into_iter()
@@ -94,7 +94,7 @@ fn shared_write_stall_does_not_trigger_failure_detection() {
     )));
 }
 
-/// The follower's rings then land just after the leader's beats, and erase them.
+/// The follower's doorbell writes then land just after the leader's heartbeats, and erase them.
 #[test]
 fn slow_writes_after_stall_do_not_trigger_failure_detection() {
     for phase in 0..4 {

@@ -1,4 +1,4 @@
-//! The orders of an elector to its platform, and how an elector ends.
+//! An elector's commands to its platform, and its shutdown.
 
 use super::*;
 use crate::Unmounted;
@@ -109,7 +109,7 @@ fn replaced_leader_must_step_down_before_running_again() {
     );
 }
 
-/// The old leader's beats would erase those of the successor, which would then be fenced.
+/// The old leader's heartbeats would erase those of the successor, which would then be fenced.
 #[test]
 fn replaced_leader_stops_heartbeats() {
     let mut world = leader(|_| {});
@@ -184,7 +184,7 @@ fn stopped_elector_neither_leads_nor_issues_io() {
     world.run_until(SECOND, |world| world.hosts[0].ios.is_empty());
     let asked = world.hosts[0].asked.len();
     world.nodes[0].elector.force();
-    // A beat is due by then.
+    // A heartbeat is due by then.
     world.pass(SECOND);
     world.turn(0);
     assert!(world.told(0, &Event::Unmounted(Unmounted::Forced)));
@@ -245,7 +245,7 @@ fn elector_exit_waits_for_doorbell_write() {
     world.expect_end(Unmounted::Farewell);
 }
 
-/// A look takes 68 requests here, so the election always wants the only buffer.
+/// A check takes 68 requests here, so the election always wants the only buffer.
 #[test]
 fn heartbeat_waits_for_at_most_one_election_request() {
     let mut world = leader(with_lease);

@@ -143,7 +143,7 @@ fn leader_whose_fence_is_not_confirmed_stays_in_the_log() {
     assert!(!world.saw(0, |event| matches!(event, Event::Elected(_))));
 }
 
-/// Each block has another dead writer, so the notes on writers overflow. Every vote is needed.
+/// Each block has a different dead writer, so the writer table overflows. Every vote is needed.
 #[test]
 fn electors_fence_all_leaders_of_nearly_full_log() {
     for count in [1, ELECTORS_MAX] {
@@ -157,7 +157,7 @@ fn electors_fence_all_leaders_of_nearly_full_log() {
     }
 }
 
-/// A5. The super block names a leader, but its heartbeat was never heard.
+/// A5. The superblock names a leader, but its heartbeat was never heard.
 #[test]
 fn late_elector_does_not_vote_while_election_is_full() {
     let mut world = World::electors(1, 1, |_| {});
@@ -176,7 +176,7 @@ fn late_elector_does_not_vote_while_election_is_full() {
     assert!(!world.hosts[0].asked.iter().any(|&(_, request)| votes(request)));
 }
 
-/// A5. The notes overflow, so the elector never counts P active writers.
+/// A5. The writer table overflows, so the elector never counts P active writers.
 #[test]
 fn elector_reports_too_many_voters_when_lower_node_ids_join() {
     let mut world = World::electors(2, 1, |config| config.rid = rid(999));

@@ -28,7 +28,7 @@ struct Board {
     orders: Orders,
 }
 
-/// The last orders to the platform, and its answers.
+/// The last commands to the platform, and its responses.
 struct Orders {
     leadership: Leadership,
     guard: Option<Instant>,

@@ -1,7 +1,7 @@
-//! Any content of a block: what the property tests write and read again, and what the fuzzer starts from
-//! (`tests/fuzz` compiles this file too).
+//! Arbitrary block contents for the round-trip property tests and as fuzzer input (`tests/fuzz` compiles this
+//! file too).
 
-// Core has no std of its own; a crate that has one hears nothing new.
+// Core is no_std. In a crate that already links std, this has no effect.
 #[allow(unused_extern_crates)]
 extern crate std;
 
@@ -172,7 +172,7 @@ pub(crate) fn any_greeting(u: &mut Unstructured<'_>) -> Result<Greeting> {
     })
 }
 
-/// How long a client may say nothing.
+/// The client's ping interval.
 pub(crate) fn any_ping_ms(u: &mut Unstructured<'_>) -> Result<u16> {
     u.int_in_range(1..=u16::MAX)
 }

@@ -1,4 +1,4 @@
-//! What a block must not be: every byte changed, every error, every impossible field.
+//! Invalid blocks are rejected: every corrupted byte, every error, every impossible field value.
 
 use std::format;
 use std::string::ToString;
@@ -65,7 +65,7 @@ fn header_checks_run_in_documented_order() {
             })
         );
 
-        // From the last thing judged to the first: each new fault hides those already there.
+        // In reverse order of validation, so that each new fault masks the earlier ones.
         let mut bytes = sample.bytes.clone();
         bytes[12] = 1;
         correct_checksum(&mut bytes);
@@ -209,7 +209,7 @@ fn rejects_invalid_superblock_fields() {
             (BLOCK_BYTES - 1, &[4], "reserved_356", 4),
         ],
     );
-    // The highest term is one. A server that it covers has no entry any more.
+    // The maximum term is valid. A server that it covers has no entry any more.
     assert_eq!(
         super_sample().tampered(72, &TERM_MAX.to_le_bytes()),
         Err(BlockError::Field {
@@ -287,7 +287,7 @@ fn rejects_invalid_client_table_fields() {
             (140, &[1], "addr.family", 1),
             (164, &[4], "record.flags", 4),
             (164, &[1, 0, 0, 0x80], "record.flags", 0x8000_0001),
-            // The free place, and the last place of the block.
+            // The free slot, and the block's last slot.
             (100 + 108 + 8, &[1], "record", 1),
             (BLOCK_BYTES - 1, &[1], "record", 1),
         ],

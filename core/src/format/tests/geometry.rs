@@ -1,4 +1,4 @@
-//! Where everything lies, and what no volume can look like.
+//! The volume layout, and invalid geometries.
 
 use super::*;
 use crate::bounds::{CLIENTS_DEFAULT, CLIENTS_LIMIT, DEVICE_BLOCKS_LIMIT, REGION_BLOCKS};
@@ -72,7 +72,7 @@ fn judge(geometry: Geometry) -> Result<Geometry, BlockError> {
     SuperBlock::decode(&block, SUPER_COPIES[0], Some(VOLUME), hardware).map(|read| read.geometry)
 }
 
-/// A part of the geometry, the value it gets, and how it gets it.
+/// A geometry field, an invalid value, and the function that sets it.
 type Impossible = (Field, u64, fn(&mut Geometry, u64));
 
 #[test]

@@ -1,5 +1,5 @@
-//! Golden bytes: made from the tables of `docs/internals/formats.md` by other means than this crate, and fixed for good.
-//! A block's checksum stands among them, so the bytes behind those listed (all zero) are fixed as well.
+//! Golden bytes, derived from `docs/internals/formats.md` independently of this crate. They must never
+//! change. They include each block's checksum, which also pins the unlisted trailing zeros.
 
 use super::golden_fields::{ANSWER, CLIENTS, DOORBELL, EMPTY, GREETING, QUORUM, SUPER, WELCOME};
 use super::wire::{sample_answer, sample_greeting, sample_welcome};

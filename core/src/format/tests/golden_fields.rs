@@ -1,4 +1,4 @@
-//! The golden bytes, field by field. A test of the workspace holds the specification against this file.
+//! The golden bytes, field by field. A workspace test checks the specification against this file.
 
 pub(super) const SUPER: &[(usize, &str, &str)] = &[
     (0, "crc", "e5efff95"),

@@ -25,7 +25,7 @@ use super::{
 use crate::base::time::Duration;
 use crate::bounds::BLOCK_BYTES;
 
-/// The other routine: every test of a block thereby checks that the routine is pluggable.
+/// An alternative checksum routine, so that every block test also shows that the routine is pluggable.
 fn hardware(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes)
 }
@@ -172,7 +172,7 @@ fn sample_records() -> [Option<ClientRecord>; 3] {
     [Some(voter), None, Some(evicted)]
 }
 
-/// One block of each kind, where it stands, and what judges it.
+/// One block of each kind, with its position and its validator.
 struct Sample {
     name: &'static str,
     at: BlockNo,
@@ -187,7 +187,7 @@ impl Sample {
         encode: impl FnOnce(BlockNo, &mut [u8]),
         judge: fn(&[u8], BlockNo, VolumeId) -> Result<(), BlockError>,
     ) -> Self {
-        // Not zeros, so that an encoder that leaves bytes untouched is found out.
+        // Not zeros, so that an encoder that leaves bytes untouched is detected.
         let mut bytes = vec![0xa5; BLOCK_BYTES];
         encode(BlockNo(at), &mut bytes);
         Self {
@@ -198,7 +198,7 @@ impl Sample {
         }
     }
 
-    /// What the decoder says of the sample with some bytes replaced and the checksum made right again.
+    /// Decodes the sample after replacing some bytes and recomputing the checksum.
     fn tampered(&self, offset: usize, replacement: &[u8]) -> Result<(), BlockError> {
         let mut bytes = self.bytes.clone();
         bytes[offset..offset + replacement.len()].copy_from_slice(replacement);

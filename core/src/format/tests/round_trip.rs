@@ -1,4 +1,4 @@
-//! Round trips of arbitrary content, and what garbage may do: nothing but an error.
+//! Arbitrary content round-trips, and garbage yields only an error.
 
 use arbitrary::{Arbitrary, Result, Unstructured};
 use arbtest::arbtest;
@@ -142,8 +142,8 @@ fn damage(u: &mut Unstructured<'_>, bytes: &mut [u8], within: usize) -> Result<(
     Ok(())
 }
 
-/// Reads a block of any kind and writes what was read; `None` if it was refused. Entries with absurd terms are
-/// left out in reading and so cannot be written again.
+/// Decodes a block of any kind and re-encodes it; `None` if it is rejected. Decoding drops entries with
+/// implausible terms, so those cannot round-trip.
 fn read_and_write_again(sample: &Sample, bytes: &[u8]) -> Option<[u8; BLOCK_BYTES]> {
     let at = sample.at;
     let mut again = [0xa5; BLOCK_BYTES];
@@ -183,7 +183,7 @@ fn read_and_write_again(sample: &Sample, bytes: &[u8]) -> Option<[u8; BLOCK_BYTE
 fn accepted_blocks_reencode_identically() {
     let mut believed = 0;
     let samples = samples();
-    // On a starved machine, one budget of time holds too few tries.
+    // On an overloaded machine, a single time budget allows too few attempts.
     for _ in 0..100 {
         arbtest(|u| {
             let sample = u.choose(&samples)?;
@@ -213,7 +213,7 @@ fn decoders_handle_garbage_without_panic() {
         for sample in &samples {
             assert!((sample.judge)(garbage, sample.at, VOLUME).is_err());
         }
-        // These have no checksum of their own; they may succeed, but must come back.
+        // These have no checksum of their own; they may succeed, but must not panic or hang.
         let _ = frame_length(garbage);
         let _ = hello(garbage);
         let _ = Message::decode(garbage);

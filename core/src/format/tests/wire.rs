@@ -53,7 +53,7 @@ fn sample_bytes() -> ([u8; MESSAGE_BYTES_MAX], usize) {
     (bytes, length)
 }
 
-/// What the decoder says of the sample with some bytes replaced.
+/// Decodes the sample after replacing some bytes.
 fn tampered(offset: usize, replacement: &[u8]) -> Result<(), WireError> {
     let (mut bytes, length) = sample_bytes();
     bytes[offset..offset + replacement.len()].copy_from_slice(replacement);
@@ -139,7 +139,7 @@ fn rejects_invalid_frame_fields() {
     ] {
         assert_eq!(tampered(offset, replacement), Err(error));
     }
-    // Commands and numbers of requests are for the session to judge.
+    // The session layer validates commands and request numbers.
     assert_eq!(tampered(2, &[0xff, 0xff]), Ok(()));
     assert_eq!(tampered(8, &[0; 16]), Ok(()));
 }

@@ -9,7 +9,7 @@ use crate::platform::request_ids::Owner;
 use crate::platform::time::{Duration, Instant};
 use crate::testing::{FAILS, Port, SECOND, Trouble};
 
-/// A volume whose super block names a server on an absent host.
+/// A volume whose superblock names a server on an absent host.
 fn led_elsewhere(published: bool) -> World {
     let mut world = World::new(1);
     world.disk.change_super(|state| {

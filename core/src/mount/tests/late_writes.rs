@@ -8,7 +8,7 @@ use crate::platform::fence::FenceOutcome;
 use crate::platform::time::Duration;
 use crate::testing::{Io, Port, SECOND};
 
-/// Whether this request writes a server's address to the super block.
+/// Whether this request writes a server's address to the superblock.
 fn publishes(io: &Io) -> bool {
     let state = |at| SuperBlock::decode(&io.bytes, at, None, portable).unwrap();
     let mut copies = SUPER_COPIES.into_iter();
@@ -33,7 +33,7 @@ fn server_shutdown_waits_for_failed_superblock_write() {
     assert!(world.count(next, serving) > 0, "nobody can read the super block");
 }
 
-/// Two late writes of a fenced leader set both copies back, after a new voter has read them.
+/// Two late writes of a fenced leader roll both copies back, after a new voter has read them.
 #[test]
 fn voter_replaces_dead_leader_after_superblock_rollback() {
     let mut world = World::with_voters(1, 1);

@@ -1,4 +1,4 @@
-//! When a platform is told to lead or to step down, and what follows from its answer.
+//! When a platform is told to lead or to step down, and the effect of its response.
 
 use super::world::{World, connected, elected, leased, led, serving, stopped};
 use crate::bounds::{DEPOSED_TIME, STEP_DOWN_LATE_MAX};
@@ -20,7 +20,7 @@ fn leads() -> (World, Ballot) {
     (world, ballot)
 }
 
-/// Whether a successor may take this ballot for silent without a fence.
+/// Whether a successor may treat this ballot as stopped without fencing it.
 fn is_stopped(world: &World, ballot: Ballot) -> bool {
     world.disk.super_block().silent_up_to.covers(ballot)
 }
@@ -216,7 +216,7 @@ fn leadership_checks_extend_lease() {
         assert!(until(&world) > before && until(&world) <= world.now + SECOND);
         before = until(&world);
     }
-    // Without another look, the right ends.
+    // Without a renewal, the lease expires.
     let ballot = world.leads(0).expect("it leads");
     world.disk.hung = true;
     world.now = before;

@@ -1,4 +1,4 @@
-//! How mounts end, alone and together, and which events they tell.
+//! How nodes shut down, alone and together, and which events they emit.
 
 use super::world::{World, connected, serving, stopped};
 use crate::bounds::{DRAIN_TIME, RESIGNING_TIME};
@@ -117,7 +117,7 @@ fn last_leader_waits_until_all_nodes_are_released() {
         "it is needed while the leader stays"
     );
     world.nodes[leader].unmount(world.now);
-    // The other voter freezes, so it has not read its answer when the barrier is written.
+    // The other voter freezes, so it has not read its response when the barrier is written.
     world.hosts[other].frozen = true;
     let began = world.now;
     world.pass(Duration(DRAIN_TIME.0 / 2));
@@ -277,7 +277,7 @@ fn unmount_with_hung_device_honors_timeout() {
     let began = world.now;
     world.nodes[0].unmount(world.now);
     let ended = world.until(0, SECOND.times(30), unmounted(Unmounted::LeftRecord));
-    // The limit applies twice: to the farewell, and to winding up.
+    // The limit applies twice: to the farewell, and to the shutdown.
     assert!(ended.since(began) >= time && ended.since(began) <= time.times(2) + WRITE_TIME_MAX + SECOND);
     assert!(world.nodes[0].has_ended());
 }

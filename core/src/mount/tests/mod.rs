@@ -1,4 +1,4 @@
-//! Whole mounts, driven by `Mount::turn`. This file has the tests of a single mount.
+//! Tests of complete nodes, driven by `Mount::turn`. This file has the single-node tests.
 
 mod breaches;
 mod eagerness;

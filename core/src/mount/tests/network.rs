@@ -143,7 +143,7 @@ fn idle_cluster_sends_only_pings() {
     let before: usize = world.hosts.iter().map(|host| host.messages).sum();
     world.pass(SECOND.times(10));
     let after: usize = world.hosts.iter().map(|host| host.messages).sum();
-    // Each of two clients sends three pings a second, and gets their answers.
+    // Each of two clients sends three pings a second, and gets their responses.
     assert!(after - before <= 120, "{} messages", after - before);
 }
 

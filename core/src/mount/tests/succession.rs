@@ -73,8 +73,8 @@ fn unreachable_leader_yields_to_new_voter() {
     world.until(0, SECOND.times(5), connected);
 }
 
-/// Evicted voters hold all places but one, and the leader holds the last. A second voter has come,
-/// and found no place.
+/// Evicted voters hold all slots but one, and the leader holds the last. A second voter has joined and found
+/// no free slot.
 fn crowded(change: impl Fn(&mut Config)) -> World {
     let mut world = World::new(1);
     let evicted = |at: usize| ClientRecord {

@@ -1,4 +1,4 @@
-//! Whole mounts in the world of [`crate::testing`], and what the tests often ask of them.
+//! Complete nodes in the [`crate::testing`] environment, and common test helpers.
 
 extern crate std;
 

@@ -82,7 +82,7 @@ fn rejects_replay_to_another_server() {
     assert_eq!(world.server(0).service().executed, 0);
 }
 
-/// The next frames of a session under way, encrypted and not sent.
+/// The next frames of a session in progress, encrypted and not sent.
 fn pending(world: &mut World, raw: usize) -> [Vec<u8>; 2] {
     [3, 4].map(|id| world.encrypted(raw, &frame(ADD, id, &[1])))
 }
@@ -197,7 +197,7 @@ fn client_key_exhaustion_reconnects_without_losing_requests() {
 fn server_key_exhaustion_executes_request_exactly_once() {
     let mut world = world();
     let asked = world.submit(1, ADD, &[1]);
-    // The keys wear out while the request is under way. The server executes it, but cannot answer.
+    // The keys are exhausted while the request is in flight. The server executes it, but cannot answer.
     let now = world.now;
     let client = &mut world.nodes[1].client;
     let mut request = [0; MESSAGE_BYTES_MAX];

@@ -12,7 +12,7 @@ use crate::testing::rid;
 use crate::testing::sessions::Counter;
 use crate::{DiskOutcome, Duration, Instant, Rid};
 
-/// Notes whether it was ever told that this client is gone. The store then deletes its keys.
+/// Records whether this client was ever reported as gone. The store then deletes its keys.
 struct Mourner(Rid, Rc<Cell<bool>>);
 
 impl Backend for Mourner {

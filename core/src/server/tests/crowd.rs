@@ -23,7 +23,7 @@ const CROWD: usize = CLIENTS - 10;
 /// A silence limit so short that this crowd counts as large.
 const SILENCE: Duration = Duration::from_millis(90);
 
-/// A server and a crowd that comes at one moment.
+/// A server, and many clients that connect at once.
 fn crowded() -> World {
     let mut world = World::new(1);
     world.plain_with(|config| {

@@ -1,4 +1,4 @@
-//! When the place of an evicted voter becomes free, and which voter gets it.
+//! When an evicted voter's slot is freed, and which voter gets it.
 
 extern crate std;
 
@@ -28,7 +28,7 @@ fn voter_on(world: &mut World, host: u64, boot: u8) -> usize {
     node
 }
 
-/// Voters on separate hosts fill all places, and one of them serves. The named voters are evicted.
+/// Voters on separate hosts fill all slots, and one of them serves. The named voters are evicted.
 fn with_evicted(evicted: &[usize]) -> World {
     let mut world = World::with_voters(2, 1);
     for host in 1..VOTERS_MAX {
@@ -59,7 +59,7 @@ fn reboot_frees_evicted_voters_slot_immediately() {
     assert!(!world.recorded().contains(&rid(3).value()));
 }
 
-/// A client can lie about its boot id. Even then the region must not get more voters than places.
+/// A client can lie about its boot id. Even then the region must not get more voters than slots.
 #[test]
 fn claimed_reboot_frees_no_slot_for_other_hosts() {
     let mut world = with_evicted(&[3]);

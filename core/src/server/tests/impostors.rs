@@ -40,7 +40,7 @@ fn record(world: &World, node: usize) -> Option<ClientRecord> {
     records.into_iter().find(|record| record.rid == rid(node))
 }
 
-/// Claims the rid of a mount at a server in every way, and says farewell in its name.
+/// Claims the rid of a mount at a server in every way, and tries to leave in its name.
 fn is_claimed_in_vain(world: &mut World, server: usize, victim: usize) {
     let before = record(world, victim);
     let told = Event::Fault(Fault::Impostor(rid(victim)));

@@ -189,7 +189,7 @@ fn table_read_is_retried_after_transient_error() {
     assert_eq!(world.server(0).state(), State::Serving);
 }
 
-/// A frame that is marked as an answer.
+/// A frame that is marked as a response.
 fn answer(command: Command, id: u64) -> std::vec::Vec<u8> {
     let message = Message {
         command,

@@ -110,7 +110,7 @@ fn number_in(term: u64) -> u64 {
     world.disk.table(0).iter().map(|copy| copy.seq).max().unwrap()
 }
 
-/// The fenced server may have leapt too, although none of its writes has reached the device.
+/// The fenced server may have skipped ahead too, although none of its writes has reached the device.
 #[test]
 fn table_sequence_jumps_ahead_each_term() {
     assert!(number_in(3) > number_in(2) + 1_000_000);
@@ -128,7 +128,7 @@ fn server_tolerates_one_bad_copy_per_block_after_fence() {
     assert_eq!(world.server(1).state(), State::Serving);
 }
 
-/// Each write to one copy of the first block of the table fails. Returns the other copy.
+/// Fails all writes to one copy of the table's first block. Returns the other copy.
 fn refuse_copy(world: &mut World, copy: u64) -> BlockNo {
     let geometry = world.disk.super_block().geometry;
     let at = |copy| BlockNo(geometry.clients.0 + copy * u64::from(geometry.clients_blocks));
@@ -236,7 +236,7 @@ fn unmount_with_lost_request_reports_eviction() {
     assert_eq!(world.ended(x), Some(crate::platform::event::Unmounted::Evicted));
 }
 
-/// Each copy of the first block of the table in turn takes no write.
+/// Each copy of the table's first block in turn becomes unwritable.
 #[test]
 fn one_unwritable_table_copy_causes_no_outage() {
     for copy in 0..2 {
@@ -260,7 +260,7 @@ fn one_unwritable_table_copy_causes_no_outage() {
         let later = world.plain();
         world.pass(Duration::from_secs(1));
         assert!(world.is_connected(later), "copy {copy}: it still serves");
-        // The block works again: both copies say the same after a while.
+        // The block works again: both copies eventually match.
         world.fault = None;
         world.pass(Duration::from_secs(120));
         assert_eq!(world.disk.table(0).len(), 2);
@@ -336,7 +336,7 @@ fn admission_waits_while_stale_writes_may_hit_both_copies() {
     assert!(!world.told(x, &Event::Evicted));
 }
 
-/// The table is written anew every minute while one copy takes no write.
+/// The table is rewritten every minute while one copy is unwritable.
 #[test]
 fn only_writable_copy_is_not_rewritten_without_change() {
     let mut world = World::with_voters(1, 2);

@@ -1,4 +1,4 @@
-//! Farewells, the barrier, and what happens when answers to them are lost.
+//! Clean disconnects (farewells), the unmount barrier, and lost responses to them.
 
 use crate::platform::event::{Event, Unmounted};
 use crate::platform::time::Duration;
@@ -184,7 +184,7 @@ fn frozen_client_does_not_block_server_drain() {
     world.unmount(0);
     world.unmount(1);
     world.pass(Duration::from_millis(700));
-    // Otherwise the client would soon read the super block, and find that it was released.
+    // Otherwise the client would soon read the superblock, and find that it was released.
     world.hosts[1].frozen = true;
     world.pass(Duration::from_millis(299));
     assert!(!world.server(0).is_drained());

@@ -210,7 +210,7 @@ fn aborted_server_waits_for_address_write_only_if_started() {
 
 #[test]
 fn stopped_server_ignores_final_write_completion() {
-    // One disk request is missing until the client's departure, or the barrier, is durable.
+    // One disk request remains until the client's departure, or the barrier, is durable.
     for everybody in [false, true] {
         let mut world = World::with_voters(1, 1);
         let plain = world.plain();
@@ -396,8 +396,7 @@ fn tracks_whether_remote_client_has_connected() {
     assert!(world.server(0).remote_client_seen());
 }
 
-/// A client asks a server whose address stands in one copy of the super block, and not in the other
-/// yet.
+/// A client asks a server whose address is in one copy of the superblock, and not in the other yet.
 fn asked_before_the_service_begins() -> (World, usize, RequestId) {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();

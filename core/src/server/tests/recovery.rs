@@ -1,4 +1,4 @@
-//! Recovery after a fail-over, and the eviction of clients that do not return.
+//! Recovery after a failover, and the eviction of clients that do not return.
 
 extern crate std;
 
@@ -259,14 +259,14 @@ fn excess_voter_gets_next_free_slot() {
     assert!(has_place(&world, turned_down));
 }
 
-/// Whether the next server would take a mount for a voter.
+/// Whether the next server would treat this node as a voter.
 fn has_place(world: &World, node: usize) -> bool {
     let records = world.disk.records();
     let record = records.iter().find(|record| record.rid == rid(node));
     record.is_some_and(|record| record.voter)
 }
 
-/// A voter found no place, and then another voter left. The server is handing over the free place.
+/// A voter found no slot, and then another voter left. The server is handing over the free slot.
 fn with_a_place_under_way() -> (World, usize) {
     let mut world = World::with_voters(2, VOTERS_MAX + 1);
     let turned_down = (0..=VOTERS_MAX).find(|&node| world.told(node, &Event::PlainClient));
@@ -286,7 +286,7 @@ fn voter_slot_is_not_granted_before_durable() {
     world.settle();
     let welcome = *world.nodes[turned_down].client.welcome().unwrap();
     assert!(world.is_connected(turned_down) && welcome.known);
-    // The power may fail, and the next server give the place to somebody else.
+    // The power may fail, and the next server give the slot to somebody else.
     assert!(!has_place(&world, turned_down) && !welcome.voter);
     world.disk.mend();
     world.settle();
@@ -340,7 +340,7 @@ fn suspended_leadership_does_not_count_toward_eviction() {
     world.nodes[0].may_act = false;
     world.pass(world.nodes[0].config.recovery_time.times(2));
     assert!((1..=3).all(|node| !world.is_connected(node)), "they gave it up");
-    // The clients return only after the server's next sweep.
+    // The clients return only after the server's next timeout scan.
     (1..=3).for_each(|node| world.hosts[node].frozen = true);
     world.nodes[0].may_act = true;
     world.pass(Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! What another implementation computes, and every way in which a handshake or an encrypted frame can be tampered with.
+//! Test vectors from another implementation, and tampering with handshakes and encrypted frames.
 
 use super::channel::{Channel, first_frame};
 use super::suite::split;
@@ -22,8 +22,8 @@ fn hex<const N: usize>(text: &str) -> [u8; N] {
     core::array::from_fn(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
 }
 
-/// `Noise_IXpsk0_25519_ChaChaPoly_BLAKE2s` with the keys and texts of the vectors that cacophony published; what should come of
-/// them was computed by snow 0.9.
+/// `Noise_IXpsk0_25519_ChaChaPoly_BLAKE2s` with the keys and payloads of cacophony's test vectors. The
+/// expected output was computed by snow 0.9.
 #[test]
 fn handshake_matches_snow_test_vector() {
     let prologue: [u8; 9] = hex("4a6f686e2047616c74");
@@ -85,7 +85,7 @@ fn sealed_alike(initiator: &Handshake, responder: &Handshake) {
     let (up, down) = split(initiator);
     let theirs = split(responder);
     assert_eq!((&up, &down), (&theirs.0, &theirs.1));
-    // Said in turns, beginning with the initiator.
+    // The sides alternate, starting with the initiator.
     let said: [(&Key, u64, &str, &str); 4] = [
         (
             &up,
@@ -198,7 +198,7 @@ impl Pair {
         Responder::Challenged(challenge)
     }
 
-    /// The frame that the client says next.
+    /// The client's next frame.
     fn say(&mut self, id: u64) -> ([u8; MESSAGE_BYTES_MAX], usize) {
         let mut bytes = [0; MESSAGE_BYTES_MAX];
         let length = message(id).encode(&mut bytes).unwrap();
@@ -268,7 +268,7 @@ fn any_corrupted_byte_fails_handshake() {
         );
         assert_eq!(hello, pair.hello, "the same dice");
         let mut bytes = pair.reply;
-        // The top bit of a public key is not looked at (RFC 7748), but it is authenticated.
+        // The top bit of a public key is ignored (RFC 7748), but it is authenticated.
         bytes[at] ^= if at == 31 { 0x80 } else { 1 << (at % 8) };
         let verdict = initiator.take(&SECRET, &identity(), &mut bytes).err();
         assert_eq!(verdict, Some(Broken), "byte {at} of the reply");

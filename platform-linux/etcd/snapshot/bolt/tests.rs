@@ -1,4 +1,4 @@
-//! The writer against the reader. `tests/etcd` holds both against etcd itself.
+//! The writer against the reader. `tests/etcd` checks both against etcd itself.
 
 use std::io::Write;
 use std::os::unix::fs::FileExt;

@@ -64,7 +64,7 @@ fn watching(watches: impl IntoIterator<Item = (u8, u64)>) -> (Vec<Member>, Vec<D
         .unzip()
 }
 
-/// Plays the leader. Returns the number of scans, and of the events sent.
+/// Simulates the leader. Returns the number of scans, and of the events sent.
 fn serve(
     members: Vec<Member>,
     history: &[Event],

@@ -15,7 +15,7 @@ struct Gated {
     shut: Mutex<bool>,
     opened: Condvar,
     begun: AtomicUsize,
-    /// Each write under way has a copy.
+    /// Each write in flight has a copy.
     guard: Arc<()>,
 }
 
@@ -102,7 +102,7 @@ impl Bench {
         self.pool.submit(clock::now(), request, buffer);
     }
 
-    /// Waits for the next answer.
+    /// Waits for the next response.
     fn next(&mut self) -> Completed {
         ostrakon_harness::wait::find("a completion", || self.pool.next_completed(clock::now()))
     }
@@ -165,8 +165,7 @@ fn hung_request_times_out_and_late_completion_is_ignored() {
     assert_eq!(bench.pool.stuck(), 1);
 
     bench.device.open();
-    // The same id again: the late answer of the first request must not be taken for that of the
-    // second.
+    // The same id again: the late response of the first request must not be taken for that of the second.
     bench.read(1, 6, 10_000);
     assert_eq!(bench.next().outcome(), DiskOutcome::Read(&[6; BLOCK_BYTES]));
     while bench.pool.stuck() > 0 {
@@ -320,7 +319,7 @@ fn hung_store_write_blocks_all_writes() {
     assert_eq!(bench.next().outcome, Outcome::Done);
 }
 
-/// Two late writes of a claim once replaced both newer copies of the super block.
+/// Two late writes of a claim once replaced both newer copies of the superblock.
 #[test]
 fn hung_write_blocks_only_writes_to_same_block() {
     assert!(with_hung_write(1, 0).forbids_writes());

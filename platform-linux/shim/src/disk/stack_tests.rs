@@ -7,7 +7,7 @@ use super::*;
 
 const W: Duration = Duration::from_secs(4);
 
-/// A temporary folder in place of sysfs.
+/// A temporary directory in place of sysfs.
 struct Sys(tempfile::TempDir);
 
 impl Sys {
@@ -281,7 +281,7 @@ fn native_nvme_multipath_uses_path_timeouts() {
     let stack = Stack::read_with(&sys.path("subsys/nvme0n1"), &nothing);
     let disk = stack.slower_than(W).expect("30 s on each path");
     assert_eq!(stack.disks.len(), 2, "the third path leads to another disk");
-    // The time-out passes twice on each path.
+    // The timeout passes twice on each path.
     let (advice, limit) = disk.advice(W);
     assert!(advice[0].starts_with("echo 1000 >"), "{advice:?}");
     assert_eq!(limit, W);

@@ -87,7 +87,7 @@ impl Bench {
         self.net.flush();
     }
 
-    /// Runs turns until this news arrives.
+    /// Runs turns until this event arrives.
     fn expect(&mut self, news: &str) {
         let begun = std::time::Instant::now();
         while begun.elapsed() < PATIENCE {
@@ -143,7 +143,7 @@ fn reassembles_fragmented_input() {
 fn close_delivers_pending_output() {
     let mut bench = Bench::new();
     let mut peer = bench.accepted();
-    // Closing a socket with unread input would reset the connection and lose the answer.
+    // Closing a socket with unread input would reset the connection and lose the response.
     peer.write_all(&[b'x'; 3000]).unwrap();
     bench.net.transmit(ConnId(1), b"the last word");
     bench.net.request(NetRequest::Close(ConnId(1))).unwrap();
@@ -297,7 +297,7 @@ fn connection_queues_until_server_can_accept() {
     assert_eq!(bench.net.next_deadline(), None);
 }
 
-/// Strangers who hang up at once take up no place inside. They still keep clients out.
+/// Peers that disconnect at once occupy no connection slot, but still keep clients out.
 #[test]
 fn reports_accept_queue_overload() {
     let mut bench = Bench::new();

@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn device_lookup_does_not_block_on_hung_filesystem() {
         let folder = tempfile::tempdir().unwrap();
-        // Nobody answers this filesystem until the shell ends.
+        // This filesystem has no server until the shell ends.
         let script = "mknod disk b 7 9 && mkdir share && exec 3<>/dev/fuse && \
             mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 hung share && echo && exec sleep 60";
         let mut command = Command::new("unshare");

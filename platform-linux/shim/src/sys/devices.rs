@@ -87,7 +87,7 @@ mod tests {
         }
         assert_eq!(find_node(folder.path(), (7, 200)), Some(node));
         assert_eq!(find_node(folder.path(), (7, 201)), None);
-        // Every user can fill such a folder.
+        // Every user can fill such a directory.
         fs::set_permissions(&below, std::os::unix::fs::PermissionsExt::from_mode(0o1777)).unwrap();
         assert_eq!(find_node(folder.path(), (7, 200)), None);
     }

@@ -141,14 +141,14 @@ mod tests {
 
     use super::*;
 
-    /// The command may have been stopped since it last looked at the clock.
+    /// The command may have been stopped since it last read the clock.
     #[test]
     fn program_starts_only_before_its_deadline() {
         let start = |until| Holder::start(Command::new("true"), until).map(|(_, mut child)| child.wait());
         assert!(start(clock::now() + Duration::from_secs(60)).is_ok());
         match start(clock::now()) {
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::TimedOut),
-            // The keeper may kill the child before the child has looked at the clock.
+            // The keeper may kill the child before the child has read the clock.
             Ok(status) => assert_eq!(status.unwrap().signal(), Some(Signal::KILL.as_raw())),
         }
     }

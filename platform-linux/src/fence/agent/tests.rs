@@ -70,7 +70,7 @@ fn agent_failure_reports_exit_code_and_stderr() {
     assert!(text.contains("signal 9"), "{text}");
 }
 
-/// The log is for every administrator, the fence map for root alone.
+/// Every administrator can read the log, but only root can read the fence map.
 #[test]
 fn echoed_agent_parameters_are_redacted() {
     for cut in [0, 993] {

@@ -1,4 +1,4 @@
-//! Tests with agents that write down what they are asked.
+//! Tests with fence agents that record their invocations.
 
 use std::fs;
 use std::process::Command;

@@ -23,7 +23,7 @@ fn fence(means: Means, request: &FenceRequest) -> FenceReport {
     answer(&mut fencer)
 }
 
-/// Core waits for every answer, so a fence without one would keep this voter from any election.
+/// Core waits for every response, so a fence without one would keep this voter from any election.
 #[test]
 fn panicking_fence_thread_reports_failure() {
     let folder = tempfile::tempdir().unwrap();

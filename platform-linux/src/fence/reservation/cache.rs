@@ -178,7 +178,7 @@ fn dmsetup(command: &str, device: &str, input: Stdio) -> io::Result<String> {
 mod tests {
     use super::*;
 
-    /// A forged sysfs with a disk and a device on top. No refresh has an effect there.
+    /// A fake sysfs with a disk and a device on top. No refresh has an effect there.
     fn sysfs(lower: &str, upper: &str) -> tempfile::TempDir {
         let sys = tempfile::tempdir().unwrap();
         for (layer, mode) in [("sda", lower), ("sda/holders/dm-0", upper)] {

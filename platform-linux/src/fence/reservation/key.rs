@@ -47,7 +47,7 @@ mod tests {
     use crate::fence::fixtures::victim;
     use crate::fence::published;
 
-    /// A host that computed another key would take its victim for unregistered.
+    /// A host that computed a different key would consider its victim unregistered.
     #[test]
     fn reservation_key_derivation_is_stable() {
         assert_eq!(Key::of(&victim("10.0.0.2:70", "")), Key(0xb246_f509_0000_001f));

@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    /// A forged sysfs.
+    /// A fake sysfs.
     struct Sys(tempfile::TempDir);
 
     impl Sys {

@@ -53,7 +53,7 @@ fn stall_time(path: &BlockDevice) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    /// The folders are a forged sysfs, with and without NVMe's own multipath.
+    /// The directories are a fake sysfs, with and without NVMe's own multipath.
     #[test]
     fn connection_timeout_must_fit_write_timeout() {
         for path in ["", "device/nvme1/nvme0c1n1"] {

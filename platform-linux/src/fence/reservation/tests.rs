@@ -42,7 +42,7 @@ impl San {
     }
 }
 
-/// Registers a new mount of the first host, which keeps its notes in this folder.
+/// Registers a new mount of the first host, which keeps its notes in this directory.
 fn take_unit(disk: &Disk, paths: &[u8], folder: &Path, volatile: Volatile) -> Result<Unit, String> {
     let (key, limit) = (Key::of(&entry(0)), Duration::from_secs(10));
     let note = PendingRegistration::of(&RuntimeDir::at(folder), "data")?;
@@ -292,7 +292,7 @@ fn path_down_at_registration_is_reported_and_fenced() {
     assert!(san.is_barred(0));
 }
 
-/// The host has logged in anew twice, so each of two earlier keys is on a path that is gone.
+/// The host has logged in again twice, so each of two earlier keys is on a path that is gone.
 #[test]
 fn host_can_write_to_lio_after_it_has_removed_its_earlier_keys() {
     for (holder, was_cleared) in [(0, false), (1, false), (0, true), (1, true)] {
@@ -445,7 +445,7 @@ fn late_key_removal_does_not_affect_next_registration() {
     assert!((0..).take_while(is_interrupted).count() > 3);
 }
 
-/// The fence may still be under way, and make this mount the holder.
+/// The fence may still be in progress, and make this mount the holder.
 #[test]
 fn node_keeps_keys_after_fence_with_unknown_outcome() {
     let san = San::new();
@@ -457,7 +457,7 @@ fn node_keeps_keys_after_fence_with_unknown_outcome() {
     assert_eq!(san.data().writers(&PATHS[1]), PATHS[1]);
 }
 
-/// The removal of the earlier key may be under way, and make this mount the holder.
+/// The removal of the earlier key may be in progress, and make this mount the holder.
 #[test]
 fn failed_registration_keeps_keys_if_host_holds_reservation() {
     let disk = Disk::new("data");

@@ -288,7 +288,7 @@ mod tests {
         }
     }
 
-    /// Tries each sequence of so many steps. Release 0.6.0 comes only before the current one.
+    /// Tries each sequence of this many steps. Release 0.6.0 comes only before the current one.
     fn explore(replicas: [Replica; 2], last: usize, highest: Replica, is_old: bool, depth: u32) {
         let steps: [Step; 4] = [
             Step::Promotion,

@@ -86,7 +86,7 @@ fn open_layouts(path: &Path) -> Vec<ostrakon_core::store::Layout> {
         .collect()
 }
 
-/// Cuts the power at each write of a command, and runs it again. The result must be that without a cut.
+/// Cuts the power at each write of a command, and reruns it. The result must match an uninterrupted run.
 fn survives_power_cuts<T: std::fmt::Debug>(
     original: &NamedTempFile,
     command: impl Fn(&Path, &mut Write<'_>) -> Result<T> + Sync,
@@ -336,8 +336,8 @@ fn store_of_format_2_grows_and_keeps_its_format() {
     assert!(new.version() == 2 && new.blocks() > old.blocks() && read(file.path()).0 == content);
 }
 
-/// Zeroes these blocks, and repairs the store. Each key must be as before, or be named. Returns the
-/// number of keys that are not as before, and the losses.
+/// Zeroes these blocks, and repairs the store. Each key must be unchanged, or reported as lost. Returns the
+/// number of keys that changed, and the losses.
 fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]) -> (usize, Vec<Loss>) {
     let mut bytes = before.to_vec();
     blocks

@@ -32,14 +32,14 @@ fn cut(path: &Path, idle: Idle, mut writes: usize, fate: Fate) -> bool {
         if let Fate::Destroyed = fate {
             write_durably(device, at, &[0x5a; BLOCK_BYTES])?;
         }
-        // Fails, because the block is behind the end of the image.
+        // Fails, because the block is beyond the end of the image.
         device.read_at(BlockNo(1 << 30), AlignedBuffer::blocks(1).bytes_mut())
     });
     assert_eq!(outcome.is_err(), is_cut, "{outcome:?}");
     is_cut
 }
 
-/// Whether the first release would believe a copy of the super block: its ring is in place.
+/// Whether the first release would accept a copy of the superblock: its ring is in place.
 fn is_open_to_old_hosts(path: &Path) -> bool {
     let bytes = fs::read(path).unwrap();
     SUPER_COPIES.iter().any(|at| {

@@ -251,7 +251,7 @@ mod tests {
         ostrakon_harness::processes::run("ip", &Vec::from_iter(words.split(' '))).unwrap()
     }
 
-    /// Runs a test in a network of its own, with the kernel's default for secondary addresses.
+    /// Runs a test in its own network namespace, with the kernel's default for secondary addresses.
     fn in_own_network(test: fn(Address)) {
         let body = move || {
             if let Err(why) = kernel::unshare(rustix::thread::UnshareFlags::NEWNET) {

@@ -36,7 +36,7 @@ pub(super) enum Kind {
     Watch,
 }
 
-/// Keys with one beginning, and the length of their values.
+/// Keys with a common prefix, and the length of their values.
 #[derive(Clone, Copy)]
 pub(super) struct Keys {
     pub(super) prefix: &'static str,

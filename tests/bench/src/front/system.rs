@@ -1,4 +1,4 @@
-//! The servers under test: two hosts with a front, or members of etcd.
+//! The servers under test: two hosts with a gateway, or members of etcd.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -78,7 +78,7 @@ impl System {
         }
     }
 
-    /// Each host gets these further arguments.
+    /// Each host gets these extra arguments.
     pub(super) fn one_disk(bench: &Bench, arguments: &[&str]) -> Result<Self> {
         let cluster = bench.sandbox("front")?;
         // A write to a hole of a file also waits for the journal of its filesystem.
@@ -144,7 +144,7 @@ impl System {
         }
     }
 
-    /// Brings a host back that was struck, and waits until it answers.
+    /// Restarts a host after a fault, and waits until it responds.
     pub(super) fn restart(&mut self, host: usize, fault: Fault) -> Result<()> {
         match self {
             Self::Fronts(fronts) => {

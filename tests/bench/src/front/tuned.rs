@@ -20,10 +20,10 @@ const SILENCE_MS: &str = "50";
 /// A longer wait would round etcd's failover time up.
 const HASTE: Duration = Duration::from_millis(25);
 
-/// A thawed voter takes its freeze for disk latency, and stretches its timeouts for 20 s.
+/// A thawed voter mistakes its freeze for disk latency, and stretches its timeouts for 20 s.
 const REST: Duration = Duration::from_secs(17);
 
-/// Both systems get the same offered load, so neither takes the processors from the other.
+/// Both systems get the same offered load, so neither starves the other of CPU.
 const PUT_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(bench: &mut Bench) -> Result<()> {

@@ -1,12 +1,12 @@
-//! The table of half-dead hosts: each part, each way to fail, on the leader and on the standby.
+//! The partial-failure matrix: each component and failure mode, on the leader and on the standby.
 //!
-//! Each row starts two or three real hosts, makes one fault, and checks the promises of docs/faults.md:
+//! Each row starts two or three real hosts, injects one fault, and checks the promises of docs/faults.md:
 //!
 //! 1. If some host could serve, one does, within the stated time.
 //! 2. If one more fault would stop the service, the log, `status` and the metrics say so.
-//! 3. After the fault, all is as before, and no confirmed key is lost.
+//! 3. After the fault, the cluster recovers fully, and no acknowledged key is lost.
 //! 4. If the verdict is healthy, during the fault or after it, killing the leader leaves a client served.
-//! 5. A command that `status`, `check` or a refusal advises makes the cluster healthy, and ends the advice.
+//! 5. A command advised by `status`, `check` or an error restores health, and the advice disappears.
 //!
 //! - `table`: the rows, their faults and their times.
 //! - `pair`: two hosts in network namespaces, and a gateway.
@@ -27,13 +27,13 @@ pub use table::{Fault, Program, Row, Victim};
 
 use pair::Pair;
 
-/// The time of the second promise.
+/// The deadline for reporting a fault to the operator.
 const TELL_TIME: Duration = Duration::from_secs(30);
 
-/// The time of the third promise.
+/// The deadline for full recovery after a fault ends.
 const RETURN_TIME: Duration = Duration::from_secs(30);
 
-/// Ends a wait that would never succeed. The promised times are judged afterwards.
+/// Only catches hangs. The documented time limits are checked afterwards.
 const WAIT_TIME: Duration = Duration::from_secs(180);
 
 /// Takes one part of one host away at a time, and checks the promises of docs/faults.md. Needs root, nft and openssl.
@@ -52,11 +52,11 @@ pub struct Options {
 /// What a row has measured, from the start of its fault.
 #[derive(Debug)]
 pub struct Times {
-    /// Until the right host served for good.
+    /// Until the expected host served without further interruption.
     pub served: Duration,
-    /// Until the operator was told.
+    /// Until the fault was reported.
     pub told: Option<Duration>,
-    /// From the end of the fault until all was as before.
+    /// From the end of the fault until full recovery.
     pub returned: Duration,
 }
 
@@ -99,7 +99,7 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
     })
 }
 
-/// Checks all promises but their times, which a busy machine may miss.
+/// Checks all guarantees except their deadlines, which a busy machine may miss.
 pub fn try_row(binary: &Path, row: Row) -> Result<Times> {
     let pair = Pair::start(binary, row)?;
     let times = play(&pair, row);
@@ -179,7 +179,7 @@ fn judge_fault(
     })
 }
 
-/// Repeats a look until it succeeds, and returns the time that this has taken.
+/// Repeats a check until it succeeds, and returns the elapsed time.
 fn within(limit: Duration, what: &str, mut look: impl FnMut() -> Result<()>) -> Result<Duration> {
     let begun = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! The rows of the table: how each fault is made, and what must follow.
+//! The fault matrix: how each fault is injected, and the expected outcome.
 
 use std::fmt;
 use std::thread::sleep;
@@ -29,7 +29,7 @@ pub enum Victim {
     Both,
 }
 
-/// A part, and its way to fail.
+/// A component and its failure mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs)]
 pub enum Fault {
@@ -109,13 +109,13 @@ pub struct Row {
 pub(super) enum Sign {
     /// No host could take over.
     NoSuccessor,
-    /// That, and the cause: this part of the victim.
+    /// No successor, because of this component of the faulty host.
     Impaired(usize, &'static str),
-    /// That, and the cause: this host cannot write.
+    /// No successor, because this host cannot write.
     Unfit(usize),
-    /// This part of the victim, with these words. Another host may still be able to take over.
+    /// A warning about this component, with this text. Another host may still be able to take over.
     Degraded(usize, &'static str, &'static str),
-    /// The store is short of room, with these words.
+    /// The store is low on space, reported with this text.
     Room(&'static str),
 }
 
@@ -285,7 +285,7 @@ impl Row {
         }
     }
 
-    /// The host on which the service must be had. A front works on a host that does not lead, too.
+    /// The host on which the service must be available. A gateway also works on a non-leader.
     pub(super) fn server(self) -> Option<usize> {
         use Fault::*;
         match (self.victim, self.fault) {
@@ -349,7 +349,7 @@ impl Row {
         })
     }
 
-    /// `None` if the hosts could bear one more fault.
+    /// `None` if the hosts could tolerate one more fault.
     pub(super) fn sign(self) -> Option<Sign> {
         use Fault::*;
         let victim: usize = self.victims()[0];
@@ -449,7 +449,7 @@ impl Row {
         }
     }
 
-    /// How long a fault that comes and goes is there, and how long it is away.
+    /// The on and off times of an intermittent fault.
     pub(super) const fn rhythm(self) -> Option<(Duration, Duration)> {
         match self.fault {
             Fault::LinkFlaps | Fault::AddressFlaps => Some((ms(1_200), ms(800))),
@@ -461,7 +461,7 @@ impl Row {
         }
     }
 
-    /// Makes the fault until it `is_over`, and ends it.
+    /// Injects the fault until `is_over`, then clears it.
     pub(super) fn strike(self, pair: &Pair, is_over: &dyn Fn() -> bool) -> Result<()> {
         let (there, away) = self.rhythm().unwrap_or((Duration::MAX, Duration::ZERO));
         while !is_over() {

@@ -1,4 +1,4 @@
-//! Starts bare machines under QEMU, and Linux mounts beside them, as mounts of one cluster.
+//! Starts bare-metal machines under QEMU and Linux processes as nodes of one cluster.
 //!
 //! A machine's control line is QEMU's standard input and output, and its log is QEMU's stderr.
 
@@ -30,7 +30,7 @@ pub(super) const EXIT_NETWORK_LOST: i32 = 13;
 pub(super) const EXIT_PANIC: i32 = 15;
 pub(super) const EXIT_NOT_CONFORMING: i32 = 19;
 
-/// Half the defaults, so that frozen leaders and the records of dead mounts go soon. A leader
+/// Half the defaults, so that frozen leaders and the records of dead mounts are removed quickly. A leader
 /// without network ends before it has evicted all mounts that it does not hear.
 const TIMES: &str =
     "silence-ms=2000 recovery-ms=4000 fence-timeout-ms=10000 io-timeout-ms=2000 network-cut-ms=3000";
@@ -103,7 +103,7 @@ impl Qemu {
         Ok(id)
     }
 
-    /// Gives an order to the monitor of a machine's QEMU.
+    /// Sends a command to a machine's QEMU monitor.
     pub(crate) fn monitor(cluster: &Cluster, id: MountId, order: &str) -> Result<()> {
         let path = cluster.folder().join(format!("{}.monitor", cluster.name(id)));
         let stream = UnixStream::connect(&path).during(format!("connecting to {}", path.display()))?;

@@ -1,4 +1,4 @@
-//! `cargo xtask run-qemu` and `cargo xtask firmware`: clusters of bare machines on one disk.
+//! `cargo xtask run-qemu` and `cargo xtask firmware`: clusters of bare-metal machines on one disk.
 
 pub(crate) mod guest;
 mod pair;
@@ -158,7 +158,7 @@ impl Bare {
             .current_dir(workspace().join("platform-qemu"))
             .arg("--target-dir")
             .arg(target_folder().join("qemu"))
-            // Flags for programs of this host do not fit.
+            // The host's compiler flags do not apply to this target.
             .env_remove("RUSTFLAGS")
             .env_remove("CARGO_ENCODED_RUSTFLAGS");
         command
@@ -378,7 +378,7 @@ fn script(story: &mut Story, options: Options) -> Result<()> {
     story.all_leave()
 }
 
-/// A part of the leader fails. It must end by itself and say why, unless its successor was faster
+/// One of the leader's components fails. The leader must exit and report why, unless its successor was faster
 /// and had it killed.
 fn break_down(story: &mut Story, fault: Fault, expected: i32, words: &str) -> Result<()> {
     // A leader without network may be asked to stop through the disk, before anybody fences it.
@@ -397,7 +397,7 @@ fn break_down(story: &mut Story, fault: Fault, expected: i32, words: &str) -> Re
     story.comes_back(&lost)
 }
 
-/// The leader's main loop hangs for good. Its watchdog resets it, and it mounts again.
+/// The leader's main loop hangs permanently. Its watchdog resets it, and it mounts again.
 fn hang(story: &mut Story) -> Result<()> {
     let (host, ballot) = story.leader()?;
     if story.hosts[host].machine != Machine::Image {
@@ -422,8 +422,7 @@ fn hang(story: &mut Story) -> Result<()> {
     story.verify_mounted()
 }
 
-/// Pauses a client until it is evicted. When it goes on, it learns of the eviction and mounts
-/// again.
+/// Pauses a client until it is evicted. When it continues, it learns of the eviction and mounts again.
 fn evict(story: &mut Story) -> Result<()> {
     let Some(host) = story.hosts.iter().position(|host| host.addr.is_none()) else {
         return Ok(());

@@ -39,7 +39,7 @@ pub(super) fn script(story: &mut Story, only_election: bool) -> Result<()> {
     last_leaves(story)
 }
 
-/// While nothing fails, no board reports anything and the super block stays as it is.
+/// While nothing fails, no board reports anything and the superblock stays as it is.
 fn stay_calm(story: &mut Story) -> Result<()> {
     story.act("Without a failure, the leader does not change");
     let (before, from) = (story.cluster.status()?, story.cluster.log().mark());

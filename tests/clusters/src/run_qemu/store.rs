@@ -1,4 +1,4 @@
-//! The store in the script: images put, get, watch and lock, before and after a fail-over.
+//! The store in the script: images put, get, watch and lock, before and after a failover.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use crate::story::{Fault, Lost, Story};
 const PREFIX: &str = "app/";
 const LOCK: &str = "app/lock";
 
-/// What the store has answered so far.
+/// What the store has acknowledged so far.
 pub(super) struct Ledger {
     /// The host that watches, and waits for the lock.
     watcher: usize,
@@ -142,7 +142,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Checks that the watch has reported each revision once, in order, and as it was answered.
+    /// Checks that the watch has reported each revision once, in order, and as it was acknowledged.
     fn verify_watch(&self, story: &Story) -> Result<()> {
         let (first, last) = (self.watched_from + 1, self.changes.last_key_value());
         let (&last, last_line) = last.ok_or_else(|| Failure::new("nothing has changed"))?;
@@ -178,14 +178,14 @@ impl Ledger {
     }
 }
 
-/// Reads a key that exists, and returns the line of the answer.
+/// Reads a key that exists, and returns the line of the response.
 fn get(story: &Story, host: usize, key: &str) -> Result<String> {
     let from = story.cluster.log().mark();
     story.order(host, &format!("get {key}"))?;
     wait_line(story, host, from, &format!("found {key} "))
 }
 
-/// Gives an order for a key, and waits for the `answer`. Returns the revision in the answer.
+/// Sends a command for a key, and waits for the `answer`. Returns the revision in the response.
 fn ask(story: &Story, host: usize, order: &str, answer: &str) -> Result<u64> {
     let from = story.cluster.log().mark();
     story.order(host, order)?;
@@ -200,7 +200,7 @@ fn hear(story: &Story, host: usize, from: Mark, words: &str) -> Result<u64> {
     revision.during(format!("reading the revision in {line:?}"))
 }
 
-/// Waits for a line of this host's store client that has this beginning.
+/// Waits for a line of this host's store client that has this prefix.
 fn wait_line(story: &Story, host: usize, from: Mark, beginning: &str) -> Result<String> {
     let what = format!("{} to say {beginning:?}", story.hosts[host].name);
     story.cluster.wait(from, PATIENCE, &what, |record| {

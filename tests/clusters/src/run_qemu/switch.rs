@@ -30,7 +30,7 @@ mkfifo "$answer" && echo "$rid $answer" >"$0.asks" && [ "$(cat "$answer")" = don
 #[derive(Clone)]
 pub(crate) struct Switch {
     log: Log,
-    /// The process of each mount. Unlike its pid, this never means another process.
+    /// Each node's process handle. Unlike a pid, it is never reused.
     plugs: Arc<Mutex<Vec<(MountId, OwnedFd)>>>,
 }
 
@@ -56,7 +56,7 @@ impl Switch {
         if !made.success() {
             return Err(Failure::new("cannot make a pipe for fence agents"));
         }
-        // Opened for writing too, so that it has no end when an agent has asked.
+        // Also opened for writing, so that there is no EOF when an agent closes the pipe.
         let asks = File::options()
             .read(true)
             .write(true)
@@ -108,7 +108,7 @@ impl Switch {
         let Some((mount, _)) = starts.clone().find(|(_, started)| *started == Some(rid)) else {
             return false;
         };
-        // A machine that has reset itself is another mount since.
+        // After a reset, a machine is a new node.
         if starts.find(|(id, _)| *id == mount) != Some((mount, Some(rid))) {
             return true;
         }

@@ -27,7 +27,7 @@ struct Table<'a> {
     story: &'a mut Story,
     chosen: usize,
     frozen: Vec<bool>,
-    /// The answer to the last key.
+    /// The response to the last key.
     message: String,
 }
 
@@ -180,14 +180,14 @@ impl Table<'_> {
         lines
     }
 
-    /// What a host is, its term, and the name of its server.
+    /// A host's role, its term, and the name of its leader.
     fn state(&self, number: usize, records: &[Record]) -> [String; 3] {
         let host = &self.story.hosts[number];
         let mut said: Vec<&Record> = records
             .iter()
             .filter(|record| Some(record.mount) == host.mount)
             .collect();
-        // A machine that has reset itself begins anew.
+        // A machine that has reset itself begins again.
         let begin = said
             .iter()
             .rposition(|record| record.event.text("event") == Some("started"));
@@ -295,7 +295,7 @@ fn size() -> (usize, usize) {
     (rows - 1, columns - 1)
 }
 
-/// Runs the command that sets up terminals, and exists wherever there is one.
+/// Runs `stty`, which is available wherever there is a terminal.
 fn stty(arguments: &[&str]) -> Result<String> {
     output(Command::new("stty").args(arguments).stdin(Stdio::inherit()))
 }

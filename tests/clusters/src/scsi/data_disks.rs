@@ -124,7 +124,7 @@ pub(super) fn older_key(lab: &mut Lab) -> Result<()> {
     cannot_write(first, "data")
 }
 
-/// The holder is installed anew. Its earlier key stays, because it belongs to another session.
+/// The holder is reinstalled. Its earlier key stays, because it belongs to another session.
 pub(super) fn renamed_holder(lab: &mut Lab) -> Result<()> {
     let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
     lead(first)?;
@@ -324,7 +324,7 @@ fn return_with_an_old_key(guest: &mut Guest) -> Result<()> {
     Ok(())
 }
 
-/// The first host leads and is frozen. When it goes on, its program runs before ostrakon does.
+/// The first host leads and is frozen. When it continues, its program runs before ostrakon does.
 fn bar_frozen_leader(lab: &mut Lab, paths: &[&str]) -> Result<()> {
     let data = lab.disk("data");
     let read = || std::fs::read(&data).during("reading the data disk");
@@ -366,7 +366,7 @@ fn cannot_write(guest: &mut Guest, path: &str) -> Result<()> {
     ))
 }
 
-/// The second host has left. The first one must find every durable record, in a sound filesystem.
+/// The second host has left. The first one must find every durable record, in a consistent filesystem.
 fn lead_again(lab: &mut Lab) -> Result<()> {
     let [first, second] = &mut lab.guests;
     second.run("wait $main")?;

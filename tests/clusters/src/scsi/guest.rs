@@ -93,8 +93,8 @@ impl Guest {
         ))
     }
 
-    /// Gives the machine's monitor an order: `stop` freezes the machine, `cont` lets it go on,
-    /// `quit` switches it off, and `set_link DISK off` cuts the path to a disk.
+    /// Sends a QEMU monitor command: `stop` freezes the machine, `cont` resumes it, `quit` switches it off,
+    /// and `set_link DISK off` cuts the path to a disk.
     pub(super) fn order(&self, order: &str) -> Result<()> {
         let ordered = TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|stream| {
             stream.set_read_timeout(Some(PATIENCE))?;

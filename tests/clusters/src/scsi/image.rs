@@ -71,7 +71,7 @@ const SOURCES: [(&str, &str); 2] = [
     ("scribe", include_str!("guest_files/scribe.c")),
 ];
 
-/// Folders of a guest. The last two are for open-iscsi.
+/// Directories of a guest. The last two are for open-iscsi.
 const FOLDERS: [&str; 9] = [
     "bin",
     "dev",
@@ -149,7 +149,7 @@ impl Kernel {
 fn collect(folder: &Path, modules: &mut BTreeMap<String, PathBuf>) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
-        // Follows no links: the folder of modules links to that of the kernel's sources.
+        // Follows no links: the directory of modules links to that of the kernel's sources.
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             collect(&path, modules);
         } else if let Some(name) = module_name(&path) {
@@ -184,7 +184,7 @@ fn read_module(path: &Path) -> Result<Vec<u8>> {
     Ok(ended.stdout)
 }
 
-/// Finds a program in PATH, or in the folders for administrators.
+/// Finds a program in PATH, or in the sbin directories.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));

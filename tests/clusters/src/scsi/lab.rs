@@ -17,7 +17,7 @@ use crate::console::Line;
 pub(super) struct Lab {
     pub(super) guests: [Guest; 2],
     world: World,
-    /// What guests said before they were booted again.
+    /// The guests' output from earlier boots.
     said: Vec<Line>,
 }
 
@@ -76,7 +76,7 @@ impl Lab {
         for guest in &mut self.guests {
             said.extend_from_slice(guest.said());
         }
-        // Programs go on. So the disk is read after what they said.
+        // The programs are still running, so read their output first and the disk afterwards.
         let disk = std::fs::read(self.world.target.disk(disk)).during("reading a disk")?;
         records::check(&said, &disk)
     }

@@ -10,8 +10,8 @@ const RECORD_BYTES: usize = 512;
 const FIRST: usize = 16384;
 const OF_A_TERM: usize = 2048;
 
-/// Checks that the disk has every record that was called durable, and that no program wrote after
-/// the program of a later term had begun. Returns the number of durable records.
+/// Checks that the disk has every record that was reported as durable, and that no program wrote after the
+/// program of a later term had begun. Returns the number of durable records.
 pub(super) fn check(said: &[Line], disk: &[u8]) -> Result<usize> {
     let record = |term: usize, number: usize| {
         let start = (FIRST + term * OF_A_TERM + number) * RECORD_BYTES;

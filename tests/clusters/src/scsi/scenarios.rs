@@ -194,13 +194,13 @@ pub(super) fn fail_over(lab: &mut Lab, fence: &str, failures: &[Failure]) -> Res
     Ok(())
 }
 
-/// A lease alone is refused on the kernel's default time-outs. With the settings that the refusal
-/// names, a write to a disk without a path fails in time.
+/// A lease alone is refused on the kernel's default timeouts. With the settings that the refusal names, a
+/// write to a disk without a path fails in time.
 fn time_outs(lab: &mut Lab) -> Result<()> {
     let guest = &mut lab.guests[0];
     let mount = "mount /dev/sda --fence lease";
     let mut limit = String::from("4000");
-    // The settings of a disk count until the next login, so they are named anew after it.
+    // Disk settings last only until the next login, so the advice is repeated after it.
     for _ in 0..2 {
         let refused = guest.run(&format!(
             "ostrakon {mount} --io-timeout-ms {limit} --server-addr 10.0.0.1:7000 2>/tmp/why"

@@ -88,7 +88,7 @@ impl Target {
         watched
     }
 
-    /// Offers an empty folder as `/nas`, by NFS 4. The server may not listen yet when this returns.
+    /// Offers an empty directory as `/nas`, by NFS 4. The server may not listen yet when this returns.
     pub(super) fn serve_nfs(&mut self, port: u16) -> Result<()> {
         let [nas, state, config] = ["nas", "nfs", "nfs.conf"].map(|name| self.folder.join(name));
         let text = format!(

@@ -1,4 +1,4 @@
-//! A request to the data disk is still under way when the leader changes. No process waits for it.
+//! A request to the data disk is still in flight when the leader changes. No process waits for it.
 
 use ostrakon_harness::failure::{Result, ensure};
 
@@ -24,7 +24,7 @@ pub(super) fn aio(lab: &mut Lab) -> Result<()> {
     leave(lab, "true")
 }
 
-/// The write waits in a multipath device, while the disk below it is well.
+/// The write waits in a multipath device, while the disk below it is healthy.
 pub(super) fn multipath(lab: &mut Lab) -> Result<()> {
     lab.guests[0].must(MULTIPATH)?;
     start(lab, "aio /dev/dm-0")?;
@@ -76,8 +76,8 @@ fn leave(lab: &mut Lab, repair: &str) -> Result<()> {
     report_records(lab, "data")
 }
 
-/// A monitor on the second host reads a block before the leader writes it. The answer arrives when
-/// the second host leads.
+/// A monitor on the second host reads a block before the leader writes it. The response arrives when the
+/// second host leads.
 pub(super) fn stale_read(lab: &mut Lab) -> Result<()> {
     let [first, second] = &mut lab.guests;
     first.start(&format!(

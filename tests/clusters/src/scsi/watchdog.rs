@@ -49,7 +49,7 @@ pub(super) fn clean_stop(lab: &mut Lab) -> Result<()> {
     first.type_in("kill $!")?;
     first.wait("unmounted")?;
     second.wait("DURABLE")?;
-    // Longer than twice the watchdog's time-out.
+    // Longer than twice the watchdog's timeout.
     first.must("sleep 9; cd /sys/class/watchdog/watchdog0; grep -x inactive state && grep -x 0 nowayout")?;
     first.start(&run)?;
     first.wait("connected")?;
@@ -74,7 +74,7 @@ pub(super) fn wdctl(lab: &mut Lab) -> Result<()> {
     fail_over(lab, WATCHDOG, &failures)
 }
 
-/// Intel's watchdog counts its time-out twice. The end of ostrakon feeds it just before its reset.
+/// Intel's watchdog counts its timeout twice. ostrakon's exit feeds it just before its reset.
 pub(super) fn slow_reset(lab: &mut Lab) -> Result<()> {
     lab.replace_machine(0, "-machine q35 -global ICH9-LPC.noreboot=false")?;
     let guest = &mut lab.guests[0];

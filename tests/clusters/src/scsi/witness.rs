@@ -1,4 +1,4 @@
-//! Two copies, whose witness is a file on NFS. Each guest uses it through the client of its own kernel.
+//! Two replicas with a witness file on NFS. Each guest uses its own kernel's NFS client.
 
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::skipped;

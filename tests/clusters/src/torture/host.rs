@@ -10,10 +10,10 @@ use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::processes::Wrapper;
 
-/// The fence agent, a power switch. It notes that the host must boot, and kills every process
-/// there. The file `mood` says how it misbehaves, unless the first argument does.
+/// The fence agent, a power switch. It notes that the host must boot, and kills every process there. The file
+/// `mood` says how it malfunctions, unless the first argument does.
 ///
-/// A host without power writes nothing. Here its kernel goes on, so the switch waits until that has
+/// A host without power writes nothing. Here its kernel continues, so the switch waits until that has
 /// unmounted the disk. `wipefs` changes nothing: it fails while anybody else uses the disk.
 pub(super) const POWER_SWITCH: &str = r#"#!/bin/sh
 cd "$(dirname "$0")" || exit 1
@@ -34,12 +34,12 @@ until [ -z "$disk" ] || wipefs --all --types swap "$disk"; do sleep 0.01; done 2
 [ "$mood" != answers-late ] || sleep 0.7
 "#;
 
-/// The first process of a host. It gives the host a boot id, as each boot of a machine has one.
-/// ostrakon believes only a file of `/proc`, so the host's domain name holds the id.
+/// The first process of a host. It gives the host a boot id, as each boot of a machine has one. ostrakon
+/// trusts only a file in `/proc`, so the host's domain name holds the id.
 const BOOT: &str = r#"name=/proc/sys/kernel/domainname
 cat "$0" >$name && mount --bind $name /proc/sys/kernel/random/boot_id && exec "$@""#;
 
-/// A host whose service manager starts `ostrakon run` again, whatever ended it.
+/// A host whose service manager always restarts `ostrakon run`.
 pub(super) struct Host {
     pub(super) number: usize,
     folder: PathBuf,
@@ -62,7 +62,7 @@ impl Host {
         }
     }
 
-    /// The service's process, if it was not collected.
+    /// The service's process, until it is reaped.
     pub(super) const fn service(&self) -> Option<&Child> {
         self.service.as_ref()
     }

@@ -1,10 +1,9 @@
-//! Faults of real processes, one after the other and several at once, judged by what programs
-//! wrote.
+//! Injects sequential and overlapping faults into real processes, and validates what their programs wrote.
 //!
-//! Three hosts share a volume on which two votes elect, and a disk with a filesystem. Each host has
-//! a service manager that starts `ostrakon run` again, whatever ended it. The program mounts the
-//! filesystem, and writes records that must be durable. In each round faults strike, mostly the
-//! leader, and the fence agent misbehaves. Then all faults end, and a program must write again.
+//! Three hosts share a volume with a quorum of two, and a disk with a filesystem. Each host has a service
+//! manager that always restarts `ostrakon run`. The program mounts the filesystem, and writes records that
+//! must be durable. Each round injects faults, mostly into the leader, and the fence agent misbehaves. Then
+//! all faults end, and a program must write again.
 
 mod host;
 mod witness;
@@ -32,10 +31,10 @@ const HOSTS: usize = 3;
 const IMAGE_BYTES: u64 = 8 << 20;
 const DISK_BYTES: u64 = 64 << 20;
 
-/// Most faults in a round.
+/// The maximum number of faults per round.
 const FAULTS_MAX: u64 = 4;
 
-/// Root of the longest pause after a fault. Pauses are squares, so that many are short.
+/// Square root of the longest pause after a fault. Pauses are squares, so that many are short.
 const PAUSE_ROOT: u64 = 50;
 
 /// Longest time until a service manager starts a service again.
@@ -54,8 +53,8 @@ const RUN: [&str; 5] = [
     "--io-timeout-ms=1000",
 ];
 
-/// How each host starts its program: deaf to SIGTERM, as a child in its own session, and in its own
-/// mount namespace if it may have one.
+/// How each host starts its program: ignoring SIGTERM, as a child in its own session, and in its own mount
+/// namespace if it may have one.
 const STARTS: [&str; HOSTS] = [
     r#"trap '' TERM; exec "$@""#,
     r#"setsid --wait "$@""#,
@@ -148,7 +147,7 @@ struct Field {
     reaper: Reaper,
     sandbox: Sandbox,
     dice: Dice,
-    /// Apart from `dice`, because the number of draws depends on the machine's speed.
+    /// Separate from `dice`, because the number of draws depends on the machine's speed.
     restart_dice: Dice,
     /// Each fault so far, and its host.
     struck: Vec<(Fault, usize)>,
@@ -173,7 +172,7 @@ fn make_disk(path: &Path) -> Result<()> {
     processes::run("mkfs.ext4", &["-q", "-F", &path.to_string_lossy()]).map(drop)
 }
 
-/// Runs the rounds with this binary, in a new folder below `parent`.
+/// Runs the rounds with this binary, in a new directory below `parent`.
 pub fn run(binary: &Path, parent: &Path, options: Options) -> Result<()> {
     println!("{options:?}");
     let mut field = Field::new(binary, parent, options)?;
@@ -315,7 +314,7 @@ impl Field {
         .map(drop)
     }
 
-    /// Lets the hosts go on for this long.
+    /// Lets the hosts run for this long.
     fn go_on(&mut self, time: Duration) -> Result<()> {
         let begun = Instant::now();
         while begun.elapsed() < time {
@@ -324,7 +323,7 @@ impl Field {
         Ok(())
     }
 
-    /// Starts what has ended, and judges what was written.
+    /// Restarts exited services, and validates what was written.
     fn tend(&mut self) -> Result<()> {
         for host in 0..HOSTS {
             let pause = Duration::from_millis(self.restart_dice.below(RESTART_MS_MAX));

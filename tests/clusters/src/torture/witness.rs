@@ -1,5 +1,5 @@
-//! Judges what the programs wrote. Only this file decides whether two programs wrote at once, and
-//! whether an acknowledged record is lost.
+//! Validates what the programs wrote. Only this file decides whether two programs wrote at once, and whether
+//! an acknowledged record is lost.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -31,7 +31,7 @@ done
 /// A record of a program: its term and its number.
 type Record = (u64, u64);
 
-/// The acknowledgements of all programs, and how far they were judged.
+/// The acknowledgements of all programs, and how far they were validated.
 pub(super) struct Witness {
     path: PathBuf,
     file: File,
@@ -84,7 +84,7 @@ impl Witness {
         std::fs::read_to_string(self.path.with_extension("err")).unwrap_or_default()
     }
 
-    /// Judges the new lines.
+    /// Validates the new lines.
     pub(super) fn judge(&mut self) -> Result<()> {
         self.file
             .read_to_string(&mut self.rest)
@@ -140,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes these lines piece by piece, and judges after each piece.
+    /// Writes these lines piece by piece, and validates after each piece.
     fn judged(lines: &[&str]) -> Result<Witness> {
         let text = lines.join("\n") + "\n";
         let name = format!("ostrakon-witness-{}-{}", std::process::id(), text.len());

@@ -1,5 +1,4 @@
-//! An insider knows the volume's key, but is no real mount. It greets like a client, and can send
-//! anything.
+//! An insider knows the volume key but is not a real node. It connects like a client, and can send anything.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -52,7 +51,7 @@ impl Target {
         Ok(stream)
     }
 
-    /// The hello of a peer that knows the key, as an answer to a challenge.
+    /// The hello of a peer that knows the key, as a response to a challenge.
     pub(crate) fn hello(&self, challenge: &mut [u8; CHALLENGE_BYTES]) -> Result<(Initiator, Vec<u8>)> {
         self.hello_of(Offer::OURS, challenge)
     }

@@ -9,7 +9,7 @@ use ostrakon_harness::cluster::{Cluster, MountId, PATIENCE};
 use ostrakon_harness::failure::{Failure, Result};
 use ostrakon_harness::scratch;
 
-/// A folder for clusters that need a real disk.
+/// A directory for clusters that need a real disk.
 pub(crate) fn folder() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
 }

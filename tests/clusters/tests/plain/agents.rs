@@ -1,5 +1,5 @@
-//! Tests of fence agents and scripts that are slow, refuse, lie or do not exist, and of an agent of
-//! the distribution.
+//! Tests of fence agents and scripts that are slow, refuse, lie or do not exist, and of a
+//! distribution-packaged agent.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -289,7 +289,7 @@ fn operator_can_fence_by_hand() {
     );
 }
 
-/// The same command with another boot id. ostrakon believes only a file of `/proc`.
+/// The same command with another boot id. ostrakon trusts only a file in `/proc`.
 fn on_another_boot(command: &Command) -> Command {
     with_boot_id_in("/proc/sys/kernel/domainname".as_ref(), command)
 }
@@ -455,7 +455,7 @@ fn porting_guide_script_kills_only_intended_process() {
     );
     assert_eq!(victim.try_wait().unwrap(), None);
     assert!(!confirms("") && !confirms("1.5"));
-    // The process stays a zombie until this test collects it.
+    // The process stays a zombie until this test reaps it.
     assert!(confirms(&format!("{}.{start}", victim.id())));
     assert!(!victim.wait().unwrap().success());
 }

@@ -1,4 +1,4 @@
-//! `NAME.toml` for `mount` and `etcd`, and the surroundings that a unit or a container gives them.
+//! `NAME.toml` for `mount` and `etcd`, and the environment that a unit or a container gives them.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};

@@ -129,7 +129,7 @@ fn does_not_kill_process_with_reused_pid() {
     // As if a supervisor still held the lock, and another process had got the victim's pid.
     let held = fs::File::open(&lock).unwrap();
     rustix::fs::flock(&held, rustix::fs::FlockOperation::LockExclusive).unwrap();
-    // The kernel gives out a pid again much later than in the tick of 10 ms in which its process began.
+    // In practice, a pid is never reused within the 10 ms tick in which its process started.
     std::thread::sleep(Duration::from_millis(20));
     let mut innocent = Command::new("sleep").arg("60").spawn().unwrap();
     let text = fs::read_to_string(&lock).unwrap();

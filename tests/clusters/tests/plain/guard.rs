@@ -94,7 +94,7 @@ mod timed {
                 assert!(begun.elapsed() < Duration::from_secs(20), "it is hardly fed");
                 std::thread::sleep(Duration::from_millis(5));
             }
-            // The watchdog is fed four times within its time-out, if no feeding is late.
+            // The watchdog is fed four times within its timeout, if no feeding is late.
             assert!(
                 begun.elapsed() >= Duration::from_millis(600),
                 "it is fed too often"
@@ -182,7 +182,7 @@ mod timed {
         let guarded = ["--watchdog", device, "--watchdog-pretend-ms", "1000"];
         let mut host = Mount::start(bench.command(&[&host[..], &times, &guarded].concat()));
         host.wait("serving");
-        // Reads still work, so the lease goes on. The record of a client needs a write.
+        // Reads still work, so the lease continues. The record of a client needs a write.
         fs::write(&stall, "writes").unwrap();
         let _client = bench.client(&[]);
         assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));

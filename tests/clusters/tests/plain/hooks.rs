@@ -43,7 +43,7 @@ fn hooks_run_in_order_and_delay_clean_stop() {
 #[test]
 fn slow_on_connected_hook_does_not_block_leader() {
     let bench = Bench::formatted("1");
-    // It ends only when the test has removed its folder.
+    // It ends only when the test has removed its directory.
     let slow = format!(
         "exec >/dev/null 2>&1; while [ -e {} ]; do sleep 0.1; done",
         bench.image().display()

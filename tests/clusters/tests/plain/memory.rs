@@ -1,4 +1,4 @@
-//! A voter that gets no memory at its takeover reports that, and recovers without a restart.
+//! A voter that cannot allocate memory at takeover reports that, and recovers without a restart.
 
 use ostrakon_harness::bench::{Bench, Mount};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};

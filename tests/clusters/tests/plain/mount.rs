@@ -1,4 +1,4 @@
-//! Tests of mounts, elections and fail-overs with real processes on one image file.
+//! Tests of mounts, elections and failovers with real processes on one image file.
 
 use std::io::Write;
 use std::net::TcpStream;

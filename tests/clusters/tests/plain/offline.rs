@@ -70,8 +70,8 @@ fn dump_shows_every_block_and_never_the_key() {
     assert_eq!(dump["super"][1]["quorum_count"], json!(3));
     let (text, _) = bench.expect(0, &["dump", "IMAGE", "quorum"]);
     assert_eq!(text.lines().count(), 65);
-    // The key is 32 bytes of the super block. No part of it may be printed, in hexadecimal or in
-    // any other form.
+    // The key is 32 bytes of the superblock. No part of it may be printed, in hexadecimal or in any other
+    // form.
     let (all, _) = bench.expect(0, &["dump", "IMAGE", "--json"]);
     let block = fs::read(bench.image()).unwrap()[16 * 4096..17 * 4096].to_vec();
     for window in block
@@ -85,7 +85,7 @@ fn dump_shows_every_block_and_never_the_key() {
 }
 
 /// Two hosts change the volume at once, each from the state before. With one number for two states, neither
-/// copy would be believed.
+/// copy would be trusted.
 #[test]
 fn concurrent_changes_get_distinct_sequence_numbers() {
     let bench = Bench::formatted("1");
@@ -368,7 +368,7 @@ fn quorum_count_is_changed_in_both_copies() {
     assert_eq!(status["super_copies"], json!("equal"));
 }
 
-/// The key in each copy of the super block.
+/// The key in each copy of the superblock.
 fn keys(bench: &Bench) -> [Vec<u8>; 2] {
     let image = std::fs::read(bench.image()).unwrap();
     [16, 32].map(|block| {

@@ -132,7 +132,7 @@ fn successor_honors_victims_longer_io_timeout_after_restart() {
     let mut b = Mount::start(pair.command("b", "run"));
     let [fencing, started] =
         ["fencing", "program_started"].map(|event| b.wait(event)["at_ms"].as_u64().unwrap());
-    // The event of the fence is told a moment after its beginning.
+    // The fence event is emitted shortly after the fence begins.
     assert!(started - fencing > 3_000, "{} ms", started - fencing);
 }
 

@@ -143,7 +143,7 @@ fn voter_that_can_stall(bench: &Bench) -> (Mount, PathBuf) {
     (bench.voter(options.as_flattened()), stall)
 }
 
-/// The write could land when a later generation has the same turn.
+/// The write could land after a later epoch has reused the same block set (turn).
 #[test]
 fn leader_with_hung_store_write_is_fenced() {
     let bench = formatted();

@@ -1,6 +1,5 @@
-//! `ostrakon status` must tell the truth. Its output is compared with a simulated world, of which
-//! everything is known. The test looks while faults happen, after a power cut, and after all mounts
-//! have left.
+//! Compares `ostrakon status` with the known state of a simulated cluster: during faults, after a power cut,
+//! and after all nodes have left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,7 +16,7 @@ use ostrakon_tests::sim::trace::Listen;
 use ostrakon_tests::sim::world::World;
 use serde_json::Value;
 
-/// Number of worlds, and of looks at each while faults happen.
+/// Number of worlds, and of status checks of each while faults happen.
 const FIRST_SEED: u64 = 600;
 const SEEDS: u64 = 40;
 const LOOKS: u64 = 4;
@@ -150,7 +149,7 @@ impl<'a> Look<'a> {
         let live = server["live"] == Value::Bool(true);
         for (proc, right) in (0..world.procs.len()).filter_map(|proc| Some((proc, world.may_act(proc)?))) {
             let name = &world.procs[proc].name;
-            // The first update may still be under way.
+            // The first update may still be in progress.
             let claims = named < Some(right) && !world.check.leaders[&right].serving;
             self.is(
                 claims || (live && named == Some(right)),

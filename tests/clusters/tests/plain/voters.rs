@@ -1,4 +1,4 @@
-//! The operator's commands for voters without a service, and what such voters say of themselves.
+//! Operator commands for voters without a service, and the status that such voters report.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -78,7 +78,7 @@ impl Seats {
         leader
     }
 
-    /// The file of the first host's unit, with these further options.
+    /// The file of the first host's unit, with these extra options.
     fn unit_file(&self, options: &str) -> String {
         let (path, image) = (self.path("etcd.conf"), self.0.image());
         let line = format!(

@@ -13,10 +13,10 @@ use ostrakon_harness::lan::Lan;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
 
-/// Number of fail-overs.
+/// Number of failovers.
 const ROUNDS: usize = 3;
 
-/// Number of acknowledged writes before each fail-over.
+/// Number of acknowledged writes before each failover.
 const WRITES: u64 = 300;
 
 /// Counts up in the database until the connection breaks. Returns the last acknowledged number.

@@ -1,4 +1,4 @@
-//! Some rows of the table of half-dead hosts. `cargo xtask faults` has all, and judges their times.
+//! A sample of the partial-failure matrix. `cargo xtask faults` runs all rows, and checks their timing.
 
 use ostrakon_clusters::faults::{Fault, Program, Row, Victim, try_row};
 use ostrakon_harness::cargo::binary_under_test;

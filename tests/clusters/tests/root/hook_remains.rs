@@ -9,8 +9,7 @@ use ostrakon_harness::skipped;
 use rustix::process::Signal;
 use serde_json::json;
 
-/// A host with its own mounts and addresses. Its folder has a device `disk` and a mount point
-/// `data`.
+/// A host with its own mounts and addresses. Its directory has a device `disk` and a mount point `data`.
 struct Host {
     bench: Bench,
     /// Keeps the namespaces until its input is closed.
@@ -291,14 +290,14 @@ fn cache_of_network_filesystem_is_written_before_clean_stop() {
 
 #[test]
 fn all_caches_are_written_before_clean_stop_if_disk_is_offline() {
-    // No driver has this number, so the node fails like that of an offline disk.
+    // No driver has this number, so the device node fails like that of an offline disk.
     let offline = "(mount -t tmpfs x /sys/dev/block; cd /sys/dev/block; mknod node b 4000 0; \
                    mkdir 4000:0; echo DEVNAME=$PWD/node >4000:0/uevent)";
     must_be_written("an offline disk", offline);
 }
 
-/// Mounts FUSE without a server. Its root is a pipe, so that opening and flushing need no answer.
-/// The file `table` shows it as NFS.
+/// Mounts FUSE without a server. Its root is a pipe, so that opening and flushing need no response. The file
+/// `table` shows it as NFS.
 const DEAD_SHARE: &str = "touch share; exec 3<>/dev/fuse; echo \"1 1 0:1 / $PWD/share rw - nfs4 x rw\" >table; \
                           mount -i -t fuse -o fd=3,rootmode=10000,user_id=0,group_id=0 x share";
 
@@ -372,7 +371,7 @@ fn share_delays_takeover_only_if_dead_process_had_hooks() {
     }
 }
 
-/// Forges a SCSI disk, whose folder is `scsi`.
+/// Fakes a SCSI disk, whose directory is `scsi`.
 fn scsi_disk(sectors: u32) -> String {
     let disk = "/sys/class/scsi_disk/0:0:0:0/device";
     format!(
@@ -432,7 +431,7 @@ fn voter_that_inherits_ignored_sigchld_still_gets_exit_codes() {
     );
 }
 
-/// Podman hides this folder. The checks for what is left would then find nothing.
+/// Podman hides this directory. The checks for what is left would then find nothing.
 #[test]
 fn voter_with_hooks_is_rejected_if_list_of_block_devices_is_hidden() {
     let Some(host) = Host::new("a hidden /sys/dev/block") else {

@@ -92,8 +92,8 @@ fn busy_filesystem_prevents_clean_stop() {
     assert!(left.contains(&stage.disks[0]), "{gone}");
     assert_eq!(host.end().code(), Some(5));
     assert_eq!(stage.bench.status()["server"]["live"], json!(true));
-    // A service manager restarts the mount. The filesystem is still mounted here, so this host is
-    // not silent.
+    // A service manager restarts the mount. The filesystem is still mounted here, so this host can still
+    // write.
     let mut again = stage.host(0, AGENT, "sleep 300");
     assert_eq!(again.wait("fence_failed")["victim_rid"], json!(rid));
     shell.kill().unwrap();

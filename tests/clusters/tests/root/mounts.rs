@@ -1,5 +1,5 @@
-//! A program must write to the shared disk, and not to the folder that lies below its mount. Its
-//! last write must be over when the next host begins.
+//! A program must write to the shared disk, not to the directory under the mount point. Its last write must
+//! complete before the next host starts.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -104,9 +104,9 @@ fn open_writer_on_data_disk_prevents_clean_stop() {
     }
 }
 
-/// Leaves the disk `$0` as Linux 6.12 does if a write has failed before the unmount. A file is only in
-/// the journal, and the super block says that the journal is empty. A read of the loop device itself
-/// would see the cached metadata.
+/// Leaves the disk `$0` as Linux 6.12 does if a write has failed before the unmount. A file is only in the
+/// journal, and the superblock says that the journal is empty. A read of the loop device itself would see the
+/// cached metadata.
 const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file &&
     cp $(losetup --noheadings --output BACK-FILE $0) $2 && umount $1 &&
     printf '%s\\n' 'feature -needs_recovery' 'ssv state 3' 'ssv last_error_func ext4_put_super' | debugfs -w $2 &&
@@ -122,7 +122,7 @@ fn fail_unmount(stage: &Stage) {
     command("unshare", &script).unwrap();
 }
 
-/// The operator repairs on the second host, whose cache has the super block from before the failure.
+/// The operator repairs on the second host, whose cache has the superblock from before the failure.
 #[test]
 fn operator_mount_loses_nothing_after_journal_rescue() {
     let Some(stage) = Stage::new("a rescue by hand") else {
@@ -210,7 +210,7 @@ fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
     };
     let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
     let filesystem = format!("--filesystem={disk}={folder}");
-    // The second start finds the same error in the super block, and a journal that is really empty.
+    // The second start finds the same error in the superblock, and a journal that is really empty.
     for start in 1..=2 {
         let script = format!("echo {start} $(cat $FOLDER/file) >>$W; exec sleep 300");
         let mut host = stage.host(0, &[AGENT, &[&filesystem]].concat(), &script);
@@ -220,7 +220,7 @@ fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
     }
 }
 
-/// A failed thaw leaves no error in the super block. The formats place their journals in different ways.
+/// A failed thaw leaves no error in the superblock. The formats place their journals in different ways.
 #[test]
 fn rescue_saves_unflagged_journal_and_skips_empty_one() {
     for format in [
@@ -249,8 +249,8 @@ fn rescue_saves_unflagged_journal_and_skips_empty_one() {
     }
 }
 
-/// Runs the real `debugfs`, and takes its write of the super block back behind the kernel's cache.
-/// A failed write leaves the same state. The script then removes itself from the path.
+/// Runs the real `debugfs`, and reverts its superblock write behind the kernel's cache. A failed write leaves
+/// the same state. The script then removes itself from the path.
 const FAIL_DEBUGFS_ONCE: &str = r#"#!/bin/sh
 beneath=$(losetup --noheadings --output BACK-FILE $DISK)
 head -c 2048 $beneath >$0.old

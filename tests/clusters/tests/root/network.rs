@@ -1,4 +1,4 @@
-//! An attacker in the network does not know the key, but can answer in the name of another host.
+//! An attacker in the network does not know the key, but can impersonate another host.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

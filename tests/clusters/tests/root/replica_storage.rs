@@ -108,7 +108,7 @@ fn replica_requires_mounted_disk_and_adopts_new_one() -> Result<()> {
     pair.sh("umount --lazy data")?;
     pair.will_log(voter, &["impaired", "is not mounted"])?;
     pair.hosts.cluster.kill(voter)?;
-    // A reboot clears the runtime folder.
+    // A reboot clears the runtime directory.
     pair.sh("rm -r run1")?;
     pair.says(1, "check WITNESS VOTER", "is not mounted");
     let voter = pair.start()?;
@@ -215,7 +215,7 @@ fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
     let voter = pair.start()?;
     pair.will_sync(voter)?;
     pair.hosts.cluster.kill(voter)?;
-    // Nobody answers this filesystem, so every call blocks until the descriptor is closed.
+    // This filesystem has no server, so every call blocks until the descriptor is closed.
     let server = fs::File::options()
         .read(true)
         .write(true)

@@ -1,5 +1,4 @@
-//! A systemd unit as the program of a service. A real systemd runs as the first process of its own
-//! namespaces.
+//! A systemd unit as the program of a service. A real systemd runs as PID 1 in its own namespaces.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -15,8 +14,8 @@ use ostrakon_harness::skipped;
 const OUTER: &str =
     "echo $$ >$0/cgroup.procs && exec unshare -pfmnuiC --mount-proc --kill-child sh -ec \"$@\"";
 
-/// Hides everything that systemd could change on this machine, and all units but ours. The unit
-/// writes to the folder `$1`, where the disk `$0` must be mounted.
+/// Hides everything that systemd could change on this machine, and all units but ours. The unit writes to the
+/// directory `$1`, where the disk `$0` must be mounted.
 const INNER: &str = r#"
 set -f
 mount -t tmpfs -o mode=755 none /run && mkdir /run/dev /run/units /run/up /run/work

@@ -1,5 +1,5 @@
-//! Hosts that fail and are restarted, judged by what their programs wrote. `cargo xtask torture`
-//! does longer runs, and repeats one with its seed.
+//! Crashes and restarts hosts, and validates what their programs wrote. `cargo xtask torture` runs longer,
+//! and replays a seed.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A write that no process of the service waits for may still be under way when its host stops.
+//! A write that no process of the service waits for may still be in flight when its host stops.
 //! `cargo xtask scsi` has such cases with real iSCSI and NBD disks.
 
 use std::fs;
@@ -186,7 +186,7 @@ fn host_with_counters(stage: &Stage, iostats: &str) -> Mount {
     start_with_fake(&file, &setting, &stage.command(1, AGENT, RUNS))
 }
 
-/// Starts a host that sees the file or folder `fake` in place of `real`.
+/// Starts a host that sees the file or directory `fake` in place of `real`.
 fn start_with_fake(fake: &str, real: &str, host: &Command) -> Mount {
     let script = "mount --bind $0 $1 && shift && exec \"$@\"";
     Mount::start_run(within(
@@ -227,7 +227,7 @@ fn lasting_shortage_of_file_descriptors_ends_the_process() {
     assert!(said.contains("Raise the open file limit"), "{said}");
 }
 
-/// Starts a host that sees no process with more rights than its own, as in the unit `ostrakon@`.
+/// Starts a host that sees no process with more privileges than its own, as in the unit `ostrakon@`.
 fn host_in_sandbox(stage: &Stage) -> Mount {
     let inner = stage.command(1, AGENT, RUNS);
     let mut outer = Command::new("setpriv");
@@ -238,8 +238,8 @@ fn host_in_sandbox(stage: &Stage) -> Mount {
     Mount::start_run(outer)
 }
 
-/// Stops the host while the filesystem of another service has a write under way on each of its
-/// disks. That service has its own mount namespace. Checks that the stop is clean.
+/// Stops the host while the filesystem of another service has a write in flight on each of its disks. That
+/// service has its own mount namespace. Checks that the stop is clean.
 fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks: usize) {
     stage.wait_for("runs");
     let folder = stage.path("folder0");
@@ -290,7 +290,7 @@ fn stop_ignores_all_disks_of_mounted_btrfs() {
     stop_beside_busy_filesystem(&stage, stage.host(1, AGENT, RUNS), mkfs, 2);
 }
 
-/// A host that sees a folder in place of `/sys/class`. Its fence agent never confirms.
+/// A host that sees a directory in place of `/sys/class`. Its fence agent never confirms.
 fn host(stage: &Stage) -> Mount {
     let options = ["--fence", "agent:false", "--io-timeout-ms", "500"];
     let addr = free_addr();
@@ -308,7 +308,7 @@ fn pretend(stage: &Stage, file: &str, text: &str) {
     fs::write(path, text).unwrap();
 }
 
-/// Pretends an iSCSI session, and returns its target.
+/// Fakes an iSCSI session, and returns its target.
 fn log_in(stage: &Stage) -> TcpListener {
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = target.local_addr().unwrap().port().to_string();

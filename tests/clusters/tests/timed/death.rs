@@ -1,5 +1,4 @@
-//! The death of a leader's process is told to the other voters at once, and nothing else is taken
-//! for it.
+//! The other voters learn immediately that the leader's process has died, with no false positives.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,7 @@ use ostrakon_harness::processes::children;
 use ostrakon_harness::wait;
 use rustix::process::Signal;
 
-/// Silence shows a death after 1.2 s at the earliest.
+/// A timeout takes at least 1.2 s to detect a dead leader.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Two voters. The first one leads.

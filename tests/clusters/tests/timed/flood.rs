@@ -1,5 +1,5 @@
-//! Thousands of strangers connect again as soon as the server closes their connections. Clients
-//! with the key must still get in.
+//! Thousands of unauthenticated peers reconnect as soon as the server closes their connections. Clients with
+//! the key must still get in.
 
 use std::io::{ErrorKind, Read};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,7 +25,7 @@ const CLIENTS: usize = 40;
 /// If the queue were too slow for that, no client would ever get in.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Connections of strangers. Each is opened again when the server has closed it.
+/// Unauthenticated connections. Each reconnects when the server closes it.
 struct Flood {
     port: SocketAddr,
     poll: Poll,
@@ -132,8 +132,7 @@ fn amid_a_flood(port: SocketAddr, then: impl FnOnce()) {
     });
 }
 
-/// The server stands still until its clients give it up. When it goes on, they must return through
-/// the flood.
+/// The server is paused until its clients time out. When it resumes, they must reconnect despite the flood.
 fn come_back_through_a_flood(sources: Vec<Ipv4Addr>) -> Option<Duration> {
     const CLIENTS: usize = 7;
     if let Err(why) = fits(STRANGERS + CLIENTS) {

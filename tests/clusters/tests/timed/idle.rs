@@ -1,4 +1,4 @@
-//! While a server runs, other voters only try the shared device, and clients do not use it.
+//! While a leader runs, other voters only probe the shared device, and clients do not access it.
 
 use std::io::Write;
 use std::thread;
@@ -22,9 +22,9 @@ const WATCHES: u32 = 10;
 /// sometimes makes a reseal write. Four blocks twice a second is more than that.
 const SERVER_BYTES_PER_SECOND: u64 = 2 * 4 * 4096;
 
-/// Another voter reads both copies of the super block every 5 s. Every 10 s it reads them once more,
-/// and reads and writes one free block. The kernel also charges it for the blocks of the filesystem
-/// that this write changes, such as the image's inode.
+/// Another voter reads both copies of the superblock every 5 s. Every 10 s it reads them once more, and reads
+/// and writes one free block. The kernel also charges it for the blocks of the filesystem that this write
+/// changes, such as the image's inode.
 const VOTER_BYTES: u64 = (6 + 6) * 4096;
 
 #[test]
@@ -44,8 +44,7 @@ fn idle_cluster_does_almost_no_io() -> Result<()> {
     ids.push(cluster.client("idle-client")?);
     cluster.wait_connected(&ids, Mark::START)?;
     for _ in 0..WATCHES {
-        // Lets the work that follows an election end: a last vote, a reseal, and the client table once more after
-        // W.
+        // Let post-election work finish: a last vote, a reseal, and the client table once more after W.
         thread::sleep(Duration::from_secs(8));
         let from = cluster.log().mark();
         let server = leader(&cluster)?;

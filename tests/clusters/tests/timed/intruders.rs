@@ -1,4 +1,4 @@
-//! Tests with strangers at the server's port.
+//! Tests with unauthenticated peers on the leader's port.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,11 +16,11 @@ use ostrakon_harness::failure::{Failure, Result, ensure};
 use crate::common::insider::{Insider, Target, until_closed};
 use crate::common::support::{Dice, voters};
 
-/// How long the port is attacked. This is longer than the server tolerates a stranger, and longer
-/// than a peer may be silent.
+/// How long the port is attacked. This is longer than the server tolerates an unauthenticated peer, and
+/// longer than a peer may be silent.
 const ATTACK: Duration = Duration::from_secs(6);
 
-/// Longest wait for an answer of the server on a busy machine.
+/// Longest wait for a response of the server on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Connections that one attacker keeps open.
@@ -234,7 +234,7 @@ fn misbehave(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
         let _ = insider.say_raw(&words);
         let closed = until_closed(&mut insider.stream);
         assert!(closed.is_ok(), "misbehaviour {kind}: {closed:?}");
-        // Each of them is mounted until it is evicted. There are places for some thousands.
+        // Each of them is mounted until it is evicted. There are slots for a few thousand.
         thread::sleep(Duration::from_millis(20));
     }
     opened

@@ -1,4 +1,4 @@
-//! Tests that load the processors, or judge times. They run last, and one at a time.
+//! CPU-heavy and timing-sensitive tests. They run last, one at a time.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
-//! Thousands of clients at one real server. They come all at once to a server that does not know
-//! them. Then there is an attack and a fail-over, and in the end all leave.
+//! Thousands of new clients connect to one real leader at once. An attack and a failover follow, and then all
+//! clients leave.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -24,14 +24,14 @@ use ostrakon_load::{Load, LoadOptions, fits, sources};
 /// work.
 const CLIENTS: usize = 1_000;
 
-/// Connections of strangers that are opened at once.
+/// The number of unauthenticated connections opened at once.
 const HALF_OPEN: usize = 2_000;
 
 /// How long the server is attacked: longer than a peer may be silent, and longer than two pings of
 /// a client.
 const ATTACK: Duration = Duration::from_secs(8);
 
-/// Places for misbehaving clients. Each has one until it is evicted.
+/// Slots for misbehaving clients. Each has one until it is evicted.
 const INSIDERS: usize = 200;
 
 /// Longest duration of the test, so that it cannot hang.
@@ -184,10 +184,9 @@ fn thousand_clients_survive_flood_and_failover() -> Result<()> {
     })
 }
 
-/// Voters without a server look at the device all the time. So they connect to the next server
-/// before the other clients. If they were in the middle of the queue, the leader would hear of no
-/// other voter for a while. Two voters could then elect another leader, and all clients would have
-/// to connect again.
+/// Voters without a server poll the device continuously. So they connect to the next server before the other
+/// clients. If they were in the middle of the queue, the leader would hear of no other voter for a while. Two
+/// voters could then elect another leader, and all clients would have to connect again.
 fn voters_come_first(cluster: &Cluster, killed: Mark) -> Result<()> {
     let mut connected = 0;
     cluster.wait(killed, PATIENCE, "the voters to be connected", |record| {

@@ -1,4 +1,4 @@
-//! The disk hangs for several seconds, but the network must go on.
+//! The disk hangs for several seconds, but the network must continue.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -53,8 +53,7 @@ fn hung_disk_does_not_block_networking() -> Result<()> {
     let from = cluster.log().mark();
     std::fs::write(&stall, "").map_err(|error| Failure::new(error.to_string()))?;
     let began = Instant::now();
-    // The new client's record keeps the disk busy from now on. A loop that waits for the disk would
-    // stand still.
+    // The new client's record keeps the disk busy from now on. A loop that waits for the disk would stall.
     let newcomer = crowd(1)?;
     std::thread::sleep(STALL);
     let (lost, welcomes) = (mounted.losses(), newcomer.welcomes());

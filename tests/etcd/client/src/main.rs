@@ -1,4 +1,4 @@
-//! Counts up at the URL in its argument, until the key `stop` exists. Any error ends the program.
+//! Increments a counter at the given URL until the key `stop` exists. Any error is fatal.
 //!
 //! It holds a lease, a lock and an election all the time, and watches its own counter.
 
@@ -29,7 +29,7 @@ async fn count(url: &str) -> Result<(), Error> {
 
     let mut version = 0;
     while client.get("stop", None).await?.kvs().is_empty() {
-        // A transaction that is carried out twice fails its condition.
+        // A transaction that is executed twice fails its condition.
         let txn = Txn::new()
             .when([Compare::version("counter", CompareOp::Equal, version)])
             .and_then([TxnOp::put("counter", "", None)]);

@@ -1,4 +1,4 @@
-//! Sends a request, and removes from its answer what may differ between two correct servers.
+//! Sends a request, and removes from its response what may differ between two correct servers.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! Transactions for which etcd is no oracle.
+//! Transactions for which etcd cannot serve as the oracle.
 //!
 //! etcd forbids a put and a deletion of one key in one transaction. Its check misses deletions
 //! without an end, and a nested deletion after a nested put. Then the previous value in an event is
@@ -46,7 +46,7 @@ fn ops(steps: &[Step]) -> impl Iterator<Item = &Op> {
     steps.iter().filter_map(|step| step.op.as_ref())
 }
 
-/// The operations at all depths that are no transactions.
+/// The operations at all depths that are not transactions.
 fn leaves(op: &Op) -> Vec<&Op> {
     match op {
         Op::Txn(txn) => ops(&txn.success)

@@ -1,4 +1,4 @@
-//! Sends the same random requests to real etcd and to the front. Their answers must be equal.
+//! Sends the same random requests to real etcd and to the gateway. Their responses must be equal.
 //!
 //! A seed is one round, which begins and ends without keys and leases. Its first half compacts, and
 //! its second half watches. etcd reads previous values late, so a compaction could take them from
@@ -59,7 +59,7 @@ impl Tally {
     }
 }
 
-/// Plays these seeds. The failure has the first difference of each seed, the shortest one first.
+/// Runs these seeds. The failure has the first difference of each seed, the shortest one first.
 pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Tally> {
     let (mut tally, mut failures) = (Tally::default(), Vec::new());
     let mut servers = Servers::start(binary, mix)?;
@@ -162,7 +162,7 @@ fn start_etcd(cluster: &mut Cluster, options: &[&str]) -> Result<SocketAddr> {
     Ok(addr)
 }
 
-/// Each pair has etcd first, and the front second.
+/// Each pair has etcd first, and the gateway second.
 struct Round<'a> {
     clients: [Client; 2],
     random: Random,
@@ -267,7 +267,7 @@ impl Round<'_> {
     }
 }
 
-/// Servers may group the events differently, so the answers are joined.
+/// Servers may group the events differently, so the responses are joined.
 fn events_through(mut watcher: Watcher, revision: i64) -> Result<Vec<Event>> {
     let mut events: Vec<Event> = Vec::new();
     while events.last().is_none_or(|event| event.kv.mod_revision < revision) {

@@ -1,4 +1,4 @@
-//! Random requests. Few keys, values and leases make most of them meet earlier ones.
+//! Random requests over few keys, values and leases, so that most interact with earlier ones.
 
 use std::iter::repeat_n;
 
@@ -172,7 +172,7 @@ impl Random {
         items[self.rng.usize(..items.len())]
     }
 
-    /// A value once in so many times, or else the default.
+    /// A value with the given odds, or else the default.
     fn rarely<T: Default>(&mut self, times: u32, value: impl FnOnce(&mut Self) -> T) -> T {
         if self.one_in(times) {
             value(self)
@@ -209,7 +209,7 @@ impl Random {
             }),
             17 => Request::Leases,
             18..40 => Request::Op(Op::Txn(self.outer_txn())),
-            // Inside a transaction, etcd wrongly takes a negative revision for a compacted one.
+            // Inside a transaction, etcd wrongly mistakes a negative revision for a compacted one.
             40 => Request::Op(Op::Range(Range {
                 revision: -1,
                 ..self.range()
@@ -245,7 +245,7 @@ impl Random {
         }
     }
 
-    /// One key, or once in so many times a range. The range may be empty or reversed.
+    /// One key, or with the given odds a range. The range may be empty or reversed.
     fn keys(&mut self, times: u32) -> (Bytes, Bytes) {
         if !self.one_in(times) {
             return (self.key(), Bytes::new());

@@ -1,8 +1,7 @@
-//! A round with users and roles. Each request goes to etcd, and to either of two fronts.
+//! A round with users and roles. Each request goes to etcd, and to either of two gateways.
 //!
-//! The front checks rights as etcd 3.7 does. etcd 3.4 checks fewer, so the round leaves out nested
-//! transactions, leases and previous values in their puts, watches without an end, and most
-//! calls of leases.
+//! The gateway checks permissions as etcd 3.7 does. etcd 3.4 checks fewer, so the round leaves out nested
+//! transactions, leases and previous values in their puts, watches without an end, and most lease calls.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -75,10 +74,10 @@ fn fields(first: &str, second: impl Into<Bytes>, third: &'static str) -> Fields 
 }
 
 struct Round<'a> {
-    /// etcd, and both fronts.
+    /// etcd, and both gateways.
     clients: [Client; 3],
     random: Random,
-    /// The tokens from etcd and from a front.
+    /// The tokens from etcd and from a gateway.
     tokens: BTreeMap<&'static str, [String; 2]>,
     tally: &'a mut Tally,
 }
@@ -135,7 +134,7 @@ fn is_checked_alike(txn: &Txn) -> bool {
 }
 
 impl Round<'_> {
-    /// Asks etcd and one front. A user that has not logged in shows no token.
+    /// Asks etcd and one gateway. A user that has not logged in sends no token.
     fn both<T>(&mut self, user: &str, call: impl Fn(&Client) -> T) -> [T; 2] {
         let places = [(0, 0), (self.random.pick(&[1, 2]), 1)];
         places.map(|(client, token)| {
@@ -144,7 +143,7 @@ impl Round<'_> {
         })
     }
 
-    /// Returns whether both have agreed to the request.
+    /// Returns whether both accepted the request.
     fn compare<T: PartialEq + Debug>(
         &mut self,
         user: &str,
@@ -187,7 +186,7 @@ impl Round<'_> {
 
     fn step(&mut self) -> Result<()> {
         let user = self.random.pick(&USERS);
-        // etcd ends only one token of a user whose password changes, so each user has only one.
+        // etcd revokes only one token of a user whose password changes, so each user has only one.
         if !self.tokens.contains_key(user) && !self.random.one_in(4) {
             let password = self.random.pick(&PASSWORDS);
             return self.log_in(user, password);

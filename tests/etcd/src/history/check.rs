@@ -1,7 +1,7 @@
 //! Checks that a history is linearizable, and that its watches are complete.
 //!
-//! Each answer names its revision, so no search for an order is needed. The check takes the order
-//! of the revisions, and proves that it explains all answers and agrees with the clock.
+//! Each response carries its revision, so no search for an order is needed. The check verifies that revision
+//! order explains all responses and is consistent with real time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -13,11 +13,11 @@ use super::record::{Action, Change, Entry, History, KEYS, Operation, State, Watc
 pub(super) enum Rule {
     /// The log has each revision once, and each change follows from the state before it.
     Log,
-    /// Each answer is the one that a plain map gives at its revision.
+    /// Each response is the one that a plain map gives at its revision.
     Answer,
     /// Each revision comes from one request, and each request makes at most one.
     Once,
-    /// A request that begins after the answer to another one does not take effect before it.
+    /// A request that begins after the response to another one does not take effect before it.
     RealTime,
     /// A watch has the changes of the log, in order, and splits no revision.
     Watch,
@@ -153,7 +153,7 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// The times of all answers in order, each with the highest revision that was answered until then.
+/// The times of all responses in order, each with the highest revision that was answered until then.
 struct Clock(Vec<(Duration, i64)>);
 
 impl Clock {
@@ -182,7 +182,7 @@ impl Clock {
     }
 }
 
-/// Finds a failed request for each revision that no answer has named.
+/// Finds a failed request for each revision that no response has named.
 fn explain_rest(
     history: &History,
     timeline: &Timeline<'_>,

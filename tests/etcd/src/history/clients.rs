@@ -22,10 +22,10 @@ const LATE_REVISIONS_MAX: i64 = 500;
 /// A late watch reads this many revisions beyond the newest one at its start.
 const LATE_REVISIONS_AHEAD: i64 = 20;
 
-/// One front.
+/// One gateway.
 pub(super) struct Front {
     pub(super) addr: SocketAddr,
-    /// Counts each strike of its host, and each return. It is odd while the host is down.
+    /// Incremented at each fault and each recovery of its host, so it is odd while the host is down.
     pub(super) life: AtomicU64,
     /// The requests that it has answered.
     pub(super) answers: AtomicU64,
@@ -35,13 +35,13 @@ pub(super) struct Front {
 pub(super) struct Shared {
     pub(super) started: Instant,
     pub(super) first: i64,
-    /// The highest revision in an answer.
+    /// The highest revision in a response.
     pub(super) newest: AtomicI64,
     /// The revision of the last write, or `i64::MAX` while it is unknown.
     pub(super) last: AtomicI64,
     pub(super) stops: AtomicBool,
     pub(super) values: AtomicU64,
-    /// Errors from fronts whose host was not struck.
+    /// Errors from gateways whose host had no fault.
     pub(super) errors: Mutex<Vec<String>>,
 }
 
@@ -61,7 +61,7 @@ impl Shared {
                     .unwrap_or_else(PoisonError::into_inner)
                     .push(error);
             }
-            // After the last fail-over, only an error from before it deserves another connection.
+            // After the last failover, only an error from before it deserves another connection.
             if self.stops.load(SeqCst) && (has_survived || !front.life.load(SeqCst).is_multiple_of(2)) {
                 return;
             }
@@ -127,7 +127,7 @@ impl Shared {
         outcome
     }
 
-    /// Watches all keys through the whole run. After the end of its front, the watch resumes.
+    /// Watches all keys through the whole run. After the end of its gateway, the watch resumes.
     pub(super) fn watch_all(&self, front: &Front) -> Watched {
         self.watch(front, None, self.first + 1, i64::MAX)
     }
@@ -166,7 +166,7 @@ impl Shared {
     }
 }
 
-/// Returns the revision of the answer, whether the request wrote, and the keys that it found.
+/// Returns the revision of the response, whether the request wrote, and the keys that it found.
 fn send(client: &Client, action: Action) -> Result<(i64, bool, Vec<KeyValue>), Error> {
     let write = |key: usize, value: u64| put(&key.to_string(), &value.to_string());
     let read = |range: Range| {

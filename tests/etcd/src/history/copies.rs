@@ -1,4 +1,4 @@
-//! What happens to the parts of a store with two copies. Each host is a network namespace.
+//! Fault injection for a store with two replicas. Each host is a network namespace.
 
 use std::path::Path;
 use std::sync::atomic::Ordering::SeqCst;
@@ -11,40 +11,40 @@ use ostrakon_harness::mirrored::{Device, Mirrored, VOTERS};
 use super::clients::Front;
 use super::{Plan, SHORT_WRITES, Tally, play, wait_for_answers};
 
-/// What a blow hits.
+/// The target of a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     /// The host that leads.
     Leader,
     /// The other voter.
     Standby,
-    /// The copy of the leader, while its host runs.
+    /// The leader's replica, while its host runs.
     LeadersCopy,
-    /// The other copy, while its host runs.
+    /// The other replica, while its host runs.
     StandbysCopy,
     /// The witness. The leader is then changed without it.
     Witness,
 }
 
-/// What a blow does.
+/// The effect of a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {
     /// A host gets SIGKILL, and a file is deleted.
     Kill,
     /// A host gets SIGSTOP, and a device hangs.
     Freeze,
-    /// A host loses its cable or its switch, a copy takes no writes, and the leader loses the witness.
+    /// A host loses its cable or its switch, a replica is unwritable, and the leader loses the witness.
     Cut,
-    /// A host is killed and returns without its copy, and a device turns into zeros.
+    /// A host is killed and returns without its replica, and a device is zeroed.
     Wipe,
 }
 
-/// One fault. It ends when clients have got answers despite it.
+/// One fault. It ends when clients have received responses despite it.
 #[derive(Clone, Copy, Debug)]
 pub struct Blow(pub Part, pub Harm);
 
 impl Blow {
-    /// Each harm to each part in turn, without end.
+    /// Cycles endlessly through every combination of fault and target.
     pub fn cycle() -> impl Iterator<Item = Self> {
         let parts = [
             Part::Leader,
@@ -154,7 +154,7 @@ impl Game<'_> {
     }
 
     fn cut_off(&mut self, host: usize) -> Result<()> {
-        // A witness on NFS lies behind the same cable.
+        // A witness on NFS uses the same cable.
         let (keeps_link, loses_witness) = (self.rng.bool(), self.rng.bool());
         if keeps_link {
             self.lan.isolate(host)
@@ -185,7 +185,7 @@ impl Game<'_> {
         }?;
         self.hosts
             .wait_for(1 - host, mark, "copies", |copies| copies["count"] == 1)?;
-        // The front of that host goes on too.
+        // The gateway of that host keeps running too.
         self.expect_service(host)?;
         match harm {
             Harm::Freeze | Harm::Cut => self.hosts.release(host, Device::Copy),

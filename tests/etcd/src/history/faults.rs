@@ -1,4 +1,4 @@
-//! What happens to the leaders of a history.
+//! Faults injected into leaders while a history is recorded.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub enum Faults {
     Fenced(Vec<Fault>),
     /// The volume has none, and each frozen leader is thawed.
     Unfenced(Vec<Freeze>),
-    /// The store has two copies and a witness. This needs root.
+    /// The store has two replicas and a witness. This needs root.
     Mirrored(Vec<Blow>),
 }
 
@@ -34,8 +34,8 @@ pub struct Freeze {
 }
 
 impl Freeze {
-    /// So many freezes with at least one further leader. A quarter of them also get one before,
-    /// which ends at about the time of the election.
+    /// This many freezes with at least one further leader. A quarter of them also get one before, which ends
+    /// at about the time of the election.
     pub fn draw(count: usize, rng: &mut Rng) -> Vec<Self> {
         let mut freezes = Vec::new();
         for _ in 0..count {
@@ -50,7 +50,7 @@ impl Freeze {
         freezes
     }
 
-    /// The front of the frozen host goes on, so its clients use the further leaders too.
+    /// The frozen host's gateway keeps running, so its clients use the later leaders too.
     pub(super) fn play(self, hosts: &mut Fronts, fronts: &[Front]) -> Result<()> {
         let (frozen, mut mark) = (hosts.leader()?, hosts.cluster.log().mark());
         let other = 1 - frozen;

@@ -1,6 +1,6 @@
-//! Records concurrent clients through fail-overs, and checks what they saw.
+//! Records concurrent clients through failovers, and checks what they saw.
 //!
-//! Two hosts have a voter and a front. A third has only a front, and so survives each fail-over.
+//! Two hosts have a voter and a gateway. A third has only a gateway, and so survives each failover.
 
 mod check;
 mod clients;
@@ -34,7 +34,7 @@ use record::{Action, History, KEYS, Operation};
 const ROLES: [Role; 3] = [Role::Both, Role::Both, Role::Front];
 const SURVIVOR: usize = 2;
 
-/// Each front gives this many answers between two fail-overs, and up to as many more.
+/// Each gateway gives this many responses between two failovers, and up to as many more.
 const ANSWERS_BETWEEN: u64 = 30;
 
 /// A seat that was killed leads only after this time. The default would make a run slow.
@@ -43,30 +43,30 @@ const SHORT_WRITES: [&str; 2] = ["--io-timeout-ms", "600"];
 /// The clients and the faults of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Decides the requests. The timing is real, so a seed does not repeat a run.
+    /// Determines the requests. The timing is real, so a seed does not reproduce a run.
     pub seed: u64,
     /// What happens to the leaders.
     pub faults: Faults,
-    /// Clients of each front that read and write.
+    /// Clients of each gateway that read and write.
     pub workers: usize,
-    /// Clients of each front that begin watches at old revisions.
+    /// Clients of each gateway that begin watches at old revisions.
     pub late_watchers: usize,
 }
 
 /// What a run has checked.
 #[derive(Clone, Debug)]
 pub struct Tally {
-    /// Requests with an answer.
+    /// Requests with a response.
     pub answered: usize,
     /// Requests without one.
     pub failed: usize,
-    /// Requests, watches and connections that failed on a front whose host was not struck.
+    /// Requests, watches and connections that failed on a gateway whose host had no fault.
     pub failed_on_survivors: usize,
     /// Watches, without the one that is the log.
     pub watches: usize,
     /// Their events.
     pub events: usize,
-    /// The longest time until an answer.
+    /// The longest time until a response.
     pub longest_wait: Duration,
 }
 
@@ -86,10 +86,10 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Plays a plan, with the devices below `parent`.
+/// Executes a plan, with the devices below `parent`.
 ///
-/// Fails if the history breaks a rule, or if a surviving front gave an error.
-/// Without a fence, such errors are only counted: a late write may evict a healthy mount.
+/// Fails if the history breaks a rule, or if a surviving gateway gave an error. Without a fence, such errors
+/// are only counted: a late write may evict a healthy mount.
 pub fn run(binary: &Path, parent: &Path, plan: &Plan) -> Result<Tally> {
     let mut hosts = match &plan.faults {
         Faults::Fenced(_) => Fronts::start(binary, parent, "256M", &ROLES)?,
@@ -106,7 +106,7 @@ pub fn run(binary: &Path, parent: &Path, plan: &Plan) -> Result<Tally> {
 /// Moves the calling thread to a host.
 type Enter<'a> = &'a (dyn Fn(usize) -> Result<()> + Sync);
 
-/// Records clients of these fronts while `strike` runs, and checks their history.
+/// Records clients of these gateways while `strike` runs, and checks their history.
 fn play(
     plan: &Plan,
     addrs: [SocketAddr; 3],
@@ -154,7 +154,7 @@ fn play(
     Ok(tally)
 }
 
-/// Runs the clients beside the faults. Also returns whether the plan was played to its end.
+/// Runs the clients during the faults. Also returns whether the plan completed.
 fn record(
     fronts: &[Front; 3],
     shared: &Shared,
@@ -201,7 +201,7 @@ fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Waits until each of these fronts has given some more answers.
+/// Waits until each of these gateways has served more requests.
 fn wait_for_answers(fronts: &[Front], rng: &mut Rng) -> Result<()> {
     let more = ANSWERS_BETWEEN + rng.u64(..ANSWERS_BETWEEN);
     let goals = Vec::from_iter(fronts.iter().map(|front| front.answers.load(SeqCst) + more));

@@ -59,7 +59,7 @@ pub(super) enum Action {
 pub(super) struct Answer {
     pub(super) ended: Duration,
     pub(super) revision: i64,
-    /// Whether the answer says that the request has changed something.
+    /// Whether the response says that the request has changed something.
     pub(super) wrote: bool,
     /// The keys that the request has read, replaced or deleted.
     pub(super) found: Vec<(usize, Entry)>,
@@ -80,7 +80,7 @@ pub(super) struct Watched {
     /// `None` for all keys.
     pub(super) key: Option<usize>,
     pub(super) from: i64,
-    /// The events, as the answers grouped them.
+    /// The events, as the responses grouped them.
     pub(super) answers: Vec<Vec<Change>>,
 }
 

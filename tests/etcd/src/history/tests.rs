@@ -1,4 +1,4 @@
-//! The checker accepts a correct history, and rejects each way to spoil it.
+//! The checker accepts a correct history, and rejects each kind of anomaly.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ fn serial(actions: &[Action]) -> History {
     }
 }
 
-/// The rule that the history of these requests breaks after it was spoiled.
+/// The rule that the history of these requests breaks after an anomaly is injected.
 fn broken(actions: &[Action], spoil: impl FnOnce(&mut History)) -> Option<Rule> {
     let mut history = serial(actions);
     spoil(&mut history);

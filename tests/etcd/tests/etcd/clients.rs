@@ -1,4 +1,4 @@
-//! Unchanged clients of etcd, through a killed and a frozen leader.
+//! Unmodified etcd clients survive a killed and a frozen leader.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use ostrakon_harness::wait::retry;
 use crate::has;
 use crate::reports::on;
 
-/// etcdctl with arguments that blanks separate, and without the user's settings.
+/// etcdctl with space-separated arguments, and without the user's settings.
 fn etcdctl(url: &str, arguments: &str) -> Command {
     let mut command = Command::new("etcdctl");
     command
@@ -93,7 +93,7 @@ fn etcdctl_works_across_failovers() -> Result<()> {
 mod timed {
     use super::*;
 
-    /// `tests/etcd/client` is the program, and checks each answer.
+    /// `tests/etcd/client` is the program, and checks each response.
     #[test]
     fn etcd_client_crate_works_across_failovers() -> Result<()> {
         if let Some(reason) = without_protoc() {

@@ -12,7 +12,7 @@ use crate::reports::on;
 const READERS: usize = 8;
 const PUTS: usize = 150;
 
-/// The puts go through another front, so the readers' front learns of them only from the leader.
+/// The puts go through another gateway, so the readers' gateway learns of them only from the leader.
 #[test]
 fn concurrent_gets_see_acknowledged_puts() -> Result<()> {
     on(&[Role::Both, Role::Front], |fronts| {

@@ -1,4 +1,4 @@
-//! The part of the etcd front's tests that CI runs. `cargo xtask etcd` has the long runs.
+//! The part of the etcd gateway's tests that CI runs. `cargo xtask etcd` has the long runs.
 
 mod backlogs;
 mod calls;

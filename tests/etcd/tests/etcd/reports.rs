@@ -1,4 +1,4 @@
-//! Faults that users have reported of etcd, or of other fronts. Each test names its report.
+//! Bugs reported against etcd or other etcd-compatible servers. Each test cites its report.
 
 use std::io::Read;
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::{binary, has};
 
 /// Enough keys for branches, the longest keys, a value of many pages, history, deletions at the end, a lease
-/// without keys, and two members of a lock whose names sort against their age.
+/// without keys, and two members of a lock whose names sort opposite to their age.
 const FILL: &str = r"
     for round in 1 2 3; do { echo; seq -f $round'%0200g' 120 | sed 's/.*/put & &/'; echo; echo; } | etcdctl txn; done
     head -c 200000 /dev/zero | tr '\0' '\377' | etcdctl put long
@@ -40,7 +40,7 @@ fn front() -> Result<Option<Fronts>> {
         .transpose()
 }
 
-/// The answer to a range of all keys, and the leases with their times.
+/// The response to a range of all keys, and the leases with their times.
 fn content(fronts: &Fronts, server: SocketAddr) -> Result<(Value, String)> {
     let keys = script(&fronts.cluster, server, "etcdctl get '' --prefix -w json")?;
     let leases = "for id in $(etcdctl lease list | tail -n +2 | sort); do etcdctl lease timetolive $id | cut -d, -f1; done";

@@ -1,5 +1,4 @@
-//! Runs the `ostrakon` command on an image file, in a folder that is removed at the end of the
-//! test.
+//! Runs the `ostrakon` command on an image file, in a directory that is removed at the end of the test.
 
 pub mod namespace;
 pub mod stage;
@@ -22,23 +21,23 @@ use crate::cluster::reaper::Reaper;
 use crate::cluster::sandbox::Sandbox;
 use crate::scratch;
 
-/// Without these words, a voter on an image file waits for the disks of all other tests.
+/// Without these arguments, a voter on an image file waits for the disks of all other tests.
 pub const NO_DISK: &[&str] = &["--disk", "none"];
 
-/// Holds the folders of all benches, so that a killed test leaves none.
+/// Holds the directories of all benches, so that a killed test leaves none.
 static FOLDERS: LazyLock<Sandbox> =
     LazyLock::new(|| Sandbox::create(&scratch::folder(), "ostrakon").unwrap());
 
-/// Ends the mounts, and removes [`FOLDERS`], when this process ends.
+/// Kills the nodes and removes [`FOLDERS`], when this process ends.
 static REAPER: LazyLock<Reaper> = LazyLock::new(|| Reaper::start(FOLDERS.folder()).unwrap());
 
-/// A folder for one image. The methods panic where a test must fail.
+/// A test fixture: a directory for one image. Its methods panic on failure.
 pub struct Bench {
     folder: Sandbox,
 }
 
 impl Bench {
-    /// A folder without an image.
+    /// A directory without an image.
     pub fn empty() -> Self {
         LazyLock::force(&REAPER);
         Self {
@@ -46,15 +45,15 @@ impl Bench {
         }
     }
 
-    /// The same on a disk, for tests that mount. Below `/dev/shm`, the end of a program unmounts
-    /// all that it has mounted.
+    /// The same on a disk, for tests that mount filesystems. Under `/dev/shm`, a program's mounts disappear
+    /// when it exits.
     pub fn on_disk() -> Self {
         Self {
             folder: Sandbox::create(&std::env::temp_dir(), "ostrakon").unwrap(),
         }
     }
 
-    /// A folder with a formatted image.
+    /// A directory with a formatted image.
     pub fn formatted(quorum_count: &str) -> Self {
         Self::empty().with_image(quorum_count)
     }
@@ -97,7 +96,7 @@ impl Bench {
         command
     }
 
-    /// Runs the command to its end.
+    /// Runs the command to completion.
     pub fn run(&self, arguments: &[&str]) -> Output {
         self.command(arguments).output().unwrap()
     }
@@ -155,8 +154,8 @@ impl Bench {
     }
 }
 
-/// A free port on a separate loopback address. On a shared address, an outgoing connection could
-/// take the port first. A fence would also take two voters with one address for one host.
+/// A free port on a separate loopback address. On a shared address, an outgoing connection could take the
+/// port first. A fence would also mistake two voters with one address for one host.
 pub fn free_addr() -> String {
     static HOSTS: AtomicU8 = AtomicU8::new(0);
     let [_, high, low, _] = (std::process::id() << 8).to_be_bytes();
@@ -168,7 +167,7 @@ pub fn free_addr() -> String {
         .to_string()
 }
 
-/// A mount that is killed at the end of the test.
+/// A node process that is killed at the end of the test.
 pub struct Mount {
     child: Child,
     lines: Receiver<Value>,
@@ -177,14 +176,14 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// A mount whose events are on stdout.
+    /// Starts a node that prints its events to stdout.
     pub fn start(mut command: Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let out = child.stdout.take().unwrap();
         Self::listen(child, out)
     }
 
-    /// A mount that runs a program. Its events are on stderr.
+    /// Starts a node that runs a program, and prints its events to stderr.
     pub fn start_run(mut command: Command) -> Self {
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let out = child.stderr.take().unwrap();
@@ -221,7 +220,7 @@ impl Mount {
         rustix::process::kill_process(self.pid(), signal).unwrap();
     }
 
-    /// Sends SIGSTOP, and waits until all threads stand still.
+    /// Sends SIGSTOP, and waits until all threads have stopped.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
         let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -255,7 +254,7 @@ impl Mount {
         self.told[0]["rid"].as_str().unwrap().to_owned()
     }
 
-    /// Waits for the end of the process.
+    /// Waits for the process to exit.
     pub fn end(&mut self) -> ExitStatus {
         let begun = Instant::now();
         loop {
@@ -272,7 +271,7 @@ impl Mount {
         }
     }
 
-    /// Does not collect the process, because the reaper must forget its id first.
+    /// Does not reap the process, because the reaper must forget its pid first.
     fn has_ended(&self) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         !matches!(waitid(WaitId::Pid(self.pid()), options), Ok(None))
@@ -290,7 +289,7 @@ impl Mount {
         &self.told
     }
 
-    /// Tells the mount to leave, and checks that it leaves cleanly and was not superseded.
+    /// Stops the node, and checks that it exits cleanly and was not superseded.
     pub fn expect_unchallenged_end(&mut self) {
         self.signal(Signal::TERM);
         assert_eq!(self.end().code(), Some(0));

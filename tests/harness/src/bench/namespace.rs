@@ -1,4 +1,4 @@
-//! Starts commands in other namespaces, or with other rights.
+//! Starts commands in other namespaces, or with other privileges.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -37,7 +37,7 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // This closes the holder's input, and so ends it.
+        // Closing its stdin terminates the process that holds the namespace.
         let _ = self.0.wait();
     }
 }

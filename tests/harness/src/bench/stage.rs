@@ -9,11 +9,11 @@ use super::{Bench, Mount, free_addr};
 use crate::skipped;
 use crate::wait::until;
 
-/// Options of a voter that fences by killing, and soon.
+/// Options of a voter that fences by killing, after a short delay.
 pub const AGENT: &[&str] = &["--fence", "agent:ostrakon fence-kill", "--silence-ms", "500"];
 
-/// `sync` writes the disks of all tests. A test that counts writes without `sync` takes this lock
-/// for writing.
+/// `sync` flushes the disks of all tests. A test that counts writes without `sync` takes this lock for
+/// writing.
 pub static SYNCS: RwLock<()> = RwLock::new(());
 
 /// Size of the disk.
@@ -158,7 +158,7 @@ pub fn command(program: &str, arguments: &[&str]) -> Result<String, String> {
     }
 }
 
-/// Writes through the kernel's cache. A close does not do that while another test has the disk open.
+/// Flushes the page cache. Closing the device does not while another test has it open.
 pub fn write_out(disk: &str, text: &str) {
     fs::write(disk, text).unwrap();
     fs::File::open(disk).unwrap().sync_all().unwrap();

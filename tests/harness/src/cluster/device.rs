@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::failure::{During, Failure, Result};
 
-/// A ballot, or the mark up to which ballots are silent. Ordered by term, then by rid (16 hex
+/// A ballot, or the bound up to which leaders can no longer write. Ordered by term, then by rid (16 hex
 /// digits).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ballot {
@@ -31,17 +31,17 @@ pub struct Client {
 pub struct Status {
     /// Votes that elect a leader.
     pub quorum_count: u64,
-    /// Number of updates of the super block.
+    /// Number of updates of the superblock.
     pub seq: u64,
-    /// Every ballot up to this one is silent for good.
+    /// No leader with a ballot up to this one can ever write again.
     pub silent_up_to: Ballot,
-    /// The ballot that serves. `None` if nobody does.
+    /// The serving leader's ballot, if any.
     pub server: Option<Ballot>,
     /// Address of the server.
     pub server_addr: Option<SocketAddr>,
     /// How often the last quorum has left.
     pub unmount_barrier: u64,
-    /// Mounts that are recorded.
+    /// The nodes in the client table.
     pub clients: Vec<Client>,
 }
 
@@ -131,7 +131,7 @@ impl Dump {
     }
 }
 
-/// The server, or null if it stopped or was fenced. The super block goes on naming it.
+/// The leader, or null if it stopped or was fenced, even though the superblock still names it.
 fn live(server: &Value) -> &Value {
     if server["live"] == false {
         &Value::Null

@@ -11,13 +11,13 @@ use crate::failure::{During, Failure, Result};
 /// Kind of an event, named as in the JSON lines.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// The mount believes the super block.
+    /// The node has accepted the superblock.
     Started,
-    /// A server answered its greeting.
+    /// A leader accepted the node's greeting.
     Connected,
-    /// The mount lost its connection to the server.
+    /// The node lost its connection to the leader.
     Disconnected,
-    /// The mount won the votes.
+    /// The node won the election.
     Elected,
     /// The mount's ballot is sealed.
     Sealed,
@@ -25,7 +25,7 @@ pub enum Kind {
     Serving,
     /// A newer leader takes over.
     Superseded,
-    /// The mount asks for the fence of a predecessor.
+    /// The node requests that a predecessor be fenced.
     Fencing,
     /// The fence was confirmed.
     Fenced,

@@ -1,8 +1,8 @@
 //! A cluster of real processes on one image file.
 //!
-//! A [`Cluster`] owns a folder. It holds the image, the stderr of each mount, and the lock files of
-//! the mounts, by which `ostrakon fence-kill` finds a victim. The mounts end and the folder is
-//! removed even if the process that started them dies: see [`reaper`].
+//! A [`Cluster`] owns a directory with the image and each node's stderr and lock file. `ostrakon fence-kill`
+//! finds its target by the lock file. The nodes are killed and the directory is removed even if the test
+//! process dies: see [`reaper`].
 
 pub mod device;
 pub mod event;
@@ -26,22 +26,22 @@ use reaper::Reaper;
 use sandbox::Sandbox;
 use tool::Tool;
 
-/// Longest wait for things that should take milliseconds. The machine may be busy with other tests,
-/// or emulate another one.
+/// Timeout for operations that should take milliseconds. The machine may be busy with other tests, or
+/// emulated.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Bytes of a volume's image unless the test asks for another size.
 pub const IMAGE_BYTES: u64 = 64 << 20;
 
-/// Time between two looks at the device while waiting for a change.
+/// Polling interval for the device.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Time between two looks at the log, for conditions that take several events.
+/// Polling interval for the log, for conditions that span several events.
 const LOG_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A formatted image and the mounts of it.
+/// A formatted image and its nodes.
 pub struct Cluster {
-    // Dropped in this order: the mounts end before the reaper hears that nothing is left.
+    // Drop order matters: the nodes must exit before the reaper's pipe closes.
     mounts: Vec<Mount>,
     log: Log,
     tool: Tool,
@@ -50,14 +50,14 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Formats a new image with this `ostrakon` binary, in a new folder below `parent`.
+    /// Formats a new image with this `ostrakon` binary, in a new directory below `parent`.
     pub fn format(binary: &Path, parent: &Path, name: &str, quorum_count: u16) -> Result<Self> {
         let cluster = Self::unformatted(binary, parent, name)?;
         cluster.tool.format(quorum_count, Some(IMAGE_BYTES))?;
         Ok(cluster)
     }
 
-    /// Makes the folder and starts the reaper, but makes no image yet.
+    /// Makes the directory and starts the reaper, but makes no image yet.
     pub fn unformatted(binary: &Path, parent: &Path, name: &str) -> Result<Self> {
         let sandbox = Sandbox::create(parent, name)?;
         let reaper = Reaper::start(sandbox.folder())?;
@@ -81,7 +81,7 @@ impl Cluster {
         &self.tool
     }
 
-    /// The folder of this cluster. It is removed with the cluster.
+    /// The directory of this cluster. It is removed with the cluster.
     pub fn folder(&self) -> &Path {
         self.sandbox.folder()
     }
@@ -96,7 +96,7 @@ impl Cluster {
         &self.log
     }
 
-    /// Keeps the folder after the end of the cluster.
+    /// Keeps the directory after the end of the cluster.
     pub fn keep_folder(&mut self) -> PathBuf {
         self.sandbox.keep();
         self.reaper.keep_folder();
@@ -161,7 +161,7 @@ impl Cluster {
         self.get(id).name()
     }
 
-    /// The mount's rid, taken from its last event. A bare machine gets a new one when it resets.
+    /// The node's rid, from its last event. A bare-metal machine gets a new one at each reset.
     pub fn rid(&self, id: MountId) -> Result<String> {
         let rid = |record: &Record| (record.mount == id).then(|| record.event.rid.clone()).flatten();
         let what = format!("{} to tell its rid", self.name(id));
@@ -227,8 +227,7 @@ impl Cluster {
         }
     }
 
-    /// Like [`wait_settled`](Self::wait_settled), but returns only when the last of these mounts
-    /// connected.
+    /// Like [`wait_settled`](Self::wait_settled), but returns only the time at which the last node connected.
     pub fn wait_connected(&self, ids: &[MountId], from: Mark) -> Result<Instant> {
         self.wait_settled(ids, from).map(|(_, connected)| connected)
     }
@@ -243,7 +242,7 @@ impl Cluster {
         self.tool.dump()
     }
 
-    /// Reads the device until it shows what is expected.
+    /// Polls the device until it has the expected status.
     pub fn wait_status(
         &self,
         limit: Duration,
@@ -277,7 +276,7 @@ impl Cluster {
         }
     }
 
-    /// Kills a mount and collects its process.
+    /// Kills a node and reaps its process.
     pub fn kill(&mut self, id: MountId) -> Result<()> {
         self.get_mut(id).kill()?;
         self.get_mut(id).wait_exit(PATIENCE).map(drop)
@@ -300,7 +299,7 @@ impl Cluster {
         self.log.tail(&names, count)
     }
 
-    /// A failure with this sentence, and the last output of every mount.
+    /// An error with this message and the recent output of every node.
     pub fn failed(&self, sentence: &str) -> Failure {
         let mut text = format!("{sentence}\n{}", self.tail(60));
         for mount in &self.mounts {

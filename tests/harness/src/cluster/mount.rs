@@ -23,7 +23,7 @@ const EXIT_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct MountId(pub(super) usize);
 
-/// How a voter silences its predecessors.
+/// How a voter fences its predecessors.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fence {
     /// `ostrakon fence-kill`, which kills the victim's process.
@@ -41,7 +41,7 @@ pub struct Options {
     pub server_addr: Option<SocketAddr>,
     /// How a voter fences.
     pub fence: Option<Fence>,
-    /// Further arguments.
+    /// Extra arguments.
     pub more: Vec<String>,
 }
 
@@ -69,7 +69,7 @@ impl Options {
         }
     }
 
-    /// Adds further arguments.
+    /// Adds extra arguments.
     #[must_use]
     pub fn with(mut self, more: &[&str]) -> Self {
         self.more.extend(more.iter().map(|&argument| argument.to_owned()));
@@ -141,7 +141,7 @@ impl Mount {
         self.signal(Signal::TERM)
     }
 
-    /// Kills the mount (SIGKILL). The process is not collected yet.
+    /// Kills the node (SIGKILL) without reaping it.
     pub fn kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)
     }
@@ -151,8 +151,8 @@ impl Mount {
         self.signal(Signal::STOP)
     }
 
-    /// Thaws the mount (SIGCONT). If it was fenced meanwhile, its process is dead but not
-    /// collected, so its pid still belongs to it.
+    /// Resumes the node (SIGCONT). If it was fenced meanwhile, it is a zombie, so its pid has not been
+    /// reused.
     pub fn thaw(&mut self) -> Result<()> {
         self.signal(Signal::CONT)
     }
@@ -162,13 +162,12 @@ impl Mount {
         if let Some(status) = self.ended {
             return Err(Failure::new(format!("{} has ended already: {status}", self.name)));
         }
-        // The process is collected only when `ended` is set, so the pid cannot belong to another
-        // process.
+        // The process is reaped only when `ended` is set, so the pid cannot belong to another process.
         kill_process(Pid::from_child(&self.child), signal)
             .during(format!("sending {signal:?} to {}", self.name))
     }
 
-    /// Exit status if the process has ended. Collects the process.
+    /// The exit status, if the process has exited. Reaps it.
     pub fn exited(&mut self) -> Result<Option<ExitStatus>> {
         if self.ended.is_none() && !self.is_running() {
             self.reaper.forget_group(self.pid());
@@ -241,7 +240,7 @@ impl Mount {
 impl Drop for Mount {
     fn drop(&mut self) {
         if self.ended.is_none() {
-            // What the process started ends with it.
+            // Kill its children too.
             let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
             self.reaper.forget_group(self.pid());
             let _ = self.child.wait();

@@ -1,4 +1,4 @@
-//! Ends the mounts and removes the folder of a cluster whose owner died.
+//! Ends the mounts and removes the directory of a cluster whose owner died.
 //!
 //! No destructor runs after Ctrl-C or SIGKILL. So a small shell reads the pids of the mounts from a
 //! pipe. It runs in its own process group, which Ctrl-C does not reach. The kernel closes the pipe
@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::failure::{During, Failure, Result};
 
-/// Commands: `+ PID` notes a process, `- PID` forgets it, `keep` keeps the folder. A negative pid
-/// is a process group.
+/// Commands: `+ PID` notes a process, `- PID` forgets it, `keep` keeps the directory. A negative pid is a
+/// process group.
 const SCRIPT: &str = r#"
 folder=$1
 pids=
@@ -58,31 +58,29 @@ impl Reaper {
         Ok(Self(Arc::new(Mutex::new(Shell { child, orders }))))
     }
 
-    /// Notes a process that must not outlive its owner.
+    /// Registers a process that must not outlive its owner.
     pub fn watch(&self, pid: u32) -> Result<()> {
         self.order(&format!("+ {pid}\n"))
     }
 
-    /// Notes the leader of a process group that must not outlive its owner.
+    /// Registers the leader of a process group that must not outlive its owner.
     pub fn watch_group(&self, leader: u32) -> Result<()> {
         self.order(&format!("+ -{leader}\n"))
     }
 
-    /// Forgets a process group. Call this *before* its leader is collected, like
-    /// [`forget`](Self::forget).
+    /// Forgets a process group. Call this *before* its leader is reaped, like [`forget`](Self::forget).
     pub fn forget_group(&self, leader: u32) {
         // If the shell is gone, nothing needs to be forgotten.
         let _ = self.order(&format!("- -{leader}\n"));
     }
 
-    /// Forgets a process. Call this *before* it is collected: after that its pid may belong to
-    /// another process.
+    /// Forgets a process. Call this *before* it is reaped: after that its pid may belong to another process.
     pub fn forget(&self, pid: u32) {
         // If the shell is gone, nothing needs to be forgotten.
         let _ = self.order(&format!("- {pid}\n"));
     }
 
-    /// Makes the shell keep the folder.
+    /// Makes the shell keep the directory.
     pub fn keep_folder(&self) {
         let _ = self.order("keep\n");
     }
@@ -152,7 +150,7 @@ mod tests {
             .expect("sh starts");
         reaper.watch_group(leader.id()).expect("noted");
         let mut orphan = String::new();
-        // The end of the output is not awaited: `sleep` has the same output.
+        // Do not wait for EOF: `sleep` inherits the pipe.
         let output = leader.stdout.take().expect("piped");
         std::io::BufRead::read_line(&mut std::io::BufReader::new(output), &mut orphan).expect("a pid");
         assert!(lives(orphan.trim()));

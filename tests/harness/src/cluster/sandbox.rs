@@ -1,4 +1,4 @@
-//! A folder and a loopback address for one cluster.
+//! A directory and a loopback address for one cluster.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
@@ -16,7 +16,7 @@ static CLUSTERS: AtomicU32 = AtomicU32::new(0);
 /// The ports that clusters hand out. Linux takes ports from 32768 on for outgoing connections.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
 
-/// A folder that is removed when this value is dropped, and an address of 127.0.0.0/8 that no other
+/// A directory that is removed when this value is dropped, and an address of 127.0.0.0/8 that no other
 /// cluster uses.
 pub struct Sandbox {
     folder: PathBuf,
@@ -26,7 +26,7 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Makes the folder. Its name contains the pid, which identifies folders left behind by a power
+    /// Makes the directory. Its name contains the pid, which identifies directories left behind by a power
     /// cut.
     pub fn create(parent: &Path, name: &str) -> Result<Self> {
         pass_on_default_signals();
@@ -44,7 +44,7 @@ impl Sandbox {
         })
     }
 
-    /// The folder.
+    /// The directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -59,8 +59,8 @@ impl Sandbox {
         IpAddr::V4(self.ip)
     }
 
-    /// An address with a port where nobody listens. Each call gives another one, because a host may
-    /// listen much later than it is given its address.
+    /// An address with an unused port. Each call returns a different one, because a host may bind its address
+    /// much later.
     pub fn free_addr(&self) -> Result<SocketAddr> {
         loop {
             let port = self.next_port.fetch_add(1, Ordering::Relaxed);
@@ -78,7 +78,7 @@ impl Sandbox {
         }
     }
 
-    /// Keeps the folder.
+    /// Keeps the directory.
     pub fn keep(&mut self) {
         self.keep = true;
     }
@@ -94,7 +94,7 @@ impl Drop for Sandbox {
         if self.keep {
             return;
         }
-        // The reaper may have removed the folder before.
+        // The reaper may have removed the directory before.
         if let Err(error) = std::fs::remove_dir_all(&self.folder)
             && error.kind() != ErrorKind::NotFound
         {

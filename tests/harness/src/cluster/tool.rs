@@ -13,7 +13,7 @@ use super::sandbox::Sandbox;
 use crate::failure::{During, Result};
 use crate::processes::output;
 
-/// Environment variable for the folder of the mounts' lock files.
+/// Environment variable for the directory of the mounts' lock files.
 const RUNTIME_VARIABLE: &str = "OSTRAKON_RUNTIME_DIR";
 
 /// The binary, and the image that it works on.
@@ -25,7 +25,7 @@ pub struct Tool {
 }
 
 impl Tool {
-    /// This binary, and the image of this folder.
+    /// This binary, and the image of this directory.
     pub fn new(binary: &Path, sandbox: &Sandbox) -> Self {
         Self {
             binary: binary.to_path_buf(),
@@ -114,7 +114,7 @@ impl Tool {
         self.mounting("mount", options)
     }
 
-    /// `ostrakon etcd` with the options of a mount. Its front listens at `clients`.
+    /// `ostrakon etcd` with the options of a mount. Its gateway listens at `clients`.
     pub fn etcd_command(&self, options: &Options, clients: SocketAddr) -> Command {
         let mut command = self.mounting("etcd", options);
         command.args(["--listen-client-urls", &format!("http://{clients}")]);

@@ -30,7 +30,7 @@ pub const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 100));
 
 const DISK_BYTES: u64 = 1 << 30;
 
-/// Each host has its own `/srv`, with a folder for the service.
+/// Each host has its own `/srv`, with a directory for the service.
 const OWN_SRV: &str = "mount -t tmpfs -o mode=755 none /srv && mkdir /srv/$0";
 
 /// The hosts of one service.
@@ -68,7 +68,7 @@ impl Site {
         })
     }
 
-    /// The folder of this site. It is removed at the end.
+    /// The directory of this site. It is removed at the end.
     pub fn folder(&self) -> &Path {
         self.cluster.folder()
     }
@@ -77,8 +77,8 @@ impl Site {
         self.folder().join(format!("{}/{}.toml", NODES[host], self.name))
     }
 
-    /// Gives both hosts this service file. Only the folder of the devices and the network are
-    /// changed. Each host's own file replaces the fence by one that kills processes.
+    /// Gives both hosts this service file. Only the directory of the devices and the network are changed.
+    /// Each host's own file replaces the fence by one that kills processes.
     pub fn install(&self, service: &str) -> Result<()> {
         let write = |path: &Path, text: &str| {
             fs::write(path, text).and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o600)))
@@ -197,7 +197,7 @@ impl Site {
         Pid::from_raw(mounts.rfind(|mount| mount.name() == NODES[host])?.pid() as i32)
     }
 
-    /// Kills only `ostrakon run` of a host. Its other processes end by themselves.
+    /// Kills only `ostrakon run` of a host. Its other processes exit by themselves.
     pub fn kill_ostrakon(&self, host: usize) -> Result<()> {
         lan::signal(self.ostrakon(host).as_slice(), Signal::KILL)
     }
@@ -225,7 +225,7 @@ impl Site {
         fs::read_to_string(self.folder().join(format!("{}.stderr", NODES[host]))).unwrap_or_default()
     }
 
-    /// A failure with this sentence, and the end of both logs.
+    /// An error with this message and the tail of both logs.
     pub fn failed(&self, sentence: &str) -> Failure {
         let tail = |host| {
             let log = self.log(host);

@@ -13,7 +13,7 @@ use crate::cluster::PATIENCE;
 use crate::failure::{Failure, Result};
 use crate::processes::output;
 
-/// A connection that is not made in this time is tried anew. The kernel would wait for a second.
+/// Retry a connection after this time. The kernel would wait a second to retransmit.
 const CONNECT_TIME: Duration = Duration::from_millis(10);
 
 /// A request that takes longer has failed.
@@ -184,7 +184,7 @@ pub fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Sends a request, and returns all that comes until the end of the connection.
+/// Sends a request, and reads until EOF.
 fn exchange(port: u16, request: &[u8], success: &str) -> io::Result<String> {
     let (mut stream, mut answer) = (connect(port)?, Vec::new());
     stream.write_all(request)?;
@@ -197,8 +197,8 @@ fn exchange(port: u16, request: &[u8], success: &str) -> io::Result<String> {
     }
 }
 
-/// Sends PostgreSQL a greeting, one statement and a farewell. The tag of the statement comes only
-/// after its commit.
+/// Sends PostgreSQL a startup message, one query and a termination message. The command tag arrives only
+/// after the commit.
 fn query(statement: &str) -> io::Result<String> {
     let message = |body: &[u8]| [&(body.len() as u32 + 4).to_be_bytes()[..], body].concat();
     let greeting = message(b"\0\x03\0\0user\0postgres\0\0");

@@ -9,7 +9,7 @@ use super::device::{Copies, Kind, Write};
 pub enum Predecessor {
     /// Nothing. Its outstanding writes may still land.
     Dead,
-    /// It issues no more writes. But it sees its outstanding writes complete, looks, and answers.
+    /// It issues no new writes, but sees pending ones complete, checks its leadership, and responds.
     Thawed,
     /// Everything, if it has read the old log before the election.
     Unfenced,
@@ -48,11 +48,11 @@ impl Host {
 pub enum Spare {
     /// It does not exist.
     Absent,
-    /// It begins generations, although the markers name host A.
+    /// It begins epochs, although the epoch records (markers) name host A.
     Mistaken,
     /// As `Heir`, but at first the markers of seat 0 name no host.
     Unnamed,
-    /// It also runs the hand-over. Host A is off until one run of that command has completed.
+    /// It also runs the handover. Host A is off until one run of that command has completed.
     Heir,
     /// As `Heir`, but host A is only paused.
     HastyHeir,
@@ -65,7 +65,7 @@ pub struct Seats {
     pub order: &'static [Host],
     /// See [`Spare`].
     pub spare: Spare,
-    /// The roots are read turn by turn, and not in one step.
+    /// The roots are read one block set (turn) at a time, and not in one step.
     pub reads_roots_apart: bool,
     /// From each state, the host of each seat must get to serve alone.
     pub checks_progress: bool,
@@ -79,9 +79,9 @@ pub struct Config {
     /// `None` for the store with a fence. With seats, `fleeting`, `predecessor` and `quiet_after`
     /// are not used.
     pub seats: Option<Seats>,
-    /// Leaders, one after the other. Each run of a hand-over counts as one.
+    /// Leaders, one after the other. Each run of a handover counts as one.
     pub leaders: u8,
-    /// This many leaders after the first one write no more than their marker.
+    /// This many leaders after the first one write no more than their epoch record (marker).
     pub fleeting: u8,
     /// Requests come only when more leaders than these have begun.
     pub idle_leaders: u8,
@@ -96,7 +96,7 @@ pub struct Config {
     /// Blocks that land late, whole or torn. Any number may be lost. With seats, each write of a
     /// running leader that lands in part counts too.
     pub late: u8,
-    /// The copies of these blocks may land apart. Those of other blocks always agree.
+    /// The copies of these blocks may land separately. Those of other blocks always agree.
     pub split: &'static [Kind],
     /// Copies of such blocks that the medium damages, each at any moment.
     pub damage: u8,
@@ -108,11 +108,11 @@ pub struct Config {
     pub cache: bool,
     /// A durable write that never completed may be read, and be lost afterwards. A2 excludes this.
     pub caches_durable_writes: bool,
-    /// A torn write spoils its block even if the bytes are the same. A1 excludes this.
+    /// A torn write corrupts its block even if the bytes are the same. A1 excludes this.
     pub tears_equal_bytes: bool,
-    /// A recovery may report a lost root. The search then goes on, and looks for worse.
+    /// A recovery may report a lost root. The search then continues, looking for a worse violation.
     pub may_lose_root: bool,
-    /// A generation is quiet when a marker is durable whose number is higher by this much.
+    /// An epoch stops writing once the record of an epoch this much higher is durable.
     pub quiet_after: u8,
 }
 

@@ -13,7 +13,7 @@ use super::search::hash;
 /// Blocks in the longest ring.
 pub(super) const RING_MAX: usize = 3;
 
-/// Places for pages: four zones and the tree. Place 0 stands for an empty zone.
+/// Page numbers (places): four zones and the tree. Place 0 stands for an empty zone.
 pub(super) const PLACES: u8 = TURNS as u8 + 2;
 
 const ROOTS: usize = TURNS as usize;
@@ -29,7 +29,7 @@ const AREA_BLOCKS: usize = PAGES - MAPS;
 /// Only a store that grows has further blocks: one place within each area, and then the later areas.
 const LATER_AREAS: usize = BLOCKS + LAYOUTS as usize;
 
-/// The requests that were carried out, in order: up to five octal digits.
+/// The requests that were executed, in order: up to five octal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct History(u16);
 
@@ -87,7 +87,7 @@ impl Name {
     }
 }
 
-/// The place of a page, and the root in which the page first appears.
+/// A page number, and the checkpoint (root) in which the page first appears.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
     pub(super) place: u8,
@@ -109,11 +109,11 @@ pub(super) type Zones = [u8; TURNS as usize];
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Block {
     Invalid,
-    /// Only a marker of a seat names a host.
+    /// An epoch record. Only that of a seat names a host.
     Marker(u8, Option<Host>),
     Root(Root),
     Map(Name, Zones),
-    /// `record` is the history up to and with the request of this block.
+    /// `record` is the history up to and including the request of this block.
     Log {
         name: Name,
         durable: u8,
@@ -127,9 +127,9 @@ pub(super) enum Block {
 /// The kinds of blocks that have two copies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// A marker of a seat.
+    /// A seat's epoch record.
     Marker,
-    /// A root.
+    /// A checkpoint record.
     Root,
     /// A block of the log.
     Log,
@@ -218,7 +218,7 @@ impl At {
         }
     }
 
-    /// The turn of a marker or of a root.
+    /// The block set (turn) of an epoch record or a checkpoint record.
     pub(super) const fn turn(self) -> Option<u8> {
         match self.0 as usize {
             ..ROOTS => Some(self.0),
@@ -269,7 +269,7 @@ impl fmt::Debug for At {
 #[derive(Clone, Debug)]
 pub(super) struct Device {
     blocks: [[Block; 2]; BLOCKS],
-    /// The blocks behind these, as far as any was written.
+    /// The blocks after these, up to the last one written.
     further: Vec<[Block; 2]>,
     /// A hash of the blocks, which each write updates. Most steps write nothing.
     digest: u64,
@@ -324,7 +324,7 @@ impl Device {
         self.change(write, |_| write.block);
     }
 
-    /// A torn block has old and new sectors. So it is whole if both are the same.
+    /// A torn block has old and new sectors. So it is intact if both are the same.
     pub(super) fn tear(&mut self, write: Write) {
         self.change(write, |old| if old == write.block { old } else { Block::Invalid });
     }

@@ -1,7 +1,7 @@
 //! The steps that replace the election in a store without a fence, and the check of progress.
 //!
-//! Any process may pause before any step, for any time. Its open writes may land in part meanwhile.
-//! A process ends when its host begins another one, and its open writes become late.
+//! Any process may pause indefinitely before any step, while its in-flight writes land partially. A process
+//! ends when its host starts another one, and its in-flight writes become late writes.
 
 use ostrakon_core::store::rules::{Rule, SEAT_TURNS};
 
@@ -15,7 +15,7 @@ use super::world::{State, World};
 /// A host that is alone needs fewer steps than this to serve.
 const STEPS_ALONE_MAX: usize = 100;
 
-/// How far the hand-over of seat 0 is.
+/// The progress of seat 0's handover.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Move {
     NotBegun,
@@ -145,8 +145,8 @@ impl World<'_> {
     }
 }
 
-/// A new process on the host of each seat must get to serve, while nothing else happens. A
-/// hand-over that was cut off is run again first.
+/// A new process on the host of each seat must get to serve, while nothing else happens. A handover that was
+/// cut off is run again first.
 pub(super) fn check_progress(config: &Config, state: &State) -> Result<(), Violation> {
     if !config.seats.is_some_and(|seats| seats.checks_progress) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! One generation: the stages of `disk/recovery.rs` and `disk/checkpoint.rs`, and the log.
+//! One leader epoch (generation): the stages of `disk/recovery.rs` and `disk/checkpoint.rs`, and the log.
 
 use ostrakon_core::store::rules::{FoundRoots, Rule, Rules, TURNS};
 
@@ -24,7 +24,7 @@ pub(super) enum Stage {
     Map,
     /// Reads this block of the old log next.
     Copy(u8),
-    /// The old log ends before this block. The blocks behind it may show that it was damaged.
+    /// The old log ends before this block. The blocks after it may show that it was damaged.
     BehindEnd(u8),
     FirstRoot,
     Replay,
@@ -35,7 +35,7 @@ pub(super) enum Stage {
     LookBeforeCopy,
     CompleteRoot,
     LookBeforeRoot,
-    /// The hand-over reads the marker of this turn.
+    /// The handover reads the marker of this turn.
     HandOver(u8),
     HandedOver,
     Stopped,
@@ -101,7 +101,7 @@ impl Leader {
         }
     }
 
-    /// Tells the writes of this leader from those of others. The leaders of a seat's host share it.
+    /// Distinguishes the writes of this leader from those of others. The leaders of a seat's host share it.
     pub(super) fn id(&self) -> u8 {
         self.host.map_or(self.term, |host| host.id() as u8)
     }
@@ -304,7 +304,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether a request or the patrol would find the page damaged, if it read the device now.
+    /// Whether a request or the scrub would find the page damaged, if it read the device now.
     pub(super) fn misses_page(&self, device: &Device) -> bool {
         let is_frozen = matches!(self.checkpoint, Checkpoint::Pages(Some(_), _) | Checkpoint::Flush);
         self.stage == Stage::Serving && !self.is_dirty() && !is_frozen && self.read_tree(device).is_err()
@@ -446,7 +446,7 @@ impl Leader {
             .flatten()
     }
 
-    /// All writes that may be under way.
+    /// All writes that may be in flight.
     pub(super) fn open_writes(&self, config: &Config) -> impl Iterator<Item = Write> {
         let writes = self.log_writes(config).chain(self.page_writes(config));
         writes.chain(self.marker_write()).chain(self.root_write(config))

@@ -1,7 +1,7 @@
 //! One lease, and the clocks of two hosts. The steps follow `core/src/store/data/leases.rs`.
 //!
-//! No leader is fenced, and all have the same term. A superseded leader goes on renewing, expiring
-//! and writing. Its records count until a later generation has a root, but it confirms no answer.
+//! No leader is fenced, and all have the same term. A superseded leader keeps renewing, expiring and writing.
+//! Its records count until a later epoch has a checkpoint, but it acknowledges nothing.
 
 use std::fmt;
 
@@ -44,7 +44,7 @@ struct Leader {
     since: Option<(u8, u8)>,
     /// A record is not durable yet.
     is_dirty: bool,
-    /// The real time of a keep-alive that has no answer yet.
+    /// The real time of a keep-alive that has no response yet.
     owes: Option<u8>,
 }
 

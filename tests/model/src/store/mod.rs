@@ -1,11 +1,11 @@
 //! An exhaustive search over the store. `docs/internals/store.md` has the rules.
 //!
 //! The model follows `core/src/store/disk/` step by step, and core's
-//! [`Rules`](ostrakon_core::store::rules::Rules) make the decisions. After every step, a recovery
-//! must find all that was answered.
+//! [`Rules`](ostrakon_core::store::rules::Rules) make the decisions. After every step, a recovery must find
+//! every acknowledged write.
 //!
 //! - `device`: the blocks.
-//! - `leader`: one generation.
+//! - `leader`: one leader epoch (generation).
 //! - `world`, `step`: elections, faults and checks, and the names of the steps.
 //! - `seat`, `hosts`: what `leader` and `world` do differently without a fence. See
 //!   `docs/internals/store-without-fence.md`.
@@ -14,7 +14,7 @@
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it. `seat_worlds` has
 //!   those without a fence.
 //!
-//! The tree is one page, a zone is one place, and a record is one log block.
+//! To keep the state small, the tree is one page, a zone holds one page, and a record is one log block.
 //!
 //! These worlds show that the store acts like one durable log, which only its newest leader
 //! extends. `sessions` and `leases` build on that result, and need no blocks. `copies` shows
@@ -50,11 +50,11 @@ pub use sessions::Sessions;
 /// What must never happen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Violation {
-    /// A recovery does not find a request that was answered.
+    /// Recovery loses an acknowledged request.
     Lost,
-    /// An answer lacks a request that was answered before.
+    /// A response does not reflect an earlier acknowledged request.
     Stale,
-    /// A request was carried out twice.
+    /// A request was executed twice.
     Twice,
     /// A recovery applies a record to a state on which it was not decided.
     Mixture,
@@ -68,15 +68,15 @@ pub enum Violation {
     LogEndsEarly,
     /// A recovery is stuck: a record is missing between two others.
     Gap,
-    /// A leader reports damage, although the store is whole.
+    /// A leader reports corruption although the store is intact.
     FalseDamage,
     /// A host does not get to serve, although all others are paused.
     NoProgress,
-    /// A lease has ended before the time that its holder was promised.
+    /// A lease expired before the time that its holder was promised.
     EndsEarly,
     /// A lease has more time left than it was granted.
     EndsLate,
-    /// Each of two copies counts as the only current one.
+    /// Split brain: both replicas are standalone.
     TwoAlone,
     /// Replicas that count as in sync have different blocks.
     ReplicasDiffer,

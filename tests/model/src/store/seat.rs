@@ -1,4 +1,4 @@
-//! The stages that only a leader with a seat has (F1, F3 to F5), and those of the hand-over.
+//! The stages that only a leader with a seat has (F1, F3 to F5), and those of the handover.
 
 use ostrakon_core::store::rules::{AfterRoots, FoundRoots, MarkerCopies, MarkerWrites, TURNS};
 
@@ -21,8 +21,8 @@ impl Leader {
         command
     }
 
-    /// One read, and the look behind it. Markers that stay whole only grow, so a later look would
-    /// allow no more. With other markers, the look is a step of its own.
+    /// One read, and the leadership check (look) after it. Intact markers only grow, so a later check would
+    /// allow nothing more. With other markers, the check is a separate step.
     pub(super) fn read_and_look(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
         self.read(config, device)?;
         let looks = matches!(self.stage, Stage::LookBeforeCopy | Stage::LookBeforeRoot);

@@ -1,9 +1,9 @@
 //! One mount with two lanes, and its sessions (S6, S8). The steps follow `core/src/store/client.rs`
 //! and `core/src/store/data/decide.rs`.
 //!
-//! Each new leader admits the mount, also after an eviction. So the world covers a lost block of
-//! the client table, and an old table. Only the newest leader changes the store and confirms
-//! answers, but an answer may arrive after the next election.
+//! Each new leader admits the mount, also after an eviction. So the world covers a lost block of the client
+//! table, and an old table. Only the newest leader changes the store and acknowledges requests, but a
+//! response may arrive after the next election.
 
 use std::fmt;
 
@@ -41,11 +41,11 @@ pub(super) enum Answer {
 #[derive(Clone, Copy, Hash, Debug, Default)]
 struct Lane {
     ticket: u8,
-    /// The request that has no answer yet.
+    /// The request that has no response yet.
     request: Option<u8>,
     /// The present call opens the session. The request follows, with the next ticket.
     opens: bool,
-    /// The frame and the answer that are under way, each with its ticket.
+    /// The frame and the response that are in flight, each with its ticket.
     up: Option<(u8, Frame)>,
     down: Option<(u8, Answer)>,
 }
@@ -62,7 +62,7 @@ pub(super) struct State {
     opened: u8,
     /// The newest leader has evicted the mount.
     is_evicted: bool,
-    /// One bit for each request that was carried out.
+    /// One bit for each request that was executed.
     done: u8,
     elections: u8,
     requests: u8,

@@ -21,7 +21,7 @@ pub(super) enum Act {
     BeginsCheckpoint,
     Announces(u8),
     BeginsCommit(u8),
-    /// The look confirms this many requests, if it confirms an answer.
+    /// A leadership check. If it confirms a response, that covers this many requests.
     Looks(Option<u8>),
     ReportsPage,
     Lands(At, Copies),

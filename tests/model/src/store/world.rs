@@ -2,11 +2,11 @@
 //!
 //! Two simplifications keep the search small, and hide no violation:
 //!
-//! - The write of a running leader is one step. When a successor is elected, all writes that the
-//!   leader could have under way become *late*. Each may land at any time, be torn, or never land.
-//! - A look is one step, together with the request before it and the answer after it. An earlier
-//!   request or a later answer would demand less. For the same reason, a read that finds damage is
-//!   one step with its look.
+//! - The write of a running leader is one step. When a successor is elected, all writes that the leader could
+//!   have in flight become *late*. Each may land at any time, be torn, or never land.
+//! - A leadership check (look) is one step, together with the request before it and the response after it. An
+//!   earlier request or a later response would be a weaker constraint. Likewise, a read that finds corruption
+//!   is one step with its check.
 
 use ostrakon_core::store::rules::{Rule, TURNS};
 
@@ -36,7 +36,7 @@ pub(super) struct State {
     pub(super) late: Vec<Loose>,
     pub(super) cached: Vec<Loose>,
     pub(super) moved: Move,
-    /// The longest history that an answer has shown.
+    /// The longest history that a response has shown.
     pub(super) answered: History,
     /// Counters for the limits of the world.
     pub(super) terms: u8,
@@ -70,7 +70,7 @@ impl Model for Config {
         }
     }
 
-    /// A recovery must find all that was answered.
+    /// Recovery must find every acknowledged request.
     fn check(&self, before: &State, state: &State) -> Result<(), Violation> {
         if state.device == before.device && (state.answered, state.moved) == (before.answered, before.moved) {
             return Ok(());
@@ -132,7 +132,7 @@ impl State {
         self.cached.push(loose);
     }
 
-    /// The design assumes that a generation is quiet when its turn comes again.
+    /// The design assumes that an epoch has stopped writing before its block set (turn) is reused.
     fn end_old_generations(&mut self, config: &Config, marker: u8) {
         let is_old = |generation| generation + config.quiet_after <= marker;
         self.late.retain(|late| !is_old(late.generation));
@@ -140,7 +140,7 @@ impl State {
         self.leaders[1].take_if(|leader| leader.number != marker && is_old(leader.number));
     }
 
-    /// All writes that this leader may have under way become late.
+    /// All writes that this leader may have in flight become late.
     pub(super) fn fence(&mut self, config: &Config, leader: &Leader) {
         if self.landings < config.late {
             let writes = leader.open_writes(config);
@@ -273,7 +273,7 @@ impl World<'_> {
         }
     }
 
-    /// A look that fails ends the leader. That needs no step, because any leader may do nothing.
+    /// A failed leadership check stops the leader. That needs no step, because any leader may do nothing.
     fn looks(&mut self, index: usize, leader: &Leader) {
         let (config, rules) = (self.config, self.config.rules);
         if !leader.look_succeeds(config, &self.state.device) {

@@ -1,4 +1,4 @@
-//! The two promises: stored data opens, and programs keep working.
+//! The compatibility guarantees: stored data stays readable, and existing programs keep working.
 
 mod cards;
 mod firmware_stores;

@@ -1,4 +1,4 @@
-//! Today's program on the files in `stored/`. What their release read in them is the expected content.
+//! The current program must read the files in `stored/` as the release that wrote them did.
 
 use std::fs;
 
@@ -266,7 +266,7 @@ fn either_replica_opens_with_its_witness() {
     }
 }
 
-/// Starts an etcd front with these options, and checks the users of the stores of 0.5.0.
+/// Starts an etcd gateway with these options, and checks the users of the stores of 0.5.0.
 fn assert_users(trial: &mut Trial, options: &str) {
     let front = trial.cluster.free_addr().unwrap();
     let line = format!("etcd IMAGE --json --listen-client-urls http://{front} {options}");
@@ -418,7 +418,7 @@ fn export_of_format_1_is_imported() {
         .unwrap();
     old.elect(1).and_then(|_| new.elect(1)).unwrap();
     new.run("kv import IMAGE export").unwrap();
-    // Keys with a lease are no part of a backup.
+    // Keys with a lease are not part of a backup.
     old.run("kv del IMAGE leased").unwrap();
     let list = "kv get IMAGE '' --prefix";
     assert_eq!(new.run(list).unwrap(), old.run(list).unwrap());

@@ -11,7 +11,7 @@ use ostrakon_kit::kv::{Error, OpenError};
 
 use super::{BLOCKS, Chassis, Medium, VALUE_BYTES};
 
-/// The size of a card, which takes each declaration of the tests.
+/// The size of a card, which fits every declaration of the tests.
 pub const CARD_BYTES: usize = 4 << 20;
 
 /// A host that no board can fence.

@@ -248,13 +248,13 @@ impl Chassis {
         }
     }
 
-    /// Stalls a board, with its disk request in hand.
+    /// Stalls a board, with its disk request pending.
     pub fn freeze(&mut self, board: usize, time: Duration) {
         self.trace(board, format_args!("freezes for {time:?}"));
         self.boards[board].frozen_until = self.now + time;
     }
 
-    /// Gives a running board an order after this time.
+    /// Sends a running board a command after this time.
     pub fn order(&mut self, board: usize, delay: Duration, order: Order) {
         self.boards[board]
             .boot
@@ -267,7 +267,7 @@ impl Chassis {
         self.boards.iter().position(|board| board.boot.leads)
     }
 
-    /// A board that has a write under way.
+    /// A board that has a write in flight.
     pub fn writer(&self) -> Option<usize> {
         self.boards.iter().position(|board| board.boot.write.is_some())
     }

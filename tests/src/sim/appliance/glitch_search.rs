@@ -132,7 +132,7 @@ impl Run {
             .chassis()
             .trace(board, format_args!("EPISODE {name} for {time:?}"));
         let until: Instant = self.rig.chassis().now + time;
-        // The store takes 16 invalid reads in a row for a corrupt block (S7).
+        // The store treats 16 invalid reads in a row as a corrupt block (S7).
         let reads_left: u64 = if error == ReadError::AllOnes { 15 } else { u64::MAX };
         self.rig.chassis().noise = Some(Noise {
             error,

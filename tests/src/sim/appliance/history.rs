@@ -115,7 +115,7 @@ struct Checker<'a> {
     calls: &'a [Record],
     reads_fail: bool,
     candidates: BTreeSet<Candidate>,
-    /// The calls that are under way, and the writes in doubt.
+    /// The calls that are in flight, and the writes in doubt.
     open: BTreeMap<CallId, Operation>,
 }
 

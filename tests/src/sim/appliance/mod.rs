@@ -54,7 +54,7 @@ pub const VALUE_BYTES: usize = 368;
 /// The prefix of a board's watch.
 pub const WATCHED: &[u8] = b"cfg/";
 
-/// A condition that does not come within this time never does.
+/// A condition that does not hold within this time counts as a hang.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(120);
 const BOOT_TIME: Duration = Duration::from_millis(100);
 
@@ -102,7 +102,7 @@ impl Appliance {
     /// Runs until the condition holds, and returns how long that took.
     ///
     /// # Panics
-    /// If a check fails, or the condition does not come.
+    /// If a check fails, or the condition times out.
     #[track_caller]
     pub fn until(&mut self, holds: impl Fn(&Chassis) -> bool) -> Duration {
         let began: Instant = self.chassis().now;

@@ -174,7 +174,7 @@ impl World {
     /// Whether the log has room for a few more leaders that die before they serve. If it has none,
     /// only fences or `ostrakon clear-log` make room.
     pub(crate) fn log_has_room(&self) -> bool {
-        // A ballot with a confirmed fence needs its place in the log until a leader serves.
+        // A ballot with a confirmed fence needs its entry in the log until a leader serves.
         let stands = |ballot: Ballot, carriers: usize| {
             carriers > 0 && !self.check.silent_up_to.covers(ballot) && !self.is_void(ballot)
         };
@@ -251,7 +251,7 @@ impl World {
         }
     }
 
-    /// Whether a write of this process to the super block, the table or the store may still land.
+    /// Whether a write of this process to the superblock, the table or the store may still land.
     fn writes_super(&self, proc: ProcId) -> bool {
         self.flights.iter().any(|flight| {
             let area = self.device.area(flight.first, flight.count);
@@ -260,7 +260,7 @@ impl World {
         })
     }
 
-    /// Whether an elected leader may still claim the super block, which does not name it yet.
+    /// Whether an elected leader may still claim the superblock, which does not name it yet.
     pub(crate) fn has_candidate(&self) -> bool {
         let named = self.check.settled_super().and_then(|state| state.server);
         self.check.leaders.iter().any(|(&ballot, leader)| {
@@ -313,7 +313,7 @@ impl World {
         }
     }
 
-    /// Counts a fence, and whether its victim was innocent.
+    /// Counts a fence, and whether its victim was fenced needlessly (innocent).
     pub(crate) fn count_fence(&mut self, victim: ProcId, ballot: Ballot) {
         let proc = &self.procs[victim];
         let host = &self.hosts[proc.host];
@@ -354,9 +354,9 @@ impl World {
         let has_right =
             process.is_some_and(|process| process.mount.right(machine.clock.local(self.now)).is_some());
         let lease_over = self.options.silence.has_lease() && !has_right;
-        // A leader that gave up after its claim has no trace of the claim left, which was checked
-        // when it gave up. It writes no other super block, which is checked at each write. So it
-        // only must not act any more.
+        // A leader that gave up after its claim has no trace of the claim left, which was checked when it
+        // gave up. It writes no other superblock, which is checked at each write. So it only must not act any
+        // more.
         let withdrew = leader.gave_up && !has_right;
         proc.fenced || (!under_way && (leader.stopped_at.is_some() || lease_over || withdrew))
     }

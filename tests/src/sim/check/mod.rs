@@ -1,8 +1,8 @@
-//! Checks that run after every step. They see the whole device, every process and every answer.
+//! Checks that run after every step. They see the whole device, every process and every response.
 //!
-//! The checks trust the device more than the mounts. They decode every block when it lands, and
-//! know the newest state of super block, region and client table. They compare all that a process
-//! says and does with this state.
+//! The checks trust the device more than the mounts. They decode every block when it lands, and know the
+//! newest state of superblock, region and client table. They compare all that a process says and does with
+//! this state.
 
 mod election;
 mod of2019;
@@ -38,15 +38,15 @@ pub struct Leader {
     pub sealed: bool,
     /// Whether the process reported that it gave up.
     pub gave_up: bool,
-    /// Whether its first write to the super block was issued. After that it cannot simply give up.
+    /// Whether its first write to the superblock was issued. After that it cannot simply give up.
     pub issued: bool,
-    /// The state in its last write to the super block. Even a failed write uses up its number.
+    /// The state in its last write to the superblock. Even a failed write uses up its number.
     pub last_written: Option<SuperBlock>,
     /// Whether it had the right to act as leader, so it knows that its claim is complete.
     pub had_right: bool,
     /// Whether the process reports that it serves.
     pub serving: bool,
-    /// When both copies of the super block recorded its clean stop.
+    /// When both copies of the superblock recorded its clean stop.
     pub stopped_at: Option<Time>,
     /// Whether the region was lost, and with it every entry of this ballot.
     pub forgotten: bool,
@@ -92,7 +92,7 @@ pub struct Counts {
     pub void_fenced: u64,
     /// Fences of a ballot that had stopped cleanly by then.
     pub stopped_fenced: u64,
-    /// Fences on the innocent. A fence of several of these three kinds counts once.
+    /// Needless fences. A fence of several of these three kinds counts once.
     pub innocent_fenced: u64,
     /// Clients evicted.
     pub evicted: u64,
@@ -113,21 +113,20 @@ pub struct Counts {
 /// Largest share of fences that may hit an innocent host, in percent. The measured share is four
 /// to five percent.
 ///
-/// A leader that gave up or stopped before the fencing candidate was elected must never be fenced,
-/// and each fence is checked for that. A leader may still give up, stop, wake up or get its disk or
-/// network back while its fence is under way. That takes seconds, and random runs have a fault
-/// several times a second.
+/// A leader that gave up or stopped before the fencing candidate was elected must never be fenced, and each
+/// fence is checked for that. A leader may still give up, stop, wake up or get its disk or network back while
+/// its fence is in progress. That takes seconds, and random runs have a fault several times a second.
 pub const INNOCENT_PERCENT_MAX: u64 = 6;
 
-/// The same where one voter can never serve. Each time it wins it stops cleanly, and nobody believes a
-/// clean stop while a copy of the super block is damaged.
+/// The same where one voter can never serve. Each time it wins it stops cleanly, and nobody trusts a clean
+/// stop while a copy of the superblock is damaged.
 pub const INNOCENT_PERCENT_MAX_BESIDE_WEAK: u64 = 20;
 
 /// This many standard deviations above the share are accepted, because chance plays a large part
 /// with few fences.
 const INNOCENT_SPREADS: u64 = 3;
 
-/// With fewer fences than this, the share is not judged.
+/// With fewer fences than this, the share is not checked.
 const FENCES_COUNTED_MIN: u64 = 200;
 
 impl Counts {
@@ -159,10 +158,10 @@ impl Counts {
     }
 }
 
-/// The memory of all checks.
+/// The state of all checks.
 #[derive(Clone, Debug)]
 pub struct Check {
-    /// The current copies of the super block. `None` for an invalid one.
+    /// The current copies of the superblock. `None` for an invalid one.
     pub supers: [Option<SuperBlock>; 2],
     /// The order of the newest state in any valid copy, and of the newest state that was complete.
     pub newest: [(Option<Ballot>, u64); 2],
@@ -178,7 +177,7 @@ pub struct Check {
     pub carriers: BTreeMap<Ballot, usize>,
     /// Ballots whose fence any block ever named as confirmed.
     pub fence_confirmed: BTreeSet<Ballot>,
-    /// For each voter, its last words in the region.
+    /// The contents of each voter's last write to the region.
     pub said: BTreeMap<Rid, Said>,
     /// All elected ballots.
     pub leaders: BTreeMap<Ballot, Leader>,
@@ -194,7 +193,7 @@ pub struct Check {
     pub served_at: Time,
     /// When a fence last acted.
     pub fenced_at: Time,
-    /// When a copy of the super block was last known to be invalid.
+    /// When a copy of the superblock was last known to be invalid.
     pub super_invalid_at: Time,
     /// Counts of this run.
     pub counts: Counts,
@@ -249,13 +248,13 @@ impl Check {
             .filter(|record| !record.evicted && record.barrier >= self.barrier)
     }
 
-    /// The newest valid copy of the super block.
+    /// The newest valid copy of the superblock.
     pub fn super_block(&self) -> Option<&SuperBlock> {
         self.supers.iter().flatten().max_by_key(|copy| order(copy))
     }
 
-    /// The newest state of the super block, if it is complete: both copies hold it, or the other
-    /// copy takes no write.
+    /// The newest state of the superblock, if it is complete: both copies hold it, or the other copy takes no
+    /// write.
     pub fn settled_super(&self) -> Option<&SuperBlock> {
         let [first, second] = &self.supers;
         self.super_block()
@@ -263,7 +262,7 @@ impl Check {
     }
 }
 
-/// The order of states of the super block: by leader, then by number.
+/// The order of states of the superblock: by leader, then by number.
 pub(super) const fn order(state: &SuperBlock) -> (Option<Ballot>, u64) {
     (state.server, state.seq)
 }
@@ -369,8 +368,8 @@ impl World {
         let overlaps = self.flights.iter().any(|flight| {
             flight.proc == proc && flight.is_write && {
                 let other = self.device.area(flight.first, flight.count);
-                // A write that one copy of the super block refused may still land there. It does
-                // not matter for other places.
+                // A write that one copy of the superblock refused may still land there. It does not matter
+                // for other places.
                 let refused = flight.answered && matches!(area, Area::Super(_)) && other != area;
                 (!flight.answered || flight.may_land()) && same_kind(other) && !refused
             }
@@ -455,7 +454,7 @@ impl World {
         self.history.push((self.now, id, event));
     }
 
-    /// Checks the last turn of a process, and the answers that it got.
+    /// Checks the last turn of a process, and the responses that it got.
     pub(crate) fn check_process(&mut self, process: &mut Process, answers: &[(RequestId, Status)]) {
         if self.is_of_2019() {
             return;
@@ -554,8 +553,8 @@ impl World {
             Some(Unmounted::NeverMounted) if proc.was_connected => Some("forgot that it was mounted"),
             Some(Unmounted::NotSteppedDown) => None,
             Some(_) if proc.forced => None,
-            // Core ends with a write under way only if it also waits in vain for the end of its
-            // work, which begins later than this.
+            // Core ends with a write in flight only if it also waits in vain for the end of its work, which
+            // begins later than this.
             Some(_) if outstanding && waited => None,
             // An evicted mount has the same time to end, and nobody told it to leave.
             Some(Unmounted::Evicted) if self.options.unmount_time_max_ms.is_some() => None,
@@ -573,7 +572,7 @@ impl World {
         }
     }
 
-    /// Whether a copy of the super block names this mount as a server that did not stop.
+    /// Whether a copy of the superblock names this mount as a server that did not stop.
     fn still_leads(&self, rid: Rid) -> bool {
         let settled = self.check.settled_super();
         let copies = self.check.supers.iter().flatten().filter(|_| settled.is_none());

@@ -1,5 +1,5 @@
-//! Checks of runs under the 2019 rules. They judge the results, and not the steps. Our rules must
-//! pass them too, but there they follow from stricter checks.
+//! Checks of runs under the 2019 rules. They validate the results, not the steps. Our rules must pass them
+//! too, but there they follow from stricter checks.
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::{Ballot, Rid, Term};
@@ -18,7 +18,7 @@ impl World {
         self.options.rules == Rules::Of2019
     }
 
-    /// The term in the super block must never go back, and its address must be that of the server.
+    /// The term in the superblock must never decrease, and its address must be that of the server.
     pub(super) fn landed_2019(&mut self, proc: ProcId, first: u64, damaged: bool) {
         if self.device.area(first, 1) != Area::Super(0) || damaged {
             return;

@@ -1,4 +1,4 @@
-//! Checks of the super block: who may write it and when, and that nothing in it goes back.
+//! Checks of the superblock: who may write it and when, and that no field regresses.
 
 use std::net::SocketAddr;
 
@@ -12,8 +12,8 @@ use crate::sim::host::ProcId;
 use crate::sim::world::{World, violate};
 
 impl World {
-    /// Checks a write to the super block when it is issued. Before a ballot's first one, every
-    /// predecessor must be silent (R7, R8).
+    /// Checks a write to the superblock when it is issued. Before a ballot's first one, every predecessor
+    /// must be silent (R7, R8).
     pub(super) fn super_submitted(&mut self, proc: ProcId, copy: usize, bytes: &[u8]) {
         let name = self.procs[proc].name.clone();
         let state = match SuperBlock::decode(bytes, SUPER_COPIES[copy], Some(self.volume), checksum) {
@@ -56,7 +56,7 @@ impl World {
 
     fn check_predecessors(&mut self, name: &str, ballot: Ballot) {
         let earlier = self.check.leaders.range(..ballot);
-        // Nothing tells of a dead candidate when the region was lost before the super block named it.
+        // A dead candidate leaves no trace if the region was lost before the superblock named it.
         let unknown = |leader: &Leader| leader.forgotten && self.procs[leader.proc].dead;
         let mut loud =
             earlier.filter(|(_, leader)| leader.issued && !self.is_silent(leader) && !unknown(leader));
@@ -120,8 +120,8 @@ impl World {
         leaders.any(|leader| leader.proc == proc && leader.stopped_at.is_some())
     }
 
-    /// Whether one copy of the super block refused this write, and its leader has stopped cleanly. The
-    /// write may still land within W. It says the same as that stop or is older, and does no harm.
+    /// Whether one copy of the superblock refused this write, and its leader has stopped cleanly. The write
+    /// may still land within W. It says the same as that stop or is older, and does no harm.
     pub(super) fn is_refused_super(&self, flight: &Flight) -> bool {
         let area = self.device.area(flight.first, flight.count);
         flight.answered && matches!(area, Area::Super(_)) && self.has_stopped(flight.proc)
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Decodes a copy of the super block.
+    /// Decodes a copy of the superblock.
     pub(in crate::sim) fn look_at_super(&mut self, copy: usize) {
         if self.check.supers[copy].is_none() {
             self.check.super_invalid_at = self.now;
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    /// The super block has changed. No older leader may act any more.
+    /// The superblock has changed. No older leader may act any more.
     fn check_rights(&mut self) {
         let Some(newest) = self.check.server else { return };
         let late = self.hosts.iter().find_map(|host| {

@@ -100,7 +100,7 @@ impl World {
         }
         for (rid, record) in before.iter().filter(|(rid, _)| !after.contains_key(rid)) {
             self.check.records.remove(rid);
-            // The eviction was checked before. Now the mount has given back its place.
+            // The eviction was checked before. Now the mount has released its slot.
             if !record.evicted {
                 self.record_gone(*rid);
             }
@@ -226,7 +226,7 @@ impl World {
             return violate!(self, "{name} was answered what it did not ask: request {request}");
         };
         let right = number.wrapping_add(1).to_le_bytes();
-        // Nothing may be done in the name of an evicted mount, though it may still say farewell.
+        // Nothing may be done on behalf of an evicted mount, though it may still leave cleanly.
         let has_lapsed = self.seats.lapsed.contains(&self.procs[id].rid);
         let refused = status == Status::Evicted && (self.procs[id].evicted || has_lapsed);
         if !refused && (status != Status::Ok || body != right) {

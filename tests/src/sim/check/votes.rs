@@ -1,12 +1,12 @@
-//! Checks all writes of one voter to the region. Its numbers and terms only grow. It votes once in
-//! each term (hole 1), and has one live ballot (R3).
+//! Checks one voter's writes to the region: its write numbers and terms never decrease, it votes at most once
+//! per term, and it has one live ballot (R3).
 
 use ostrakon_core::format::ids::{Ballot, Rid, Term, WriteNr};
 use ostrakon_core::format::{QuorumHead, VoteKind};
 
 use crate::sim::world::{World, violate};
 
-/// The words of a voter's newest complete write.
+/// The contents of a voter's newest complete write.
 #[derive(Clone, Copy, Debug)]
 pub struct Said {
     /// Number of the write.
@@ -22,7 +22,7 @@ pub struct Said {
 }
 
 impl Said {
-    /// The words after a new write, or the reason why they contradict `before`.
+    /// The state after a new write, or the reason why it contradicts `before`.
     fn after(before: Option<Self>, head: &QuorumHead) -> Result<Self, &'static str> {
         let counts = matches!(head.kind, VoteKind::Vote | VoteKind::Leader);
         let now = Self {
@@ -44,7 +44,7 @@ impl Said {
         }
         let vote = before.vote.filter(|_| now.term == before.term);
         if vote.is_some() && now.vote.is_some() && vote != now.vote {
-            return Err("votes twice in one term (hole 1)");
+            return Err("votes twice in one term");
         }
         if now.own.is_some_and(|own| own.term <= now.void_term) {
             return Err("names a ballot that is void (R3)");

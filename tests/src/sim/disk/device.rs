@@ -15,7 +15,7 @@ use crate::sim::dice::Dice;
 /// Purpose of a block.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Area {
-    /// A copy of the super block.
+    /// A copy of the superblock.
     Super(usize),
     /// A block of the quorum region.
     Region(usize),
@@ -182,7 +182,7 @@ impl Device {
         Moment { _kept: moment }
     }
 
-    /// Shows the device to somebody, with these blocks as they were when each piece was read.
+    /// Exposes the device to a reader, with these blocks as they were when each piece was read.
     pub fn as_seen<R>(
         &mut self,
         first: u64,

@@ -1,4 +1,4 @@
-//! Disk requests under way.
+//! In-flight disk requests.
 
 use ostrakon_core::platform::disk::{DiskError, IoId};
 
@@ -27,7 +27,7 @@ pub struct Piece {
     pub to: usize,
     /// Whether the piece has landed or was read.
     pub done: bool,
-    /// The time at which a read looks at the piece.
+    /// The time at which a read samples the piece.
     pub looks: Option<Turn>,
 }
 
@@ -43,7 +43,7 @@ impl Piece {
     }
 }
 
-/// How a story changes one write.
+/// How a scripted scenario alters one write.
 #[derive(Clone, Copy, Debug)]
 pub struct Plot {
     /// Selects the next write to such an area.
@@ -56,7 +56,7 @@ pub struct Plot {
     pub fails: bool,
 }
 
-/// A disk request under way.
+/// A disk request in flight.
 #[derive(Clone, Debug)]
 pub struct Flight {
     /// The process that made it.
@@ -73,8 +73,8 @@ pub struct Flight {
     pub target: u64,
     /// Bytes of a write.
     pub data: Vec<u8>,
-    /// Pieces that have to land or to be read. Empty for a write that never lands, and for a read
-    /// that looks at everything when it is answered.
+    /// Pieces that have to land or to be read. Empty for a write that never lands, and for a read that
+    /// samples everything at completion.
     pub pieces: Vec<Piece>,
     /// Whether some pieces are missing.
     pub torn: bool,
@@ -84,8 +84,8 @@ pub struct Flight {
     pub answered: bool,
     /// Time of submission.
     pub submitted: Time,
-    /// For a read that looks before it is answered: the device remembers overwritten sectors from
-    /// this moment on.
+    /// For a read that samples before it completes: the device remembers overwritten sectors from this moment
+    /// on.
     pub since: Option<Moment>,
     /// Whether the write outlives its process, and counts as one of the D.
     pub late: bool,
@@ -135,11 +135,11 @@ impl Flight {
     }
 }
 
-/// All disk requests under way, and spare buffers.
+/// All disk requests in flight, and spare buffers.
 #[derive(Clone, Debug, Default)]
 pub struct Flights {
-    /// Few requests are under way at once, but they change very often. So they are stored without
-    /// an order, and apart from their ids.
+    /// Few requests are in flight at once, but they change very often. So they are stored without an order,
+    /// and apart from their ids.
     ids: Vec<FlightId>,
     all: Vec<Flight>,
     next: FlightId,
@@ -158,7 +158,7 @@ impl Flights {
         self.next
     }
 
-    /// The request with this id, if it is still under way.
+    /// The request with this id, if it is still in flight.
     pub fn get(&self, id: FlightId) -> Option<&Flight> {
         self.place(id).map(|at| &self.all[at])
     }

@@ -37,7 +37,7 @@ pub enum Path {
     Fine,
     /// Every request fails.
     Failing,
-    /// No request gets an answer.
+    /// No request gets a response.
     Hanging,
 }
 
@@ -66,7 +66,7 @@ impl Plan {
         }
     }
 
-    /// Applies the plans of a story.
+    /// Applies a scenario's scripted write faults.
     const fn thicken(&mut self, plot: Plot) {
         self.land_within = plot.lands_after;
         if let Some(lands_after) = plot.lands_after {
@@ -174,8 +174,8 @@ impl World {
         }
     }
 
-    /// Whether this write of the super block fails, though the block is good. Not while the other copy
-    /// may lose its content too: the design promises nothing if both fail within W.
+    /// Whether this write of the superblock fails, though the block is good. Not while the other copy may
+    /// lose its content too: the design promises nothing if both fail within W.
     fn refuses_super_once(&mut self, first: u64, count: u32) -> bool {
         let Area::Super(copy) = self.device.area(first, count) else {
             return false;
@@ -216,7 +216,7 @@ impl World {
         let sectors = count as usize * SECTORS;
         let cuts = self.cut(sectors);
         let mut flight = Flight::read(proc, id, first, count, plan.outcome);
-        // A read in one piece usually looks when it is answered.
+        // A read in one piece usually samples the device at completion.
         if plan.outcome.is_ok() && (is_cut(cuts, sectors) || self.dice.one_in(16)) {
             flight.pieces = pieces(cuts, sectors);
             flight.since = Some(self.device.now());
@@ -230,7 +230,7 @@ impl World {
         self.after(plan.answer_after, Happening::Disk(DiskStep::Answer(flight)));
     }
 
-    /// Whether a write of this process to the region is under way, or may still land.
+    /// Whether a write of this process to the region is in flight, or may still land.
     fn is_written_by(&self, proc: ProcId) -> bool {
         self.flights.iter().any(|flight| {
             flight.proc == proc
@@ -369,9 +369,9 @@ impl World {
         );
         let in_region = matches!(self.device.area(flight.target, flight.count), Area::Region(_));
         if !in_region && self.device.blocks(flight.target, flight.count) == flight.data {
-            // The device has all of the write's content, so the remaining pieces change nothing.
-            // They must not land later over the writes of others. Only in the region they may,
-            // because a region write counts as under way until it was answered.
+            // The device has all of the write's content, so the remaining pieces change nothing. They must
+            // not land later over the writes of others. Only in the region they may, because a region write
+            // counts as in flight until it was answered.
             flight.pieces.iter_mut().for_each(|piece| piece.done = true);
         }
         if flight.pieces.iter().all(|piece| piece.done) {
@@ -447,7 +447,7 @@ impl World {
         if over {
             self.flights.remove(id);
         }
-        // A leader that goes while its last write may still land is the hardest to succeed.
+        // The hardest failover: a leader leaves while its last write may still land.
         if outcome.is_err() && in_super && self.options.disk.super_error_ppm > 0 && self.dice.one_in(4) {
             self.unmount(host);
         }

@@ -27,7 +27,7 @@ impl Drawing<'_> {
             }
         }
         let words = shortened(what);
-        // The flag stands on the side that has room for it.
+        // Place the flag on the side that has space for it.
         let (anchor, pole, to) = if x > WIDTH / 2.0 {
             ("end", "h-6v9h6z", x - 9.0)
         } else {

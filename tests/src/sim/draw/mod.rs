@@ -1,5 +1,5 @@
-//! Draws a run as a space-time diagram, an SVG file without scripts. Each host has a line, and time
-//! goes from left to right. The super block is at the bottom. Everything has a tooltip.
+//! Draws a run as a space-time diagram, an SVG file without scripts. Each host has a line, and time goes from
+//! left to right. The superblock is at the bottom. Everything has a tooltip.
 //!
 //! - `story`: the content.
 //! - `scale`: the positions.

@@ -1,5 +1,5 @@
-//! Makes the fault of a case, and plays the platforms meanwhile: they start processes anew, and
-//! tell their mounts of a lost link.
+//! Injects a case's fault, and simulates the platforms meanwhile: they restart processes, and report lost
+//! links to their nodes.
 
 use ostrakon_core::Event;
 
@@ -10,7 +10,7 @@ use crate::sim::machine::Machine;
 use crate::sim::trace::note;
 use crate::sim::world::World;
 
-/// How often the platforms look at their hosts.
+/// How often the platforms poll their hosts.
 pub(super) const TICK: Time = 50_000;
 
 /// More resets than the longest log has entries.
@@ -119,7 +119,7 @@ impl Ailment {
         let boot_time = world.dice.between(SECOND / 2, 3 * SECOND);
         if world.now >= *self.starts_at[host].get_or_insert(world.now + boot_time) {
             self.starts_at[host] = None;
-            // A reboot does not mend the path to the disk.
+            // A reboot does not repair the path to the disk.
             let path = world.hosts[host].path;
             world.restart(host);
             world.hosts[host].path = path;
@@ -174,8 +174,8 @@ impl Ailment {
     }
 }
 
-/// Resets all voters again and again, mostly just after a winner has written its entry. Some resets
-/// come earlier, and so interrupt the fences and R11.
+/// Resets all voters repeatedly, mostly just after a winner has written its entry. Some resets come earlier,
+/// and so interrupt the fences and R11.
 fn fill_the_log(world: &mut World) {
     for _ in 0..RESETS {
         for host in 0..world.hosts.len() {

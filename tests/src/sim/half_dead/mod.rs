@@ -1,10 +1,10 @@
 //! Runs in which one part of one host fails for a while. The times are the product's defaults.
 //!
-//! This file has the table of cases. `fault` makes a case's fault, and `promises` checks:
+//! This file has the table of cases. `fault` injects a case's fault, and `promises` checks:
 //!
 //! 1. If some host could serve, one does, within [`Case::gap_max`].
 //! 2. If one more fault would stop the service, an event says so within 30 s.
-//! 3. After the fault has ended, all is as before, without an operator.
+//! 3. After the fault ends, the cluster recovers fully without an operator.
 
 mod fault;
 mod promises;
@@ -31,7 +31,7 @@ pub enum Cluster {
     Electors,
 }
 
-/// The part of a host that fails.
+/// The component that fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     /// The cable and the switch.
@@ -46,7 +46,7 @@ pub enum Part {
     Room,
 }
 
-/// The way in which a part fails.
+/// A failure mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
     /// The part is gone, and its users get errors.
@@ -55,7 +55,7 @@ pub enum Way {
     Hangs,
     /// The part works, but slowly.
     Slow,
-    /// The part is gone again and again.
+    /// The part fails intermittently.
     ComesAndGoes,
 }
 
@@ -117,7 +117,7 @@ impl Case {
         SECOND
             * match (self.part, self.way) {
                 _ if !self.on_leader => 0,
-                // The platform takes up to 2 s more to tell of a lost link.
+                // The platform takes up to 2 s more to report a lost link.
                 (Part::Link | Part::Address, _) => 3,
                 (Part::Process, Way::Gone | Way::Hangs) => 5,
                 (Part::Disk, Way::Gone) => 7,

@@ -1,4 +1,4 @@
-//! Plays a case, and checks the three promises.
+//! Runs a case, and checks the three guarantees.
 
 use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{Event, Spares};
@@ -8,14 +8,14 @@ use super::{Case, Cluster, Part, SECOND, Way};
 use crate::sim::clock::Time;
 use crate::sim::world::{World, stall};
 
-/// An event must tell of a fault within this time.
+/// An event must report a fault within this time.
 const TELL_TIME: Time = 30 * SECOND;
 
-/// A new leader tells of its spares within this time.
+/// A new leader reports its standbys within this time.
 const COUNT_TIME: Time = 12 * SECOND;
 
-/// A part that comes and goes must be noticed if it was gone for so long: the time between two
-/// tries of the disk, and the time that trouble must last.
+/// An intermittent fault must be detected if it lasts this long: the disk probe interval plus the time for
+/// which a problem must persist.
 const DROP_NOTICED: Time = 13 * SECOND / 2;
 
 /// After the fault, all hosts must be back within this time.
@@ -106,7 +106,7 @@ impl World {
         Ok(())
     }
 
-    /// Promise 1. Ends at a moment with a server.
+    /// Promise 1: if a host can serve, one does. Returns while there is a leader.
     fn serve_for(&mut self, ailment: &mut Ailment, time: Time, gap_max: Time) -> Result<(), Failed> {
         let (end, mut gap) = (self.now + time, 0);
         while self.now < end || gap > 0 {
@@ -119,8 +119,8 @@ impl World {
         Ok(())
     }
 
-    /// Promise 2, for a part that comes and goes. An event since `seen` must warn, or tell of an
-    /// election. The leader of electors allows a follower 20 s, which is longer than any drop.
+    /// Promise 2, for an intermittent fault. An event since `seen` must warn, or report an election. The
+    /// leader of electors allows a follower 20 s, which is longer than any drop.
     fn expect_news_of_drops(&mut self, ailment: &Ailment, seen: usize) -> Result<(), Failed> {
         let is_allowed =
             self.is_of_electors() && ailment.case.part == Part::Process && !ailment.case.on_leader;
@@ -153,8 +153,8 @@ impl World {
             world.spares().is_some()
         })?;
         let is_warned = self.server().is_some_and(|leader| self.tells_of_disk(leader));
-        // An elector with a slow disk still votes, and warns by itself. If the quorum needs its vote,
-        // the election has its pace.
+        // An elector with a slow disk still votes, and warns by itself. If the quorum needs its vote, the
+        // election runs at its speed.
         let waits_for_slow_vote = self.is_of_electors()
             && (part, way) == (Part::Disk, Way::Slow)
             && self.tells_of_disk(ailment.host)
@@ -191,7 +191,7 @@ impl World {
         newest == Some(true)
     }
 
-    /// What the present leader has last told of its spares.
+    /// The current leader's last report on its standbys.
     fn spares(&self) -> Option<Spares> {
         let events = self.events_of(self.server()?);
         let mut own = events.take_while(|event| !matches!(event, Event::Elected(_)));

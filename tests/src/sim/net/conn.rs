@@ -17,7 +17,7 @@ pub enum Who {
     Process(ProcId, ConnId),
     /// A process that listens, and has not accepted the connection yet.
     Backlog(ProcId),
-    /// A stranger.
+    /// An unauthenticated peer.
     Stranger,
     /// An impostor, which answers in place of a host.
     Impostor,
@@ -53,7 +53,7 @@ impl End {
     }
 }
 
-/// A segment on its way.
+/// A segment in transit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Segment {
     /// Asks for a connection.

@@ -1,5 +1,5 @@
-//! Impostors, which answer at the address of a host. Another machine may have taken the address, or
-//! another program the port. Or somebody in the network plays a server without knowing the key.
+//! Impostors, which answer at the address of a host. Another machine may have taken the address, or another
+//! program the port. Or somebody in the network impersonates a server without knowing the key.
 
 use std::fmt;
 

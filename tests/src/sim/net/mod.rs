@@ -1,8 +1,8 @@
 //! The network. It carries ordered streams of bytes, which arrive late, in pieces, or not at all.
 //!
-//! Everything is a segment in a connection's pipe, also the TCP handshake. If a link is cut or a
-//! machine has no power, segments wait, as with retransmission. They go on when the way is free
-//! again. If a process is gone, its machine answers with a reset.
+//! Everything is a segment in a connection's pipe, also the TCP handshake. If a link is cut or a machine has
+//! no power, segments wait, as with retransmission. Delivery resumes when the path is restored. If a process
+//! is gone, its machine answers with a reset.
 
 mod conn;
 mod impostor;
@@ -35,7 +35,7 @@ const CROWD_PAUSE: Time = 10_000;
 pub enum NetStep {
     /// The first segment from this end arrives.
     Arrive(ConnKey, usize),
-    /// A connection attempt without an answer fails.
+    /// A connection attempt without a response fails.
     GiveUp(ConnKey),
     /// A connection waits until this process accepts it.
     Knock(ProcId, ConnKey),
@@ -214,7 +214,7 @@ impl World {
         self.send_segment(key, end, Segment::Data(rest.to_vec()));
     }
 
-    /// A machine keeps the proof that one of its processes has died until it has.
+    /// Stores a process's death notice with its machine, to be sent when the process dies.
     pub(crate) fn entrust(&mut self, key: ConnKey, end: usize, proof: &ProofOfDeath) {
         if let Some(conn) = self.net.conns.get_mut(&key) {
             conn.ends[end].proof = Some(*proof);
@@ -479,7 +479,7 @@ impl World {
         self.touch(host);
     }
 
-    /// Lets all waiting segments go on, because links were repaired or a machine has power again.
+    /// Lets all waiting segments continue, because links were repaired or a machine has power again.
     pub(crate) fn wake_pipes(&mut self) {
         let mut resent = Vec::new();
         for (&key, conn) in &mut self.net.conns {
@@ -544,7 +544,7 @@ impl World {
         }
     }
 
-    /// The process accepts a connection, or closes it if it has no room.
+    /// The process accepts a connection, or closes it if it is at capacity.
     pub(crate) fn accept(&mut self, proc: ProcId, key: ConnKey, process: &mut super::host::Process) {
         let waits = |conn: &Conn| conn.ends[1].open && conn.ends[1].who == Who::Backlog(proc);
         if !self.net.conns.get(&key).is_some_and(waits) {

@@ -1,5 +1,4 @@
-//! Strangers: port scans, broken programs and floods that reach a listener, and attackers that
-//! repeat messages of others.
+//! Unauthenticated traffic (strangers): port scans, broken programs, floods and replay attacks.
 
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::format::wire::{Command, Message, RequestId, Status};

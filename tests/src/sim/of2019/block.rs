@@ -1,5 +1,5 @@
-//! The two blocks of the 2019 rules. Their weaknesses are intended: the checksum of a quorum block
-//! covers only its head, and the super block has one copy without a checksum.
+//! The two blocks of the 2019 rules. Their weaknesses are intended: the checksum of a quorum block covers
+//! only its head, and the superblock has one copy without a checksum.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
@@ -12,7 +12,7 @@ const ENTRY_BYTES: usize = 32;
 /// Largest number of entries.
 pub(super) const ENTRIES_MAX: usize = (BLOCK_BYTES - HEAD_BYTES) / ENTRY_BYTES;
 
-/// The super block.
+/// The superblock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Super {
     /// Every leader up to this term is gone.
@@ -66,7 +66,7 @@ fn head_crc(bytes: &[u8]) -> u32 {
 }
 
 impl Super {
-    /// Decodes a super block. A volume that was never mounted gives an empty one.
+    /// Decodes a superblock. A volume that was never mounted gives an empty one.
     pub fn decode(bytes: &[u8]) -> Self {
         if magic(bytes) != SUPER_MAGIC {
             return Self::default();
@@ -81,7 +81,7 @@ impl Super {
         }
     }
 
-    /// Encodes the super block.
+    /// Encodes the superblock.
     pub fn encode(&self, bytes: &mut [u8]) {
         bytes.fill(0);
         bytes[..4].copy_from_slice(&SUPER_MAGIC.to_le_bytes());

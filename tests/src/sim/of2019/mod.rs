@@ -1,14 +1,14 @@
 //! A mount under the 2019 rules, with the same functions as the real mount. The documents compare
 //! our rules with it in the same worlds.
 //!
-//! For a fair comparison it has two things that the 2019 version lacked: a fence that acts, and a
-//! rid in the super block, by which the simulator names servers. Everything else is as it was:
+//! For a fair comparison it has two things that the 2019 version lacked: a fence that acts, and a rid in the
+//! superblock, by which the simulator names servers. Everything else is as it was:
 //!
 //! - Timers and the number of cycles in the log are fixed, and there is no seal.
 //! - Logs of older terms are dropped before they are merged.
 //! - A second election call may vote again in the same term.
 //! - A leader is silent while it fences and starts.
-//! - Any mount that believes to serve writes the super block, from the state that it read before.
+//! - Any node that believes it is the leader writes the superblock, from the state that it read before.
 //! - A connection without a greeting stops the server.
 //!
 //! A mount that is told to leave only stops its server and ends.
@@ -69,7 +69,7 @@ pub struct Config {
 enum Task {
     /// Waits until this time, and then looks for a server.
     Rest(Instant),
-    /// Reads the super block to find a server.
+    /// Reads the superblock to find a server.
     Seek,
     /// Is connected to a server, or tries to connect.
     Talk,
@@ -77,7 +77,7 @@ enum Task {
     Elect(Call, Step),
     /// Was elected, and fences these leaders, the last one first.
     Fence(u64, Vec<Entry>, Fencing),
-    /// Writes the super block as leader of this term.
+    /// Writes the superblock as leader of this term.
     Record(u64, Record),
     /// Waits for its listener.
     Listen(u64),
@@ -128,7 +128,7 @@ pub struct Mount {
     talk: Talk,
     /// Term of this mount's server, if it serves.
     serving: Option<u64>,
-    /// The super block as it was last read. It is written back with changes.
+    /// The superblock as it was last read. It is written back with changes.
     state: Super,
     io: Option<IoId>,
     next_io: u32,
@@ -168,7 +168,7 @@ impl Mount {
         }
     }
 
-    /// Whether the mount has ended and no request is under way.
+    /// Whether the mount has ended and no request is in flight.
     pub const fn has_ended(&self) -> bool {
         matches!(self.task, Task::Over) && self.io.is_none()
     }
@@ -366,7 +366,7 @@ impl Mount {
         }
     }
 
-    /// Handles time-outs.
+    /// Handles timeouts.
     fn poll(&mut self, now: Instant) {
         self.talk.poll(now);
         if self.serving.is_some() && (self.talk.is_hurt() || self.leaving.is_some()) && self.io.is_none() {

@@ -54,7 +54,7 @@ impl Options {
         }
         if dice.one_in(RARE_ONE_IN) {
             let weight = dice.scattered(5, 60) as u32;
-            // Mounts of 2019 believe any server, and never promised more.
+            // Mounts of 2019 trust any server, and never promised more.
             if self.rules == Rules::Ours {
                 self.chaos.weights[Mischief::Impostor as usize] = weight;
             }

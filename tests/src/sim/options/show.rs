@@ -1,4 +1,4 @@
-//! Formats the options of a run for people.
+//! Formats the options of a run for display.
 
 use std::fmt::{self, Display, Formatter};
 

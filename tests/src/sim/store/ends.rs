@@ -48,7 +48,7 @@ impl Ends {
     }
 }
 
-/// The least memory that the volume allows. It begins with garbage.
+/// The least memory that the volume allows. It initially holds garbage.
 #[derive(Clone, Debug, Default)]
 pub struct Smallest {
     pages: Vec<Block>,
@@ -180,7 +180,7 @@ impl Backend for Watched {
     }
 }
 
-/// A part of an answer.
+/// A part of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Heard {
     /// The revision, and whether all compares held.
@@ -191,7 +191,7 @@ pub enum Heard {
     Ended(Result<(), Failure>),
 }
 
-/// Keeps the requests of a client, and collects the answers until the world checks them.
+/// Keeps the requests of a client, and collects the responses until the world checks them.
 #[derive(Clone, Debug, Default)]
 pub struct Desk {
     requests: [Vec<u8>; LANES],

@@ -1,4 +1,4 @@
-//! Stores that grow online while the faults go on.
+//! Stores that grow online while the faults continue.
 
 use ostrakon_core::store::{Dimensions, Layout};
 
@@ -21,7 +21,7 @@ pub fn growable_layout(has_seats: bool) -> Layout {
 }
 
 impl Ends {
-    /// Begins an interrupted growth again, or else one to so many blocks. `false` if none begins.
+    /// Resumes an interrupted growth, or else grows to this many blocks. `false` if none begins.
     pub fn grow(&mut self, blocks: impl FnOnce(&Layout) -> u64) -> bool {
         let Some(Dimensions { layout, planned, .. }) = self.backend.store.dimensions() else {
             return false;

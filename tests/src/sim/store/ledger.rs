@@ -1,7 +1,7 @@
-//! What clients ask, and the checks of the answers.
+//! Generates client requests, and validates the responses.
 //!
-//! Each put has a value of its own. The ledger learns every version that any answer shows. All
-//! answers must fit one history, in which each put has at most one place.
+//! Each put has a unique value. The ledger records every version seen in a response. All responses must fit
+//! one history, in which each put appears at most once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -36,11 +36,11 @@ pub enum Ask {
     Watch,
     /// Tries to take the lock, with the lease of the mount.
     Lock,
-    /// Gives the lock back.
+    /// Releases the lock.
     Unlock,
 }
 
-/// A version of a key, as an answer shows it.
+/// A version of a key, as a response shows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Version {
     role: Role,
@@ -102,12 +102,12 @@ fn ensure(holds: bool, wrong: &'static str) -> Checked {
     holds.then_some(()).ok_or(wrong)
 }
 
-/// All that clients have asked and heard.
+/// All client requests and responses.
 #[derive(Clone, Default)]
 pub struct Ledger {
     calls: BTreeMap<(Rid, Lane), Call>,
     requests: u64,
-    /// The newest revision that any answer has shown.
+    /// The newest revision that any response has shown.
     revision: u64,
     /// By revision: the key, its version, and the put.
     changes: BTreeMap<u64, (u8, u64, u64)>,
@@ -117,7 +117,7 @@ pub struct Ledger {
     puts: BTreeMap<u64, Option<u64>>,
     /// The mounts that were told that they have the lock, and have not begun to give it back.
     pub holders: BTreeSet<Rid>,
-    /// The lease of the lock, if the last answer about the lock was a refusal.
+    /// The lease of the lock, if the last response about the lock was a refusal.
     pub refused_by: Option<LeaseId>,
 }
 
@@ -143,8 +143,8 @@ impl Ledger {
         call.encode(rid)
     }
 
-    /// Continues at `revision` from an `earlier` state, as after the promotion of a replica. What was heard
-    /// since then may be lost. All clients have ended.
+    /// Continues at `revision` from an `earlier` state, as after the promotion of a replica. What was
+    /// acknowledged since then may be lost. All clients have ended.
     pub fn rewind(&mut self, earlier: &Self, revision: u64) {
         *self = Self {
             calls: BTreeMap::new(),
@@ -199,7 +199,7 @@ impl Ledger {
             Heard::Through(_) => {}
             Heard::Ended(Ok(())) => return self.end(asker.0, &call),
             Heard::Ended(Err(Failure::TooManyWatches)) if call.ask == Ask::Watch => return Ok(()),
-            // The client was away for so long that the history of its answer is gone.
+            // The client was away for so long that the history of its response is gone.
             Heard::Ended(Err(Failure::Compacted(oldest))) if oldest > call.revision => return Ok(()),
             Heard::Ended(Err(_)) => return Err("no request may fail"),
         }

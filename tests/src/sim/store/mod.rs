@@ -4,7 +4,7 @@
 //!
 //! - `ends`: the store and the client of one mount.
 //! - `growth`: lets the store grow online.
-//! - `ledger`: what clients ask, and the checks of the answers.
+//! - `ledger`: generates client requests, and validates the responses.
 
 #[doc(hidden)]
 pub mod ends;
@@ -100,9 +100,9 @@ impl Options {
 #[derive(Default)]
 pub(crate) struct Users {
     ledger: Ledger,
-    /// Whether random requests go on.
+    /// Whether random requests continue.
     are_busy: bool,
-    /// Connections have no room before these times.
+    /// Connections are full until these times.
     full_until: BTreeMap<(ProcId, ConnId), Time>,
 }
 
@@ -258,9 +258,8 @@ impl World {
         }
     }
 
-    /// Ends the random requests. Each connected mount must get all its answers, and its watch must
-    /// catch up. Then one mount reads every key, makes a put, and takes the lock unless a mounted
-    /// client has it.
+    /// Ends the random requests. Each connected mount must get all its responses, and its watch must catch
+    /// up. Then one mount reads every key, makes a put, and takes the lock unless a mounted client has it.
     pub fn expect_store_answers(&mut self) {
         if self.options.store.is_none() || self.wrong.is_some() {
             return;

@@ -114,7 +114,7 @@ fn clean_stop_does_not_count_if_only_zeros_landed() {
     let state = takes_over(&world, second);
     write_super(&mut world, 1, 0, &state);
     expect_violation(&world, "is not silent");
-    // The leader goes on, and the late write of its predecessor lands.
+    // The leader continues, and the late write of its predecessor lands.
     world.wrong = None;
     settle(&mut world);
     write_super(&mut world, 1, 1, &state);

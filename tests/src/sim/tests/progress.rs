@@ -1,5 +1,4 @@
-//! Tests of the time limits and the counts. A world that only seems to be healthy must be found
-//! out.
+//! Tests of the time limits and the counts. A world that only seems to be healthy must be detected.
 
 use ostrakon_core::format::hello::HELLO_BYTES;
 use ostrakon_core::platform::net::ConnId;
@@ -225,9 +224,8 @@ fn detects_eviction_only_of_healthy_clients() {
     assert!(!is_healthy(&|world| world.hosts[3].path = Path::Failing));
 }
 
-/// Seed 2090851 of the random runs. A leader that was cut off evicted a voter, which was correct.
-/// The next leader, which can reach that voter, removes its record after the voter has given back
-/// its place.
+/// Seed 2090851 of the random runs. A leader that was cut off evicted a voter, which was correct. The next
+/// leader, which can reach that voter, removes its record after the voter has released its slot.
 #[test]
 fn previously_evicted_voter_may_release_its_slot() {
     let (mut world, server) = calm(&voters(3));

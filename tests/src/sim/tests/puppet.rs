@@ -82,7 +82,7 @@ pub(super) const fn ballot(world: &World, term: u64, proc: ProcId) -> Ballot {
     }
 }
 
-/// The first state that this leader would write to the super block.
+/// The first state that this leader would write to the superblock.
 pub(super) fn takes_over(world: &World, ballot: Ballot) -> SuperBlock {
     let before = *world.check.super_block().expect("a copy is valid");
     SuperBlock {

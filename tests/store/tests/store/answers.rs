@@ -1,13 +1,13 @@
-//! Collects the answers of a client, as lines of text.
+//! Collects a client's responses as lines of text.
 
 use ostrakon_core::store::*;
 
 pub(crate) const LANES: usize = 3;
 
-/// A piece of an answer, as text. The value of an item is put together.
+/// A piece of a response, as text. The value of an item is reassembled.
 pub(crate) type Line = String;
 
-/// A request with its answer.
+/// A request with its response.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Call {
     pub(crate) request: Vec<u8>,
@@ -91,7 +91,7 @@ pub(crate) fn show(bytes: &[u8]) -> String {
 pub(crate) struct Calls {
     pub(crate) all: Vec<Call>,
     pub(crate) on_lane: [usize; LANES],
-    /// The highest revision that an answer has shown.
+    /// The highest revision that a response has shown.
     pub(crate) seen: u64,
     pub(crate) takes_long_keys: bool,
 }

@@ -1,4 +1,4 @@
-//! Reads of an intact disk that fail or return wrong bytes now and then are no corruption (S7).
+//! Transient read errors and misreads on an intact disk are not reported as corruption (S7).
 
 use fastrand::Rng;
 use ostrakon_core::format::Kind;

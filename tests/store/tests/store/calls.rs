@@ -12,8 +12,8 @@ use crate::world::World;
 
 const MOMENT: Duration = Duration::from_millis(100);
 
-/// During a recovery the server has no room for a long request. Afterwards it invites user 1, who
-/// does not hear that yet.
+/// During a recovery the server has no capacity for a long request. Afterwards it invites user 1, who does
+/// not hear that yet.
 fn invited(world: &mut World) -> Lane {
     // Opens the session, and changes no key.
     world.ask(1, &Request::Control(Control::Compact(1)));

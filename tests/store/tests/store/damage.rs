@@ -160,7 +160,7 @@ fn losing_all_checkpoint_records_does_not_roll_back_generation() {
         let roots = blocks_of(&whole, Kind::StoreRoot, generation);
         restart_on(&mut world, &whole);
         match is_readable {
-            // Without its marker, nothing else shows that the generation has begun.
+            // Only the epoch record (marker) shows that the epoch has begun.
             true => {
                 let lost = [blocks_of(&whole, Kind::StoreMarker, generation), roots.clone()].concat();
                 lost.iter().for_each(|&at| world.device.block(at).fill(7));
@@ -177,7 +177,7 @@ fn tolerates_unreadable_old_checkpoint_records() {
     put(&mut world, b"k", b"");
     let whole = world.device.clone();
     restart_on(&mut world, &whole);
-    // The next leader dies when it has written its marker.
+    // The next leader dies after writing its epoch record.
     while blocks_of(&world.device, Kind::StoreMarker, 2).is_empty() {
         world.step();
     }
@@ -193,7 +193,7 @@ fn tolerates_unreadable_old_checkpoint_records() {
 #[test]
 fn detects_lost_page_write() {
     let mut world = filled();
-    // Each round uses every place of the store.
+    // Each round uses every page of the store.
     let [old, new] = [1, 2].map(|round| {
         (0..1500).for_each(|number| _ = put(&mut world, &key(number * 7 % KEYS), &[round; 1000]));
         world.device.clone()
@@ -310,7 +310,7 @@ fn unapplied_record_stays_in_log_for_next_leader() {
     let mut world = world(20_000, Machine::SMALLEST);
     put(&mut world, b"first", &[[1; 20_000], [0xee; 20_000]].concat());
     (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
-    // The next long value goes behind this one. Its record is so long that a checkpoint is due.
+    // The next long value goes after this one. Its record is so long that a checkpoint is due.
     world.device.unreadable.extend(leaves_with(&world, &[0xee; 100]));
     world.begin(1, &Request::of(&[Op::put(b"second", &vec![2; 1_200_000])]));
     run_until_stuck_and_fail_over(&mut world);
@@ -495,7 +495,7 @@ fn store_waits_while_epoch_and_checkpoint_records_are_unreadable() {
     assert!(exists(&mut world, &key(4)));
 }
 
-/// S7. The first leader has no fence, and sends an answer that a look has confirmed long ago.
+/// S7. The first leader is not fenced, and sends a response whose leadership check passed long ago.
 #[test]
 fn superseded_leader_does_not_report_reused_pages_as_corrupt() {
     let mut world = world(700, Machine::SMALLEST);
@@ -525,7 +525,7 @@ fn superseded_leader_does_not_report_reused_pages_as_corrupt() {
     assert!(world.notices.contains(&Notice::Superseded));
 }
 
-/// S1. The leader dies while the pages of its checkpoint are under way.
+/// S1. The leader dies while the pages of its checkpoint are in flight.
 #[test]
 fn allocation_zones_prevent_reuse_of_pages_with_late_writes() {
     for (rules, spares) in [

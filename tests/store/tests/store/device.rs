@@ -8,7 +8,7 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::server::stream::{Action, Transfer};
 use ostrakon_core::{DiskError, DiskOutcome, Duration, Instant};
 
-/// A transfer that is under way, with the bytes of a write.
+/// A transfer that is in flight, with the bytes of a write.
 #[derive(Clone)]
 pub(crate) struct Flight {
     pub(crate) transfer: Transfer,
@@ -95,7 +95,7 @@ impl Device {
         now < self.stalls_until || self.slow_error(flight.transfer).is_some() && now < flight.issued + SLOW
     }
 
-    /// Carries out a transfer. The bytes of a read go into the flight.
+    /// Executes a transfer. The bytes of a read go into the flight.
     pub(crate) fn complete<'a>(&mut self, flight: &'a mut Flight) -> DiskOutcome<'a> {
         let Transfer {
             action, first, count, ..

@@ -14,7 +14,7 @@ use crate::world::World;
 
 type Table<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 
-/// Keys of few letters, so that many are the beginning of another. Long ones make a deep tree.
+/// Keys of few letters, so that many are a prefix of another. Long ones make a deep tree.
 fn random_key(rng: &mut Rng) -> Vec<u8> {
     let mut key = Vec::from_iter((0..rng.usize(3..8)).map(|_| [0, b'a', b'b', 0xff][rng.usize(..4)]));
     if rng.u8(..4) == 0 {
@@ -65,7 +65,7 @@ fn find(table: &Table<'_>, keys: Keys<'_>) -> impl Iterator<Item = (Vec<u8>, Vec
         .take_while(move |(key, _)| key.starts_with(prefix))
 }
 
-/// Carries out an operation on redb, and returns the answer that the store must give.
+/// Executes an operation on redb, and returns the response that the store must give.
 fn execute(table: &mut Table<'_>, op: &Op<'_>) -> Vec<Line> {
     let (limit, role) = match *op {
         Op::Range(Range { limit, .. }) => (limit as usize, Some(Role::Found)),
@@ -93,7 +93,7 @@ fn execute(table: &mut Table<'_>, op: &Op<'_>) -> Vec<Line> {
     items.chain([format!("done {count} {more}")]).collect()
 }
 
-/// Leaves out the revisions, the version and the lease of an item. No key has a blank.
+/// Leaves out the revisions, the version and the lease of an item. No key contains a space.
 fn without_numbers(line: &Line) -> Line {
     match Vec::from_iter(line.splitn(7, ' '))[..] {
         [role, key, _, _, _, _, value] => format!("{role} {key} {value}"),

@@ -40,7 +40,7 @@ pub(crate) struct Pattern {
     /// The keys of a group, and those that stay.
     span: usize,
     kept: usize,
-    /// The filling stops after so many groups, or when the store is full.
+    /// The filling stops after this many groups, or when the store is full.
     groups_max: usize,
     /// The value of the scattered keys, if those are short. They are charged little, and still split a leaf.
     short_insert_bytes: Option<usize>,
@@ -154,7 +154,7 @@ enum Phase {
     Shrink {
         round: usize,
     },
-    /// Puts one key into each of so many groups.
+    /// Puts one key into each of this many groups.
     Scatter {
         round: usize,
         count: usize,
@@ -262,7 +262,7 @@ impl<'a> Filler<'a> {
         (txn(ops), [Phase::Fill { next: end }, Phase::Fill { next }])
     }
 
-    /// Deletes all but so many groups.
+    /// Deletes all but this many groups.
     fn cut_off(&mut self, round: usize, groups: usize) -> (Asked<'a>, [Phase; 2]) {
         let Pattern { span, groups_max, .. } = *self.pattern;
         self.groups = groups;

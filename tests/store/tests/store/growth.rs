@@ -138,7 +138,7 @@ fn crash_at_any_step_loses_no_request_and_repeats_none() {
     }
 }
 
-/// Seat 1 is paused with a write of this kind in hand, which lands after two growths of seat 2.
+/// Seat 1 is paused with a write of this kind pending, which lands after two growths of seat 2.
 fn wake_after_two_growths(kind: Kind, rules: Rules) {
     let mut world = world(2, true, rules);
     grow(&mut world, 560);

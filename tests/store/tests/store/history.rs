@@ -11,7 +11,7 @@ use crate::world::World;
 
 static VALUE: [u8; 20_000] = [7; _];
 
-/// Overwrites one key with so many percent of the quota. Returns the last revision.
+/// Overwrites one key with this percentage of the quota. Returns the last revision.
 fn churn(world: &mut World, percent: u64) -> u64 {
     let puts: u64 = world.layout.capacity_bytes() * percent / 100 / VALUE.len() as u64;
     let revision: u64 = (0..puts).fold(0, |_, _| put(world, b"busy", &VALUE));

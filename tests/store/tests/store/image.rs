@@ -1,5 +1,5 @@
-//! The store with the memory of the bare image. The image checks when it is compiled that this
-//! memory takes at most 256 KiB.
+//! The store with the bare-metal image's memory configuration. The image asserts at compile time that it
+//! takes at most 256 KiB.
 
 #[path = "../../../../platform-qemu/src/store/sizes.rs"]
 mod sizes;

@@ -1,4 +1,4 @@
-//! The work that goes on beside a steady load: checkpoints, and the removal of history.
+//! Background work under steady load: checkpoints, and garbage collection of history.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::server::stream::Action;

@@ -17,11 +17,11 @@ fn log_blocks(world: &World) -> Vec<u64> {
     blocks.map(|(&at, _)| at).collect()
 }
 
-/// The leader dies just after its last answer. Counts the single damages that then change a read.
+/// The leader dies just after its last response. Counts the single corruptions that change a read.
 fn harmful_damages(mut world: World) -> usize {
     (0..7).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 800]));
     let (whole, mut blocks) = (world.device.clone(), log_blocks(&world));
-    // Also the blocks behind the end, and the ring of the successor.
+    // Also the blocks past the end, and the ring of the successor.
     blocks = Vec::from_iter(blocks[0]..blocks[blocks.len() - 1] + 100);
     let expected = read_all(&mut world, 0, false).lines;
     let damages = blocks.into_iter().flat_map(|at| [(at, false), (at, true)]);

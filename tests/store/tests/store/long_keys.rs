@@ -98,9 +98,9 @@ fn cut_after_checkpoints(world: &mut World, is_done: impl Fn(&World) -> bool) ->
     cuts
 }
 
-/// Waits for the sweep, and stops the leader. Returns the table of each row of a trie on the device.
+/// Waits for garbage collection, and stops the leader. Returns the table of each trie row on the device.
 pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
-    // A new leader sweeps only after its first answer.
+    // A new leader collects garbage only after its first response.
     put(world, b"k", b"");
     world.run_for(Duration::from_secs(12));
     put(world, b"k", b"");

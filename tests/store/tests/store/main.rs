@@ -2,10 +2,10 @@
 //!
 //! - `device`: a disk that tears, loses, misdirects and delays writes, and fails reads.
 //! - `world`: servers, clients and their streams.
-//! - `machine`, `answers`: the memory of a server, and what a client has heard.
-//! - `oracle`: a plain map that every answer is compared with.
+//! - `machine`, `answers`: a server's memory, and the responses that a client has received.
+//! - `oracle`: a plain map that every response is compared with.
 //! - `random`: random requests under random faults. `plan` draws them, and `filler` fills the store first.
-//! - `sick_runs`: random faults of the disk itself. An answered write stays, or its loss is named.
+//! - `sick_runs`: random disk faults. An acknowledged write survives, or its loss is reported.
 //! - `differential`: the same random operations on the store and on redb.
 //! - The other modules: single properties.
 

@@ -118,7 +118,7 @@ impl Oracle {
         self.revision += u64::from(self.changes.len() > changes);
     }
 
-    /// Carries out a list of operations, and returns its answer.
+    /// Executes a list of operations, and returns its response.
     pub(crate) fn execute(&mut self, ops: &[Op<'_>]) -> Vec<Line> {
         let (changes, mut lines) = (self.changes.len(), Vec::new());
         for op in ops {
@@ -192,7 +192,7 @@ impl Oracle {
         self.commit(changes);
     }
 
-    /// The answer of a watch, up to this revision.
+    /// The response of a watch, up to this revision.
     pub(crate) fn watch(&self, watch: &Watch<'_>, through: u64) -> Vec<Line> {
         let mut lines = Vec::new();
         for (key, index) in self.changes.iter().filter(|(key, _)| has(watch.keys, key)) {

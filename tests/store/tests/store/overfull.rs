@@ -62,8 +62,8 @@ fn assert_content(world: &mut World, mut oracle: Oracle) {
     assert!(call.lines == oracle.execute(&everything));
 }
 
-/// Fills a store as releases up to 0.6.0 do. If it gets stuck, so many such leaders use up their zones
-/// too, before one of this release takes over. Returns whether the last of them was still stuck.
+/// Fills a store as releases up to 0.6.0 do. If it gets stuck, this many such leaders use up their zones too,
+/// before one of this release takes over. Returns whether the last of them was still stuck.
 fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders: u8) -> bool {
     let mut world: World = world_with_all_zones(seed, layout, Rules::without(Rule::RecordFits));
     let oracle: Oracle = fill(&mut world, pattern);

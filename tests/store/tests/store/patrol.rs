@@ -1,4 +1,4 @@
-//! The background check of all pages.
+//! The background scrub (patrol) of all pages.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn filled() -> World {
     world
 }
 
-/// Lets time pass in leaps.
+/// Advances time in large steps.
 fn idle(world: &mut World, seconds: u64) {
     let until = world.now + Duration::from_secs(seconds);
     while world.now < until {
@@ -68,13 +68,13 @@ fn scrub_checks_every_page() {
             0 => block[2000] ^= 1,
             1 => _ = world.device.unreadable.insert(at),
             _ => {
-                // Another birth, as after a lost write.
+                // A page from a different checkpoint, as after a lost write.
                 block[64] ^= 1;
                 mend_checksum(block);
             }
         }
     }
-    // Each corrupt page is read up to 16 times, and an attempt takes a few leaps.
+    // Each corrupt page is read up to 16 times, and an attempt takes a few time steps.
     idle(&mut world, pages * (13 + 16 * 3) + 3600);
     let expected = BTreeSet::from_iter(read.iter().map(|&at| world.block_number(at)));
     assert!(expected.len() > 100 && BTreeSet::from_iter(reported(&world)) == expected);
@@ -117,7 +117,7 @@ fn scrub_is_throttled_and_does_not_evict_cache() {
     assert_eq!(world.device.read_blocks.len(), 1, "only a marker is read");
 }
 
-/// The patrol's read is so slow that its page leaves the tree, and another page gets the place.
+/// The scrub's read is so slow that its page is freed, and the page number is reused.
 #[test]
 fn scrub_does_not_report_reused_page() {
     let mut world = world(600, Machine::LARGE);
@@ -139,7 +139,7 @@ fn scrub_does_not_report_reused_page() {
         }
         world.flights().extend(read);
     }
-    // The patrol now meets pages that are not written yet.
+    // The scrub now reaches pages that are not written yet.
     for number in 0..600 {
         world.now += Duration::from_secs(60);
         world.ask(
@@ -156,7 +156,7 @@ fn scrub_does_not_report_reused_page() {
 #[test]
 fn scrub_pass_completes_despite_growing_history() {
     let mut world = filled();
-    // Only the table of keys, because the sweep reports damaged history again and again.
+    // Only the key table, because garbage collection reports corrupt history repeatedly.
     let row = [vec![2], long_key(0)].concat();
     let (pages, first) = (pages(&mut world), leaves_with(&world, &row));
     world.device.unreadable.extend(&first);
@@ -164,7 +164,7 @@ fn scrub_pass_completes_despite_growing_history() {
     let reports = |world: &World| reported(world).iter().filter(|at| blocks.contains(at)).count();
     idle(&mut world, 30);
     let in_first_round = reports(&world);
-    // Each put makes a third of a leaf of history, and the patrol takes a page in each 10 s.
+    // Each put makes a third of a leaf of history, and the scrub reads a page every 10 s.
     for _ in 0..2 * pages {
         (0..5).for_each(|_| _ = put(&mut world, &long_key(299), &[2; 300]));
         idle(&mut world, 13);

@@ -117,7 +117,7 @@ impl Plan {
         }
     }
 
-    /// Half of the values are equal as far as they go, and many have a length near a limit.
+    /// Half of the values are prefixes of each other, and many have a length near a limit.
     fn value(&self, rng: &mut Rng) -> &[u8] {
         let length = [
             rng.usize(..=self.value_bytes_max),

@@ -80,7 +80,7 @@ impl Shape {
         put_charge(self.key_bytes, self.value_bytes as u32, self.lease)
     }
 
-    /// Puts keys until the store refuses a single one. Returns the number behind the last.
+    /// Puts keys until the store refuses a single one. Returns the number after the last.
     pub(crate) fn fill(self, world: &mut World, mut numbers: std::ops::Range<u32>) -> u32 {
         let value: Vec<u8> = vec![7; self.value_bytes];
         let mut batch: usize = (16_000 / self.charge() as usize).clamp(1, 16);
@@ -275,7 +275,7 @@ fn densest_store_of_format_3_is_restored_with_the_reserve() {
     ] {
         let mut old = World::new(1, Layout::plan(1200).unwrap().with_history(0), Machine::LARGE, 1);
         let count: u32 = shape.fill(&mut old, 0..u32::MAX);
-        // The rings of format 4 take up to 8 % of the room.
+        // The rings of format 4 take up to 8 % of the space.
         let mut new: World = large(1130);
         assert!(new.layout.capacity_bytes() * 100 <= old.layout.capacity_bytes() * 93);
         let (mut packing, shared) = (

@@ -1,5 +1,4 @@
-//! Random requests under random faults. The answers are sorted by revision, and replayed on the
-//! oracle.
+//! Random requests under random faults. The responses are sorted by revision, and replayed on the oracle.
 //!
 //! `OSTRAKON_STORE_SEEDS=1000..9000` chooses other seeds.
 
@@ -298,8 +297,8 @@ fn delete_all(world: &mut World) -> u64 {
     call.outcome.unwrap().0
 }
 
-/// Replays the answers in the order of their revisions. Of those with one revision, the one that
-/// made it comes first.
+/// Replays the responses in the order of their revisions. Of those with one revision, the one that made it
+/// comes first.
 fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
     let answered = sent.iter().filter_map(|sent| {
         let call = world.call(sent.user, sent.call);
@@ -386,7 +385,7 @@ fn claim(oracle: &Oracle, asked: &Asked<'_>, succeeded: bool, call: &Call) -> u8
     let claims = ops.iter().map(|op| match (op, counts.next()) {
         (Op::Put { .. }, _) => 3,
         (Op::Delete { .. }, Some(count)) if !count.starts_with("done 0") => 3,
-        // The compaction has taken the count.
+        // Compaction has discarded the count.
         (Op::Delete { .. }, None) => 1,
         (Op::Delete { .. }, Some(count)) if count.ends_with(" true") => 1,
         _ => 0,
@@ -471,9 +470,9 @@ fn power_cut_at_any_write_loses_nothing() {
     }
 }
 
-/// These runs show that the store asks its rules. Random runs miss two of them, which only the model
-/// covers: they need a ring that wraps within a record, or a long race with an unfenced leader.
-/// `KeepZones` and `GenerationFirst` have scenarios.
+/// These runs show that the store consults its rules. Random runs miss two of them, which only the model
+/// covers: they need a ring that wraps within a record, or a long race with an unfenced leader. `KeepZones`
+/// and `GenerationFirst` have scenarios.
 #[test]
 fn simulation_fails_with_rules_disabled() {
     let is_rare = |rule: &Rule| {

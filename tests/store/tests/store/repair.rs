@@ -61,7 +61,7 @@ fn lost_keys(world: &mut World, content: &Content) -> Vec<Vec<u8>> {
     lost
 }
 
-/// The store verifies, takes any change, and has kept no page for nothing.
+/// The store passes verification, accepts any change, and has leaked no pages.
 fn expect_sound(world: &mut World) {
     assert!(succeeded(&maintain(world, Maintenance::Verify)));
     let delete = Op::Delete {

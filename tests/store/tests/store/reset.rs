@@ -1,4 +1,4 @@
-//! The factory reset: all or nothing at each power cut, and no old byte stays.
+//! A factory reset is atomic across power cuts, and leaves no old data.
 
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;

@@ -1,4 +1,4 @@
-//! The stated room is there under a load that leaves gaps in the leaves.
+//! The advertised capacity is available even under a workload that fragments the leaves.
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
@@ -7,8 +7,8 @@ use crate::machine::Machine;
 use crate::scenarios::{control, put, world};
 use crate::world::World;
 
-/// Objects of 0.1 to 6 kB change at random, as those of Kubernetes do, and slowly grow in number.
-/// Returns the bytes of the keys and values at the first refusal, in percent of the stated room.
+/// Objects of 0.1 to 6 kB change at random, as those of Kubernetes do, and slowly grow in number. Returns the
+/// bytes of the keys and values at the first refusal, in percent of the advertised capacity.
 fn fill(mut world: World) -> u64 {
     let (mut objects, mut live) = (Vec::<Vec<u8>>::new(), 0);
     let name = |index: usize| {

@@ -109,12 +109,12 @@ fn format_1_lease_timer_restarts_on_failover() {
     assert_eq!(put_with(&mut world, 0, b"k", lease), Err(Failure::NoSuchLease));
 }
 
-/// A walk through the leases may begin between the decision on a grant and its row.
+/// A lease scan may begin between the decision on a grant and its row.
 #[test]
 fn delayed_lease_grant_still_expires() {
     let mut world = world(1000, Machine::SMALLEST);
     for round in 0..30 {
-        // This record leaves too little room in its last block for the next one.
+        // This record leaves too little space in its last block for the next one.
         let value = vec![0; 19_870];
         let fills_log_buffer = world.begin(1, &Request::of(&[Op::put(b"k", &value)]));
         (0..30 + round).for_each(|_| world.step());

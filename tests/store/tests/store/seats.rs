@@ -1,4 +1,4 @@
-//! The store without a fence. A leader may stand still at any step, and goes on when it wakes.
+//! The store without a fence. A leader may pause at any step, and resume later.
 
 use std::panic::catch_unwind;
 
@@ -19,7 +19,7 @@ use crate::world::{World, rid};
 const ONE: SeatNumber = SeatNumber::One;
 const TWO: SeatNumber = SeatNumber::Two;
 
-/// A fault of a random run: one seat stands still, often within its recovery, and the other leads.
+/// A fault of a random run: one seat pauses, often within its recovery, and the other leads.
 pub(crate) fn take_over(world: &mut World, rng: &mut Rng) {
     let (old, new) = [(ONE, TWO), (TWO, ONE)][rng.usize(..2)];
     if rng.bool() {
@@ -61,8 +61,8 @@ fn get(world: &mut World, key: &[u8]) -> Vec<Line> {
     call.lines
 }
 
-/// Seat 1 stands still after so many steps of its recovery. Seat 2 then leads twice, and so uses
-/// its rings again. Seat 1 wakes, and no answered put may be lost.
+/// Seat 1 pauses after this many steps of its recovery. Seat 2 then leads twice, and so uses its rings again.
+/// Seat 1 wakes, and no acknowledged put may be lost.
 fn wake_within_the_recovery(rules: Rules, steps: u32, leaderships: usize) {
     let mut world = world(rules);
     world.machine = Machine::SMALLEST;
@@ -109,7 +109,7 @@ fn leader_may_pause_at_any_recovery_step() {
     wakes_everywhere(Rules::ALL);
 }
 
-/// The transfers of a recovery: `L` is a look, `M` a marker, `W` another write and `r` another read.
+/// A recovery's I/O: `L` is a leadership check, `M` an epoch record, `W` another write, `r` another read.
 fn recovery_steps(world: &mut World, seat: SeatNumber) -> String {
     let markers = Codec::seat_marker_blocks(0)[0]..=Codec::seat_marker_blocks(TURNS - 1)[1];
     world.crash();

@@ -7,8 +7,8 @@ use crate::machine::Machine;
 use crate::scenarios::{first_format, put, world};
 use crate::world::World;
 
-/// A put is carried out, but its answer is lost, and its mount is evicted. The next leader has lost
-/// the client table, and admits the mount. Returns the put's result and the key.
+/// A put is executed, but its response is lost, and its mount is evicted. The next leader has lost the client
+/// table, and admits the mount. Returns the put's result and the key.
 fn readmit(world: &mut World) -> (Result<(), Failure>, String) {
     put(world, b"earlier", b"");
     world.users[0].is_deaf = true;

@@ -189,7 +189,7 @@ fn lease_timer_pauses_during_disk_stall() {
     }
 }
 
-/// The second leader answers some puts and dies. So many writes of its first root are lost.
+/// The second leader acknowledges some puts and dies. This many writes of its first root are lost.
 fn lose_first_root(world: World, writes: usize) -> World {
     let mut world = filled(world);
     world.fail_over();
@@ -239,7 +239,7 @@ fn recovery_detects_log_beyond_64_kib_of_zeros() {
     assert_stuck_at_one_of(&mut world, lost);
 }
 
-/// S3. The leader dies while its root is under way, and that lands after its successor has served.
+/// S3. The leader dies while its root is in flight, and that lands after its successor has served.
 #[test]
 fn late_checkpoint_record_does_not_hide_next_generation() {
     for (rules, is_kept) in [(Rules::ALL, true), (Rules::without(Rule::GenerationFirst), false)] {

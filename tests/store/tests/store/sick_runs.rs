@@ -1,5 +1,5 @@
-//! Puts under random faults of the disk itself. Afterwards each answered put is there, or the store
-//! names a block. The offline tools have their own tests, which go on from such a block.
+//! Puts under random disk faults. Afterwards each acknowledged put is present, or the store reports a bad
+//! block. The offline tools' own tests cover recovery from such a block.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -29,7 +29,7 @@ struct Run {
     world: World,
     rng: Rng,
     blocks: u64,
-    /// The last answered value of each key, and the later ones whose outcome is unknown.
+    /// The last acknowledged value of each key, and the later ones whose outcome is unknown.
     values: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     revision: u64,
 }
@@ -63,7 +63,7 @@ impl Run {
         [any.unwrap_or(0), self.rng.u64(..40)][usize::from(self.rng.u8(..4) == 0)].min(self.blocks - 17)
     }
 
-    /// Reads fail for a moment, at some step of a fail-over.
+    /// Reads fail for a moment, at some step of a failover.
     fn cause_passing_errors(&mut self) {
         self.world.fail_over();
         (0..self.rng.u32(..300)).for_each(|_| self.world.step());
@@ -111,7 +111,7 @@ impl Run {
     }
 }
 
-/// Returns whether the damage has cost nothing.
+/// Returns whether no data was lost.
 fn run(seed: u64, rules: Rules) -> bool {
     let mut rng = Rng::with_seed(seed);
     let layout = Layout::plan_for([700, 3000][rng.usize(..2)], 40_000).unwrap();

@@ -140,7 +140,7 @@ fn run_concurrent_work(blocks: u64, pages: usize) {
     put(&mut world, b"k", b"");
 }
 
-/// Requests, answers, a watch, the sweep and the packing compete for the cache of a store that is
+/// Requests, responses, a watch, garbage collection and packing compete for the cache of a store that is
 /// often full. None may keep evicting the pages of another.
 #[test]
 fn concurrent_work_on_the_longest_keys_makes_progress() {

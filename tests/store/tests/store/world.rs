@@ -38,7 +38,7 @@ struct Server {
     phase: Phase,
     has_input: bool,
     seat: Option<SeatNumber>,
-    /// The steps for which this server stands still, with its transfers.
+    /// The steps for which this server is paused, with its transfers.
     pause: u32,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct World {
     pub(crate) state: SuperBlock,
     site: Site,
     pub(crate) layout: Layout,
-    /// Whether the next leader carries out maintenance.
+    /// Whether the next leader executes maintenance.
     pub(crate) is_maintained: bool,
     quiet_at: Instant,
     /// The last one leads. The others were not fenced.
@@ -166,7 +166,7 @@ impl World {
         }
     }
 
-    /// The same new world with leaders that carry out maintenance.
+    /// The same new world with leaders that perform maintenance.
     pub(crate) fn maintained(mut self) -> Self {
         self.is_maintained = true;
         for user in &mut self.users {
@@ -199,7 +199,7 @@ impl World {
             // An election without a fence may repeat a term.
             (store, site.term) = (store.with_seat(number, holder(number)), Term(1));
         } else {
-            // The turn of a generation comes again after four numbers, and a leader may take two.
+            // A block set (turn) is reused after four epochs, and a leader may consume two.
             self.servers.retain(|server| server.term + 2 >= term);
             self.late.retain(|late| late.term + 2 >= term);
         }
@@ -224,13 +224,13 @@ impl World {
         });
     }
 
-    /// Lets the leader of a seat stand still for so many steps, or go on.
+    /// Pauses a seat's leader for this many steps, or resumes it.
     pub(crate) fn pause(&mut self, seat: SeatNumber, steps: u32) {
         let of_seat = self.servers.iter_mut().filter(|server| server.seat == Some(seat));
         of_seat.for_each(|server| server.pause = steps);
     }
 
-    /// Ends all servers. Each write under way is lost, whole, torn or late.
+    /// Ends all servers. Each write in flight is lost, whole, torn or late.
     pub(crate) fn crash(&mut self) {
         self.end_servers(|_| true);
     }
@@ -274,7 +274,7 @@ impl World {
         (*self.servers.last_mut().expect("a leader").store).as_mut()
     }
 
-    /// The transfers of the leader that are under way.
+    /// The transfers of the leader that are in flight.
     pub(crate) fn flights(&mut self) -> &mut Vec<Flight> {
         &mut self.servers.last_mut().expect("a leader").flights
     }
@@ -486,7 +486,7 @@ impl World {
             let index = indexes.nth(self.rng.usize(..ready)).expect("it was counted");
             let mut flight = server.flights.swap_remove(index);
             let (tag, fails) = (flight.transfer.tag, self.rng.u32(..1000) < self.read_errors);
-            // These errors pass: no block fails twice in a row.
+            // These errors are transient: no block fails twice in a row.
             let fails = fails && self.failed.insert(flight.transfer.first);
             if !fails {
                 self.failed.remove(&flight.transfer.first);

@@ -183,7 +183,7 @@ fn successor_does_not_repeat_a_factory_reset() {
     let (mut executor, store) = Executor::start();
     let chassis = executor.chassis.clone();
     executor.block_on(async { store.put(b"old", b"").await.unwrap() });
-    // The standby sends the reset, and then sleeps through the answer and the leader's death.
+    // The standby sends the reset, and then sleeps through the response and the leader's death.
     let mut reset = pin!(store.factory_reset());
     assert!(poll_once(reset.as_mut()).is_pending());
     chassis.is_frozen.set(true);

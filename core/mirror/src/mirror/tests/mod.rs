@@ -33,14 +33,14 @@ const fn head(standing: Standing) -> Head {
     }
 }
 
-/// Two hosts that have looked at their devices, and do not hear each other.
+/// Two hosts that have read their devices, but are not connected.
 fn apart(rules: Rules, heads: [Head; 2]) -> Rig {
     let mut rig = Rig::new(rules, heads);
     rig.settle();
     rig
 }
 
-/// Host 0 leads alone, and has not invited its peer yet. That has an older block.
+/// Host 0 leads standalone, and has not yet invited its peer, which has an older block.
 fn before_resync(rules: Rules) -> Rig {
     let mut rig = Rig::new(rules, [head(Alone), head(Behind)]);
     for (host, seq) in rig.hosts.iter_mut().zip([2, 1]) {
@@ -100,7 +100,7 @@ fn invited(rules: Rules, own: Head) -> Head {
     rig.head(1)
 }
 
-/// Returns whether the mirror has behaved.
+/// Returns whether the mirror has behaved correctly.
 type Scene = fn(Rules) -> bool;
 
 /// `None` for a rule that the mirror cannot leave out. Each of those has a test below.
@@ -181,7 +181,7 @@ fn scene(rule: Rule) -> Option<Scene> {
             leads(rig, 0)
         },
         Rule::ConsentDurable => |rules| {
-            // Otherwise the leader's new rank would make its peer behind a moment later.
+            // Otherwise the leader's new rank would mark its peer out of date a moment later.
             let mut rig = Rig::new(rules.without(Rule::HeedRank), [head(Paired); 2]);
             rig.link();
             let read = rig.elect(0, 1);

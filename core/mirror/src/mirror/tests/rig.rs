@@ -43,7 +43,7 @@ pub(super) fn place() -> BlockNo {
     state().geometry.reserved
 }
 
-/// A whole block for that place. Each `seq` gives another.
+/// A valid block for that position. Each `seq` gives a different one.
 pub(super) fn version(seq: u64) -> Block {
     let mut block = [0; BLOCK_BYTES];
     SuperBlock { seq, ..state() }.encode(place(), portable, &mut block);
@@ -88,7 +88,7 @@ pub(super) struct Disk {
     pub(super) garbles: bool,
     /// A read of any of these blocks times out.
     pub(super) timeouts: Vec<BlockNo>,
-    /// Each write behind the first block fails.
+    /// Each write beyond the first block fails.
     pub(super) is_full: bool,
     pub(super) blocks_read: BTreeMap<BlockNo, u32>,
 }
@@ -153,9 +153,9 @@ pub(super) struct Host {
     /// A clone that this host uses in place of the witness.
     pub(super) own_witness: Option<Disk>,
     pub(super) ballot: Option<Ballot>,
-    /// These transfers wait.
+    /// These transfers are held back.
     pub(super) holds: fn(Device, &DiskRequest) -> bool,
-    /// The messages of this host wait.
+    /// This host's messages are held back.
     pub(super) is_mute: bool,
     transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
     outbox: Vec<Message>,

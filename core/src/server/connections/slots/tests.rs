@@ -203,7 +203,7 @@ fn new_and_established_connections_alternate() {
     let mut turns = heapless::Vec::<u32, 12>::new();
     while let Some(slot) = conns.first_ready() {
         turns.push(slot).unwrap();
-        // The client that got an answer asks again.
+        // The client that got a response asks again.
         conns.rotate(&mut slots, slot, slot == 2 && turns.len() < 8);
     }
     assert_eq!(turns, [1, 3, 2, 4, 2, 5, 2, 6, 2, 7, 8, 0]);

@@ -1,4 +1,4 @@
-//! Tests with a folder in place of sysfs.
+//! Tests with a directory in place of sysfs.
 
 use std::fs;
 use std::os::unix::fs::symlink;

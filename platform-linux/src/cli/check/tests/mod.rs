@@ -1,4 +1,4 @@
-//! Makes each finding appear and disappear, with a folder in place of `/`.
+//! Makes each finding appear and disappear, with a directory in place of `/`.
 
 mod fences;
 mod machine;
@@ -19,7 +19,7 @@ use crate::runtime::MountLock;
 use crate::setup::Options;
 use crate::sys::root::Root;
 
-/// A voter with a service and a data disk. `@` stands for the folder.
+/// A voter with a service and a data disk. `@` stands for the directory.
 const SERVICE: &str = "--fence script:true --disk @/dev/sdb -- true";
 
 /// The findings that must also come and go in a running voter's report.

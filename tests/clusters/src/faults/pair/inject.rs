@@ -1,4 +1,4 @@
-//! Begins and ends the faults of a host.
+//! Injects and clears a host's faults.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Two hosts and a gateway in network namespaces, a service manager, and the operator's eyes.
+//! Two hosts and a gateway in network namespaces, a service manager, and monitoring.
 
 mod certificates;
 mod inject;
@@ -49,7 +49,7 @@ done
 
 const SERVICE: &str = r#"[ -e "$0.broken" ] && sleep 1.5 && exit 1; while echo >>"$0"; do sleep 0.25; done"#;
 
-/// A host serves for good if it answers for this long.
+/// A host counts as serving steadily once it has responded for this long.
 const STEADY_TIME: Duration = Duration::from_secs(6);
 
 /// A request that takes longer counts as failed. A slow disk needs longer for each.
@@ -74,7 +74,7 @@ pub(super) struct Pair {
     manager: Option<JoinHandle<()>>,
     loops: Vec<LoopDevice>,
     witness: Option<LoopDevice>,
-    /// The keys whose puts were confirmed.
+    /// The keys whose puts were acknowledged.
     confirmed: Mutex<Vec<String>>,
     taken_port: Mutex<Option<TcpListener>>,
     keeps_logs: AtomicBool,
@@ -203,7 +203,7 @@ impl Site {
         command.stdout(log.try_clone()?).stderr(log).spawn()
     }
 
-    /// Starts each voter again 5 s after its end, as the packaged units do.
+    /// Restarts each voter 5 s after it exits, as the packaged units do.
     fn manage(&self) {
         let mut voters: [(Option<Child>, Instant); 3] = [(); 3].map(|()| (None, Instant::now()));
         while !self.has_ended.load(Ordering::Relaxed) {
@@ -254,7 +254,7 @@ impl Pair {
         }
         let mut replicas: [String; 3] = [0, 1, 2].map(|host| format!("{}/replica.{host}", folder.display()));
         let (mut devices, mut loops) = ([(); 3].map(|()| image.display().to_string()), Vec::new());
-        // A partition can be cut short while it is open.
+        // A partition can be shrunk while it is open.
         let disks: &mut [String; 3] = if is_replicated {
             &mut replicas
         } else {
@@ -410,7 +410,7 @@ impl Pair {
         thread::scope(|scope| scope.spawn(call).join().expect("a call does not panic"))
     }
 
-    /// One request to a host's front, or one look at its program.
+    /// One request to a host's gateway, or one check of its program.
     fn serves(&self, host: usize) -> Result<()> {
         let key = BASE64_STANDARD.encode(format!("key/{}", unique()));
         match (self.site.row.program, self.site.row.fault) {
@@ -478,7 +478,7 @@ impl Pair {
         self.text("metrics", host).lines().any(has)
     }
 
-    /// Whether the log, the metrics and `status` have each shown the sign, now or as `told` says.
+    /// Whether the log, the metrics and `status` have each shown the warning, now or as `told` says.
     pub(super) fn tells(&self, sign: &Sign, marks: [usize; 2], told: &mut [bool; 3]) -> Result<()> {
         let logs = |host: usize, words: &str| self.text("log", host)[marks[host]..].contains(words);
         let witness = self.site.row.server().unwrap_or(STANDBY);
@@ -507,7 +507,7 @@ impl Pair {
         let text = String::from_utf8_lossy(&status.stdout);
         let shows = match sign {
             Sign::Room(words) | Sign::Degraded(_, _, words) => text.contains(words),
-            // A leader with a slow disk may go on, and have a successor.
+            // A leader with a slow disk may continue, and have a successor.
             Sign::Impaired(_, "disk") if text.contains("the shared disk") => true,
             Sign::NoSuccessor | Sign::Unfit(_) | Sign::Impaired(..) => status.status.code() == Some(6),
         };
@@ -534,7 +534,7 @@ impl Pair {
         })
     }
 
-    /// Reads all keys through each front.
+    /// Reads all keys through each gateway.
     pub(super) fn has_every_key(&self) -> Result<()> {
         let confirmed = self.confirmed.lock().expect("no holder panics").clone();
         let range =

@@ -166,7 +166,7 @@ impl Setup {
             )),
             13 | 14 => Fault::Cut(&["cable"]),
             15 => Fault::Reset(disk),
-            // Less than --io-timeout-ms, with room for a busy machine.
+            // Less than --io-timeout-ms, with margin for a busy machine.
             16..19 => Fault::Slow(disk, dice.below(3200)),
             19 => Fault::Mute(disk),
             20 => Fault::HangIscsid,
@@ -179,7 +179,7 @@ impl Setup {
             _ => Fault::Mood(mood),
         };
         match (fault, self.fence) {
-            // A watchdog stands still with its virtual machine.
+            // A watchdog pauses with its virtual machine.
             (Fault::Pause, Fence::Watchdog | Fence::Both) | (Fault::Mood(_), Fence::Watchdog) => {
                 self.fault(dice)
             }
@@ -194,7 +194,7 @@ pub(super) enum Fault {
     Terminate(&'static str),
     Kill(&'static str),
     Stop(&'static str),
-    /// The virtual machine stands still.
+    /// The virtual machine is paused.
     Pause,
     /// These network links drop all packets. With multipath, each link to the target carries one
     /// path of each disk.

@@ -1,5 +1,5 @@
-//! Stands between the guests and the iSCSI target. It disturbs their connections, and sees who
-//! writes to the data disk.
+//! A proxy between the guests and the iSCSI target. It injects connection faults, and tracks who writes to
+//! the data disk.
 //!
 //! Each program first writes a *mark* with its term. From then on, only its host may write.
 
@@ -26,7 +26,7 @@ pub(super) enum Disk {
 pub(super) struct Route {
     /// The storage holds each request for this time, even if its sender is gone by then.
     pub(super) delay: Duration,
-    /// The storage carries requests out, but holds its answers back.
+    /// The storage executes requests, but holds its responses back.
     pub(super) mute: bool,
     connections: Vec<TcpStream>,
 }

@@ -19,7 +19,7 @@ use super::plan::{Fault, Setup, pick, time};
 use super::proxy::Proxy;
 use crate::console::OFF;
 
-/// XFS needs 300 MiB. The mark lies behind the filesystem.
+/// XFS needs 300 MiB. The mark lies after the filesystem.
 const FILESYSTEM_MIB: u64 = 304;
 
 /// Longest time without a working program when all faults are over. It includes a boot.
@@ -122,7 +122,7 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Plays the round. If it fails, its folder stays, with the log and the disks.
+    /// Plays the round. If it fails, its directory stays, with the log and the disks.
     pub(super) fn play(mut self, dice: &mut Dice, length: Duration) -> Result<()> {
         let mut played = self.recover(true);
         while played.is_ok() && self.begun.elapsed() < length {
@@ -175,7 +175,7 @@ impl<'a> Round<'a> {
                 faults.push((host, fault));
             }
             if dice.below(2) == 0 {
-                // The next fault hits a step of a stop or of a fail-over.
+                // The next fault hits a step of a stop or of a failover.
                 let steps = self.steps + 1 + dice.index(4);
                 self.pass_until(Duration::from_secs(6), |round| round.steps >= steps)?;
             } else {
@@ -197,7 +197,7 @@ impl<'a> Round<'a> {
             self.set(host, fault, false);
             self.pass(time(dice, &[100, 2000]))?;
         }
-        // Some episodes begin in the middle of a fail-over.
+        // Some episodes begin in the middle of a failover.
         match dice.below(8) {
             0 | 1 => Ok(()),
             choice => self.recover(choice > 2),
@@ -328,7 +328,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Reads what a host has said, and boots it when it is off.
+    /// Reads a host's output, and boots it when it is off.
     fn tend(&mut self, index: usize) -> Result<()> {
         let host = &mut self.hosts[index];
         let lines = host.guest.said()[host.read..].to_vec();

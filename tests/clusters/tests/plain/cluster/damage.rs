@@ -44,7 +44,7 @@ fn answers(what: &str, output: &Output) -> Result<()> {
 }
 
 fn status_and_dump_answer(cluster: &Cluster, what: &str) -> Result<()> {
-    // Each question to a dead leader would take 1.5 s.
+    // Each query to a dead leader would take 1.5 s.
     for (verb, options) in [("status", &["--offline"][..]), ("dump", &[])] {
         for format in [&[][..], &["--json"]] {
             answers(
@@ -126,7 +126,7 @@ fn leader_is_fenced_despite_tolerable_corruption() -> Result<()> {
     })
 }
 
-/// The region is as large as a chunk of a RAID. The super block still names the leader.
+/// The region is as large as a chunk of a RAID. The superblock still names the leader.
 #[test]
 fn frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
     let (cluster, ids) = voters("lost-region", 3, 2)?;

@@ -76,7 +76,7 @@ fn rejects_voter_without_fence_method() -> Result<()> {
 mod timed {
     use super::*;
 
-    /// Much more than a fail-over with a fast fence takes. The real time is printed.
+    /// Much more than a failover with a fast fence takes. The real time is printed.
     const GENEROUS: Duration = Duration::from_secs(5);
 
     #[test]
@@ -134,7 +134,7 @@ mod timed {
             let from = cluster.log().mark();
             cluster.get_mut(old).freeze()?;
             thread::sleep(Duration::from_millis(dice.below(3_000) + 2_000 * round));
-            // The process was not collected yet. So its pid still belongs to it, even if it was fenced.
+            // The process was not reaped yet. So its pid still belongs to it, even if it was fenced.
             cluster.get_mut(old).thaw()?;
             watch.await_looks(3);
             thread::sleep(Duration::from_secs(1));

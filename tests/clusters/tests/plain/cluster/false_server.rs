@@ -171,7 +171,7 @@ fn impostor_at_dead_leaders_address_does_not_block_election() -> Result<()> {
     ensure(came.load(Ordering::Relaxed) > 0, || {
         "nobody came to it".to_owned()
     })?;
-    // Voters that have heard of the absurd term must still believe the real server.
+    // Voters that have heard of the absurd term must still trust the real server.
     let late = cluster.client("late")?;
     cluster.wait_connected(&[late], Mark::START).map(drop)
 }

@@ -57,13 +57,13 @@ mod timed {
     /// Short, so that the false voters are evicted soon.
     const TIMES: [&str; 4] = ["--silence-ms", "500", "--recovery-ms", "1500"];
 
-    /// False voters claim the address of a healthy host, take every free place, and leave. Then a real
-    /// voter comes and finds no place.
+    /// False voters claim the address of a healthy host, take every free slot, and leave. Then a real voter
+    /// comes and finds no slot.
     #[test]
     fn impostor_voters_cannot_get_healthy_host_fenced() -> Result<()> {
         let mut cluster = volume("false-voters", 1)?;
         let io = |error: std::io::Error| Failure::new(error.to_string());
-        // The agent only writes down its victims.
+        // The agent only records its victims.
         let (agent, called) = (cluster.folder().join("agent"), cluster.folder().join("called"));
         fs::write(
             &agent,
@@ -102,7 +102,7 @@ mod timed {
         cluster.wait_event(voters[0].0, Kind::Other("client_evicted".to_owned()), from)?;
         let late = cluster.voter("late")?;
         cluster.wait_connected(&[late], from)?;
-        // The server would ask for a fence as soon as a voter finds no place.
+        // The server would ask for a fence as soon as a voter finds no slot.
         thread::sleep(Duration::from_secs(3));
         let told = fs::read_to_string(&called).unwrap_or_default();
         ensure(told.is_empty(), || format!("somebody was to be fenced:\n{told}"))?;

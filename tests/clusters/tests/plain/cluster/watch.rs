@@ -1,8 +1,8 @@
-//! A watch that looks for two servers during a test.
+//! A monitor that detects split brain during a test.
 //!
-//! The watch uses no events of the mounts. It reads the super block, and connects to the port of
-//! every voter. A server listens from before its address is published until it has stopped or was
-//! fenced. So if two ports are open at once, there are two servers.
+//! It does not rely on the nodes' events. It reads the superblock, and connects to the port of every voter. A
+//! server listens from before its address is published until it has stopped or was fenced. So if two ports
+//! are open at once, there are two servers.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use ostrakon_harness::cluster::tool::Tool;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::wait;
 
-/// Time between two looks.
+/// The polling interval.
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Longest wait for a connection. On the loopback network, a port opens or refuses at once.
@@ -44,7 +44,7 @@ impl Watch {
         Self { over, looks, thread }
     }
 
-    /// Waits for so many further looks. On a busy machine, a test could outrun its watch.
+    /// Waits for this many more polls. On a busy machine, a test could outrun its watch.
     pub(crate) fn await_looks(&self, count: u32) {
         let wanted = self.looks.load(Ordering::Relaxed) + count;
         wait::until("the watch to look", || {
@@ -52,8 +52,7 @@ impl Watch {
         });
     }
 
-    /// Ends the watch and returns its result. Fails if there were two servers, or if a state went
-    /// back.
+    /// Ends the watch and returns its result. Fails if there were two servers, or if a state regressed.
     pub(crate) fn finish(self) -> Result<Seen> {
         self.over.store(true, Ordering::Relaxed);
         let seen = self
@@ -73,7 +72,7 @@ fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool, looks: &AtomicU32
     let mut seen = Seen::default();
     let mut before: Option<Status> = None;
     loop {
-        // One more look, for everything that came before the end.
+        // Poll once more, to cover everything up to the end.
         let last = over.load(Ordering::Relaxed);
         let now = tool.status()?;
         if let Some(before) = &before {
@@ -108,8 +107,8 @@ fn nothing_went_back(before: &Status, now: &Status) -> Result<()> {
     })
 }
 
-/// Tries the first of two open ports again after the second. Otherwise a hand-over in between would
-/// look like two servers.
+/// Tries the first of two open ports again after the second. Otherwise a handover in between would look like
+/// two servers.
 fn one_door_at_most(doors: &[SocketAddr]) -> Result<()> {
     let open: Vec<SocketAddr> = doors.iter().copied().filter(opens).collect();
     let again = open.len() > 1 && opens(&open[0]);

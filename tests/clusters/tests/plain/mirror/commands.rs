@@ -1,4 +1,4 @@
-//! Set-up, conversion, and what is refused.
+//! Setup, conversion, and what is refused.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Lost, old and damaged parts.
+//! Lost, stale and corrupt devices.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -21,7 +21,7 @@ fn revision(hosts: &Mirrored, host: usize) -> Result<u64> {
     Ok(outcome["revision"].as_u64().unwrap())
 }
 
-/// Starts a host whose copy is not current, and checks that it says so and does not serve.
+/// Starts a host whose replica is out of date, and checks that it says so and does not serve.
 fn start_in_vain(hosts: &mut Mirrored, host: usize) -> Result<()> {
     let mark = hosts.cluster.log().mark();
     hosts.start(host)?;
@@ -122,7 +122,7 @@ fn witness_that_is_mounted_after_start_allows_failover() -> Result<()> {
     has_town(&hosts, 1 - leader, "Delphi")
 }
 
-/// The blocks of a copy that hold this text.
+/// The blocks of a replica that hold this text.
 fn blocks_with(hosts: &Mirrored, host: usize, text: &str) -> Vec<usize> {
     let bytes = fs::read(hosts.path(host, Device::Copy)).unwrap();
     let has_text = |block: &[u8]| block.windows(text.len()).any(|bytes| bytes == text.as_bytes());
@@ -161,7 +161,7 @@ fn resync_repairs_corrupt_blocks_of_either_replica() -> Result<()> {
     Ok(())
 }
 
-/// Two copies with a long value, which is in pages, and not in the cache of their leader.
+/// Two replicas with a long value, which is in pages, and not in the cache of their leader.
 fn with_long_value() -> Result<(Mirrored, usize, String)> {
     let (hosts, _) = paired()?;
     let long = "Marathon".repeat(2_000);
@@ -252,14 +252,14 @@ mod slow {
         hosts.kill(old)?;
         says(&hosts, old, 3, promote, "with --accept-loss")?;
         hosts.run(old, &format!("{promote} --accept-loss"))?;
-        // The lost copy returns first, and still says that it is the only one.
+        // The lost replica returns first, still marked as standalone.
         start_in_vain(&mut hosts, current)?;
         hosts.kill(current)?;
         hosts.boot(old)?;
         has_town(&hosts, old, "Athens")?;
         hosts.run(old, "kv put WITNESS town Sparta")?;
         assert!(revision(&hosts, old)? > lost + 1_000_000);
-        // The operator prefers the other copy after all.
+        // The operator prefers the other replica after all.
         let given = revision(&hosts, old)?;
         hosts.kill(old)?;
         hosts.run(current, &format!("{promote} --accept-loss"))?;

@@ -1,9 +1,9 @@
-//! Two copies and a witness, through the commands.
+//! Command-line tests of two replicas and a witness.
 //!
-//! - `commands`: set-up, conversion, and what is refused.
+//! - `commands`: setup, conversion, and what is refused.
 //! - `growth`: both replicas grow online.
 //! - `histories`: returned and restored disks.
-//! - `losses`: lost, old and damaged parts.
+//! - `losses`: lost, stale and corrupt devices.
 //! - `paths`: a hung witness, swapped disks, locks, and planned moves.
 //! - `promotion`: several promotions in turn.
 //! - `rekey`: a new key for all three devices.
@@ -29,7 +29,7 @@ use ostrakon_harness::mirrored::Mirrored;
 use ostrakon_harness::scratch;
 use ostrakon_harness::wait::retry;
 
-/// The gauges that only a voter with a copy has.
+/// The gauges that only a voter with a replica has.
 pub(crate) const GAUGES: [&str; 3] = [
     "ostrakon_copies",
     "ostrakon_swept_percent",
@@ -44,7 +44,7 @@ fn bare() -> Result<Mirrored> {
     Ok(hosts)
 }
 
-/// Two copies with one key, and their leader.
+/// Two replicas with one key, and their leader.
 pub(crate) fn paired() -> Result<(Mirrored, usize)> {
     let mut hosts = bare()?;
     hosts.create("16M")?;
@@ -54,7 +54,7 @@ pub(crate) fn paired() -> Result<(Mirrored, usize)> {
 }
 
 fn attempt(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
-    // A voter that should have been refused would run for ever.
+    // A voter that should have been refused would run forever.
     let mut command = within(&["timeout", "--kill-after=1", "60"], &hosts.command(host, line));
     let output = command
         .stdout(Stdio::piped())
@@ -78,7 +78,7 @@ fn says(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) ->
     hosts.explain(attempt(hosts, host, code, line, expected))
 }
 
-/// The same for a state that may still have to come.
+/// The same, but waits for the state.
 fn will_say(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
     hosts.explain(retry(expected, || attempt(hosts, host, code, line, expected)))
 }

@@ -1,4 +1,4 @@
-//! Interrupted resyncs, restarts in turn, and split brain.
+//! Interrupted resyncs, rolling restarts, and split brain.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -17,7 +17,7 @@ use super::{has_town, paired, says, will_say};
 
 const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
 
-/// Leaves a stopped replica as a resync does that has overwritten each used block. Returns the undo file.
+/// Makes a stopped replica look as if a resync had overwritten every used block. Returns the undo file.
 fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
     let path: PathBuf = hosts.path(host, Device::Copy);
     let mut image: Vec<u8> = fs::read(&path).unwrap();

@@ -134,7 +134,7 @@ fn runs_without_namespaces_and_warns_if_unprivileged() {
     until("the end of all", || running(&word) == 0);
 }
 
-/// A user has mounted something whose name is no text. A container runtime has mounted a disk as a file.
+/// A user has mounted something whose name is not UTF-8. A container runtime has mounted a disk as a file.
 #[test]
 fn unusual_mounts_do_not_weaken_isolation() {
     let stage = Stage::new();

@@ -26,7 +26,7 @@ const LEASE: &[&str] = &[
     "60000",
 ];
 
-/// Writes its term and a number, again and again.
+/// Writes its term and a number, repeatedly.
 const WITNESS: &str = "i=0; while :; do i=$((i+1)); echo $OSTRAKON_TERM $i >>$W; sleep 0.002; done";
 
 /// Ignores SIGTERM, and writes a note as soon as it does.
@@ -288,7 +288,7 @@ fn exited_program_fails_over_or_restarts() {
     assert!(at_ms(&again) - at_ms(&first) >= 900, "not in a flood");
 }
 
-/// The host leaves already, because its program has ended. One signal asks for no more than that.
+/// The host is already leaving because its program has exited. A single signal must not force it.
 #[test]
 fn first_signal_during_shutdown_does_not_force_exit() {
     let stage = Stage::new();
@@ -299,7 +299,7 @@ fn first_signal_during_shutdown_does_not_force_exit() {
     assert_eq!(host.end().code(), Some(7));
 }
 
-/// A program may fail because the disk did not take a write. The disk may still carry it out.
+/// A program may fail because the disk failed a write. That write may still land.
 #[test]
 fn waits_for_late_writes_of_failed_program() {
     let stage = Stage::new();
@@ -551,7 +551,7 @@ mod timed {
         assert_eq!(stage.bench.status()["server"]["live"], json!(false));
     }
 
-    /// The disk answers so late that the program is told to end. Then the next look gives the right back.
+    /// The disk responds so late that the program is told to stop. The next renewal then restores the lease.
     #[test]
     fn program_restarts_after_near_lease_expiry() {
         for script in [

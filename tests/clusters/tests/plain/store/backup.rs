@@ -74,7 +74,7 @@ fn repeated_restore_never_reuses_revisions() {
     };
     let restore = || {
         let site = Site::of_size("4M");
-        // This store has counted further than the export.
+        // This store's revision is ahead of the export's.
         site.says(0, "kv put IMAGE other 1");
         let imported = site.feed("kv import IMAGE --force", export.as_bytes());
         assert!(imported.status.success(), "{imported:?}");

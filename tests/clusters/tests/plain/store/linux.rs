@@ -36,7 +36,7 @@ fn traced(bench: &Bench, options: &str, arguments: &[&str]) -> Option<Command> {
     Some(strace)
 }
 
-/// The files and folders that a command syncs, in their order.
+/// The files and directories that a command syncs, in their order.
 pub(super) fn syncs_of(bench: &Bench, arguments: &[&str], stdout: Stdio) -> Option<Vec<PathBuf>> {
     let mut command = traced(bench, "-y -e trace=fsync", arguments)?;
     // strace keeps stderr open until it has written everything.

@@ -1,4 +1,4 @@
-//! Lost roots and lost private values, through the commands.
+//! Command-line tests of lost checkpoint records (roots) and lost private values.
 
 use std::fs;
 

@@ -83,7 +83,7 @@ impl Site {
         self.leader = next;
     }
 
-    /// Starts `ostrakon lock` with a script that runs in the folder of the image.
+    /// Starts `ostrakon lock` with a script that runs in the directory of the image.
     fn lock(&self, options: &str, script: &str) -> Running {
         let mut command = self
             .bench
@@ -210,7 +210,7 @@ fn keys_end_with_their_leases(site: &Site) {
     let lease = site.says(0, "kv lease grant IMAGE 600000").trim().to_owned();
     site.says(0, &format!("kv put IMAGE a 1 --lease {lease}"));
     site.says(0, &format!("kv lease keep-alive IMAGE {lease}"));
-    // The list takes several answers.
+    // The list takes several responses.
     let store = site.connect();
     (0..25).for_each(|_| assert_eq!(store.grant(600_000).unwrap().time_ms, 600_000));
     assert_eq!(site.says(0, "kv lease list IMAGE").lines().count(), 26);
@@ -438,7 +438,7 @@ fn lock_is_exclusive_across_failover() {
     let script = "echo begin $OSTRAKON_LOCK_TOKEN >>log; until [ -e go ]; do sleep 0.02; done; echo end >>log; exit 42";
     let mut lockers = [(); 2].map(|()| site.lock("job", script));
     site.lines_of("log", 1);
-    // The election cannot begin before the leader is missed, which takes more than a second.
+    // The election cannot begin before the failure is detected, which takes more than a second.
     let mut next = site.bench.voter(&[]);
     next.wait("connected");
     site.leader.signal(Signal::STOP);

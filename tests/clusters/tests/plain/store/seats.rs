@@ -1,4 +1,4 @@
-//! A volume without a fence, through the commands.
+//! Command-line tests of a volume without a fence.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -203,7 +203,7 @@ fn only_last_seat_holder_can_skip_write_wait() {
     let mut pair = Pair::new();
     let first = pair.start(0, 1);
     pair.stop(first);
-    // With this W, a mount that waited would miss the test's patience.
+    // With this W, a mount that waited would exceed the test's timeout.
     let without_wait = Options::seated(pair.addrs[0], 1).with(&["--io-timeout-ms", "600000"]);
     let second = pair.cluster.mount("second", without_wait).unwrap();
     pair.cluster
@@ -262,7 +262,7 @@ fn store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     pair.says(0, "kv put IMAGE town Delphi", "");
     pair.says(0, "kv verify IMAGE", "the store is whole");
     pair.stop(voter);
-    // Both copies of the marker of turn 0 follow the four markers of a store with a fence.
+    // Both copies of turn 0's epoch record (marker) follow the four of a store with a fence.
     let mut bytes = fs::read(pair.cluster.image()).unwrap();
     let markers = bytes.chunks_mut(4096).filter(|block| block[10] == 6);
     markers.skip(4).take(2).for_each(|block| block[70] ^= 1);

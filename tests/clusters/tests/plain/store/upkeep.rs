@@ -1,4 +1,4 @@
-//! Damage, room, imports and leases, through the commands.
+//! Command-line tests of corruption, capacity, imports and leases.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -27,7 +27,7 @@ fn corrupt_leaf_is_shown_and_repaired() {
     );
     site.says(0, "kv verify IMAGE");
     site.leader.expect_unchallenged_end();
-    // A glance of `status` does not reach this leaf.
+    // The quick check of `status` does not reach this leaf.
     let mut bytes = fs::read(site.bench.image()).unwrap();
     let has_key = |block: &&mut [u8]| {
         block[10] == 10 && block[68] == 0 && block.windows(8).any(|row| row == b"\x02k000900")

@@ -1,4 +1,4 @@
-//! A service of addresses alone, in a network with other machines.
+//! A service with only floating IP addresses, on a network with other machines.
 
 use std::io::{ErrorKind, Read};
 use std::net::{TcpListener, TcpStream};

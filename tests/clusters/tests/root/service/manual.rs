@@ -37,14 +37,14 @@ done
 echo 'Status: ON'
 "#;
 
-/// A reader takes this long between two steps.
+/// Stands in for the time that a reader takes between two steps.
 const AWAIT_BOTH: &str = "until ostrakon status pg >seen && grep -q 'may take over' seen; do sleep 0.2; done";
 
 fn commands(text: &str) -> impl Iterator<Item = &str> {
     text.split("\n```").filter_map(|block| block.strip_prefix("sh\n"))
 }
 
-/// Runs a script in a folder below that of the test, and returns what it has printed.
+/// Runs a script in a directory below that of the test, and returns what it has printed.
 fn typed(folder: &Path, script: &str, within: impl Fn(Command) -> Command) -> String {
     let (top, built) = (folder.parent().unwrap(), binary_under_test().parent().unwrap());
     let path = format!(
@@ -101,7 +101,7 @@ fn tutorial_contains_all_readme_service_commands() {
     }
 }
 
-/// The hosts of the walk-through. Their processes end before their disks and folders go.
+/// The hosts of the walk-through. Their processes end before their disks and directories go.
 struct Hosts {
     lan: Lan,
     _disks: Vec<LoopDevice>,
@@ -136,7 +136,7 @@ impl Hosts {
         })
     }
 
-    /// Types commands on a host. Only the network and the folder of the devices are changed.
+    /// Types commands on a host. Only the network and the directory of the devices are changed.
     fn run(&self, host: usize, script: &str) -> String {
         let script = script
             .replace("10.0.0.1:", &format!("{}:", self.lan.addr(host).ip()))

@@ -1,4 +1,4 @@
-//! A service with a filesystem, an address and checks, and the commands that steer it.
+//! A service with a filesystem, an address and checks, and the commands that control it.
 
 mod addresses;
 mod manual;
@@ -30,8 +30,8 @@ ip = "10.0.0.100/24"
 nic = "eth0"
 "#;
 
-/// Notes on the shared disk where it ran. Fails unless it has the address at its start and its end.
-/// Its check passes only after the note, also after a move.
+/// Records on the shared disk where it ran. Fails unless it has the address at its start and its end. Its
+/// check passes only after that record, also after a move.
 const PROGRAM: &str = r#"
 [program]
 exec = ["sh", "-c", """

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::{PARTS, break_fence, eventually, refusal, says, site_of, start};
 
-/// An agent that notes each action. An action fails while the file `no-ACTION-NODE` exists.
+/// An agent that records each action. An action fails while the file `no-ACTION-NODE` exists.
 const AGENT: &str = r#"#!/bin/sh
 test $1 != meta-data || exec echo '<resource-agent><actions><action name="start" timeout="90s"/>
     <action name="monitor" timeout="40"/><action name="stop" timeout="2m"/></actions></resource-agent>'
@@ -48,8 +48,8 @@ fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
     Some(site)
 }
 
-/// Orders a move, and does not wait for its end. A slow command may give up before it has reached
-/// the leader, and is then repeated.
+/// Requests a move without waiting for it. A slow command may give up before it has reached the leader, and
+/// is then repeated.
 fn begin_move(site: &Site, host: usize) {
     eventually(site, "no leader", || {
         let output = site.ask(host, "move", &["--wait-ms", "1000"]).unwrap();

@@ -1,4 +1,4 @@
-//! The start, the surroundings and the stop of a program.
+//! A program's startup, environment and shutdown.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

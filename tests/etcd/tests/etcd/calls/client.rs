@@ -19,7 +19,7 @@ pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-/// JSON has numbers of 64 bits in quotes, and leaves 0 out.
+/// etcd's JSON encodes 64-bit numbers as strings, and omits zeros.
 pub(crate) fn number(value: &Value) -> i64 {
     value.as_str().map_or(0, |text| text.parse().unwrap())
 }
@@ -30,7 +30,7 @@ pub(crate) struct Client {
     token: Option<String>,
 }
 
-/// The responses of a stream. The front is held up while they are not read.
+/// The responses of a stream. The gateway is held up while they are not read.
 pub(crate) struct Lines(Incoming, Vec<u8>);
 
 impl Client {

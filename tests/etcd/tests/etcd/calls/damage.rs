@@ -1,4 +1,4 @@
-//! A damaged store fails the checks of health.
+//! A corrupt store fails the health checks.
 
 use std::os::unix::fs::FileExt;
 
@@ -66,7 +66,7 @@ async fn corruption_raises_alarm_until_disarmed() {
     assert!(alarm(&client).await.is_null());
 }
 
-/// The leader notes what its patrol finds in the same way.
+/// The leader records corruption found by its scrub in the same way.
 #[tokio::test]
 async fn corruption_found_by_other_client_raises_alarm() {
     let bench = damaged_store(40).await;

@@ -1,4 +1,4 @@
-//! What only gRPC has: compression, its service of health, `RangeStream`, and its refusals.
+//! gRPC-only features: compression, the health service, `RangeStream`, and protocol errors.
 
 use std::io::Write;
 

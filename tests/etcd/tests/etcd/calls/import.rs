@@ -53,7 +53,7 @@ async fn import_copies_keys_leases_and_lock_order() {
             .env("ETCDCTL_COMMAND_TIMEOUT", "60s");
         output(&mut shell).unwrap()
     };
-    // More keys than the first page has, and two members of a lock whose names sort against their age.
+    // More keys than the first page has, and two members of a lock whose names sort opposite to their age.
     etcdctl(
         r"{ echo; seq -f 'put key%g v' 100; echo; echo; } | etcdctl txn
           printf '\377\000' | etcdctl put bytes

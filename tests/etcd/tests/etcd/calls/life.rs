@@ -1,4 +1,4 @@
-//! The command line, and how voter and front start and stop together.
+//! The command line, and how voter and gateway start and stop together.
 
 use std::net::TcpListener;
 
@@ -226,7 +226,7 @@ fn voter_binary_links_no_gateway_crates() {
             .status();
         grep.unwrap().success()
     };
-    // The path of a crate is in the messages of its panics.
+    // Panic messages contain the path of their crate.
     for name in [&b"/tokio-1."[..], b"/hyper-1.", b"/rustls-0."] {
         let voter = binary_under_test();
         assert!(has(&voter.with_file_name("ostrakon-etcd"), name) && !has(voter, name));

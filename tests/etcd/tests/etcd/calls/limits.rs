@@ -1,4 +1,4 @@
-//! A client that passes a limit, or reads nothing, disturbs no other.
+//! A client that exceeds a limit or stops reading does not affect other clients.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

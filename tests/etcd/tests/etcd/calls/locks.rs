@@ -1,4 +1,4 @@
-//! Locks, elections, and transactions that the front decides, under contention.
+//! Locks, elections, and transactions that the gateway decides, under contention.
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -56,7 +56,7 @@ async fn timed_out_call_does_not_release_later_lock() {
     let request = json!({ "name": encoded("job"), "lease": 1 }).to_string();
     assert_eq!(client.send(hasty, request).await.status(), 504);
     let (held, ()) = tokio::join!(lock(&client, 1), async {
-        // The call, its put, the put of the call before, and this look.
+        // The call, its put, the put of the call before, and this read.
         client
             .wait_for_metric("ostrakon_etcd_requests", |open| open == 4)
             .await;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::client::{Client, number};
 use super::front::{Front, PATIENCE, store};
 
-/// Each front enters itself a moment after its start.
+/// Each gateway registers itself shortly after it starts.
 async fn members(client: &Client, count: usize) -> Vec<Value> {
     let listed = async {
         loop {
@@ -25,7 +25,7 @@ async fn members(client: &Client, count: usize) -> Vec<Value> {
         .expect("the list has so many members")
 }
 
-/// The id of the front, and that of the leader.
+/// The id of the gateway, and that of the leader.
 async fn ids(client: &Client) -> (Value, Value) {
     let status = client.call("maintenance/status", json!({})).await;
     (status["header"]["member_id"].clone(), status["leader"].clone())
@@ -91,7 +91,7 @@ async fn member_stays_listed_until_removed() {
     let again = seat(1);
     assert_eq!(ids(&again.client().await).await.0, id);
     members(&there, 2).await;
-    // A front that runs comes back.
+    // A running gateway registers again.
     there.call("cluster/member/remove", json!({ "ID": id })).await;
     members(&there, 2).await;
 }

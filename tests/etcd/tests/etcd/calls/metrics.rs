@@ -1,4 +1,4 @@
-//! Alerts in the manner of etcd's fire on the metrics of a real front.
+//! etcd-style alerts fire on a real gateway's metrics.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -65,7 +65,7 @@ async fn four_elections_raise_an_alert_and_three_do_not() {
     assert!(!fires(&bench, &condition, &series(&values[..4])), "{values:?}");
 }
 
-/// The test judges the latency of writes.
+/// The test checks the latency of writes.
 mod timed {
     use super::*;
 

@@ -1,4 +1,4 @@
-//! Single calls of one front, with their answers, limits and errors.
+//! Individual gateway calls: responses, limits and errors.
 
 mod budgets;
 mod client;

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::client::{Client, encoded};
 use super::front::{Front, store};
 
-/// Sends a request of HTTP/1 with these further lines, and returns the whole response.
+/// Sends an HTTP/1 request with these extra lines, and returns the whole response.
 fn exchange(mut socket: impl Read + Write, method_and_path: &str, lines: &str) -> String {
     write!(socket, "{method_and_path} HTTP/1.0\r\n{lines}\r\n").unwrap();
     let mut response = String::new();

@@ -1,4 +1,4 @@
-//! Large reads cost what their answers require. The gateway's metrics count the work.
+//! Large reads do only the work that their responses need, as counted by the gateway's metrics.
 
 use std::collections::BTreeSet;
 

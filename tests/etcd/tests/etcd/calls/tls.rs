@@ -11,7 +11,7 @@ use super::front::{Front, store};
 use super::users;
 use ostrakon_harness::bench::Bench;
 
-/// Certificates from `openssl`, in the folder of a bench.
+/// Certificates from `openssl`, in the directory of a bench.
 struct Papers(PathBuf);
 
 impl Papers {
@@ -153,7 +153,7 @@ fn invalid_tls_file_error_names_file_and_cause() {
 }
 
 impl Papers {
-    /// A front that trusts `ca`.
+    /// A gateway that trusts `ca`.
     fn front(&self, bench: &Bench, more: &[&str]) -> Front {
         self.sign("server", "ca", Some("127.0.0.1"));
         let (cert, key, authority) = (self.path("server"), self.path("server.key"), self.path("ca"));
@@ -168,7 +168,7 @@ impl Papers {
         Front::alone(bench, &[&files, more].concat())
     }
 
-    /// Sends a request of HTTP/1 with this certificate. The response is empty after a refusal.
+    /// Sends an HTTP/1 request with this certificate. The response is empty after a refusal.
     fn ask(&self, front: &Front, name: &str, options: &str, request: &str) -> String {
         std::fs::write(self.path("asked"), request).unwrap();
         let line = format!(

@@ -161,7 +161,7 @@ async fn auth_changes_apply_across_gateways_and_failover() {
         .await;
     assert_eq!(app.try_call("kv/put", &own).await.0, 401);
 
-    // The way back in, as the guide has it.
+    // The guide's procedure for regaining access.
     bench.expect(0, &["kv", "disable-auth", "IMAGE"]);
     there
         .call("auth/user/changepw", json!({ "name": "app", "password": "new" }))

@@ -131,7 +131,7 @@ async fn keepalive_bypasses_queue_but_new_watch_does_not() {
     let bench = store("8M");
     let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
     let client = front.client().await;
-    // Until the front has read its users, calls wait for that and not for a lane, in any order.
+    // Until the gateway has read its users, calls wait for that and not for a lane, in any order.
     let voter = bench.voter(&[]);
     client.put("a", "0").await;
     voter.freeze();

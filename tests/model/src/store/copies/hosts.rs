@@ -1,4 +1,4 @@
-//! Roles (C1, C2), claims (C4), and what befalls a host.
+//! Roles (C1, C2), claims (C4), and host faults.
 
 use ostrakon_mirror::rules::{Occasion, Reading, Rule, Slot, Standing, WitnessId};
 
@@ -77,7 +77,7 @@ impl State {
         world.rules.passes(reading, head, found)
     }
 
-    /// The assumption: no older claim of this seat is under way to the slot that it uses now.
+    /// The assumption: no older claim of this seat is in flight to the slot that it uses now.
     fn end_old_claims(&mut self, world: &Copies, host: usize, device: u8) {
         let epoch = self.hosts[host].head.epoch;
         for old in
@@ -119,7 +119,7 @@ impl Steps<'_> {
                 (disk.cached, disk.stray) = (disk.durable, None);
             });
         }
-        // The peer takes a new connection only when it has left the old one, with the question on it.
+        // The peer accepts a new connection only after dropping the old one and its pending request.
         if own.has_asked && !own.leads && !follows && own.session.is_none() {
             self.add("loses its connection", |state| {
                 state.hosts[host].has_asked = false;

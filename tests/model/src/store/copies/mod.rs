@@ -1,8 +1,8 @@
-//! Two copies and a witness. `docs/internals/two-copies.md` has the rules, and the mirror's
-//! [`Rules`] make the decisions.
+//! Two replicas and a witness. `docs/internals/two-copies.md` has the rules, and the mirror's [`Rules`] make
+//! the decisions.
 //!
-//! There is no election and no clock: a host leads, crashes or gives up at any step. The store is one
-//! block. These worlds show that the copies act like one disk, which only its newest leader uses.
+//! There is no election and no clock: a host leads, crashes or gives up at any step. The store is one block.
+//! These worlds show that the replicas act like one disk, which only its newest leader uses.
 //!
 //! - `state`: hosts, disks and sessions, and the checks.
 //! - `hosts`: roles, claims and faults.
@@ -39,36 +39,36 @@ enum Witness {
     Restored,
 }
 
-/// What happens to the copies.
+/// Faults of the replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mishap {
     None,
-    /// While both copies have the block, one loses it.
+    /// While both replicas have the block, one loses it.
     Damage,
     /// One read of a resync gives wrong bytes.
     Misread,
-    /// The first copy is set back to its beginning. Its host then hears the rank of the other one.
+    /// The first replica is rolled back to its initial state. Its host then learns the other's rank.
     Restore,
 }
 
-/// A world with two copies.
+/// A world with two replicas.
 #[derive(Clone, Copy, Debug)]
 pub struct Copies {
     rules: Rules,
-    /// A third host has a blank copy for seat 2. The old host of that seat may go on beside it.
+    /// A third host has a blank replica for seat 2. The old host of that seat may keep running.
     hosts: usize,
     epochs: u64,
     /// Of each seat.
     slots: u64,
     witness: Witness,
     mishap: Mishap,
-    /// Without requests, a world explores only who may go alone.
+    /// Without requests, a world explores only who may go standalone.
     has_requests: bool,
     /// The disks have volatile caches, and a write may outlive its role.
     has_caches: bool,
     /// The assumption that a claim lands before its seat uses the slot again.
     claims_land_in_time: bool,
-    /// Without this check, the search for a missing rule goes on until it finds worse.
+    /// Without this check, the search for a missing rule continues to a worse violation.
     checks_progress: bool,
 }
 

@@ -49,7 +49,7 @@ impl State {
             if task.confirmation == Confirmation::Awaited {
                 task.confirmation = Confirmation::Unasked;
             }
-            // The read then ends with what its own copy has.
+            // The read then returns the local replica's data.
             if let Work::Fetch(_) = task.work {
                 (task.work, task.confirmation) = (Work::Read, Confirmation::Unasked);
             }
@@ -167,7 +167,7 @@ impl Steps<'_> {
         }
     }
 
-    /// The next order of this leader.
+    /// The next command of this leader.
     fn of_peer(&mut self, leader: usize, session: &Session) {
         let (world, state, host) = (self.world, self.state, self.host);
         let Some(&order) = session.orders.first() else {

@@ -18,9 +18,9 @@ pub(super) enum Value {
     /// It can never be a right answer.
     #[default]
     Wrong,
-    /// The last write that was answered, or that a new leader has found.
+    /// The last write that was acknowledged, or that a new leader has found.
     Current,
-    /// A later write, whose fate is open.
+    /// A later write whose outcome is undecided.
     Open,
     /// It was current while the request that holds it was open, which may thus end with it.
     Former,
@@ -111,7 +111,7 @@ pub(super) enum Stage {
     /// Only without `LeaderFirst`: the peer was told first.
     Told(Option<WitnessId>),
     Paired,
-    /// The leader has left. Its orders still arrive.
+    /// The leader has left. Its commands still arrive.
     Left,
 }
 
@@ -147,7 +147,7 @@ pub(super) struct Host {
     /// For the checks: no leader has begun to serve after this one.
     pub(super) is_newest: bool,
     pub(super) claim: Option<Claim>,
-    /// It has asked for a consent in this pair, on a connection that still stands.
+    /// It has asked for a consent in this pair, on a connection that is still open.
     pub(super) has_asked: bool,
     pub(super) session: Option<Session>,
     pub(super) tasks: [Option<Task>; 2],
@@ -233,7 +233,7 @@ impl State {
         }
     }
 
-    /// Decides the fate of the open write.
+    /// Decides the outcome of the pending write.
     pub(super) fn decide(&mut self, counts: bool) {
         self.rename_values(|value| match value {
             Value::Open if counts => Value::Current,
@@ -296,7 +296,7 @@ impl State {
         self.check_copies(world)
     }
 
-    /// The copy of the newest leader has each answered write, and decides the fate of an open one.
+    /// The newest leader's replica has every acknowledged write, and decides the outcome of a pending one.
     fn check_leader(&mut self, index: usize) -> Result<(), Violation> {
         let host = &self.hosts[index];
         let writes = host.tasks[Lane::Request as usize].is_some_and(|task| task.work == Work::Write);
@@ -322,7 +322,7 @@ impl State {
                 .is_some_and(|pair| world.rules.consent(theirs, pair).is_some());
             head.standing == Standing::Alone || head.standing == Standing::Paired && consents
         };
-        // Two hosts that keep their copies never need the witness.
+        // Two hosts that keep their replicas never need the witness.
         let keeps_copies = world.hosts == 2 && world.mishap != Mishap::Restore;
         match world.checks_progress && keeps_copies && !(0..2).any(can_go_alone) {
             true => Err(Violation::NoProgress),

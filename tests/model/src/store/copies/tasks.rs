@@ -1,4 +1,4 @@
-//! Requests (C3), comparisons (C6, C7), healing (C9), and the disks that carry them out.
+//! Requests (C3), comparisons (C6, C7), healing (C9), and the disks that execute them.
 
 use ostrakon_mirror::rules::{Access, Confirmation, Repair};
 
@@ -151,7 +151,7 @@ impl Steps<'_> {
         }
         let forwards = is_in_sync.is_some_and(|is_in_sync| world.rules.forwards(is_in_sync));
         let value = if own.is_newest { Value::Open } else { Value::Wrong };
-        // A replaced leader could overwrite the last whole block. By then its copy is not current.
+        // A replaced leader could overwrite the last intact block. By then its replica is out of date.
         let has_damage = self
             .state
             .hosts
@@ -159,7 +159,7 @@ impl Steps<'_> {
             .any(|host| host.disk.durable == Value::Damaged);
         let may_write = own.is_newest || !has_damage;
         let write = |state: &mut State| {
-            // A damaged block has left the fate of the last write open. Either value is right.
+            // A corrupt block left the last write's outcome undecided. Either value is correct.
             if value == Value::Open {
                 state.rename_values(|value| {
                     if value == Value::Open {

@@ -1,4 +1,4 @@
-//! The worlds with two copies.
+//! The model configurations with two replicas.
 
 use ostrakon_mirror::rules::{Rule, Rules};
 
@@ -7,7 +7,7 @@ use crate::store::Operator;
 use crate::store::resync::{self, Resync};
 use crate::store::worlds::{Case, World};
 
-/// Two hosts, and only who may go alone.
+/// Two hosts. Explores only which may go standalone.
 const HEADS: Copies = Copies {
     rules: Rules::ALL,
     hosts: 2,
@@ -122,7 +122,7 @@ fn without(rule: Rule) -> (World, Violation) {
     )
 }
 
-/// Worlds that break an assumption. In each, two copies go alone.
+/// Worlds that break an assumption. In each, both replicas go standalone.
 const BEYOND: &[(&str, Copies)] = &[
     ("the witness forgets a claim", HEADS.witness(Witness::Forgetful)),
     (

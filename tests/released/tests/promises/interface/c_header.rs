@@ -28,7 +28,7 @@ pub(super) fn collect(facts: &mut Facts) {
                 definition
             });
         } else if line.starts_with("OSTRAKON_") {
-            // An enumeration may grow, so each enumerator is a fact. It must not depend on its place.
+            // An enumeration may grow, so each enumerator is a fact. It must not depend on its position.
             assert!(line.contains('='), "{line}");
             add(line);
         } else if !line.starts_with(['#', '/', '*']) && !line.contains("extern \"C\"") && line != "}" {

@@ -28,7 +28,7 @@ const BLOCK: BlockNo = BlockNo(70);
 const TIME: Duration = Duration(1_000);
 const ADDR: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 340);
 
-/// Fields whose values are words that a program compares.
+/// Fields with enumerated values that programs match on.
 const CHOICES: [&str; 6] = ["kind", "why", "how", "for", "hook", "limit"];
 
 pub(super) fn collect(facts: &mut Facts) {

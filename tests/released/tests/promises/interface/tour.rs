@@ -1,4 +1,4 @@
-//! What only the running program shows: JSON documents, exit codes, metrics and variables.
+//! The interface that is visible only at run time: JSON output, exit codes, metrics and variables.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Facts;
 
-/// Notes its environment in the file that its argument names.
+/// Records its environment in the file that its argument names.
 const NOTE_VARIABLES: &str =
     "#!/bin/sh\ncd \"$(dirname \"$0\")\" && env >\"$1.new\" && mv \"$1.new\" \"$1.env\"\n";
 
