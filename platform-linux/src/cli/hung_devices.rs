@@ -24,6 +24,7 @@ const BOUNDED_COMMANDS: &[(&str, Duration)] = &[
     ("cleanup", ACTION_TIMEOUT),
     ("drill", ACTION_TIMEOUT),
     ("fence", ACTION_TIMEOUT),
+    ("trust-disk", ACTION_TIMEOUT),
 ];
 
 /// Call it before resolving a NAME, which may already read a device.
