@@ -82,7 +82,10 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
     for part in if named.is_empty() { all } else { named } {
         match TARGETS.iter().find(|target| target.part == part) {
             Some(target) => target.keeps_a_key(&target.build(!arguments.contains(&WITHOUT_FRONT))?)?,
-            None => succeed(cargo("test -p ostrakon-c --test archive").env("OSTRAKON_ALL_TARGETS", "1"))?,
+            None => succeed(
+                cargo("test -p ostrakon-c --test archive -- --include-ignored")
+                    .env("OSTRAKON_ALL_TARGETS", "1"),
+            )?,
         }
         println!("{part}: ok");
     }

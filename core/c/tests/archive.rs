@@ -86,6 +86,7 @@ fn checked_archive(folder: &Path, options: &[&str]) -> PathBuf {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn archive_does_not_override_host_libm() {
     if !has_programs("the archive on the host", &["gcc", "readelf"], "gcc") {
         return;
@@ -115,6 +116,7 @@ fn archive_does_not_override_host_libm() {
 
 /// Each target takes a build of its own, so CI checks only the first.
 #[test]
+#[ignore = "builds the optimized C library"]
 fn archive_does_not_override_firmware_runtime_routines() {
     let test = "the archive on a Cortex-M4";
     if !has_target(test, CORTEX_M4) || !has_programs(test, &["arm-none-eabi-gcc"], "gcc-arm-none-eabi") {
@@ -159,6 +161,7 @@ fn archive_does_not_override_firmware_runtime_routines() {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn archive_builds_with_gnu_binutils() {
     let test = "the archive with the tools of GNU";
     if !has_target(test, CORTEX_M4) || !has_programs(test, &["arm-none-eabi-gcc"], "gcc-arm-none-eabi") {
@@ -196,6 +199,7 @@ fn symbols_of_guide(archive: &Path, call: &str) -> String {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn program_with_an_elector_links_no_cryptography() {
     if !has_programs("the symbols of an elector", &["gcc", "nm"], "gcc") {
         return;

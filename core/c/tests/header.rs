@@ -93,11 +93,13 @@ fn compiles(text: &str, compiler: &str, arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn header_compiles_as_c99() {
     compiles(LOOK, "gcc", &["-std=c99"]);
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn header_compiles_as_c99_with_store() {
     let begin = "int begin(ostrakon_mount *mount) { return ostrakon_store_begin(mount, 0, 0, 0); }\n";
     compiles(
@@ -108,11 +110,13 @@ fn header_compiles_as_c99_with_store() {
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn header_compiles_as_cxx() {
     compiles(LOOK, "g++", &["-x", "c++", "-std=c++11"]);
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn header_compiles_as_cxx_with_all_features() {
     let flags = [
         "-x",
@@ -126,12 +130,14 @@ fn header_compiles_as_cxx_with_all_features() {
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn header_compiles_with_short_enums() {
     // What AAPCS compilers do by default.
     compiles(LOOK, "gcc", &["-std=c99", "-fshort-enums"]);
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn porting_guide_c_code_compiles() {
     let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
     let blocks = Vec::from_iter(guide.split("\n```").filter_map(|block| block.strip_prefix("c\n")));
@@ -142,6 +148,7 @@ fn porting_guide_c_code_compiles() {
 }
 
 #[test]
+#[ignore = "needs C and C++ compilers"]
 fn custom_service_guide_compiles() {
     let guide: String =
         std::fs::read_to_string(folder().join("../../docs/own-service.md")).expect("the guide");

@@ -93,6 +93,7 @@ fn leads(launcher: &[&str], program: &Path) {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn installed_library_builds_example_with_cmake_and_with_make() {
     if !has_tools("installed_library_builds_example_with_cmake_and_with_make") {
         return;
@@ -108,6 +109,7 @@ fn installed_library_builds_example_with_cmake_and_with_make() {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn example_is_built_with_add_subdirectory() {
     if !has_tools("example_is_built_with_add_subdirectory") {
         return;
@@ -129,6 +131,7 @@ fn example_is_built_with_add_subdirectory() {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn host_project_rejects_embedded_package() {
     if !has_tools("host_project_rejects_embedded_package") {
         return;
@@ -149,6 +152,7 @@ fn host_project_rejects_embedded_package() {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn cross_build_without_a_rust_target_is_rejected() {
     if !has_tools("cross_build_without_a_rust_target_is_rejected") {
         return;
@@ -164,6 +168,7 @@ fn cross_build_without_a_rust_target_is_rejected() {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn cross_built_example_runs_under_qemu() {
     let (test, target) = ("the example on s390x", "s390x-unknown-linux-gnu");
     if let Some(reason) = skipped::without_target(target).unwrap() {
@@ -183,6 +188,7 @@ fn cross_built_example_runs_under_qemu() {
 }
 
 #[test]
+#[ignore = "builds the optimized C library"]
 fn library_with_all_options_is_installed_for_a_bare_target() {
     let test = "library_with_all_options_is_installed_for_a_bare_target";
     if let Some(reason) = skipped::without_target(BOARD).unwrap() {

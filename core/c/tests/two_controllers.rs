@@ -171,6 +171,7 @@ fn controller_at(name: &'static str, program: &Path, image: &Path, port: &str) -
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn controller_that_leaves_hands_over_without_a_fence() {
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(
@@ -194,6 +195,7 @@ fn controller_that_leaves_hands_over_without_a_fence() {
 /// The first controller says STANDBY when its cache has drained. Both write to one pipe, which
 /// keeps the order of their lines.
 #[test]
+#[ignore = "needs an idle machine"]
 fn successor_waits_for_cache_drain() {
     let test = "successor_waits_for_cache_drain";
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
@@ -221,6 +223,7 @@ fn successor_waits_for_cache_drain() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn controller_whose_port_is_taken_is_never_active() {
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), "controller_whose_port_is_taken_is_never_active") else {
@@ -270,6 +273,7 @@ fn in_pid_namespace(script: &str) -> Command {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn fence_does_not_kill_process_with_reused_pid() {
     let test = "fence_does_not_kill_process_with_reused_pid";
     let trial = in_pid_namespace("echo 9 >/proc/sys/kernel/ns_last_pid").output();
@@ -296,6 +300,7 @@ fn fence_does_not_kill_process_with_reused_pid() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn c_controllers_serve_linux_client_and_fail_over() {
     let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), "c_controllers_serve_linux_client_and_fail_over") else {

@@ -68,6 +68,7 @@ fn node_is_alive_until_its_supervisor_exits() {
 /// The first thread of a supervisor may end while another one waits for the program, which hangs in
 /// a write.
 #[test]
+#[ignore = "needs python3"]
 fn supervisor_lives_until_its_last_thread_has_ended() {
     const FIRST_THREAD_ENDS: &str = "
 import ctypes, platform, threading, time

@@ -176,6 +176,7 @@ mod tests {
         use super::*;
 
         #[test]
+        #[ignore = "slow"]
         fn benchmark_page_matches_measured_table() {
             let page = include_str!("../../../docs/benchmarks.md");
             for row in setups().into_iter().map(row).chain(wear_rows()) {

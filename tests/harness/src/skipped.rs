@@ -26,7 +26,6 @@ pub fn count() -> usize {
 pub fn note(test: &str, reason: &str) {
     COUNT.fetch_add(1, Ordering::Relaxed);
     let line = format!("{test}: {reason}");
-    eprintln!("skipped {line}");
     if let Some(path) = std::env::var_os(FILE_VARIABLE) {
         // One test may note several reasons, and several tests the same one.
         let thread = std::thread::current();
@@ -45,6 +44,9 @@ pub fn note(test: &str, reason: &str) {
         if let Err(error) = written {
             eprintln!("cannot note it in {}: {error}", path.display());
         }
+    } else {
+        // `cargo test` captures `eprintln!`, and would show only `ok`.
+        let _ = std::io::stderr().write_all(format!("SKIPPED {line}\n").as_bytes());
     }
 }
 

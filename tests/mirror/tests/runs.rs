@@ -90,6 +90,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn suggested_commands_resolve_operator_caused_split_brain() {
         let split_brains = |seed: u64| match run(&plan(seed, Episode::CarelessOperator, Rules::ALL)) {
             Ok(tally) => tally.split_brains,
@@ -99,6 +100,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn each_fault_scenario_passes_with_several_seeds() {
         let tally: Tally = run_each_episode(8);
         assert!(

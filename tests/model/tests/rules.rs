@@ -35,6 +35,7 @@ macro_rules! rules_off {
 
         mod slow {
             $(#[test]
+            #[ignore = "slow"]
             fn $slow_test() {
                 super::rule_off($slow_name);
             })*

@@ -20,6 +20,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn small_models_are_safe() {
         let mut small = cases();
         small.retain(|case| case.name.starts_with("safe: small"));
@@ -30,6 +31,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn model_fails_without_any_one_rule_or_assumption() {
         for case in cases().iter().filter(|case| case.expected.is_some()) {
             let found = case.world.search(usize::MAX).violation;

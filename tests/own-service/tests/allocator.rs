@@ -86,6 +86,7 @@ mod slow {
 
     /// The workspace could hide a missing feature, because it enables those of all its members.
     #[test]
+    #[ignore = "slow"]
     fn guide_works_as_an_outside_crate() {
         let directory: PathBuf = target_folder().join("own-service");
         let manifest: String = code_block("toml").replace("../ostrakon", workspace().to_str().unwrap());

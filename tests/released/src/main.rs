@@ -66,7 +66,9 @@ fn run(check: Check) -> Result<()> {
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),
         Check::Debian => installs::check(installs::from_debian),
-        Check::Cross => succeed(&mut cargo("test -p ostrakon-c --test package cross_built")),
+        Check::Cross => succeed(&mut cargo(
+            "test -p ostrakon-c --test package cross_built -- --include-ignored",
+        )),
         Check::Guests => succeed(&mut cargo("xtask guests")),
     }?;
     println!("{check:?}: ok");

@@ -345,7 +345,9 @@ fn play_cut(scenario: &Scenario, id: &CutId, listen: Listen, story: &impl Fn(&mu
     if let Err(panic) = told {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("");
-        eprintln!("replay: {ID_VARIABLE}={id} cargo test -p ostrakon-tests {name} -- --nocapture");
+        eprintln!(
+            "replay: {ID_VARIABLE}={id} cargo test -p ostrakon-tests {name} -- --include-ignored --nocapture"
+        );
         resume_unwind(panic);
     }
     Played {

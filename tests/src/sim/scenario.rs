@@ -208,7 +208,9 @@ impl Scenario {
             if let Err(panic) = told {
                 let thread = std::thread::current();
                 let name = thread.name().unwrap_or("").to_owned();
-                eprintln!("replay: OSTRAKON_SEED={seed} cargo test -p ostrakon-tests {name} -- --nocapture");
+                eprintln!(
+                    "replay: OSTRAKON_SEED={seed} cargo test -p ostrakon-tests {name} -- --include-ignored --nocapture"
+                );
                 resume_unwind(panic);
             }
             if seed == 0 && chosen.is_none() {

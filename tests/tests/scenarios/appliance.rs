@@ -206,6 +206,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn factory_reset_is_atomic_under_faults() {
         let mut resumed = 0;
         for seed in 0..120 {

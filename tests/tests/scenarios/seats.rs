@@ -117,6 +117,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn random_fenceless_runs_pass() {
         let (mut answered, mut overdue, mut served) = (0, 0, 0);
         // The later seeds end with a voter that leaves late, or that pauses beside a slow seal.

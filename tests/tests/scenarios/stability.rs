@@ -191,6 +191,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn dead_switch_causes_few_elections() {
         for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
             play(&cluster(count).quorum(quorum), elections_max, |world, _| {

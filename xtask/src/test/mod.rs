@@ -31,6 +31,8 @@ each failure with the command that repeats it. The whole output is in target/tes
 Other arguments go to `cargo test --workspace`, which runs one suite after the other.
 ";
 
+const INCLUDE_IGNORED: &str = "--include-ignored";
+
 /// Which classes of tests run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extent {
@@ -127,6 +129,14 @@ fn through_cargo(arguments: &[&str]) -> Result<Report> {
     command
         .args(arguments)
         .env(skipped::FILE_VARIABLE, reasons.path());
+    if !arguments
+        .iter()
+        .any(|word| ["--ignored", INCLUDE_IGNORED].contains(word))
+    {
+        command
+            .args((!arguments.contains(&"--")).then_some("--"))
+            .arg(INCLUDE_IGNORED);
+    }
     let mut totals = Totals::default();
     let outcome = follow(&mut command, |line| totals.add(line));
     totals.add_skips(&read(reasons.path())?);

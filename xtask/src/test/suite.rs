@@ -10,7 +10,7 @@ use ostrakon_harness::processes::{Wrapper, output, run};
 use ostrakon_harness::skipped;
 use serde_json::Value;
 
-use super::Extent;
+use super::{Extent, INCLUDE_IGNORED};
 
 /// What a suite needs. The suites of one class run one after the other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -116,6 +116,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
             for part in suite.split() {
                 let count: usize = part.count()?;
                 in_parts += count;
+                part.check_ignored()?;
                 suites.extend((count > 0).then_some(part));
             }
             ensure(in_parts == whole, || {
@@ -185,6 +186,26 @@ impl Suite {
         }
     }
 
+    /// Plain `cargo test` must omit the tests that need `--all`.
+    fn check_ignored(&self) -> Result<()> {
+        let (all, ignored): (String, String) = (
+            output(self.command().arg("--list"))?,
+            output(self.command().args(["--list", "--ignored"]))?,
+        );
+        let unmarked: Vec<&str> = all
+            .lines()
+            .filter(|line| (self.class.needs_all() || line.contains(SLOW_MODULE)) && !ignored.contains(line))
+            .filter_map(|line| line.strip_suffix(": test"))
+            .collect();
+        ensure(unmarked.is_empty(), || {
+            format!(
+                "these tests of {} need #[ignore = \"reason\"]: {}",
+                self.name,
+                unmarked.join(", ")
+            )
+        })
+    }
+
     fn command(&self) -> Command {
         let mut command = match &self.program {
             Some(program) => Command::new(program),
@@ -209,6 +230,8 @@ impl Suite {
     /// Runs the tests. Returns stdout and stderr as one text.
     pub(super) fn run(&self, extent: Extent, binary: &Path, reasons: &Path) -> Result<(ExitStatus, String)> {
         let mut command = self.command();
+        // The filter selects the tests, and those that lack root or a tool are counted as skipped.
+        command.arg(INCLUDE_IGNORED);
         if extent == Extent::Quick {
             command.envs(
                 QUICK_SAMPLES
@@ -284,6 +307,7 @@ mod tests {
 
         /// This test is its own fixture: the only one of this program in a `slow` module.
         #[test]
+        #[ignore = "slow"]
         fn slow_test_counts_as_omitted_in_quick_run() {
             let manifest: PathBuf = workspace().join("Cargo.toml");
             let suite: Suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());

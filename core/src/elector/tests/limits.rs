@@ -196,6 +196,7 @@ mod slow {
 
     /// Covers safety rule R11.
     #[test]
+    #[ignore = "slow"]
     fn fenced_entries_leave_full_log_after_late_writes_expire() {
         for count in [1, 3] {
             let mut world = World::electors(count as u16, count, |_| {});

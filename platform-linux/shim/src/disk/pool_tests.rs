@@ -382,6 +382,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn injected_delay_longer_than_the_limit_times_out() {
         let image = tempfile::NamedTempFile::new().unwrap();
         image.as_file().set_len(1 << 16).unwrap();

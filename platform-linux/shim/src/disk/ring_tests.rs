@@ -95,6 +95,7 @@ fn carry_out(ring: &mut Ring, job: Job) -> Option<Finished> {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn write_round_trips_and_short_read_falls_back_to_thread() {
     let image = NamedTempFile::new().unwrap();
     image.as_file().set_len(3 * BLOCK_BYTES as u64).unwrap();
@@ -123,6 +124,7 @@ fn write_round_trips_and_short_read_falls_back_to_thread() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn failed_write_is_not_retried_and_expired_write_not_started() {
     let image = NamedTempFile::new().unwrap();
     let read_only = || File::open(image.path()).unwrap();
@@ -136,6 +138,7 @@ fn failed_write_is_not_retried_and_expired_write_not_started() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn device_locks_are_held_until_last_request_completes() {
     // A read of an empty pipe hangs.
     let (reader, mut writer) = std::io::pipe().unwrap();

@@ -51,6 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn device_lookup_does_not_block_on_hung_filesystem() {
         let folder = tempfile::tempdir().unwrap();
         // This filesystem has no server until the shell ends.

@@ -70,6 +70,7 @@ mod tests {
     use std::fs;
 
     #[test]
+    #[ignore = "needs root"]
     fn disk_is_found_by_its_number_whatever_its_name() {
         let folder = tempfile::tempdir().unwrap();
         let (below, node) = (folder.path().join("mapper"), folder.path().join("mapper/data"));

@@ -159,6 +159,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn timed_out_agent_is_killed_with_its_children() {
         let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
         let (begun, limit) = (Instant::now(), Duration::from_secs(1));

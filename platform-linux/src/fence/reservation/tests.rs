@@ -483,6 +483,7 @@ fn disk_belongs_to_one_volume() {
 
 /// The stop was not clean because of this writer, and the next leader has barred its host.
 #[test]
+#[ignore = "needs root"]
 fn host_does_not_register_while_process_can_write_to_data_disk() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();
@@ -513,6 +514,7 @@ fn unit_of(device: &Path) -> Layout {
 
 /// A frozen mount in another container has the claim, and its lock cannot be seen.
 #[test]
+#[ignore = "needs root"]
 fn host_does_not_register_while_another_process_has_claimed_volume() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();
@@ -532,6 +534,7 @@ fn host_does_not_register_while_another_process_has_claimed_volume() {
 
 /// A filesystem on a loop device neither claims the disk below, nor shows in any process.
 #[test]
+#[ignore = "needs root"]
 fn host_does_not_register_while_loop_device_uses_data_disk() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();

@@ -485,6 +485,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn upgrade_of_format_2_or_3_survives_power_cut_at_any_write() {
         for release in ["0.2.0", "0.3.0", "0.4.0"] {
             let file = image(&killed(release).0);
@@ -497,6 +498,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn bit_flip_loses_at_most_reported_keys_of_one_leaf() {
         let (clean, (killed, _)) = (released::stored("0.2.0/store.img").unwrap(), killed("0.2.0"));
         for (bytes, has_log) in [(clean, false), (killed, true)] {
@@ -512,6 +514,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn growth_survives_a_power_cut_at_any_write() {
         let file = upgraded();
         let content = read(file.path()).0;
@@ -526,6 +529,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn corrupt_64_kib_run_loses_only_affected_keys() {
         let file = stored("0.3.0/store");
         assert!(upgrade(file.path(), Voters::Stopped, &mut write_durably).unwrap());
@@ -548,6 +552,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn rekey_survives_power_cut_at_any_write_and_changes_only_secrets() {
         const TOKENS_SLOT: u8 = 2;
         let secrets = |path: &Path| {
@@ -569,6 +574,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn upgrade_survives_a_power_cut_at_any_write() {
         let file = stored("c2783ba9/store");
         let (content, _, draft) = read(file.path());

@@ -296,6 +296,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn successor_view_agrees_with_core_for_all_combinations() {
         assert!(
             Part::WATCHED

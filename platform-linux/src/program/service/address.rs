@@ -273,6 +273,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn host_address_survives_removal_of_service_address() {
         in_own_network(|floating| {
             floating.add().unwrap();
@@ -291,6 +292,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn renewal_restores_host_address_as_primary() {
         in_own_network(|floating| {
             floating.add().unwrap();
@@ -301,6 +303,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn existing_host_address_is_not_added_or_removed() {
         in_own_network(|floating| {
             for (time, how) in [("forever", "permanently"), ("3600", "DHCP")] {

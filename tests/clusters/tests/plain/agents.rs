@@ -498,6 +498,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn slow_agent_is_killed_and_next_is_tried() {
         let bench = Bench::formatted("1");
         let options = [
@@ -516,6 +517,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn earlier_boot_that_still_writes_is_not_considered_fenced() {
         let bench = Bench::formatted("1");
         let addr = free_addr();
@@ -561,6 +563,7 @@ mod timed {
 
     /// Its successor would start its program at once.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn clean_stop_waits_for_fenced_leaders_late_writes() {
         let (mut second, fenced) = settling(&Bench::formatted("1"));
         second.signal(Signal::TERM);
@@ -570,6 +573,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn hooks_wait_for_fenced_leaders_late_writes() {
         let (mut second, fenced) = settling(&Bench::formatted("1"));
         let started = second.wait("hook")["at_ms"].as_u64().unwrap();

@@ -73,6 +73,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn watchdog_is_fed_during_lease_and_disarmed_on_clean_exit() {
         let bench = Bench::formatted("1");
         let path = bench.image().with_file_name("watchdog");
@@ -126,6 +127,7 @@ mod timed {
 
     /// The kernel lets nobody open a watchdog that is open, so `wdctl` cannot stop it.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn watchdog_stays_open_after_crash_but_not_clean_stop() {
         let bench = Bench::formatted("1");
         let path = bench.image().with_file_name("watchdog");
@@ -155,6 +157,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn hung_write_aborts_leader_and_leaves_watchdog_armed() {
         let bench = Bench::formatted("1");
         let watchdog = bench.image().with_file_name("watchdog");

@@ -286,6 +286,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn fails_over_with_lease_only() {
         let bench = Bench::formatted("1");
         let lease = |addr: &str| {
@@ -319,6 +320,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn server_tolerates_garbage_idle_connections_and_floods() {
         let bench = Bench::formatted("1");
         let mut voter = bench.voter(&[]);

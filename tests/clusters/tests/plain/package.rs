@@ -207,6 +207,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn debian_package_has_expected_contents() {
         for tool in ["dpkg-deb", "strip", "objdump", "gzip"] {
             if Command::new(tool).arg("--version").output().is_err() {

@@ -335,6 +335,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn alert_rules_use_real_metrics_and_pass_their_tests() {
         let packaging = concat!(env!("CARGO_MANIFEST_DIR"), "/../../platform-linux/packaging");
         let pair = Pair::new(["", ""]);

@@ -57,6 +57,7 @@ impl Drop for Loop {
 const FORMAT: [&str; 6] = ["format", "IMAGE", "--quorum-count", "1", "--clients-max", "100"];
 
 #[test]
+#[ignore = "needs root"]
 fn block_device_is_formatted_mounted_and_taken_over() {
     let Some(device) = Loop::attach("a volume on a block device") else {
         return;
@@ -86,6 +87,7 @@ fn block_device_is_formatted_mounted_and_taken_over() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_on_a_block_device_must_name_its_disks() {
     let Some(device) = Loop::attach("a service without named disks") else {
         return;
@@ -118,6 +120,7 @@ fn service_on_a_block_device_must_name_its_disks() {
 
 /// Holds the device as a file system or a volume manager does.
 #[test]
+#[ignore = "needs root"]
 fn format_refuses_block_device_in_use() {
     let Some(device) = Loop::attach("a block device in use") else {
         return;
@@ -135,6 +138,7 @@ fn format_refuses_block_device_in_use() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_opens_block_device_exclusively_or_warns() {
     let Some(device) = Loop::attach("the claim of a mount") else {
         return;
@@ -165,6 +169,7 @@ fn node_opens_block_device_exclusively_or_warns() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rejects_voter_on_read_only_block_device() {
     let bench = Bench::on_disk().with_image("1");
     let Ok(disk) = LoopDevice::attach(&bench.image(), &["--read-only"]) else {

@@ -108,6 +108,7 @@ fn host(bench: &Bench, addr: &str, port: u16, bind: &str, wrap: impl Fn(Command)
 }
 
 #[test]
+#[ignore = "needs root"]
 fn redis_moves_to_other_host_and_loses_no_acknowledged_write() {
     if !has_redis("redis moves to the other host") {
         return;
@@ -138,6 +139,7 @@ fn redis_moves_to_other_host_and_loses_no_acknowledged_write() {
 /// Each host is a network namespace. All processes in it are killed at once: ostrakon, its guard
 /// and the database.
 #[test]
+#[ignore = "needs root"]
 fn redis_fails_over_after_whole_host_is_killed() {
     const TEST: &str = "redis moves when all of its host is killed";
     if !has_redis(TEST) {
@@ -177,6 +179,7 @@ fn redis_fails_over_after_whole_host_is_killed() {
 
 /// The commands of the manual, run in a shell exactly as they are printed.
 #[test]
+#[ignore = "needs root"]
 fn manual_commands_work_as_written() {
     const TEST: &str = "the manual's example of two hosts on one machine";
     if !has_redis(TEST) {

@@ -9,6 +9,7 @@ use ostrakon_harness::wait::until;
 
 /// The rows run at once, because they mostly wait.
 #[test]
+#[ignore = "needs root"]
 fn partially_failed_host_hands_over_or_reports_and_recovers() {
     if let Err(why) = Lan::new(0) {
         return skipped::note("half-dead hosts", &format!("no network namespaces: {why}"));
@@ -50,6 +51,7 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn witness_on_replica_host_degrades_verdict_except_on_loopback() {
     let lan: Lan = match Lan::new(3) {
         Ok(lan) => lan,
@@ -67,6 +69,7 @@ fn witness_on_replica_host_degrades_verdict_except_on_loopback() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn partitioned_standby_sees_the_leader_on_the_witness() {
     let lan: Lan = match Lan::new(3) {
         Ok(lan) => lan,

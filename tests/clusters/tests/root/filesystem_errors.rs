@@ -21,6 +21,7 @@ fn host(stage: &Stage, number: usize, mount_option: &str, more: &[&str], script:
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
     for fault in [CAUSE_ERROR, SHUT_DOWN] {
         let Some(stage) = Stage::new("an ext4 that refuses writes") else {
@@ -37,6 +38,7 @@ fn service_whose_ext4_refuses_writes_fails_and_keeps_its_files() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn intentional_read_only_and_errors_continue_do_not_fail_service() {
     for (option, action) in [
         ("ro", "true"),
@@ -65,6 +67,7 @@ fn intentional_read_only_and_errors_continue_do_not_fail_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_fails_if_its_btrfs_cannot_write_to_the_disk() {
     let test = "a btrfs that refuses writes";
     if command("mkfs.btrfs", &["--version"]).is_err() || !std::path::Path::new("/sys/fs/btrfs").exists() {
@@ -84,6 +87,7 @@ fn service_fails_if_its_btrfs_cannot_write_to_the_disk() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn write_protected_disk_is_mounted_only_with_the_option_ro() {
     let Some(mut stage) = Stage::new("a write-protected disk") else {
         return;

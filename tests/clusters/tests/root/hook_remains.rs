@@ -94,11 +94,13 @@ fn must_be_undone(elected: &str, undo: &str, named: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leftover_mount_prevents_clean_stop() {
     must_be_undone("mount disk data", "umount data", "is still in use");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leftover_address_prevents_clean_stop() {
     let [add, del] = ["add", "del"].map(|verb| format!("ip address {verb} 10.9.8.7/32 dev lo"));
     must_be_undone(&add, &del, "10.9.8.7");
@@ -106,6 +108,7 @@ fn leftover_address_prevents_clean_stop() {
 
 /// The host would otherwise keep the address through its next clean stop.
 #[test]
+#[ignore = "needs root"]
 fn leftover_address_of_killed_program_blocks_serving() {
     let Some(host) = Host::new("an address of a killed program") else {
         return;
@@ -137,6 +140,7 @@ fn leftover_address_of_killed_program_blocks_serving() {
 
 /// Neither process shows the disk in `/proc/PID/fd`.
 #[test]
+#[ignore = "needs root"]
 fn hidden_disk_writer_prevents_clean_stop() {
     let maps = "libc.mmap(None, 4096, 3, 1, disk, ctypes.c_long(0)); os.close(disk)";
     let ends = "libc.pthread_exit(None)";
@@ -172,6 +176,7 @@ fn hidden_disk_writer_prevents_clean_stop() {
 /// A daemon of the host, such as docker, may have mounted the disk for the program. A loop device
 /// does not claim its disk.
 #[test]
+#[ignore = "needs root"]
 fn host_mount_of_data_disk_prevents_clean_stop() {
     for mount in ["mount disk data", "mount -o loop disk data"] {
         let Some(host) = Host::new("a mount by a daemon") else {
@@ -189,6 +194,7 @@ fn host_mount_of_data_disk_prevents_clean_stop() {
 
 /// The kernel and lvmpolld go on with the move, although nothing is mounted or open.
 #[test]
+#[ignore = "needs root"]
 fn active_pvmove_prevents_clean_stop() {
     let Some(host) = Host::new("a pvmove") else { return };
     let pretend = "holders=/sys/block/$(basename $(readlink disk))/holders; mount -t tmpfs none $holders && \
@@ -205,6 +211,7 @@ fn active_pvmove_prevents_clean_stop() {
 
 /// udev removes the links of a disk that has lost its path.
 #[test]
+#[ignore = "needs root"]
 fn data_disk_is_checked_after_its_symlink_vanishes() {
     let Some(host) = Host::new("a link that vanishes") else {
         return;
@@ -222,6 +229,7 @@ fn data_disk_is_checked_after_its_symlink_vanishes() {
 
 /// No event tells udev that the path is back, so the link would stay away until a reboot.
 #[test]
+#[ignore = "needs root"]
 fn missing_disk_symlink_triggers_udev() {
     let Some(host) = Host::new("a link that stays away") else {
         return;
@@ -239,6 +247,7 @@ fn missing_disk_symlink_triggers_udev() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn warns_when_writer_scan_lacks_privileges() {
     for (bounding, warns) in [("+all", false), ("-sys_ptrace", true)] {
         let Some(host) = Host::new("a sandbox") else {
@@ -254,6 +263,7 @@ fn warns_when_writer_scan_lacks_privileges() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn filesystem_that_cannot_write_may_stay_mounted() {
     for (kind, code) in [("squashfs", 0), ("ext4", 5)] {
         let Some(host) = Host::new(kind) else { return };
@@ -282,6 +292,7 @@ fn must_be_written(test: &str, forge: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cache_of_network_filesystem_is_written_before_clean_stop() {
     let as_nfs = "grep '/data ' /proc/self/mountinfo | sed 's/ - ext4 / - nfs4 /' >table; \
                   mount --bind table /proc/$$/mountinfo";
@@ -289,6 +300,7 @@ fn cache_of_network_filesystem_is_written_before_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_caches_are_written_before_clean_stop_if_disk_is_offline() {
     // No driver has this number, so the device node fails like that of an offline disk.
     let offline = "(mount -t tmpfs x /sys/dev/block; cd /sys/dev/block; mknod node b 4000 0; \
@@ -302,6 +314,7 @@ const DEAD_SHARE: &str = "touch share; exec 3<>/dev/fuse; echo \"1 1 0:1 / $PWD/
                           mount -i -t fuse -o fd=3,rootmode=10000,user_id=0,group_id=0 x share";
 
 #[test]
+#[ignore = "needs root"]
 fn unresponsive_file_server_prevents_clean_stop() {
     let forge = |pid| format!("mount --bind table /proc/{pid}/mountinfo");
     let mut found = Vec::new();
@@ -331,6 +344,7 @@ fn with_failing_share(test: &str) -> Option<(Host, String)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn file_server_error_prevents_clean_stop() {
     let Some((host, share)) = with_failing_share("a soft share") else {
         return;
@@ -342,6 +356,7 @@ fn file_server_error_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn share_that_is_hidden_from_the_service_is_not_checked() {
     let Some((host, share)) = with_failing_share("a hidden share") else {
         return;
@@ -352,6 +367,7 @@ fn share_that_is_hidden_from_the_service_is_not_checked() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn share_delays_takeover_only_if_dead_process_had_hooks() {
     for hooks in [&[][..], &["--on-deposed", "true"]] {
         let Some((host, share)) = with_failing_share("a share and a dead process") else {
@@ -384,6 +400,7 @@ const DISK_ERROR: &str = "echo 0x4 >scsi/ioerr_cnt";
 
 /// A program that dies by the stop signal cannot report that its last write has failed.
 #[test]
+#[ignore = "needs root"]
 fn clean_stop_waits_for_failed_write_after_disk_error() {
     for (sectors, error, age_s, waits) in [
         (8, "true", 0, false),
@@ -407,6 +424,7 @@ fn clean_stop_waits_for_failed_write_after_disk_error() {
 
 /// The hook and the wait together take longer than a hook alone may.
 #[test]
+#[ignore = "needs root"]
 fn write_that_fails_during_on_deposed_delays_the_clean_stop() {
     let Some(host) = Host::new("a failed write of a hook") else {
         return;
@@ -420,6 +438,7 @@ fn write_that_fails_during_on_deposed_delays_the_clean_stop() {
 
 /// Some parents pass this on. Each agent and hook would then seem to fail.
 #[test]
+#[ignore = "needs root"]
 fn voter_that_inherits_ignored_sigchld_still_gets_exit_codes() {
     let Some(host) = Host::new("an ignored SIGCHLD") else {
         return;
@@ -433,6 +452,7 @@ fn voter_that_inherits_ignored_sigchld_still_gets_exit_codes() {
 
 /// Podman hides this directory. The checks for what is left would then find nothing.
 #[test]
+#[ignore = "needs root"]
 fn voter_with_hooks_is_rejected_if_list_of_block_devices_is_hidden() {
     let Some(host) = Host::new("a hidden /sys/dev/block") else {
         return;
@@ -444,6 +464,7 @@ fn voter_with_hooks_is_rejected_if_list_of_block_devices_is_hidden() {
 
 /// A container may have a node for a disk, and none for a mounted partition of it.
 #[test]
+#[ignore = "needs root"]
 fn unopenable_data_disk_prevents_clean_stop() {
     let Some(host) = Host::new("a disk that cannot be opened") else {
         return;

@@ -108,6 +108,7 @@ impl Drop for Process {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_and_a_voter_exit_while_the_witness_hangs() -> Result<()> {
     let Some(mut lun) = Lun::new()? else {
         return Ok(());
@@ -128,6 +129,7 @@ fn commands_and_a_voter_exit_while_the_witness_hangs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_hung_shared_disk_is_named_by_status_and_by_a_voter_that_cannot_exit() -> Result<()> {
     let Some(mut lun) = Lun::new()? else {
         return Ok(());

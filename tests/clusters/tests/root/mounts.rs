@@ -16,6 +16,7 @@ fn is_empty(folder: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn relative_path_follows_mount_over_working_directory() {
     let Some(stage) = Stage::new("a mount over the working directory") else {
         return;
@@ -43,6 +44,7 @@ fn relative_path_follows_mount_over_working_directory() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_mounts_two_subvolumes_of_one_btrfs() {
     let test = "two subvolumes of a btrfs";
     if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
@@ -65,6 +67,7 @@ fn service_mounts_two_subvolumes_of_one_btrfs() {
 
 /// The writes of the unmount may have failed, and may still land. Only SCSI disks count errors.
 #[test]
+#[ignore = "needs root"]
 fn disk_loss_during_stop_waits_for_late_writes() {
     let Some(stage) = Stage::new("a disk that is lost at the stop") else {
         return;
@@ -85,6 +88,7 @@ fn disk_loss_during_stop_waits_for_late_writes() {
 /// A virtual machine or a container opens a raw disk without claiming it. It stays if the command
 /// that should stop it reports a false success.
 #[test]
+#[ignore = "needs root"]
 fn open_writer_on_data_disk_prevents_clean_stop() {
     let hook = ["--on-deposed", "true"];
     for (more, writes, code) in [(&[][..], true, 5), (&hook, true, 5), (&hook, false, 0)] {
@@ -124,6 +128,7 @@ fn fail_unmount(stage: &Stage) {
 
 /// The operator repairs on the second host, whose cache has the superblock from before the failure.
 #[test]
+#[ignore = "needs root"]
 fn operator_mount_loses_nothing_after_journal_rescue() {
     let Some(stage) = Stage::new("a rescue by hand") else {
         return;
@@ -138,6 +143,7 @@ fn operator_mount_loses_nothing_after_journal_rescue() {
 
 /// A purge fails without `CAP_SYS_ADMIN`, as it does on sectors of 4096 bytes.
 #[test]
+#[ignore = "needs root"]
 fn rescue_journal_fails_while_cache_keeps_old_superblock() {
     for cached_before_mkfs in [false, true] {
         let Some(stage) = Stage::new("an old super block") else {
@@ -161,6 +167,7 @@ fn rescue_journal_fails_while_cache_keeps_old_superblock() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rescue_journal_refuses_the_disk_below_a_partition() {
     let Some(stage) = Stage::new("a rescue of the wrong layer") else {
         return;
@@ -175,6 +182,7 @@ fn rescue_journal_refuses_the_disk_below_a_partition() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rescue_journal_refuses_an_inactive_physical_volume() {
     let Some(stage) = Stage::new("a rescue of a physical volume") else {
         return;
@@ -186,6 +194,7 @@ fn rescue_journal_refuses_an_inactive_physical_volume() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn rescue_journal_refuses_directory_and_disk_that_is_in_use() {
     let Some(stage) = Stage::new("a refused rescue") else {
         return;
@@ -204,6 +213,7 @@ fn rescue_journal_refuses_directory_and_disk_that_is_in_use() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
     let Some(stage) = after_failed_unmount("a failed unmount") else {
         return;
@@ -222,6 +232,7 @@ fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
 
 /// A failed thaw leaves no error in the superblock. The formats place their journals in different ways.
 #[test]
+#[ignore = "needs root"]
 fn rescue_saves_unflagged_journal_and_skips_empty_one() {
     for format in [
         "-t ext4 -b 4096",
@@ -260,6 +271,7 @@ rm $0"#;
 
 /// A failed write stays in the kernel's cache while a process has the disk open.
 #[test]
+#[ignore = "needs root"]
 fn journal_is_not_discarded_if_write_that_saves_it_fails() {
     let Some(stage) = after_failed_unmount("a failed rescue of a journal") else {
         return;
@@ -281,6 +293,7 @@ fn journal_is_not_discarded_if_write_that_saves_it_fails() {
 
 /// A loop device reports a cache.
 #[test]
+#[ignore = "needs root"]
 fn volatile_cache_of_a_data_disk_is_reported() {
     let Some(stage) = Stage::new("the cache of a data disk") else {
         return;
@@ -295,6 +308,7 @@ fn volatile_cache_of_a_data_disk_is_reported() {
 
 /// A backup on a host that does not lead has stalled. Its pipe holds a page of the disk's cache.
 #[test]
+#[ignore = "needs root"]
 fn program_does_not_read_stale_page_pinned_by_pipe() {
     let Some(stage) = Stage::new("an old page in a pipe") else {
         return;
@@ -309,6 +323,7 @@ fn program_does_not_read_stale_page_pinned_by_pipe() {
 
 /// An operator's unmount does not reach a copy of the mount in another namespace.
 #[test]
+#[ignore = "needs root"]
 fn nothing_starts_while_another_namespace_has_named_disk_mounted() {
     let starts = "echo starts >>$W";
     let hooks = ["--on-elected", starts, "--on-deposed", starts];
@@ -339,6 +354,7 @@ fn nothing_starts_while_another_namespace_has_named_disk_mounted() {
 /// A purge could drop what a writer of the service has just written. An old page shows whether there
 /// was one.
 #[test]
+#[ignore = "needs root"]
 fn cache_is_not_purged_after_the_hook_or_the_first_run() {
     let waits = "echo waits >>$W; until grep -q go $W; do sleep 0.01; done";
     let script =

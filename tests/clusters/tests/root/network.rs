@@ -87,6 +87,7 @@ fn ip(arguments: &str) -> Result<(), String> {
 /// The voter sees a reset, and for a while also that the leader's port refuses, as if its process had
 /// died.
 #[test]
+#[ignore = "needs root"]
 fn forged_resets_and_refusals_lead_to_no_election_and_no_fence() {
     let hosts = match Hosts::link() {
         Ok(hosts) => hosts,

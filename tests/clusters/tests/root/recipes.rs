@@ -51,16 +51,19 @@ fn loses_nothing(recipe: &Recipe) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn postgresql_fails_over_without_data_loss() {
     loses_nothing(&PG).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn etcd_fails_over_without_data_loss() {
     loses_nothing(&ETCD).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn samba_fails_over_without_data_loss() {
     loses_nothing(&SAMBA).unwrap();
 }

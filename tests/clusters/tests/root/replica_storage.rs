@@ -98,6 +98,7 @@ impl Pair {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn replica_requires_mounted_disk_and_adopts_new_one() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());
@@ -122,6 +123,7 @@ fn replica_requires_mounted_disk_and_adopts_new_one() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn fstab_protects_a_mount_point_that_was_never_used() -> Result<()> {
     let Some(pair) = Pair::new()? else { return Ok(()) };
     pair.sh("echo \"LABEL=data $(pwd -P)/data ext4 nofail\" >fstab; mount --bind fstab /etc/fstab")?;
@@ -137,6 +139,7 @@ fn fstab_protects_a_mount_point_that_was_never_used() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn small_and_volatile_storage_is_reported_and_never_filled() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());
@@ -157,6 +160,7 @@ fn small_and_volatile_storage_is_reported_and_never_filled() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());
@@ -189,6 +193,7 @@ fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_bind_mount_does_not_separate_the_replica_from_the_witness() -> Result<()> {
     let Some(pair) = Pair::new()? else {
         return Ok(());
@@ -208,6 +213,7 @@ fn a_bind_mount_does_not_separate_the_replica_from_the_witness() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
     let Some(mut pair) = Pair::new()? else {
         return Ok(());

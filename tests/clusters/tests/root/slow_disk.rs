@@ -9,6 +9,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 #[test]
+#[ignore = "needs root"]
 fn reports_disk_with_slow_writeback() {
     let Some(stage) = Stage::new("a disk that takes too long") else {
         return;

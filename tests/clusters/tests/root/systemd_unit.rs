@@ -148,6 +148,7 @@ pub(crate) fn booted() -> Option<(Stage, Systemd)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unit_whose_stop_does_not_end_its_writers_is_rejected() {
     let Some((_stage, systemd)) = booted() else { return };
     for (unit, words) in [
@@ -166,6 +167,7 @@ fn unit_whose_stop_does_not_end_its_writers_is_rejected() {
 
 /// On a host that does not lead, nothing would stop it.
 #[test]
+#[ignore = "needs root"]
 fn unit_that_already_runs_is_rejected() {
     let Some((_stage, systemd)) = booted() else { return };
     assert!(systemd.does("systemctl start part"));
@@ -177,6 +179,7 @@ fn unit_that_already_runs_is_rejected() {
 
 /// `systemctl stop` succeeds in all cases.
 #[test]
+#[ignore = "needs root"]
 fn failed_stop_command_or_leftover_process_prevents_clean_stop() {
     for (unit, end) in [
         ("--unit=stuck", "pkill -o -x ostrakon"),
@@ -196,6 +199,7 @@ fn failed_stop_command_or_leftover_process_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disk_left_in_use_by_unit_prevents_clean_stop_across_restart() {
     let Some((stage, systemd)) = booted() else { return };
     let (options, folder) = (
@@ -216,6 +220,7 @@ fn disk_left_in_use_by_unit_prevents_clean_stop_across_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unit_stops_when_its_filesystem_is_unmounted() {
     let Some((stage, systemd)) = booted() else { return };
     let folder = stage.path("folder0");
@@ -237,6 +242,7 @@ fn unit_stops_when_its_filesystem_is_unmounted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unit_stops_with_leadership_even_after_kill() {
     let Some((stage, systemd)) = booted() else { return };
     let start = || {

@@ -18,11 +18,13 @@ fn torture(method: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_record_is_lost_with_unreliable_power_fencing() {
     torture("agent");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_record_is_lost_with_lease_fencing() {
     torture("lease");
 }

@@ -67,6 +67,7 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clean_stop_waits_for_in_flight_direct_write() {
     stop_beside_a_direct_write(&[], true);
     stop_beside_a_direct_write(&["--disk", "DISK"], true);
@@ -74,6 +75,7 @@ fn clean_stop_waits_for_in_flight_direct_write() {
 
 /// A counter that cannot be read must not count as zero.
 #[test]
+#[ignore = "needs root"]
 fn shortage_of_file_descriptors_does_not_end_wait_for_write() {
     let Some(stage) = Stage::new("a passing shortage") else {
         return;
@@ -98,6 +100,7 @@ fn shortage_of_file_descriptors_does_not_end_wait_for_write() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clean_stop_ignores_unlisted_disk() {
     stop_beside_a_direct_write(&["--disk", "none"], false);
 }
@@ -105,6 +108,7 @@ fn clean_stop_ignores_unlisted_disk() {
 /// No counter has a write that waits in the I/O scheduler. But it keeps its file open, as this test
 /// does.
 #[test]
+#[ignore = "needs root"]
 fn open_device_in_program_namespace_prevents_clean_stop() {
     let Some(stage) = Stage::new("a device that stays open") else {
         return;
@@ -119,6 +123,7 @@ fn open_device_in_program_namespace_prevents_clean_stop() {
 /// Two things are wrong at the stop: a disk counts no requests, and a device is open. The next mount
 /// of this host can check only the disk. So a repair of the disk must not be enough.
 #[test]
+#[ignore = "needs root"]
 fn open_device_is_remembered_across_restart() {
     let Some(stage) = Stage::new("an open device and no counters") else {
         return;
@@ -136,6 +141,7 @@ fn open_device_is_remembered_across_restart() {
 
 /// The mounts below this `/dev` cannot be unmounted, so they keep it busy.
 #[test]
+#[ignore = "needs root"]
 fn user_namespace_with_devices_of_its_host_stops_cleanly() {
     let test = "/dev in a user namespace";
     let Some(stage) = Stage::new(test) else { return };
@@ -163,6 +169,7 @@ fn user_namespace_with_devices_of_its_host_stops_cleanly() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn current_directory_and_shared_memory_keep_no_device_open() {
     let Some(stage) = Stage::new("a folder in /dev") else {
         return;
@@ -196,6 +203,7 @@ fn start_with_fake(fake: &str, real: &str, host: &Command) -> Mount {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn disabled_iostats_prevents_start_and_clean_stop() {
     let Some(stage) = Stage::new("a disk without counters") else {
         return;
@@ -211,6 +219,7 @@ fn disabled_iostats_prevents_start_and_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn lasting_shortage_of_file_descriptors_ends_the_process() {
     let Some(stage) = Stage::new("no file descriptors") else {
         return;
@@ -272,6 +281,7 @@ fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sandboxed_host_ignores_disk_mounted_by_other_service() {
     let Some(stage) = Stage::new("a mount of another service") else {
         return;
@@ -280,6 +290,7 @@ fn sandboxed_host_ignores_disk_mounted_by_other_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn stop_ignores_all_disks_of_mounted_btrfs() {
     let test = "a btrfs on two disks";
     if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
@@ -336,6 +347,7 @@ fn assert_left(mut host: Mount, words: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logged_out_iscsi_socket_prevents_clean_stop() {
     let Some(stage) = Stage::new("a session that was logged out") else {
         return;
@@ -350,6 +362,7 @@ fn logged_out_iscsi_socket_prevents_clean_stop() {
 
 /// A failed write may wait in the network card. No counter and no socket shows it there.
 #[test]
+#[ignore = "needs root"]
 fn clean_stop_requires_all_written_paths_to_be_up() {
     let session = "session1/iscsi_session/session1/state";
     for (state, writes, is_clean) in [("LOGGED_IN", 1, true), ("FREE", 0, true), ("FREE", 1, false)] {
@@ -377,6 +390,7 @@ fn clean_stop_requires_all_written_paths_to_be_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unsent_nbd_data_prevents_clean_stop() {
     let Some(stage) = Stage::new("a socket of NBD") else {
         return;
@@ -416,11 +430,13 @@ fn restart_while_a_socket_holds_a_write(signal: Signal) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn self_fence_waits_for_write_held_in_socket() {
     restart_while_a_socket_holds_a_write(Signal::KILL);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_serves_again_after_leftover_write_drains() {
     restart_while_a_socket_holds_a_write(Signal::TERM);
 }

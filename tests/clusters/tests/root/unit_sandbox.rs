@@ -39,6 +39,7 @@ fn run(systemd: &Systemd, script: &str, arguments: [&str; 2]) -> Output {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
     let Some((_stage, systemd)) = booted() else { return };
     let unit = workspace().join("platform-linux/packaging/ostrakon@.service");

@@ -28,6 +28,7 @@ fn until_succeeded(voter: &mut Mount) -> Duration {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn killed_leader_is_replaced_immediately() {
     let bench = Bench::formatted("1");
     let (leader, mut voter) = two_voters(&bench);
@@ -37,6 +38,7 @@ fn killed_leader_is_replaced_immediately() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn forced_leader_exit_fails_over_immediately() {
     let bench = Bench::formatted("1");
     // Both run the service: a voter without it first leaves the election to the others.
@@ -61,6 +63,7 @@ fn forced_leader_exit_fails_over_immediately() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn briefly_paused_leader_is_not_declared_dead() {
     let bench = Bench::formatted("1");
     let (leader, mut voter) = two_voters(&bench);
@@ -76,6 +79,7 @@ fn briefly_paused_leader_is_not_declared_dead() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn leader_survives_reporter_loss_and_still_fails_over() {
     let bench = Bench::formatted("1");
     let (leader, mut voter) = two_voters(&bench);

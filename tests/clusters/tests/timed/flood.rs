@@ -174,6 +174,7 @@ fn come_back_through_a_flood(sources: Vec<Ipv4Addr>) -> Option<Duration> {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn clients_reconnect_quickly_during_flood_from_other_address() {
     if let Some(took) = come_back_through_a_flood(vec![Ipv4Addr::new(127, 0, 9, 9)]) {
         // The flood fills only its own queue. The rest of this time is for a busy machine.
@@ -182,11 +183,13 @@ fn clients_reconnect_quickly_during_flood_from_other_address() {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn flood_from_clients_own_address_causes_no_eviction() {
     come_back_through_a_flood(Vec::new());
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn client_connects_despite_thousands_of_unauthenticated_peers() {
     if let Err(why) = fits(STRANGERS + CLIENTS) {
         skipped::note("a flood of strangers", &why);

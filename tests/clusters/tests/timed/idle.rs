@@ -28,6 +28,7 @@ const SERVER_BYTES_PER_SECOND: u64 = 2 * 4 * 4096;
 const VOTER_BYTES: u64 = (6 + 6) * 4096;
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn idle_cluster_does_almost_no_io() -> Result<()> {
     let mut cluster = Cluster::unformatted(binary(), folder(), "idle")?;
     // The image is written in full. Reading a hole of a sparse file would not count as storage I/O.

@@ -243,6 +243,7 @@ fn misbehave(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
 /// `Insider::knock` fails if it does not get this build's offer. So both sides can show that they
 /// differ.
 #[test]
+#[ignore = "needs an idle machine"]
 fn version_mismatch_is_rejected_and_reported_to_both_sides() -> Result<()> {
     let (cluster, _) = voters("release", 2, 1)?;
     let from = cluster.log().mark();
@@ -288,6 +289,7 @@ fn version_mismatch_is_rejected_and_reported_to_both_sides() -> Result<()> {
 
 /// A peer with the key greets with the rid of each real mount, to stay and to leave.
 #[test]
+#[ignore = "needs an idle machine"]
 fn nodes_cannot_be_impersonated() -> Result<()> {
     let (mut cluster, _) = voters("impostor", 2, 1)?;
     let client = cluster.client("client")?;
@@ -320,31 +322,37 @@ fn nodes_cannot_be_impersonated() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn tolerates_half_open_and_slow_connections() -> Result<()> {
     nobody_is_disturbed("half-open", &[half_open, slow_bytes])
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn tolerates_replayed_sessions() -> Result<()> {
     nobody_is_disturbed("replay", &[replay, replay])
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn tolerates_misbehaving_authenticated_peers() -> Result<()> {
     nobody_is_disturbed("insiders", &[misbehave])
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn tolerates_idle_connections() -> Result<()> {
     nobody_is_disturbed("silence", &[silence])
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn tolerates_garbage_input() -> Result<()> {
     nobody_is_disturbed("garbage", &[garbage])
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn tolerates_connection_flood() -> Result<()> {
     nobody_is_disturbed("flood", &[flood, silence])
 }

@@ -125,6 +125,7 @@ fn attack(cluster: &Cluster, port: SocketAddr, load: &Load) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn thousand_clients_survive_flood_and_failover() -> Result<()> {
     if let Err(why) = fits(CLIENTS + HALF_OPEN) {
         skipped::note("a thousand clients", &why);

@@ -24,6 +24,7 @@ const IO_TIMEOUT_MS: &str = "30000";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "needs an idle machine"]
 fn hung_disk_does_not_block_networking() -> Result<()> {
     let binary = binary_under_test();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));

@@ -95,6 +95,7 @@ mod timed {
 
     /// `tests/etcd/client` is the program, and checks each response.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn etcd_client_crate_works_across_failovers() -> Result<()> {
         if let Some(reason) = without_protoc() {
             skipped::note("the etcd front", reason);

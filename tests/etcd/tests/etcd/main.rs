@@ -74,6 +74,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn batches_slow_readers_and_clean_stops_match_etcd() -> Result<()> {
         if let Some(tally) = compare_with_etcd(Mix::Streams)? {
             assert!(
@@ -85,6 +86,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn clients_are_linearizable_without_fence_when_frozen_leaders_wake() -> Result<()> {
         let freeze = |(leaders, ms)| Freeze {
             leaders,
@@ -102,6 +104,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn clients_are_linearizable_through_mirror_faults() -> Result<()> {
         if let Err(why) = Lan::new(0) {
             skipped::note("two copies in network namespaces", &why.to_string());
@@ -130,6 +133,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn long_keys_and_large_transactions_match_etcd() -> Result<()> {
         if let Some(tally) = compare_with_etcd(Mix::Large)? {
             let too_many = tally

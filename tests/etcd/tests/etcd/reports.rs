@@ -216,6 +216,7 @@ mod timed {
 
     /// <https://github.com/patroni/patroni/issues/2180>. Patroni trusts its cache while its watch is open.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn watches_end_when_all_voters_have_stopped() -> Result<()> {
         const NO_LEADER: &str = "etcdserver: no leader";
         on(&[Role::Voter], |fronts| {
@@ -261,6 +262,7 @@ mod slow {
 
     /// <https://github.com/xline-kv/Xline/issues/677>
     #[test]
+    #[ignore = "slow"]
     fn watches_from_old_revisions_lose_no_event_during_writes_and_failovers() -> Result<()> {
         let plan = Plan {
             seed: 2,

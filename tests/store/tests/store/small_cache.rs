@@ -151,6 +151,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn concurrent_work_makes_progress_in_a_larger_store() {
         run_concurrent_work(1110, 17);
     }

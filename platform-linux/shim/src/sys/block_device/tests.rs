@@ -88,6 +88,7 @@ fn traverses_partition_and_multipath_stack_both_ways() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn loop_device_is_found_whatever_the_name_of_its_node() {
     let folder = tempfile::tempdir().unwrap();
     let (sys, node) = (

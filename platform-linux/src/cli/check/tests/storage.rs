@@ -144,6 +144,7 @@ fn checks_storage_paths_and_timeouts() {
 }
 
 #[test]
+#[ignore = "needs mkfs.ext4"]
 fn checks_ext4_features() {
     if Root::default().program("mkfs.ext4").is_none() {
         return ostrakon_harness::skipped::note("the features of an ext4", "mkfs.ext4 is not there");

@@ -322,6 +322,7 @@ mod tests {
         use super::*;
 
         #[test]
+        #[ignore = "slow"]
         fn endless_input_is_rejected() {
             for (start, byte) in [("", 0), ("", b'y'), ("", b'['), ("{\"key\":\"", b'a')] {
                 assert!(all(io::BufReader::new(start.as_bytes().chain(io::repeat(byte)))).is_err());

@@ -62,6 +62,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn upgrade_of_replicas_survives_a_power_cut_at_any_write() {
         let images = images();
         let expected: u64 = revision(&unpack(&images).1[1]);

@@ -115,7 +115,7 @@ fn search(seeds: Range<u64>) {
         .filter(|&seed| catch_unwind(|| run(seed)).is_err())
         .map(|seed| {
             format!(
-                "{SEEDS_VARIABLE}={seed}..{} cargo test -p ostrakon-linux --lib offline::store::search",
+                "{SEEDS_VARIABLE}={seed}..{} cargo test -p ostrakon-linux --lib offline::store::search -- --include-ignored",
                 seed + 1
             )
         })
@@ -151,6 +151,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn offline_tools_rewrite_random_stores_with_more_seeds() {
         search(1..4);
     }

@@ -224,6 +224,7 @@ mod tests {
 
     mod slow {
         #[test]
+        #[ignore = "slow"]
         fn benchmark_page_matches_measured_table() {
             let (page, table): (&str, String) =
                 (include_str!("../../../../../docs/benchmarks.md"), crate::table());

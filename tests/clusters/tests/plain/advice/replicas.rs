@@ -65,6 +65,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn suggests_promotion_even_after_witness_replacement() -> Result<()> {
         for survivor_leads in [true, false] {
             let (mut hosts, leader): (Mirrored, usize) = paired()?;
@@ -92,6 +93,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn deleted_or_overwritten_witness_is_replaced() -> Result<()> {
         let (hosts, leader): (Mirrored, usize) = paired()?;
         let (shell, status, check): (Shell, String, String) = operator(&hosts, leader);
@@ -112,6 +114,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn suggests_promotion_after_losing_only_current_replica() -> Result<()> {
         let (mut hosts, lost): (Mirrored, usize) = paired()?;
         let (shell, status, _): (Shell, String, String) = operator(&hosts, 1 - lost);
@@ -128,6 +131,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn errors_suggest_remedy_for_taken_seat_and_refused_repair() -> Result<()> {
         let (mut hosts, _): (Mirrored, usize) = paired()?;
         let (shell, status, _): (Shell, String, String) = operator(&hosts, 0);

@@ -222,6 +222,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn status_survives_any_single_corrupt_block() -> Result<()> {
         let mut dice = Dice::new()?;
         let (mut cluster, ids) = voters("random-bytes", 2, 2)?;

@@ -80,6 +80,7 @@ mod timed {
     const GENEROUS: Duration = Duration::from_secs(5);
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn client_reconnects_soon_after_leader_kill() -> Result<()> {
         let (mut cluster, mut ids) = voters("failover", 3, 2)?;
         let client = cluster.client("client")?;
@@ -117,6 +118,7 @@ mod timed {
     /// How long a leader is frozen: from a moment to long after its successor serves. With these times
     /// it is fenced after about five seconds.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn thawed_leader_never_causes_split_brain() -> Result<()> {
         let mut dice = Dice::new()?;
         let mut cluster = volume("thaw", 2)?;

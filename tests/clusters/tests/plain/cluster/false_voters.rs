@@ -60,6 +60,7 @@ mod timed {
     /// False voters claim the address of a healthy host, take every free slot, and leave. Then a real voter
     /// comes and finds no slot.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn impostor_voters_cannot_get_healthy_host_fenced() -> Result<()> {
         let mut cluster = volume("false-voters", 1)?;
         let io = |error: std::io::Error| Failure::new(error.to_string());

@@ -95,6 +95,7 @@ mod timed {
 
     /// More voters than the seal allows for (A5) start at once. The leader is then frozen, twice.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn excess_voters_never_cause_two_leaders() -> Result<()> {
         let mut cluster = volume("crowd", 2)?;
         let mut ids = (0..VOTERS_MAX + 4)

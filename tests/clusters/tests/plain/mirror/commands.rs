@@ -191,6 +191,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn interrupted_conversion_completes_on_rerun() -> Result<()> {
         if !is_there("strace") {
             skipped::note("system calls", "strace is missing");

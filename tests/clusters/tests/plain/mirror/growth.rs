@@ -52,6 +52,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn both_replicas_grow_and_so_does_replacement_of_lost_one() -> Result<()> {
         let (mut hosts, leader) = paired()?;
         let config = format!("device = {:?}\n", hosts.path(0, Device::Witness));

@@ -43,6 +43,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn promoted_replica_does_not_overwrite_one_that_has_served_since() -> Result<()> {
         let (mut hosts, _) = paired()?;
         hosts.stop(1)?;
@@ -64,6 +65,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn returned_disk_leaves_leader_serving_and_can_be_deleted() -> Result<()> {
         let (mut hosts, _) = paired()?;
         hosts.stop(1)?;
@@ -99,6 +101,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn restored_host_that_serves_first_does_not_overwrite_newer_replica() -> Result<()> {
         let (mut hosts, _) = paired()?;
         // With the witness restored too, nothing can reveal the rollback before the host serves.

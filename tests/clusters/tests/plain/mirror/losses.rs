@@ -191,6 +191,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn corrupt_leader_page_is_repaired_on_read() -> Result<()> {
         let (mut hosts, leader, long) = with_long_value()?;
         damage_long_value(&hosts, leader);
@@ -208,6 +209,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn stale_replica_serves_only_after_promotion_with_higher_revisions() -> Result<()> {
         let (mut hosts, current) = paired()?;
         let old = 1 - current;
@@ -277,6 +279,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn corruption_is_reported_while_degraded_and_repaired_later() -> Result<()> {
         let (mut hosts, leader, long) = with_long_value()?;
         hosts.kill(1 - leader)?;

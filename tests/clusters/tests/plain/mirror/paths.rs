@@ -104,6 +104,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn move_waits_for_resync_and_survives_new_leader_loss() -> Result<()> {
         let mut hosts = bare()?;
         hosts.run(0, "mirror create WITNESS --copy COPY --size 128M")?;
@@ -123,6 +124,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn swapped_disks_serve_with_swapped_seats_whichever_host_starts_first() -> Result<()> {
         for first in 0..2 {
             let (mut hosts, _) = paired()?;

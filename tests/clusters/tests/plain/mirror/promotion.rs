@@ -31,6 +31,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn conflicting_promotions_are_reported_and_last_one_survives() -> Result<()> {
         let (mut hosts, _) = paired()?;
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;
@@ -58,6 +59,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn promotions_that_no_witness_recorded_do_not_overwrite_later_one() -> Result<()> {
         let (mut hosts, _) = paired()?;
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;

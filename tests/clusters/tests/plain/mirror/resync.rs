@@ -102,6 +102,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn rolling_restart_works_without_witness() -> Result<()> {
         let (mut hosts, leader) = paired()?;
         hosts.delete(0, Device::Witness)?;
@@ -114,6 +115,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn after_split_brain_no_host_takes_over_until_one_replica_is_promoted() -> Result<()> {
         let (mut hosts, _) = paired()?;
         let witness: PathBuf = hosts.path(0, Device::Witness);

@@ -466,6 +466,7 @@ mod timed {
     const SHORT_LEASE: &[&str] = &["--fence", "lease", "--lease-ms", "600", "--io-timeout-ms", "500"];
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn under_lease_supervisor_ends_program_of_frozen_host_in_time() {
         let stage = Stage::new();
         let mut first = stage.host(SHORT_LEASE, WITNESS);
@@ -502,6 +503,7 @@ mod timed {
         until [ -e $W.1 -a -e $W.2 ]; do sleep 0.1; done;";
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn huge_mount_tables_do_not_let_program_outlive_lease() {
         let unshare = ["--user", "--map-root-user", "--mount", "true"];
         if !std::process::Command::new("unshare")
@@ -538,6 +540,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn graceful_stop_may_take_longer_than_lease() {
         let stage = Stage::new();
         let options = ["--fence", "lease", "--lease-ms", "1500", "--io-timeout-ms", "500"];
@@ -553,6 +556,7 @@ mod timed {
 
     /// The disk responds so late that the program is told to stop. The next renewal then restores the lease.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn program_restarts_after_near_lease_expiry() {
         for script in [
             "trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.01; done",

@@ -177,6 +177,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn import_that_fills_the_store_is_finished_after_a_kill() {
         for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
             let site = Site::of_size("4M");
@@ -215,6 +216,7 @@ mod slow {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn excessive_duplicates_are_rejected_from_stream_but_not_file() {
         let (site, line) = (
             Site::new(),

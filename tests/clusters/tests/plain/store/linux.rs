@@ -115,6 +115,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn timeouts_apply_while_leader_is_unresponsive() {
         let mut site = Site::of_size("4M");
         site.leader.expect_unchallenged_end();

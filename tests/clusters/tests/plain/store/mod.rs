@@ -507,6 +507,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn program_and_children_exit_before_lock_expires() {
         let site = Site::new();
         let start = |name: &str, options: &str| {

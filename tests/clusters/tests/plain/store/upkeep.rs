@@ -129,6 +129,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn lease_with_chosen_id_is_kept_alive_until_revoked() {
         let site = Site::of_size("4M");
         assert_eq!(site.says(0, "kv lease grant IMAGE 8s --id cafe"), "cafe\n");
@@ -178,6 +179,7 @@ mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn import_either_fits_or_is_rejected_up_front() {
         for value_bytes in [250, 1000, 20_000] {
             let site = Site::of_size("4M");

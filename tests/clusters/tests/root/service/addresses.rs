@@ -45,6 +45,7 @@ fn site(of_client: &[&str]) -> Option<Site> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn successor_resets_connections_to_dead_host() {
     let Some(mut site) = site(&["fd77::3/64"]) else {
         return;
@@ -82,6 +83,7 @@ fn successor_resets_connections_to_dead_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_survives_address_conflict_and_brief_link_loss() {
     let addresses = ["10.77.0.100/24", "fd77::100/64"];
     let Some(mut site) = site(&addresses) else { return };

@@ -78,6 +78,7 @@ fn scratch() -> Cluster {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn store_tutorial_works_as_written() {
     let scratch = scratch();
     let script = commands(STORE).next().unwrap();
@@ -88,6 +89,7 @@ fn store_tutorial_works_as_written() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tutorial_contains_all_readme_service_commands() {
     let service = commands(README)
         .find(|block| block.contains("systemctl"))
@@ -163,6 +165,7 @@ impl Drop for Hosts {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tutorial_produces_database_that_fails_over() {
     let hosts = match Hosts::new() {
         Ok(hosts) => hosts,

@@ -1,6 +1,7 @@
 //! A service with a filesystem, an address and checks, and the commands that control it.
 
 mod addresses;
+mod config_errors;
 mod manual;
 mod ocf;
 mod program;
@@ -86,6 +87,7 @@ fn break_fence(site: &Site, host: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_starts_on_preferred_host_and_moves_with_resources() {
     // The kill at the end may drop what is not on the disk.
     let program = PROGRAM.replace("note starts;", "note starts; sync /srv/test/notes;");
@@ -108,6 +110,7 @@ fn service_starts_on_preferred_host_and_moves_with_resources() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn address_is_renewed_while_running_and_expires_on_freeze() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start(1).unwrap();
@@ -120,6 +123,7 @@ fn address_is_renewed_while_running_and_expires_on_freeze() {
 
 /// The client's entries for the addresses would stay valid for minutes.
 #[test]
+#[ignore = "needs root"]
 fn address_move_updates_client_neighbor_cache() {
     let more = "[[address]]\nip = \"fd77::100/64\"\nnic = \"eth0\"\n";
     let Some(mut site) = site("", &format!("{more}{PROGRAM}")) else {
@@ -153,6 +157,7 @@ fn address_move_updates_client_neighbor_cache() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_failing_on_all_hosts_stays_down_until_cleanup() {
     let Some(mut site) = site("failure-limit = 1", PROGRAM) else {
         return;
@@ -181,6 +186,7 @@ fn service_failing_on_all_hosts_stays_down_until_cleanup() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn status_reports_failing_fence_and_remedy() {
     let Some(mut site) = site("fence-timeout = \"1s\"", PROGRAM) else {
         return;
@@ -204,6 +210,7 @@ fn status_reports_failing_fence_and_remedy() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_is_retried_after_readiness_timeout() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"200ms\"";
     let Some(mut site) = site("failure-limit = 1\nfailure-timeout = \"2s\"", program) else {
@@ -223,6 +230,7 @@ fn service_is_retried_after_readiness_timeout() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn slow_starts_count_toward_failure_limit() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\nready = \"notify\"\nready-timeout = \"3s\"\non-exit = \"restart\"";
     let Some(mut site) = site("failure-limit = 2\nfailure-timeout = \"2s\"", program) else {
@@ -233,6 +241,7 @@ fn slow_starts_count_toward_failure_limit() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
     let Some(mut site) = site("", PROGRAM) else { return };
     fs::write(site.folder().join("fences"), "10.77.0.1 plug=a\n").unwrap();
@@ -252,6 +261,7 @@ fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn status_warns_if_remaining_hosts_lack_quorum() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let (binary, votes) = (
@@ -268,6 +278,7 @@ fn status_warns_if_remaining_hosts_lack_quorum() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn standby_mode_survives_restart_and_can_stop_last_host() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
@@ -294,6 +305,7 @@ fn standby_mode_survives_restart_and_can_stop_last_host() {
 
 /// The leader keeps its term during the repair, and a pipe holds an old page of its disk.
 #[test]
+#[ignore = "needs root"]
 fn service_sees_remote_disk_repair_after_standby() {
     let file = "device = \"/dev/disk/by-id/VOTES\"\ndisk = [\"/dev/disk/by-id/DATA\"]\n\
                 [program]\nexec = [\"sleep\", \"300\"]\n";
@@ -315,6 +327,7 @@ fn service_sees_remote_disk_repair_after_standby() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn service_is_not_reported_as_stopped_while_its_hook_runs() {
     let hooks = "on-elected = \"true\"\non-deposed = \"touch $SITE/hook; while test -e $SITE/hook; do sleep 0.05; done\"";
     let Some(mut site) = site(hooks, PROGRAM) else {
@@ -332,6 +345,7 @@ fn service_is_not_reported_as_stopped_while_its_hook_runs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn maintenance_freezes_service_state_across_restarts() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
@@ -358,6 +372,7 @@ fn maintenance_freezes_service_state_across_restarts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_without_link_hands_over_and_stops_campaigning() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
@@ -373,6 +388,7 @@ fn host_without_link_hands_over_and_stops_campaigning() {
 
 /// A second mount would share the first, which outlives the service.
 #[test]
+#[ignore = "needs root"]
 fn refuses_filesystem_mounted_in_another_namespace() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let mut holder = Command::new("unshare");
@@ -403,6 +419,7 @@ fn refuses_filesystem_mounted_in_another_namespace() {
 
 /// The program would write to the disk of its host, and the next host would lack that data.
 #[test]
+#[ignore = "needs root"]
 fn program_runs_only_while_its_filesystem_is_mounted() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let file = site.folder().join("a/test.toml");
@@ -430,6 +447,7 @@ fn program_runs_only_while_its_filesystem_is_mounted() {
 
 /// ostrakon may be frozen while the filesystem is mounted, and so never hear of the mount.
 #[test]
+#[ignore = "needs root"]
 fn unreported_filesystem_is_checked_after_kill() {
     let parts = PARTS.replace("directory =", "type = \"unknown\"\ndirectory =");
     let program = "[program]\nexec = [\"true\"]\non-exit = \"restart\"";
@@ -454,6 +472,7 @@ fn in_mount_namespace(site: &Site, host: usize, script: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn operator_mount_on_other_host_blocks_service() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
@@ -477,6 +496,7 @@ fn operator_mount_on_other_host_blocks_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn admin_added_address_is_not_blamed_on_unprivileged_program() {
     let Some(mut site) = site("", "[program]\nexec = [\"sleep\", \"99\"]\nuser = \"nobody\"") else {
         return;
@@ -501,6 +521,7 @@ fn admin_added_address_is_not_blamed_on_unprivileged_program() {
 
 /// The first host keeps its link, and goes on asking for votes. Nobody reaches the second.
 #[test]
+#[ignore = "needs root"]
 fn partitioned_host_does_not_take_back_healthy_service() {
     let program = "[program]\nexec = [\"sleep\", \"99\"]\n[check]\nexec = \"test ! -e $SITE/cut-$NODE\"\ninterval = \"50ms\"";
     let Some(mut site) = site("", program) else { return };
@@ -517,75 +538,5 @@ fn partitioned_host_does_not_take_back_healthy_service() {
         !site.log(1 - host).contains("program_stopping"),
         "{}",
         site.failed("")
-    );
-}
-
-#[test]
-fn config_errors_include_file_line_and_remedy() {
-    let Some(site) = site("", PROGRAM) else { return };
-    let plan = site.order(0, "check", &[]).unwrap();
-    assert!(plan.contains("3. add and announce 10.77.0.100/24@eth0"), "{plan}");
-    for (more, code, words) in [
-        (
-            &["--fence", "lease"][..],
-            2,
-            "test.toml:5: --filesystem with --fence lease and no --watchdog",
-        ),
-        (
-            &[
-                "--fence=lease",
-                "--fence=agent:true",
-                "--watchdog=/dev/null",
-                "--lease-ms=900",
-            ],
-            2,
-            "could hold the floating IP at once",
-        ),
-        (&["--unit", "x"], 2, "exactly one of"),
-        (
-            &["--address", "10.77.0.1/24@eth0"],
-            1,
-            "this host already has this address permanently",
-        ),
-        (
-            &["--address", "10.77.0.9/24@eth7"],
-            1,
-            "no network interface eth7",
-        ),
-        (&["--user", "nobody-at-all"], 1, "no such user"),
-        (&["--group", "none-at-all"], 1, "no such group"),
-        (&["--environment", "OSTRAKON_TERM=9"], 2, "expected another name"),
-    ] {
-        let (found, why) = refusal(&site, "check", more);
-        assert!(
-            found == Some(code) && why.contains(words),
-            "{more:?}: {found:?} {why}"
-        );
-    }
-    let inner = site.command(0, "run", &[]);
-    let mut mounted = Command::new("unshare");
-    mounted.args([
-        "--mount",
-        "sh",
-        "-c",
-        "mount $0 /mnt && exec \"$@\"",
-        &site.disks[0].path,
-    ]);
-    let why = mounted
-        .arg(inner.get_program())
-        .args(inner.get_args())
-        .output()
-        .unwrap()
-        .stderr;
-    let why = String::from_utf8_lossy(&why);
-    assert!(
-        why.contains("test.toml:5: ") && why.contains("/etc/fstab"),
-        "{why}"
-    );
-    fs::remove_file(site.folder().join(NODES[0]).join("DATA")).unwrap();
-    let (code, why) = refusal(&site, "run", &[]);
-    assert!(
-        code == Some(1) && why.contains("test.toml:5: ") && why.contains("no such block device"),
-        "{why}"
     );
 }

@@ -59,6 +59,7 @@ fn begin_move(site: &Site, host: usize) {
 
 /// On a host that does not lead, nothing would stop it.
 #[test]
+#[ignore = "needs root"]
 fn ocf_resource_that_already_runs_is_rejected() {
     let Some(mut site) = site_with_agent() else { return };
     fs::write(site.folder().join("runs-b"), "").unwrap();
@@ -71,6 +72,7 @@ fn ocf_resource_that_already_runs_is_rejected() {
 
 /// An agent's resource may be outside the namespaces, as a virtual machine is.
 #[test]
+#[ignore = "needs root"]
 fn unstopped_ocf_agent_prevents_clean_stop() {
     let Some(mut site) = site_with_agent() else { return };
     site.start(1).unwrap();
@@ -87,6 +89,7 @@ fn unstopped_ocf_agent_prevents_clean_stop() {
 /// The agent may have asked a daemon, which goes on after the agent was killed. A stop would then
 /// find nothing to do, and succeed.
 #[test]
+#[ignore = "needs root"]
 fn unfinished_ocf_start_prevents_clean_stop() {
     let Some(mut site) = site_with_agent() else { return };
     let folder = site.folder().to_owned();
@@ -121,6 +124,7 @@ fn unfinished_ocf_start_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn contained_agent_gets_filesystems_and_times_out_without_fence() {
     let Some(open) = site_with_ocf(PARTS, "") else {
         return;
@@ -138,6 +142,7 @@ fn contained_agent_gets_filesystems_and_times_out_without_fence() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_killed_during_ocf_run_needs_fence_confirmation() {
     let Some(mut site) = site_with_agent() else { return };
     break_fence(&site, 1);
@@ -162,6 +167,7 @@ fn host_killed_during_ocf_run_needs_fence_confirmation() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn runs_ocf_lifecycle_and_fences_on_failed_stop() {
     let Some(mut site) = site_with_ocf(PARTS, "contained = true") else {
         return;
@@ -186,6 +192,7 @@ fn runs_ocf_lifecycle_and_fences_on_failed_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ocf_timeouts_default_to_agent_metadata() {
     let head = "device = \"/dev/disk/by-id/VOTES\"\ndisk = [\"none\"]\n";
     let Some(mut site) = site_with_ocf(head, "ready-timeout = \"70s\"") else {

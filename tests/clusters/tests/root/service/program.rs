@@ -33,6 +33,7 @@ fn await_words(site: &Site, words: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn notifications_are_accepted_only_from_program() {
     let script = r#"set -e; echo "socket $NOTIFY_SOCKET ."; until test -e $SITE/go; do sleep 0.05; done
         say() { setpriv --reuid=65534 --regid=65534 --clear-groups systemd-notify "$@"; }
@@ -56,6 +57,7 @@ fn notifications_are_accepted_only_from_program() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn program_can_extend_timeout_and_change_main_pid() {
     let script = r#"systemd-notify EXTEND_TIMEOUT_USEC=60000000
         setsid sh -c "trap 'echo main ends; exit' TERM; sleep 3.2; systemd-notify --ready; sleep 99 & wait" &
@@ -70,6 +72,7 @@ fn program_can_extend_timeout_and_change_main_pid() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hung_filesystem_mount_fails_service() {
     let program = PROGRAM.replace("[check]", "ready-timeout = '1s'\n[check]");
     let Some(site) = site("", &program) else { return };
@@ -91,6 +94,7 @@ fn hung_filesystem_mount_fails_service() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn program_gets_configured_environment_group_and_stop_signal() {
     let script = r#"trap 'echo got 37; exit' 37
         echo "is $(/usr/bin/id -u):$(/usr/bin/id -g) $WORD $PATH $HOME $OSTRAKON_PROCESS."; /bin/sleep 99 & wait"#;

@@ -234,6 +234,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn clean_stop_serves_late_requests_on_new_and_idle_http1_connections() {
         let bench: Bench = store("8M");
         let front: Front = Front::with_voter(&bench, &[]);

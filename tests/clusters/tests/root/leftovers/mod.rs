@@ -1,6 +1,8 @@
 //! `ostrakon run` must leave nothing behind. The programs of these tests mount a filesystem on a
 //! disk that two hosts share.
 
+mod leases;
+
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -33,6 +35,7 @@ fn enter(pid: &str) -> Child {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn timely_program_exit_gives_clean_stop() {
     let Some(stage) = Stage::new("a clean stop with a filesystem") else {
         return;
@@ -55,6 +58,7 @@ fn timely_program_exit_gives_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn killed_program_prevents_clean_stop() {
     let Some(stage) = Stage::new("a killed program with a filesystem") else {
         return;
@@ -74,6 +78,7 @@ fn killed_program_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn busy_filesystem_prevents_clean_stop() {
     let Some(stage) = Stage::new("a filesystem that is held from outside") else {
         return;
@@ -103,11 +108,13 @@ fn busy_filesystem_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leftover_filesystem_blocks_self_fence_after_kill() {
     kill_with_a_filesystem_left(false);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unrecorded_filesystem_on_data_disk_is_found_after_kill() {
     kill_with_a_filesystem_left(true);
 }
@@ -142,6 +149,7 @@ fn kill_with_a_filesystem_left(is_named: bool) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn self_fence_flushes_writes_of_killed_program() {
     let Some(stage) = Stage::new("writes of a killed mount") else {
         return;
@@ -184,6 +192,7 @@ os._exit(call(426, ring, 32, 0, 0, None, 0) != 32)
 
 /// The writes of io_uring would outlive the program, and hit what the next leader's program writes.
 #[test]
+#[ignore = "needs root"]
 fn program_cannot_use_io_uring() {
     let Some(stage) = Stage::new("io_uring") else {
         return;
@@ -199,6 +208,7 @@ fn program_cannot_use_io_uring() {
 
 /// Before a program starts, the kernel drops its cache of all disks. One of them is slow, and has much to write.
 #[test]
+#[ignore = "needs root"]
 fn program_is_not_started_after_its_host_was_told_to_leave() {
     let Some(stage) = Stage::new("a slow disk at the start") else {
         return;
@@ -219,6 +229,7 @@ fn program_is_not_started_after_its_host_was_told_to_leave() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leftover_loop_device_prevents_clean_stop() {
     let Some(stage) = Stage::new("a loop device that is left") else {
         return;
@@ -231,6 +242,7 @@ fn leftover_loop_device_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn leftover_address_prevents_clean_stop() {
     let Some(stage) = Stage::new("an address that is left") else {
         return;
@@ -265,6 +277,7 @@ const CLAIM: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups unshare 
                      sh -c 'mount -t tmpfs $CLAIMED /mnt && echo claimed && exec sleep 300'";
 
 #[test]
+#[ignore = "needs root"]
 fn clean_stop_flushes_cache_of_disk_held_open_by_others() {
     // A container may lack this capability. A process without it cannot tell the kernel to flush a
     // disk.
@@ -319,6 +332,7 @@ fn copy(mut shell: Command) -> Child {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn huge_mount_tables_do_not_delay_clean_stop() {
     let Some(stage) = Stage::new("endless mount tables of other users") else {
         return;
@@ -341,6 +355,7 @@ fn huge_mount_tables_do_not_delay_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mount_in_copied_namespace_prevents_clean_stop() {
     let Some(stage) = Stage::new("a filesystem in a copied namespace") else {
         return;
@@ -370,6 +385,7 @@ fn mount_in_copied_namespace_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn claiming_unrelated_disk_does_not_prevent_clean_stop() {
     let Some(stage) = Stage::new("a program that claims a disk") else {
         return;
@@ -390,6 +406,7 @@ fn claiming_unrelated_disk_does_not_prevent_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn program_sees_remote_writes_despite_local_cache() {
     let Some(stage) = Stage::new("a disk with an old state in memory") else {
         return;
@@ -415,6 +432,7 @@ fn program_sees_remote_writes_despite_local_cache() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mount_in_nested_namespace_prevents_clean_stop() {
     let Some(stage) = Stage::new("a filesystem in a nested namespace") else {
         return;
@@ -437,6 +455,7 @@ fn mount_in_nested_namespace_prevents_clean_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn killed_host_writes_nothing_after_takeover() {
     let Some(stage) = Stage::new("killed hosts with a filesystem") else {
         return;
@@ -465,78 +484,9 @@ fn killed_host_writes_nothing_after_takeover() {
     }
 }
 
-#[test]
-fn lease_only_fencing_hides_block_devices_from_program() {
-    let Some(stage) = Stage::new("a lease without a watchdog") else {
-        return;
-    };
-    let script = "mount $DISK $FOLDER || echo no mount >>$W; (echo x >$DISK) || echo no write >>$W; \
-                  mknod $FOLDER/disk b 7 0 || echo no node >>$W; unshare -m true || echo no namespace >>$W; \
-                  umount /dev; (echo x >$DISK) || echo still no write >>$W; echo x >/dev/null && echo done >>$W; sleep 300";
-    let mut host = stage.host(0, LEASE, script);
-    assert_eq!(host.wait("program_limited")["limit"], json!("no_block_devices"));
-    stage.wait_for("done");
-    let refused = [
-        "no mount",
-        "no write",
-        "no node",
-        "no namespace",
-        "still no write",
-        "done",
-    ];
-    assert_eq!(stage.said(), refused);
-}
-
-/// Starts a host with a lease, and with a watchdog that resets nothing.
-fn with_watchdog(stage: &Stage, number: usize, script: &str) -> Mount {
-    // The lease is long enough for a busy machine.
-    let lease = ["--fence", "lease", "--lease-ms", "3000", "--io-timeout-ms", "500"];
-    let watchdog = stage.path(&format!("watchdog{number}"));
-    fs::write(&watchdog, "").unwrap();
-    let watchdog = ["--watchdog", &watchdog, "--watchdog-pretend-ms", "1000"];
-    stage.host(number, &[&lease[..], &watchdog].concat(), script)
-}
-
-#[test]
-fn filesystem_of_killed_node_does_not_outlive_lease() {
-    let Some(stage) = Stage::new("a killed mount with a lease") else {
-        return;
-    };
-    let mut first = with_watchdog(&stage, 0, &format!("trap '' TERM; {MOUNT} {WRITE}"));
-    stage.wait_for("mounted");
-    let mut second = with_watchdog(&stage, 1, "sleep 300");
-    second.wait("connected");
-    first.signal(Signal::KILL);
-    first.end();
-    second.wait("program_started");
-    stage.assert_silent(0);
-}
-
-#[test]
-fn watchdog_lease_drops_writes_not_flushed_in_time() {
-    let Some(stage) = Stage::new("a lease with a watchdog") else {
-        return;
-    };
-    let fill = "head -c 20000000 /dev/urandom >$FOLDER/much; echo full >>$W; while :; do sleep 0.01; done";
-    let mut first = with_watchdog(&stage, 0, &format!("trap '' TERM; {MOUNT} {fill}"));
-    first.wait("program_started");
-    let mut second = with_watchdog(&stage, 1, "while :; do sleep 0.01; done");
-    second.wait("connected");
-    let no_syncs = SYNCS.write();
-    stage.wait_for("full");
-    let before = stage.written(0);
-    first.signal(Signal::STOP);
-    second.wait("program_started");
-    assert!(
-        stage.written(0) - before < 20_000_000 / 512,
-        "all of it was written"
-    );
-    drop(no_syncs);
-    stage.assert_silent(0);
-}
-
 /// A process of the program hangs in the kernel, and cannot be killed. Another host must take over.
 #[test]
+#[ignore = "needs root"]
 fn unkillable_program_does_not_retain_leadership() {
     let Some(stage) = Stage::new("a process that hangs") else {
         return;
@@ -561,6 +511,7 @@ fn unkillable_program_does_not_retain_leadership() {
 
 /// The hooks of a first leadership have left a note of the disk. In a second one the disk is mounted again.
 #[test]
+#[ignore = "needs root"]
 fn filesystem_from_second_term_is_unmounted_after_kill() {
     let Some(stage) = Stage::new("a second leadership with hooks") else {
         return;
