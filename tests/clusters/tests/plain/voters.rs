@@ -59,8 +59,8 @@ impl Seats {
 
     /// Serves another volume at the first address. Unless it `is_known`, it runs as if on another host.
     fn other_volume(&self, is_known: bool) -> Mount {
-        let image: String = self.path(&format!("other-{is_known}"));
-        let format: &str = "format --force --size=8M --quorum-count=1 --store --no-fence";
+        let image: String = self.path(&format!("other-{}", free_addr()));
+        let format: &str = "format --size=8M --quorum-count=1 --store --no-fence";
         self.0
             .expect(0, &Vec::from_iter(format.split(' ').chain([&*image])));
         let mut command: Command = self.command("mount", 1, &image);
