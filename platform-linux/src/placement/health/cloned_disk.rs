@@ -13,7 +13,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 
 use crate::host::Orders;
 use crate::placement::background::Background;
-use crate::placement::roster::{rival, search_rival, serves_other_volume};
+use crate::placement::roster::{is_listening, rival, search_rival, serves_other_volume};
 use crate::placement::{CloneRecord, StateDir, VoterMount};
 use crate::stderr_log::log_error;
 
@@ -23,6 +23,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 enum Evidence {
     Cleared,
     Rival(SocketAddr),
+    RivalGone,
 }
 
 #[derive(Debug)]
@@ -32,6 +33,9 @@ pub(crate) struct ClonedDisk {
     /// `None` in replicated mode, which has its own proof.
     device: Option<PathBuf>,
     record: Option<CloneRecord>,
+    /// The recorded leader has listened at every check since. Otherwise another volume at its address
+    /// proves nothing, because it may have replaced this volume's real leader.
+    is_same_rival: bool,
     /// The value that was last saved.
     saved: Option<CloneRecord>,
     saving: Background<()>,
@@ -53,6 +57,7 @@ impl ClonedDisk {
             own,
             device: None,
             record: saved,
+            is_same_rival: saved.is_none(),
             saved,
             saving: Background::new(orders.clone()),
             unproven: None,
@@ -99,6 +104,7 @@ impl ClonedDisk {
 
     fn distrust(&mut self, mount: &mut VoterMount, record: CloneRecord) {
         (self.record, self.trusted_seq) = (Some(record), None);
+        self.is_same_rival = true;
         mount.distrust_disk();
     }
 
@@ -124,6 +130,7 @@ impl ClonedDisk {
                 self.trusted_seq = Some(seq);
                 mount.trust_disk();
             }
+            (None, Some(Evidence::RivalGone)) => self.is_same_rival = false,
             (None, Some(Evidence::Rival(addr))) if is_provisional => {
                 self.distrust(mount, CloneRecord::Unidentified(addr))
             }
@@ -133,10 +140,14 @@ impl ClonedDisk {
                 self.recheck_at = now + RECHECK_INTERVAL;
                 let (volume, own, record, device) =
                     (self.volume, self.own, self.record, self.device.clone()?);
-                let suspect: Option<SocketAddr> = record.map_or(self.unproven, CloneRecord::leader);
+                let suspect: Option<SocketAddr> =
+                    record.map_or(self.unproven, |it| it.leader().filter(|_| self.is_same_rival));
                 self.recheck.begin(move || {
                     if is_provisional {
                         return (record, rival(&device, Some(own)).map(Evidence::Rival));
+                    }
+                    if record.is_some() && suspect.is_some_and(|addr| !is_listening(addr)) {
+                        return (record, Some(Evidence::RivalGone));
                     }
                     let is_refuted = |addr: SocketAddr| -> bool {
                         serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)

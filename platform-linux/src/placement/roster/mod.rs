@@ -26,7 +26,7 @@ pub use access::{Fingerprint, Issuer};
 pub(crate) use admin::{ARRIVAL_TIME, AdminClient, NoReplyReason};
 pub(crate) use growth::{GrowthCommand, GrowthGoal, GrowthResponse, GrowthStep};
 pub(crate) use port::Port;
-pub(crate) use rival::{rival, search_rival, sends_challenge, serves_other_volume};
+pub(crate) use rival::{is_listening, rival, search_rival, sends_challenge, serves_other_volume};
 pub(super) use server::{COMMANDS, RosterServer};
 pub use switchover::hand_over;
 pub(crate) use switchover::{HANDBACK_TIME, MoveError, Switchover};

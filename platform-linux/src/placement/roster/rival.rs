@@ -38,6 +38,11 @@ pub(crate) fn sends_challenge(addr: SocketAddr) -> bool {
     greeting.is_ok()
 }
 
+/// Whether any process accepts connections at `addr`, even a frozen one.
+pub(crate) fn is_listening(addr: SocketAddr) -> bool {
+    TcpStream::connect_timeout(&addr, CONNECT_TIME).is_ok()
+}
+
 /// The addresses of the hosts that may lead (the *seat* holders), or else that of the last leader.
 fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
     let Ok(Some(owners)) = Seats::owners(volume) else {

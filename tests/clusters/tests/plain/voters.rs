@@ -58,8 +58,8 @@ impl Seats {
     }
 
     /// Serves another volume at the first address. Unless it `is_known`, it runs as if on another host.
-    fn other_volume(&self, is_known: bool) -> Mount {
-        let image: String = self.path(&format!("other-{}", free_addr()));
+    fn other_volume(&self, name: &str, is_known: bool) -> Mount {
+        let image: String = self.path(name);
         let format: &str = "format --size=8M --quorum-count=1 --store --no-fence";
         self.0
             .expect(0, &Vec::from_iter(format.split(' ').chain([&*image])));
@@ -70,6 +70,21 @@ impl Seats {
         let mut other: Mount = Mount::start(command);
         other.wait("store_ready");
         other
+    }
+
+    /// Starts a standby of another volume, which makes that volume known on this host.
+    fn join(&self, name: &str) -> Mount {
+        let arguments: [&str; 6] = [
+            "mount",
+            &self.path(name),
+            "--json",
+            "--seat=2",
+            "--server-addr",
+            &free_addr(),
+        ];
+        let mut command: Command = self.0.command(&arguments);
+        command.env("OSTRAKON_STATE_DIR", self.path("state"));
+        Mount::start(command)
     }
 
     fn leader(&self) -> Mount {
@@ -265,14 +280,13 @@ fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
         let mut leader: Mount = seats.leader();
         leader.signal(Signal::KILL);
         leader.end();
-        let mut other: Mount = seats.other_volume(false);
+        let _other: Mount = seats.other_volume("other", false);
         let mut voter: Mount = seats.start(2, "IMAGE");
         assert_eq!(voter.wait("impaired")["part"], "shared_disk");
         seats.says(0, &["status", "IMAGE"], "run `ostrakon trust-disk /");
         assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
-        let _restarted: Option<Mount> = if is_on_this_host {
-            other.expect_unchallenged_end();
-            Some(seats.other_volume(true))
+        let _standby: Option<Mount> = if is_on_this_host {
+            Some(seats.join("other"))
         } else {
             assert_eq!(seats.trust_disk("IMAGE"), Some(0));
             None
@@ -289,13 +303,41 @@ fn unidentified_leader_blocks_again_after_a_record_was_cleared() {
     seats
         .0
         .expect(0, &["set-quorum-count", "IMAGE", "2", "--voters-are-stopped"]);
-    let (mut other, mut voter): (Mount, Mount) = (seats.other_volume(false), seats.start(2, "IMAGE"));
+    let (mut other, mut voter): (Mount, Mount) =
+        (seats.other_volume("other", false), seats.start(2, "IMAGE"));
     voter.wait("impaired");
-    for (is_known, event) in [(true, "restored"), (false, "impaired")] {
-        other.expect_unchallenged_end();
-        other = seats.other_volume(is_known);
-        assert_eq!(voter.wait(event)["part"], "shared_disk");
-    }
+    let standby: Mount = seats.join("other");
+    assert_eq!(voter.wait("restored")["part"], "shared_disk");
+    drop(standby);
+    other.signal(Signal::KILL);
+    other.end();
+    let _unknown: Mount = seats.other_volume("unknown", false);
+    assert_eq!(voter.wait("impaired")["part"], "shared_disk");
+}
+
+/// The recorded leader may have been this volume's own, so its successor at that address proves nothing.
+#[test]
+fn later_volume_at_the_same_address_does_not_clear_the_record() {
+    let seats: Seats = Seats::new();
+    seats.leader().expect_unchallenged_end();
+    let (mut first, mut voter): (Mount, Mount) =
+        (seats.other_volume("first", false), seats.start(2, "IMAGE"));
+    voter.wait("impaired");
+    until("the record", || {
+        let directories = fs::read_dir(seats.path("state")).into_iter().flatten().flatten();
+        directories
+            .map(|entry| entry.path().join("copied-disk"))
+            .any(|path| path.exists())
+    });
+    voter.signal(Signal::KILL);
+    voter.end();
+    first.expect_unchallenged_end();
+    let (_later, mut voter): (Mount, Mount) = (seats.other_volume("later", true), seats.start(2, "IMAGE"));
+    assert_eq!(voter.wait("impaired")["part"], "shared_disk");
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
+    assert_eq!(seats.trust_disk("IMAGE"), Some(0));
+    voter.wait("store_ready");
 }
 
 #[test]

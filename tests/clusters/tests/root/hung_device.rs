@@ -119,7 +119,7 @@ fn commands_and_a_voter_exit_while_the_witness_hangs() -> Result<()> {
     let mut standby: Process = lun.start(1, "mount WITNESS VOTER");
     standby.logs("both replicas are in sync")?;
     lun.hang();
-    standby.logs("it does not answer")?;
+    standby.logs("it does not respond")?;
     lun.start(0, "kv put WITNESS town Delphi").exits(0)?;
     lun.start(0, "check WITNESS VOTER").exits(1)?;
     standby.terminate();

@@ -86,7 +86,7 @@ impl Health<'_> {
             ),
             (None, LeaderStatus::Unreachable(addr)) => {
                 format!(
-                    "the leader at {addr} is alive, but does not respond this host. Retry, and check the \
+                    "the leader at {addr} is alive, but does not respond to this host. Retry, and check the \
                      network"
                 )
             }
