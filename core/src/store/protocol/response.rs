@@ -174,7 +174,7 @@ impl fmt::Display for Failure {
             Self::Damaged(block) => write!(
                 f,
                 "block {} of the store is corrupt: stop all nodes, and run `ostrakon kv repair DEVICE` on \
-                 one host. Keys in that block are lost",
+                 one host. The repair may lose keys",
                 block.0
             ),
             Self::Stuck {

@@ -48,7 +48,7 @@ impl fmt::Display for SeatOwner {
         match self {
             Self::Nobody => f.write_str("no host yet"),
             Self::Host(holder) => write!(f, "{} on machine {}", holder.addr, holder.host),
-            Self::Unsettled => f.write_str("unassigned: a seat assignment is incomplete"),
+            Self::Unsettled => f.write_str("no host (its assignment is incomplete)"),
         }
     }
 }

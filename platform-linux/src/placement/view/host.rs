@@ -169,7 +169,7 @@ impl fmt::Display for Blocker<'_> {
             Self::Degraded(replicas) => replicas.fmt(f),
             Self::NoQuorum { votes, quorum, .. } => write!(
                 f,
-                "no new leader could be elected: the quorum is {quorum}, and {votes} of the other hosts can \
+                "a failover would elect no leader: the quorum is {quorum}, and {votes} of the other hosts can \
                  vote. Repair or add a voter"
             ),
         }

@@ -273,7 +273,7 @@ fn status_warns_if_remaining_hosts_lack_quorum() {
     assert!(
         site.order(0, "status", &[])
             .unwrap()
-            .contains("no new leader could be elected")
+            .contains("a failover would elect no leader")
     );
 }
 
