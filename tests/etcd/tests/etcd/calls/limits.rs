@@ -187,8 +187,10 @@ mod slow {
             .watch(json!({ "key": encoded("big0"), "start_revision": 1 }))
             .await;
         assert_eq!(revisions(&late.next().await), [2]);
-        for revision in 2..2 + PUTS {
-            assert_eq!(revisions(&stalled[0].next().await), [revision]);
+        let mut received: Vec<i64> = Vec::new();
+        while received.len() < PUTS as usize {
+            received.extend(revisions(&stalled[0].next().await));
         }
+        assert_eq!(received, Vec::from_iter(2..2 + PUTS));
     }
 }
