@@ -119,11 +119,11 @@ impl ClonedDisk {
         match (mount.connected_to(), evidence) {
             // This is the volume's own leader, so only its write on this disk, which core searches, ends the doubt.
             (Some((_, Some(_))), _)
-                if is_provisional || self.record.and_then(CloneRecord::leader).is_some() =>
+                if is_provisional
+                    || self.record.and_then(CloneRecord::leader).is_some()
+                        && mount.shares_disk() != Some(true) =>
             {
-                if is_provisional || mount.shares_disk() != Some(true) {
-                    self.distrust(mount, CloneRecord::Unexplained);
-                }
+                self.distrust(mount, CloneRecord::Unexplained);
             }
             (Some(_), _) => self.unproven = None,
             (None, Some(Evidence::Cleared)) => {
