@@ -240,6 +240,18 @@ mod timed {
         let _voter: Mount = bench.voter(&[]);
         bench.expect(0, &["kv", "put", "IMAGE", &long, "v"]);
         assert_eq!(watch.next().await["error"]["http_code"], 503);
+        // The frozen gateway was evicted, and requests fail until it has reconnected.
+        let reconnected = async {
+            while client
+                .try_call("kv/range", json!({ "key": encoded("k") }))
+                .await
+                .0
+                == 503
+            {}
+        };
+        tokio::time::timeout(ostrakon_harness::cluster::PATIENCE, reconnected)
+            .await
+            .unwrap();
         assert_eq!(client.read(&long).await["value"], encoded("v"));
     }
 }
