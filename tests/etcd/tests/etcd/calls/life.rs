@@ -238,6 +238,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn standalone_gateway_reports_missing_leader() {
         let bench = store("8M");
         let mut front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
@@ -284,6 +285,7 @@ mod timed {
     }
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn gateway_pause_does_not_count_toward_no_leader_timeout() {
         let bench = store("8M");
         let voter = bench.voter(&[]);

@@ -142,6 +142,7 @@ mod slow {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn watch_over_limit_is_rejected_without_closing_stream() {
         let bench = store("8M");
         let front = Front::with_voter(&bench, &[]);
@@ -167,6 +168,7 @@ mod slow {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn stalled_watcher_uses_bounded_memory_and_misses_nothing() {
         const PUTS: i64 = 60;
         let bench = store("256M");

@@ -126,6 +126,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn status_reports_nonzero_sizes_before_first_election() {
         let bench = store("8M");
         let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);

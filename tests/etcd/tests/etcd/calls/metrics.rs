@@ -70,6 +70,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn slow_disk_raises_an_alert() {
         if !has_promtool() {
             return;

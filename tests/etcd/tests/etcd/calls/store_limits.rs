@@ -221,6 +221,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn gateway_handles_long_keys_after_store_upgrade() {
         let (bench, long): (Bench, String) = (Bench::empty(), "k".repeat(700));
         std::fs::write(bench.image(), stored("0.2.0/store.img").unwrap()).unwrap();

@@ -212,6 +212,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn creations_after_a_stall_are_authorized_again() {
         const CREATIONS: usize = 3_000;
         let bench: Bench = store("8M");

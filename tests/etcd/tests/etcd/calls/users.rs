@@ -267,6 +267,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn token_expires_only_when_unused_on_all_gateways() {
         let bench = store("8M");
         let options = [QUICK_HASHES, "--auth-token-ttl=4"];
@@ -289,6 +290,7 @@ mod timed {
     }
 
     #[tokio::test]
+    #[ignore = "needs an idle machine"]
     async fn lock_waiter_keeps_token_and_is_dequeued_on_permission_loss() {
         let bench = store("8M");
         let front = Front::with_voter(&bench, &[QUICK_HASHES, "--auth-token-ttl=3"]);

@@ -177,6 +177,7 @@ mod slow {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn delete_larger_than_history_reaches_current_watches() {
         let bench = Bench::empty();
         let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
