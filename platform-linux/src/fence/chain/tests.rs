@@ -242,7 +242,7 @@ fn status_check_reports_every_failing_agent() {
         .agent("fence_c", POWER, "exit 2");
     let trouble = find_problem(&rack.means).unwrap();
     assert!(
-        trouble.contains("fence_b: not confirmed") && trouble.contains("fence_c says"),
+        trouble.contains("fence_b: not confirmed") && trouble.contains("fence_c reports"),
         "{trouble}"
     );
 }

@@ -269,7 +269,10 @@ fn lists_checks_unavailable_on_older_releases() {
 
 #[test]
 fn handback_message_cites_target_fault_or_log() {
-    for (fault, words) in [(Fault::Setup, "back: unfit"), (Fault::Checking, "See its log")] {
+    for (fault, words) in [
+        (Fault::Setup, "back leadership: unfit"),
+        (Fault::Checking, "See its log"),
+    ] {
         let reports: Reports = Reports::of([Fault::None, fault].map(|it| (Role::Server, it)));
         let why: String = reports.view(1).why_handed_back(9, "h1");
         assert!(why.contains(words), "{why}");

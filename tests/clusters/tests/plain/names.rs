@@ -9,7 +9,7 @@ use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::bench::{Bench, free_addr};
 use ostrakon_harness::skipped;
 
-const WITHOUT_VOLUME: [&str; 3] = ["fence-kill", "generate", "rescue-journal"];
+const WITHOUT_VOLUME: [&str; 4] = ["fence-kill", "generate", "order-unit", "rescue-journal"];
 
 fn configure(path: &Path, keys: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -11,7 +11,8 @@ use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
 /// All files with their modes, except the man pages and the manual.
-const FILES: [&str; 24] = [
+const FILES: [&str; 25] = [
+    "-rw-r--r-- ./usr/lib/udev/rules.d/61-ostrakon.rules",
     "drwx------ ./etc/ostrakon/",
     "-rw-r--r-- ./etc/needrestart/conf.d/ostrakon.conf",
     "-rwxr-xr-x ./usr/bin/ostrakon",

@@ -211,7 +211,7 @@ fn warning_degrades_health_but_allows_takeover() {
     await_successors(&mut a);
     until("the finding", || {
         String::from_utf8_lossy(&pair.command("a", "status").output().unwrap().stdout)
-            .contains("- b: --on-connected: /no/such is no program")
+            .contains("- b: --on-connected: /no/such is not an executable program")
     });
     pair.expect("a", &["status", "--require-successor"], 0, "toml: degraded\n");
 }

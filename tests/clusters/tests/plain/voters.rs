@@ -87,6 +87,16 @@ impl Seats {
         Mount::start(command)
     }
 
+    fn await_clone_record(&self) {
+        until("the clone record", || {
+            let mut directories = fs::read_dir(self.path("state/ostrakon"))
+                .into_iter()
+                .flatten()
+                .flatten();
+            directories.any(|entry| entry.path().join("copied-disk").exists())
+        });
+    }
+
     fn leader(&self) -> Mount {
         let mut leader = self.start(1, "IMAGE");
         leader.wait("store_ready");
@@ -277,13 +287,16 @@ fn disk_clone_from_earlier_term_is_detected() {
 fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
     for is_on_this_host in [true, false] {
         let seats: Seats = Seats::new();
-        let mut leader: Mount = seats.leader();
-        leader.signal(Signal::KILL);
-        leader.end();
+        seats.leader().expect_unchallenged_end();
         let _other: Mount = seats.other_volume("other", false);
         let mut voter: Mount = seats.start(2, "IMAGE");
         assert_eq!(voter.wait("impaired")["part"], "shared_disk");
-        seats.says(0, &["status", "IMAGE"], "run `ostrakon trust-disk /");
+        seats.await_clone_record();
+        let mut status: Command = seats.0.command(&["status", "IMAGE"]);
+        status.env("OSTRAKON_STATE_DIR", seats.path("state"));
+        until("the advice", || {
+            String::from_utf8_lossy(&status.output().unwrap().stdout).contains("run `ostrakon trust-disk /")
+        });
         assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
         let _standby: Option<Mount> = if is_on_this_host {
             Some(seats.join("other"))
@@ -323,12 +336,7 @@ fn later_volume_at_the_same_address_does_not_clear_the_record() {
     let (mut first, mut voter): (Mount, Mount) =
         (seats.other_volume("first", false), seats.start(2, "IMAGE"));
     voter.wait("impaired");
-    until("the record", || {
-        let directories = fs::read_dir(seats.path("state")).into_iter().flatten().flatten();
-        directories
-            .map(|entry| entry.path().join("copied-disk"))
-            .any(|path| path.exists())
-    });
+    seats.await_clone_record();
     voter.signal(Signal::KILL);
     voter.end();
     first.expect_unchallenged_end();

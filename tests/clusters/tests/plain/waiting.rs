@@ -100,7 +100,11 @@ fn exiting_node_reports_failing_fence_and_lost_device() {
     second.wait("fence_failed");
     second.signal(Signal::TERM);
     assert_eq!(
-        expect(&mut second, "fence", "--confirmed`. A second signal")["victim_rid"],
+        expect(
+            &mut second,
+            "fence",
+            "--confirmed`. Confirming a host that is still running can corrupt data. A second signal"
+        )["victim_rid"],
         json!(first.rid())
     );
     std::fs::write(&stall, "").unwrap();

@@ -33,21 +33,20 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
         true => rows.push((Program::Etcd, Victim::Standby, Fault::CertificateExpired)),
         false => skipped::note("etcd with TLS", "openssl is missing"),
     }
-    std::thread::scope(|scope| {
-        for (program, victim, fault) in rows {
-            scope.spawn(move || {
-                try_row(
-                    binary_under_test(),
-                    Row {
-                        program,
-                        victim,
-                        fault,
-                    },
-                )
-                .unwrap()
-            });
-        }
-    });
+    // Voters run at real-time priority, so all rows at once would stall each other and the other suites.
+    const ROWS_AT_ONCE: usize = 4;
+    for batch in rows.chunks(ROWS_AT_ONCE) {
+        std::thread::scope(|scope| {
+            for &(program, victim, fault) in batch {
+                let row: Row = Row {
+                    program,
+                    victim,
+                    fault,
+                };
+                scope.spawn(move || try_row(binary_under_test(), row).unwrap());
+            }
+        });
+    }
 }
 
 #[test]

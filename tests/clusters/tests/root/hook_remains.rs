@@ -382,7 +382,7 @@ fn share_delays_takeover_only_if_dead_process_had_hooks() {
         let mut second = host.command(&share, "mount");
         second.args(hooks);
         let report = Mount::start(second).wait("fence_report");
-        let delays = report["failures"].to_string().contains("share is not written");
+        let delays = report["failures"].to_string().contains("share is not flushed");
         assert_eq!(delays, !hooks.is_empty(), "{report}");
     }
 }

@@ -120,7 +120,10 @@ fn watchdog_is_examined_without_opening_it() {
             "put sys/module/watchdog/parameters/stop_on_reboot -1",
         ),
         ("refusal watchdog: expected inactive", "watchdog state active"),
-        ("refusal watchdog: resets no host", "watchdog options 0x8080"),
+        (
+            "refusal watchdog: cannot reset the host",
+            "watchdog options 0x8080",
+        ),
         ("refusal watchdog: --lease-ms 30000", "watchdog min_timeout 30"),
         (
             "warning watchdog: softdog",

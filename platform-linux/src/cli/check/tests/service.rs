@@ -46,7 +46,8 @@ fn checks_resources_named_by_options() {
         host.differs(finding, line);
     }
     for (level, tool) in [("blocks", "mount"), ("warning", "findmnt"), ("warning", "fuser")] {
-        let finding = format!("{level} program: {tool} is missing");
+        let name: &str = if tool == "mount" { "mount command" } else { tool };
+        let finding = format!("{level} program: {name} is missing");
         host.changes(
             &finding,
             "--filesystem /a=/b --user root --unit a",

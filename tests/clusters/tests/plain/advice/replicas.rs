@@ -146,6 +146,8 @@ mod slow {
             text.contains("The other seat is in use too") && !text.contains("--seat 2"),
             "{text}"
         );
+        // A stall of the machine may have begun a resync meanwhile.
+        hosts.wait_for_two_copies()?;
         hosts.stop(1)?;
         hosts.run(0, "kv put WITNESS town Athens")?;
         hosts.stop(0)?;

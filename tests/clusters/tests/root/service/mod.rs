@@ -199,7 +199,13 @@ fn status_reports_failing_fence_and_remedy() {
         .await_status(0, |status| says(status, "cannot fence"))
         .unwrap();
     assert!(says(&status, "10.77.0.2:7000: false"), "{status}");
-    let mut words = status["summary"].as_str().unwrap().rsplit(' ');
+    let mut words = status["summary"]
+        .as_str()
+        .unwrap()
+        .split('`')
+        .nth_back(1)
+        .unwrap()
+        .rsplit(' ');
     let ballot = words.nth(1).unwrap();
     let (_, why) = refusal(&site, "fence", &[&format!("9{ballot}"), "--confirmed"]);
     assert!(why.contains("It may be alive"), "{why}");
