@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The path and start time of each call in progress.
@@ -20,6 +20,13 @@ pub fn set_device_timeout(limit: Duration) {
 /// `None` if this process waits as long as a device takes.
 pub fn device_timeout() -> Option<Duration> {
     DEVICE_TIMEOUT.get().copied()
+}
+
+enum Slot<T> {
+    Waiting,
+    Ready(T),
+    /// The thread must drop a late result itself, because closing a file can block too.
+    Abandoned,
 }
 
 /// Runs `work` in a thread, and waits for at most `limit`. Fails at once while an earlier call on this
@@ -44,16 +51,60 @@ pub fn call<T: Send + 'static>(
     }
     let entry = (path.to_owned(), Instant::now());
     pending().insert(entry.clone());
-    // An unbuffered channel makes the thread drop a late result itself, as closing a file can block too.
-    let ((send, receive), own) = (mpsc::sync_channel(0), entry.clone());
+    // Not an unbuffered channel: its receiver spins, and at real-time priority that stalls the CPU for a second.
+    let shared: Arc<(Mutex<Slot<T>>, Condvar)> = Arc::new((Mutex::new(Slot::Waiting), Condvar::new()));
+    let (sender, own) = (Arc::clone(&shared), entry.clone());
     let started = std::thread::Builder::new().spawn(move || {
         let result = work(&own.0);
         pending().remove(&own);
-        let _ = send.send(result);
+        let mut slot = sender.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches!(*slot, Slot::Waiting) {
+            *slot = Slot::Ready(result);
+        }
+        drop(slot);
+        sender.1.notify_one();
     });
     if let Err(error) = started {
         pending().remove(&entry);
         return Err(io::Error::other(format!("cannot create a thread: {error}")));
     }
-    receive.recv_timeout(limit).map_err(|_| timed_out())
+    let slot = shared.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let (mut slot, _) = (shared
+        .1
+        .wait_timeout_while(slot, limit, |slot| matches!(slot, Slot::Waiting)))
+    .unwrap_or_else(PoisonError::into_inner);
+    match std::mem::replace(&mut *slot, Slot::Abandoned) {
+        Slot::Ready(result) => Ok(result),
+        Slot::Waiting | Slot::Abandoned => Err(timed_out()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+    use rustix::time::{ClockId, clock_gettime};
+
+    use super::*;
+    use crate::sys::kernel::{Priority, set_realtime_priority};
+
+    #[test]
+    #[ignore = "needs root"]
+    fn real_time_caller_does_not_spin() {
+        let caller = || {
+            let mut cpu: CpuSet = CpuSet::new();
+            cpu.set(sched_getcpu());
+            sched_setaffinity(None, &cpu).unwrap();
+            if let Err(why) = set_realtime_priority(Priority::Disk) {
+                return ostrakon_harness::skipped::note("a real-time caller", &why.to_string());
+            }
+            for round in 0..5 {
+                assert_eq!(
+                    call(Path::new("spin"), Duration::from_secs(60), move |_| round).unwrap(),
+                    round
+                );
+            }
+            assert_eq!(clock_gettime(ClockId::ThreadCPUTime).tv_sec, 0);
+        };
+        std::thread::spawn(caller).join().unwrap();
+    }
 }
