@@ -177,9 +177,9 @@ fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
 
     let (length, untouched) = (snapshot.len(), content(&fronts, fronts.addr(0))?);
     let flipped = |at: usize| [&snapshot[..at], &[!snapshot[at]], &snapshot[at + 1..]].concat();
-    let cut = |bytes: usize| (snapshot[..bytes].to_vec(), "cut");
+    let cut = |bytes: usize| (snapshot[..bytes].to_vec(), "truncated");
     let cuts = [30, 4100, length / 2, length - 4096, length - 32, length - 1].map(cut);
-    let flips = [40, 4140, length / 2, length - 1].map(|at| (flipped(at), "damaged"));
+    let flips = [40, 4140, length / 2, length - 1].map(|at| (flipped(at), "corrupt"));
     for (bytes, word) in cuts.into_iter().chain(flips) {
         fs::write(fronts.cluster.folder().join("bad.db"), &bytes).unwrap();
         for refused in [import(&fronts, &["bad.db"], b""), import(&fronts, &[], &bytes)] {

@@ -209,12 +209,13 @@ async fn evicted_gateway_rejoins_without_losing_watch_events() {
     kill_process(process, Signal::CONT).unwrap();
     front.wait_for_log("has rejoined the cluster");
     client.put("a", "after").await;
-    for revision in 2..=4 {
-        assert_eq!(
-            number(&watch.next().await["result"]["events"][0]["kv"]["mod_revision"]),
-            revision
-        );
+    let mut received: Vec<i64> = Vec::new();
+    while received.len() < 3 {
+        let response = watch.next().await;
+        let events = response["result"]["events"].as_array().unwrap();
+        received.extend(events.iter().map(|event| number(&event["kv"]["mod_revision"])));
     }
+    assert_eq!(received, [2, 3, 4]);
 }
 
 #[test]

@@ -114,7 +114,7 @@ async fn each_port_serves_only_its_endpoints() {
         response.headers()["grpc-message"]
             .to_str()
             .unwrap()
-            .contains("no%20gRPC")
+            .contains("not%20serve%20gRPC")
     );
     let closed = Front::alone(&bench, &["--enable-grpc-gateway=false"]);
     assert!(exchange(TcpStream::connect(&closed.addr).unwrap(), status, "").contains(" 404 "));

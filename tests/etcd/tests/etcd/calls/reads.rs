@@ -183,7 +183,8 @@ async fn watches_that_fall_behind_together_share_a_scan() {
     let mut served = BTreeSet::<i64>::new();
     while served.len() < keys.len() {
         let response = &stalled.next().await["result"];
-        if number(&response["events"][0]["kv"]["mod_revision"]) == revision {
+        let last = response["events"].as_array().unwrap().last().unwrap();
+        if number(&last["kv"]["mod_revision"]) == revision {
             assert!(served.insert(number(&response["watch_id"])));
         }
     }
