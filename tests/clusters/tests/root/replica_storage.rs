@@ -171,7 +171,8 @@ fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
     }
     pair.says(0, "mirror create other --copy data/first --size 16M", "volume");
     pair.sh("truncate -s 16M data/replica")?;
-    pair.says(1, "check WITNESS VOTER", "copy-on-write");
+    // The check of a blank file is CPU-bound, and can outlast the default timeout on a busy machine.
+    pair.says(1, "check WITNESS VOTER --io-timeout-ms 60000", "copy-on-write");
     pair.sh("rm data/replica")?;
     pair.start().and_then(|voter| pair.will_sync(voter))?;
     assert_eq!(
