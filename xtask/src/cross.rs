@@ -26,7 +26,7 @@ The first three build both programs. Then two voters elect a leader, and a key m
 --without-front leaves out ostrakon-etcd.
 ";
 
-const WITHOUT_FRONT: &str = "--without-front";
+const WITHOUT_GATEWAY: &str = "--without-front";
 
 struct Target {
     part: &'static str,
@@ -75,13 +75,13 @@ pub(crate) fn check(mut command: Command) -> Result<Vec<String>> {
 
 pub(crate) fn command(arguments: &[&str]) -> Result<()> {
     let all = Vec::from_iter(TARGETS.iter().map(|target| target.part).chain(["c"]));
-    let named = Vec::from_iter(arguments.iter().copied().filter(|&word| word != WITHOUT_FRONT));
+    let named = Vec::from_iter(arguments.iter().copied().filter(|&word| word != WITHOUT_GATEWAY));
     if let Some(wrong) = named.iter().find(|part| !all.contains(part)) {
         return Err(Failure::usage(format!("there is no part {wrong}\n\n{HELP}")));
     }
     for part in if named.is_empty() { all } else { named } {
         match TARGETS.iter().find(|target| target.part == part) {
-            Some(target) => target.keeps_a_key(&target.build(!arguments.contains(&WITHOUT_FRONT))?)?,
+            Some(target) => target.keeps_a_key(&target.build(!arguments.contains(&WITHOUT_GATEWAY))?)?,
             None => succeed(
                 cargo("test -p ostrakon-c --test archive -- --include-ignored")
                     .env("OSTRAKON_ALL_TARGETS", "1"),

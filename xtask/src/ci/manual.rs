@@ -32,8 +32,8 @@ pub(super) fn check() -> Result<Vec<String>> {
     read(&workspace(), "", &mut tree)?;
     // The tests below name pages that do not exist.
     tree.insert(file!().to_owned(), String::new());
-    let complaints = complaints(&tree);
-    ensure(complaints.is_empty(), || complaints.join("\n")).map(|()| Vec::new())
+    let violations = violations(&tree);
+    ensure(violations.is_empty(), || violations.join("\n")).map(|()| Vec::new())
 }
 
 fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> Result<()> {
@@ -55,10 +55,10 @@ fn read(folder: &Path, prefix: &str, tree: &mut Tree) -> Result<()> {
     Ok(())
 }
 
-fn complaints(tree: &Tree) -> Vec<String> {
-    let mut complaints = Vec::new();
+fn violations(tree: &Tree) -> Vec<String> {
+    let mut violations = Vec::new();
     for (file, text) in tree {
-        let mut complain = |what: String| complaints.push(format!("{file}: {what}"));
+        let mut complain = |what: String| violations.push(format!("{file}: {what}"));
         let links = if is_page(file) { links(text) } else { Vec::new() };
         for link in links.iter().filter(|link| !exists(tree, file, link)) {
             complain(format!("the link {link} leads to no file or heading"));
@@ -83,7 +83,7 @@ fn complaints(tree: &Tree) -> Vec<String> {
             complain(format!("no link to this page in {}", INDEXES.join(" or ")));
         }
     }
-    complaints
+    violations
 }
 
 fn words_and_limit(file: &str, text: &str) -> Option<(usize, usize)> {
@@ -179,7 +179,7 @@ mod tests {
             ("docs/b.md", ""),
             (file, text),
         ];
-        complaints(
+        violations(
             &files
                 .map(|(file, text)| (file.to_owned(), text.to_owned()))
                 .into(),

@@ -1,6 +1,6 @@
 //! `cargo xtask ci`: the checks before a merge. Each step can run alone.
 
-mod floors;
+mod layers;
 mod manual;
 mod rust_version;
 mod skips;
@@ -68,7 +68,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "arm",
         about: "the program ostrakon compiles for aarch64 with musl, and for armv7",
-        run: || crate::cross::check(cargo_apart("check")),
+        run: || crate::cross::check(cargo_for_checks("check")),
     },
     Step {
         name: "big-endian",
@@ -98,7 +98,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "doc",
         about: "the documentation builds without a warning and has no broken link",
-        run: || all(cargo_apart("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
+        run: || all(cargo_for_checks("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
     },
     Step {
         name: "api",
@@ -244,7 +244,7 @@ fn all(command: &mut Command) -> Result<Vec<String>> {
 }
 
 /// Cargo with a build directory of its own. The tests run cargo too, and must not wait for its lock.
-fn cargo_apart(arguments: &str) -> Command {
+fn cargo_for_checks(arguments: &str) -> Command {
     let mut command = cargo(arguments);
     command.env("CARGO_TARGET_DIR", target_folder().join("checks"));
     command
@@ -281,7 +281,7 @@ fn tests_and_searches() -> Result<Vec<String>> {
 }
 
 fn clippy() -> Result<Vec<String>> {
-    succeed(&mut cargo_apart(
+    succeed(&mut cargo_for_checks(
         "clippy --workspace --all-targets -- -D warnings",
     ))?;
     if let Some(reason) = without_protoc() {

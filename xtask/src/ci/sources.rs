@@ -22,7 +22,7 @@ const WITH_UNSAFE: [&str; 5] = [
 const PACKAGES: [&str; 5] = ["core", "platform-linux", "platform-qemu", "tests", "xtask"];
 
 /// Signs of platform-specific code. Core must have none: its source is the same everywhere.
-const ASKS_FOR_PLATFORM: [&str; 8] = [
+const PLATFORM_CONDITIONALS: [&str; 8] = [
     "target_os",
     "target_arch",
     "target_family",
@@ -38,26 +38,26 @@ const UNSAFE: &str = concat!("unsafe", "_code");
 
 pub(super) fn check() -> Result<Vec<String>> {
     let root = workspace();
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for package in PACKAGES {
         for file in sources(&root.join(package))? {
             let text = std::fs::read_to_string(&file).during(format!("reading {}", file.display()))?;
             let name = file.strip_prefix(&root).unwrap_or(&file).display().to_string();
-            complaints.extend(too_long(&name, &text));
-            complaints.extend(super::floors::check(&name, &text));
-            complaints.extend(undone(&name, &text));
+            violations.extend(too_long(&name, &text));
+            violations.extend(super::layers::check(&name, &text));
+            violations.extend(open_task(&name, &text));
             if name.starts_with("core/src/") {
-                complaints.extend(asks_for_platform(&name, &text));
+                violations.extend(platform_conditional(&name, &text));
             }
             if !WITH_UNSAFE.iter().any(|path| name.starts_with(path)) {
-                complaints.extend(allows_unsafe(&name, &text));
+                violations.extend(allows_unsafe(&name, &text));
             }
         }
     }
-    if complaints.is_empty() {
+    if violations.is_empty() {
         Ok(Vec::new())
     } else {
-        Err(Failure::new(complaints.join("\n")))
+        Err(Failure::new(violations.join("\n")))
     }
 }
 
@@ -66,15 +66,17 @@ fn too_long(name: &str, text: &str) -> Option<String> {
     (lines > LINES_MAX).then(|| format!("{name}: {lines} lines, at most {LINES_MAX} are allowed"))
 }
 
-fn undone(name: &str, text: &str) -> Option<String> {
+fn open_task(name: &str, text: &str) -> Option<String> {
     // Each mark is in two parts, so that this file does not match itself.
     let marks = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X:")];
     let found = marks.into_iter().find(|mark| text.contains(mark))?;
     Some(format!("{name}: contains {found}; write an issue instead"))
 }
 
-fn asks_for_platform(name: &str, text: &str) -> Option<String> {
-    let found = ASKS_FOR_PLATFORM.into_iter().find(|mark| text.contains(mark))?;
+fn platform_conditional(name: &str, text: &str) -> Option<String> {
+    let found = PLATFORM_CONDITIONALS
+        .into_iter()
+        .find(|mark| text.contains(mark))?;
     Some(format!(
         "{name}: contains {found}; core must not depend on the platform"
     ))
@@ -116,9 +118,9 @@ mod tests {
 
     #[test]
     fn detects_platform_conditionals_in_core() {
-        assert!(asks_for_platform("a.rs", "#[cfg(feature = \"voter\")]\n#[cfg(test)]").is_none());
-        assert!(asks_for_platform("a.rs", "#[cfg(target_os = \"none\")]").is_some());
-        assert!(asks_for_platform("a.rs", "if cfg!(target_arch = \"x86_64\") {}").is_some());
+        assert!(platform_conditional("a.rs", "#[cfg(feature = \"voter\")]\n#[cfg(test)]").is_none());
+        assert!(platform_conditional("a.rs", "#[cfg(target_os = \"none\")]").is_some());
+        assert!(platform_conditional("a.rs", "if cfg!(target_arch = \"x86_64\") {}").is_some());
     }
 
     #[test]

@@ -1,28 +1,28 @@
-//! Checks layering: a module and its tests may import only from lower layers, called floors here.
+//! Checks layering: a module and its tests may import only from lower layers.
 
 /// The layers of one module's children, lowest first.
-struct House {
+struct Hierarchy {
     /// The directory of the crate's sources, and the path of that module in the crate.
     sources: &'static str,
     within: &'static [&'static str],
     /// Only modules in the lowest layer may import one another.
-    floors: &'static [&'static [&'static str]],
+    layers: &'static [&'static [&'static str]],
 }
 
-const HOUSES: [House; 5] = [
-    House {
+const HIERARCHIES: [Hierarchy; 5] = [
+    Hierarchy {
         sources: "platform-linux/shim/src/",
         within: &[],
-        floors: &[
+        layers: &[
             &["sys", "clock", "stderr_log", "entropy", "machine", "untrusted"],
             &["disk", "net"],
             &["lib"],
         ],
     },
-    House {
+    Hierarchy {
         sources: "platform-linux/src/",
         within: &[],
-        floors: &[
+        layers: &[
             &[
                 "sys",
                 "shim",
@@ -45,10 +45,10 @@ const HOUSES: [House; 5] = [
             &["lib", "main"],
         ],
     },
-    House {
+    Hierarchy {
         sources: "platform-linux/etcd/",
         within: &[],
-        floors: &[
+        layers: &[
             &["error", "limits", "log", "meters", "proto", "tls"],
             &["store", "wire"],
             &["snapshot"],
@@ -59,10 +59,10 @@ const HOUSES: [House; 5] = [
             &["main"],
         ],
     },
-    House {
+    Hierarchy {
         sources: "core/mirror/src/",
         within: &[],
-        floors: &[
+        layers: &[
             &["regions", "rules"],
             &["history"],
             &["blocks", "report", "version"],
@@ -75,10 +75,10 @@ const HOUSES: [House; 5] = [
             &["lib"],
         ],
     },
-    House {
+    Hierarchy {
         sources: "core/src/",
         within: &["store"],
-        floors: &[
+        layers: &[
             &["counters", "large_only", "ledger", "limits", "rules"],
             &["protocol", "tree"],
             &["client", "disk"],
@@ -90,30 +90,30 @@ const HOUSES: [House; 5] = [
 ];
 
 /// `memory.rs` and `serve/` import each other (slots and `Areas`). Both belong to the store's top layer.
-const FRONT: &str = "core/src/store/memory.rs";
+const EXEMPT_FILE: &str = "core/src/store/memory.rs";
 
 /// Returns the layering violations in one source file.
 pub(super) fn check(name: &str, text: &str) -> Vec<String> {
-    HOUSES
+    HIERARCHIES
         .iter()
-        .filter(|_| name != FRONT)
-        .filter_map(|house| house.check(name, text))
+        .filter(|_| name != EXEMPT_FILE)
+        .filter_map(|hierarchy| hierarchy.check(name, text))
         .flatten()
         .collect()
 }
 
-impl House {
-    fn floor_of(&self, module: &str) -> Option<usize> {
-        self.floors.iter().position(|floor| floor.contains(&module))
+impl Hierarchy {
+    fn layer_of(&self, module: &str) -> Option<usize> {
+        self.layers.iter().position(|layer| layer.contains(&module))
     }
 
     fn check(&self, name: &str, text: &str) -> Option<Vec<String>> {
         let file = name.strip_prefix(self.sources)?.strip_suffix(".rs")?;
         let module = Vec::from_iter(file.trim_end_matches("/mod").split('/'));
         let own = *module.strip_prefix(self.within)?.first()?;
-        let Some(floor) = self.floor_of(own) else {
+        let Some(layer) = self.layer_of(own) else {
             return Some(vec![format!(
-                "{name}: {own} has no floor; give it one in {}",
+                "{name}: {own} has no layer; give it one in {}",
                 file!()
             )]);
         };
@@ -126,11 +126,11 @@ impl House {
             .iter()
             .filter_map(|path| path.strip_prefix(self.within)?.first());
         let too_high = imported.filter(|&&other| {
-            other != own && self.floor_of(other).is_some_and(|other| other >= floor.max(1))
+            other != own && self.layer_of(other).is_some_and(|other| other >= layer.max(1))
         });
         Some(
             too_high
-                .map(|other| format!("{name}: {own} imports {other}, expected only lower floors"))
+                .map(|other| format!("{name}: {own} imports {other}, expected only lower layers"))
                 .collect(),
         )
     }
@@ -186,6 +186,6 @@ mod tests {
             count("platform-linux/etcd/api/mod.rs", "use crate::http::Port;"),
             1
         );
-        assert_eq!(count("platform-linux/src/attic.rs", ""), 1);
+        assert_eq!(count("platform-linux/src/unlisted.rs", ""), 1);
     }
 }
