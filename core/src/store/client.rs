@@ -74,21 +74,22 @@ struct LaneState {
     /// The session in which the request was first sent, or 0. It stays in that session (S8).
     session: u64,
     /// The request was sent on an earlier connection, so it may have been applied.
-    is_repeated: bool,
+    may_be_applied: bool,
     is_busy: bool,
     /// The call in flight opens the session. The application's request follows, with the next ticket.
     opens_session: bool,
     /// Request bytes sent on this connection. `None` if the `Begin` frame is still to be sent.
     sent: Option<usize>,
-    /// The server has asked for the request again.
-    is_again: bool,
+    /// The next `Begin` frame responds to the server's `Resend`. The flag lets the server discard it if
+    /// that `Resend` was meant for an earlier call on this lane.
+    is_requested_resend: bool,
     /// Where the response continues if the request is resent.
     mark: Option<ResumeMark>,
     /// The response skipped this corrupt block. Another leader might not, so it cannot be resumed.
-    lost: Option<BlockNo>,
+    skipped_block: Option<BlockNo>,
     /// Whether the application wants the response paused, and what the server last received.
-    holds: bool,
-    server_holds: bool,
+    is_paused: bool,
+    is_paused_on_server: bool,
     /// The server may still have an earlier call on this lane.
     cancel_due: bool,
 }
@@ -159,8 +160,8 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
     /// # Panics
     /// If the lane does not exist.
     #[doc(alias = "pause")]
-    pub fn hold(&mut self, lane: Lane, holds: bool) {
-        self.touch_lane(lane).holds = holds;
+    pub fn hold(&mut self, lane: Lane, is_paused: bool) {
+        self.touch_lane(lane).is_paused = is_paused;
     }
 
     /// Returns a lane's state, and marks the lane as possibly having a frame to send.
@@ -177,8 +178,12 @@ impl<A: Application, const LANES: usize> Client<A, LANES> {
             self.session = Session::Open(number);
         }
         let state = self.touch_lane(lane);
-        (state.opens_session, state.ticket, state.sent, state.is_again) =
-            (false, state.ticket + 1, None, false);
+        (
+            state.opens_session,
+            state.ticket,
+            state.sent,
+            state.is_requested_resend,
+        ) = (false, state.ticket + 1, None, false);
     }
 
     fn end(&mut self, lane: Lane, result: Result<(), Failure>) {
@@ -191,15 +196,15 @@ impl LaneState {
     const FREE: Self = Self {
         ticket: 0,
         session: 0,
-        is_repeated: false,
+        may_be_applied: false,
         is_busy: false,
         opens_session: false,
         sent: None,
-        is_again: false,
+        is_requested_resend: false,
         mark: None,
-        lost: None,
-        holds: false,
-        server_holds: false,
+        skipped_block: None,
+        is_paused: false,
+        is_paused_on_server: false,
         cancel_due: false,
     };
 
@@ -211,22 +216,25 @@ impl LaneState {
         if core::mem::take(&mut self.cancel_due) {
             return Some(ClientFrame::Cancel);
         }
-        if !self.is_busy || (self.holds && self.sent.is_none() && !self.is_again) {
+        // A paused request is not sent or resent, because it would only occupy a call slot. But if the
+        // server has asked for it, memory is already reserved, and other requests may be waiting for that.
+        if !self.is_busy || (self.is_paused && self.sent.is_none() && !self.is_requested_resend) {
             return None;
         }
         let (request, offset) = (request(), self.sent.unwrap_or(0));
-        let is_first = self.sent.is_none() && session == Session::Unopened && self.session == 0;
-        self.opens_session |= is_first && Parsed::read(request).is_some_and(|request| request.needs_dedup());
+        let lacks_session = self.sent.is_none() && session == Session::Unopened && self.session == 0;
+        self.opens_session |=
+            lacks_session && Parsed::read(request).is_some_and(|request| request.needs_dedup());
         let request = if self.opens_session { OPEN } else { request };
         let rest = request.get(offset..).unwrap_or_default();
         let bytes = &rest[..rest.len().min(PART_BYTES)];
         if self.sent.replace(offset + bytes.len()).is_none() {
-            self.server_holds = false;
+            self.is_paused_on_server = false;
             if let (0, false, Session::Open(number)) = (self.session, self.opens_session, session) {
                 self.session = number;
             }
             return Some(ClientFrame::Begin {
-                is_again: core::mem::take(&mut self.is_again),
+                is_requested_resend: core::mem::take(&mut self.is_requested_resend),
                 session: self.session,
                 ticket: self.ticket,
                 length: request.len().try_into().unwrap_or(u32::MAX),
@@ -238,8 +246,8 @@ impl LaneState {
             let offset = offset as u32;
             return Some(ClientFrame::More { offset, bytes });
         }
-        (core::mem::replace(&mut self.server_holds, self.holds) != self.holds)
-            .then_some(ClientFrame::Hold(self.holds))
+        (core::mem::replace(&mut self.is_paused_on_server, self.is_paused) != self.is_paused)
+            .then_some(ClientFrame::Pause(self.is_paused))
     }
 }
 
@@ -248,9 +256,9 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
         self.has_greeted = false;
         for lane in 0..LANES as u8 {
             let state = self.touch_lane(Lane(lane));
-            state.is_repeated |= state.session != 0;
-            (state.sent, state.is_again, state.cancel_due) = (None, false, false);
-            if let Some(block) = state.lost.filter(|_| state.is_busy) {
+            state.may_be_applied |= state.session != 0;
+            (state.sent, state.is_requested_resend, state.cancel_due) = (None, false, false);
+            if let Some(block) = state.skipped_block.filter(|_| state.is_busy) {
                 self.end(Lane(lane), Err(Failure::Damaged(block)));
             }
         }
@@ -279,13 +287,16 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
         let (lane, incoming) = ServerFrame::decode(frame).ok_or(BadFrame)?;
         let state = self.lanes.get_mut(usize::from(lane)).ok_or(BadFrame)?;
-        let (lane, open) = (Lane(lane), state.is_busy.then_some(state.ticket));
+        let (lane, open_ticket) = (Lane(lane), state.is_busy.then_some(state.ticket));
         match incoming {
-            ServerFrame::Again => {
+            ServerFrame::Resend => {
                 let state = self.touch_lane(lane);
-                state.is_again |= state.sent.take().is_some();
+                // An unsent request is no duplicate, so the server must not discard it as one.
+                state.is_requested_resend |= state.sent.take().is_some();
             }
-            ServerFrame::Pieces { ticket, pieces, .. } if open == Some(ticket) && state.opens_session => {
+            ServerFrame::Pieces { ticket, pieces, .. }
+                if open_ticket == Some(ticket) && state.opens_session =>
+            {
                 let mut number = None;
                 each_piece(pieces, false, |piece| {
                     if let Received::Piece(Piece::Lease { id, .. }) = piece {
@@ -297,35 +308,38 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             ServerFrame::Failed {
                 ticket,
                 failure: Failure::Malformed,
-            } if open == Some(ticket) && state.opens_session => self.opened(lane, 0),
+            } if open_ticket == Some(ticket) && state.opens_session => self.opened(lane, 0),
             ServerFrame::Failed {
                 ticket,
                 failure: Failure::NoStore,
-            } if open == Some(ticket) && self.renews_sessions && state.session != 0 => {
+            } if open_ticket == Some(ticket) && self.renews_sessions && state.session != 0 => {
                 if self.session == Session::Open(state.session) {
                     self.session = Session::Unopened;
                 }
-                if state.is_repeated || state.mark.is_some() {
+                // A new session cannot deduplicate against the old one (S8). So retry only a request that
+                // was never applied: no earlier connection carried it, and no part of a response arrived.
+                if state.may_be_applied || state.mark.is_some() {
                     self.end(lane, Err(Failure::NoStore));
                 } else {
                     let state = self.touch_lane(lane);
-                    (state.session, state.ticket, state.sent, state.is_again) = (0, ticket + 1, None, false);
+                    (state.session, state.ticket, state.sent, state.is_requested_resend) =
+                        (0, ticket + 1, None, false);
                 }
             }
             ServerFrame::Failed {
                 ticket,
                 failure: Failure::NoStore,
-            } if open == Some(ticket) => {
+            } if open_ticket == Some(ticket) => {
                 // The session has ended. None of its requests may be sent in the next one.
                 self.refused();
                 self.session = Session::Unopened;
             }
-            ServerFrame::Pieces { ticket, mark, pieces } if open == Some(ticket) => {
+            ServerFrame::Pieces { ticket, mark, pieces } if open_ticket == Some(ticket) => {
                 // Validate the whole frame first, so that no piece is delivered without advancing the mark.
                 let has_key_parts: bool = self.application.takes_long_keys();
                 each_piece(pieces, has_key_parts, |piece| {
                     if let Received::Piece(Piece::Lost(block)) = piece {
-                        state.lost = Some(block);
+                        state.skipped_block = Some(block);
                     }
                 })?;
                 each_piece(pieces, has_key_parts, |piece| match piece {
@@ -337,7 +351,9 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                     self.end(lane, Ok(()));
                 }
             }
-            ServerFrame::Failed { ticket, failure } if open == Some(ticket) => self.end(lane, Err(failure)),
+            ServerFrame::Failed { ticket, failure } if open_ticket == Some(ticket) => {
+                self.end(lane, Err(failure))
+            }
             ServerFrame::Pieces { .. } | ServerFrame::Failed { .. } => {}
         }
         Ok(())
@@ -363,14 +379,14 @@ enum Received<'a> {
 fn each_piece<'a>(
     pieces: &'a [u8],
     has_key_parts: bool,
-    mut take: impl FnMut(Received<'a>),
+    mut visit: impl FnMut(Received<'a>),
 ) -> Result<(), BadFrame> {
     let mut input = Input(pieces);
     while !input.0.is_empty() {
         if has_key_parts && let Some(part) = KeyPart::decode(&mut input) {
-            take(Received::Key(part));
+            visit(Received::Key(part));
         } else {
-            take(Received::Piece(Piece::decode(&mut input).ok_or(BadFrame)?));
+            visit(Received::Piece(Piece::decode(&mut input).ok_or(BadFrame)?));
         }
     }
     Ok(())

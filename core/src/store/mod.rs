@@ -35,8 +35,8 @@
 //! The leader appends each change to a write-ahead log, and applies it to a cached copy-on-write B+tree,
 //! which checkpoints write out. MVCC history in the same tree serves watches and reads at old revisions.
 //!
-//! A *generation* is one leader's epoch. It starts by writing an epoch record (*marker*), and writes only
-//! to one of four rotating block sets (*turns*), so that its predecessor's delayed writes are harmless.
+//! A *generation* is one leader's epoch. It starts by writing an epoch record, and writes only
+//! to one of four rotating block sets, so that its predecessor's delayed writes are harmless.
 //! Before it responds, a leader checks that no later epoch record exists.
 //!
 //! | module | responsibility |
@@ -351,10 +351,10 @@ impl<M: StoreMemory> Store<M> {
             self.lifecycle = Lifecycle::Off;
             return;
         }
-        let mut block_set = None;
-        if let Some((seat, markers)) = self.seat.zip(opening.seat_records) {
-            block_set = seat.choose_block_set(self.rules, &markers, None);
-            if block_set.is_none() || !seat.is_held(self.rules, &markers) {
+        let mut claim = None;
+        if let Some((seat, records)) = self.seat.zip(opening.seat_records) {
+            claim = seat.choose_block_set(self.rules, &records, None);
+            if claim.is_none() || !seat.is_held(self.rules, &records) {
                 self.lifecycle = Lifecycle::Failed(Fault::SeatTaken);
                 return;
             }
@@ -363,7 +363,7 @@ impl<M: StoreMemory> Store<M> {
             headers: opening.headers,
             layout,
             generation: Generation {
-                number: block_set.map_or(opening.last_generation.unwrap_or(0) + 1, |turn| turn.number),
+                number: claim.map_or(opening.last_generation.unwrap_or(0) + 1, |claim| claim.number),
                 term: opening.site.term.0,
             },
             rules: self.rules,
@@ -373,7 +373,7 @@ impl<M: StoreMemory> Store<M> {
                 blocks: self.parallel.write_blocks.max(1),
             },
         };
-        self.run(now, context, Recovery::new(block_set), opening);
+        self.run(now, context, Recovery::new(claim), opening);
     }
 
     /// Asks the platform for the memory of this layout, and releases it unless it is enough.

@@ -1,7 +1,7 @@
 //! The store's safety-critical decisions, as pure functions that the store and the model checker share.
 //! Rules S1 to S10 always apply, G1 to G5 cover online growth, and F1 to F8 a store without a fence.
 //!
-//! In the names here, a *generation* is one leader's epoch, a *turn* is one of four block sets, a
+//! In the public names, a *generation* is one leader's epoch, a *turn* is one of four block sets, a
 //! *marker* is an epoch record, and a *root* is a checkpoint record. A *look* is a leadership check: a
 //! read of the epoch record that a successor would have written.
 
@@ -253,8 +253,8 @@ impl Rules {
     /// The number that generation `own` must switch to, given the generation of the `newest` checkpoint
     /// record. It must be later, and in another block set. `None` if `own` already is (S1).
     pub fn renumber(self, own: u64, newest: u64) -> Option<u64> {
-        let shares_turn = own % TURNS == newest % TURNS && self.hold(Rule::SkipTurn);
-        (own <= newest || shares_turn).then(|| own.max(newest) + 1)
+        let shares_block_set = own % TURNS == newest % TURNS && self.hold(Rule::SkipTurn);
+        (own <= newest || shares_block_set).then(|| own.max(newest) + 1)
     }
 
     /// Like [`renumber`](Self::renumber). While the newest checkpoint record has only one copy, this also
@@ -268,16 +268,17 @@ impl Rules {
     }
 
     /// Whether a generation may execute requests (S2).
-    pub fn may_serve(self, first_root_is_settled: bool) -> bool {
-        first_root_is_settled || !self.hold(Rule::ServeAfterRoot)
+    pub fn may_serve(self, first_checkpoint_is_settled: bool) -> bool {
+        first_checkpoint_is_settled || !self.hold(Rule::ServeAfterRoot)
     }
 
     /// Whether one valid checkpoint record is newer than another (S3).
     pub fn is_newer(self, one: RootName, other: RootName) -> bool {
-        let order = |root: RootName| {
+        let order = |checkpoint: RootName| {
             (
-                self.hold(Rule::GenerationFirst).then_some(root.generation.number),
-                root.seq,
+                self.hold(Rule::GenerationFirst)
+                    .then_some(checkpoint.generation.number),
+                checkpoint.seq,
             )
         };
         order(one) > order(other)
@@ -289,10 +290,10 @@ impl Rules {
             && (found.number == expected.number || !self.hold(Rule::LogNumber))
     }
 
-    /// Whether a valid log block proves that the successor `heir` has served, although none of its
+    /// Whether a valid log block proves that `successor` has served, although none of its
     /// checkpoint records survives (S9). Its recovery copied at most `copied` log blocks.
-    pub fn has_served(self, heir: Generation, copied: u64, found: LogName) -> bool {
-        found.generation == heir && found.number >= copied && self.hold(Rule::LogShowsRoot)
+    pub fn has_served(self, successor: Generation, copied: u64, found: LogName) -> bool {
+        found.generation == successor && found.number >= copied && self.hold(Rule::LogShowsRoot)
     }
 
     /// The slot of a checkpoint record within its block set (S4).
@@ -308,8 +309,8 @@ impl Rules {
 
     /// Whether a durable checkpoint is settled, so that its allocation zone and the log blocks that it
     /// frees may be written (S4).
-    pub fn is_settled(self, has_looked: bool) -> bool {
-        has_looked || !self.hold(Rule::SettleAfterLook)
+    pub fn is_settled(self, check_has_passed: bool) -> bool {
+        check_has_passed || !self.hold(Rule::SettleAfterLook)
     }
 
     /// Whether a leadership check that starts now can confirm a response which depends on the log blocks
@@ -318,10 +319,10 @@ impl Rules {
         log_durable >= log_until || !self.hold(Rule::AnswerDurable)
     }
 
-    /// Whether a leadership check passes (S5). `marker` is the generation in the next block set's epoch
+    /// Whether a leadership check passes (S5). `next_epoch` is the generation in the next block set's epoch
     /// record, or `None` if that block is invalid.
-    pub fn look_succeeds(self, own: u64, marker: Option<u64>) -> bool {
-        marker.is_some_and(|marker| marker <= own) || !self.hold(Rule::LookForSuccessor)
+    pub fn look_succeeds(self, own: u64, next_epoch: Option<u64>) -> bool {
+        next_epoch.is_some_and(|next_epoch| next_epoch <= own) || !self.hold(Rule::LookForSuccessor)
     }
 }
 
@@ -415,8 +416,8 @@ impl Rules {
     }
 
     /// Whether this host may use the seat (F1).
-    pub fn has_seat<H: Copy + Eq>(self, seat: u64, host: H, markers: &Markers<H>) -> bool {
-        let of_seat = &markers[(seat * SEAT_TURNS) as usize..][..SEAT_TURNS as usize];
+    pub fn has_seat<H: Copy + Eq>(self, seat: u64, host: H, records: &Markers<H>) -> bool {
+        let of_seat = &records[(seat * SEAT_TURNS) as usize..][..SEAT_TURNS as usize];
         of_seat.iter().flatten().flatten().all(|copy| match copy.host {
             Some(named) => named == host || !self.hold(Rule::OwnHost),
             None => !self.hold(Rule::NamedSeat),
@@ -425,9 +426,9 @@ impl Rules {
 
     /// The number for a new generation, or `None` if an epoch record has no valid copy (F1, F3). After
     /// [`AfterRoots::OtherTurn`], `before` is the number that it abandons.
-    pub fn seat_number<H>(self, seat: u64, markers: &Markers<H>, before: Option<u64>) -> Option<u64> {
-        let number = |block_set: u64| self.marker_number(&markers[block_set as usize]);
-        let next = (0..TURNS).try_fold(0, |highest, turn| Some(number(turn)?.max(highest)))? + 1;
+    pub fn seat_number<H>(self, seat: u64, records: &Markers<H>, before: Option<u64>) -> Option<u64> {
+        let number = |block_set: u64| self.marker_number(&records[block_set as usize]);
+        let next = (0..TURNS).try_fold(0, |highest, block_set| Some(number(block_set)?.max(highest)))? + 1;
         let first = seat * SEAT_TURNS;
         let block_set = match before {
             _ if !self.hold(Rule::OwnSeat) => next % TURNS,
@@ -444,19 +445,19 @@ impl Rules {
     }
 
     /// Whether a leadership check passes (F3).
-    pub fn seat_look_succeeds<H>(self, own: u64, markers: &Markers<H>) -> bool {
+    pub fn seat_look_succeeds<H>(self, own: u64, records: &Markers<H>) -> bool {
         (0..TURNS)
             .filter(|&block_set| block_set == (own + 1) % TURNS || self.hold(Rule::LookAtAll))
-            .all(|block_set| self.look_succeeds(own, self.marker_number(&markers[block_set as usize])))
+            .all(|block_set| self.look_succeeds(own, self.marker_number(&records[block_set as usize])))
     }
 
     /// The next recovery step (F1, F4). The leadership check must have started after `found` was read.
-    pub fn after_roots(self, own: u64, found: FoundRoots, look_has_succeeded: bool) -> AfterRoots {
+    pub fn after_roots(self, own: u64, found: FoundRoots, check_has_passed: bool) -> AfterRoots {
         let (block_set, newest) = (own % TURNS, found.newest % TURNS);
         let holds_fallback = found
             .fallback
             .is_some_and(|fallback| fallback % TURNS == block_set);
-        if found.newest >= own || !look_has_succeeded && self.hold(Rule::LookBeforeCopy) {
+        if found.newest >= own || !check_has_passed && self.hold(Rule::LookBeforeCopy) {
             AfterRoots::Stop
         } else if newest == block_set && self.hold(Rule::OtherTurn) {
             AfterRoots::OtherTurn
@@ -470,8 +471,8 @@ impl Rules {
     }
 
     /// Whether the first checkpoint may start (F5). The leadership check must follow the old log's last read.
-    pub fn may_begin_first_root(self, look_has_succeeded: bool) -> bool {
-        look_has_succeeded || !self.hold(Rule::LookBeforeRoot)
+    pub fn may_begin_first_root(self, check_has_passed: bool) -> bool {
+        check_has_passed || !self.hold(Rule::LookBeforeRoot)
     }
 
     /// Whether a seat handover may read the epoch records (F2).

@@ -9,7 +9,7 @@ use super::long::names;
 use super::private::GUARD_SLOT;
 use super::rows::{self, Change, Lease, SavedResult, Stamp, Table, VERSION_BYTES_MAX, Version};
 use super::{Data, revoked};
-use crate::store::disk::RecordHead;
+use crate::store::disk::RecordHeader;
 use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION, SERVES_LARGE};
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::extension::Extension;
@@ -217,19 +217,19 @@ impl Applier {
     pub(in crate::store) fn step(
         &mut self,
         data: &mut Data<'_, '_>,
-        head: &RecordHead,
+        header: &RecordHeader,
         request: &Parsed<'_>,
     ) -> Result<bool, Stall> {
         let stamp = Stamp {
-            revision: head.outcome.revision,
+            revision: header.outcome.revision,
             op: self.op,
         };
         if self.stage == Stage::Result {
-            return save_result(data, head, request).map(|()| true);
+            return save_result(data, header, request).map(|()| true);
         }
         self.stage = match (*request, revoked(request)) {
             (_, Some(lease)) => self.revoke(data, stamp, lease, request)?,
-            (Parsed::Txn(txn), _) => match txn.ops(head.outcome.succeeded).at(self.offset) {
+            (Parsed::Txn(txn), _) => match txn.ops(header.outcome.succeeded).at(self.offset) {
                 None => Stage::Result,
                 Some((op, next)) => self.apply_op(data, stamp, op)?.unwrap_or_else(|| {
                     (self.offset, self.op) = (next, self.op + 1);
@@ -237,28 +237,28 @@ impl Applier {
                 }),
             },
             (Parsed::Control(Control::Grant(time_ms)), _) => {
-                data.renew(head.lease, time_ms, head.clock)?;
+                data.renew(header.lease, time_ms, header.clock)?;
                 if data.format() >= Format::Two {
-                    data.counters.last_lease = head.lease.0.min(crate::bounds::COUNTER_MAX);
+                    data.counters.last_lease = header.lease.0.min(crate::bounds::COUNTER_MAX);
                 }
                 Stage::Result
             }
             (Parsed::Extension(Extension::Grant { id, time_ms }), _) => {
-                data.renew(id, time_ms, head.clock).map(|()| Stage::Result)?
+                data.renew(id, time_ms, header.clock).map(|()| Stage::Result)?
             }
             (Parsed::Control(Control::KeepAlive(id)), _) => {
-                data.keep_alive(id, head.clock).map(|()| Stage::Result)?
+                data.keep_alive(id, header.clock).map(|()| Stage::Result)?
             }
             (Parsed::Control(Control::Compact(revision)), _) => {
                 data.counters.compacted = data.counters.compacted.max(revision.min(data.counters.revision));
                 Stage::Result
             }
             (Parsed::Extension(Extension::SetPrivate { slot, value }), _) => {
-                self.set_private(data, (slot, value, head.index))?
+                self.set_private(data, (slot, value, header.index))?
             }
             (Parsed::Extension(Extension::Guard(is_guarded)), _) => {
                 data.counters.is_guarded = is_guarded;
-                self.set_private(data, (GUARD_SLOT, &[1][..is_guarded.into()], head.index))?
+                self.set_private(data, (GUARD_SLOT, &[1][..is_guarded.into()], header.index))?
             }
             _ => Stage::Result,
         };
@@ -382,9 +382,9 @@ impl Applier {
 }
 
 /// The last step of a record: saves the result for deduplication (S6), and advances the counters.
-fn save_result(data: &mut Data<'_, '_>, head: &RecordHead, request: &Parsed<'_>) -> Result<(), Stall> {
-    let RecordHead { ticket, outcome, .. } = *head;
-    let index = request.granted_ms().map_or(head.index, |_| head.lease.0);
+fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<'_>) -> Result<(), Stall> {
+    let RecordHeader { ticket, outcome, .. } = *header;
+    let index = request.granted_ms().map_or(header.index, |_| header.lease.0);
     let saved = SavedResult {
         ticket,
         index,
@@ -393,15 +393,19 @@ fn save_result(data: &mut Data<'_, '_>, head: &RecordHead, request: &Parsed<'_>)
     .to_bytes();
     match request {
         Parsed::Internal(_) | Parsed::Control(Control::KeepAlive(_)) => {}
-        Parsed::Open => _ = data.tree.put(&SavedResult::session_key(head.client), &saved)?,
-        _ => _ = data.tree.put(&SavedResult::key(head.client, head.lane), &saved)?,
+        Parsed::Open => _ = data.tree.put(&SavedResult::session_key(header.client), &saved)?,
+        _ => {
+            _ = data
+                .tree
+                .put(&SavedResult::key(header.client, header.lane), &saved)?
+        }
     }
     let counters = &mut *data.counters;
     if let Parsed::Extension(Extension::Advance(revision)) = *request {
         counters.compacted = revision;
         counters.last_lease = counters.last_lease.max(revision * LEASES_PER_REVISION);
     }
-    (counters.applied, counters.revision) = (head.index, outcome.revision);
-    counters.clock = counters.clock.max(head.clock);
+    (counters.applied, counters.revision) = (header.index, outcome.revision);
+    counters.clock = counters.clock.max(header.clock);
     Ok(())
 }

@@ -121,9 +121,9 @@ fn find<R: Rows, T>(
 }
 
 fn has<R: Rows>(rows: &mut R, key: &[u8]) -> Result<bool, R::Error> {
-    let mut is_there = false;
-    rows.first_from(key, &mut |found, _| is_there = found == key)?;
-    Ok(is_there)
+    let mut is_present = false;
+    rows.first_from(key, &mut |found, _| is_present = found == key)?;
+    Ok(is_present)
 }
 
 fn put_if_missing<R: Rows>(rows: &mut R, key: &[u8], value: &[u8]) -> Result<(), R::Error> {

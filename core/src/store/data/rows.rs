@@ -74,10 +74,10 @@ pub(super) struct Stamp {
 /// Operation indexes from here on take two bytes, with this bit set in the first. That preserves their order.
 const WIDE_OP: u8 = 0x80;
 
-fn with_op_bytes<T>(op: u16, take: impl FnOnce(&[u8]) -> T) -> T {
+fn with_op_bytes<T>(op: u16, visit: impl FnOnce(&[u8]) -> T) -> T {
     let [high, low] = op.to_be_bytes();
     let is_narrow: bool = !SERVES_LARGE || high == 0 && low < WIDE_OP;
-    take(&[high | WIDE_OP, low][usize::from(is_narrow)..])
+    visit(&[high | WIDE_OP, low][usize::from(is_narrow)..])
 }
 
 fn decode_op(input: &mut Input<'_>) -> Option<u16> {

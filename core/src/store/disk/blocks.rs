@@ -95,7 +95,7 @@ impl Label {
         };
         let mut is_closed = false;
         match layout.format {
-            Format::One => layout = layout.with_pages_behind_rings()?,
+            Format::One => layout = layout.with_pages_after_rings()?,
             Format::Two | Format::Three | Format::Four => {
                 (layout.maps_from, layout.pages_from) = (input.u32()?, input.u32()?);
                 let flags = input.u32()?;
@@ -155,7 +155,7 @@ impl Headers {
 
     /// Whether a block is not intact, although it names this volume or `must_exist`. Other invalid blocks
     /// are normal, because a format leaves most blocks unwritten.
-    pub(super) fn is_garbled(&self, bytes: &[u8], at: u64, must_exist: bool) -> bool {
+    pub(super) fn is_corrupt(&self, bytes: &[u8], at: u64, must_exist: bool) -> bool {
         (must_exist || header::names_volume(bytes, &self.volume))
             && !header::is_whole(bytes, self.block(at), &self.volume, self.checksum)
     }
@@ -210,7 +210,7 @@ impl Headers {
         self.read(bytes, (Kind::StoreMarker, at), counter)
     }
 
-    pub(super) fn write_root(&self, block: &mut Block, at: u64, root: &Root) {
+    pub(super) fn write_checkpoint(&self, block: &mut Block, at: u64, checkpoint: &Root) {
         let Counters {
             applied,
             revision,
@@ -221,12 +221,14 @@ impl Headers {
             last_lease,
             private_version,
             is_guarded,
-        } = root.counters;
+        } = checkpoint.counters;
         self.write(block, Kind::StoreRoot, at, |out| {
-            write_name(out, root.name)
-                .u32(root.tree.place)
-                .u32(root.tree.birth);
-            out.u32(root.used).u64(root.log_from).u64(root.log_until);
+            write_name(out, checkpoint.name)
+                .u32(checkpoint.tree.place)
+                .u32(checkpoint.tree.birth);
+            out.u32(checkpoint.used)
+                .u64(checkpoint.log_from)
+                .u64(checkpoint.log_until);
             out.u64(applied)
                 .u64(revision)
                 .u64(compacted)
@@ -235,19 +237,19 @@ impl Headers {
             out.bytes(&[0; MEMBERS_BYTES])
                 .u64(clock)
                 .u64(last_lease)
-                .u32(root.damaged);
+                .u32(checkpoint.damaged);
             out.u64(private_version).u8(is_guarded.into());
             if SERVES_LARGE {
-                write_layout(out, root.layout.get());
-                write_layout(out, root.planned.get());
-                out.u32(root.usage_pages).u64(root.charged_bytes);
+                write_layout(out, checkpoint.layout.get());
+                write_layout(out, checkpoint.planned.get());
+                out.u32(checkpoint.usage_pages).u64(checkpoint.charged_bytes);
             }
         });
     }
 
-    pub(super) fn read_root(&self, bytes: &[u8], at: u64) -> Option<Root> {
+    pub(super) fn read_checkpoint(&self, bytes: &[u8], at: u64) -> Option<Root> {
         self.read(bytes, (Kind::StoreRoot, at), |input| {
-            let mut root = Root {
+            let mut checkpoint = Root {
                 name: read_name(input)?,
                 tree: Link {
                     place: input.u32()?,
@@ -273,21 +275,24 @@ impl Headers {
                 usage_pages: 0,
                 charged_bytes: 0,
             };
-            (root.counters.clock, root.counters.last_lease) = (counter(input)?, counter(input)?);
-            root.damaged = input.u32()?;
-            (root.counters.private_version, root.counters.is_guarded) = (counter(input)?, input.flag()?);
+            (checkpoint.counters.clock, checkpoint.counters.last_lease) = (counter(input)?, counter(input)?);
+            checkpoint.damaged = input.u32()?;
+            (
+                checkpoint.counters.private_version,
+                checkpoint.counters.is_guarded,
+            ) = (counter(input)?, input.flag()?);
             if SERVES_LARGE {
-                root.layout = read_layout(input)?;
-                root.planned = read_layout(input)?;
-                (root.usage_pages, root.charged_bytes) = (input.u32()?, counter(input)?);
+                checkpoint.layout = read_layout(input)?;
+                checkpoint.planned = read_layout(input)?;
+                (checkpoint.usage_pages, checkpoint.charged_bytes) = (input.u32()?, counter(input)?);
             }
-            Some(root)
+            Some(checkpoint)
         })
     }
 
-    pub(super) fn write_map(&self, block: &mut Block, at: u64, root: RootName, part: &[u8]) {
+    pub(super) fn write_map(&self, block: &mut Block, at: u64, checkpoint: RootName, part: &[u8]) {
         self.write(block, Kind::StoreMap, at, |out| {
-            _ = write_name(out, root).bytes(part)
+            _ = write_name(out, checkpoint).bytes(part)
         });
     }
 
@@ -410,7 +415,7 @@ pub(super) struct LogBlock {
     /// The number of leading bytes that continue a record from the previous block.
     pub(super) continued: U16,
     /// 1 if written after the generation's first checkpoint settled (S9). Always 0 before format 3.
-    pub(super) has_root: U32,
+    pub(super) has_checkpoint: U32,
     pub(super) bytes: [u8; LOG_BYTES],
 }
 

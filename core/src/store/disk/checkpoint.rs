@@ -38,7 +38,7 @@ enum Stage {
     /// Waits for the flush.
     Flush,
     /// Writes the checkpoint record from this copy on, once the log is durable.
-    Root { copy: u64 },
+    Record { copy: u64 },
     /// The checkpoint record is durable, and needs a leadership check.
     Durable,
     /// That check is in progress.
@@ -56,7 +56,7 @@ pub(in crate::store) struct WriteBatch {
 pub(in crate::store) struct Checkpoint {
     stage: Stage,
     /// The newest checkpoint record, or the one being written.
-    pub(super) root: Root,
+    pub(super) record: Root,
     /// [`Root::damaged`] for the next checkpoint.
     pub(in crate::store) corrupt_page: u32,
     /// Transfers in flight.
@@ -77,7 +77,7 @@ impl Checkpoint {
     }
 
     pub(in crate::store) const fn is_writing(&self) -> bool {
-        matches!(self.stage, Stage::Pages { .. } | Stage::Root { .. })
+        matches!(self.stage, Stage::Pages { .. } | Stage::Record { .. })
     }
 
     pub(in crate::store) const fn is_under_repair(&self) -> bool {
@@ -100,8 +100,8 @@ pub(super) const SEQ_BITS: u32 = 22;
 
 /// The tag (`Link::birth`) of the pages that this checkpoint writes. It combines the low bits of the
 /// generation (leader epoch) and of the sequence number.
-pub(super) const fn checkpoint_tag(root: RootName) -> u32 {
-    (root.generation.number as u32) << SEQ_BITS ^ root.seq as u32
+pub(super) const fn checkpoint_tag(checkpoint: RootName) -> u32 {
+    (checkpoint.generation.number as u32) << SEQ_BITS ^ checkpoint.seq as u32
 }
 
 impl Disk<'_> {
@@ -131,10 +131,10 @@ impl Disk<'_> {
             ),
         };
         let frees_log: bool = log_from > log.from && end - log.from >= blocks_max;
-        let damage_changed = self.checkpoint.corrupt_page != self.checkpoint.root.damaged;
+        let corrupt_page_changed = self.checkpoint.corrupt_page != self.checkpoint.record.damaged;
         self.recovery.allows_checkpoints()
             && self.checkpoint.is_settled()
-            && (frees_log || damage_changed || cache.needs_checkpoint && cache.changed_pages() > 0)
+            && (frees_log || corrupt_page_changed || cache.needs_checkpoint && cache.changed_pages() > 0)
     }
 
     /// Whether a checkpoint could start now, and would shorten the log to replay.
@@ -159,10 +159,10 @@ impl Disk<'_> {
             self.checkpoint.corrupt_page = 0;
         }
         assert!(
-            counters.applied >= self.checkpoint.root.counters.applied && log_from <= self.log.state.end,
+            counters.applied >= self.checkpoint.record.counters.applied && log_from <= self.log.state.end,
             "a root has all records of the one before, and a log that exists"
         );
-        let (generation, seq) = (self.context.generation, self.checkpoint.root.name.seq + 1);
+        let (generation, seq) = (self.context.generation, self.checkpoint.record.name.seq + 1);
         self.tree.freeze(
             self.context.block_set(),
             checkpoint_tag(RootName {
@@ -184,7 +184,7 @@ impl Disk<'_> {
             ),
             false => (0, 0),
         };
-        self.checkpoint.root = Root {
+        self.checkpoint.record = Root {
             name: RootName { generation, seq },
             tree: *self.tree.root,
             used: self.tree.space.state.used,
@@ -192,8 +192,8 @@ impl Disk<'_> {
             log_until: self.log.state.end,
             counters: *counters,
             has_mirror: false,
-            layout: self.checkpoint.root.layout,
-            planned: self.checkpoint.root.planned,
+            layout: self.checkpoint.record.layout,
+            planned: self.checkpoint.record.planned,
             damaged: self.checkpoint.corrupt_page,
             usage_pages,
             charged_bytes,
@@ -202,8 +202,8 @@ impl Disk<'_> {
 
     /// The next transfer of steps 2 to 4.
     pub(super) fn poll_checkpoint(&mut self, out: &mut [Block]) -> Option<Transfer> {
-        let may_write_root = |pages_are_durable| {
-            let log_until = self.checkpoint.root.log_until;
+        let may_write_record = |pages_are_durable| {
+            let log_until = self.checkpoint.record.log_until;
             self.context
                 .rules
                 .may_write_root(pages_are_durable, self.log.state.durable, log_until)
@@ -219,15 +219,15 @@ impl Disk<'_> {
                 self.write_in_batch(map_next, out)?
             }
             // Skips the flush. Only a test that disables `RootAfterPages` gets here.
-            Stage::Pages { .. } if is_idle && may_write_root(false) => {
+            Stage::Pages { .. } if is_idle && may_write_record(false) => {
                 self.tree.cache.thaw();
-                self.write_root(0, out)
+                self.write_record(0, out)
             }
             Stage::Pages { .. } if is_idle => {
                 self.checkpoint.stage = Stage::Flush;
                 Tag::Checkpoint.transfer(Action::Flush, 0, 0)
             }
-            Stage::Root { copy } if is_idle && may_write_root(true) => self.write_root(copy, out),
+            Stage::Record { copy } if is_idle && may_write_record(true) => self.write_record(copy, out),
             _ => return None,
         };
         self.checkpoint.writes += 1;
@@ -240,10 +240,10 @@ impl Disk<'_> {
     /// stay ahead of the newly dirtied pages.
     fn next_batch(&self, log_has_begun: bool) -> WriteBatch {
         let (most, changed) = (self.context.batch, self.tree.cache.state.changed_pages());
-        let behind = (changed + changed / 4).saturating_sub(self.checkpoint.written);
+        let backlog = (changed + changed / 4).saturating_sub(self.checkpoint.written);
         let blocks = match self.log.writing().is_empty() {
             true => most.blocks,
-            false if log_has_begun => behind.max(BATCH_BLOCKS_MIN).min(most.blocks),
+            false if log_has_begun => backlog.max(BATCH_BLOCKS_MIN).min(most.blocks),
             false => 0,
         };
         WriteBatch { blocks, ..most }
@@ -269,7 +269,7 @@ impl Disk<'_> {
         let valid = self.context.layout.first_page()..=self.context.layout.pages - count as u32;
         assert!(valid.contains(&page_no), "pages go to the places of pages");
         for (block, at) in out[..count].iter_mut().zip(first..) {
-            let is_new = Page::of(block).birth == checkpoint_tag(self.checkpoint.root.name);
+            let is_new = Page::of(block).birth == checkpoint_tag(self.checkpoint.record.name);
             assert!(is_new, "a checkpoint writes only the pages that were born for it");
             self.context.headers.finish(block, Kind::StorePage, at);
         }
@@ -277,7 +277,7 @@ impl Disk<'_> {
     }
 
     fn write_map(&mut self, map_next: u64, out: &mut [Block]) -> Transfer {
-        let (context, name) = (self.context, self.checkpoint.root.name);
+        let (context, name) = (self.context, self.checkpoint.record.name);
         let first = context
             .layout
             .map(context.block_set(), context.rules.slot(name.seq))
@@ -293,17 +293,17 @@ impl Disk<'_> {
         Tag::Checkpoint.transfer(Action::Write, first, count)
     }
 
-    fn write_root(&mut self, copy: u64, out: &mut [Block]) -> Transfer {
-        let (context, root) = (self.context, &self.checkpoint.root);
-        let first = context.root_copies(root.name)[copy as usize];
+    fn write_record(&mut self, copy: u64, out: &mut [Block]) -> Transfer {
+        let (context, checkpoint) = (self.context, &self.checkpoint.record);
+        let first = context.checkpoint_copies(checkpoint.name)[copy as usize];
         let count = match context.layout.has_distant_copies() {
             true => 1,
             false => (COPIES - copy).min(out.len() as u64),
         };
         for (block, at) in out.iter_mut().zip(first..first + count) {
-            context.headers.write_root(block, at, root);
+            context.headers.write_checkpoint(block, at, checkpoint);
         }
-        self.checkpoint.stage = Stage::Root { copy: copy + count };
+        self.checkpoint.stage = Stage::Record { copy: copy + count };
         Tag::Checkpoint.transfer(Action::WriteDurably, first, count)
     }
 
@@ -317,9 +317,9 @@ impl Disk<'_> {
                     "the flush follows all page and map writes (S4)"
                 );
                 self.tree.cache.thaw();
-                self.checkpoint.stage = Stage::Root { copy: 0 };
+                self.checkpoint.stage = Stage::Record { copy: 0 };
             }
-            Stage::Root { copy: COPIES } => {
+            Stage::Record { copy: COPIES } => {
                 self.checkpoint.stage = Stage::Durable;
                 self.settle(false);
             }
@@ -337,7 +337,7 @@ impl Disk<'_> {
     fn settle(&mut self, is_confirmed: bool) {
         if self.context.rules.is_settled(is_confirmed) {
             self.checkpoint.stage = Stage::Settled;
-            self.log.state.from = self.checkpoint.root.log_from;
+            self.log.state.from = self.checkpoint.record.log_from;
         }
     }
 }

@@ -30,8 +30,8 @@ impl Context {
 
     /// The layout in this checkpoint record, if it differs from the current one (G3).
     #[inline(always)]
-    pub(super) fn other_layout(&self, root: &Root) -> Option<Layout> {
-        let named: &Layout = root.layout.get()?;
+    pub(super) fn other_layout(&self, checkpoint: &Root) -> Option<Layout> {
+        let named: &Layout = checkpoint.layout.get()?;
         let differs: bool = named.is_same_store(&self.layout) && *named != self.layout;
         (differs && self.rules.hold(Rule::RootDecidesLayout)).then_some(*named)
     }
@@ -54,23 +54,25 @@ impl Disk<'_> {
     /// The layout with which recovery must restart, if the label was outdated (G3).
     pub(in crate::store) fn needed_layout(&self) -> Option<Layout> {
         match self.recovery.stage {
-            RecoveryStage::OtherLayout => self.context.other_layout(self.recovery.roots.newest.as_ref()?),
+            RecoveryStage::OtherLayout => self
+                .context
+                .other_layout(self.recovery.checkpoints.newest.as_ref()?),
             _ => None,
         }
     }
 
     pub(in crate::store) fn planned_layout(&self) -> Option<Layout> {
-        self.checkpoint.root.planned.get().copied()
+        self.checkpoint.record.planned.get().copied()
     }
 
     /// Lets the checkpoint that has just begun, and all later ones, announce this layout (G1).
     pub(in crate::store) fn announce(&mut self, planned: Layout) {
-        self.checkpoint.root.layout.set(Some(self.context.layout));
-        self.checkpoint.root.planned.set(Some(planned));
+        self.checkpoint.record.layout.set(Some(self.context.layout));
+        self.checkpoint.record.planned.set(Some(planned));
     }
 
     pub(in crate::store) fn may_commit(&self, new: &Layout) -> bool {
-        let is_announced: bool = self.checkpoint.root.planned.get() == Some(new);
+        let is_announced: bool = self.checkpoint.record.planned.get() == Some(new);
         let is_log_empty: bool = self.log.state.from == self.log.state.end;
         self.checkpoint.is_settled() && self.context.rules.may_commit_growth(is_announced, is_log_empty)
     }
@@ -83,22 +85,24 @@ impl Disk<'_> {
         written: u64,
         out: &mut [Block],
     ) -> Option<Transfer> {
-        let (context, mut root) = (self.context, self.checkpoint.root);
-        root.name.seq += 1;
-        root.layout.set(Some(*new));
-        root.planned.set(None);
+        let (context, mut checkpoint) = (self.context, self.checkpoint.record);
+        checkpoint.name.seq += 1;
+        checkpoint.layout.set(Some(*new));
+        checkpoint.planned.set(None);
         if let Some(copy) = written.checked_sub(new.map_blocks()) {
-            let at: u64 = *context.root_copies(root.name).get(copy as usize)?;
-            context.headers.write_root(&mut out[0], at, &root);
+            let at: u64 = *context.checkpoint_copies(checkpoint.name).get(copy as usize)?;
+            context.headers.write_checkpoint(&mut out[0], at, &checkpoint);
             return Some(transfer(Action::WriteDurably, at, 1));
         }
-        let map: u64 = new.map(context.block_set(), context.rules.slot(root.name.seq));
+        let map: u64 = new.map(context.block_set(), context.rules.slot(checkpoint.name.seq));
         let (zones, mut count) = ([context.layout.zone_pages, new.zone_pages], 0);
         for (block, index) in out.iter_mut().zip(written..new.map_blocks()) {
             let part: [u8; MAP_BYTES] = core::array::from_fn(|at| {
                 grown_map_byte(self.frozen_map, zones, index as usize * MAP_BYTES + at)
             });
-            context.headers.write_map(block, map + index, root.name, &part);
+            context
+                .headers
+                .write_map(block, map + index, checkpoint.name, &part);
             count += 1;
         }
         Some(transfer(Action::WriteDurably, map + written, count))

@@ -2,7 +2,7 @@
 //! records. Tools use this to display a volume without mounting it.
 
 use super::blocks::{Headers, Root, read_name};
-use super::layout::{EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, ROOTS};
+use super::layout::{CHECKPOINT_RECORDS, EPOCH_RECORDS, LAST_LABEL, Layout, MAPS};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::ids::{BlockNo, Term};
 use crate::format::{BlockError, Kind, SuperBlock, header};
@@ -44,7 +44,7 @@ impl HeadBlock {
     pub const COUNT: u64 = MAPS;
     /// The first checkpoint record slot. Formatting does not write all slots. From format 3 on, the last
     /// of these blocks is a label copy.
-    pub const FIRST_ROOT: u64 = ROOTS;
+    pub const FIRST_ROOT: u64 = CHECKPOINT_RECORDS;
 
     /// Decodes block `at` of the volume with this superblock.
     ///
@@ -67,22 +67,24 @@ impl HeadBlock {
                 Kind::StoreLabel,
                 headers.read_label(bytes, index).map(Self::Label),
             ),
-            EPOCH_RECORDS..ROOTS => (
+            EPOCH_RECORDS..CHECKPOINT_RECORDS => (
                 Kind::StoreMarker,
                 headers.read_epoch_record(bytes, index).map(Self::Marker),
             ),
-            ROOTS.. => {
-                let summary = headers.read_root(bytes, index).map(|root| RootSummary {
-                    generation: root.name.generation.number,
-                    seq: root.name.seq,
-                    revision: root.counters.revision,
-                    used_bytes: u64::from(if root.usage_pages > 0 {
-                        root.usage_pages
-                    } else {
-                        root.used
-                    }) * BLOCK_BYTES as u64,
-                    has_mirror: root.has_mirror,
-                });
+            CHECKPOINT_RECORDS.. => {
+                let summary = headers
+                    .read_checkpoint(bytes, index)
+                    .map(|checkpoint| RootSummary {
+                        generation: checkpoint.name.generation.number,
+                        seq: checkpoint.name.seq,
+                        revision: checkpoint.counters.revision,
+                        used_bytes: u64::from(if checkpoint.usage_pages > 0 {
+                            checkpoint.usage_pages
+                        } else {
+                            checkpoint.used
+                        }) * BLOCK_BYTES as u64,
+                        has_mirror: checkpoint.has_mirror,
+                    });
                 (Kind::StoreRoot, summary.map(Self::Root))
             }
         };

@@ -1,6 +1,6 @@
 //! Sizes a store, and computes its block addresses, relative to the store's first block.
 //!
-//! A new store has, in order: labels, epoch records, checkpoint records (`ROOTS`), allocation maps,
+//! A new store has, in order: labels, epoch records, checkpoint records, allocation maps,
 //! write-ahead log rings, and B+tree pages. Leaders rotate through four block sets (`TURNS`). Each has an
 //! epoch record, two checkpoint slots with maps, a log ring, and an allocation zone: the free pages that
 //! its leader may write.
@@ -10,7 +10,7 @@ mod large;
 mod quota;
 
 use super::blocks::{LOG_BYTES, MAP_BYTES};
-use super::log::RecordHead;
+use super::log::RecordHeader;
 use crate::base::clamp;
 use crate::bounds::BLOCK_BYTES;
 use crate::store::limits::{
@@ -24,8 +24,8 @@ use crate::store::tree::{Retired, map_bytes};
 /// are the first blocks of their areas.
 pub(super) const COPIES: u64 = 2;
 pub(super) const EPOCH_RECORDS: u64 = COPIES;
-pub(super) const ROOTS: u64 = EPOCH_RECORDS + TURNS;
-pub(super) const MAPS: u64 = ROOTS + TURNS * SLOTS * COPIES;
+pub(super) const CHECKPOINT_RECORDS: u64 = EPOCH_RECORDS + TURNS;
+pub(super) const MAPS: u64 = CHECKPOINT_RECORDS + TURNS * SLOTS * COPIES;
 
 /// The second copy of the label. Format 3 keeps it for older clients.
 pub(super) const OLD_LABEL: u64 = 1;
@@ -35,10 +35,10 @@ pub(super) const OLD_LABEL: u64 = 1;
 pub(super) const LAST_LABEL: u64 = MAPS - 1;
 
 /// The most blocks that 64 KiB of contiguous corruption can touch.
-pub(super) const DAMAGE_BLOCKS: u64 = 17;
+pub(super) const CORRUPT_EXTENT_BLOCKS: u64 = 17;
 
 /// Checkpoint record slots in all block sets.
-pub(super) const ROOT_SLOTS: u64 = TURNS * SLOTS;
+pub(super) const CHECKPOINT_SLOTS: u64 = TURNS * SLOTS;
 
 /// Only a store with seats has these blocks: two copies of each epoch record, and two blocks per seat for
 /// its first claim. The maps follow them.
@@ -208,11 +208,11 @@ impl Layout {
         layout.ring_blocks = clamp(ring_blocks, layout.ring_blocks_min() as u64, u64::MAX) as u32;
         layout.pages = clamp(blocks.saturating_sub(layout.rings_end()), 0, PAGES_LIMIT as u64) as u32;
         layout.history_bytes = layout.default_history_bytes();
-        layout.with_pages_behind_rings()
+        layout.with_pages_after_rings()
     }
 
     /// Puts the pages after the log rings, as in a new store and always in format 1. `None` if invalid.
-    pub(super) const fn with_pages_behind_rings(mut self) -> Option<Self> {
+    pub(super) const fn with_pages_after_rings(mut self) -> Option<Self> {
         if !self.has_valid_sizes() {
             return None;
         }
@@ -259,7 +259,7 @@ impl Layout {
     #[doc(hidden)]
     pub fn in_first_format(self) -> Option<Self> {
         self.in_format(Format::One)
-            .with_pages_behind_rings()
+            .with_pages_after_rings()
             .filter(|_| !self.has_seats)
     }
 
@@ -374,7 +374,7 @@ impl Layout {
     /// The log blocks of the longest record. All formats use format 1's header size, so that any store
     /// can be upgraded in place. The longer header takes at most one of the ring's extra blocks.
     const fn record_blocks(&self) -> u32 {
-        (RecordHead::bytes(Format::One) + self.request_bytes()).div_ceil(LOG_BYTES) as u32
+        (RecordHeader::bytes(Format::One) + self.request_bytes()).div_ceil(LOG_BYTES) as u32
     }
 
     const fn ring_blocks_min(&self) -> u32 {
@@ -389,7 +389,7 @@ impl Layout {
     /// The lowest page number for the tree. From format 3 on, lower ones hold label and checkpoint copies.
     pub(in crate::store) const fn first_page(&self) -> u32 {
         1 + if self.has_distant_copies() {
-            ROOT_SLOTS as u32
+            CHECKPOINT_SLOTS as u32
         } else {
             0
         }
@@ -414,8 +414,8 @@ impl Layout {
     }
 
     /// The blocks of a checkpoint record's copies. Slots are numbered across all block sets.
-    pub(super) const fn root_copies(&self, slot: u64) -> [u64; COPIES as usize] {
-        let first = ROOTS + slot * COPIES;
+    pub(super) const fn checkpoint_copies(&self, slot: u64) -> [u64; COPIES as usize] {
+        let first = CHECKPOINT_RECORDS + slot * COPIES;
         match self.has_distant_copies() {
             true => [first, self.page(1 + slot as u32)],
             false => [first, first + 1],

@@ -18,7 +18,7 @@ use crate::store::rules::LogName;
 
 /// A log record's header. The encoded request follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::store) struct RecordHead {
+pub(in crate::store) struct RecordHeader {
     pub(in crate::store) request_bytes: u32,
     /// Counts the records of the store, from 1.
     pub(in crate::store) index: u64,
@@ -34,7 +34,7 @@ pub(in crate::store) struct RecordHead {
     pub(in crate::store) lease: LeaseId,
 }
 
-impl RecordHead {
+impl RecordHeader {
     pub(super) const BYTES_MAX: usize = Self::bytes(Format::Two);
 
     pub(super) const fn bytes(format: Format) -> usize {
@@ -55,7 +55,7 @@ impl RecordHead {
     }
 
     pub(super) fn decode(input: &mut Input<'_>, format: Format) -> Option<Self> {
-        let mut head = Self {
+        let mut header = Self {
             request_bytes: input.u32()?,
             index: input.u64()?,
             client: input.u64()?,
@@ -64,11 +64,11 @@ impl RecordHead {
             outcome: Outcome::decode(input)?,
             ..Self::default()
         };
-        (head.clock, head.lease.0) = match format {
-            Format::One => (0, head.index),
+        (header.clock, header.lease.0) = match format {
+            Format::One => (0, header.index),
             _ => (input.u64()?, input.u64()?),
         };
-        Some(head)
+        Some(header)
     }
 }
 
@@ -88,7 +88,7 @@ pub(in crate::store) struct LogState {
     /// Transfers in flight.
     writes: u32,
     /// This leader's first checkpoint is settled, and the log that it inherited is durable (S9).
-    pub(super) has_root: bool,
+    pub(super) has_checkpoint: bool,
 }
 
 pub(in crate::store) struct Log<'a> {
@@ -142,11 +142,11 @@ impl Log<'_> {
     pub(in crate::store) fn append(
         &mut self,
         context: &Context,
-        (head, request): (RecordHead, &[u8]),
+        (header, request): (RecordHeader, &[u8]),
         done: &mut usize,
     ) -> bool {
-        let head = &head.to_bytes()[..RecordHead::bytes(context.layout.format)];
-        let total = head.len() + request.len();
+        let header = &header.to_bytes()[..RecordHeader::bytes(context.layout.format)];
+        let total = header.len() + request.len();
         while *done < total {
             let block = match self.open() {
                 Some(open) => LogBlock::of_mut(&mut self.buffer[self.slot(open)]),
@@ -154,8 +154,8 @@ impl Log<'_> {
                 None => self.add_block(if *done == 0 { 0 } else { total - *done }),
             };
             let rest = done
-                .checked_sub(head.len())
-                .map_or_else(|| &head[*done..], |done| &request[done..]);
+                .checked_sub(header.len())
+                .map_or_else(|| &header[*done..], |done| &request[done..]);
             let used = block.records().len();
             let length = rest.len().min(LOG_BYTES - used);
             block.bytes[used..][..length].copy_from_slice(&rest[..length]);
@@ -216,7 +216,8 @@ impl Log<'_> {
             let fields = LogBlock::of_mut(block);
             fields.set_name(LogName { generation, number });
             fields.durable = self.state.durable.into();
-            fields.has_root = u32::from(self.state.has_root && layout.format >= Format::Three).into();
+            fields.has_checkpoint =
+                u32::from(self.state.has_checkpoint && layout.format >= Format::Three).into();
             context.headers.finish(block, Kind::StoreLog, first + offset);
         }
         Tag::Log.transfer(Action::WriteDurably, first, count)

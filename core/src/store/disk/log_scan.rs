@@ -6,7 +6,7 @@
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
-use super::layout::DAMAGE_BLOCKS;
+use super::layout::CORRUPT_EXTENT_BLOCKS;
 use crate::store::rules::{Generation, LogName};
 
 #[derive(Clone, Debug)]
@@ -35,20 +35,20 @@ pub(super) enum LogStep<'a> {
     /// No result yet. The scan continues.
     Nothing,
     /// The scan goes back, and needs a new read.
-    Again,
+    Reread,
     /// The log is intact, and ends before this block number.
     Ends(u64),
     /// This block is lost, and was or may have been durable. Continuing the scan retries it.
-    Broken(u64),
+    Lost(u64),
 }
 
 impl LogScan {
-    pub(super) const fn new(context: &Context, root: &Root) -> Self {
+    pub(super) const fn new(context: &Context, checkpoint: &Root) -> Self {
         Self {
-            generation: root.name.generation,
-            from: root.log_from,
-            until: root.log_until,
-            next: root.log_from * context.layout.log_copies(),
+            generation: checkpoint.name.generation,
+            from: checkpoint.log_from,
+            until: checkpoint.log_until,
+            next: checkpoint.log_from * context.layout.log_copies(),
             preferred: 0,
             end: None,
             suspect: None,
@@ -59,7 +59,7 @@ impl LogScan {
     /// How many log blocks to read past the end: one batch, plus what 64 KiB of corruption can hide.
     pub(super) fn overshoot(context: &Context) -> u64 {
         let layout = &context.layout;
-        (layout.batch_blocks() + DAMAGE_BLOCKS.div_ceil(layout.log_stride())).min(layout.ring() - 1)
+        (layout.batch_blocks() + CORRUPT_EXTENT_BLOCKS.div_ceil(layout.log_stride())).min(layout.ring() - 1)
     }
 
     /// The address of a log block's first copy.
@@ -84,7 +84,7 @@ impl LogScan {
     }
 
     /// Handles the next block of a read. `bytes` is empty if it is unreadable.
-    pub(super) fn take<'a>(&mut self, context: &Context, at: u64, bytes: &'a [u8]) -> LogStep<'a> {
+    pub(super) fn handle_block<'a>(&mut self, context: &Context, at: u64, bytes: &'a [u8]) -> LogStep<'a> {
         if at != self.next_read(context, 0).0 {
             // Not the copy that the scan needs next.
             return LogStep::Nothing;
@@ -115,19 +115,19 @@ impl LogScan {
         let end = match self.end {
             None if copy + 1 < copies => return LogStep::Nothing,
             // An unreadable block may hold records, so it cannot count as the end.
-            None if self.is_unreadable => return self.go_back(number, copies, LogStep::Broken(number)),
+            None if self.is_unreadable => return self.rewind(number, copies, LogStep::Lost(number)),
             end => end.unwrap_or(number),
         };
         if end < known_durable {
             let was_reread = self.suspect.take() == Some(end);
             self.suspect = (!was_reread).then_some(end);
-            return self.go_back(
+            return self.rewind(
                 end,
                 copies,
                 if was_reread {
-                    LogStep::Broken(end)
+                    LogStep::Lost(end)
                 } else {
-                    LogStep::Again
+                    LogStep::Reread
                 },
             );
         }
@@ -138,7 +138,7 @@ impl LogScan {
         }
     }
 
-    const fn go_back<'a>(&mut self, number: u64, copies: u64, step: LogStep<'a>) -> LogStep<'a> {
+    const fn rewind<'a>(&mut self, number: u64, copies: u64, step: LogStep<'a>) -> LogStep<'a> {
         (self.next, self.end) = (number * copies, None);
         step
     }

@@ -5,7 +5,7 @@
 //!
 //! - `layout`, `blocks`, `retired`, `new_store`: block addresses, encodings and formatting.
 //! - `opening`, `recovery`, `replay`: starting a generation.
-//! - `root_scan`, `log_scan`: finding the newest checkpoint, and the end of its log.
+//! - `checkpoint_scan`, `log_scan`: finding the newest checkpoint, and the end of its log.
 //! - `log`, `checkpoint`: the write-ahead log and checkpoints.
 //! - `leadership_check`: detecting a successor.
 //! - `seat`, `seat_steps`: the extra blocks and steps of a store without a fence.
@@ -15,6 +15,7 @@
 
 mod blocks;
 mod checkpoint;
+mod checkpoint_scan;
 mod growth;
 mod head;
 mod layout;
@@ -30,7 +31,6 @@ mod recovery;
 mod replay;
 mod reset;
 mod retired;
-mod root_scan;
 mod scrub;
 mod seat;
 mod seat_steps;
@@ -40,7 +40,7 @@ pub(super) use blocks::Headers;
 pub(super) use checkpoint::{Checkpoint, WriteBatch};
 pub use head::{HeadBlock, RootSummary};
 pub use layout::Layout;
-pub(super) use log::{Log, LogState, RecordHead};
+pub(super) use log::{Log, LogState, RecordHeader};
 pub use new_store::NewStore;
 pub(super) use opening::Opening;
 pub(super) use probe::{Probe, Target};
@@ -80,10 +80,10 @@ impl Context {
     }
 
     /// The blocks that hold the two copies of a checkpoint record.
-    fn root_copies(&self, name: RootName) -> [u64; layout::COPIES as usize] {
+    fn checkpoint_copies(&self, name: RootName) -> [u64; layout::COPIES as usize] {
         let block_set = self.rules.turn(name.generation.number);
         self.layout
-            .root_copies(block_set * SLOTS + self.rules.slot(name.seq))
+            .checkpoint_copies(block_set * SLOTS + self.rules.slot(name.seq))
     }
 
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
@@ -142,7 +142,7 @@ pub(super) struct Reads {
     suspect_reads: Option<(u64, RequiredCheck)>,
     /// After an error, no page is read before this time.
     retry_at: Option<Instant>,
-    /// A block was unreadable since the last `try_again`.
+    /// A block was unreadable since the last `retry`.
     pub(super) has_failed: bool,
     pub(super) scrub: scrub::Scrub,
 }
@@ -281,7 +281,9 @@ impl Disk<'_> {
             }
             Tag::Checkpoint => self.checkpoint.last_at,
             Tag::EpochRecord => match self.recovery.stage {
-                recovery::RecoveryStage::CompleteRoot { copy, .. } => self.found_root_block(copy),
+                recovery::RecoveryStage::CompleteCheckpoint { copy, .. } => {
+                    self.newest_checkpoint_block(copy)
+                }
                 _ => self.own_epoch_block(),
             },
         };

@@ -3,7 +3,7 @@
 
 use super::blocks::{Headers, Label, MAP_BYTES, Root};
 use super::checkpoint::checkpoint_tag;
-use super::layout::{EPOCH_RECORDS, Layout, ROOTS, SEAT_EPOCH_RECORDS, SEATS_END};
+use super::layout::{CHECKPOINT_RECORDS, EPOCH_RECORDS, Layout, SEAT_EPOCH_RECORDS, SEATS_END};
 use crate::format::ids::BlockNo;
 use crate::format::{Kind, SuperBlock};
 use crate::platform::checksum::Checksum;
@@ -64,10 +64,10 @@ impl NewStore {
     /// Puts the block of this step into `block`, and returns its number. `None` after the last step.
     pub(crate) fn write(&self, step: u64, block: &mut Block) -> Option<BlockNo> {
         let (layout, mut step) = (&self.layout, step);
-        let ([root, copy], leaf) = (layout.root_copies(0), layout.page(layout.first_page()));
+        let ([checkpoint, copy], leaf) = (layout.checkpoint_copies(0), layout.page(layout.first_page()));
         let runs = [
-            EPOCH_RECORDS..ROOTS,
-            root..root + 1,
+            EPOCH_RECORDS..CHECKPOINT_RECORDS,
+            checkpoint..checkpoint + 1,
             copy..copy + 1,
             SEAT_EPOCH_RECORDS..if layout.has_seats {
                 SEATS_END
@@ -84,12 +84,12 @@ impl NewStore {
         });
         // The labels come last, so that an interrupted format leaves no half-written store to open.
         let at = in_run.or_else(|| layout.labels().nth(step as usize))?;
-        self.fill(block, at, &self.root(RootName::default(), Counters::NEW));
+        self.fill(block, at, &self.checkpoint(RootName::default(), Counters::NEW));
         Some(self.headers.block(at))
     }
 
     /// A checkpoint record for the empty store.
-    pub(super) fn root(&self, name: RootName, counters: Counters) -> Root {
+    pub(super) fn checkpoint(&self, name: RootName, counters: Counters) -> Root {
         let tree = Link {
             place: self.layout.first_page(),
             birth: checkpoint_tag(name),
@@ -104,29 +104,29 @@ impl NewStore {
     }
 
     /// Generates block `at` of the empty store with this checkpoint record. Unused blocks are zeroed.
-    pub(super) fn fill(&self, block: &mut Block, at: u64, root: &Root) {
-        let (headers, layout, number) = (&self.headers, self.layout, root.name.generation.number);
-        let (block_set, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(root.name.seq));
+    pub(super) fn fill(&self, block: &mut Block, at: u64, checkpoint: &Root) {
+        let (headers, layout, number) = (&self.headers, self.layout, checkpoint.name.generation.number);
+        let (block_set, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(checkpoint.name.seq));
         let map = layout.map(block_set, slot);
         if layout.labels().any(|label| label == at) {
             let is_closed = false;
             headers.write_label(block, at, Label { layout, is_closed }, self.reserved_blocks);
-        } else if (EPOCH_RECORDS..ROOTS).contains(&at) {
+        } else if (EPOCH_RECORDS..CHECKPOINT_RECORDS).contains(&at) {
             headers.write_epoch_record(block, at, number);
-        } else if layout.root_copies(block_set * SLOTS + slot).contains(&at) {
-            headers.write_root(block, at, root);
+        } else if layout.checkpoint_copies(block_set * SLOTS + slot).contains(&at) {
+            headers.write_checkpoint(block, at, checkpoint);
         } else if layout.has_seats && (SEAT_EPOCH_RECORDS..SEATS_END).contains(&at) {
-            headers.write_seat_marker(block, at, Marker { number, host: None });
+            headers.write_seat_epoch_record(block, at, Marker { number, host: None });
         } else if (map..map + layout.map_blocks()).contains(&at) {
-            let ((byte, bit), mut part) = (bit_of(root.tree.place, layout.zone_pages), [0; MAP_BYTES]);
+            let ((byte, bit), mut part) = (bit_of(checkpoint.tree.place, layout.zone_pages), [0; MAP_BYTES]);
             part[byte % MAP_BYTES] = if (byte / MAP_BYTES) as u64 == at - map {
                 bit
             } else {
                 0
             };
-            headers.write_map(block, at, root.name, &part);
-        } else if at == layout.page(root.tree.place) {
-            Page::of_mut(block).clear(0, root.tree.birth);
+            headers.write_map(block, at, checkpoint.name, &part);
+        } else if at == layout.page(checkpoint.tree.place) {
+            Page::of_mut(block).clear(0, checkpoint.tree.birth);
             headers.finish(block, Kind::StorePage, at);
         } else {
             block.fill(0);

@@ -4,7 +4,7 @@
 //! It needs none of the store's memory. `Store::open` uses the result to size that memory and start recovery.
 
 use super::blocks::{Headers, Root};
-use super::layout::{EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, ROOTS};
+use super::layout::{CHECKPOINT_RECORDS, EPOCH_RECORDS, LAST_LABEL, Layout, MAPS};
 use super::reader::BlockReader;
 use super::seat::{OwnSeat, seat_epoch_block};
 use super::seat_steps::{EpochRecordReader, EpochRecords};
@@ -37,7 +37,7 @@ pub(in crate::store) struct Opening {
     /// The highest generation in a valid epoch record.
     pub(in crate::store) last_generation: Option<u64>,
     /// The newest checkpoint record. Recovery re-reads it once its own epoch record is durable (S1).
-    root: Option<Root>,
+    checkpoint: Option<Root>,
     seat: Option<OwnSeat>,
     seat_reader: EpochRecordReader,
     /// The epoch records of a store with seats, which are read last.
@@ -65,7 +65,7 @@ impl Opening {
             is_closed: false,
             layout: None,
             last_generation: None,
-            root: None,
+            checkpoint: None,
             seat,
             seat_reader: EpochRecordReader::default(),
             seat_records: None,
@@ -83,15 +83,16 @@ impl Opening {
         let is_unreadable = |at: u64| self.unreadable >> at & 1 == 1;
         // From format 3 on, recovery itself checks for unreadable checkpoint records.
         let adjacent = self.layout.filter(|layout| !layout.has_distant_copies());
-        let lacks_root = |block_set, slot| {
+        let lacks_checkpoint = |block_set, slot| {
             adjacent.is_some_and(|layout| {
                 layout
-                    .root_copies(block_set * SLOTS + slot)
+                    .checkpoint_copies(block_set * SLOTS + slot)
                     .into_iter()
                     .all(is_unreadable)
             })
         };
-        let block_sets = (0..TURNS).filter(|&block_set| (0..SLOTS).any(|slot| lacks_root(block_set, slot)));
+        let block_sets =
+            (0..TURNS).filter(|&block_set| (0..SLOTS).any(|slot| lacks_checkpoint(block_set, slot)));
         let labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
         let labels = labels.filter(|_| self.layout.is_none());
         let mut needed = labels.chain(block_sets.map(|block_set| EPOCH_RECORDS + block_set));
@@ -150,8 +151,8 @@ impl Opening {
     /// Where the next read stops. Without a label so far, it skips the checkpoint records to try the last
     /// label copy.
     const fn end(&self) -> u64 {
-        if self.next >= EPOCH_RECORDS && self.next < ROOTS && self.layout.is_none() {
-            ROOTS
+        if self.next >= EPOCH_RECORDS && self.next < CHECKPOINT_RECORDS && self.layout.is_none() {
+            CHECKPOINT_RECORDS
         } else {
             MAPS
         }
@@ -159,7 +160,7 @@ impl Opening {
 
     /// Whether the newest checkpoint record lists member devices, which this release does not support.
     pub(in crate::store) fn has_mirror(&self) -> bool {
-        self.root.is_some_and(|root| root.has_mirror)
+        self.checkpoint.is_some_and(|checkpoint| checkpoint.has_mirror)
     }
 
     pub(in crate::store) fn next_deadline(&self) -> Option<Instant> {
@@ -185,12 +186,12 @@ impl Opening {
         for (at, bytes) in self.reader.blocks(now, outcome) {
             // A label proves that there are epoch records, and an epoch record that there is a label.
             let must_exist: bool = match self.layout {
-                Some(_) => at < ROOTS,
+                Some(_) => at < CHECKPOINT_RECORDS,
                 None => at == LAST_LABEL && self.last_generation.is_some(),
             };
             if self
                 .reader
-                .rereads(bytes, self.headers.is_garbled(bytes, at, must_exist))
+                .rereads(bytes, self.headers.is_corrupt(bytes, at, must_exist))
             {
                 break;
             }
@@ -204,24 +205,24 @@ impl Opening {
                     .filter(|layout| layout.has_seats == self.seat.is_some());
                 self.is_closed |= label.is_some_and(|label| label.is_closed);
                 self.layout = self.layout.or(layout).filter(|_| !self.is_closed);
-            } else if at < ROOTS {
+            } else if at < CHECKPOINT_RECORDS {
                 self.last_generation = self
                     .last_generation
                     .max(self.headers.read_epoch_record(bytes, at));
             } else {
-                let is_newer = |root: &Root| {
-                    self.root
-                        .is_none_or(|old| Rules::ALL.is_newer(root.name, old.name))
+                let is_newer = |checkpoint: &Root| {
+                    self.checkpoint
+                        .is_none_or(|old| Rules::ALL.is_newer(checkpoint.name, old.name))
                 };
-                if let Some(root) = &self.headers.read_root(bytes, at)
-                    && is_newer(root)
+                if let Some(checkpoint) = &self.headers.read_checkpoint(bytes, at)
+                    && is_newer(checkpoint)
                 {
-                    self.root = Some(*root);
+                    self.checkpoint = Some(*checkpoint);
                 }
             }
             self.next = at + 1;
         }
-        if self.next == ROOTS && self.layout.is_none() {
+        if self.next == CHECKPOINT_RECORDS && self.layout.is_none() {
             self.next = LAST_LABEL;
         }
     }

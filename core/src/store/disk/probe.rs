@@ -28,7 +28,7 @@ pub(in crate::store) enum Target {
     /// A label that the probe rewrites first, and then reads back.
     NewLabel,
     /// The newest checkpoint record.
-    Root,
+    Checkpoint,
     Map,
     /// The log block of this number.
     Log(u64),
@@ -162,12 +162,12 @@ impl Probe {
     fn validate(&self, disk: &Disk<'_>, at: u64, bytes: &[u8], target: Target) -> Option<u32> {
         let (headers, name, generation) = (
             &disk.context.headers,
-            disk.checkpoint.root.name,
+            disk.checkpoint.record.name,
             disk.context.generation,
         );
-        let is_sound = match target {
+        let is_intact = match target {
             Target::Label | Target::NewLabel => headers.read_label(bytes, at).is_some(),
-            Target::Root => headers.read_root(bytes, at)?.name == name,
+            Target::Checkpoint => headers.read_checkpoint(bytes, at)?.name == name,
             Target::Map => headers.read_map(bytes, at)?.0 == name,
             Target::Log(number) => headers.read_log(bytes, at)?.name() == LogName { generation, number },
             Target::Page(birth, level) => {
@@ -178,25 +178,25 @@ impl Probe {
                 return (fits && page.has_only(self.is_valid)).then_some(birth);
             }
         };
-        is_sound.then_some(0)
+        is_intact.then_some(0)
     }
 }
 
 impl Disk<'_> {
     /// Enumerates the blocks other than pages that recovery from the newest checkpoint needs.
     pub(in crate::store) fn metadata_block(&self, index: u64) -> Option<(u64, Target)> {
-        let (layout, root) = (&self.context.layout, &self.checkpoint.root);
+        let (layout, checkpoint) = (&self.context.layout, &self.checkpoint.record);
         let Some(index) = index.checked_sub(layout.labels().count() as u64) else {
             return Some((layout.labels().nth(index as usize)?, Target::Label));
         };
         let Some(index) = index.checked_sub(COPIES) else {
-            return Some((self.found_root_block(index), Target::Root));
+            return Some((self.newest_checkpoint_block(index), Target::Checkpoint));
         };
         let Some(index) = index.checked_sub(layout.map_blocks()) else {
             return Some((self.old_map() + index, Target::Map));
         };
         let (number, copy) = (
-            root.log_from + index / layout.log_copies(),
+            checkpoint.log_from + index / layout.log_copies(),
             index % layout.log_copies(),
         );
         (number < self.log.state.durable).then(|| {
@@ -226,7 +226,7 @@ impl Disk<'_> {
     /// Continues recovery with the rebuilt map in memory.
     pub(in crate::store) const fn accept_map(&mut self) {
         self.recovery.stuck = None;
-        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.root));
+        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.record));
     }
 
     /// Sets whether later checkpoint records flag an unfinished repair.

@@ -2,7 +2,7 @@
 //!
 //! 1. Write the epoch record, claiming one of four block sets. Earlier leaders now fail their leadership
 //!    checks, so the following reads see everything that they ever acknowledge.
-//! 2. Read all checkpoint records (`root`), and take the newest. If it lies in the claimed block set,
+//! 2. Read all checkpoint records, and take the newest. If it lies in the claimed block set,
 //!    restart with the next number. Check that no newer record was lost (S9).
 //! 3. Load its allocation map.
 //! 4. Copy its write-ahead log into this generation's ring, where the predecessor's delayed writes cannot
@@ -13,12 +13,12 @@
 //! Without a fence, leadership checks follow the reads of steps 2 and 4: see `seat_steps`.
 
 use super::blocks::MAP_BYTES;
-use super::layout::{COPIES, EPOCH_RECORDS, ROOTS};
+use super::checkpoint_scan::{CheckpointScan, LossScan};
+use super::layout::{CHECKPOINT_RECORDS, COPIES, EPOCH_RECORDS};
 use super::leadership_check::RequiredCheck;
 use super::log_scan::{LogScan, LogStep};
 use super::reader::BlockReader;
 use super::replay::Replay;
-use super::root_scan::{LossScan, RootScan};
 use super::seat_steps::{BlockSetClaim, SeatRecovery};
 use super::{Disk, Tag};
 use crate::platform::disk::DiskOutcome;
@@ -37,18 +37,18 @@ pub(super) enum RecoveryStage {
         is_issued: bool,
     },
     /// Step 2: reads the checkpoint records.
-    Roots,
+    Checkpoints,
     /// The newest checkpoint record names another layout, so the store must resize its memory (G3).
     OtherLayout,
     /// Seats only: waits for this leadership check (F4).
     CheckBeforeCopy(RequiredCheck),
     /// Seats only: rewrites this copy of the newest checkpoint record (F1).
-    CompleteRoot {
+    CompleteCheckpoint {
         copy: u64,
         is_issued: bool,
     },
     /// Step 2: checks that no newer record was lost.
-    LostRoot(LossScan),
+    LostCheckpoint(LossScan),
     /// Step 3, from this block of the map on.
     Map {
         next: u64,
@@ -56,9 +56,9 @@ pub(super) enum RecoveryStage {
     /// Step 4.
     Copy(LogScan),
     /// Seats only: waits for this leadership check (F5).
-    CheckBeforeRoot(RequiredCheck),
+    CheckBeforeCheckpoint(RequiredCheck),
     /// Step 5.
-    FirstRoot,
+    FirstCheckpoint,
     /// Step 6.
     Replay(Replay),
     Done,
@@ -69,7 +69,7 @@ pub(in crate::store) struct Recovery {
     /// While recovery is stuck, this is the stage at which it will retry.
     pub(super) stage: RecoveryStage,
     pub(super) reader: BlockReader,
-    pub(super) roots: RootScan,
+    pub(super) checkpoints: CheckpointScan,
     /// The corrupt block that has halted recovery, and the leadership check that must confirm it (S7).
     pub(super) stuck: Option<(u64, RequiredCheck)>,
     pub(super) seat: SeatRecovery,
@@ -81,7 +81,7 @@ impl Recovery {
         self.stuck.is_none()
             && matches!(
                 self.stage,
-                RecoveryStage::FirstRoot | RecoveryStage::Replay(_) | RecoveryStage::Done
+                RecoveryStage::FirstCheckpoint | RecoveryStage::Replay(_) | RecoveryStage::Done
             )
     }
 
@@ -89,18 +89,18 @@ impl Recovery {
         self.stuck.is_none()
             && matches!(
                 self.stage,
-                RecoveryStage::EpochRecord { .. } | RecoveryStage::CompleteRoot { .. }
+                RecoveryStage::EpochRecord { .. } | RecoveryStage::CompleteCheckpoint { .. }
             )
     }
 
     pub(in crate::store) fn new(claim: Option<BlockSetClaim>) -> Self {
         let mut seat = SeatRecovery::default();
-        seat.pending_copies = claim.map_or(&[], |turn| turn.copies);
+        seat.pending_copies = claim.map_or(&[], |claim| claim.copies);
         Self {
             seat,
             stage: RecoveryStage::EpochRecord { is_issued: false },
             reader: BlockReader::default(),
-            roots: RootScan::NEW,
+            checkpoints: CheckpointScan::NEW,
             stuck: None,
         }
     }
@@ -108,14 +108,14 @@ impl Recovery {
     /// Starts at step 2, for a generation whose epoch record is already durable.
     pub(in crate::store) fn after_epoch_record() -> Self {
         Self {
-            stage: RecoveryStage::Roots,
+            stage: RecoveryStage::Checkpoints,
             ..Self::new(None)
         }
     }
 
-    fn read_roots(&mut self) -> RecoveryStage {
-        self.roots = RootScan::NEW;
-        RecoveryStage::Roots
+    fn read_checkpoints(&mut self) -> RecoveryStage {
+        self.checkpoints = CheckpointScan::NEW;
+        RecoveryStage::Checkpoints
     }
 }
 
@@ -136,12 +136,12 @@ impl Disk<'_> {
         match (self.recovery.stuck, &self.recovery.stage) {
             (Some((at, check)), _) if self.reads.checks.confirms(check) => RecoveryProgress::Stuck(at),
             (Some(_), _) => RecoveryProgress::NotYet,
-            (_, RecoveryStage::FirstRoot)
+            (_, RecoveryStage::FirstCheckpoint)
                 if is_copied && self.context.rules.may_serve(self.checkpoint.is_settled()) =>
             {
                 self.recovery.stage =
                     RecoveryStage::Replay(Replay::new(&self.log, self.context.layout.format));
-                self.log.state.has_root = true;
+                self.log.state.has_checkpoint = true;
                 RecoveryProgress::ReplayBegins
             }
             (_, RecoveryStage::Done) => RecoveryProgress::Done,
@@ -149,8 +149,8 @@ impl Disk<'_> {
         }
     }
 
-    /// Halts recovery at this corrupt block, until `try_again`.
-    pub(super) fn get_stuck(&mut self, at: u64) {
+    /// Halts recovery at this corrupt block, until `retry`.
+    pub(super) fn mark_stuck(&mut self, at: u64) {
         self.recovery.stuck = Some((at, self.reads.checks.require()));
     }
 
@@ -158,11 +158,11 @@ impl Disk<'_> {
     fn old_block_set(&self) -> u64 {
         self.context
             .rules
-            .turn(self.checkpoint.root.name.generation.number)
+            .turn(self.checkpoint.record.name.generation.number)
     }
 
     pub(super) fn old_map(&self) -> u64 {
-        let slot = self.context.rules.slot(self.checkpoint.root.name.seq);
+        let slot = self.context.rules.slot(self.checkpoint.record.name.seq);
         self.context.layout.map(self.old_block_set(), slot)
     }
 
@@ -177,7 +177,7 @@ impl Disk<'_> {
             RecoveryStage::EpochRecord { is_issued: false } if self.recovery.reader.retry_at.is_none() => {
                 self.recovery.stage = RecoveryStage::EpochRecord { is_issued: true };
                 if let Some(seat) = &context.seat {
-                    return Some(self.write_seat_marker(seat, &mut out[0]));
+                    return Some(self.write_seat_epoch_record(seat, &mut out[0]));
                 }
                 let at = self.own_epoch_block();
                 context
@@ -185,20 +185,22 @@ impl Disk<'_> {
                     .write_epoch_record(&mut out[0], at, context.generation.number);
                 return Some(Tag::EpochRecord.transfer(Action::WriteDurably, at, 1));
             }
-            RecoveryStage::CompleteRoot {
+            RecoveryStage::CompleteCheckpoint {
                 copy,
                 is_issued: false,
             } => {
-                let at = self.found_root_block(copy);
-                context.headers.write_root(&mut out[0], at, &self.checkpoint.root);
-                self.recovery.stage = RecoveryStage::CompleteRoot {
+                let at = self.newest_checkpoint_block(copy);
+                context
+                    .headers
+                    .write_checkpoint(&mut out[0], at, &self.checkpoint.record);
+                self.recovery.stage = RecoveryStage::CompleteCheckpoint {
                     copy,
                     is_issued: true,
                 };
                 return Some(Tag::EpochRecord.transfer(Action::WriteDurably, at, 1));
             }
-            RecoveryStage::Roots => self.recovery.roots.next_read(context),
-            RecoveryStage::LostRoot(ref scan) => scan.next_read(context),
+            RecoveryStage::Checkpoints => self.recovery.checkpoints.next_read(context),
+            RecoveryStage::LostCheckpoint(ref scan) => scan.next_read(context),
             RecoveryStage::Map { next } => (self.old_map() + next, context.layout.map_blocks() - next),
             RecoveryStage::Copy(ref scan) => scan.next_read(context, self.log.free_blocks(context)),
             RecoveryStage::Replay(ref replay) => replay.next_read(context, &self.log),
@@ -219,12 +221,14 @@ impl Disk<'_> {
         let copies = &mut self.recovery.seat.pending_copies;
         copies.split_off_first();
         self.recovery.stage = match self.recovery.stage {
-            RecoveryStage::CompleteRoot { copy, .. } if copy + 1 < COPIES => RecoveryStage::CompleteRoot {
-                copy: copy + 1,
-                is_issued: false,
-            },
+            RecoveryStage::CompleteCheckpoint { copy, .. } if copy + 1 < COPIES => {
+                RecoveryStage::CompleteCheckpoint {
+                    copy: copy + 1,
+                    is_issued: false,
+                }
+            }
             _ if !copies.is_empty() => RecoveryStage::EpochRecord { is_issued: false },
-            _ => self.recovery.read_roots(),
+            _ => self.recovery.read_checkpoints(),
         };
     }
 
@@ -241,23 +245,25 @@ impl Disk<'_> {
                 self.recovery.stage,
                 RecoveryStage::Map { .. } | RecoveryStage::Replay(_)
             );
-            let is_garbled: bool = context.headers.is_garbled(bytes, at, must_exist);
-            if self.recovery.reader.rereads(bytes, is_garbled) {
+            let is_corrupt: bool = context.headers.is_corrupt(bytes, at, must_exist);
+            if self.recovery.reader.rereads(bytes, is_corrupt) {
                 break;
             }
             self.reads.has_failed |= bytes.is_empty();
             // Whether the next block of this read belongs to the same step.
             let continues = match self.recovery.stage {
                 _ if self.recovery.stuck.is_some() => false,
-                RecoveryStage::Roots => match self.recovery.roots.take(context, at, bytes) {
-                    true => return self.adopt_root(counters),
-                    false => true,
-                },
-                RecoveryStage::LostRoot(ref mut scan) => {
-                    let verdict = scan.take(context, &self.checkpoint.root, (at, bytes));
+                RecoveryStage::Checkpoints => {
+                    match self.recovery.checkpoints.handle_block(context, at, bytes) {
+                        true => return self.adopt_checkpoint(counters),
+                        false => true,
+                    }
+                }
+                RecoveryStage::LostCheckpoint(ref mut scan) => {
+                    let verdict = scan.handle_block(context, &self.checkpoint.record, (at, bytes));
                     match verdict {
                         Some(Ok(())) => self.recovery.stage = RecoveryStage::Map { next: 0 },
-                        Some(Err(lost)) => self.get_stuck_before_copy(lost.at),
+                        Some(Err(lost)) => self.mark_stuck_before_copy(lost.at),
                         None => {}
                     }
                     verdict.is_none()
@@ -266,7 +272,7 @@ impl Disk<'_> {
                 RecoveryStage::Copy(_) => self.copy_log_block(at, bytes, counters),
                 RecoveryStage::Replay(ref mut replay) => {
                     if !replay.load(context, &mut self.log, at, bytes) {
-                        self.get_stuck(at);
+                        self.mark_stuck(at);
                     }
                     true
                 }
@@ -280,17 +286,17 @@ impl Disk<'_> {
     }
 
     /// Nothing has been copied yet, so the retry restarts at step 2.
-    fn get_stuck_before_copy(&mut self, at: u64) {
-        self.recovery.stage = RecoveryStage::Roots;
-        self.get_stuck(at);
+    fn mark_stuck_before_copy(&mut self, at: u64) {
+        self.recovery.stage = RecoveryStage::Checkpoints;
+        self.mark_stuck(at);
     }
 
     /// Retries after corruption. A replay restarts from the beginning, and skips the records already applied.
-    pub(in crate::store) fn try_again(&mut self) {
+    pub(in crate::store) fn retry(&mut self) {
         self.tree.cache.forget_corrupt();
         (self.recovery.stuck, self.reads.has_failed) = (None, false);
         match &mut self.recovery.stage {
-            RecoveryStage::Roots => self.recovery.roots = RootScan::NEW,
+            RecoveryStage::Checkpoints => self.recovery.checkpoints = CheckpointScan::NEW,
             RecoveryStage::Replay(replay) => {
                 *replay = Replay::new(&self.log, self.context.layout.format);
                 self.recovery.reader.ignore_read();
@@ -307,44 +313,45 @@ impl Disk<'_> {
     /// Whether earlier leaders seem to have hit this corruption too: the checkpoint notes it, or is more
     /// than four generations old. `None` if no checkpoint record was found.
     pub(in crate::store) fn is_old_corruption(&self, block: crate::BlockNo) -> Option<bool> {
-        let found = self.recovery.roots.newest?;
+        let found = self.recovery.checkpoints.newest?;
         let was_noted = found.damaged != 0 && self.context.page_block(found.damaged) == block;
         Some(was_noted || self.context.generation.number > found.name.generation.number + TURNS)
     }
 
     /// Adopts the newest checkpoint record. Returns a new generation number if this one must not be used
     /// (S1).
-    fn adopt_root(&mut self, counters: &mut Counters) -> Option<u64> {
-        let roots = &self.recovery.roots;
+    fn adopt_checkpoint(&mut self, counters: &mut Counters) -> Option<u64> {
+        let checkpoints = &self.recovery.checkpoints;
         // `Store::open` refuses a record with member devices, but one may have landed since.
-        let Some(root) = roots.newest.filter(|root| !root.has_mirror) else {
-            self.get_stuck_before_copy(ROOTS);
+        let Some(checkpoint) = checkpoints.newest.filter(|checkpoint| !checkpoint.has_mirror) else {
+            self.mark_stuck_before_copy(CHECKPOINT_RECORDS);
             return None;
         };
-        if self.context.other_layout(&root).is_some() {
+        if self.context.other_layout(&checkpoint).is_some() {
             self.recovery.stage = RecoveryStage::OtherLayout;
             return None;
         }
         // While stuck, this leader may have served reads from a different tree. Drop its cached pages first.
-        if ![root.tree, Link::default()].contains(self.tree.root) && !self.tree.cache.forget_tree() {
-            self.recovery.stage = self.recovery.read_roots();
+        if ![checkpoint.tree, Link::default()].contains(self.tree.root) && !self.tree.cache.forget_tree() {
+            self.recovery.stage = self.recovery.read_checkpoints();
             return None;
         }
         let number = self
             .context
             .rules
-            .number_after_roots(self.context.generation.number, roots.found())
+            .number_after_roots(self.context.generation.number, checkpoints.found())
             .filter(|_| self.context.seat.is_none());
-        (self.checkpoint.root, *self.tree.root, *counters) = (root, root.tree, root.counters);
-        (self.tree.space.state.used, self.checkpoint.corrupt_page) = (root.used, root.damaged);
-        let charged_bytes: Option<u64> = root.charged_bytes.checked_sub(1);
+        (self.checkpoint.record, *self.tree.root, *counters) =
+            (checkpoint, checkpoint.tree, checkpoint.counters);
+        (self.tree.space.state.used, self.checkpoint.corrupt_page) = (checkpoint.used, checkpoint.damaged);
+        let charged_bytes: Option<u64> = checkpoint.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
         self.recovery.stage = match number {
             Some(_) => RecoveryStage::EpochRecord { is_issued: false },
             None if self.context.seat.is_some() => {
                 RecoveryStage::CheckBeforeCopy(self.reads.checks.require())
             }
-            None => RecoveryStage::LostRoot(LossScan::new(roots)),
+            None => RecoveryStage::LostCheckpoint(LossScan::new(checkpoints)),
         };
         number
     }
@@ -352,8 +359,8 @@ impl Disk<'_> {
     /// Loads one block of the allocation map. Returns whether more are needed.
     fn load_map_block(&mut self, index: u64, at: u64, bytes: &[u8]) -> bool {
         let map = self.context.headers.read_map(bytes, at);
-        let Some((_, part)) = map.filter(|&(name, _)| name == self.checkpoint.root.name) else {
-            self.get_stuck_before_copy(at);
+        let Some((_, part)) = map.filter(|&(name, _)| name == self.checkpoint.record.name) else {
+            self.mark_stuck_before_copy(at);
             return false;
         };
         let rest = &mut self.tree.space.map[index as usize * MAP_BYTES..];
@@ -367,7 +374,7 @@ impl Disk<'_> {
         if !self.context.rules.hold(Rule::KeepZones) {
             self.tree.space.forget_zones();
         }
-        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.root));
+        self.recovery.stage = RecoveryStage::Copy(LogScan::new(self.context, &self.checkpoint.record));
         false
     }
 
@@ -377,20 +384,20 @@ impl Disk<'_> {
         let (context, RecoveryStage::Copy(scan)) = (self.context, &mut self.recovery.stage) else {
             return false;
         };
-        match scan.take(context, at, bytes) {
+        match scan.handle_block(context, at, bytes) {
             LogStep::Block(block) => self.log.adopt(block),
             LogStep::Nothing => {}
-            LogStep::Again => return false,
-            LogStep::Broken(number) => {
+            LogStep::Reread => return false,
+            LogStep::Lost(number) => {
                 let at = scan.address(context, number);
-                self.get_stuck(at);
+                self.mark_stuck(at);
             }
             LogStep::Ends(_) if context.seat.is_some() && !context.rules.may_begin_first_root(false) => {
-                self.recovery.stage = RecoveryStage::CheckBeforeRoot(self.reads.checks.require());
+                self.recovery.stage = RecoveryStage::CheckBeforeCheckpoint(self.reads.checks.require());
             }
             LogStep::Ends(_) => {
                 self.begin_checkpoint(counters, 0);
-                self.recovery.stage = RecoveryStage::FirstRoot;
+                self.recovery.stage = RecoveryStage::FirstCheckpoint;
             }
         }
         true

@@ -3,7 +3,7 @@
 //!
 //! If the whole log fits in the log buffer, it is still there and needs no reads.
 
-use super::log::{Log, RecordHead};
+use super::log::{Log, RecordHeader};
 use super::recovery::RecoveryStage;
 use super::{Context, Disk};
 use crate::store::limits::{Format, SERVES_LARGE};
@@ -26,7 +26,7 @@ pub(super) struct Replay {
     /// The block in which the current record starts, and how many of its bytes were read.
     begins: u64,
     done: usize,
-    head: [u8; RecordHead::BYTES_MAX],
+    header: [u8; RecordHeader::BYTES_MAX],
 }
 
 impl Replay {
@@ -40,7 +40,7 @@ impl Replay {
             format,
             begins: 0,
             done: 0,
-            head: [0; _],
+            header: [0; _],
         }
     }
 
@@ -73,8 +73,8 @@ impl Replay {
     }
 
     /// Assembles the next record. `None` if the buffered blocks run out, and `Err` if it is invalid.
-    fn next(&mut self, log: &Log<'_>, request: &mut [u8]) -> Result<Option<RecordHead>, ()> {
-        let head_bytes = RecordHead::bytes(self.format);
+    fn next(&mut self, log: &Log<'_>, request: &mut [u8]) -> Result<Option<RecordHeader>, ()> {
+        let header_bytes = RecordHeader::bytes(self.format);
         while self.block < self.loaded {
             let block = log.block(self.block);
             if self.offset == 0 && (self.done == 0 || block.continued == 0) {
@@ -85,20 +85,20 @@ impl Replay {
                 if self.done == 0 {
                     self.begins = self.block;
                 }
-                let rest = match self.done.checked_sub(head_bytes) {
-                    None => &mut self.head[self.done..head_bytes],
+                let rest = match self.done.checked_sub(header_bytes) {
+                    None => &mut self.header[self.done..header_bytes],
                     Some(done) => request
-                        .get_mut(done..self.head()?.request_bytes as usize)
+                        .get_mut(done..self.header()?.request_bytes as usize)
                         .ok_or(())?,
                 };
                 let length = rest.len().min(bytes.len());
                 rest[..length].copy_from_slice(&bytes[..length]);
                 (self.offset, self.done) = (self.offset + length, self.done + length);
-                if let Some(done) = self.done.checked_sub(head_bytes)
-                    && done == self.head()?.request_bytes as usize
+                if let Some(done) = self.done.checked_sub(header_bytes)
+                    && done == self.header()?.request_bytes as usize
                 {
                     self.done = 0;
-                    return self.head().map(Some);
+                    return self.header().map(Some);
                 }
             }
             (self.block, self.offset) = (self.block + 1, 0);
@@ -106,23 +106,29 @@ impl Replay {
         Ok(None)
     }
 
-    fn head(&self) -> Result<RecordHead, ()> {
-        RecordHead::decode(&mut Input(&self.head), self.format).ok_or(())
+    fn header(&self) -> Result<RecordHeader, ()> {
+        RecordHeader::decode(&mut Input(&self.header), self.format).ok_or(())
     }
 }
 
 impl Disk<'_> {
     /// Returns the record after index `applied` and its first block, and copies its body into `request`.
     /// `None` if a block must be read first, or recovery has ended. A gap in the indexes is corruption.
-    pub(in crate::store) fn replay(&mut self, applied: u64, request: &mut [u8]) -> Option<(RecordHead, u64)> {
+    pub(in crate::store) fn replay(
+        &mut self,
+        applied: u64,
+        request: &mut [u8],
+    ) -> Option<(RecordHeader, u64)> {
         let (RecoveryStage::Replay(replay), None) = (&mut self.recovery.stage, self.recovery.stuck) else {
             return None;
         };
         loop {
             match replay.next(&self.log, request) {
-                Ok(Some(head)) if head.index <= applied => continue,
-                Ok(Some(head)) if head.index == applied + 1 && is_valid(&head, request, replay.format) => {
-                    return Some((head, replay.begins));
+                Ok(Some(header)) if header.index <= applied => continue,
+                Ok(Some(header))
+                    if header.index == applied + 1 && is_valid(&header, request, replay.format) =>
+                {
+                    return Some((header, replay.begins));
                 }
                 Ok(None) if replay.block < self.log.state.end => {}
                 Ok(None) => self.recovery.stage = RecoveryStage::Done,
@@ -131,7 +137,7 @@ impl Disk<'_> {
                         .context
                         .layout
                         .log(self.context.block_set(), replay.begins, 0);
-                    self.get_stuck(at);
+                    self.mark_stuck(at);
                 }
             }
             return None;
@@ -155,22 +161,22 @@ impl Disk<'_> {
         let RecoveryStage::Replay(replay) = &self.recovery.stage else {
             return;
         };
-        let heads = (replay.block..replay.loaded).flat_map(|number| {
+        let requests = (replay.block..replay.loaded).flat_map(|number| {
             let block = self.log.block(number);
             let offset = if number == replay.block { replay.offset } else { 0 };
             let mut input = Input(&block.records()[offset.max(block.continued.get().into())..]);
             core::iter::from_fn(move || {
-                let length = RecordHead::decode(&mut input, replay.format)?.request_bytes as usize;
+                let length = RecordHeader::decode(&mut input, replay.format)?.request_bytes as usize;
                 input.bytes(length.min(input.0.len()))
             })
         });
-        for request in heads.take(records) {
+        for request in requests.take(records) {
             read_for(&mut self.tree, request);
         }
     }
 }
 
-fn is_valid(head: &RecordHead, request: &[u8], format: Format) -> bool {
+fn is_valid(header: &RecordHeader, request: &[u8], format: Format) -> bool {
     let format: Format = if SERVES_LARGE {
         format.max(Format::Three)
     } else {
@@ -180,7 +186,7 @@ fn is_valid(head: &RecordHead, request: &[u8], format: Format) -> bool {
         key_bytes: format.key_bytes(),
         list_length: format.list_length(),
     };
-    let request = request.get(..head.request_bytes as usize);
-    head.outcome.revision.max(head.clock) <= crate::bounds::COUNTER_MAX
+    let request = request.get(..header.request_bytes as usize);
+    header.outcome.revision.max(header.clock) <= crate::bounds::COUNTER_MAX
         && request.and_then(|bytes| Parsed::check(bytes, limits)).is_some()
 }

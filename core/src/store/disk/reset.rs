@@ -27,7 +27,7 @@ enum Step {
     /// A valid label is not rewritten, so that repeated power cuts cannot tear all its copies.
     ReadLabel(u64),
     Flush,
-    Root(u64),
+    Checkpoint(u64),
     EraseIntent(u64),
     Done,
 }
@@ -41,15 +41,15 @@ pub(in crate::store) struct Reset {
     /// The first bad block that could not be overwritten.
     pub(in crate::store) bad_block: Option<BlockNo>,
     store: NewStore,
-    root: Root,
-    root_copies: [u64; COPIES as usize],
+    checkpoint: Root,
+    checkpoint_copies: [u64; COPIES as usize],
     intent_copies: [u64; COPIES as usize],
 }
 
 impl Disk<'_> {
     /// Whether the newest checkpoint record is the intent of an unfinished reset.
     pub(in crate::store) const fn has_reset_intent(&self) -> bool {
-        self.checkpoint.root.name.generation.term == Root::RESET_TERM
+        self.checkpoint.record.name.generation.term == Root::RESET_TERM
     }
 
     /// Whether this leader has claimed its block set (S1), and no checkpoint is in progress (S4).
@@ -57,7 +57,7 @@ impl Disk<'_> {
         let has_block_set = self.recovery.stuck.is_some()
             || !matches!(
                 self.recovery.stage,
-                RecoveryStage::EpochRecord { .. } | RecoveryStage::Roots | RecoveryStage::OtherLayout
+                RecoveryStage::EpochRecord { .. } | RecoveryStage::Checkpoints | RecoveryStage::OtherLayout
             );
         has_block_set && self.checkpoint.is_settled()
     }
@@ -87,39 +87,39 @@ impl Disk<'_> {
                 reserved_blocks
             },
         };
-        let mut root = store.root(
+        let mut checkpoint = store.checkpoint(
             RootName {
                 generation,
-                seq: self.checkpoint.root.name.seq + 2,
+                seq: self.checkpoint.record.name.seq + 2,
             },
             counters,
         );
-        root.layout = self.checkpoint.root.layout;
+        checkpoint.layout = self.checkpoint.record.layout;
         Reset {
             step: Step::Intent(0),
             issued: None,
             singles_below: 0,
             bad_block: None,
             store,
-            root,
-            root_copies: self.context.root_copies(root.name),
-            intent_copies: self.context.root_copies(intent_of(&root).name),
+            checkpoint,
+            checkpoint_copies: self.context.checkpoint_copies(checkpoint.name),
+            intent_copies: self.context.checkpoint_copies(intent_of(&checkpoint).name),
         }
     }
 }
 
-fn intent_of(root: &Root) -> Root {
+fn intent_of(checkpoint: &Root) -> Root {
     let generation = Generation {
         term: Root::RESET_TERM,
-        ..root.name.generation
+        ..checkpoint.name.generation
     };
     Root {
         name: RootName {
             generation,
-            seq: root.name.seq - 1,
+            seq: checkpoint.name.seq - 1,
         },
         tree: Link::default(),
-        ..*root
+        ..*checkpoint
     }
 }
 
@@ -134,15 +134,15 @@ impl Reset {
             _ if self.issued.is_some() => return None,
             Step::Intent(copy) => {
                 let at = self.intent_copies[copy as usize];
-                headers.write_root(&mut out[0], at, &intent_of(&self.root));
+                headers.write_checkpoint(&mut out[0], at, &intent_of(&self.checkpoint));
                 (Action::WriteDurably, at, 1)
             }
             Step::Overwrite(first) => (Action::Write, first, self.fill_run(first, out)),
             Step::ReadLabel(at) => (Action::Read, at, 1),
             Step::Flush => (Action::Flush, 0, 0),
-            Step::Root(copy) => {
-                let at = self.root_copies[copy as usize];
-                headers.write_root(&mut out[0], at, &self.root);
+            Step::Checkpoint(copy) => {
+                let at = self.checkpoint_copies[copy as usize];
+                headers.write_checkpoint(&mut out[0], at, &self.checkpoint);
                 (Action::WriteDurably, at, 1)
             }
             Step::EraseIntent(copy) => {
@@ -167,7 +167,7 @@ impl Reset {
             if at > first && (first < self.singles_below || self.step_at(at) != Step::Overwrite(at)) {
                 break;
             }
-            self.store.fill(block, at, &self.root);
+            self.store.fill(block, at, &self.checkpoint);
             count += 1;
         }
         count
@@ -175,7 +175,7 @@ impl Reset {
 
     /// The step for the blocks from this one on.
     fn step_at(&self, mut at: u64) -> Step {
-        while self.intent_copies.contains(&at) || self.root_copies.contains(&at) {
+        while self.intent_copies.contains(&at) || self.checkpoint_copies.contains(&at) {
             at += 1;
         }
         match &self.store.layout {
@@ -216,9 +216,9 @@ impl Reset {
             (Step::Intent(0), _) => Step::Intent(1),
             (Step::Intent(_), _) => self.step_at(0),
             (Step::Overwrite(_), _) => self.step_at(end),
-            (Step::Flush, _) => Step::Root(0),
-            (Step::Root(0), _) => Step::Root(1),
-            (Step::Root(_), _) => Step::EraseIntent(0),
+            (Step::Flush, _) => Step::Checkpoint(0),
+            (Step::Checkpoint(0), _) => Step::Checkpoint(1),
+            (Step::Checkpoint(_), _) => Step::EraseIntent(0),
             (Step::EraseIntent(0), _) => Step::EraseIntent(1),
             (Step::EraseIntent(_) | Step::Done, _) => Step::Done,
         };

@@ -13,12 +13,12 @@ use crate::server::stream::{Action, Transfer};
 use crate::store::tree::{Link, RowKey, Scanned, Stall};
 
 /// The target duration of a full pass, within the following bounds on the pause between pages.
-const ROUND_TIME: Duration = Duration::from_secs(24 * 3600);
+const PASS_TIME: Duration = Duration::from_secs(24 * 3600);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The pause between passes. It also limits how often a corrupt page is reported.
-const ROUND_PAUSE: Duration = Duration::from_secs(3600);
+const PASS_PAUSE: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(u8)]
@@ -33,7 +33,7 @@ enum Stage {
     /// The read has completed. Its result is discarded if the page has left the tree meanwhile.
     Read {
         link: Link,
-        damage: Option<RequiredCheck>,
+        suspect: Option<RequiredCheck>,
     },
 }
 
@@ -77,16 +77,16 @@ impl Disk<'_> {
                 None
             }
             Stage::Read {
-                damage: Some(check), ..
+                suspect: Some(check), ..
             } if !self.reads.checks.confirms(check) => return None,
-            Stage::Read { link, damage } => Some((link, damage.is_some())),
+            Stage::Read { link, suspect } => Some((link, suspect.is_some())),
         };
         let mut next = self.reads.scrub.cursor.clone();
         let (found, scanned) = self.tree.skip_page(self.reads.scrub.level, &mut next);
-        let damaged = match (found, read) {
+        let corrupt_page = match (found, read) {
             (Err(Stall::Wait), _) => return None,
-            (Ok(found), Some((link, is_damaged))) if found == link && self.reads.scrub.failures == 0 => {
-                is_damaged.then_some(link.place)
+            (Ok(found), Some((link, is_corrupt))) if found == link && self.reads.scrub.failures == 0 => {
+                is_corrupt.then_some(link.place)
             }
             (Ok(link), _) if self.is_written(link) => {
                 self.reads.scrub.stage = Stage::Due(link);
@@ -100,12 +100,12 @@ impl Disk<'_> {
             |link| link == *self.tree.root,
         );
         self.advance_scrub(now, (scanned == Scanned::More).then_some(next), is_root);
-        damaged
+        corrupt_page
     }
 
     /// Moves to the next page of this level, or else to the next level.
-    fn advance_scrub(&mut self, now: Instant, next: Option<RowKey>, ends_round: bool) {
-        let pause = Duration(ROUND_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
+    fn advance_scrub(&mut self, now: Instant, next: Option<RowKey>, ends_pass: bool) {
+        let pause = Duration(PASS_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
         let (scrub, pause) = (&mut self.reads.scrub, pause.clamp(PAUSE_MIN, PAUSE_MAX));
         scrub.failures = 0;
         scrub.steps_left = match scrub.cursor.is_empty() {
@@ -113,19 +113,19 @@ impl Disk<'_> {
             false => scrub.steps_left.saturating_sub(1),
         };
         let next = next.filter(|_| scrub.steps_left > 0);
-        scrub.level = if ends_round {
+        scrub.level = if ends_pass {
             0
         } else {
             scrub.level + u8::from(next.is_none())
         };
-        scrub.cursor = next.filter(|_| !ends_round).unwrap_or_default();
-        scrub.stage = Stage::Pause(now + if ends_round { ROUND_PAUSE } else { pause });
+        scrub.cursor = next.filter(|_| !ends_pass).unwrap_or_default();
+        scrub.stage = Stage::Pause(now + if ends_pass { PASS_PAUSE } else { pause });
     }
 
     /// Whether a checkpoint has written this page.
     pub(in crate::store) fn is_written(&self, link: Link) -> bool {
         let may_be_frozen =
-            !self.checkpoint.is_settled() && link.birth == checkpoint_tag(self.checkpoint.root.name);
+            !self.checkpoint.is_settled() && link.birth == checkpoint_tag(self.checkpoint.record.name);
         link.birth != *self.tree.dirty_tag && !may_be_frozen
     }
 
@@ -142,15 +142,15 @@ impl Disk<'_> {
             return;
         };
         let spent: u8 = self.reads.scrub.failures + retry_cost(outcome);
-        let is_damaged: bool =
+        let is_corrupt: bool =
             !matches!(outcome, DiskOutcome::Read(bytes) if self.verify_page(bytes, link).is_some());
         // Retry after the leadership check, which proves that the device still responds.
-        self.reads.scrub.failures = if is_damaged && spent < RETRY_BUDGET {
+        self.reads.scrub.failures = if is_corrupt && spent < RETRY_BUDGET {
             spent
         } else {
             0
         };
-        let damage = is_damaged.then(|| self.reads.checks.require());
-        self.reads.scrub.stage = Stage::Read { link, damage };
+        let suspect = is_corrupt.then(|| self.reads.checks.require());
+        self.reads.scrub.stage = Stage::Read { link, suspect };
     }
 }

@@ -74,16 +74,16 @@ pub(super) const fn seat_epoch_block(block_set: u64, copy: u64) -> u64 {
 }
 
 impl Headers {
-    pub(super) fn write_seat_marker(&self, block: &mut Block, at: u64, marker: Marker<SeatHolder>) {
-        let (host, addr) = marker.host.map(|holder| (holder.host.0, holder.addr)).unzip();
+    pub(super) fn write_seat_epoch_record(&self, block: &mut Block, at: u64, record: Marker<SeatHolder>) {
+        let (host, addr) = record.host.map(|holder| (holder.host.0, holder.addr)).unzip();
         self.write(block, Kind::StoreMarker, at, |out| {
-            out.u64(marker.number)
+            out.u64(record.number)
                 .u64(host.unwrap_or(0))
                 .bytes(AddrBytes::from(addr).as_bytes());
         });
     }
 
-    pub(super) fn read_seat_marker(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
+    pub(super) fn read_seat_epoch_record(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
         self.read(bytes, (Kind::StoreMarker, at), |input| {
             let (number, host) = (counter(input)?, HostId(input.u64()?));
             let addr = AddrBytes::ref_from_bytes(input.bytes(size_of::<AddrBytes>())?).ok()?;

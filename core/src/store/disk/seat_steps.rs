@@ -2,13 +2,13 @@
 //!
 //! Each host's *seat* owns two of the four block sets. A generation (one leader's epoch) claims one by
 //! writing both copies of its epoch record (`Marker`). A successor may be in any block set, so a
-//! leadership check reads all epoch records. A `root` is a checkpoint record.
+//! leadership check reads all epoch records.
 
 use super::blocks::Headers;
+use super::checkpoint_scan::LossScan;
 use super::layout::{COPIES, SEAT_CLAIMS, SEAT_EPOCH_RECORDS};
 use super::reader::BlockReader;
 use super::recovery::RecoveryStage;
-use super::root_scan::LossScan;
 use super::seat::{OwnSeat, seat_epoch_block};
 use super::{Disk, DiskEvent, Tag};
 use crate::platform::disk::DiskOutcome;
@@ -54,9 +54,9 @@ impl EpochRecordReader {
         (headers, seat): (&Headers, &OwnSeat),
     ) -> Option<EpochRecords> {
         for (at, bytes) in self.reader.blocks(now, outcome) {
-            let seen = headers.read_seat_marker(bytes, at).map(|marker| Marker {
-                number: marker.number,
-                host: marker.host.map(|holder| holder == seat.holder),
+            let seen = headers.read_seat_epoch_record(bytes, at).map(|record| Marker {
+                number: record.number,
+                host: record.host.map(|holder| holder == seat.holder),
             });
             self.records.as_flattened_mut()[(at - SEAT_EPOCH_RECORDS) as usize] = seen;
             self.failed |= u8::from(bytes.is_empty()) << self.done;
@@ -123,17 +123,17 @@ pub(super) struct SeatRecovery {
     /// See [`BlockSetClaim::copies`].
     pub(super) pending_copies: &'static [u64],
     /// Limits the rewrite of a checkpoint record to one attempt, in case it keeps lacking a copy.
-    has_completed_root: bool,
+    has_completed_checkpoint: bool,
 }
 
 impl Disk<'_> {
     /// Writes the next copy of this generation's epoch record (F3).
-    pub(super) fn write_seat_marker(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
+    pub(super) fn write_seat_epoch_record(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
         let (number, host) = (self.context.generation.number, Some(seat.holder));
         let at = self.own_epoch_block();
         self.context
             .headers
-            .write_seat_marker(out, at, Marker { number, host });
+            .write_seat_epoch_record(out, at, Marker { number, host });
         Tag::EpochRecord.transfer(Action::WriteDurably, at, 1)
     }
 
@@ -147,8 +147,8 @@ impl Disk<'_> {
     }
 
     /// The address of one copy of the newest checkpoint record.
-    pub(super) fn found_root_block(&self, copy: u64) -> u64 {
-        self.context.root_copies(self.checkpoint.root.name)[copy as usize]
+    pub(super) fn newest_checkpoint_block(&self, copy: u64) -> u64 {
+        self.context.checkpoint_copies(self.checkpoint.record.name)[copy as usize]
     }
 
     /// Handles one read of a leadership check (F3). A passed check also resumes a recovery that waits for it.
@@ -170,11 +170,11 @@ impl Disk<'_> {
         self.confirm_checkpoint();
         match self.recovery.stage {
             RecoveryStage::CheckBeforeCopy(check) if self.reads.checks.confirms(check) => {
-                return Some(self.follow_roots(seat, &records));
+                return Some(self.choose_recovery_step(seat, &records));
             }
-            RecoveryStage::CheckBeforeRoot(check) if self.reads.checks.confirms(check) => {
+            RecoveryStage::CheckBeforeCheckpoint(check) if self.reads.checks.confirms(check) => {
                 self.begin_checkpoint(counters, 0);
-                self.recovery.stage = RecoveryStage::FirstRoot;
+                self.recovery.stage = RecoveryStage::FirstCheckpoint;
             }
             _ => {}
         }
@@ -183,14 +183,14 @@ impl Disk<'_> {
 
     /// Chooses the next recovery step, after the checkpoint records were read and a check has passed (F1,
     /// F4).
-    fn follow_roots(&mut self, seat: &OwnSeat, records: &EpochRecords) -> DiskEvent {
+    fn choose_recovery_step(&mut self, seat: &OwnSeat, records: &EpochRecords) -> DiskEvent {
         let (own, rules) = (self.context.generation.number, self.context.rules);
         let state = &mut self.recovery.seat;
-        let found = self.recovery.roots.found();
+        let found = self.recovery.checkpoints.found();
         self.recovery.stage = match rules.after_roots(own, found, true) {
-            AfterRoots::CopyLog => RecoveryStage::LostRoot(LossScan::new(&self.recovery.roots)),
-            AfterRoots::CompleteRoot if !core::mem::replace(&mut state.has_completed_root, true) => {
-                RecoveryStage::CompleteRoot {
+            AfterRoots::CopyLog => RecoveryStage::LostCheckpoint(LossScan::new(&self.recovery.checkpoints)),
+            AfterRoots::CompleteRoot if !core::mem::replace(&mut state.has_completed_checkpoint, true) => {
+                RecoveryStage::CompleteCheckpoint {
                     copy: 0,
                     is_issued: false,
                 }

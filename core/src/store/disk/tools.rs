@@ -8,15 +8,16 @@ use core::ops::Range;
 use super::blocks::{Headers, MAP_BYTES};
 pub use super::blocks::{Label, Root};
 use super::checkpoint::{SEQ_BITS, checkpoint_tag};
+pub use super::checkpoint_scan::LostRoot;
+use super::checkpoint_scan::{CheckpointScan, LossScan};
 pub use super::head::HeadEvidence;
 use super::layout::{
-    EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, ROOT_SLOTS, ROOTS, SEAT_CLAIMS, SEAT_EPOCH_RECORDS, SEATS_END,
+    CHECKPOINT_RECORDS, CHECKPOINT_SLOTS, EPOCH_RECORDS, LAST_LABEL, Layout, MAPS, SEAT_CLAIMS,
+    SEAT_EPOCH_RECORDS, SEATS_END,
 };
-use super::log::RecordHead;
+use super::log::RecordHeader;
 use super::log_scan::{LogScan, LogStep};
 pub use super::origin::Origin;
-pub use super::root_scan::LostRoot;
-use super::root_scan::{LossScan, RootScan};
 use super::seat::{SeatHolder, SeatNumber, seat_epoch_block};
 use super::{Context, WriteBatch};
 use crate::bounds::COUNTER_MAX;
@@ -57,17 +58,17 @@ fn placed(at: u64, fill: impl FnOnce(&mut Block)) -> Placed {
     (at, block)
 }
 
-fn block_set_of(root: RootName) -> u64 {
-    Rules::ALL.turn(root.generation.number)
+fn block_set_of(checkpoint: RootName) -> u64 {
+    Rules::ALL.turn(checkpoint.generation.number)
 }
 
 impl Codec {
     /// The blocks in which a leader looks for the label.
     pub const LABELS: [u64; 3] = [0, 1, LAST_LABEL];
     /// The epoch records.
-    pub const MARKERS: Range<u64> = EPOCH_RECORDS..ROOTS;
+    pub const MARKERS: Range<u64> = EPOCH_RECORDS..CHECKPOINT_RECORDS;
     /// The checkpoint records at the start of the store.
-    pub const ROOTS: Range<u64> = ROOTS..MAPS;
+    pub const ROOTS: Range<u64> = CHECKPOINT_RECORDS..MAPS;
 
     /// The store that a copy of the label describes, if it fits into its volume.
     pub fn of_label(state: &SuperBlock, checksum: Checksum, bytes: &[u8], at: u64) -> Option<(Self, Label)> {
@@ -141,22 +142,23 @@ impl Codec {
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<Self, E> {
         if self.layout.is_large() {
-            let newest: Option<Root> = self.scan_roots(&mut read)?.newest;
-            let named: Option<Layout> = newest.and_then(|root| self.context(0).other_layout(&root));
+            let newest: Option<Root> = self.scan_checkpoints(&mut read)?.newest;
+            let named: Option<Layout> =
+                newest.and_then(|checkpoint| self.context(0).other_layout(&checkpoint));
             self.layout = named.unwrap_or(self.layout);
         }
         Ok(self)
     }
 
-    fn scan_roots<B: AsRef<[u8]>, E>(
+    fn scan_checkpoints<B: AsRef<[u8]>, E>(
         &self,
         mut read: impl FnMut(u64) -> Result<B, E>,
-    ) -> Result<RootScan, E> {
-        let (context, mut roots) = (self.context(0), RootScan::NEW);
-        while let (at, 1..) = roots.next_read(&context) {
-            roots.take(&context, at, read(at)?.as_ref());
+    ) -> Result<CheckpointScan, E> {
+        let (context, mut checkpoints) = (self.context(0), CheckpointScan::NEW);
+        while let (at, 1..) = checkpoints.next_read(&context) {
+            checkpoints.handle_block(&context, at, read(at)?.as_ref());
         }
-        Ok(roots)
+        Ok(checkpoints)
     }
 
     /// The blocks of all copies of the label.
@@ -166,7 +168,7 @@ impl Codec {
 
     /// The addresses of all checkpoint record copies.
     pub fn root_blocks(&self) -> impl Iterator<Item = u64> {
-        (0..ROOT_SLOTS).flat_map(|slot| self.layout.root_copies(slot))
+        (0..CHECKPOINT_SLOTS).flat_map(|slot| self.layout.checkpoint_copies(slot))
     }
 
     /// A context for running recovery's scans as generation `number`.
@@ -191,13 +193,13 @@ impl Codec {
         number: u64,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<Option<(Root, Option<LostRoot>)>, E> {
-        let (context, roots) = (self.context(number), self.scan_roots(&mut read)?);
-        let (Some(newest), mut losses) = (roots.newest, LossScan::new(&roots)) else {
+        let (context, checkpoints) = (self.context(number), self.scan_checkpoints(&mut read)?);
+        let (Some(newest), mut losses) = (checkpoints.newest, LossScan::new(&checkpoints)) else {
             return Ok(None);
         };
         loop {
             let (at, _) = losses.next_read(&context);
-            if let Some(verdict) = losses.take(&context, &newest, (at, read(at)?.as_ref())) {
+            if let Some(verdict) = losses.handle_block(&context, &newest, (at, read(at)?.as_ref())) {
                 return Ok(Some((newest, verdict.err())));
             }
         }
@@ -209,16 +211,16 @@ impl Codec {
     /// Those of `read`.
     pub fn judge_log<B: AsRef<[u8]>, E>(
         &self,
-        root: &Root,
+        checkpoint: &Root,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<(u64, bool), E> {
         let context = self.context(0);
-        let mut scan = LogScan::new(&context, root);
+        let mut scan = LogScan::new(&context, checkpoint);
         loop {
             let (at, _) = scan.next_read(&context, 1);
-            match scan.take(&context, at, read(at)?.as_ref()) {
+            match scan.handle_block(&context, at, read(at)?.as_ref()) {
                 LogStep::Ends(end) => return Ok((end, true)),
-                LogStep::Broken(end) => return Ok((end, false)),
+                LogStep::Lost(end) => return Ok((end, false)),
                 _ => {}
             }
         }
@@ -270,13 +272,15 @@ impl Codec {
     }
 
     /// Encodes one of the [`seat_blocks`](Self::seat_blocks).
-    pub fn seat_marker(&self, at: u64, marker: Marker<SeatHolder>) -> Placed {
-        placed(at, |block| self.headers.write_seat_marker(block, at, marker))
+    pub fn seat_marker(&self, at: u64, record: Marker<SeatHolder>) -> Placed {
+        placed(at, |block| {
+            self.headers.write_seat_epoch_record(block, at, record)
+        })
     }
 
     /// Decodes one of the [`seat_blocks`](Self::seat_blocks).
     pub fn read_seat_marker(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
-        self.headers.read_seat_marker(bytes, at)
+        self.headers.read_seat_epoch_record(bytes, at)
     }
 
     /// The same store without seats, so that a tool can replay its log in memory.
@@ -287,22 +291,24 @@ impl Codec {
     }
 
     /// Encodes both copies of a checkpoint record.
-    pub fn root(&self, root: &Root) -> impl Iterator<Item = Placed> {
-        let slot = block_set_of(root.name) * SLOTS + Rules::ALL.slot(root.name.seq);
+    pub fn root(&self, checkpoint: &Root) -> impl Iterator<Item = Placed> {
+        let slot = block_set_of(checkpoint.name) * SLOTS + Rules::ALL.slot(checkpoint.name.seq);
         self.layout
-            .root_copies(slot)
+            .checkpoint_copies(slot)
             .into_iter()
-            .map(|at| placed(at, |block| self.headers.write_root(block, at, root)))
+            .map(|at| placed(at, |block| self.headers.write_checkpoint(block, at, checkpoint)))
     }
 
     /// Decodes a checkpoint record.
     pub fn read_root(&self, bytes: &[u8], at: u64) -> Option<Root> {
-        self.headers.read_root(bytes, at)
+        self.headers.read_checkpoint(bytes, at)
     }
 
     /// The addresses of a checkpoint's allocation map.
-    pub fn map_blocks(&self, root: RootName) -> Range<u64> {
-        let first = self.layout.map(block_set_of(root), Rules::ALL.slot(root.seq));
+    pub fn map_blocks(&self, checkpoint: RootName) -> Range<u64> {
+        let first = self
+            .layout
+            .map(block_set_of(checkpoint), Rules::ALL.slot(checkpoint.seq));
         first..first + self.layout.map_blocks()
     }
 
@@ -310,28 +316,28 @@ impl Codec {
     /// [`Layout::map_bytes`] zeros.
     pub fn map(
         &self,
-        root: RootName,
+        checkpoint: RootName,
         pages: impl Iterator<Item = u32>,
         buffer: &mut [u8],
     ) -> impl Iterator<Item = Placed> {
         pages
             .map(|page_no| tools::bit_of(page_no, self.layout.zone_pages))
             .for_each(|(byte, bit)| buffer[byte] |= bit);
-        let parts = self.map_blocks(root).zip(buffer.chunks(MAP_BYTES));
-        parts.map(move |(at, part)| placed(at, |block| self.headers.write_map(block, at, root, part)))
+        let parts = self.map_blocks(checkpoint).zip(buffer.chunks(MAP_BYTES));
+        parts.map(move |(at, part)| placed(at, |block| self.headers.write_map(block, at, checkpoint, part)))
     }
 
     /// Decodes a map block, if it belongs to this checkpoint.
-    pub fn read_map<'a>(&self, bytes: &'a [u8], at: u64, root: RootName) -> Option<&'a [u8]> {
+    pub fn read_map<'a>(&self, bytes: &'a [u8], at: u64, checkpoint: RootName) -> Option<&'a [u8]> {
         self.headers
             .read_map(bytes, at)
-            .filter(|&(name, _)| name == root)
+            .filter(|&(name, _)| name == checkpoint)
             .map(|(_, part)| part)
     }
 
     /// The first block of each slot's map.
     pub fn map_slots(&self) -> impl Iterator<Item = u64> {
-        (0..ROOT_SLOTS).map(|slot| self.layout.map(slot / SLOTS, slot % SLOTS))
+        (0..CHECKPOINT_SLOTS).map(|slot| self.layout.map(slot / SLOTS, slot % SLOTS))
     }
 
     /// The checkpoint that a map block belongs to.
@@ -353,8 +359,8 @@ impl Codec {
     }
 
     /// The possible block numbers of a checkpoint's log.
-    pub const fn log_numbers(&self, root: &Root) -> Range<u64> {
-        root.log_from..root.log_from + self.layout.ring()
+    pub const fn log_numbers(&self, checkpoint: &Root) -> Range<u64> {
+        checkpoint.log_from..checkpoint.log_from + self.layout.ring()
     }
 
     /// How many blocks recovery reads past the log's end, for evidence that it was longer.
@@ -363,14 +369,14 @@ impl Codec {
     }
 
     /// The addresses of all copies of a log block.
-    pub fn log_blocks(&self, root: RootName, number: u64) -> impl Iterator<Item = u64> + use<> {
+    pub fn log_blocks(&self, checkpoint: RootName, number: u64) -> impl Iterator<Item = u64> + use<> {
         let layout = self.layout;
-        (0..layout.log_copies()).map(move |copy| layout.log(block_set_of(root), number, copy).0)
+        (0..layout.log_copies()).map(move |copy| layout.log(block_set_of(checkpoint), number, copy).0)
     }
 
     /// The address of a log block's first copy.
-    pub fn log_block(&self, root: RootName, number: u64) -> u64 {
-        self.layout.log(block_set_of(root), number, 0).0
+    pub fn log_block(&self, checkpoint: RootName, number: u64) -> u64 {
+        self.layout.log(block_set_of(checkpoint), number, 0).0
     }
 
     /// The name of a log block, and the number below which all were durable when it was written.
@@ -394,12 +400,12 @@ impl Codec {
         let (block, format) = (self.headers.read_log(bytes, at), self.layout.format);
         let mut input = Input(block.map_or(&[], |block| &block.records()[block.continued.get().into()..]));
         core::iter::from_fn(move || {
-            let head = RecordHead::decode(&mut input, format)?;
-            input.bytes((head.request_bytes as usize).min(input.0.len()));
+            let header = RecordHeader::decode(&mut input, format)?;
+            input.bytes((header.request_bytes as usize).min(input.0.len()));
             Some(RecordSummary {
-                index: head.index.min(COUNTER_MAX),
-                revision: head.outcome.revision.min(COUNTER_MAX),
-                clock: head.clock.min(COUNTER_MAX),
+                index: header.index.min(COUNTER_MAX),
+                revision: header.outcome.revision.min(COUNTER_MAX),
+                clock: header.clock.min(COUNTER_MAX),
             })
         })
     }
@@ -414,13 +420,13 @@ impl Codec {
         self.layout.page(page_no)
     }
 
-    /// Encodes a page as written by checkpoint `root`, and returns it with its link.
-    pub fn page(&self, mut sheet: Sheet, page_no: u32, root: RootName) -> (Placed, Link) {
-        let (at, birth) = (self.page_block(page_no), checkpoint_tag(root));
-        sheet.set_checkpoint_tag(birth);
-        self.headers.finish(&mut sheet.0, Kind::StorePage, at);
+    /// Encodes a page as written by `checkpoint`, and returns it with its link.
+    pub fn page(&self, mut page: Sheet, page_no: u32, checkpoint: RootName) -> (Placed, Link) {
+        let (at, birth) = (self.page_block(page_no), checkpoint_tag(checkpoint));
+        page.set_checkpoint_tag(birth);
+        self.headers.finish(&mut page.0, Kind::StorePage, at);
         (
-            (at, sheet.0),
+            (at, page.0),
             Link {
                 place: page_no,
                 birth,

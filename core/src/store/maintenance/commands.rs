@@ -19,7 +19,7 @@ enum State {
     Queued,
     /// The client receives the findings of the current inspection.
     Listening,
-    /// A finding was sent. An `Again` frame follows, to request an acknowledgement.
+    /// A finding was sent. A `Resend` frame follows, to request an acknowledgement.
     FindingSent,
     /// The client acknowledges the finding by resending its request (M5).
     AwaitingAck,
@@ -101,7 +101,7 @@ impl Commands {
             Some(kind),
             &ClientFrame::Begin {
                 ticket,
-                is_again,
+                is_requested_resend,
                 mark,
                 ..
             },
@@ -125,7 +125,7 @@ impl Commands {
                 return FrameKind::Confirmation;
             }
             Some(command) => command.seat = Some(seat),
-            None if is_again => {}
+            None if is_requested_resend => {}
             None => {
                 if let Some(oldest) = self
                     .all
@@ -237,7 +237,7 @@ impl Commands {
             }
             State::FindingSent => {
                 command.state = State::AwaitingAck;
-                return Some(ServerFrame::Again.encode(command.lane, frame));
+                return Some(ServerFrame::Resend.encode(command.lane, frame));
             }
             _ => {
                 finding?.to_piece().encode(&mut out);
@@ -245,13 +245,13 @@ impl Commands {
             }
         }
         let (pieces_bytes, mark) = (out.length, command.seat.map(|_| ResumeMark::default()));
-        let head_bytes = ServerFrame::Pieces {
+        let header_bytes = ServerFrame::Pieces {
             ticket: command.ticket,
             mark,
             pieces: &[],
         }
         .encode(command.lane, frame);
         self.drop_unreachable();
-        Some(head_bytes + pieces_bytes)
+        Some(header_bytes + pieces_bytes)
     }
 }

@@ -295,12 +295,15 @@ impl<M: StoreMemory> Backend for Maintained<M> {
 
     fn accepts(&self, frame: &[u8]) -> bool {
         match &ClientFrame::decode(frame) {
-            Some((_, begin @ ClientFrame::Begin { is_again, .. })) if self.site.is_some() => {
-                match kind_of(begin) {
-                    Some(_) => *is_again || self.commands.has_capacity(),
-                    None => self.is_resetting() || matches!(self.store.lifecycle, Lifecycle::Running(_)),
-                }
-            }
+            Some((
+                _,
+                begin @ ClientFrame::Begin {
+                    is_requested_resend, ..
+                },
+            )) if self.site.is_some() => match kind_of(begin) {
+                Some(_) => *is_requested_resend || self.commands.has_capacity(),
+                None => self.is_resetting() || matches!(self.store.lifecycle, Lifecycle::Running(_)),
+            },
             _ => true,
         }
     }

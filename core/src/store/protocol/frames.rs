@@ -4,7 +4,7 @@
 //! at a time. A *ticket* is the call's sequence number within its lane.
 
 use super::bytes::{Input, Output};
-use super::response::{Failure, ITEM_HEAD_BYTES};
+use super::response::{Failure, ITEM_HEADER_BYTES};
 use crate::format::wire::BODY_BYTES_MAX;
 use crate::store::limits::{CHUNK_BYTES, INLINE_BYTES_MAX, KEY_BYTES_MAX, LANES_MAX};
 
@@ -31,8 +31,8 @@ pub(in crate::store) struct ResumeMark {
 pub(in crate::store) enum ClientFrame<'a> {
     /// Begins a call, and ends the lane's earlier one.
     Begin {
-        /// This is a resend that [`ServerFrame::Again`] asked for.
-        is_again: bool,
+        /// This is a resend that [`ServerFrame::Resend`] asked for.
+        is_requested_resend: bool,
         /// The mount's session number, or 0. A nonzero one uses a frame kind that servers without
         /// sessions lack.
         session: u64,
@@ -44,7 +44,7 @@ pub(in crate::store) enum ClientFrame<'a> {
     /// Further bytes of the request.
     More { offset: u32, bytes: &'a [u8] },
     /// Pauses (`true`) or resumes the response.
-    Hold(bool),
+    Pause(bool),
     /// Ends the call.
     Cancel,
     /// Identifies a client of release 0.4.0 or later, which `Extension::Guard` does not lock out. It is
@@ -64,7 +64,7 @@ pub(in crate::store) const TAKES_LONG_KEYS: ClientFrame<'static> = ClientFrame::
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::store) enum ServerFrame<'a> {
     /// Asks for a resend: the server dropped the request for lack of memory, and has now reserved some.
-    Again,
+    Resend,
     /// Pieces of the response. The last frame has no mark.
     Pieces {
         ticket: u64,
@@ -88,7 +88,7 @@ const _: () = assert!(
     "a chunk or a part of a key fits"
 );
 const _: () = assert!(
-    PIECES_FROM + ITEM_HEAD_BYTES + KEY_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX,
+    PIECES_FROM + ITEM_HEADER_BYTES + KEY_BYTES_MAX + INLINE_BYTES_MAX <= BODY_BYTES_MAX,
     "an item fits"
 );
 
@@ -118,8 +118,8 @@ impl ResumeMark {
     }
 
     fn decode(input: &mut Input<'_>) -> Option<Option<Self>> {
-        let (is_there, outcome, pieces) = (input.flag()?, Outcome::decode(input)?, input.u32()?);
-        Some(is_there.then_some(Self { outcome, pieces }))
+        let (is_present, outcome, pieces) = (input.flag()?, Outcome::decode(input)?, input.u32()?);
+        Some(is_present.then_some(Self { outcome, pieces }))
     }
 }
 
@@ -133,7 +133,7 @@ impl<'a> ClientFrame<'a> {
         out.u8(lane);
         match *self {
             Self::Begin {
-                is_again,
+                is_requested_resend,
                 session,
                 ticket,
                 length,
@@ -144,11 +144,11 @@ impl<'a> ClientFrame<'a> {
                     0 => out.u8(1),
                     _ => out.u8(5).u64(session),
                 };
-                ResumeMark::encode(mark, out.u8(is_again.into()).u64(ticket).u32(length));
+                ResumeMark::encode(mark, out.u8(is_requested_resend.into()).u64(ticket).u32(length));
                 out.bytes(bytes)
             }
             Self::More { offset, bytes } => out.u8(2).u32(offset).bytes(bytes),
-            Self::Hold(holds) => out.u8(3).u8(holds.into()),
+            Self::Pause(is_paused) => out.u8(3).u8(is_paused.into()),
             Self::Cancel => out.u8(4),
             Self::Greeting => out.u8(2).u32(GREETING),
         };
@@ -166,7 +166,7 @@ impl<'a> ClientFrame<'a> {
                 } else {
                     0
                 },
-                is_again: input.flag()?,
+                is_requested_resend: input.flag()?,
                 ticket: input.u64()?,
                 length: input.u32()?,
                 mark: ResumeMark::decode(&mut input)?,
@@ -176,7 +176,7 @@ impl<'a> ClientFrame<'a> {
                 (GREETING, []) => Self::Greeting,
                 (offset, bytes) => Self::More { offset, bytes },
             },
-            3 => Self::Hold(input.flag()?),
+            3 => Self::Pause(input.flag()?),
             4 => Self::Cancel,
             _ => return None,
         };
@@ -189,7 +189,7 @@ impl<'a> ServerFrame<'a> {
         let mut out = Output::new(frame);
         out.u8(lane);
         match *self {
-            Self::Again => out.u8(1),
+            Self::Resend => out.u8(1),
             Self::Pieces { ticket, mark, pieces } => {
                 ResumeMark::encode(mark, out.u8(2).u64(ticket));
                 out.bytes(pieces)
@@ -207,7 +207,7 @@ impl<'a> ServerFrame<'a> {
         let mut input = Input(frame);
         let lane = lane(&mut input)?;
         let frame = match input.u8()? {
-            1 => Self::Again,
+            1 => Self::Resend,
             2 => Self::Pieces {
                 ticket: input.u64()?,
                 mark: ResumeMark::decode(&mut input)?,

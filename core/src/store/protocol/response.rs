@@ -9,7 +9,7 @@ use crate::format::ids::BlockNo;
 use crate::store::limits::{KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, LARGE_LIST_LENGTH_MAX, LIST_LENGTH_MAX};
 
 /// Bytes of a [`Piece::Item`] without its key and value.
-pub(in crate::store) const ITEM_HEAD_BYTES: usize = 42;
+pub(in crate::store) const ITEM_HEADER_BYTES: usize = 42;
 
 /// One element of a streamed response.
 ///
@@ -251,10 +251,10 @@ pub(in crate::store) struct KeyPart<'a> {
 
 impl<'a> KeyPart<'a> {
     const KIND: u8 = 9;
-    const HEAD_BYTES: usize = 5;
+    const HEADER_BYTES: usize = 5;
 
     pub(in crate::store) fn encode_if_fits(&self, out: &mut Output<'_>) -> bool {
-        let fits: bool = Self::HEAD_BYTES + self.bytes.len() <= out.remaining();
+        let fits: bool = Self::HEADER_BYTES + self.bytes.len() <= out.remaining();
         if fits {
             out.u8(Self::KIND)
                 .bytes(&(self.offset as u16).to_le_bytes())

@@ -8,7 +8,7 @@ use super::calls::Queue;
 use super::execute::Job;
 use super::{Engine, Mode};
 use crate::store::data::{Data, StepError, Verdict, revoked};
-use crate::store::disk::RecordHead;
+use crate::store::disk::RecordHeader;
 use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::Outcome;
 use crate::store::protocol::request::{Control, LeaseId, Op, Parsed, Range};
@@ -122,8 +122,8 @@ impl Engine<'_> {
         let (index, revision) = match &self.work.job {
             // `applied` must not skip the unfinished record. It catches up when that completes.
             Job::Apply(record, _) => {
-                self.work.bypass_index = self.work.bypass_index.max(record.head.index) + 1;
-                (self.work.bypass_index, record.head.outcome.revision)
+                self.work.bypass_index = self.work.bypass_index.max(record.header.index) + 1;
+                (self.work.bypass_index, record.header.outcome.revision)
             }
             _ => {
                 self.counters.applied += 1;
@@ -132,7 +132,7 @@ impl Engine<'_> {
         };
         let slot = &self.calls.slots[call as usize];
         let (call_id, request) = (slot.call_id, slot.request(self.calls.long));
-        let head = RecordHead {
+        let header = RecordHeader {
             request_bytes: request.len() as u32,
             index,
             client: call_id.client.map_or(0, |rid| rid.value()),
@@ -145,7 +145,7 @@ impl Engine<'_> {
             lease: LeaseId::NONE,
             clock,
         };
-        let is_appended = self.disk.log.append(self.disk.context, (head, request), &mut 0);
+        let is_appended = self.disk.log.append(self.disk.context, (header, request), &mut 0);
         assert!(is_appended, "a keep-alive checks the room of the log first");
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! says what it is waiting for.
 //!
 //! `client_no` is a client table index, and a `lane` is one of that client's request slots. A request
-//! that finds no memory is dropped, and its client is later *invited* to resend it.
+//! that finds no memory is dropped, and its client is later asked to resend it.
 
 use super::key_buffers::KeyBuffers;
 use super::requests::{Extent, RequestPool};
@@ -36,10 +36,10 @@ pub(super) enum Queue {
     /// The watch waits for a further revision.
     CaughtUp,
     /// The client has paused the response. The internal slot also stays here while it is idle.
-    Held,
+    Paused,
 }
 
-const QUEUES: usize = Queue::Held as usize + 1;
+const QUEUES: usize = Queue::Paused as usize + 1;
 
 /// The leader's memory for one request and its response.
 #[derive(Clone, Debug)]
@@ -59,8 +59,8 @@ pub struct CallSlot {
     /// The buffer of a request that does not fit in `short`.
     pub(super) extent: Option<Extent>,
     /// The client was, or is about to be, asked to resend its request.
-    pub(super) is_invited: bool,
-    pub(super) is_held: bool,
+    pub(super) awaits_resend: bool,
+    pub(super) is_paused: bool,
     /// The client has identified itself as release 0.4.0 or later, so `Extension::Guard` does not lock it
     /// out.
     pub(super) has_greeted: bool,
@@ -95,8 +95,8 @@ impl CallSlot {
         length: 0,
         received: 0,
         extent: None,
-        is_invited: false,
-        is_held: false,
+        awaits_resend: false,
+        is_paused: false,
         has_greeted: false,
         is_watch: false,
         filter_bit: FilterBit::ANY,
@@ -180,10 +180,10 @@ impl CallsState {
             internal.previous,
             internal.next,
             internal.client_no,
-        ) = (Queue::Held, NONE, NONE, NONE);
+        ) = (Queue::Paused, NONE, NONE, NONE);
         internal.has_greeted = true;
         let mut ends = [(NONE, NONE); QUEUES];
-        ends[Queue::Held as usize] = (INTERNAL_CALL, INTERNAL_CALL);
+        ends[Queue::Paused as usize] = (INTERNAL_CALL, INTERNAL_CALL);
         Self {
             ends,
             unused: INTERNAL_CALL + 1,
@@ -275,7 +275,7 @@ impl Calls<'_> {
         Some(call).filter(|&call| call != NONE)
     }
 
-    /// Allocates a call slot, unless none is free or others are waiting. The client is then invited later.
+    /// Allocates a call slot, unless none is free or others are waiting. The client then resends later.
     pub(super) fn open(&mut self, client_no: u32, lane: u8) -> Option<u32> {
         let call = (self.state.refused == 0)
             .then(|| self.assign(client_no, lane))
@@ -304,20 +304,20 @@ impl Calls<'_> {
         self.move_to(call, Queue::Receiving);
         let sibling = core::mem::replace(&mut self.clients[client_no as usize].first, call);
         self.clients[client_no as usize].busy |= 1 << lane;
-        if let Some(behind) = self.slots.get_mut(sibling as usize) {
-            behind.siblings.0 = call;
+        if let Some(after) = self.slots.get_mut(sibling as usize) {
+            after.siblings.0 = call;
         }
         let slot = &mut self.slots[call as usize];
         slot.has_greeted = self.clients[client_no as usize].has_greeted;
         (slot.client_no, slot.siblings, slot.call_id.lane) = (client_no, (NONE, sibling), lane);
-        (slot.extent, slot.is_watch, slot.is_held) = (None, false, false);
+        (slot.extent, slot.is_watch, slot.is_paused) = (None, false, false);
         slot.is_read_ahead = false;
         slot.response.reset(None);
         Some(call)
     }
 
     /// Assigns free slots to refused lanes, round-robin across clients and across each client's lanes.
-    pub(super) fn invite_refused(&mut self) {
+    pub(super) fn assign_free_slots(&mut self) {
         while self.state.refused > 0 && self.has_free_slot() {
             let client_no = self.state.next_refused;
             self.state.next_refused = (client_no + 1) % self.clients.len();
@@ -332,23 +332,23 @@ impl Calls<'_> {
             if let Some(call) = (refused != 0).then(|| self.assign(client_no, lane)).flatten() {
                 self.clients[client_no as usize].next_lane = u32::from(lane) + 1;
                 self.set_refused(client_no, lane, false);
-                self.invite(call);
+                self.request_resend(call);
             }
         }
     }
 
     /// Gives memory to the long requests that wait, in the order of their arrival.
-    pub(super) fn invite_long(&mut self) {
+    pub(super) fn assign_free_buffers(&mut self) {
         while let Some(call) = self.state.first(Queue::NeedsBuffer)
             && let Some(extent) = self.state.pool.allocate(self.slots[call as usize].length)
         {
             self.slot(call).extent = Some(extent);
-            self.invite(call);
+            self.request_resend(call);
         }
     }
 
-    fn invite(&mut self, call: u32) {
-        self.slot(call).is_invited = true;
+    fn request_resend(&mut self, call: u32) {
+        self.slot(call).awaits_resend = true;
         self.move_to(call, Queue::Ready);
     }
 
@@ -363,7 +363,7 @@ impl Calls<'_> {
     }
 
     /// Reports a failure to the current call's client through another slot, while the call itself is kept
-    /// without a client. If no slot is free, the client is invited to resend its request.
+    /// without a client. If no slot is free, the client is asked to resend its request.
     pub(super) fn detach_and_fail(&mut self, call: u32, failure: Failure) {
         let (client_no, call_id) = (self.slot(call).client_no, self.slot(call).call_id);
         self.detach(call);
@@ -372,7 +372,7 @@ impl Calls<'_> {
             .flatten()
         {
             let slot = self.slot(other);
-            (slot.call_id, slot.failure, slot.is_invited) = (call_id, Some(failure), false);
+            (slot.call_id, slot.failure, slot.awaits_resend) = (call_id, Some(failure), false);
             self.move_to(other, Queue::Ready);
         }
     }
@@ -397,13 +397,13 @@ impl Calls<'_> {
         else {
             return;
         };
-        let (before, behind) = slot.siblings;
+        let (before, after) = slot.siblings;
         client.busy &= !(1 << slot.call_id.lane);
         *self
             .slots
             .get_mut(before as usize)
-            .map_or(&mut client.first, |slot| &mut slot.siblings.1) = behind;
-        if let Some(slot) = self.slots.get_mut(behind as usize) {
+            .map_or(&mut client.first, |slot| &mut slot.siblings.1) = after;
+        if let Some(slot) = self.slots.get_mut(after as usize) {
             slot.siblings.0 = before;
         }
     }
@@ -415,7 +415,7 @@ impl Calls<'_> {
         self.move_to(
             call,
             if call == INTERNAL_CALL {
-                Queue::Held
+                Queue::Paused
             } else {
                 Queue::Free
             },

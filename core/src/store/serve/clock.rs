@@ -29,7 +29,7 @@ impl Engine<'_> {
     }
 
     /// Pins the clock to its last recorded value.
-    pub(super) const fn hold_clock(&mut self) {
+    pub(super) const fn pause_clock(&mut self) {
         let times = &mut self.work.times;
         (times.since, times.clock_then) = (times.now, self.counters.clock);
     }

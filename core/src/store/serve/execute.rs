@@ -8,7 +8,7 @@ use super::{Closing, Engine, Mode};
 use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
 use crate::store::data::{Applier, Data, Decider, StepError, Verdict, prefetch_leaf};
-use crate::store::disk::{Context, RecordHead};
+use crate::store::disk::{Context, RecordHeader};
 use crate::store::limits::NONE;
 use crate::store::protocol::extension::{Extension, split_precondition};
 use crate::store::protocol::request::{Control, InternalRequest, Parsed};
@@ -25,7 +25,7 @@ const LONG_JOB: Duration = Duration::from_millis(20);
 /// The record that is being written or applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
-    pub(super) head: RecordHead,
+    pub(super) header: RecordHeader,
     /// The log block in which the record begins, or the one before.
     pub(super) begins: u64,
     /// This leader admitted the record while the tree was within capacity, so it must fit (S10).
@@ -65,12 +65,12 @@ impl Engine<'_> {
 
     fn replay(&mut self) -> bool {
         if let Job::None = self.work.job {
-            let Some((head, begins)) = self.disk.replay(self.counters.applied, self.calls.long) else {
+            let Some((header, begins)) = self.disk.replay(self.counters.applied, self.calls.long) else {
                 return false;
             };
             self.work.job = Job::Apply(
                 Record {
-                    head,
+                    header,
                     begins,
                     fits: false,
                 },
@@ -128,7 +128,7 @@ impl Engine<'_> {
         match decided {
             None => {}
             Some(Ok(Verdict::Record)) => {
-                let head = RecordHead {
+                let header = RecordHeader {
                     request_bytes: bytes.len() as u32,
                     index: self.counters.applied + 1,
                     client: call_id.client.map_or(0, |rid| rid.value()),
@@ -142,7 +142,7 @@ impl Engine<'_> {
                 let context: &Context = self.disk.context;
                 let fits: bool = self.disk.tree.space.state.used <= context.layout.tree_capacity()
                     && context.rules.hold(Rule::RecordFits);
-                self.work.job = Job::Log(Record { head, begins, fits }, 0);
+                self.work.job = Job::Log(Record { header, begins, fits }, 0);
             }
             Some(Ok(Verdict::Respond)) => self.finish(call, None),
             Some(Err(StepError::Stall(Stall::Wait))) => return false,
@@ -176,7 +176,7 @@ impl Engine<'_> {
         let is_appended = self
             .disk
             .log
-            .append(self.disk.context, (record.head, request), done);
+            .append(self.disk.context, (record.header, request), done);
         if is_appended {
             self.work.job = Job::Apply(*record, Applier::default());
         }
@@ -192,18 +192,18 @@ impl Engine<'_> {
                 Ok(true) => continue,
                 Err(stall) => return self.stall(call, stall),
             }
-            let Job::Apply(Record { head, .. }, applier) = &mut self.work.job else {
+            let Job::Apply(Record { header, .. }, applier) = &mut self.work.job else {
                 return false;
             };
             let bytes = match call {
                 Some(call) => self.calls.slots[call as usize].split(self.calls.long).0,
-                None => &self.calls.long[..head.request_bytes as usize],
+                None => &self.calls.long[..header.request_bytes as usize],
             };
             let request = Parsed::read(bytes).expect("the request was checked");
             match applier.step(
                 &mut Data::new(&mut self.disk, self.counters, self.work.times)
                     .with_key_buffer(self.calls.key_buffers.of_call(call.unwrap_or(INTERNAL_CALL))),
-                head,
+                header,
                 &request,
             ) {
                 Ok(false) => {}
@@ -244,11 +244,11 @@ impl Engine<'_> {
             Stall::Corrupt(page_no) => self.disk.context.page_block(page_no),
             Stall::Wait if self.disk.tree.space.take_exhaustion() => {
                 // S10 does not cover a record that an older release logged, or a tree that it overfilled.
-                let is_promised: bool = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
+                let must_fit: bool = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
                 // Corrupt pages can also defeat packing, so a release build reports the store as stuck
                 // instead.
                 debug_assert!(
-                    !is_promised || self.disk.checkpoint.corrupt_page != 0,
+                    !must_fit || self.disk.checkpoint.corrupt_page != 0,
                     "an admitted record finds its pages (S10)"
                 );
                 Failure::NO_FREE_PAGE
@@ -263,7 +263,7 @@ impl Engine<'_> {
                 .detach_and_fail(call, Failure::Stuck { block, revision }),
             None => self.work.job = Job::None,
         }
-        self.get_stuck(block);
+        self.mark_stuck(block);
         true
     }
 

@@ -139,7 +139,7 @@ impl Engine<'_> {
                 Ok(false) if is_elastic => self.trim_history(0),
                 packed => packed,
             },
-            swept => swept,
+            trimmed => trimmed,
         }
     }
 
@@ -164,7 +164,7 @@ impl Engine<'_> {
         };
         let (context, is_within_key): (&Context, bool) = (self.disk.context, applier.is_within_key());
         // History cannot be collected mid-key, so free the pages for the longest possible value first.
-        let value_pages: u32 = record.head.request_bytes / VALUE_BYTES_PER_PAGE;
+        let value_pages: u32 = record.header.request_bytes / VALUE_BYTES_PER_PAGE;
         if !is_within_key
             && self.disk.tree.space.state.used + value_pages > context.layout.tree_capacity()
             && self.gc_below(u64::MAX)?

@@ -45,7 +45,7 @@ enum Stage {
         restores: bool,
     },
     /// Traverses the tree.
-    Walk(Purpose, Visit),
+    Traverse(Purpose, Visit),
     /// Checks whether this page is an orphan.
     Orphan(u32),
     /// Reinserts this row of an orphan.
@@ -88,7 +88,7 @@ enum Visit {
     Leave,
 }
 
-/// A pending finding. Its keys are borrowed from `walk` or `row_repair` when it is sent.
+/// A pending finding. Its keys are borrowed from `traversal` or `row_repair` when it is sent.
 #[derive(Clone, Copy, Debug)]
 enum Report {
     Plain(Finding<'static>),
@@ -115,7 +115,7 @@ pub(in crate::store) struct Inspection {
     reached: [u8; WINDOW_PAGES as usize / 8],
     candidates: [Candidate; CANDIDATES],
     row_repair: Mender,
-    walk: Traversal,
+    traversal: Traversal,
 }
 
 impl Inspection {
@@ -147,7 +147,7 @@ impl Inspection {
             reached: [0; _],
             candidates: [Candidate::default(); _],
             row_repair: Mender::new(0),
-            walk: Traversal::default(),
+            traversal: Traversal::default(),
         }
     }
 
@@ -161,7 +161,7 @@ impl Inspection {
     pub(in crate::store) fn finding(&self) -> Option<Finding<'_>> {
         match self.report? {
             Report::Plain(finding) => Some(finding),
-            Report::Keys => keys_between(&self.walk.from, self.walk.below())
+            Report::Keys => keys_between(&self.traversal.from, self.traversal.below())
                 .map(|(from, below)| Finding::Keys { from, below }),
             Report::Value => Some(Finding::Value(self.row_repair.key())),
         }
@@ -230,10 +230,10 @@ impl Inspection {
             (Stage::Stuck(_), _) if engine.work.times.now < self.quiet_at => return Err(Stall::Wait),
             (Stage::Stuck(_), _) => {
                 engine.disk.tree.space.map.fill(0);
-                Stage::Walk(Purpose::RebuildMap, Visit::Find)
+                Stage::Traverse(Purpose::RebuildMap, Visit::Find)
             }
             (Stage::Metadata { index, restores }, _) => self.check_metadata(engine, index, restores)?,
-            (Stage::Walk(purpose, visit), _) => self.visit(engine, purpose, visit)?,
+            (Stage::Traverse(purpose, visit), _) => self.visit(engine, purpose, visit)?,
             (Stage::Orphan(page_no), _) => self.find_orphan(engine, page_no)?,
             // Adopted rows may fill their new leaves only by half, and the store may have been full.
             (Stage::Adopt(..), _) if engine.pack_if_overfull()? => self.stage,
@@ -296,7 +296,7 @@ impl Inspection {
             return self.give_up(block);
         }
         engine.pause(engine.work.times.now);
-        (self.restarts, self.reported, self.walk) =
+        (self.restarts, self.reported, self.traversal) =
             (self.restarts + 1, heapless::Vec::new(), Traversal::default());
         Stage::Quiesce
     }
@@ -305,16 +305,16 @@ impl Inspection {
     /// rest.
     fn check_metadata(&mut self, engine: &Engine<'_>, index: u64, restores: bool) -> Result<Stage, Stall> {
         let Some((at, target)) = engine.disk.metadata_block(index) else {
-            return Ok(Stage::Walk(Purpose::Check, Visit::Find));
+            return Ok(Stage::Traverse(Purpose::Check, Visit::Find));
         };
         let target = if restores { Target::NewLabel } else { target };
-        let is_damaged = self.probe.check(&engine.disk, at, target)?.is_none();
-        let restores = is_damaged && self.repairs && target == Target::Label;
+        let is_corrupt = self.probe.check(&engine.disk, at, target)?.is_none();
+        let restores = is_corrupt && self.repairs && target == Target::Label;
         let next = Stage::Metadata {
             index: index + u64::from(!restores),
             restores,
         };
-        Ok(if is_damaged {
+        Ok(if is_corrupt {
             self.emit(Finding::Block(engine.disk.context.headers.block(at)), next)
         } else {
             next
@@ -322,11 +322,11 @@ impl Inspection {
     }
 
     fn visit(&mut self, engine: &mut Engine<'_>, purpose: Purpose, visit: Visit) -> Result<Stage, Stall> {
-        let (disk, then) = (&mut engine.disk, |visit| Stage::Walk(purpose, visit));
+        let (disk, then) = (&mut engine.disk, |visit| Stage::Traverse(purpose, visit));
         match (purpose, visit) {
-            (_, Visit::Leave) if self.walk.advance(&mut disk.tree)? => return Ok(then(Visit::Find)),
-            (_, Visit::Leave) => return Ok(self.after_walk(engine, purpose)),
-            (Purpose::Check, Visit::Find) => match self.walk.link(&mut disk.tree) {
+            (_, Visit::Leave) if self.traversal.advance(&mut disk.tree)? => return Ok(then(Visit::Find)),
+            (_, Visit::Leave) => return Ok(self.after_traversal(engine, purpose)),
+            (Purpose::Check, Visit::Find) => match self.traversal.link(&mut disk.tree) {
                 Ok(link) if disk.is_written(link) => return Ok(then(Visit::Read(link))),
                 Ok(_) => {}
                 // The corrupt ancestor was already reported on its own level.
@@ -336,7 +336,7 @@ impl Inspection {
             (_, Visit::Read(link)) => {
                 let (at, target) = (
                     disk.context.layout.page(link.place),
-                    Target::Page(Some(link.birth), self.walk.level),
+                    Target::Page(Some(link.birth), self.traversal.level),
                 );
                 if self.probe.check(disk, at, target)?.is_none() {
                     return Ok(self.emit(
@@ -346,7 +346,7 @@ impl Inspection {
                 }
             }
             (Purpose::Check, Visit::Corrupt(_))
-                if self.repairs && disk.tree.rewrite(&self.walk, is_valid_row)? => {}
+                if self.repairs && disk.tree.rewrite(&self.traversal, is_valid_row)? => {}
             // Format 1 cannot record an unfinished repair, and format 4's long keys need the offline tool.
             (Purpose::Check, Visit::Corrupt(link))
                 if self.repairs
@@ -356,17 +356,17 @@ impl Inspection {
             }
             (Purpose::Check, Visit::Corrupt(link)) => {
                 let _ = self.reported.push(link.place);
-                self.report = self.walk.is_at_leaf(&disk.tree).then_some(Report::Keys);
+                self.report = self.traversal.is_at_leaf(&disk.tree).then_some(Report::Keys);
             }
             (Purpose::Prune, Visit::Find) => {
-                let link = self.walk.link(&mut disk.tree)?;
-                if disk.tree.has_page(&self.walk, is_valid_row)? {
+                let link = self.traversal.link(&mut disk.tree)?;
+                if disk.tree.has_page(&self.traversal, is_valid_row)? {
                     self.probe.rounds = 0;
                 } else if self.probe.repeats_round() {
                     disk.tree.cache.forget_corrupt();
                     return Ok(then(Visit::Find));
                 } else {
-                    let may_be_leaf = self.walk.is_at_leaf(&disk.tree) || self.walk.level.is_none();
+                    let may_be_leaf = self.traversal.is_at_leaf(&disk.tree) || self.traversal.level.is_none();
                     self.report =
                         (may_be_leaf && !self.reported.contains(&link.place)).then_some(Report::Keys);
                     return Ok(then(Visit::Corrupt(link)));
@@ -376,7 +376,7 @@ impl Inspection {
             (Purpose::RebuildMap | Purpose::Reach(_), _) => {
                 // Fail on a corrupt root page, or the traversal would silently miss all other pages.
                 disk.tree.depth()?;
-                let page_no = self.walk.link(&mut disk.tree)?.place;
+                let page_no = self.traversal.link(&mut disk.tree)?.place;
                 match purpose {
                     Purpose::Reach(first) if (first..first + WINDOW_PAGES).contains(&page_no) => {
                         self.reached[(page_no - first) as usize / 8] |= 1 << (page_no % 8);
@@ -391,21 +391,21 @@ impl Inspection {
 
     fn prune(&mut self, engine: &mut Engine<'_>, link: Link) -> Result<(), Stall> {
         let tree = &mut engine.disk.tree;
-        let is_leaf = self.walk.is_at_leaf(tree);
-        tree.prune(&self.walk, link)?;
+        let is_leaf = self.traversal.is_at_leaf(tree);
+        tree.prune(&self.traversal, link)?;
         engine.disk.set_under_repair(true);
-        if self.walk.level.is_none() && self.has_orphans {
+        if self.traversal.level.is_none() && self.has_orphans {
             // Orphans count as used, so the page count cannot rule out that this root was a leaf.
             self.lost = LostTables::ALL;
         }
         self.has_orphans |= !is_leaf;
         if is_leaf {
-            self.lost.add(&self.walk.from, self.walk.below());
+            self.lost.add(&self.traversal.from, self.traversal.below());
         }
         Ok(())
     }
 
-    fn after_walk(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Stage {
+    fn after_traversal(&mut self, engine: &mut Engine<'_>, purpose: Purpose) -> Stage {
         match purpose {
             Purpose::RebuildMap => {
                 engine.pause(engine.work.times.now);
@@ -413,7 +413,7 @@ impl Inspection {
                 Stage::Quiesce
             }
             Purpose::Check if self.has_findings && !self.repairs => Stage::Done { succeeded: false },
-            Purpose::Check if !self.reported.is_empty() => Stage::Walk(Purpose::Prune, Visit::Find),
+            Purpose::Check if !self.reported.is_empty() => Stage::Traverse(Purpose::Prune, Visit::Find),
             Purpose::Check | Purpose::Prune if self.has_orphans => self.begin_window(0),
             Purpose::Check | Purpose::Prune => Stage::Apply,
             Purpose::Reach(first) => {
@@ -430,7 +430,7 @@ impl Inspection {
 
     const fn begin_window(&mut self, first: u32) -> Stage {
         self.reached = [0; _];
-        Stage::Walk(Purpose::Reach(first), Visit::Find)
+        Stage::Traverse(Purpose::Reach(first), Visit::Find)
     }
 
     fn find_orphan(&mut self, engine: &Engine<'_>, page_no: u32) -> Result<Stage, Stall> {

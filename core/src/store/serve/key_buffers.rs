@@ -30,7 +30,7 @@ pub(super) struct KeyBuffers<'a>(&'a mut [[u8; KEY_BUFFER_BYTES]]);
 
 impl<'a> KeyBuffers<'a> {
     /// Splits the key buffers off `areas`, and drops the call slots that get none.
-    pub(super) fn take(areas: &mut Areas<'a>, layout: &Layout) -> Self {
+    pub(super) fn split_from(areas: &mut Areas<'a>, layout: &Layout) -> Self {
         let calls @ 1.. = calls_with_buffers(areas, layout) else {
             return Self(&mut []);
         };

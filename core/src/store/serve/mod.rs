@@ -193,13 +193,13 @@ impl RunState {
         mut areas: Areas<'a>,
         notices: &'a mut Notices,
     ) -> Option<Engine<'a>> {
-        let key_buffers = key_buffers::KeyBuffers::take(&mut areas, &self.context.layout);
+        let key_buffers = key_buffers::KeyBuffers::split_from(&mut areas, &self.context.layout);
         let map_bytes = self.context.layout.map_bytes();
-        let (maps, behind_maps) = areas.maps.split_at_mut(2 * map_bytes);
+        let (maps, after_maps) = areas.maps.split_at_mut(2 * map_bytes);
         let (map, frozen_map) = maps.split_at_mut(map_bytes);
         let mut meter: LargeOnly<Meter<'_>> = LargeOnly::NONE;
         if self.context.layout.is_large() {
-            meter.set(Some(Meter::new(behind_maps, row_charge)));
+            meter.set(Some(Meter::new(after_maps, row_charge)));
         }
         let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
         let tree = Tree {
@@ -338,10 +338,10 @@ impl Engine<'_> {
         if self.work.closing != Closing::No {
             return self.poll_closing();
         }
-        self.try_again_if_due();
+        self.retry_if_due();
         if is_mounted.is_none() || self.work.mode != Mode::Serving {
             // No client can keep a lease alive.
-            self.hold_clock();
+            self.pause_clock();
             self.work.gc.await_clients(now);
             self.work.may_scan = false;
         }
@@ -377,8 +377,8 @@ impl Engine<'_> {
         self.scrub();
         self.work.is_busy |= self.checkpoint_if_due();
         self.read_ahead();
-        self.calls.invite_refused();
-        self.calls.invite_long();
+        self.calls.assign_free_slots();
+        self.calls.assign_free_buffers();
         self.calls.move_all(Queue::Blocked, Queue::Ready);
         self.wake_watches(now);
     }
@@ -447,9 +447,9 @@ impl Engine<'_> {
         match self.disk.recovery_progress() {
             RecoveryProgress::NotYet => return false,
             RecoveryProgress::ReplayBegins => {}
-            RecoveryProgress::Stuck(at) => self.get_stuck(self.disk.context.headers.block(at)),
+            RecoveryProgress::Stuck(at) => self.mark_stuck(self.disk.context.headers.block(at)),
             RecoveryProgress::Done => {
-                self.hold_clock();
+                self.pause_clock();
                 self.work.gc.await_clients(self.work.times.now);
                 if self.disk.context.seat.is_some() {
                     self.work.expiry.defer_mount_scan(self.work.times.now);
@@ -482,7 +482,7 @@ impl Engine<'_> {
     /// One step of the expiry scan, if the internal call slot is free. Returns whether it made progress.
     fn scan_expiry(&mut self, is_mounted: IsMounted<'_>) -> bool {
         let is_free =
-            self.work.mode == Mode::Serving && self.calls.slot(INTERNAL_CALL).queue() == Queue::Held;
+            self.work.mode == Mode::Serving && self.calls.slot(INTERNAL_CALL).queue() == Queue::Paused;
         (self.work.may_scan, self.work.tick_at) = (is_free, None);
         if !is_free || !self.work.expiry.start_if_due(self.work.times.now) {
             return is_free && self.has_clock() && self.tick();

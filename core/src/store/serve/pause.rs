@@ -26,7 +26,7 @@ impl Engine<'_> {
         if let Some(stuck) = &mut self.work.stuck {
             stuck.retry_at = stuck.retry_at.map(|_| now);
         }
-        self.try_again_if_due();
+        self.retry_if_due();
         self.disk.tree.cache.forget_corrupt();
         self.disk.reads.scrub.stop();
     }
@@ -35,7 +35,7 @@ impl Engine<'_> {
     /// lease clock stops.
     pub(in crate::store) fn stay_paused(&mut self, now: Instant) -> Option<Instant> {
         self.work.times.now = now;
-        self.hold_clock();
+        self.pause_clock();
         self.disk.wake(now);
         self.disk.reads.scrub.stop();
         self.disk.reads.next_deadline(self.disk.recovery)

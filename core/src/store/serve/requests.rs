@@ -1,6 +1,6 @@
 //! Reassembles requests from client frames, validates them, and queues them for execution.
 //!
-//! A request that finds no memory is dropped. Once memory is reserved, its client is *invited* to resend
+//! A request that finds no memory is dropped. Once memory is reserved, its client is asked to resend
 //! it, so partly received requests cannot deadlock. `client_no` is a client table index, a `lane` is a
 //! request slot, and a `ticket` numbers its requests.
 
@@ -101,7 +101,7 @@ impl Calls<'_> {
         match (frame, self.find(client_no, lane)) {
             (
                 ClientFrame::Begin {
-                    is_again,
+                    is_requested_resend,
                     session,
                     ticket,
                     length,
@@ -117,7 +117,7 @@ impl Calls<'_> {
                     length: length as usize,
                     mark,
                 };
-                if let Some(call) = self.slot_for((client_no, lane), old, (ticket, is_again)) {
+                if let Some(call) = self.slot_for((client_no, lane), old, (ticket, is_requested_resend)) {
                     self.begin(call, begin, layout.request_bytes());
                     return self.receive(call, 0, bytes, layout);
                 }
@@ -126,11 +126,11 @@ impl Calls<'_> {
             (ClientFrame::More { offset, bytes }, Some(call)) => {
                 return self.receive(call, offset as usize, bytes, layout);
             }
-            (ClientFrame::Hold(holds), Some(call)) => self.hold(call, holds),
+            (ClientFrame::Pause(is_paused), Some(call)) => self.set_paused(call, is_paused),
             (ClientFrame::Cancel, Some(call)) => self.cancel(call),
             (ClientFrame::Cancel, None) => self.set_refused(client_no, lane, false),
             (ClientFrame::Greeting, _) => self.clients[client_no as usize].has_greeted = true,
-            (ClientFrame::More { .. } | ClientFrame::Hold(_), None) => {}
+            (ClientFrame::More { .. } | ClientFrame::Pause(_), None) => {}
         }
         Ok(())
     }
@@ -140,26 +140,26 @@ impl Calls<'_> {
         &mut self,
         (client_no, lane): (u32, u8),
         old: Option<u32>,
-        (ticket, is_again): (u64, bool),
+        (ticket, is_requested_resend): (u64, bool),
     ) -> Option<u32> {
         match old {
-            Some(call) if self.slot(call).is_invited => return Some(call),
-            // A duplicate: the client followed an invitation meant for an earlier call.
+            Some(call) if self.slot(call).awaits_resend => return Some(call),
+            // A duplicate: the client followed a `Resend` frame meant for an earlier call.
             Some(call) if self.slot(call).call_id.ticket == ticket => {
-                self.hold(call, false);
+                self.set_paused(call, false);
                 return None;
             }
             // Also a duplicate, whose original may have completed meanwhile.
-            _ if is_again => return None,
+            _ if is_requested_resend => return None,
             Some(call) => self.cancel(call),
             None => self.set_refused(client_no, lane, false),
         }
         self.open(client_no, lane)
     }
 
-    fn hold(&mut self, call: u32, holds: bool) {
-        self.slot(call).is_held = holds;
-        if self.slot(call).queue() == Queue::Held {
+    fn set_paused(&mut self, call: u32, is_paused: bool) {
+        self.slot(call).is_paused = is_paused;
+        if self.slot(call).queue() == Queue::Paused {
             self.move_to(call, Queue::Ready);
         }
     }
@@ -187,7 +187,7 @@ impl Calls<'_> {
             slot.length,
             slot.received,
         ) = (Some(client), ticket, length, 0);
-        (slot.is_invited, slot.is_held, slot.resumes) = (false, false, mark.is_some());
+        (slot.awaits_resend, slot.is_paused, slot.resumes) = (false, false, mark.is_some());
         slot.failure = (length > length_max).then_some(Failure::TooLong(length_max as u64));
         slot.call_id.session = session;
         slot.response.reset(mark);
@@ -206,7 +206,7 @@ impl Calls<'_> {
     /// Buffers part of a request. Parts of a dropped request are ignored.
     fn receive(&mut self, call: u32, offset: usize, bytes: &[u8], layout: &Layout) -> Result<(), BadFrame> {
         let slot = &mut self.slots[call as usize];
-        if slot.queue() != Queue::Receiving || slot.is_invited || slot.received != offset {
+        if slot.queue() != Queue::Receiving || slot.awaits_resend || slot.received != offset {
             return Ok(());
         }
         let buffer = slot

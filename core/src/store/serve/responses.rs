@@ -98,7 +98,7 @@ impl Engine<'_> {
             let call = self.calls.state.first(Queue::Ready)?;
             let slot = self.calls.slot(call);
             let queue = match Seat(slot.client_no) {
-                _ if slot.is_held && !slot.is_invited => Queue::Held,
+                _ if slot.is_paused && !slot.awaits_resend => Queue::Paused,
                 seat if can_send(seat) => return Some(seat),
                 _ => Queue::Blocked,
             };
@@ -111,13 +111,13 @@ impl Engine<'_> {
         let call = self.calls.state.first(Queue::Ready)?;
         let slot = self.calls.slot(call);
         let (lane, ticket) = (slot.call_id.lane, slot.call_id.ticket);
-        if slot.is_invited {
+        if slot.awaits_resend {
             self.calls.move_to(call, Queue::Receiving);
-            return Some(ServerFrame::Again.encode(lane, frame));
+            return Some(ServerFrame::Resend.encode(lane, frame));
         }
         let slot = &self.calls.slots[call as usize];
-        let is_barred = self.counters.is_guarded && !slot.has_greeted;
-        if let Some(failure) = is_barred.then_some(Failure::NoStore).or(slot.failure) {
+        let is_locked_out = self.counters.is_guarded && !slot.has_greeted;
+        if let Some(failure) = is_locked_out.then_some(Failure::NoStore).or(slot.failure) {
             self.end_call(call);
             return Some(ServerFrame::Failed { ticket, failure }.encode(lane, frame));
         }
@@ -140,18 +140,18 @@ impl Engine<'_> {
         }
         // A page read may need a checkpoint to free cache frames, and only a poll starts one.
         self.work.is_busy |= read.is_err() && self.disk.is_checkpoint_due(0, false);
-        let head = ServerFrame::Pieces {
+        let header = ServerFrame::Pieces {
             ticket,
             mark,
             pieces: &[],
         };
-        (length > 0 || mark.is_none()).then(|| head.encode(lane, frame) + length)
+        (length > 0 || mark.is_none()).then(|| header.encode(lane, frame) + length)
     }
 
     fn end_call(&mut self, call: u32) {
         self.calls.close(call);
-        self.calls.invite_refused();
-        self.calls.invite_long();
+        self.calls.assign_free_slots();
+        self.calls.assign_free_buffers();
     }
 
     /// Fills one frame with the next pieces of a call's response.

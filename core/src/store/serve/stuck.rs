@@ -38,7 +38,7 @@ impl Stuck {
 
 impl Engine<'_> {
     /// Halts the store at this block, and schedules a retry or decides to step down.
-    pub(super) fn get_stuck(&mut self, block: BlockNo) {
+    pub(super) fn mark_stuck(&mut self, block: BlockNo) {
         let (now, before) = (self.work.times.now, self.work.stuck);
         if before.is_none_or(|before| before.block != block) {
             let revision = self.counters.revision;
@@ -62,13 +62,13 @@ impl Engine<'_> {
         });
     }
 
-    pub(super) fn try_again_if_due(&mut self) {
+    pub(super) fn retry_if_due(&mut self) {
         let now = self.work.times.now;
         if let Some(stuck) = &mut self.work.stuck
             && stuck.retry_at.take_if(|at| now >= *at).is_some()
         {
-            self.hold_clock();
-            self.disk.try_again();
+            self.pause_clock();
+            self.disk.retry();
             self.work.mode = match self.disk.is_recovered() {
                 true => Mode::Serving,
                 false => Mode::Recovering,

@@ -78,18 +78,18 @@ impl Tree<'_> {
         Ok(true)
     }
 
-    /// Drops a key's whole leaf without copying it, if `may_go` holds for every row and it is not the
+    /// Drops a key's whole leaf without copying it, if `is_removable` holds for every row and it is not the
     /// root. Returns whether it did. The rows must not count against the quota.
     pub(in crate::store) fn remove_leaf(
         &mut self,
         key: &[u8],
-        mut may_go: impl FnMut(&[u8], &[u8]) -> bool,
+        mut is_removable: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<bool, Stall> {
         let mut path = Path::new();
         let Hop { frame, .. } = self.descend(key, &mut path)?;
         let (leaf, link) = (self.cache.page(frame), self.cache.link(frame));
         path.pop();
-        if path.is_empty() || !(0..leaf.count()).all(|row| may_go(leaf.key(row), leaf.value(row))) {
+        if path.is_empty() || !(0..leaf.count()).all(|row| is_removable(leaf.key(row), leaf.value(row))) {
             return Ok(false);
         }
         let parent = self.make_dirty(&mut path, 0)?;

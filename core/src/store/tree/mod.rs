@@ -167,8 +167,8 @@ impl Tree<'_> {
             let flow = visit(leaf.key(index), leaf.value(index));
             if flow != Some(Flow::Next) {
                 set_key(cursor, &[leaf.key(index)]);
-                let damaged = Stall::Corrupt(self.cache.link(frame).place);
-                return flow.map(|_| Scanned::Stopped).ok_or(damaged);
+                let corrupt = Stall::Corrupt(self.cache.link(frame).place);
+                return flow.map(|_| Scanned::Stopped).ok_or(corrupt);
             }
         }
         path.pop();

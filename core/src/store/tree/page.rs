@@ -18,7 +18,7 @@ pub(in crate::store) const PAGE_CAPACITY: usize = BLOCK_BYTES - HEADER_BYTES - 1
 pub(in crate::store) const ROW_BYTES_MAX: usize = PAGE_CAPACITY / 3;
 
 const SLOT_BYTES: usize = 2;
-const ROW_HEAD_BYTES: usize = 4;
+const ROW_HEADER_BYTES: usize = 4;
 
 /// Says whether the key and the value of a row are valid.
 pub(in crate::store) type RowTest = fn(&[u8], &[u8]) -> bool;
@@ -60,7 +60,7 @@ pub(in crate::store) struct Page {
 
 /// Bytes that a row takes, with its slot.
 pub(in crate::store) const fn row_bytes(key: usize, value: usize) -> usize {
-    SLOT_BYTES + ROW_HEAD_BYTES + key + value
+    SLOT_BYTES + ROW_HEADER_BYTES + key + value
 }
 
 impl Page {
@@ -100,12 +100,12 @@ impl Page {
 
     pub(super) fn key(&self, index: usize) -> &[u8] {
         let offset = self.offset(index);
-        &self.body[offset + ROW_HEAD_BYTES..][..self.u16_at(offset)]
+        &self.body[offset + ROW_HEADER_BYTES..][..self.u16_at(offset)]
     }
 
     fn value_range(&self, index: usize) -> core::ops::Range<usize> {
         let offset = self.offset(index);
-        let start = offset + ROW_HEAD_BYTES + self.u16_at(offset);
+        let start = offset + ROW_HEADER_BYTES + self.u16_at(offset);
         start..start + self.u16_at(offset + 2)
     }
 
@@ -163,13 +163,13 @@ impl Page {
             "the row fits"
         );
         let (count, end) = (self.count(), usize::from(self.rows_from.get()));
-        let offset = end - ROW_HEAD_BYTES - key.len() - value.len();
+        let offset = end - ROW_HEADER_BYTES - key.len() - value.len();
         self.body
             .copy_within(index * SLOT_BYTES..count * SLOT_BYTES, (index + 1) * SLOT_BYTES);
         self.set_u16(index * SLOT_BYTES, offset);
         self.set_u16(offset, key.len());
         self.set_u16(offset + 2, value.len());
-        self.body[offset + ROW_HEAD_BYTES..][..key.len()].copy_from_slice(key);
+        self.body[offset + ROW_HEADER_BYTES..][..key.len()].copy_from_slice(key);
         self.body[end - value.len()..end].copy_from_slice(value);
         self.count = (count as u16 + 1).into();
         (self.rows_from, self.next_insert) = ((offset as u16).into(), (index as u16 + 1).into());
@@ -242,23 +242,23 @@ impl Page {
     pub(super) fn is_valid(&self) -> bool {
         let (count, from) = (self.count(), usize::from(self.rows_from.get()));
         let inner = usize::from(self.level > 0);
-        let head_fits =
+        let header_fits =
             usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=PAGE_CAPACITY).contains(&from);
         let is_sorted = || (inner + 1..count).all(|index| self.key(index - 1) < self.key(index));
-        head_fits && count >= inner && self.has_a_slot_for_each_row() && is_sorted()
+        header_fits && count >= inner && self.has_a_slot_for_each_row() && is_sorted()
     }
 
     fn has_a_slot_for_each_row(&self) -> bool {
         let mut starts = [0_u8; PAGE_CAPACITY / 8];
         let (mut offset, mut rows) = (usize::from(self.rows_from.get()), 0);
-        while offset + ROW_HEAD_BYTES <= PAGE_CAPACITY {
+        while offset + ROW_HEADER_BYTES <= PAGE_CAPACITY {
             let (key, value) = (self.u16_at(offset), self.u16_at(offset + 2));
             let is_link = self.level == 0 || value == size_of::<u64>();
             if key > ROW_KEY_BYTES_MAX || row_bytes(key, value) > ROW_BYTES_MAX || !is_link {
                 return false;
             }
             starts[offset / 8] |= 1 << (offset % 8);
-            (offset, rows) = (offset + ROW_HEAD_BYTES + key + value, rows + 1);
+            (offset, rows) = (offset + ROW_HEADER_BYTES + key + value, rows + 1);
         }
         let mut claim = |offset: usize| {
             let (byte, bit) = (starts.get_mut(offset / 8), 1 << (offset % 8));

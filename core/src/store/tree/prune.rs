@@ -56,15 +56,15 @@ impl Tree<'_> {
     /// The current page's link, and its frame if it is valid. `path` receives its ancestors.
     fn reach(
         &mut self,
-        walk: &Traversal,
+        traversal: &Traversal,
         is_valid: RowTest,
         path: &mut Path,
     ) -> Result<(Link, Option<u32>), Stall> {
-        let link = match walk.level {
-            Some(level) => self.link_at(level, &walk.from, path)?,
+        let link = match traversal.level {
+            Some(level) => self.link_at(level, &traversal.from, path)?,
             None => *self.root,
         };
-        match self.fetch(link, walk.level.filter(|_| !path.is_empty())) {
+        match self.fetch(link, traversal.level.filter(|_| !path.is_empty())) {
             Ok(frame) => Ok((link, self.cache.page(frame).has_only(is_valid).then_some(frame))),
             Err(Stall::Corrupt(_)) => Ok((link, None)),
             Err(Stall::Wait) => Err(Stall::Wait),
@@ -72,15 +72,23 @@ impl Tree<'_> {
     }
 
     /// Whether the cache or the device has a valid copy of the current page.
-    pub(in crate::store) fn has_page(&mut self, walk: &Traversal, is_valid: RowTest) -> Result<bool, Stall> {
-        Ok(self.reach(walk, is_valid, &mut Path::new())?.1.is_some())
+    pub(in crate::store) fn has_page(
+        &mut self,
+        traversal: &Traversal,
+        is_valid: RowTest,
+    ) -> Result<bool, Stall> {
+        Ok(self.reach(traversal, is_valid, &mut Path::new())?.1.is_some())
     }
 
     /// Dirties the current page if a valid copy is cached, so that a checkpoint rewrites it. Returns
     /// whether it did.
-    pub(in crate::store) fn rewrite(&mut self, walk: &Traversal, is_valid: RowTest) -> Result<bool, Stall> {
+    pub(in crate::store) fn rewrite(
+        &mut self,
+        traversal: &Traversal,
+        is_valid: RowTest,
+    ) -> Result<bool, Stall> {
         let mut path = Path::new();
-        let (link, Some(frame)) = self.reach(walk, is_valid, &mut path)? else {
+        let (link, Some(frame)) = self.reach(traversal, is_valid, &mut path)? else {
             return Ok(false);
         };
         path.push(Hop { frame, index: 0 })
@@ -89,10 +97,10 @@ impl Tree<'_> {
     }
 
     /// Unlinks the current page. Its descendants stay allocated, as *orphans*.
-    pub(in crate::store) fn prune(&mut self, walk: &Traversal, link: Link) -> Result<(), Stall> {
+    pub(in crate::store) fn prune(&mut self, traversal: &Traversal, link: Link) -> Result<(), Stall> {
         let mut path = Path::new();
-        if let Some(level) = walk.level {
-            self.link_at(level, &walk.from, &mut path)?;
+        if let Some(level) = traversal.level {
+            self.link_at(level, &traversal.from, &mut path)?;
         }
         if !path.is_empty() {
             self.make_dirty(&mut path, 0)?;

@@ -7,7 +7,7 @@ use crate::store::data::rows::{Table, Version};
 use crate::store::limits::{CHUNK_BYTES, SERVES_LARGE};
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::request::LeaseId;
-use crate::store::protocol::response::{ITEM_HEAD_BYTES, Item, KeyPart, Piece, Role};
+use crate::store::protocol::response::{ITEM_HEADER_BYTES, Item, KeyPart, Piece, Role};
 use crate::store::tree::RowKey;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +40,7 @@ impl Emitter {
             self.key_parts += 1;
         }
         // A lease's key list restarts after a reconnect, so its item and `Done` must share a frame.
-        if self.skip == 0 && out.remaining() < ITEM_HEAD_BYTES + item.value.len() + DONE_BYTES {
+        if self.skip == 0 && out.remaining() < ITEM_HEADER_BYTES + item.value.len() + DONE_BYTES {
             return false;
         }
         self.key_parts = 0;

@@ -1,7 +1,7 @@
 //! Plans the layout for offline and online growth. B+tree pages stay where they are, and the allocation
 //! maps and log rings move to the end of the enlarged page area.
 
-use super::{DAMAGE_BLOCKS, Layout};
+use super::{CORRUPT_EXTENT_BLOCKS, Layout};
 use crate::store::limits::{PAGES_LIMIT, SERVES_LARGE};
 use crate::store::tree::Retired;
 
@@ -68,7 +68,7 @@ impl Layout {
     fn grown_around(&self, retired: Retired, blocks: u64, like: &Self) -> Option<Self> {
         // Repair needs the map to recover from a corrupt inner page, so one corrupt extent must not hit both.
         let gap = if self.has_distant_copies() {
-            DAMAGE_BLOCKS
+            CORRUPT_EXTENT_BLOCKS
         } else {
             0
         };

@@ -1,7 +1,7 @@
 //! Plans and upgrades layouts for hosts with ample memory. These get larger allocation zones and log
 //! rings, and format 4 if the build supports it. Stores that firmware leads stay in format 3.
 
-use super::{LOG_BYTES, Layout, RecordHead, Scale};
+use super::{LOG_BYTES, Layout, RecordHeader, Scale};
 use crate::base::clamp;
 use crate::bounds::BLOCK_BYTES;
 use crate::store::limits::{Format, LARGE_REQUEST_BYTES_LIMIT, REQUEST_BYTES_LIMIT, SERVES_LARGE};
@@ -117,10 +117,10 @@ impl Layout {
         let by_ring: u32 = self.record_blocks() + (self.ring_blocks - self.ring_blocks_min()) / 2;
         let by_pages: u32 = (self.pages - 8 * self.zone_pages) / 4;
         let blocks: u64 = clamp(by_ring as u64, 0, by_pages as u64);
-        let bytes: u64 = blocks * LOG_BYTES as u64 - RecordHead::bytes(Format::One) as u64;
-        let whole: u64 = bytes - bytes % BLOCK_BYTES as u64;
+        let bytes: u64 = blocks * LOG_BYTES as u64 - RecordHeader::bytes(Format::One) as u64;
+        let whole_block_bytes: u64 = bytes - bytes % BLOCK_BYTES as u64;
         clamp(
-            whole,
+            whole_block_bytes,
             self.request_bytes as u64,
             self.format.request_bytes() as u64,
         ) as usize

@@ -5,26 +5,26 @@
 
 use super::Context;
 use super::blocks::{LogBlock, Root};
-use super::layout::{COPIES, MAPS, ROOT_SLOTS, ROOTS};
+use super::layout::{CHECKPOINT_RECORDS, CHECKPOINT_SLOTS, COPIES, MAPS};
 use super::log_scan::{LogScan, LogStep};
 use crate::store::limits::Format;
 use crate::store::rules::{FoundRoots, Generation, RootName, SLOTS, TURNS};
 
 /// Reads both copies of every checkpoint record.
 #[derive(Clone, Debug)]
-pub(super) struct RootScan {
+pub(super) struct CheckpointScan {
     next: u64,
     pub(super) newest: Option<Root>,
     /// The number of valid copies of `newest`, and the next newest record.
     copies: u64,
     previous: Option<RootName>,
     /// For each slot, the copies that the device cannot read.
-    unreadable: [u8; ROOT_SLOTS as usize],
+    unreadable: [u8; CHECKPOINT_SLOTS as usize],
 }
 
-impl RootScan {
+impl CheckpointScan {
     pub(super) const NEW: Self = Self {
-        next: ROOTS,
+        next: CHECKPOINT_RECORDS,
         newest: None,
         copies: 0,
         previous: None,
@@ -41,12 +41,12 @@ impl RootScan {
     }
 
     /// Handles the next block, and returns whether it was the last.
-    pub(super) fn take(&mut self, context: &Context, at: u64, bytes: &[u8]) -> bool {
+    pub(super) fn handle_block(&mut self, context: &Context, at: u64, bytes: &[u8]) -> bool {
         let layout = &context.layout;
-        if let Some(slot) = (0..ROOT_SLOTS).find(|&slot| layout.root_copies(slot).contains(&at)) {
+        if let Some(slot) = (0..CHECKPOINT_SLOTS).find(|&slot| layout.checkpoint_copies(slot).contains(&at)) {
             self.unreadable[slot as usize] += u8::from(bytes.is_empty());
-            if let Some(root) = &context.headers.read_root(bytes, at) {
-                self.count(context, root);
+            if let Some(checkpoint) = &context.headers.read_checkpoint(bytes, at) {
+                self.count(context, checkpoint);
             }
         }
         self.next = if at + 1 == MAPS { layout.page(1) } else { at + 1 };
@@ -54,13 +54,13 @@ impl RootScan {
     }
 
     /// Ranks a valid copy against the two newest records so far.
-    fn count(&mut self, context: &Context, root: &Root) {
+    fn count(&mut self, context: &Context, checkpoint: &Root) {
         let older: Option<RootName> = match &self.newest {
-            Some(newest) if newest.name == root.name => return self.copies += 1,
-            Some(newest) if !context.rules.is_newer(root.name, newest.name) => Some(root.name),
+            Some(newest) if newest.name == checkpoint.name => return self.copies += 1,
+            Some(newest) if !context.rules.is_newer(checkpoint.name, newest.name) => Some(checkpoint.name),
             _ => {
                 self.copies = 1;
-                self.newest.replace(*root).map(|root| root.name)
+                self.newest.replace(*checkpoint).map(|checkpoint| checkpoint.name)
             }
         };
         let is_nearer = |older: &RootName| {
@@ -72,7 +72,9 @@ impl RootScan {
 
     pub(super) fn found(&self) -> FoundRoots {
         FoundRoots {
-            newest: self.newest.map_or(0, |root| root.name.generation.number),
+            newest: self
+                .newest
+                .map_or(0, |checkpoint| checkpoint.name.generation.number),
             fallback: (self.previous.filter(|_| self.copies < COPIES)).map(|name| name.generation.number),
         }
     }
@@ -111,7 +113,7 @@ pub(super) struct LossScan {
     stage: Stage,
     /// Per block set, the generation that started the checkpoint following the newest valid one.
     successors: [Option<Generation>; TURNS as usize],
-    unreadable: [u8; ROOT_SLOTS as usize],
+    unreadable: [u8; CHECKPOINT_SLOTS as usize],
     /// Another record shares the newest one's sequence number, so a successor may have copied another log.
     has_duplicate_seq: bool,
     /// Every copy of the current successor's log block so far was unreadable.
@@ -119,13 +121,14 @@ pub(super) struct LossScan {
 }
 
 impl LossScan {
-    pub(super) fn new(roots: &RootScan) -> Self {
+    pub(super) fn new(checkpoints: &CheckpointScan) -> Self {
         Self {
             stage: Stage::Map(0),
             successors: [None; _],
             is_ring_unreadable: false,
-            unreadable: roots.unreadable,
-            has_duplicate_seq: roots.previous.map(|name| name.seq) == roots.newest.map(|root| root.name.seq),
+            unreadable: checkpoints.unreadable,
+            has_duplicate_seq: checkpoints.previous.map(|name| name.seq)
+                == checkpoints.newest.map(|checkpoint| checkpoint.name.seq),
         }
     }
 
@@ -143,7 +146,7 @@ impl LossScan {
     }
 
     /// Handles the next block. Returns the result once it is known.
-    pub(super) fn take(
+    pub(super) fn handle_block(
         &mut self,
         context: &Context,
         newest: &Root,
@@ -156,21 +159,21 @@ impl LossScan {
             Stage::Map(slot) => {
                 let map = context.headers.read_map(bytes, at).map(|(name, _)| name);
                 if let Some(slot) = self.check_map(context, newest.name, slot, map, bytes.is_empty()) {
-                    let ([at, _], content) = (context.layout.root_copies(slot), None);
+                    let ([at, _], content) = (context.layout.checkpoint_copies(slot), None);
                     return Some(Err(LostRoot { at, content }));
                 }
                 self.stage = match slot + 1 {
-                    ROOT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),
-                    ROOT_SLOTS => Stage::Log(LogScan::new(context, newest)),
+                    CHECKPOINT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),
+                    CHECKPOINT_SLOTS => Stage::Log(LogScan::new(context, newest)),
                     slot => Stage::Map(slot),
                 };
                 None
             }
-            Stage::Log(ref mut scan) => match scan.take(context, at, bytes) {
+            Stage::Log(ref mut scan) => match scan.handle_block(context, at, bytes) {
                 LogStep::Ends(end) => self.next_successor(0, end - newest.log_from),
                 // Fail here: if the block became readable for the log copy, this check would have been
                 // skipped.
-                LogStep::Broken(end) => Some(Err(LostRoot {
+                LogStep::Lost(end) => Some(Err(LostRoot {
                     at: scan.address(context, end),
                     content: None,
                 })),
@@ -182,7 +185,8 @@ impl LossScan {
                 copied,
             } => {
                 // Older formats lack the flag, so a copied block whose original is lost also matches.
-                let is_own = |block: &&LogBlock| block.has_root != 0 || context.layout.format < Format::Three;
+                let is_own =
+                    |block: &&LogBlock| block.has_checkpoint != 0 || context.layout.format < Format::Three;
                 let block = context.headers.read_log(bytes, at).filter(is_own);
                 let later = block.map(|block| block.name().generation);
                 let later = later.filter(|later| later.number > newest.name.generation.number);
@@ -191,13 +195,13 @@ impl LossScan {
                 self.is_ring_unreadable = bytes.is_empty() && (self.is_ring_unreadable || copy == 0);
                 if block.is_some_and(|block| context.rules.has_served(generation, copied, block.name())) {
                     let seq = newest.name.seq + 1;
-                    let root = Root {
+                    let checkpoint = Root {
                         name: RootName { generation, seq },
                         log_from: 0,
                         log_until: copied,
                         ..*newest
                     };
-                    let ([at, _], content) = (context.root_copies(root.name), Some(root));
+                    let ([at, _], content) = (context.checkpoint_copies(checkpoint.name), Some(checkpoint));
                     return Some(Err(LostRoot { at, content }));
                 } else if copy + 1 == context.layout.log_copies() {
                     return match self.is_ring_unreadable {
@@ -227,18 +231,18 @@ impl LossScan {
     ) -> Option<u64> {
         let mut later = (newest.generation.number + 1..context.generation.number).take(TURNS as usize);
         let is_newer = map.is_some_and(|map| context.rules.is_newer(map, newest));
-        let is_of_later = later.any(|number| context.rules.turn(number) == slot / SLOTS);
-        if is_of_later
+        let is_successor_slot = later.any(|number| context.rules.turn(number) == slot / SLOTS);
+        if is_successor_slot
             && is_map_unreadable
             && slot % SLOTS == context.rules.slot(newest.seq + 1)
             && !self.has_duplicate_seq
         {
             self.successors[(slot / SLOTS) as usize] = Some(UNKNOWN);
         }
-        let may_have_root = is_of_later
+        let may_have_checkpoint = is_successor_slot
             // Distant copies rarely both fail permanently, so a retry may read them.
             || is_newer && context.layout.has_distant_copies();
-        if may_have_root && u64::from(self.unreadable[slot as usize]) == COPIES {
+        if may_have_checkpoint && u64::from(self.unreadable[slot as usize]) == COPIES {
             return Some(slot);
         }
         let map = map.filter(|map| map.generation.number > newest.generation.number)?;
@@ -251,7 +255,8 @@ impl LossScan {
 
     /// Moves to the next successor's ring, from block set `from` on. If there is none, nothing was lost.
     fn next_successor(&mut self, from: u64, copied: u64) -> Option<Result<(), LostRoot>> {
-        let Some(block_set) = (from..TURNS).find(|&turn| self.successors[turn as usize].is_some()) else {
+        let Some(block_set) = (from..TURNS).find(|&block_set| self.successors[block_set as usize].is_some())
+        else {
             return Some(Ok(()));
         };
         self.stage = Stage::Ring {
