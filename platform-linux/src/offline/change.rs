@@ -134,10 +134,10 @@ pub(super) fn check_idle(view: &SuperView, region: &Region, table: &Table) -> Re
     if let Some(&ballot) = region.live_entries(view.silent_up_to()).keys().next() {
         return Err(ChangeError::EntryLive(ballot));
     }
-    let damaged = region.damaged().count();
+    let corrupt = region.damaged().count();
     // A seal survives the loss of this many blocks (rule R4).
-    if damaged > TORN_MAX {
-        let what = format!("{damaged} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
+    if corrupt > TORN_MAX {
+        let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what));
     }
     let mounted = table.records(view.state.unmount_barrier);

@@ -74,7 +74,7 @@ pub(super) fn await_crashed_voters(
 }
 
 /// Encodes both superblock copies, in the order in which they must be written.
-pub(super) fn super_copies(volume: &Volume, state: &SuperBlock) -> [(BlockNo, Vec<u8>); 2] {
+pub(super) fn superblock_copies(volume: &Volume, state: &SuperBlock) -> [(BlockNo, Vec<u8>); 2] {
     let first = volume.view().first_to_write();
     [first, 1 - first].map(|copy| {
         let mut block = vec![0; BLOCK_BYTES];

@@ -527,12 +527,12 @@ fn lay_out_doorbell(
     volume: VolumeId,
     buffer: &mut AlignedBuffer,
 ) -> Result<(), IoError> {
-    let bell = Doorbell {
+    let doorbell = Doorbell {
         rid: None,
         ring: 0,
         term: Term(0),
     };
-    bell.encode(at, volume, checksum, buffer.bytes_mut());
+    doorbell.encode(at, volume, checksum, buffer.bytes_mut());
     device.write_at(at, buffer.bytes(), false)
 }
 

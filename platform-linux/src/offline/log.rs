@@ -67,9 +67,9 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         return Err(ClearError::HasSeats);
     }
     let (mut view, region) = (*volume.view(), Region::read(&volume));
-    let damaged = region.damaged().count();
-    if damaged > TORN_MAX {
-        let what = format!("{damaged} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
+    let corrupt = region.damaged().count();
+    if corrupt > TORN_MAX {
+        let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");
         return Err(ChangeError::Damaged(what).into());
     }
     let mut entries = region.live_entries(view.silent_up_to());

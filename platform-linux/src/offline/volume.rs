@@ -39,7 +39,7 @@ pub(super) type Translation = fn(&[u8]) -> Vec<u8>;
 pub struct Volume {
     device: DeviceFile,
     view: SuperView,
-    translate_super: Translation,
+    translate_superblock: Translation,
     mirror: Option<(Identity, Label)>,
     unreadable_witness: Option<PathBuf>,
 }
@@ -81,7 +81,7 @@ impl Volume {
     /// Like [`on`](Self::on), for a superblock of an earlier format.
     pub(super) fn translated(
         mut device: DeviceFile,
-        translate_super: Translation,
+        translate_superblock: Translation,
     ) -> Result<Self, OfflineError> {
         let found = size_blocks(&device)?;
         if found <= SUPER_COPIES[1].0 {
@@ -89,13 +89,13 @@ impl Volume {
         }
         device.set_mirrored(None);
         device.set_saved_blocks(None);
-        let (view, mirror) = match read_super(&device, translate_super) {
+        let (view, mirror) = match read_superblock(&device, translate_superblock) {
             Err(error) if error.is_of_mirror() => {
                 let mirror = mirror::identify(&device).filter(|(_, label)| *label != Label::Witness(None));
                 let (identity, _) =
                     mirror.ok_or_else(|| OfflineError::NotAVolume(device.path().to_owned()))?;
                 device.set_mirrored(Some(identity.volume));
-                (read_super(&device, translate_super)?, mirror)
+                (read_superblock(&device, translate_superblock)?, mirror)
             }
             view => (view?, None),
         };
@@ -120,7 +120,7 @@ impl Volume {
         Ok(Self {
             device,
             view,
-            translate_super,
+            translate_superblock,
             mirror,
             unreadable_witness: None,
         })
@@ -181,7 +181,7 @@ impl Volume {
 
     /// Reads the superblock again.
     pub fn reread(&mut self) -> Result<(), OfflineError> {
-        self.view = read_super(&self.device, self.translate_super)?;
+        self.view = read_superblock(&self.device, self.translate_superblock)?;
         Ok(())
     }
 
@@ -237,7 +237,7 @@ pub(super) fn size_blocks(device: &DeviceFile) -> Result<u64, OfflineError> {
     Ok(bytes / BLOCK_BYTES as u64)
 }
 
-fn read_super(device: &DeviceFile, translate: Translation) -> Result<SuperView, OfflineError> {
+fn read_superblock(device: &DeviceFile, translate: Translation) -> Result<SuperView, OfflineError> {
     let mut reader = SuperReader::new(None);
     let mut buffer = AlignedBuffer::blocks(1);
     reader.start();

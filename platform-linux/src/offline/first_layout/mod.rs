@@ -41,12 +41,12 @@ pub(super) const fn is_old_superblock(error: &BlockError) -> bool {
 }
 
 /// Translates a superblock copy to format 1.
-pub(super) fn translate_super(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn translate_superblock(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| block[RING_FIELD].fill(0))
 }
 
 /// Makes a superblock copy unmountable for every release, but keeps its content.
-pub(super) fn closed_super(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn closed_superblock(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| {
         block[RING_FIELD].copy_from_slice(&IMPOSSIBLE_RING.to_le_bytes())
     })

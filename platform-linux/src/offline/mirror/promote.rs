@@ -53,8 +53,8 @@ impl KnownEpochs {
         // odd for seat 1 and even for seat 2.
         let abandoned_max: u64 = self.newest_epoch / EPOCHS_PER_LEAP;
         let target: u64 = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
-        let [by_generation, by_markers] =
-            [store.root.generation.number, store.next_generation].map(|number| number / GENERATIONS_PER_LEAP);
+        let [by_generation, by_epoch_records] = [store.checkpoint.generation.number, store.next_generation]
+            .map(|number| number / GENERATIONS_PER_LEAP);
         let by_revision: u64 = store.revision / REVISIONS_PER_LEAP;
         let own_min: u64 = by_generation.min(by_revision);
         // Release 0.6.0 could skip several leaps of revisions with one leap of generations.
@@ -63,14 +63,14 @@ impl KnownEpochs {
             _ => own_min.max(by_revision.min(self.own_epoch / EPOCHS_PER_LEAP)),
         };
         // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served since.
-        let is_done: bool = own_min == target && store.root.generation.term == 0;
+        let is_done: bool = own_min == target && store.checkpoint.generation.term == 0;
         let leaps: u64 = match target.saturating_sub(own_min) {
             0 if !is_done => LEAPS_RESERVED,
             leaps => leaps,
         };
         let skip: Skip = Skip {
             revisions: leaps * REVISIONS_PER_LEAP,
-            generations: (by_generation + leaps).saturating_sub(by_markers) * GENERATIONS_PER_LEAP,
+            generations: (by_generation + leaps).saturating_sub(by_epoch_records) * GENERATIONS_PER_LEAP,
             checkpoints: leaps * GENERATIONS_PER_LEAP,
         };
         let reserved: u64 = (abandoned_max + LEAPS_RESERVED).max(own_max + leaps);
@@ -80,21 +80,21 @@ impl KnownEpochs {
 
 /// A standalone replica may be promoted if the witness could have missed a promotion of the other one.
 /// But a second leap before it has served would only break the tie with such a promotion.
-fn needs_no_promotion(held: &LockedReplica) -> bool {
-    held.is_standalone() && held.covers_peer() && (held.is_informed || !has_served(held))
+fn needs_no_promotion(locked: &LockedReplica) -> bool {
+    locked.is_standalone() && locked.covers_peer() && (locked.is_informed || !has_served(locked))
 }
 
 /// Why this replica must not be promoted, as a message for the operator.
-fn refusal(held: &LockedReplica, accepts_loss: bool) -> Option<String> {
-    let path = held.volume.device().path().display();
-    if needs_no_promotion(held) {
+fn refusal(locked: &LockedReplica, accepts_loss: bool) -> Option<String> {
+    let path = locked.volume.device().path().display();
+    if needs_no_promotion(locked) {
         Some(format!(
             "{path} is already the only up-to-date replica, as far as this host can tell. Start its voter. \
              If the other replica was promoted earlier and the witness has no record of that, revisions can \
              go backwards, and the hosts report split brain when they reconnect. With --accept-loss, this \
              command records that this replica is kept"
         ))
-    } else if let Some(why) = held.volume.inconsistency() {
+    } else if let Some(why) = locked.volume.inconsistency() {
         Some(why)
     } else if !accepts_loss {
         Some(format!(
@@ -108,18 +108,18 @@ fn refusal(held: &LockedReplica, accepts_loss: bool) -> Option<String> {
 }
 
 /// Whether a voter has opened the replica since the last offline command, whose label names no bitmap.
-const fn has_served(held: &LockedReplica) -> bool {
-    held.label.bitmap.is_some()
+const fn has_served(locked: &LockedReplica) -> bool {
+    locked.label.bitmap.is_some()
 }
 
 /// Watches the witness for the other voter. Without its heartbeat, the branch that it shows is final (C17).
-fn require_silent_peer(witness: &Path, held: &LockedReplica) -> Result<()> {
-    let seat: SeatNumber = other(held.seat());
-    let Some((time, card)) = held.view.watch_time(seat).zip(held.view.card(seat)) else {
+fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
+    let seat: SeatNumber = other(locked.seat());
+    let Some((time, card)) = locked.view.watch_time(seat).zip(locked.view.card(seat)) else {
         return Ok(());
     };
     match witness::open(witness, witness::TIMEOUT)?.await_heartbeat(
-        &held.view,
+        &locked.view,
         seat,
         clock::std_duration(time),
     ) {
@@ -156,55 +156,55 @@ pub(crate) fn promote(
     accepts_loss: bool,
     write: &mut Write<'_>,
 ) -> Result<Promotion> {
-    let held: LockedReplica = open_promotable(witness, replica, accepts_loss)?;
-    require_silent_peer(witness, &held)?;
-    promote_held(witness, held, write)
+    let locked: LockedReplica = open_promotable(witness, replica, accepts_loss)?;
+    require_silent_peer(witness, &locked)?;
+    promote_locked(witness, locked, write)
 }
 
 /// [`promote`], for a caller that has watched the witness itself.
 pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<Promotion> {
-    promote_held(witness, open_promotable(witness, replica, true)?, write)
+    promote_locked(witness, open_promotable(witness, replica, true)?, write)
 }
 
 fn open_promotable(witness: &Path, replica: &Path, accepts_loss: bool) -> Result<LockedReplica> {
-    let mut held: LockedReplica = LockedReplica::open(witness, replica)?;
-    if accepts_loss && needs_no_promotion(&held) && held.label.seat.is_some() {
+    let mut locked: LockedReplica = LockedReplica::open(witness, replica)?;
+    if accepts_loss && needs_no_promotion(&locked) && locked.label.seat.is_some() {
         // The operator has chosen this replica, which an unknown earlier promotion may have given up.
-        held.begin_branch();
-        held.write_label()?;
-        held.write_card(witness)?;
+        locked.begin_branch();
+        locked.write_label()?;
+        locked.write_card(witness)?;
     }
-    refusal(&held, accepts_loss).map_or(Ok(held), |why| Err(MirrorError::Refused(why)))
+    refusal(&locked, accepts_loss).map_or(Ok(locked), |why| Err(MirrorError::Refused(why)))
 }
 
 /// Marks the replica out of date, rolls back an unfinished resync, advances the store, and only then
 /// marks it standalone. The new history goes to the witness last, for the other replica to find.
-fn promote_held(witness: &Path, mut held: LockedReplica, write: &mut Write<'_>) -> Result<Promotion> {
-    let old: Head = held.label.head;
-    let fork: Position = held.position();
-    let abandoned: Vec<History> = (held
+fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'_>) -> Result<Promotion> {
+    let old: Head = locked.label.head;
+    let fork: Position = locked.position();
+    let abandoned: Vec<History> = (locked
         .histories
         .rival
         .iter()
-        .chain(held.view.latest(other(held.seat())))
+        .chain(locked.view.latest(other(locked.seat())))
         .cloned())
     .collect();
     let ranks = abandoned
         .iter()
         .map(|history| history.rank)
-        .chain(held.view.newest());
+        .chain(locked.view.newest());
     let epochs: KnownEpochs = KnownEpochs {
-        seat: held.seat(),
+        seat: locked.seat(),
         own_epoch: old.epoch,
         newest_epoch: ranks.map(|rank| rank.epoch).fold(old.epoch, u64::max),
     };
     // If this is interrupted, the replica can neither lead nor let its peer go standalone.
-    held.write_head(Head {
+    locked.write_head(Head {
         pair: Some(UNDER_PROMOTION),
         ..old.with(Standing::Behind)
     })?;
-    if let Some(saved) = saved_blocks(held.volume.device(), held.identity, &held.label) {
-        held = held.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
+    if let Some(saved) = saved_blocks(locked.volume.device(), locked.identity, &locked.label) {
+        locked = locked.roll_back(&saved.map_err(|error| MirrorError::Refused(error.to_string()))?)?;
     }
     let mut epoch: u64 = 0;
     let plan = |store: StorePosition| {
@@ -213,33 +213,33 @@ fn promote_held(witness: &Path, mut held: LockedReplica, write: &mut Write<'_>) 
         skip
     };
     let revisions: [u64; 2];
-    (held.volume, revisions) = rewrite::advance_counters(held.volume, plan, write)?;
+    (locked.volume, revisions) = rewrite::advance_counters(locked.volume, plan, write)?;
     assert!(
         epoch > epochs.newest_epoch + EPOCHS_PER_LEAP
             && revisions[1] / REVISIONS_PER_LEAP > epochs.newest_epoch / EPOCHS_PER_LEAP,
         "C17: a promotion exceeds each rank and each leap that it knows of"
     );
-    let mut own: History = History::standalone(held.histories.own.as_ref(), &old, fork, new_id(), epoch);
-    own.position = held.volume.log_position();
+    let mut own: History = History::standalone(locked.histories.own.as_ref(), &old, fork, new_id(), epoch);
+    own.position = locked.volume.log_position();
     abandoned.iter().for_each(|history| own.abandon(history));
-    held.histories = ReplicaHistories {
+    locked.histories = ReplicaHistories {
         own: Some(own),
         rival: None,
     };
-    held.write_head(Head {
+    locked.write_head(Head {
         standing: Standing::Alone,
         epoch,
         pair: None,
         // A replica without a seat has never served, so it has no history to protect.
-        witness: held.label.seat.map(|_| PROMOTED).or(old.witness),
+        witness: locked.label.seat.map(|_| PROMOTED).or(old.witness),
     })?;
-    held.supersede_peer(witness)?;
-    held.write_card(witness)?;
+    locked.supersede_peer(witness)?;
+    locked.write_card(witness)?;
     Ok(Promotion {
         revisions,
-        had_witness: held.has_witness,
+        had_witness: locked.has_witness,
         abandoned_revision: abandoned.iter().map(|history| history.position.revision).max(),
-        was_informed: held.is_informed,
+        was_informed: locked.is_informed,
     })
 }
 
@@ -267,15 +267,15 @@ mod tests {
     }
 
     fn promoted(own: Replica, seat: SeatNumber, newest_epoch: u64, term: u64) -> Replica {
-        let knowledge: KnownEpochs = KnownEpochs {
+        let known: KnownEpochs = KnownEpochs {
             seat,
             own_epoch: own.epoch,
             newest_epoch: newest_epoch.max(own.epoch),
         };
         let number: u64 = own.generation;
-        let (skip, epoch) = knowledge.plan(StorePosition {
+        let (skip, epoch) = known.plan(StorePosition {
             revision: own.revision,
-            root: RootName {
+            checkpoint: RootName {
                 generation: Generation { number, term },
                 seq: 0,
             },

@@ -12,7 +12,7 @@ use super::Result;
 use super::content::open_exclusive;
 use super::undo::LockedReplica;
 use crate::offline::Volume;
-use crate::offline::exclusive::{Write, super_copies, write_all};
+use crate::offline::exclusive::{Write, superblock_copies, write_all};
 use crate::offline::store::rewrite::{self, Voters};
 
 /// Revokes all auth tokens, and replaces the cluster key. `replica` must be the only up-to-date one.
@@ -23,20 +23,20 @@ pub(crate) fn rekey(
     tokens_slot: u8,
     write: &mut Write<'_>,
 ) -> Result<()> {
-    let mut held = LockedReplica::open(witness, replica)?;
-    held.require_stopped(witness, voters)?;
-    held.require_standalone()?;
+    let mut locked = LockedReplica::open(witness, replica)?;
+    locked.require_stopped(witness, voters)?;
+    locked.require_standalone()?;
     let witness = Volume::on(open_exclusive(witness)?)?;
     // Rewriting the header invalidates the write-intent bitmap, which would miss the writes below.
-    held.write_head(held.label.head)?;
-    let replica: Volume = rewrite::revoke_tokens(held.volume, tokens_slot, write)?;
+    locked.write_head(locked.label.head)?;
+    let replica: Volume = rewrite::revoke_tokens(locked.volume, tokens_slot, write)?;
     let (shared, own) = (witness.state(), replica.state());
     let state: SuperBlock = rewrite::with_new_key(&SuperBlock {
         seq: shared.seq.max(own.seq),
         ..*std::cmp::max_by_key(own, shared, |state| (state.server.map(Mark::at), state.seq))
     });
     for volume in [&witness, &replica] {
-        write_all(volume, super_copies(volume, &state), write)?;
+        write_all(volume, superblock_copies(volume, &state), write)?;
     }
     Ok(())
 }

@@ -304,13 +304,13 @@ fn erase(mut device: DeviceFile) -> Result<()> {
 /// Makes the replica a plain volume with free seats, and erases the witness. With `onto_witness`, the
 /// volume moves to the witness device, and the replica is erased. Returns whether the witness was found.
 pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result<bool> {
-    let mut held = LockedReplica::open(witness, replica)?;
-    held.require_standalone()?;
+    let mut locked = LockedReplica::open(witness, replica)?;
+    locked.require_standalone()?;
     let found = witness::probe(witness)
         .ok()
         .and_then(|()| Content::of(witness, None).ok());
-    let is_own = matches!(found, Some(Content::Witness(found, _)) if found == held.identity);
-    if found == Some(Content::Volume(held.identity.volume)) {
+    let is_own = matches!(found, Some(Content::Witness(found, _)) if found == locked.identity);
+    if found == Some(Content::Volume(locked.identity.volume)) {
         return Err(MirrorError::Refused(format!(
             "{} already holds this volume in unreplicated form. If an interrupted `mirror undo` wrote it, \
              the only remaining step is to delete the replicas on both hosts",
@@ -324,9 +324,9 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
         )));
     }
     // Rewriting the header invalidates the write-intent bitmap, which would miss the writes below.
-    held.write_head(held.label.head)?;
-    let source = Source::open(&held.volume)?;
-    let state = idle_superblock(held.volume.state(), &source.open_layout()?);
+    locked.write_head(locked.label.head)?;
+    let source = Source::open(&locked.volume)?;
+    let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
     let witness = is_own.then(|| open_locked(witness)).transpose()?;
     let target = witness.as_ref().filter(|_| onto_witness);
     target
@@ -334,10 +334,10 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
         .transpose()?;
     if let Some(device) = &witness {
         // No voter uses a witness without an id, but a rerun of this command still recognizes it.
-        write_labels(device, held.identity, Label::Witness(None))?;
+        write_labels(device, locked.identity, Label::Witness(None))?;
     }
     Seats::read(&source)?.reassign_all(|_| None, &mut write_durably)?;
-    let own = held.volume.device();
+    let own = locked.volume.device();
     if let Some(device) = target {
         copy_store(own, device, &state.geometry)?;
     }
@@ -345,7 +345,7 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
     write_superblocks(target.unwrap_or(own), &state)?;
     drop(source);
     match witness {
-        Some(_) if onto_witness => erase(held.volume.into_device())?,
+        Some(_) if onto_witness => erase(locked.volume.into_device())?,
         Some(device) => erase(device)?,
         None => {}
     }

@@ -60,7 +60,7 @@ pub(crate) struct Signature(pub(crate) u64);
 /// The seats of a store, as they were read.
 pub(crate) struct Seats<'a> {
     source: &'a Source<'a>,
-    markers: Markers<SeatHolder>,
+    epoch_records: Markers<SeatHolder>,
 }
 
 fn block_sets(seat: SeatNumber) -> std::ops::Range<u64> {
@@ -69,8 +69,8 @@ fn block_sets(seat: SeatNumber) -> std::ops::Range<u64> {
 
 /// A seat's blocks: the copies of its two epoch records, its name block and its door block.
 fn blocks_of(seat: SeatNumber) -> impl Iterator<Item = u64> {
-    let markers = block_sets(seat).flat_map(Codec::seat_marker_blocks);
-    markers.chain(Codec::claim_blocks(seat))
+    let epoch_records = block_sets(seat).flat_map(Codec::seat_marker_blocks);
+    epoch_records.chain(Codec::claim_blocks(seat))
 }
 
 /// Content for the name block, which is encoded like an epoch record.
@@ -86,11 +86,11 @@ impl<'a> Seats<'a> {
     pub(crate) fn read(source: &'a Source<'a>) -> Result<Self> {
         let mut seats = Self {
             source,
-            markers: Markers::default(),
+            epoch_records: Markers::default(),
         };
         for block_set in 0..TURNS {
             let [first, second] = Codec::seat_marker_blocks(block_set).map(|at| seats.block(at));
-            seats.markers[block_set as usize] = [first?, second?];
+            seats.epoch_records[block_set as usize] = [first?, second?];
         }
         Ok(seats)
     }
@@ -110,8 +110,8 @@ impl<'a> Seats<'a> {
         Ok(self.source.codec.read_seat_marker(&self.source.read(at)?, at))
     }
 
-    fn write(&self, at: u64, marker: Marker<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
-        let (at, block) = self.source.codec.seat_marker(at, marker);
+    fn write(&self, at: u64, record: Marker<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
+        let (at, block) = self.source.codec.seat_marker(at, record);
         Ok(write_all(
             self.source.volume,
             [(self.source.volume_block(at), block)],
@@ -122,7 +122,7 @@ impl<'a> Seats<'a> {
     /// The host in each valid copy of a seat's epoch records.
     fn recorded_hosts(&self, seat: SeatNumber) -> impl Iterator<Item = Option<SeatHolder>> {
         block_sets(seat).flat_map(|block_set| {
-            self.markers[block_set as usize]
+            self.epoch_records[block_set as usize]
                 .into_iter()
                 .flatten()
                 .map(|copy| copy.host)
@@ -136,7 +136,7 @@ impl<'a> Seats<'a> {
 
     pub(crate) fn owner(&self, seat: SeatNumber) -> Result<SeatOwner> {
         Ok(match self.recorded_hosts(seat).flatten().next() {
-            Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.markers) => {
+            Some(holder) if Rules::ALL.has_seat(seat.index(), holder, &self.epoch_records) => {
                 SeatOwner::Host(holder)
             }
             None if self.is_door_open(seat)? => SeatOwner::Nobody,
@@ -232,22 +232,22 @@ impl<'a> Seats<'a> {
     fn write_holder(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
         for block_set in block_sets(seat) {
             let (old, mut blocks) = (
-                &self.markers[block_set as usize],
+                &self.epoch_records[block_set as usize],
                 Codec::seat_marker_blocks(block_set),
             );
-            let marker = match host {
+            let record = match host {
                 Some(holder) => Rules::ALL.handed_over(old, holder),
                 None => Rules::ALL
                     .marker_number(old)
                     .map(|number| Marker { number, host }),
             };
-            let marker = marker.ok_or(StoreError::NeedsRepair(self.source.volume_block(blocks[0])))?;
+            let record = record.ok_or(StoreError::NeedsRepair(self.source.volume_block(blocks[0])))?;
             if Rules::ALL.marker_writes(old) == MarkerWrites::Backward {
                 blocks.reverse();
             }
             blocks
                 .into_iter()
-                .try_for_each(|at| self.write(at, marker, write))?;
+                .try_for_each(|at| self.write(at, record, write))?;
         }
         Ok(())
     }
@@ -255,7 +255,7 @@ impl<'a> Seats<'a> {
     /// The highest generation in any valid epoch record.
     pub(super) fn highest_generation(&self) -> u64 {
         let number = |copies: &MarkerCopies<SeatHolder>| Rules::ALL.marker_number(copies);
-        self.markers.iter().filter_map(number).max().unwrap_or(0)
+        self.epoch_records.iter().filter_map(number).max().unwrap_or(0)
     }
 
     /// Valid replacements for all seat blocks, with at least this generation. Each seat keeps its host.

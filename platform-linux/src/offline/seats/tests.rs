@@ -26,7 +26,7 @@ fn with_seats<T>(file: &NamedTempFile, work: impl FnOnce(&Seats<'_>) -> Result<T
     work(&Seats::read(&Source::open(&volume).unwrap()).unwrap()).unwrap()
 }
 
-fn damage(file: &NamedTempFile, at: BlockNo) {
+fn corrupt(file: &NamedTempFile, at: BlockNo) {
     let mut bytes = std::fs::read(file).unwrap();
     bytes[at.0 as usize * BLOCK_BYTES + 70] ^= 1;
     std::fs::write(file, bytes).unwrap();
@@ -35,13 +35,17 @@ fn damage(file: &NamedTempFile, at: BlockNo) {
 #[test]
 fn seat_transfer_keeps_counters_and_writes_corrupt_copy_first() {
     let file = image();
-    let numbers = |seats: &Seats<'_>| Ok(seats.markers.map(|copies| Rules::ALL.marker_number(&copies)));
+    let numbers = |seats: &Seats<'_>| {
+        Ok(seats
+            .epoch_records
+            .map(|copies| Rules::ALL.marker_number(&copies)))
+    };
     let (before, blocks) = (
         with_seats(&file, numbers),
         with_seats(&file, |seats| seats.blocks(USED)),
     );
     assert!(before.iter().any(|&number| number > Some(0)));
-    damage(&file, blocks[1].0);
+    corrupt(&file, blocks[1].0);
     let mut written = Vec::new();
     with_seats(&file, |seats| {
         seats.hand_over(USED, host(1), &mut |device, at, block| {
@@ -80,16 +84,16 @@ fn losing_seat_claim_leaves_winner_as_owner() {
 #[test]
 fn incomplete_seat_claim_identifies_its_host() {
     let file = image();
-    let markers = with_seats(&file, |seats| seats.blocks(FREE))[..4].to_vec();
-    let mut without_markers = |device: &_, at, block: &[u8]| match markers.iter().any(|marker| marker.0 == at)
-    {
-        true => Ok(()),
-        false => write_durably(device, at, block),
-    };
+    let epoch_records = with_seats(&file, |seats| seats.blocks(FREE))[..4].to_vec();
+    let mut without_epoch_records =
+        |device: &_, at, block: &[u8]| match epoch_records.iter().any(|record| record.0 == at) {
+            true => Ok(()),
+            false => write_durably(device, at, block),
+        };
     assert!(with_seats(&file, |seats| seats.claim(
         FREE,
         host(1),
-        &mut without_markers
+        &mut without_epoch_records
     )));
     assert_eq!(with_seats(&file, |seats| seats.owner(FREE)), SeatOwner::Unsettled);
     assert_eq!(with_seats(&file, |seats| seats.writers(FREE)), [host(1)]);
@@ -99,7 +103,7 @@ fn incomplete_seat_claim_identifies_its_host() {
 fn no_tool_rewrites_the_store_while_a_voter_may_be_paused() {
     let file = image();
     let second_label = with_seats(&file, |seats| Ok(seats.source.volume_block(1)));
-    damage(&file, second_label);
+    corrupt(&file, second_label);
     let never: &mut Write<'_> = &mut |_, at, _| panic!("block {at} is written");
     let upgraded = upgrade(file.path(), Voters::Unknown, Default::default(), never);
     assert!(matches!(upgraded, Err(StoreError::MayBePaused)));

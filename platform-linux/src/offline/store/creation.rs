@@ -14,7 +14,7 @@ use super::label::STORE_BLOCKS_MAX;
 use super::{Result, StoreError};
 use crate::disk::AlignedBuffer;
 use crate::offline::Volume;
-use crate::offline::exclusive::{Write, super_copies, write_all};
+use crate::offline::exclusive::{Write, superblock_copies, write_all};
 use crate::offline::reserved::{application_label, first_foreign_block};
 
 /// The block that an interrupted [`lay_out`] of this store was writing.
@@ -53,7 +53,9 @@ pub(super) fn lay_out(volume: &Volume, store: &NewStore, write: &mut Write<'_>) 
         ..old
     };
     // If one copy stands alone, the other may be unwritable.
-    let mut copies = super_copies(volume, &state).into_iter().filter(|_| !old.alone);
+    let mut copies = superblock_copies(volume, &state)
+        .into_iter()
+        .filter(|_| !old.alone);
     write_all(volume, copies.next(), write)?;
     Ok(store.lay_out(&mut [0; _], |at, block| {
         write_all(volume, [(at, block)], write)?;

@@ -19,14 +19,14 @@ pub(super) type WriteBlocks<'a> = &'a mut dyn FnMut(&Source<'_>, Vec<Placed>) ->
 
 /// What the replay does with corrupt pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum DamagePolicy {
+pub(super) enum CorruptionPolicy {
     /// Keep them, so the store serves as before. The replay stops at a record that needs one.
     Keep,
     /// Drop them. If that loses rows, no leader serves until a repair has finished.
     Drop,
 }
 
-impl DamagePolicy {
+impl CorruptionPolicy {
     /// Whether an on-disk replay under this policy is possible, given the corruption that was found.
     fn is_applicable(self, source: &Source<'_>, survey: &Survey) -> bool {
         let mut kinds = survey.flaws.iter().map(|Flaw { kind, .. }| kind);
@@ -66,8 +66,8 @@ pub(super) struct CheckpointWriter<'a> {
 /// A table by page number, in which these pages are set.
 fn page_flags(codec: &Codec, page_nos: impl Iterator<Item = u32>) -> Vec<bool> {
     let mut is_used: Vec<bool> = vec![false; codec.places().end as usize];
-    for place in page_nos.filter(|place| codec.places().contains(place)) {
-        is_used[place as usize] = true;
+    for page_no in page_nos.filter(|page_no| codec.places().contains(page_no)) {
+        is_used[page_no as usize] = true;
     }
     is_used
 }
@@ -106,18 +106,19 @@ impl CheckpointWriter<'_> {
             self.name.seq, found.name.seq,
             "the births of the pages fit their root"
         );
-        let mut root: Root = *found;
-        (root.name, root.log_from, root.log_until) = (self.name, self.log.start, self.log.end);
+        let mut checkpoint: Root = *found;
+        (checkpoint.name, checkpoint.log_from, checkpoint.log_until) =
+            (self.name, self.log.start, self.log.end);
         if self.is_under_repair {
-            root.damaged = Root::UNDER_REPAIR;
+            checkpoint.damaged = Root::UNDER_REPAIR;
         }
         self.is_used = page_flags(&codec, page_nos.iter().copied());
         blocks.extend(codec.map(
-            root.name,
+            checkpoint.name,
             page_nos.into_iter(),
             &mut vec![0; codec.layout().map_bytes()],
         ));
-        blocks.extend(codec.root(&root));
+        blocks.extend(codec.root(&checkpoint));
         (self.write)(source, blocks)
     }
 }
@@ -136,27 +137,27 @@ pub(super) enum Applied {
 pub(super) fn apply_log(
     source: &mut Source<'_>,
     survey: &Survey,
-    policy: DamagePolicy,
+    policy: CorruptionPolicy,
     write: WriteBlocks<'_>,
 ) -> Result<Applied> {
     if !policy.is_applicable(source, survey) {
         return Ok(Applied::Nothing);
     }
     let mut target = Target::Device(CheckpointWriter {
-        name: survey.root.name,
-        log: survey.root.log_from..survey.log_end,
-        is_under_repair: policy == DamagePolicy::Drop && survey.loses_data(),
+        name: survey.checkpoint.name,
+        log: survey.checkpoint.log_from..survey.log_end,
+        is_under_repair: policy == CorruptionPolicy::Drop && survey.loses_data(),
         is_used: page_flags(&source.codec, survey.used_pages.iter().copied()),
         write,
     });
-    let masked: Result<()> = match policy == DamagePolicy::Drop && !survey.flaws.is_empty() {
+    let masked: Result<()> = match policy == CorruptionPolicy::Drop && !survey.flaws.is_empty() {
         true => mask_flaws(source, survey, &target).map(drop),
         false => Ok(()),
     };
     let replayed: Result<bool> = masked.and_then(|()| replay(source, &mut target));
     let applied: Result<Applied> = match replayed {
         // Dropping the corrupt pages afterwards needs free pages.
-        Err(StoreError::Unrecoverable(_) | StoreError::NoFreePages) if policy == DamagePolicy::Keep => {
+        Err(StoreError::Unrecoverable(_) | StoreError::NoFreePages) if policy == CorruptionPolicy::Keep => {
             free_pages(source, &mut target).map(|_| Applied::Part)
         }
         replayed => replayed.map(|_| Applied::All),

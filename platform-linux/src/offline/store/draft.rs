@@ -85,7 +85,7 @@ pub(super) type TreeLevel = Vec<(Vec<u8>, DraftPage)>;
 /// A checkpoint, ready to write. `blocks` is in write order: new pages, the allocation map, and then the
 /// checkpoint record's copies (S4).
 pub(super) struct Checkpoint {
-    pub(super) root: Root,
+    pub(super) record: Root,
     pub(super) blocks: Vec<Placed>,
     /// The pages that remain free.
     spare_pages: usize,
@@ -93,8 +93,8 @@ pub(super) struct Checkpoint {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
-    /// The checkpoint record to write. `checkpoint` fills in its tree pointer and page count.
-    pub(super) root: Root,
+    /// The checkpoint record to write. `build_checkpoint` fills in its tree pointer and page count.
+    pub(super) checkpoint: Root,
     pub(super) leaves: TreeLevel,
     pub(crate) losses: Vec<Loss>,
     /// A leader would run out of pages while it applies the log.
@@ -150,7 +150,7 @@ impl Draft {
             .iter()
             .map(|(from, link)| (from.clone(), DraftPage::Stored(*link)));
         Self {
-            root: survey.root,
+            checkpoint: survey.checkpoint,
             leaves: leaves.collect(),
             losses: Vec::new(),
             lacked_pages: false,
@@ -161,14 +161,14 @@ impl Draft {
     /// Skips the revisions and log indices that lost log records may have used, and makes the rows
     /// consistent after a loss. Then makes the draft the next checkpoint, with an empty log.
     fn repaired(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
-        let (root, counters) = (survey.root, &mut self.root.counters);
+        let (checkpoint, counters) = (survey.checkpoint, &mut self.checkpoint.counters);
         if survey
             .flaws
             .iter()
             .any(|flaw| matches!(flaw.kind, FlawKind::Log | FlawKind::Checkpoint))
         {
             // The tree of a reconstructed checkpoint may be ahead of its log.
-            counters.revision = counters.revision.max(root.counters.revision);
+            counters.revision = counters.revision.max(checkpoint.counters.revision);
             self.losses.extend(
                 survey
                     .lacks_changes
@@ -180,19 +180,19 @@ impl Draft {
             self.discard_history(source, &survey.flaws)?;
         }
         (
-            self.root.name.seq,
-            self.root.log_from,
-            self.root.log_until,
-            self.root.damaged,
-        ) = (root.name.seq + 1, 0, 0, 0);
-        self.root.forget_growth();
+            self.checkpoint.name.seq,
+            self.checkpoint.log_from,
+            self.checkpoint.log_until,
+            self.checkpoint.damaged,
+        ) = (checkpoint.name.seq + 1, 0, 0, 0);
+        self.checkpoint.forget_growth();
         Ok(self)
     }
 
     /// Makes the surviving rows consistent, and marks all older revisions as compacted.
     fn discard_history(&mut self, source: &Source<'_>, flaws: &[Flaw]) -> Result<()> {
         repair_rows(source, flaws, self)?;
-        self.root
+        self.checkpoint
             .counters
             .give_up_history(source.codec.layout().has_private_values());
         self.losses.push(Loss::History);
@@ -202,7 +202,7 @@ impl Draft {
     /// For a forced promotion: advances the revision, log index, generation and checkpoint number past
     /// those that the other replica may have used, and discards the MVCC history.
     pub(super) fn advance_counters(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
-        let Root { counters, name, .. } = &mut self.root;
+        let Root { counters, name, .. } = &mut self.checkpoint;
         counters.skip_to(
             counters.revision + skip.revisions,
             counters.applied + skip.revisions,
@@ -213,12 +213,12 @@ impl Draft {
     }
 
     pub(crate) const fn revision(&self) -> u64 {
-        self.root.counters.revision
+        self.checkpoint.counters.revision
     }
 
     /// Whether the store refuses clients of releases before 0.4.0.
     pub(crate) const fn is_guarded(&self) -> bool {
-        self.root.counters.is_guarded
+        self.checkpoint.counters.is_guarded
     }
 
     /// The private values that are not empty, with their slots.
@@ -301,8 +301,10 @@ impl Draft {
     /// Whether one checkpoint can write the draft with `spare_pages` left over, and leave enough free
     /// pages for the next leaders to reserve.
     pub(super) fn fits(&self, source: &Source<'_>, survey: &Survey, spare_pages: usize) -> Result<bool> {
-        match self.checkpoint(source, survey) {
-            Ok(it) => Ok(it.spare_pages >= spare_pages && !is_overfull(source.codec.layout(), it.root.used)),
+        match self.build_checkpoint(source, survey) {
+            Ok(built) => Ok(
+                built.spare_pages >= spare_pages && !is_overfull(source.codec.layout(), built.record.used)
+            ),
             Err(StoreError::NoFreePages) => Ok(false),
             Err(error) => Err(error),
         }
@@ -310,10 +312,10 @@ impl Draft {
 
     /// Builds the tree bottom-up. New pages avoid all that the survey found in use, so the old checkpoint
     /// stays valid until the new one is complete.
-    pub(super) fn checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Checkpoint> {
+    pub(super) fn build_checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Checkpoint> {
         let codec: &Codec = &source.codec;
-        let (mut root, mut level, mut blocks, mut page_nos) =
-            (self.root, self.leaves.clone(), Vec::new(), Vec::new());
+        let (mut checkpoint, mut level, mut blocks, mut page_nos) =
+            (self.checkpoint, self.leaves.clone(), Vec::new(), Vec::new());
         let mut free = survey.unused_pages(codec);
         if level.is_empty() {
             level.push((Vec::new(), DraftPage::New(Box::new(Sheet::new(0)))));
@@ -321,32 +323,35 @@ impl Draft {
         for parent_level in 1.. {
             let mut links = Vec::new();
             for (from, page) in level {
-                root.tree = match page {
+                checkpoint.tree = match page {
                     DraftPage::Stored(link) => link,
                     DraftPage::New(content) => {
-                        let (block, link) =
-                            codec.page(*content, free.next().ok_or(StoreError::NoFreePages)?, root.name);
+                        let (block, link) = codec.page(
+                            *content,
+                            free.next().ok_or(StoreError::NoFreePages)?,
+                            checkpoint.name,
+                        );
                         blocks.push(block);
                         link
                     }
                 };
-                page_nos.push(root.tree.place);
-                links.push((from, root.tree));
+                page_nos.push(checkpoint.tree.place);
+                links.push((from, checkpoint.tree));
             }
             if links.len() == 1 {
                 break;
             }
             level = parents(source, survey, parent_level, &links)?;
         }
-        root.used = page_nos.len() as u32;
+        checkpoint.used = page_nos.len() as u32;
         blocks.extend(codec.map(
-            root.name,
+            checkpoint.name,
             page_nos.into_iter(),
             &mut vec![0; codec.layout().map_bytes()],
         ));
-        blocks.extend(codec.root(&root));
+        blocks.extend(codec.root(&checkpoint));
         Ok(Checkpoint {
-            root,
+            record: checkpoint,
             blocks,
             spare_pages: free.count(),
         })
@@ -448,9 +453,9 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
 /// Patches the in-memory overlay, so that log replay meets no corrupt block. Returns the lost long keys.
 pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Target<'_>) -> Result<Vec<Loss>> {
     let (codec, mut draft) = (source.codec, Draft::from_survey(survey));
-    (draft.root.log_until, draft.root.damaged) = (survey.log_end, 0);
+    (draft.checkpoint.log_until, draft.checkpoint.damaged) = (survey.log_end, 0);
     // The next leader recounts the usage, because rows may be lost.
-    draft.root.charged_bytes = 0;
+    draft.checkpoint.charged_bytes = 0;
     merge_orphans(source, &survey.orphans, &mut draft)?;
     if codec.layout().is_large() && survey.loses_data() {
         repair_branches(source, &survey.flaws, &mut draft)?;
@@ -460,7 +465,7 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
     // sees only those written below.
     let stale = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.write_overlay(stale.map(|at| (at, [0; _])));
-    let checkpoint: Checkpoint = match (draft.checkpoint(source, survey), target) {
+    let checkpoint: Checkpoint = match (draft.build_checkpoint(source, survey), target) {
         // In memory, every page except the surviving leaves can be reused.
         (Err(StoreError::NoFreePages), Target::Memory) => {
             let mut kept: Survey = Survey::default();
@@ -469,17 +474,17 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
                     DraftPage::Stored(link) => Some(link.place),
                     DraftPage::New(_) => None,
                 }));
-            draft.checkpoint(source, &kept)?
+            draft.build_checkpoint(source, &kept)?
         }
         (checkpoint, _) => checkpoint?,
     };
     source.write_overlay(checkpoint.blocks);
     // Blank the blocks after the log's valid end, or recovery would take them as proof of lost records.
     let past_log_end =
-        (survey.log_end..codec.log_numbers(&survey.root).end).take(codec.log_overshoot() as usize + 1);
+        (survey.log_end..codec.log_numbers(&survey.checkpoint).end).take(codec.log_overshoot() as usize + 1);
     source.write_overlay(
         past_log_end
-            .flat_map(|number| codec.log_blocks(survey.root.name, number))
+            .flat_map(|number| codec.log_blocks(survey.checkpoint.name, number))
             .map(|at| (at, [0; _])),
     );
     // Supply valid labels and epoch records.

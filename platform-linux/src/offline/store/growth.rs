@@ -262,22 +262,22 @@ pub(crate) fn plan_online(
 
 /// The smallest volume size to which an online growth adds most of its step as capacity.
 fn worthwhile_mib(present: &Layout, geometry: &Geometry, options: StoreOptions) -> Option<u64> {
-    let wish: (StoreOptions, Leaders) = (
+    let requested: (StoreOptions, Leaders) = (
         StoreOptions {
             bytes: None,
             ..options
         },
         Leaders::Linux,
     );
-    let pays = |device: u64| -> bool {
+    let is_worthwhile = |device: u64| -> bool {
         let larger: Geometry = Geometry {
             reserved_blocks: device - geometry.reserved.0,
             ..*geometry
         };
-        plan_growth(present, &larger, wish, Mode::Online)
+        plan_growth(present, &larger, requested, Mode::Online)
             .is_ok_and(|new| yield_percent(present, &new) >= MOST_PERCENT)
     };
-    Some(smallest_device(geometry.reserved.0 + present.blocks(), pays)? / GROWTH_STEP_BLOCKS)
+    Some(smallest_device(geometry.reserved.0 + present.blocks(), is_worthwhile)? / GROWTH_STEP_BLOCKS)
 }
 
 /// What the operator should know about a finished online growth: a poor yield, or a lagging request limit.
@@ -442,9 +442,9 @@ mod tests {
     #[test]
     fn rejects_growth_beyond_firmware_limits() {
         let large: Layout = Layout::plan_large(4_000, None).unwrap();
-        let wish = (StoreOptions::default(), Leaders::Firmware);
+        let requested = (StoreOptions::default(), Leaders::Firmware);
         assert!(matches!(
-            plan_growth(&large, &geometry(GIB_BLOCKS), wish, Mode::Offline),
+            plan_growth(&large, &geometry(GIB_BLOCKS), requested, Mode::Offline),
             Err(StoreError::NotForFirmware)
         ));
         assert!(matches!(

@@ -1,7 +1,6 @@
 //! Reads the store's header blocks, for inspection and for the offline tools.
 //!
-//! They are the *label* (layout and limits), the epoch records (*markers*) and the checkpoint records
-//! (*roots*).
+//! They are the *label* (layout and limits), the epoch records and the checkpoint records.
 
 use ostrakon_core::format::BlockError;
 use ostrakon_core::format::ids::BlockNo;
@@ -108,14 +107,14 @@ impl StoreHead {
     /// The newest valid checkpoint record.
     #[doc(alias = "checkpoint")]
     pub fn newest_root(&self) -> Option<RootSummary> {
-        let roots = self.valid().filter_map(|block| match block {
-            HeadBlock::Root(root) => Some(root),
+        let checkpoints = self.valid().filter_map(|block| match block {
+            HeadBlock::Root(checkpoint) => Some(checkpoint),
             _ => None,
         });
-        roots.max_by_key(|root| (root.generation, root.seq))
+        checkpoints.max_by_key(|checkpoint| (checkpoint.generation, checkpoint.seq))
     }
 
-    /// The damaged blocks.
+    /// The corrupt blocks.
     pub fn damaged(&self) -> impl Iterator<Item = (BlockNo, &Damage)> {
         self.blocks
             .iter()

@@ -105,11 +105,11 @@ impl Logs {
     }
 
     /// A later generation that has logged revisions which this checkpoint and its log do not reach.
-    pub(super) fn generation_beyond(&self, root: &Root) -> Option<Generation> {
-        let own = root.name.generation;
+    pub(super) fn generation_beyond(&self, checkpoint: &Root) -> Option<Generation> {
+        let own = checkpoint.name.generation;
         let reached = self
             .highest_revision(|generation| generation == own)
-            .max(root.counters.revision);
+            .max(checkpoint.counters.revision);
         let mut later = self
             .blocks
             .keys()

@@ -80,7 +80,7 @@ struct Traversal {
     /// The row prefixes of the trie nodes that some branch leads to.
     reached: HashSet<Vec<u8>>,
     /// The prefixes under which keys may be lost. None is a prefix of another.
-    damaged: Vec<Vec<u8>>,
+    lost_prefixes: Vec<Vec<u8>>,
 }
 
 /// Restores shared branches from their copies, and attaches each long key to its lease. Removes the
@@ -103,7 +103,7 @@ pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
             remove(rows, &row)?;
         }
     }
-    Ok(traversal.damaged)
+    Ok(traversal.lost_prefixes)
 }
 
 /// Repairs the subtree below a branch, and returns its number of keys.
@@ -116,12 +116,12 @@ fn repair_below(
     let (mut node, mut keys) = (Scan::of(&node_below(branch)), 0);
     traversal.reached.insert(node.from.clone());
     let is_reported: bool = traversal
-        .damaged
+        .lost_prefixes
         .last()
         .is_some_and(|prefix| stem.starts_with(prefix));
     let last: Vec<u8> = [&node.from[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
     if !is_reported && copy_of(branch).is_some() && rows.may_be_lost(&node.from, &last) {
-        traversal.damaged.push(stem.to_vec());
+        traversal.lost_prefixes.push(stem.to_vec());
     }
     while let Some((row, value)) = node.next(rows)? {
         if let Some(segment) = branch_bytes(&row) {

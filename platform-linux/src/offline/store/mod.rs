@@ -18,6 +18,7 @@
 //! - `long_keys`: traverses and repairs keys that span several rows.
 //! - `growth`: plans a larger store, and prepares a host's device for it.
 //! - `quota`: checks that the keys fit after an upgrade.
+//! - `locked_volume`: commits a draft to an idle volume.
 //! - `rewrite`: the commands that write a draft.
 
 mod creation;
@@ -29,6 +30,7 @@ pub(crate) mod growth_yield;
 mod head;
 mod label;
 pub(crate) mod limit;
+mod locked_volume;
 mod logs;
 mod long_keys;
 pub(crate) mod online;

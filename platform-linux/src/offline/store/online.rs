@@ -65,9 +65,9 @@ fn newest_checkpoint(source: &Source<'_>) -> Result<Root> {
     Ok(find_checkpoint(source)?.ok_or(ChangeError::Changed)?.0)
 }
 
-/// Whether a walk has found a page that the leader may have reused.
+/// Whether a traversal has found a page that the leader may have reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Walk {
+enum Traversal {
     Complete,
     Interrupted,
 }
@@ -79,7 +79,7 @@ struct TreeScan<'a> {
     first_seq: u64,
     /// The leaves that the survey has verified, and the pages that are known to be corrupt.
     settled: HashSet<Link>,
-    /// The pages that were invalid in an earlier walk.
+    /// The pages that were invalid in an earlier traversal.
     suspects: HashSet<Link>,
     /// All keys below this one are verified.
     resume_at: Vec<u8>,
@@ -92,9 +92,9 @@ impl TreeScan<'_> {
     fn run(&mut self) -> Result<()> {
         let mut restarts: usize = 0;
         while restarts < RESTARTS_MAX {
-            let root: Root = newest_checkpoint(self.source)?;
+            let checkpoint: Root = newest_checkpoint(self.source)?;
             let before: Vec<u8> = self.resume_at.clone();
-            if self.visit(&root, root.tree, None, (&[], None))? == Walk::Complete {
+            if self.visit(&checkpoint, checkpoint.tree, None, (&[], None))? == Traversal::Complete {
                 return Ok(());
             }
             restarts = if self.resume_at == before { restarts + 1 } else { 0 };
@@ -105,18 +105,21 @@ impl TreeScan<'_> {
     /// Checks the subtree that holds the keys `from..below`. `level` is `None` for the root page.
     fn visit(
         &mut self,
-        root: &Root,
+        checkpoint: &Root,
         link: Link,
         level: Option<u8>,
         (from, below): (&[u8], Option<&[u8]>),
-    ) -> Result<Walk> {
-        let is_new: bool = Codec::seq_of(link, self.first_seq + 1) <= root.name.seq;
+    ) -> Result<Traversal> {
+        let is_new: bool = Codec::seq_of(link, self.first_seq + 1) <= checkpoint.name.seq;
         let is_done: bool = below.is_some_and(|below| below <= &self.resume_at[..]);
         if is_done || self.settled.contains(&link) || level == Some(0) && is_new {
-            return Ok(Walk::Complete);
+            return Ok(Traversal::Complete);
         }
         self.pages.insert(link.place);
-        (self.progress)(self.pages.len().min(root.used as usize) as u64, root.used.into());
+        (self.progress)(
+            self.pages.len().min(checkpoint.used as usize) as u64,
+            checkpoint.used.into(),
+        );
         let fits = |page: &Sheet| -> bool {
             level.is_none_or(|level| level == page.level()) && has_valid_rows(page)
         };
@@ -124,20 +127,21 @@ impl TreeScan<'_> {
             Some(page) if page.level() == 0 => {}
             Some(page) => {
                 for (child, range) in child_ranges(&page, (from, below)) {
-                    if self.visit(root, child, Some(page.level() - 1), range)? == Walk::Interrupted {
-                        return Ok(Walk::Interrupted);
+                    if self.visit(checkpoint, child, Some(page.level() - 1), range)? == Traversal::Interrupted
+                    {
+                        return Ok(Traversal::Interrupted);
                     }
                 }
             }
             None if self.suspects.insert(link) => {
                 self.resume_at = from.max(&self.resume_at).to_vec();
-                return Ok(Walk::Interrupted);
+                return Ok(Traversal::Interrupted);
             }
             None => {
                 self.settled.insert(link);
                 self.flaws.push(Flaw {
                     block: self.source.volume_block(self.source.codec.page_block(link.place)),
-                    kind: match level == Some(0) || root.used == 1 {
+                    kind: match level == Some(0) || checkpoint.used == 1 {
                         true => FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec)),
                         false => FlawKind::Inner,
                     },
@@ -145,6 +149,6 @@ impl TreeScan<'_> {
                 });
             }
         }
-        Ok(Walk::Complete)
+        Ok(Traversal::Complete)
     }
 }

@@ -49,20 +49,20 @@ pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Re
     let mut strategy: usize = 0;
     let (mut has_gained, mut failures): (bool, usize) = (false, 0);
     let mut survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
-    // A checkpoint would drop the damaged pages that the survey has met.
-    while survey.root.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
+    // A checkpoint would drop the corrupt pages that the survey has met.
+    while survey.checkpoint.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
         let run_leaves: Option<usize> = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
         let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {
             (strategy, failures) = ((strategy + 1) % (RUN_LEAVES.len() + 1), failures + 1);
             continue;
         };
         source.write_overlay(step.blocks);
-        target.handle_checkpoint(source, &step.root)?;
+        target.handle_checkpoint(source, &step.record)?;
         (has_gained, failures) = (true, 0);
         survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     }
     let mut map: Vec<u8> = vec![0; codec.layout().map_bytes()];
-    source.write_overlay(codec.map(survey.root.name, survey.used_pages.into_iter(), &mut map));
+    source.write_overlay(codec.map(survey.checkpoint.name, survey.used_pages.into_iter(), &mut map));
     Ok(has_gained)
 }
 
@@ -75,7 +75,7 @@ fn next_step(
     may_overwrite: bool,
 ) -> Result<Option<Checkpoint>> {
     let budget: usize = match may_overwrite {
-        true => survey.root.used as usize / 4,
+        true => survey.checkpoint.used as usize / 4,
         false => survey.unused_pages(&source.codec).count(),
     };
     let mut merges: Vec<Merge> = match run_leaves {
@@ -84,7 +84,7 @@ fn next_step(
     };
     while !merges.is_empty() {
         match merged(source, survey, &merges, may_overwrite) {
-            Ok(step) if step.root.used < survey.root.used => return Ok(Some(step)),
+            Ok(step) if step.record.used < survey.checkpoint.used => return Ok(Some(step)),
             Ok(_) | Err(StoreError::NoFreePages) => merges.truncate(merges.len() / 2),
             Err(error) => return Err(error),
         }
@@ -106,8 +106,8 @@ fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite:
             }
         }
     }
-    draft.root.name.seq += 1;
-    draft.checkpoint(source, &stored)
+    draft.checkpoint.name.seq += 1;
+    draft.build_checkpoint(source, &stored)
 }
 
 /// Adjacent pairs of leaf parents that fit into one page.

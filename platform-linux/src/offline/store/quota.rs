@@ -30,10 +30,10 @@ fn check(path: &Path) -> Result<()> {
     let draft: Draft = Draft::build(&mut source, &survey)?;
     let quota: u64 = new.capacity_bytes();
     // No row is charged twice its size, so a store under half its quota always fits.
-    if u64::from(draft.root.used) * (BLOCK_BYTES as u64) < quota / 2 {
+    if u64::from(draft.checkpoint.used) * (BLOCK_BYTES as u64) < quota / 2 {
         return Ok(());
     }
-    // The leader's recount skips damaged leaves too.
+    // The leader's recount skips corrupt leaves too.
     let pages = draft
         .leaves
         .iter()

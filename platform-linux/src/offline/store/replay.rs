@@ -34,10 +34,10 @@ pub(super) enum Target<'a> {
 
 impl Target<'_> {
     /// Call this when a checkpoint is complete in memory, before the next one begins.
-    pub(super) fn handle_checkpoint(&mut self, source: &mut Source<'_>, root: &Root) -> Result<()> {
+    pub(super) fn handle_checkpoint(&mut self, source: &mut Source<'_>, checkpoint: &Root) -> Result<()> {
         match self {
             Self::Memory => Ok(()),
-            Self::Device(steps) => steps.write(source, root),
+            Self::Device(steps) => steps.write(source, checkpoint),
         }
     }
 }
@@ -48,7 +48,7 @@ pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result
     let mut lacked_pages: bool = false;
     loop {
         match recover(source, target)? {
-            Some(root) if is_overfull(source.codec.layout(), root.used) => {
+            Some(checkpoint) if is_overfull(source.codec.layout(), checkpoint.used) => {
                 return free_pages(source, target).map(|_| lacked_pages);
             }
             Some(_) => return Ok(lacked_pages),
@@ -123,10 +123,10 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
         source
             .write_overlay(matches!(action, Action::Write | Action::WriteDurably).then_some((first, buffer)));
         if action == Action::WriteDurably
-            && let Some(root) = source.codec.read_root(&buffer, first)
-            && newest.replace(root) != Some(root)
+            && let Some(checkpoint) = source.codec.read_root(&buffer, first)
+            && newest.replace(checkpoint) != Some(checkpoint)
         {
-            target.handle_checkpoint(source, &root)?;
+            target.handle_checkpoint(source, &checkpoint)?;
         }
         let outcome = match read.as_deref() {
             Some([]) => DiskOutcome::Failed(DiskError::Medium),

@@ -1,7 +1,7 @@
 //! Reconstructs a lost checkpoint record (`Root`). `Survey` scans each candidate, and picks the best.
 //!
-//! The tree's pages are found from the checkpoint's allocation map, or else by each page's *birth*, the
-//! checkpoint that wrote it. The log of its *generation* (one leader's epoch) supplies later changes.
+//! The tree's pages are found from the checkpoint's allocation map, or else by each page's checkpoint
+//! tag (`Link::birth`). The log of its *generation* (one leader's epoch) supplies later changes.
 //! Replaying a record that the tree already contains is safe.
 
 use std::collections::{HashMap, HashSet};
@@ -22,7 +22,7 @@ const TREES_MAX: usize = 4;
 /// A possible reconstruction of the checkpoint record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
-    pub(super) root: Root,
+    pub(super) checkpoint: Root,
     /// The log reaches back to the tree, and no other log has further records.
     pub(super) has_all_changes: bool,
 }
@@ -43,7 +43,7 @@ struct Pages {
 }
 
 impl Pages {
-    /// `None` if the map is damaged, or names few pages that exist.
+    /// `None` if the map is corrupt, or names few pages that exist.
     fn of_map(source: &Source<'_>, name: RootName) -> Result<Option<Self>> {
         let (codec, mut map, mut pages) = (&source.codec, Vec::new(), Self::default());
         for at in codec.map_blocks(name) {
@@ -53,9 +53,9 @@ impl Pages {
             }
         }
         let zones = HashSet::<u32>::from_iter(codec.zones(&map));
-        for place in codec.taken(&map).filter(|place| !zones.contains(place)) {
+        for page_no in codec.taken(&map).filter(|page_no| !zones.contains(page_no)) {
             pages.count += 1;
-            let Some((page, link)) = source.page_at(place)? else {
+            let Some((page, link)) = source.page_at(page_no)? else {
                 if pages.count > 2 * pages.levels.len() + MISSES_MAX {
                     return Ok(None);
                 }
@@ -66,8 +66,8 @@ impl Pages {
         Ok(Some(pages))
     }
 
-    fn of_tree(source: &Source<'_>, top: Link) -> Result<Self> {
-        let (mut pages, mut pending) = (Self::default(), vec![top]);
+    fn of_tree(source: &Source<'_>, root_page: Link) -> Result<Self> {
+        let (mut pages, mut pending) = (Self::default(), vec![root_page]);
         while let Some(link) = pending.pop() {
             pages.count += 1;
             if let Some(page) = source.page(link)?.filter(|_| !pages.levels.contains_key(&link)) {
@@ -98,8 +98,8 @@ impl Pages {
             .levels
             .iter()
             .filter(|(link, _)| !self.children.contains(link));
-        let top = unlinked.max_by_key(|&(link, level)| (level, link.place));
-        top.map(|(&link, _)| link)
+        let root_page = unlinked.max_by_key(|&(link, level)| (level, link.place));
+        root_page.map(|(&link, _)| link)
     }
 
     /// The number of valid pages that have a valid parent.
@@ -161,7 +161,7 @@ impl<'a> Rescue<'a> {
                 found.extend(
                     pages
                         .root_page()
-                        .map(|top| self.candidate(name, top, &pages, true)),
+                        .map(|root_page| self.candidate(name, root_page, &pages, true)),
                 );
             }
         }
@@ -171,31 +171,31 @@ impl<'a> Rescue<'a> {
     /// Candidates from the most recently written trees and the newest log. Every checkpoint that changes
     /// a page also writes a root page. This reads all pages.
     pub(super) fn by_page_scan(&self) -> Result<Vec<Candidate>> {
-        let (source, mut tops) = (self.source, HashMap::<u32, (u8, Link)>::new());
+        let (source, mut root_pages) = (self.source, HashMap::<u32, (u8, Link)>::new());
         for page_no in source.codec.places() {
             if let Some((page, link)) = source.page_at(page_no)?
                 && self
                     .newest
                     .is_none_or(|newest| Codec::is_older(newest.tree, link))
             {
-                let top = tops.entry(link.birth).or_insert((page.level(), link));
-                *top = std::cmp::max_by_key(*top, (page.level(), link), |top| top.0);
+                let root_page = root_pages.entry(link.birth).or_insert((page.level(), link));
+                *root_page = std::cmp::max_by_key(*root_page, (page.level(), link), |root_page| root_page.0);
             }
         }
         let mut name = self.newest.map(|newest| newest.name).unwrap_or_default();
         name.generation = self.logs.newest_generation().unwrap_or(name.generation);
         let mut found = Vec::new();
         for _ in 0..TREES_MAX {
-            let younger = |one: Link, other: Link| if Codec::is_older(one, other) { other } else { one };
-            let Some(top) = tops.values().map(|top| top.1).reduce(younger) else {
+            let newer = |one: Link, other: Link| if Codec::is_older(one, other) { other } else { one };
+            let Some(root_page) = root_pages.values().map(|root_page| root_page.1).reduce(newer) else {
                 break;
             };
-            tops.remove(&top.birth);
+            root_pages.remove(&root_page.birth);
             let name = RootName {
-                seq: Codec::seq_of(top, name.seq),
+                seq: Codec::seq_of(root_page, name.seq),
                 ..name
             };
-            found.push(self.candidate(name, top, &Pages::of_tree(source, top)?, false));
+            found.push(self.candidate(name, root_page, &Pages::of_tree(source, root_page)?, false));
         }
         Ok(found)
     }
@@ -204,11 +204,16 @@ impl<'a> Rescue<'a> {
     /// tree without a gap. `is_own_tree` means that the tree is known to belong to the generation in
     /// `name`.
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
-        let (mut root, logs) = (self.newest.unwrap_or_default(), &self.logs);
+        let (mut checkpoint, logs) = (self.newest.unwrap_or_default(), &self.logs);
         let (generation, end) = (name.generation, logs.end(name.generation));
-        (root.name, root.tree, root.used, root.damaged) = (name, tree, pages.count as u32, 0);
-        (root.log_from, root.log_until) = (end, end);
-        let counters = &mut root.counters;
+        (
+            checkpoint.name,
+            checkpoint.tree,
+            checkpoint.used,
+            checkpoint.damaged,
+        ) = (name, tree, pages.count as u32, 0);
+        (checkpoint.log_from, checkpoint.log_until) = (end, end);
+        let counters = &mut checkpoint.counters;
         counters.revision = counters.revision.max(pages.revision).max(1);
         counters.is_guarded = pages.is_guarded || counters.is_guarded && pages.levels.len() < pages.count;
         let reaches = |tail: &LogTail| {
@@ -216,7 +221,7 @@ impl<'a> Rescue<'a> {
         };
         let joined = logs.tail(generation).filter(reaches);
         if let Some(tail) = joined {
-            (root.log_from, root.log_until) = (tail.from, tail.until);
+            (checkpoint.log_from, checkpoint.log_until) = (tail.from, tail.until);
             counters.applied = tail.first.index.saturating_sub(1);
         }
         let reached = joined.map_or(0, |tail| tail.last.revision).max(counters.revision);
@@ -236,7 +241,7 @@ impl<'a> Rescue<'a> {
         let needs_no_log = end == 0 && is_own_tree && self.maps.first() == Some(&name);
         let has_log = (joined.is_some() || needs_no_log) && !is_overtaken;
         Candidate {
-            root,
+            checkpoint,
             has_all_changes: logs.highest_revision(is_relevant) <= reached && has_log,
         }
     }

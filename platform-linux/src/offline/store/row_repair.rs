@@ -104,7 +104,7 @@ impl Rows for EditedRows<'_> {
 
 /// Repairs the rows, and records the losses in the draft. Orphaned chunks are only listed as its garbage.
 pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
-    let (counters, mut losses) = (draft.root.counters, Vec::new());
+    let (counters, mut losses) = (draft.checkpoint.counters, Vec::new());
     let mut rows = EditedRows::new(source, draft, flaws);
     let mut candidates =
         vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
@@ -113,15 +113,15 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         (counters.private_version > 0 && rows.may_be_lost(&first, &last)).then_some(Loss::PrivateValues),
     );
     losses.extend(rows.may_lack_leases().then_some(Loss::Leases));
-    let mut mender = Mender::new(counters.clock);
+    let mut row_repair = Mender::new(counters.clock);
     let mut lost_tails: HashSet<Vec<u8>> = HashSet::new();
     let history_bytes = loop {
-        match mender.step(&mut rows, &mut candidates)? {
+        match row_repair.step(&mut rows, &mut candidates)? {
             Mended::More => {}
-            Mended::LostValue if Tail::of(mender.row()).is_some() => {
-                _ = lost_tails.insert(mender.row().to_vec())
+            Mended::LostValue if Tail::of(row_repair.row()).is_some() => {
+                _ = lost_tails.insert(row_repair.row().to_vec())
             }
-            Mended::LostValue => losses.push(Loss::Value(mender.key().to_vec())),
+            Mended::LostValue => losses.push(Loss::Value(row_repair.key().to_vec())),
             Mended::LostLeaseTime(lease) => losses.push(Loss::LeaseTime(lease)),
             Mended::LostPrivate(slot) => losses.push(Loss::Private(slot)),
             Mended::Done(history_bytes) => break history_bytes,
@@ -140,8 +140,8 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         draft.garbage.extend(is_garbage.then(|| row.clone()));
         !is_garbage
     });
-    draft.root.counters.history_bytes = history_bytes;
-    draft.root.charged_bytes = 0;
+    draft.checkpoint.counters.history_bytes = history_bytes;
+    draft.checkpoint.charged_bytes = 0;
     draft.losses.extend(losses);
     apply(source, draft, edits)
 }
@@ -205,8 +205,8 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
         return Ok(false);
     }
     // The change counts as a record, so that every cached copy of the private values is stale.
-    draft.root.counters.applied += 1;
-    draft.root.counters.private_version = draft.root.counters.applied;
+    draft.checkpoint.counters.applied += 1;
+    draft.checkpoint.counters.private_version = draft.checkpoint.counters.applied;
     apply(source, draft, edits).map(|()| true)
 }
 

@@ -139,8 +139,8 @@ impl<'a> Source<'a> {
             .flat_map(Codec::seat_marker_blocks)
             .filter(|_| self.codec.layout().has_seats())
         {
-            let marker = self.codec.read_seat_marker(&self.read(at)?, at);
-            highest = highest.max(marker.map_or(0, |marker| marker.number));
+            let record = self.codec.read_seat_marker(&self.read(at)?, at);
+            highest = highest.max(record.map_or(0, |record| record.number));
         }
         Ok(highest)
     }

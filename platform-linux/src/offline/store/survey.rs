@@ -40,7 +40,7 @@ pub(crate) struct Survey {
     /// The newest valid checkpoint record on disk.
     stored: Option<Root>,
     /// That record, or the reconstruction of a newer one that was lost.
-    pub(super) root: Root,
+    pub(super) checkpoint: Root,
     /// Acknowledged writes may be missing after the end of its log.
     pub(super) lacks_changes: bool,
     /// The leaves not found corrupt, in key order, each with its lower key bound. `Scope::WithoutLeaves`
@@ -106,9 +106,9 @@ impl Survey {
     /// If the newest checkpoint record is lost, the scan has used an older one, whose log and pages may
     /// have been reused. So this tries reconstructions of newer ones, and keeps the one that loses least.
     fn rescued(self, source: &Source<'_>, progress: Progress<'_>) -> Result<Self> {
-        let (stored, head) = (self.stored, source.volume_block(Codec::ROOTS.start));
-        let lacks_root = self.flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint);
-        if self.is_under_repair() && !lacks_root {
+        let (stored, first_slot) = (self.stored, source.volume_block(Codec::ROOTS.start));
+        let lacks_checkpoint = self.flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint);
+        if self.is_under_repair() && !lacks_checkpoint {
             return Ok(self);
         }
         let mut best = stored.is_some().then_some(self);
@@ -120,7 +120,7 @@ impl Survey {
                 let other = pass.run_from(candidate)?;
                 if best
                     .as_ref()
-                    .is_none_or(|best| other.cost(lacks_root) < best.cost(lacks_root))
+                    .is_none_or(|best| other.cost(lacks_checkpoint) < best.cost(lacks_checkpoint))
                 {
                     *best = Some(other);
                 }
@@ -128,15 +128,15 @@ impl Survey {
             Ok::<(), StoreError>(())
         };
         try_all(&mut best, rescue.by_maps()?)?;
-        if lacks_root && best.as_ref().is_none_or(|best| best.lacks_changes) {
+        if lacks_checkpoint && best.as_ref().is_none_or(|best| best.lacks_changes) {
             try_all(&mut best, rescue.by_page_scan()?)?;
         }
-        best.ok_or(StoreError::Unrecoverable(head))
+        best.ok_or(StoreError::Unrecoverable(first_slot))
     }
 
     /// Ranks candidates, lower being better. Corrupt leaves weigh most, because an incomplete checkpoint
     /// has many. But losing an entire generation's writes weighs more, unless most of the tree is gone.
-    fn cost(&self, lacks_root: bool) -> (bool, bool, usize, bool) {
+    fn cost(&self, lacks_checkpoint: bool) -> (bool, bool, usize, bool) {
         let ranges = self
             .flaws
             .iter()
@@ -145,7 +145,7 @@ impl Survey {
         let is_mostly_lost = ranges > self.leaves.len();
         (
             is_mostly_lost,
-            lacks_root && self.lacks_changes,
+            lacks_checkpoint && self.lacks_changes,
             ranges,
             self.lacks_changes,
         )
@@ -164,7 +164,7 @@ impl Survey {
 
     /// Whether the checkpoint was written by a repair that has not finished.
     pub(super) const fn is_under_repair(&self) -> bool {
-        self.root.damaged == Root::UNDER_REPAIR
+        self.checkpoint.damaged == Root::UNDER_REPAIR
     }
 
     pub(crate) fn pages(&self) -> usize {
@@ -173,7 +173,7 @@ impl Survey {
 
     /// Whether a checkpoint was written since this survey.
     pub(super) fn is_outdated(&self, source: &Source<'_>) -> Result<bool> {
-        Ok(find_checkpoint(source)?.map(|(root, _)| root) != self.stored)
+        Ok(find_checkpoint(source)?.map(|(checkpoint, _)| checkpoint) != self.stored)
     }
 }
 
@@ -185,13 +185,15 @@ pub(super) fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Optio
         return Err(ChangeError::Changed.into());
     }
     match source.codec.judge_roots(next, |at| source.read(at))? {
-        Some((root, _)) if root.has_mirror => {
+        Some((checkpoint, _)) if checkpoint.has_mirror => {
             Err(StoreError::Unrecoverable(source.volume_block(Codec::ROOTS.start)))
         }
         // A factory reset has begun, so the old data must not be recovered.
-        Some((root, _)) if root.name.generation.term == Root::RESET_TERM => Err(StoreError::UnfinishedReset),
+        Some((checkpoint, _)) if checkpoint.name.generation.term == Root::RESET_TERM => {
+            Err(StoreError::UnfinishedReset)
+        }
         // The maps and logs of a closed store are no evidence of a lost checkpoint.
-        found => Ok(found.map(|(root, lost)| (root, lost.filter(|_| !source.is_closed)))),
+        found => Ok(found.map(|(checkpoint, lost)| (checkpoint, lost.filter(|_| !source.is_closed)))),
     }
 }
 
@@ -223,19 +225,19 @@ impl<'a> Pass<'a> {
     }
 
     fn run(mut self) -> Result<Survey> {
-        let Some((root, lost)) = find_checkpoint(self.source)? else {
+        let Some((checkpoint, lost)) = find_checkpoint(self.source)? else {
             self.add_flaw(Codec::ROOTS.start, FlawKind::Checkpoint, 0);
             return Ok(self.found);
         };
-        (self.found.stored, self.found.root) = (Some(root), root);
+        (self.found.stored, self.found.checkpoint) = (Some(checkpoint), checkpoint);
         match lost.map(|lost| (lost.at, lost.content)) {
             Some((at, Some(content))) => {
-                self.found.root = content;
+                self.found.checkpoint = content;
                 self.add_flaw(at, FlawKind::FirstCheckpoint, content.name.seq);
             }
             Some((at, None)) => {
                 self.found.lacks_changes = true;
-                self.add_flaw(at, FlawKind::Checkpoint, root.name.seq);
+                self.add_flaw(at, FlawKind::Checkpoint, checkpoint.name.seq);
             }
             None => {}
         }
@@ -245,17 +247,17 @@ impl<'a> Pass<'a> {
     /// Where copies are adjacent, one corrupt range can destroy all of a generation's checkpoint records
     /// and maps. Only its log then reveals it, and a normal recovery cannot afford to scan all logs.
     fn check_later_logs(&mut self) -> Result<()> {
-        let (root, flaws) = (self.found.root, &self.found.flaws);
+        let (checkpoint, flaws) = (self.found.checkpoint, &self.found.flaws);
         let may_have_successor = flaws.iter().any(|flaw| flaw.kind == FlawKind::Header)
-            || self.source.highest_generation()? > root.name.generation.number;
+            || self.source.highest_generation()? > checkpoint.name.generation.number;
         if self.scope == Scope::Quick
             || !may_have_successor
             || flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint)
         {
             return Ok(());
         }
-        if let Some(generation) = Logs::read(self.source)?.generation_beyond(&root) {
-            let mut lost = root;
+        if let Some(generation) = Logs::read(self.source)?.generation_beyond(&checkpoint) {
+            let mut lost = checkpoint;
             lost.name.generation = generation;
             self.found.lacks_changes = true;
             self.add_lost_checkpoint(&lost);
@@ -272,28 +274,28 @@ impl<'a> Pass<'a> {
     fn run_from(
         mut self,
         Candidate {
-            root,
+            checkpoint,
             has_all_changes,
         }: Candidate,
     ) -> Result<Survey> {
-        (self.found.root, self.found.lacks_changes) = (root, !has_all_changes);
-        self.add_lost_checkpoint(&root);
+        (self.found.checkpoint, self.found.lacks_changes) = (checkpoint, !has_all_changes);
+        self.add_lost_checkpoint(&checkpoint);
         self.check()
     }
 
     fn check(mut self) -> Result<Survey> {
-        self.check_head()?;
+        self.check_header_blocks()?;
         let mut map = None;
         if !self.source.is_closed {
             map = self.read_map()?;
             self.check_log()?;
             self.check_later_logs()?;
-        } else if self.found.root.name.generation.term != TOOLS_TERM.0 {
+        } else if self.found.checkpoint.name.generation.term != TOOLS_TERM.0 {
             // A leader has served using the label's other copy, which has since been lost.
             return Err(StoreError::NoLabel);
         }
         let mut gaps = Vec::new();
-        self.visit(self.found.root.tree, None, (&[], None), &mut gaps)?;
+        self.visit(self.found.checkpoint.tree, None, (&[], None), &mut gaps)?;
         self.find_unlinked_leaves(gaps, map.as_deref())?;
         self.add_reported();
         Ok(self.found)
@@ -309,10 +311,10 @@ impl<'a> Pass<'a> {
     }
 
     /// Checks every copy of the label, the epoch records, the checkpoint records and the seats' blocks.
-    fn check_head(&mut self) -> Result<()> {
-        let (source, root) = (self.source, self.found.root);
+    fn check_header_blocks(&mut self) -> Result<()> {
+        let (source, checkpoint) = (self.source, self.found.checkpoint);
         let head = StoreHead::read(source.volume);
-        let mut damaged = Vec::from_iter(
+        let mut corrupt = Vec::from_iter(
             head.iter()
                 .flat_map(StoreHead::damaged)
                 .map(|(at, _)| at.0 - source.volume_block(0).0),
@@ -320,22 +322,23 @@ impl<'a> Pass<'a> {
         let labels = source.codec.label_blocks();
         for (at, block) in labels
             .map(|at| source.codec.label(at, source.is_closed))
-            .chain(source.codec.root(&root))
+            .chain(source.codec.root(&checkpoint))
         {
             let found: Vec<u8> = source.read(at)?;
-            let age = |root: Root| -> (u64, u64) { (root.name.generation.number, root.name.seq) };
+            let age =
+                |checkpoint: Root| -> (u64, u64) { (checkpoint.name.generation.number, checkpoint.name.seq) };
             // A running leader may have reused the slot since this pass began.
-            let is_reused: bool = self.found.stored == Some(root)
+            let is_reused: bool = self.found.stored == Some(checkpoint)
                 && source
                     .codec
                     .read_root(&found, at)
-                    .is_some_and(|other| age(other) > age(root));
-            if found != block && !is_reused && !damaged.contains(&at) {
-                damaged.push(at);
+                    .is_some_and(|other| age(other) > age(checkpoint));
+            if found != block && !is_reused && !corrupt.contains(&at) {
+                corrupt.push(at);
             }
         }
         for at in source.codec.seat_blocks() {
-            damaged.extend(
+            corrupt.extend(
                 source
                     .codec
                     .read_seat_marker(&source.read(at)?, at)
@@ -346,13 +349,13 @@ impl<'a> Pass<'a> {
         if source.label.is_none_or(|at| !Codec::LABELS.contains(&at)) {
             self.add_flaw(0, FlawKind::Label, 0);
         }
-        damaged.retain(|&at| {
+        corrupt.retain(|&at| {
             self.found
                 .flaws
                 .iter()
                 .all(|flaw| flaw.block != source.volume_block(at))
         });
-        damaged
+        corrupt
             .into_iter()
             .for_each(|at| self.add_flaw(at, FlawKind::Header, 0));
         if source.is_closed || source.is_half_closed {
@@ -362,7 +365,7 @@ impl<'a> Pass<'a> {
     }
 
     fn read_map(&mut self) -> Result<Option<Vec<u8>>> {
-        let (codec, name, mut map) = (&self.source.codec, self.found.root.name, Some(Vec::new()));
+        let (codec, name, mut map) = (&self.source.codec, self.found.checkpoint.name, Some(Vec::new()));
         for at in codec.map_blocks(name) {
             match (codec.read_map(&self.source.read(at)?, at, name), &mut map) {
                 (Some(part), Some(map)) => map.extend(part),
@@ -378,11 +381,11 @@ impl<'a> Pass<'a> {
 
     /// Validates the log as recovery does, and then checks every copy of each block.
     fn check_log(&mut self) -> Result<()> {
-        let (source, codec, root) = (self.source, &self.source.codec, self.found.root);
-        let (end, is_intact) = codec.judge_log(&root, |at| source.read(at))?;
-        for number in root.log_from..end {
-            let generation = root.name.generation;
-            for at in codec.log_blocks(root.name, number) {
+        let (source, codec, checkpoint) = (self.source, &self.source.codec, self.found.checkpoint);
+        let (end, is_intact) = codec.judge_log(&checkpoint, |at| source.read(at))?;
+        for number in checkpoint.log_from..end {
+            let generation = checkpoint.name.generation;
+            for at in codec.log_blocks(checkpoint.name, number) {
                 let name = codec.read_log(&source.read(at)?, at).map(|(name, _)| name);
                 if !name.is_some_and(|name| Rules::ALL.continues_log(LogName { generation, number }, name)) {
                     self.add_flaw(at, FlawKind::LogCopy, number);
@@ -390,7 +393,7 @@ impl<'a> Pass<'a> {
             }
         }
         if !is_intact {
-            self.add_flaw(codec.log_block(root.name, end), FlawKind::Log, end);
+            self.add_flaw(codec.log_block(checkpoint.name, end), FlawKind::Log, end);
         }
         (self.found.log_end, self.found.lacks_changes) = (end, self.found.lacks_changes || !is_intact);
         Ok(())
@@ -409,7 +412,7 @@ impl<'a> Pass<'a> {
         }
         let is_possible =
             self.source.codec.places().contains(&link.place) && self.found.used_pages.insert(link.place);
-        (self.progress)(self.found.pages() as u64, self.found.root.used.into());
+        (self.progress)(self.found.pages() as u64, self.found.checkpoint.used.into());
         if is_possible
             && level == Some(0)
             && (self.scope == Scope::WithoutLeaves || self.verified.contains(&link))
@@ -422,7 +425,7 @@ impl<'a> Pass<'a> {
         };
         let rows = || FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec));
         match self.source.page(link)?.filter(fits) {
-            None if level == Some(0) || self.found.root.used == 1 => self.add_page_flaw(link, rows()),
+            None if level == Some(0) || self.found.checkpoint.used == 1 => self.add_page_flaw(link, rows()),
             None => gaps.push(LostSubtree { link, rows: rows() }),
             Some(page) if page.level() == 0 => self.found.leaves.push((from.to_vec(), link)),
             Some(page) => {
@@ -441,8 +444,8 @@ impl<'a> Pass<'a> {
     fn find_unlinked_leaves(&mut self, gaps: Vec<LostSubtree>, map: Option<&[u8]>) -> Result<()> {
         // The root page may cover only part of the tree if the checkpoint was reconstructed, or was
         // written during a leader's repair.
-        let is_partial = (self.found.stored != Some(self.found.root) || self.found.is_under_repair())
-            && self.found.pages() < self.found.root.used as usize;
+        let is_partial = (self.found.stored != Some(self.found.checkpoint) || self.found.is_under_repair())
+            && self.found.pages() < self.found.checkpoint.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Quick;
         gaps.into_iter().for_each(|LostSubtree { link, rows }| {
             self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner))
@@ -455,14 +458,14 @@ impl<'a> Pass<'a> {
             return Ok(());
         }
         let zones = HashSet::<u32>::from_iter(codec.zones(map));
-        for place in codec.taken(map).filter(|place| !zones.contains(place)) {
-            if !self.found.used_pages.insert(place) {
+        for page_no in codec.taken(map).filter(|page_no| !zones.contains(page_no)) {
+            if !self.found.used_pages.insert(page_no) {
                 continue;
             }
-            (self.progress)(self.found.pages() as u64, self.found.root.used.into());
+            (self.progress)(self.found.pages() as u64, self.found.checkpoint.used.into());
             match self
                 .source
-                .page_at(place)?
+                .page_at(page_no)?
                 .filter(|(page, _)| has_valid_rows(page))
             {
                 Some((page, link)) if page.level() == 0 && self.found.is_under_repair() => {
@@ -473,7 +476,7 @@ impl<'a> Pass<'a> {
                     .leaves
                     .extend(page.rows().next().map(|(key, _)| (key.to_vec(), link))),
                 Some(_) => {}
-                None => self.add_flaw(codec.page_block(place), FlawKind::Rows(Vec::new(), None), 0),
+                None => self.add_flaw(codec.page_block(page_no), FlawKind::Rows(Vec::new(), None), 0),
             }
         }
         self.found.leaves.sort_by(|one, other| one.0.cmp(&other.0));
@@ -513,10 +516,10 @@ impl<'a> Pass<'a> {
 
     /// Adds the corruption that the checkpoint record itself reports, unless this pass has checked that page.
     fn add_reported(&mut self) {
-        let page_no = self.found.root.damaged;
+        let page_no = self.found.checkpoint.damaged;
         if self.found.is_under_repair() {
             // There is no record of which rows a leader's interrupted repair has dropped.
-            return self.add_page_flaw(self.found.root.tree, FlawKind::Rows(Vec::new(), None));
+            return self.add_page_flaw(self.found.checkpoint.tree, FlawKind::Rows(Vec::new(), None));
         }
         let was_read = self.scope == Scope::Everything
             || (self.scope == Scope::Quick && self.found.used_pages.contains(&page_no));

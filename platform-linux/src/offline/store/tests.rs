@@ -58,7 +58,7 @@ pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     (content, survey.flaws, draft)
 }
 
-fn mend(path: &Path, write: &mut Write<'_>) -> Result<bool> {
+fn run_repair(path: &Path, write: &mut Write<'_>) -> Result<bool> {
     repair(path, Voters::Unknown, &mut |_, _| {}, |_, _| {}, write)
 }
 
@@ -114,8 +114,8 @@ fn survives_power_cuts<T: std::fmt::Debug>(
         let (found, flaws, again) = read(file.path());
         assert!(found == content && flaws.is_empty(), "{cut}: {flaws:?}");
         assert_eq!(
-            (again.root.counters, &open_layouts(file.path())),
-            (draft.root.counters, &layouts),
+            (again.checkpoint.counters, &open_layouts(file.path())),
+            (draft.checkpoint.counters, &layouts),
             "{cut}"
         );
         assert!(
@@ -170,7 +170,7 @@ fn repair_survives_a_power_cut_at_any_write() {
         read(file.path()).2.losses,
         [Loss::Value(b"long".to_vec()), Loss::History]
     );
-    survives_power_cuts(&file, mend);
+    survives_power_cuts(&file, run_repair);
 }
 
 #[test]
@@ -181,15 +181,19 @@ fn completes_leaders_interrupted_repair() {
         Volume::open(file.path(), Access::ReadWrite).unwrap(),
     );
     let source = Source::open(&volume).unwrap();
-    let Survey { mut root, leaves, .. } = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
+    let Survey {
+        mut checkpoint,
+        leaves,
+        ..
+    } = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
     // Only the map has the other leaves.
-    (root.tree, root.damaged) = (leaves[1].1, ostrakon_core::store::tools::Root::UNDER_REPAIR);
-    for (at, block) in source.codec.root(&root) {
+    (checkpoint.tree, checkpoint.damaged) = (leaves[1].1, ostrakon_core::store::tools::Root::UNDER_REPAIR);
+    for (at, block) in source.codec.root(&checkpoint) {
         write_durably(volume.device(), source.volume_block(at), &block).unwrap();
     }
-    assert!(mend(file.path(), &mut write_durably).unwrap());
+    assert!(run_repair(file.path(), &mut write_durably).unwrap());
     let (found, flaws, draft) = read(file.path());
-    assert!(found == content && flaws.is_empty() && draft.revision() > root.counters.revision);
+    assert!(found == content && flaws.is_empty() && draft.revision() > checkpoint.counters.revision);
 }
 
 #[test]
@@ -202,7 +206,7 @@ fn revisions_of_lost_log_are_not_reused() {
         Err(StoreError::NeedsRepair(_))
     ));
     assert_eq!(read(file.path()).2.losses[0], Loss::ChangesAfter(revision - 2));
-    mend(file.path(), &mut write_durably).unwrap();
+    run_repair(file.path(), &mut write_durably).unwrap();
     let (content, flaws, draft) = read(file.path());
     assert!(content[&b"k/1/1"[..]].0 == b"one" && flaws.is_empty() && draft.revision() > revision);
 }
@@ -211,7 +215,7 @@ fn revisions_of_lost_log_are_not_reused() {
 fn refuses_to_rewrite_store_with_live_leader() {
     let killed = stored("c2783ba9/store-killed");
     assert!(matches!(
-        mend(killed.path(), &mut write_durably),
+        run_repair(killed.path(), &mut write_durably),
         Err(StoreError::Change(ChangeError::ServerLive(_)))
     ));
     let file = stored("c2783ba9/store");
@@ -228,7 +232,7 @@ fn refuses_to_rewrite_store_with_live_leader() {
 /// Flips a bit in each written block of a store in turn. Returns what the flips have hit.
 fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
     let file = image(before);
-    let (content, _, whole) = read(file.path());
+    let (content, _, intact) = read(file.path());
     let first = Volume::open(file.path(), Access::Read)
         .unwrap()
         .state()
@@ -245,12 +249,12 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
         let file = image(before);
         flip(file.path(), at);
         let (mut flaws, mut losses) = (Vec::new(), Vec::new());
-        let tell = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
+        let report = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
         repair(
             file.path(),
             Voters::Unknown,
             &mut |_, _| {},
-            tell,
+            report,
             &mut write_durably,
         )
         .unwrap();
@@ -259,7 +263,7 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
             left.is_empty() && flaws.iter().all(|flaw| flaw.block.0 == at as u64),
             "{at}: {flaws:?} {left:?}"
         );
-        assert!(after.revision() >= whole.revision(), "{at}");
+        assert!(after.revision() >= intact.revision(), "{at}");
         let is_named = |key: &[u8]| {
             let mut ranges = flaws.iter().filter_map(|flaw| flaw.kind.keys());
             ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
@@ -344,12 +348,12 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
         .iter()
         .for_each(|at| bytes[at * BLOCK_BYTES..][..BLOCK_BYTES].fill(0));
     let (file, mut flaws, mut losses) = (image(&bytes), Vec::new(), Vec::new());
-    let tell = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
+    let report = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
     let repaired = repair(
         file.path(),
         Voters::Stopped,
         &mut |_, _| {},
-        tell,
+        report,
         &mut write_durably,
     );
     repaired.unwrap_or_else(|error| panic!("{blocks:?}: {error}"));
@@ -360,9 +364,10 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
     );
     let is_named = |key: &[u8]| {
         let mut ranges = flaws.iter().filter_map(|flaw| flaw.kind.keys());
-        let is_it = |loss: &Loss| matches!(loss, Loss::ChangesAfter(_)) || *loss == Loss::Value(key.to_vec());
+        let is_expected =
+            |loss: &Loss| matches!(loss, Loss::ChangesAfter(_)) || *loss == Loss::Value(key.to_vec());
         ranges.any(|(from, below)| key >= from && below.is_none_or(|below| key < below))
-            || losses.iter().any(is_it)
+            || losses.iter().any(is_expected)
     };
     let keys = content
         .keys()
@@ -379,14 +384,14 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
 fn losing_labels_and_checkpoint_records_loses_no_keys() {
     for release in ["c2783ba9", "0.2.0", "0.3.0"] {
         let (before, first) = killed(release);
-        let (content, _, whole) = read(image(&before).path());
+        let (content, _, intact) = read(image(&before).path());
         for blocks in [0..2, 6..22, 0..34] {
             let blocks = Vec::from_iter(
                 blocks
                     .map(|at| first + at)
                     .filter(|at| before[at * BLOCK_BYTES + 10] < 8),
             );
-            let (lost, losses) = cost_of(&before, (&content, whole.revision()), &blocks);
+            let (lost, losses) = cost_of(&before, (&content, intact.revision()), &blocks);
             let expected: &[Loss] = if blocks.len() == 2 { &[] } else { &[Loss::History] };
             assert_eq!((lost, &losses[..]), (0, expected), "{release}: {blocks:?}");
         }
@@ -396,13 +401,13 @@ fn losing_labels_and_checkpoint_records_loses_no_keys() {
 #[test]
 fn losing_checkpoint_records_and_maps_loses_no_keys() {
     let (before, _) = killed("0.2.0");
-    let (content, _, whole) = read(image(&before).path());
+    let (content, _, intact) = read(image(&before).path());
     for spares_format in [true, false] {
         let is_lost = |block: &[u8]| matches!(block[10], 7 | 8) && (block[64] > 0 || !spares_format);
         let blocks = before.chunks(BLOCK_BYTES).enumerate();
         let lost = Vec::from_iter(blocks.filter(|(_, block)| is_lost(block)).map(|(at, _)| at));
         assert_eq!(
-            cost_of(&before, (&content, whole.revision()), &lost),
+            cost_of(&before, (&content, intact.revision()), &lost),
             (0, vec![Loss::History])
         );
     }
@@ -461,7 +466,7 @@ fn failed_write_leaves_the_store_open_with_its_old_layout() {
         let mut count =
             |device: &_, at, block: &[u8]| write_durably(device, at, block).inspect(|()| writes += 1);
         command(image(&before).path(), &mut count).unwrap();
-        // These close the labels, write the map and the root, and open the labels.
+        // These close the labels, write the map and the checkpoint record, and open the labels.
         for failing in writes - 10..writes {
             let (file, mut indexes) = (image(&before), 0..);
             let outcome: Result<()> = command(file.path(), &mut |device, at, block| {
@@ -492,7 +497,7 @@ mod slow {
             let (content, _, draft) = read(file.path());
             survives_power_cuts(&file, |path, write| upgrade(path, Voters::Stopped, write));
             let (found, _, after) = read(file.path());
-            assert!(found == content && after.root.counters == draft.root.counters);
+            assert!(found == content && after.checkpoint.counters == draft.checkpoint.counters);
             assert_eq!(open_layouts(file.path())[0].version(), 4);
         }
     }
@@ -537,12 +542,12 @@ mod slow {
         std::thread::scope(|scope| {
             for before in [upgraded, released::stored("0.2.0/store.img").unwrap()] {
                 scope.spawn(move || {
-                    let (content, _, whole) = read(image(&before).path());
+                    let (content, _, intact) = read(image(&before).path());
                     let block = |at: usize| &before[at * BLOCK_BYTES..][..BLOCK_BYTES];
                     for from in (first..before.len() / BLOCK_BYTES - 17).step_by(5) {
                         let run = Vec::from_iter((from..from + 17).filter(|&at| block(at)[4] != 0));
                         if !run.is_empty() {
-                            let (lost, _) = cost_of(&before, (&content, whole.revision()), &run);
+                            let (lost, _) = cost_of(&before, (&content, intact.revision()), &run);
                             assert!(lost == 0 || run.iter().any(|&at| block(at)[10] == 10), "{run:?}");
                         }
                     }
@@ -568,9 +573,9 @@ mod slow {
         });
         let ((found, _, after), (new_key, kept)) = (read(file.path()), secrets(file.path()));
         assert!(found == content && kept == private && new_key != old_key);
-        let mut expected = before.root.counters;
+        let mut expected = before.checkpoint.counters;
         (expected.applied, expected.private_version) = (expected.applied + 1, expected.applied + 1);
-        assert_eq!(after.root.counters, expected);
+        assert_eq!(after.checkpoint.counters, expected);
     }
 
     #[test]
@@ -581,7 +586,7 @@ mod slow {
         assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");
         survives_power_cuts(&file, |path, write| upgrade(path, Voters::Unknown, write));
         let (found, _, after) = read(file.path());
-        assert!(found == content && after.root.counters == draft.root.counters);
+        assert!(found == content && after.checkpoint.counters == draft.checkpoint.counters);
         assert_eq!(open_layouts(file.path())[0].version(), 4);
     }
 }

@@ -21,7 +21,7 @@ use ostrakon_core::format::{SuperBlock, encode_table_block};
 use ostrakon_core::superblock::Copies;
 
 use super::change::{self, ChangeError};
-use super::exclusive::{Write, check_idle, super_copies, write_all, write_durably};
+use super::exclusive::{Write, check_idle, superblock_copies, write_all, write_durably};
 use super::{CopyState, Region, Table, Volume, checksum, first_layout};
 use crate::disk::Access;
 
@@ -57,24 +57,28 @@ fn upgrade_by(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade,
 }
 
 fn convert(path: &Path, idle: Idle, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
-    let mut volume = Volume::translated(change::open_locked(path)?, first_layout::translate_super)?;
+    let mut volume = Volume::translated(change::open_locked(path)?, first_layout::translate_superblock)?;
     let region = Region::read(&volume);
     let table = Table::translated(&volume, first_layout::translate_table);
     if idle == Idle::ShownByDevice {
         check_idle(&volume, &region, &table)?;
     }
     let state = *volume.state();
-    let supers = super_copies(&volume, &state);
-    let closed = supers
+    let superblocks = superblock_copies(&volume, &state);
+    let closed = superblocks
         .iter()
-        .map(|(at, block)| (*at, first_layout::closed_super(block)));
+        .map(|(at, block)| (*at, first_layout::closed_superblock(block)));
     write_all(&volume, closed, write)?;
     // An old voter may have read the superblock just before it was closed.
     volume.reread()?;
     if *volume.state() != state || Region::read(&volume).blocks != region.blocks {
         return Err(ChangeError::Changed);
     }
-    write_all(&volume, emptied(&table, &state).into_iter().chain(supers), write)?;
+    write_all(
+        &volume,
+        emptied(&table, &state).into_iter().chain(superblocks),
+        write,
+    )?;
     Ok(Upgrade::Converted)
 }
 
@@ -94,7 +98,7 @@ fn finish(path: &Path, write: &mut Write<'_>) -> Result<Upgrade, ChangeError> {
     }
     write_all(
         &volume,
-        super_copies(&volume, volume.state()).into_iter().take(1),
+        superblock_copies(&volume, volume.state()).into_iter().take(1),
         write,
     )?;
     Ok(Upgrade::Converted)

@@ -9,7 +9,7 @@ use crate::disk::{AlignedBuffer, DeviceFile};
 
 /// What becomes of the write during which the power fails.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum CutWrite {
     Lost,
     Destroyed,
 }
@@ -21,7 +21,7 @@ fn image(name: &str) -> NamedTempFile {
 }
 
 /// Whether the run had this many writes, and so was cut.
-fn cut(path: &Path, idle: Idle, mut writes: usize, fate: Fate) -> bool {
+fn cut(path: &Path, idle: Idle, mut writes: usize, cut_write: CutWrite) -> bool {
     let mut is_cut = false;
     let outcome = upgrade_by(path, idle, &mut |device, at, block| {
         is_cut = writes == 0;
@@ -29,7 +29,7 @@ fn cut(path: &Path, idle: Idle, mut writes: usize, fate: Fate) -> bool {
             writes -= 1;
             return write_durably(device, at, block);
         }
-        if let Fate::Destroyed = fate {
+        if let CutWrite::Destroyed = cut_write {
             write_durably(device, at, &[0x5a; BLOCK_BYTES])?;
         }
         // Fails, because the block is beyond the end of the image.
@@ -55,25 +55,28 @@ fn upgrade_runs_again_after_a_power_cut_at_any_write() {
             ("5e30c49/clean.img", Idle::ShownByDevice),
             ("5e30c49/killed.img", Idle::Confirmed),
         ] {
-            for fate in [Fate::Lost, Fate::Destroyed] {
-                scope.spawn(move || cut_at_each_write(name, idle, fate));
+            for cut_write in [CutWrite::Lost, CutWrite::Destroyed] {
+                scope.spawn(move || cut_at_each_write(name, idle, cut_write));
             }
         }
     });
 }
 
-fn cut_at_each_write(name: &str, idle: Idle, fate: Fate) {
+fn cut_at_each_write(name: &str, idle: Idle, cut_write: CutWrite) {
     let original = image(name);
     let device = DeviceFile::open(original.path(), Access::Read).unwrap();
-    let old = Volume::translated(device, first_layout::translate_super).unwrap();
+    let old = Volume::translated(device, first_layout::translate_superblock).unwrap();
     for writes in 0..=6 {
-        let (file, case) = (image(name), format!("{name}, {fate:?} after {writes} writes"));
-        assert_eq!(cut(file.path(), idle, writes, fate), writes < 6, "{case}");
+        let (file, case) = (
+            image(name),
+            format!("{name}, {cut_write:?} after {writes} writes"),
+        );
+        assert_eq!(cut(file.path(), idle, writes, cut_write), writes < 6, "{case}");
         let is_open_to_both =
             is_open_to_old_hosts(file.path()) && Volume::open(file.path(), Access::Read).is_ok();
         assert!(!is_open_to_both, "{case}");
         // The first write of the next run must spare the only valid copy.
-        cut(file.path(), idle, 0, fate);
+        cut(file.path(), idle, 0, cut_write);
         upgrade(file.path(), idle).expect(&case);
         let new = Volume::open(file.path(), Access::Read).expect(&case);
         assert_eq!(new.state(), old.state(), "{case}");

@@ -4,13 +4,13 @@ use fastrand::Rng;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::{Layout, Maintenance, Notice};
 use ostrakon_core::{DiskError, Duration};
+use ostrakon_store_tests::device::{BadReads, Device};
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::damage::{leaves_with, read_all, restart_on};
-use crate::device::{BadReads, Device};
-use crate::machine::Machine;
+use crate::corruption::{leaves_with, read_all, restart_on};
 use crate::repair::{maintain, succeeded};
 use crate::scenarios::{key, put};
-use crate::world::World;
 
 fn filled() -> World {
     let mut world: World = World::new(1, Layout::plan(1300).unwrap(), Machine::SMALLEST, 2).maintained();

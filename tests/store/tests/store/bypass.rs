@@ -2,10 +2,10 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::scenarios::{control, exists, key, put_with, world};
-use crate::world::World;
 
 const KEYS: u64 = 20_000;
 
@@ -13,10 +13,10 @@ const KEYS: u64 = 20_000;
 fn begin_deletion(world: &mut World, lease_ms: u64) -> (usize, LeaseId) {
     for keys in Vec::from_iter((0..KEYS).map(key)).chunks(100) {
         let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, &[1; 100])));
-        assert_eq!(world.ask(0, &Request::of(&puts)).result, Some(Ok(())));
+        assert_eq!(world.execute(0, &Request::of(&puts)).result, Some(Ok(())));
     }
     let (lease, _) = world
-        .ask(0, &Request::Control(Control::Grant(lease_ms)))
+        .execute(0, &Request::Control(Control::Grant(lease_ms)))
         .lease
         .unwrap();
     put_with(world, 0, b"alive", lease).unwrap();
@@ -34,12 +34,12 @@ fn range_delete_is_atomic_to_readers() {
     let (deletion, lease) = begin_deletion(&mut world, 60_000);
     let (began, mut longest, mut counts) = (world.now, Duration(0), Vec::new());
     while world.call(1, deletion).outcome.is_none() {
-        let asked = world.now;
+        let sent_at = world.now;
         let ends = [0, KEYS - 1].map(key);
-        let read = world.ask(0, &Request::of(&ends.each_ref().map(|key| Op::get(key))));
+        let read = world.execute(0, &Request::of(&ends.each_ref().map(|key| Op::get(key))));
         assert_eq!(control(&mut world, Control::KeepAlive(lease)), Ok(()));
         counts.push(read.lines.len() - 2);
-        longest = longest.max(world.now.since(asked));
+        longest = longest.max(world.now.since(sent_at));
         world.run_for(Duration::from_millis(10));
     }
     assert!(
@@ -63,7 +63,7 @@ fn keepalive_during_large_delete_survives_failover() {
         assert!(world.call(1, deletion).outcome.is_none(), "{wait_ms}");
         world.fail_over();
         let (_, left_ms) = world
-            .ask(0, &Request::Control(Control::Leases(LeaseId::NONE)))
+            .execute(0, &Request::Control(Control::Leases(LeaseId::NONE)))
             .lease
             .unwrap();
         assert!(left_ms > 59_000, "{wait_ms}: {left_ms}");

@@ -1,26 +1,26 @@
-//! Calls that are cancelled, held, or sent again.
+//! Calls that are cancelled, paused, or resent.
 
 use std::collections::BTreeSet;
 
 use ostrakon_core::Duration;
 use ostrakon_core::server::stream::Caller;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::scenarios::{exists, put, world};
-use crate::world::World;
 
-const MOMENT: Duration = Duration::from_millis(100);
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 
-/// During a recovery the server has no capacity for a long request. Afterwards it invites user 1, who does
-/// not hear that yet.
-fn invited(world: &mut World) -> Lane {
+/// During a recovery the server has no capacity for a long request. Afterwards it asks node 1 to
+/// resend, which has not received that frame yet.
+fn await_resend_request(world: &mut World) -> Lane {
     // Opens the session, and changes no key.
-    world.ask(1, &Request::Control(Control::Compact(1)));
+    world.execute(1, &Request::Control(Control::Compact(1)));
     world.fail_over();
-    world.users[1].is_deaf = true;
+    world.nodes[1].is_receive_paused = true;
     let call = world.begin(1, &Request::of(&[Op::put(b"long", &[0; 100_000])]));
-    world.run_for(MOMENT);
+    world.run_for(SETTLE_TIME);
     world.lane(1, call)
 }
 
@@ -28,8 +28,8 @@ fn invited(world: &mut World) -> Lane {
 fn cancelled_call_does_not_make_next_call_execute_twice() {
     let mut world = world(1000, Machine::SMALLEST);
     put(&mut world, b"lock", b"");
-    let lane = invited(&mut world);
-    world.users[1].client.cancel(lane);
+    let lane = await_resend_request(&mut world);
+    world.nodes[1].client.cancel(lane);
     let is_free = Compare {
         keys: Keys::One(b"lock"),
         relation: Relation::Equal,
@@ -43,16 +43,16 @@ fn cancelled_call_does_not_make_next_call_execute_twice() {
             otherwise: &[],
         },
     );
-    world.run_for(MOMENT);
-    world.ask(
+    world.run_for(SETTLE_TIME);
+    world.execute(
         0,
         &Request::of(&[Op::Delete {
             keys: Keys::One(b"lock"),
             previous: false,
         }]),
     );
-    world.users[1].is_deaf = false;
-    world.run_for(MOMENT);
+    world.nodes[1].is_receive_paused = false;
+    world.run_for(SETTLE_TIME);
     assert_eq!(world.call(1, call).outcome, Some((2, false)));
     assert!(!exists(&mut world, b"lock"));
 }
@@ -60,10 +60,10 @@ fn cancelled_call_does_not_make_next_call_execute_twice() {
 #[test]
 fn paused_call_releases_granted_memory() {
     let mut world = world(1000, Machine::SMALLEST);
-    let lane = invited(&mut world);
-    world.users[1].client.hold(lane, true);
-    world.users[1].is_deaf = false;
-    world.run_for(MOMENT);
+    let lane = await_resend_request(&mut world);
+    world.nodes[1].client.hold(lane, true);
+    world.nodes[1].is_receive_paused = false;
+    world.run_for(SETTLE_TIME);
     assert!(exists(&mut world, b"long"));
 }
 
@@ -77,11 +77,11 @@ fn late_refusal_frees_the_slot_of_a_watch() {
         previous: false,
     });
     world.begin(1, &watch);
-    world.run_for(MOMENT);
-    world.users[1].client.refused();
-    world.run_for(MOMENT);
+    world.run_for(SETTLE_TIME);
+    world.nodes[1].client.refused();
+    world.run_for(SETTLE_TIME);
     let call = world.begin(0, &watch);
-    world.run_for(MOMENT);
+    world.run_for(SETTLE_TIME);
     assert_eq!(world.call(0, call).result, None);
 }
 
@@ -94,9 +94,9 @@ fn request_lanes_share_scarce_slots_fairly() {
         previous: false,
     };
     world.begin(1, &Request::Watch(watch));
-    world.run_for(MOMENT);
+    world.run_for(SETTLE_TIME);
     for _ in 0..3000 {
-        while world.users[0].client.free_lane().is_some() {
+        while world.nodes[0].client.free_lane().is_some() {
             world.begin(0, &Request::of(&[]));
         }
         world.step();
@@ -117,14 +117,14 @@ fn rapid_changes_are_batched_for_many_watches() {
         from: 1,
         previous: false,
     });
-    watchers.clone().for_each(|user| _ = world.begin(user, &watch));
-    world.run_for(MOMENT);
-    let told = BTreeSet::from_iter((0..puts).map(|_| {
+    watchers.clone().for_each(|node| _ = world.begin(node, &watch));
+    world.run_for(SETTLE_TIME);
+    let reported = BTreeSet::from_iter((0..puts).map(|_| {
         put(&mut world, b"k", b"");
         world.call(1, 0).through
     }));
-    assert!(told.len() < puts / 3, "{told:?}");
+    assert!(reported.len() < puts / 3, "{reported:?}");
     // Only the end of the pause wakes the server for the last changes.
-    world.run_for(MOMENT);
-    watchers.for_each(|user| assert_eq!(world.call(user, 0).lines.len(), puts));
+    world.run_for(SETTLE_TIME);
+    watchers.for_each(|node| assert_eq!(world.call(node, 0).lines.len(), puts));
 }

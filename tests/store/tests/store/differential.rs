@@ -5,12 +5,11 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use fastrand::Rng;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::{Line, abbreviate};
+use ostrakon_store_tests::world::World;
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableTable, TableDefinition};
-
-use crate::answers::{Line, show};
-use crate::machine::Machine;
-use crate::world::World;
 
 type Table<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 
@@ -88,7 +87,9 @@ fn execute(table: &mut Table<'_>, op: &Op<'_>) -> Vec<Line> {
             .for_each(|(key, _)| drop(table.remove(&key[..]).unwrap())),
         Op::Range(_) => {}
     }
-    let line = |(key, value): &(Vec<u8>, Vec<u8>)| Some(format!("{:?} {} {}", role?, show(key), show(value)));
+    let line = |(key, value): &(Vec<u8>, Vec<u8>)| {
+        Some(format!("{:?} {} {}", role?, abbreviate(key), abbreviate(value)))
+    };
     let items = found.iter().filter_map(line);
     items.chain([format!("done {count} {more}")]).collect()
 }
@@ -111,7 +112,7 @@ fn run(seed: u64, machine: Machine) {
     let noise = Vec::from_iter((0..4000).map(|_| rng.u8(..)));
     let mut compare = |world: &mut World, ops: &[Op<'_>]| {
         let expected = Vec::from_iter(ops.iter().flat_map(|op| execute(&mut table, op)));
-        let lines = world.ask(0, &Request::of(ops)).lines;
+        let lines = world.execute(0, &Request::of(ops)).lines;
         let found = Vec::from_iter(lines.iter().map(without_numbers));
         assert_eq!(found, expected, "seed {seed}");
         found.len()

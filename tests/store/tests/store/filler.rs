@@ -8,9 +8,9 @@ use std::cell::OnceCell;
 
 use fastrand::Rng;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::responses::Call;
 
-use crate::answers::Call;
-use crate::plan::Asked;
+use crate::plan::PlannedRequest;
 
 /// The bytes of a page for rows, and what a row of a leaf and of an inner page adds to its key.
 const PAGE_BYTES: usize = 4016;
@@ -188,7 +188,7 @@ impl<'a> Filler<'a> {
     }
 
     /// The request that follows the `last` one, which has ended.
-    pub(crate) fn next(&mut self, last: Option<&Call>, rng: &mut Rng) -> Option<Asked<'a>> {
+    pub(crate) fn next(&mut self, last: Option<&Call>, rng: &mut Rng) -> Option<PlannedRequest<'a>> {
         let is_refused: bool = match last.and_then(|last| last.result) {
             None | Some(Ok(())) => false,
             Some(Err(Failure::Full)) => true,
@@ -201,20 +201,23 @@ impl<'a> Filler<'a> {
             self.lease = lease;
         }
         let (pattern, phase): (&'a Pattern, Phase) = (self.pattern, self.phases[usize::from(is_refused)]);
-        let (asked, phases): (Asked<'a>, [Phase; 2]) = match phase {
+        let (planned, phases): (PlannedRequest<'a>, [Phase; 2]) = match phase {
             Phase::Grant => (
-                Asked::Control(Control::Grant(u64::MAX)),
+                PlannedRequest::Control(Control::Grant(u64::MAX)),
                 [Phase::Private { slot: 0 }; 2],
             ),
             Phase::Private { slot } if slot < pattern.private_slots => {
                 let value: &[u8] = &VALUE[..pattern.layout.request_bytes() - OP_BYTES];
                 let set = Extension::SetPrivate { slot, value };
-                (Asked::Extension(set), [Phase::Private { slot: slot + 1 }; 2])
+                (
+                    PlannedRequest::Extension(set),
+                    [Phase::Private { slot: slot + 1 }; 2],
+                )
             }
             Phase::Private { .. } => self.fill(0),
             _ if is_refused && self.reserves_left > 0 => {
                 self.reserves_left -= 1;
-                (Asked::Extension(Extension::UseReserve), [phase; 2])
+                (PlannedRequest::Extension(Extension::UseReserve), [phase; 2])
             }
             Phase::Fill { next } if next / pattern.span < pattern.groups_max && !is_refused => {
                 self.fill(next)
@@ -225,7 +228,7 @@ impl<'a> Filler<'a> {
             Phase::Scatter { round, count } => self.scatter(round, count, rng),
         };
         self.phases = phases;
-        Some(asked)
+        Some(planned)
     }
 
     fn put(&self, number: usize, value_bytes: usize) -> Op<'a> {
@@ -245,7 +248,7 @@ impl<'a> Filler<'a> {
     }
 
     /// Puts the next keys of a group. With its last ones, the group before is thinned out.
-    fn fill(&self, next: usize) -> (Asked<'a>, [Phase; 2]) {
+    fn fill(&self, next: usize) -> (PlannedRequest<'a>, [Phase; 2]) {
         let Pattern {
             span,
             kept,
@@ -263,7 +266,7 @@ impl<'a> Filler<'a> {
     }
 
     /// Deletes all but this many groups.
-    fn cut_off(&mut self, round: usize, groups: usize) -> (Asked<'a>, [Phase; 2]) {
+    fn cut_off(&mut self, round: usize, groups: usize) -> (PlannedRequest<'a>, [Phase; 2]) {
         let Pattern { span, groups_max, .. } = *self.pattern;
         self.groups = groups;
         (
@@ -273,7 +276,7 @@ impl<'a> Filler<'a> {
     }
 
     /// Each refusal leads to a slightly easier try, so the admitted transaction is near the limit.
-    fn scatter(&self, round: usize, count: usize, rng: &mut Rng) -> (Asked<'a>, [Phase; 2]) {
+    fn scatter(&self, round: usize, count: usize, rng: &mut Rng) -> (PlannedRequest<'a>, [Phase; 2]) {
         let Pattern { span, kept, .. } = *self.pattern;
         let value_bytes: usize = self
             .pattern
@@ -297,6 +300,6 @@ impl<'a> Filler<'a> {
     }
 }
 
-const fn txn(ops: Vec<Op<'_>>) -> Asked<'_> {
-    Asked::Txn(Vec::new(), [ops, Vec::new()])
+const fn txn(ops: Vec<Op<'_>>) -> PlannedRequest<'_> {
+    PlannedRequest::Txn(Vec::new(), [ops, Vec::new()])
 }

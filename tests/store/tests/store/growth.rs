@@ -7,9 +7,8 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::server::stream::Backend;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
-
-use crate::machine::Machine;
-use crate::world::World;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
 const BLOCKS: u64 = 420;
 
@@ -63,7 +62,7 @@ fn grow(world: &mut World, blocks: u64) {
 /// Puts keys from this number on until the store is full. Returns the next number.
 fn fill(world: &mut World, from: u32) -> u32 {
     let is_full = |number: &u32| {
-        let call = world.ask(0, &Request::of(&[Op::put(&number.to_be_bytes(), &[7; 3_700])]));
+        let call = world.execute(0, &Request::of(&[Op::put(&number.to_be_bytes(), &[7; 3_700])]));
         call.result
             .unwrap()
             .inspect_err(|&failure| assert_eq!(failure, Failure::Full))
@@ -74,7 +73,7 @@ fn fill(world: &mut World, from: u32) -> u32 {
 
 fn assert_keys(world: &mut World, count: u32) {
     for number in 0..count {
-        let call = world.ask(0, &Request::of(&[Op::get(&number.to_be_bytes())]));
+        let call = world.execute(0, &Request::of(&[Op::get(&number.to_be_bytes())]));
         assert!(
             call.result == Some(Ok(())) && call.lines[0].contains(" v1 "),
             "{number}: {:?}",
@@ -93,7 +92,7 @@ fn online_growth_raises_capacity_and_request_limit() {
     world.store().grow(new).unwrap();
     assert_eq!(dimensions(&mut world).layout, new);
     for number in before..before + 30 {
-        let call = world.ask(0, &Request::of(&[Op::put(&number.to_be_bytes(), &[8; 40_000])]));
+        let call = world.execute(0, &Request::of(&[Op::put(&number.to_be_bytes(), &[8; 40_000])]));
         assert_eq!(call.result, Some(Ok(())));
     }
     assert_eq!(world.terms(), 1);
@@ -106,7 +105,7 @@ fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
     let (mut world, mut calls) = (world(steps, has_seats, rules), Vec::new());
     let new: Layout = begin_growth(&mut world, 700).unwrap();
     for _ in 0..steps {
-        if world.users[1].client.free_lane().is_some() {
+        if world.nodes[1].client.free_lane().is_some() {
             calls.push(world.begin(
                 1,
                 &Request::of(&[Op::put(&(calls.len() as u32).to_be_bytes(), b"v")]),
@@ -139,7 +138,7 @@ fn crash_at_any_step_loses_no_request_and_repeats_none() {
 }
 
 /// Seat 1 is paused with a write of this kind pending, which lands after two growths of seat 2.
-fn wake_after_two_growths(kind: Kind, rules: Rules) {
+fn resume_after_two_growths(kind: Kind, rules: Rules) {
     let mut world = world(2, true, rules);
     grow(&mut world, 560);
     let lowest: u64 = if kind == Kind::StoreMap {
@@ -150,14 +149,14 @@ fn wake_after_two_growths(kind: Kind, rules: Rules) {
         0
     };
     step_until(&mut world, |world| {
-        let mut writes = world.flights().iter().filter(|flight| flight.is_write());
+        let mut writes = world.in_flight().iter().filter(|io| io.is_write());
         writes
-            .any(|flight| flight.bytes[10] == kind as u8 && flight.transfer.first >= lowest)
+            .any(|io| io.bytes[10] == kind as u8 && io.transfer.first >= lowest)
             .then_some(())
     });
     world.pause(SeatNumber::One, u32::MAX);
     world.elect_in(Some(SeatNumber::Two));
-    (0..2).for_each(|user| world.disconnect(user));
+    (0..2).for_each(|node| world.disconnect(node));
     grow(&mut world, 900);
     grow(&mut world, 1_400);
     let count: u32 = fill(&mut world, 0);
@@ -169,8 +168,8 @@ fn wake_after_two_growths(kind: Kind, rules: Rules) {
 
 #[test]
 fn leader_that_is_paused_across_two_growths_overwrites_no_page() {
-    wake_after_two_growths(Kind::StoreLog, Rules::ALL);
-    wake_after_two_growths(Kind::StoreMap, Rules::ALL);
+    resume_after_two_growths(Kind::StoreLog, Rules::ALL);
+    resume_after_two_growths(Kind::StoreMap, Rules::ALL);
 }
 
 #[test]
@@ -182,7 +181,7 @@ fn growth_corrupts_store_with_rules_disabled() {
         (Rule::RootDecidesLayout, Kind::StoreLog),
     ] {
         assert!(
-            catch_unwind(|| wake_after_two_growths(kind, Rules::without(rule))).is_err(),
+            catch_unwind(|| resume_after_two_growths(kind, Rules::without(rule))).is_err(),
             "{rule:?}"
         );
     }
@@ -209,7 +208,7 @@ fn growth_waits_for_late_writes_of_fenced_predecessor() {
     world.store().expect_late_writes(quiet_at);
     begin_growth(&mut world, 700).unwrap();
     assert_eq!(
-        world.ask(0, &Request::of(&[Op::put(b"k", b"")])).result,
+        world.execute(0, &Request::of(&[Op::put(b"k", b"")])).result,
         Some(Ok(()))
     );
     assert!(world.now < quiet_at);

@@ -2,12 +2,12 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::private::status;
 use crate::quota::{Shape, large, usage};
 use crate::scenarios::{control, put};
-use crate::world::World;
 
 static VALUE: [u8; 20_000] = [7; _];
 
@@ -93,7 +93,7 @@ fn deletions_that_outgrow_the_history_report_exact_counts() {
         keys,
         previous: false,
     });
-    let call = world.ask(0, &Request::of(&deletions));
+    let call = world.execute(0, &Request::of(&deletions));
     assert_eq!(
         call.lines,
         [256, 0, count - 256].map(|count| format!("done {count} false"))
@@ -123,7 +123,7 @@ fn large_put_succeeds_after_delete_that_fills_store() {
         },
         Op::put(b"k", &value),
     ];
-    let call = world.ask(0, &Request::of(&ops));
+    let call = world.execute(0, &Request::of(&ops));
     assert_eq!(call.result, Some(Ok(())));
     assert_eq!(call.lines, ["done 2700 false", "done 1 false"]);
 }

@@ -5,11 +5,11 @@
 mod sizes;
 
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::abbreviate;
+use ostrakon_store_tests::world::World;
 
-use crate::answers::show;
-use crate::machine::Machine;
 use crate::scenarios::key;
-use crate::world::World;
 
 const ITEMS: u64 = 10_000;
 
@@ -37,16 +37,16 @@ fn bare_metal_memory_serves_ten_thousand_items() {
     world.rng.shuffle(&mut items);
     for batch in items.chunks(BATCH) {
         let puts = Vec::from_iter(batch.iter().map(|(key, value)| Op::put(key, value)));
-        assert_eq!(world.ask(0, &Request::of(&puts)).result, Some(Ok(())));
+        assert_eq!(world.execute(0, &Request::of(&puts)).result, Some(Ok(())));
     }
     world.fail_over();
     let everything = [Op::Range(Range::of(Keys::From(&[])))];
-    let mut lines = world.ask(0, &Request::of(&everything)).lines;
+    let mut lines = world.execute(0, &Request::of(&everything)).lines;
     assert_eq!(lines.pop(), Some(format!("done {ITEMS} false")));
     assert_eq!(lines.len(), items.len());
     items.sort();
     for (line, (key, value)) in lines.iter().zip(&items) {
-        let (start, end) = (format!("Found {} ", show(key)), show(value));
+        let (start, end) = (format!("Found {} ", abbreviate(key)), abbreviate(value));
         assert!(line.starts_with(&start) && line.ends_with(&end), "{line}");
     }
 }

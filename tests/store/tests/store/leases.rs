@@ -2,13 +2,13 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::{Call, abbreviate};
+use ostrakon_store_tests::world::World;
 
-use crate::answers::{Call, show};
-use crate::machine::Machine;
 use crate::scenarios::{control, exists, first_format, grant, key, put, put_with, world};
-use crate::world::World;
 
-pub(crate) fn ask(world: &mut World, extension: Extension<'_>) -> Call {
+pub(crate) fn execute(world: &mut World, extension: Extension<'_>) -> Call {
     let mut bytes = vec![0; extension.encode(&mut []).unwrap_err()];
     extension.encode(&mut bytes).unwrap();
     let call = world.begin_bytes(0, bytes);
@@ -53,7 +53,7 @@ fn store_without_a_lease_stops_recording_its_clock() {
 fn chosen_lease_id_is_unique_and_skipped_by_allocator() {
     let mut world = world(1000, Machine::SMALLEST);
     let mut choose = |id| {
-        ask(
+        execute(
             &mut world,
             Extension::Grant {
                 id: LeaseId(id),
@@ -92,14 +92,14 @@ fn lease_key_listing_is_paginated() {
     let (mut found, mut has_more) = (Vec::new(), true);
     while has_more {
         let above = keys[..found.len()].last().map_or(&[][..], Vec::as_slice);
-        found.extend(ask(&mut world, Extension::KeysOf { lease, above }).lines);
+        found.extend(execute(&mut world, Extension::KeysOf { lease, above }).lines);
         has_more = found.pop().unwrap().ends_with("true");
     }
     assert_eq!(
         found,
         Vec::from_iter(
             keys.iter()
-                .map(|key| format!("Found {} c0 m0 v0 l{} ", show(key), lease.0))
+                .map(|key| format!("Found {} c0 m0 v0 l{} ", abbreviate(key), lease.0))
         )
     );
 }
@@ -110,7 +110,7 @@ fn advance_durably_raises_revisions_and_ids() {
     put(&mut world, b"k", b"");
     for revision in [1000, 500] {
         assert_eq!(
-            ask(&mut world, Extension::Advance(revision)).outcome,
+            execute(&mut world, Extension::Advance(revision)).outcome,
             Some((1000, true))
         );
         world.fail_over();
@@ -121,7 +121,10 @@ fn advance_durably_raises_revisions_and_ids() {
         from: 999,
         previous: false,
     });
-    assert_eq!(world.ask(0, &watch).result, Some(Err(Failure::Compacted(1000))));
+    assert_eq!(
+        world.execute(0, &watch).result,
+        Some(Err(Failure::Compacted(1000)))
+    );
 }
 
 /// The first release would be stuck at such a record.
@@ -134,7 +137,7 @@ fn store_of_format_1_keeps_its_limits() {
         Err(Failure::Malformed)
     );
     assert_eq!(
-        ask(&mut world, Extension::Advance(9)).result,
+        execute(&mut world, Extension::Advance(9)).result,
         Some(Err(Failure::Malformed))
     );
 }

@@ -3,31 +3,31 @@
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::device::PendingIo;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::device::Flight;
-use crate::machine::Machine;
 use crate::scenarios::{key, put, world};
-use crate::world::World;
 
 /// Gives each free lane a put of a random key.
 fn keep_busy(world: &mut World) {
-    for user in 0..world.users.len() {
-        while world.users[user].client.free_lane().is_some() {
+    for node in 0..world.nodes.len() {
+        while world.nodes[node].client.free_lane().is_some() {
             let key = key(world.rng.u64(..5_000));
-            world.begin(user, &Request::of(&[Op::put(&key, &[7; 300])]));
+            world.begin(node, &Request::of(&[Op::put(&key, &[7; 300])]));
         }
     }
     world.step();
 }
 
-fn is_of_log(flight: &Flight) -> bool {
+fn is_of_log(io: &PendingIo) -> bool {
     // The kind of the first block, as in `docs/internals/store.md`.
-    flight.is_write() && flight.bytes[10] == 9
+    io.is_write() && io.bytes[10] == 9
 }
 
-fn has_wave(world: &mut World) -> bool {
-    let is_of_wave = |flight: &Flight| flight.transfer.action == Action::Write;
-    world.flights().iter().any(is_of_wave)
+fn has_checkpoint_batch(world: &mut World) -> bool {
+    let is_batch_write = |io: &PendingIo| io.transfer.action == Action::Write;
+    world.in_flight().iter().any(is_batch_write)
 }
 
 #[test]
@@ -35,17 +35,17 @@ fn checkpoint_writes_wait_for_pending_log_write() {
     let (mut world, mut held) = (world(4_000, Machine::LARGE), 0);
     for _ in 0..20_000 {
         keep_busy(&mut world);
-        let Some(index) = world.flights().iter().position(is_of_log) else {
+        let Some(index) = world.in_flight().iter().position(is_of_log) else {
             continue;
         };
-        if has_wave(&mut world) {
-            let log = world.flights().remove(index);
-            while has_wave(&mut world) {
+        if has_checkpoint_batch(&mut world) {
+            let log = world.in_flight().remove(index);
+            while has_checkpoint_batch(&mut world) {
                 let writes = world.writes;
                 world.step();
-                assert!(world.writes == writes || !has_wave(&mut world));
+                assert!(world.writes == writes || !has_checkpoint_batch(&mut world));
             }
-            world.flights().push(log);
+            world.in_flight().push(log);
             held += 1;
         }
     }
@@ -63,13 +63,13 @@ fn history_is_trimmed_by_leaves_and_stays_readable() {
     for round in 0..1_000 {
         put(&mut world, b"k", &[7; 100]);
         world.run_for(ostrakon_core::Duration::from_millis(60));
-        let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+        let usage = world.execute(0, &Request::Control(Control::Usage)).usage.unwrap();
         assert!(usage.history_bytes <= size);
         if round > 500 {
             shortest = shortest.min(usage.history_bytes);
             let mut range = Range::of(Keys::One(b"k"));
             range.revision = usage.oldest;
-            let found = world.ask(0, &Request::of(&[Op::Range(range)])).lines;
+            let found = world.execute(0, &Request::of(&[Op::Range(range)])).lines;
             assert!(found[0].contains(&format!(" m{} ", usage.oldest)), "{found:?}");
         }
     }

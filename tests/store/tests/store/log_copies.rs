@@ -1,32 +1,32 @@
-//! One damaged block of the log loses nothing, and a clean stop needs no log at all.
+//! One corrupt block of the log loses nothing, and a clean stop needs no log at all.
 
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::damage::{is_of, read_all, restart_on};
-use crate::machine::Machine;
+use crate::corruption::{has_kind, read_all, restart_on};
 use crate::scenarios::{first_format, key, put, second_format, world};
-use crate::world::World;
 
 fn log_blocks(world: &World) -> Vec<u64> {
     let blocks = world
         .device
         .blocks
         .iter()
-        .filter(|(_, block)| is_of(block, Kind::StoreLog));
+        .filter(|(_, block)| has_kind(block, Kind::StoreLog));
     blocks.map(|(&at, _)| at).collect()
 }
 
 /// The leader dies just after its last response. Counts the single corruptions that change a read.
-fn harmful_damages(mut world: World) -> usize {
+fn harmful_corruptions(mut world: World) -> usize {
     (0..7).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 800]));
-    let (whole, mut blocks) = (world.device.clone(), log_blocks(&world));
+    let (intact, mut blocks) = (world.device.clone(), log_blocks(&world));
     // Also the blocks past the end, and the ring of the successor.
     blocks = Vec::from_iter(blocks[0]..blocks[blocks.len() - 1] + 100);
     let expected = read_all(&mut world, 0, false).lines;
-    let damages = blocks.into_iter().flat_map(|at| [(at, false), (at, true)]);
+    let corruptions = blocks.into_iter().flat_map(|at| [(at, false), (at, true)]);
     let is_harmful = |&(at, is_readable): &(u64, bool)| {
-        restart_on(&mut world, &whole);
+        restart_on(&mut world, &intact);
         let call = world.begin(0, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]));
         // The block stays bad, whatever is written to it.
         while world.call(0, call).result.is_none() {
@@ -38,7 +38,7 @@ fn harmful_damages(mut world: World) -> usize {
         }
         world.call(0, call).lines != expected
     };
-    damages.filter(is_harmful).count()
+    corruptions.filter(is_harmful).count()
 }
 
 #[test]
@@ -49,10 +49,10 @@ fn single_corrupt_log_block_loses_no_acknowledged_request() {
     };
     for machine in [Machine::SMALLEST, odd, Machine::LARGE] {
         for world in [world(1000, machine), second_format(1000, machine)] {
-            assert_eq!(harmful_damages(world), 0, "{machine:?}");
+            assert_eq!(harmful_corruptions(world), 0, "{machine:?}");
         }
     }
-    assert!(harmful_damages(first_format(1000, Machine::LARGE)) > 7);
+    assert!(harmful_corruptions(first_format(1000, Machine::LARGE)) > 7);
 }
 
 #[test]

@@ -7,16 +7,16 @@ use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::tools::{COPIES, Codec, Link, NODES, Root, branch_bytes};
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::{Call, abbreviate};
+use ostrakon_store_tests::world::World;
 
-use crate::answers::{Call, show};
-use crate::damage::{is_of, read_all, restart_on};
-use crate::leases::ask;
-use crate::machine::Machine;
+use crate::corruption::{has_kind, read_all, restart_on};
+use crate::leases::execute;
 use crate::oracle::Oracle;
 use crate::random::{run_with_keys, seeds};
 use crate::scenarios::{control, grant, key, put, put_with};
 use crate::seats::codec;
-use crate::world::World;
 
 pub(crate) const ATTACHMENTS: u8 = 1;
 
@@ -36,7 +36,7 @@ fn world(blocks: u64, request_bytes: usize, machine: Machine) -> World {
 }
 
 /// Each key forks from an earlier one. Most forks and ends lie at or beside the end of a segment.
-fn family(seed: u64, count: usize) -> Vec<Vec<u8>> {
+fn forking_keys(seed: u64, count: usize) -> Vec<Vec<u8>> {
     let (mut rng, mut keys) = (Rng::with_seed(seed), vec![vec![b'a']]);
     let length = |rng: &mut Rng| match rng.u8(..8) {
         0 => rng.usize(1..40),
@@ -73,23 +73,23 @@ fn watch(keys: Keys<'_>) -> Watch<'_> {
     }
 }
 
-fn newest_root(world: &mut World) -> Root {
+fn newest_checkpoint(world: &mut World) -> Root {
     let codec: Codec = codec(&world.state, &mut world.device);
-    let roots = codec
+    let checkpoints = codec
         .root_blocks()
         .filter_map(|at| codec.read_root(world.device.block(at), at));
-    roots
-        .max_by_key(|root| (root.name.generation.number, root.name.seq))
+    checkpoints
+        .max_by_key(|checkpoint| (checkpoint.name.generation.number, checkpoint.name.seq))
         .unwrap()
 }
 
 /// Runs until `is_done`, and cuts the power after each of the first checkpoints. Returns their number.
 fn cut_after_checkpoints(world: &mut World, is_done: impl Fn(&World) -> bool) -> u32 {
-    let (mut tree, mut cuts) = (newest_root(world).tree, 0);
+    let (mut tree, mut cuts) = (newest_checkpoint(world).tree, 0);
     while !is_done(world) {
         let writes: u64 = world.writes;
         world.run_until(|world| is_done(world) || world.writes > writes);
-        let newest: Link = newest_root(world).tree;
+        let newest: Link = newest_checkpoint(world).tree;
         if cuts < 8 && std::mem::replace(&mut tree, newest) != newest {
             world.fail_over();
             cuts += 1;
@@ -107,7 +107,7 @@ pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
     world.stop_cleanly();
     let codec: Codec = codec(&world.state, &mut world.device);
 
-    let (mut links, mut tables) = (vec![newest_root(world).tree], Vec::new());
+    let (mut links, mut tables) = (vec![newest_checkpoint(world).tree], Vec::new());
     while let Some(Link { place, .. }) = links.pop() {
         let (page, _) = codec
             .read_page(world.device.block(codec.page_block(place)), place)
@@ -130,7 +130,14 @@ pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
 
 #[test]
 fn long_key_responses_match_reference_map() {
-    let run = |seed: u64| run_with_keys(seed, family(seed, [5, 30, 150][seed as usize % 3]), 150, None);
+    let run = |seed: u64| {
+        run_with_keys(
+            seed,
+            forking_keys(seed, [5, 30, 150][seed as usize % 3]),
+            150,
+            None,
+        )
+    };
     let failed = Vec::from_iter(
         seeds("0..12")
             .filter(|&seed| catch_unwind(|| run(seed)).is_err())
@@ -144,7 +151,7 @@ fn long_key_responses_match_reference_map() {
 fn power_cuts_leave_no_unreachable_keys_or_orphan_branches() {
     let (mut world, mut oracle, mut cuts) = (world(1200, 40_000, Machine::SMALLEST), Oracle::new(), 0);
     let leases: [LeaseId; 16] = [(); _].map(|()| grant(&mut world, u64::MAX));
-    let mut ask = |request: Request<'_>| {
+    let mut execute = |request: Request<'_>| {
         let call: usize = world.begin(0, &request);
         cuts += cut_after_checkpoints(&mut world, |world| world.call(0, call).result.is_some());
         world.call(0, call).clone()
@@ -159,29 +166,32 @@ fn power_cuts_leave_no_unreachable_keys_or_orphan_branches() {
             lease,
             previous: false,
         }));
-        assert_eq!(ask(Request::of(&puts)).lines, oracle.execute(&puts));
+        assert_eq!(execute(Request::of(&puts)).lines, oracle.execute(&puts));
     }
     let read = [Op::Range(Range::of(ALL))];
-    assert_eq!(ask(Request::of(&read)).lines, oracle.execute(&read));
+    assert_eq!(execute(Request::of(&read)).lines, oracle.execute(&read));
     // These deletions leave attachments behind for the revokes, if a cut comes between their rows.
     for index in [100, 200, 400, 500, 700] {
-        ask(Request::of(&[Op::Delete {
+        execute(Request::of(&[Op::Delete {
             keys: Keys::Between(&[], &longest(index, 0)),
             previous: false,
         }]));
     }
     for lease in leases {
-        assert_eq!(ask(Request::Control(Control::Revoke(lease))).result, Some(Ok(())));
+        assert_eq!(
+            execute(Request::Control(Control::Revoke(lease))).result,
+            Some(Ok(()))
+        );
     }
-    assert_eq!(ask(Request::of(&read)).lines, ["done 0 false"]);
-    let (revision, _) = ask(Request::of(&[Op::put(b"k", b"")])).outcome.unwrap();
-    ask(Request::Control(Control::Compact(revision)));
+    assert_eq!(execute(Request::of(&read)).lines, ["done 0 false"]);
+    let (revision, _) = execute(Request::of(&[Op::put(b"k", b"")])).outcome.unwrap();
+    execute(Request::Control(Control::Compact(revision)));
     for _ in 0..20 {
         put(&mut world, b"k", b"");
         // A new leader keeps all history for 10 s.
         world.run_for(Duration::from_secs(9));
-        let swept_at = world.now + Duration::from_secs(3);
-        cuts += cut_after_checkpoints(&mut world, |world| world.now >= swept_at);
+        let collected_at = world.now + Duration::from_secs(3);
+        cuts += cut_after_checkpoints(&mut world, |world| world.now >= collected_at);
     }
     assert!(cuts > 50, "{cuts}");
     assert_eq!(tables_with_tries(&mut world), [0_u8; 0]);
@@ -204,10 +214,10 @@ fn long_keys_fill_and_empty_store_with_smallest_cache() {
         assert!(count > 50, "{count}");
         world.fail_over();
         assert_eq!(
-            world.ask(0, &Request::of(&[DELETE_ALL])).lines,
+            world.execute(0, &Request::of(&[DELETE_ALL])).lines,
             [format!("done {count} false")]
         );
-        let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
+        let (revision, _) = world.execute(0, &Request::of(&[])).outcome.unwrap();
         control(&mut world, Control::Compact(revision)).unwrap();
         put(&mut world, b"k", b"");
         control(&mut world, Control::Compact(revision + 1)).unwrap();
@@ -217,7 +227,7 @@ fn long_keys_fill_and_empty_store_with_smallest_cache() {
 
 #[test]
 fn lease_key_listing_stays_ordered_across_failovers() {
-    let (mut world, mut keys) = (world(3000, 10_000, Machine::SMALLEST), family(1, 25));
+    let (mut world, mut keys) = (world(3000, 10_000, Machine::SMALLEST), forking_keys(1, 25));
     let lease: LeaseId = grant(&mut world, u64::MAX);
     keys.iter()
         .for_each(|key| put_with(&mut world, 0, key, lease).unwrap());
@@ -238,7 +248,7 @@ fn lease_key_listing_stays_ordered_across_failovers() {
         let has_more: bool = lines.pop().unwrap().ends_with("true");
         for line in lines {
             assert!(
-                line.starts_with(&format!("Found {} ", show(&keys[listed]))),
+                line.starts_with(&format!("Found {} ", abbreviate(&keys[listed]))),
                 "{line}"
             );
             listed += 1;
@@ -252,7 +262,7 @@ fn lease_key_listing_stays_ordered_across_failovers() {
 #[test]
 fn client_without_long_key_support_gets_error() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
-    world.users[1].client.application.takes_long_keys = false;
+    world.nodes[1].client.application.takes_long_keys = false;
     for length in [KEY_BYTES_MAX, KEY_BYTES_MAX + 1] {
         put(&mut world, &vec![b'x'; length], b"");
     }
@@ -260,13 +270,16 @@ fn client_without_long_key_support_gets_error() {
         Request::of(&[Op::Range(Range::of(ALL))]),
         Request::Watch(watch(ALL)),
     ] {
-        let call: Call = world.ask(1, &request);
+        let call: Call = world.execute(1, &request);
         assert_eq!(
             (call.result, call.lines.len()),
             (Some(Err(Failure::Malformed)), 1)
         );
     }
-    assert_eq!(world.ask(1, &Request::of(&[DELETE_ALL])).lines, ["done 2 false"]);
+    assert_eq!(
+        world.execute(1, &Request::of(&[DELETE_ALL])).lines,
+        ["done 2 false"]
+    );
 }
 
 #[test]
@@ -280,7 +293,10 @@ fn long_key_watches_do_not_block_large_requests() {
     world.run_for(Duration::from_secs(1));
     for (call, key) in watches.into_iter().zip(&keys) {
         let lines: &[String] = &world.call(1, call).lines;
-        assert!(matches!(lines, [line] if line.contains(&show(key))), "{lines:?}");
+        assert!(
+            matches!(lines, [line] if line.contains(&abbreviate(key))),
+            "{lines:?}"
+        );
     }
 }
 
@@ -348,14 +364,14 @@ fn request_past_the_limits_of_its_volume_is_rejected() {
                 &[Op::put(&key, b"")],
                 &[Op::Range(Range::of(Keys::Between(b"", &key)))],
             ] {
-                assert_eq!(world.ask(0, &Request::of(ops)).result, expected);
+                assert_eq!(world.execute(0, &Request::of(ops)).result, expected);
             }
             assert_eq!(
-                ask(&mut world, Extension::KeysOf { lease, above: &key }).result,
+                execute(&mut world, Extension::KeysOf { lease, above: &key }).result,
                 expected
             );
         }
-        let call: Call = world.ask(
+        let call: Call = world.execute(
             0,
             &Request::Watch(watch(Keys::One(&vec![0; layout.key_bytes() + 1]))),
         );
@@ -366,18 +382,18 @@ fn request_past_the_limits_of_its_volume_is_rejected() {
 #[test]
 fn no_corrupt_page_changes_a_long_key_or_stops_the_store() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
-    family(2, 30)
+    forking_keys(2, 30)
         .iter()
         .for_each(|key| _ = put(&mut world, key, b"v"));
     let expected: Vec<String> = read_all(&mut world, 0, false).lines;
     world.stop_cleanly();
-    let (whole, mut went_on) = (world.device.clone(), 0);
-    for (&at, _) in whole
+    let (intact, mut continued) = (world.device.clone(), 0);
+    for (&at, _) in intact
         .blocks
         .iter()
-        .filter(|(_, block)| is_of(block, Kind::StorePage))
+        .filter(|(_, block)| has_kind(block, Kind::StorePage))
     {
-        restart_on(&mut world, &whole);
+        restart_on(&mut world, &intact);
         world.device.block(at)[2000] ^= 1;
         let call: Call = read_all(&mut world, 0, false);
         if call.lines != expected {
@@ -388,13 +404,13 @@ fn no_corrupt_page_changes_a_long_key_or_stops_the_store() {
             assert!(
                 salvaged.result == Some(Ok(())) && found.iter().all(|&line| rest.any(|other| other == line))
             );
-            went_on += u32::from(found.len() > call.lines.len());
+            continued += u32::from(found.len() > call.lines.len());
         }
         let new: Vec<u8> = longest(0, 0);
         for op in [Op::put(&new, b""), DELETE_ALL] {
-            let result = world.ask(0, &Request::of(&[op])).result.unwrap();
+            let result = world.execute(0, &Request::of(&[op])).result.unwrap();
             assert!(matches!(result, Ok(()) | Err(Failure::Damaged(_))), "{result:?}");
         }
     }
-    assert!(went_on > 5, "{went_on}");
+    assert!(continued > 5, "{continued}");
 }

@@ -1,25 +1,25 @@
 //! What reads of the history cost, in disk reads and in waits for the disk.
 
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::read_ahead::measure;
 use crate::scenarios::{key, world};
-use crate::world::World;
 
 const KEYS: u64 = 100;
 
 fn put_all(world: &mut World, keys: &[u64], value: &[u8]) -> u64 {
     let keys = Vec::from_iter(keys.iter().copied().map(key));
     let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, value)));
-    world.ask(0, &Request::of(&puts)).outcome.unwrap().0
+    world.execute(0, &Request::of(&puts)).outcome.unwrap().0
 }
 
 /// A store with an empty cache, an old revision, and the lines of a range at that revision.
 fn changed_store(changes: &[u64], value_bytes: usize) -> (World, u64, Vec<String>) {
     let mut world = world(20_000, Machine::LARGE);
     let revision = put_all(&mut world, &Vec::from_iter(0..KEYS), &vec![0; value_bytes]);
-    let lines = world.ask(0, &Request::of(&[at(0)])).lines;
+    let lines = world.execute(0, &Request::of(&[at(0)])).lines;
     for keys in changes.chunks(50) {
         put_all(&mut world, keys, &vec![1; value_bytes]);
     }
@@ -62,7 +62,7 @@ fn only_reads_fill_a_large_cache() {
     }
     let reads = [(); 2].map(|()| {
         let before = world.device.reads;
-        world.ask(0, &Request::of(&[at(0)]));
+        world.execute(0, &Request::of(&[at(0)]));
         world.device.reads - before
     });
     assert!(reads[0] > 1_000 && reads[1] < 50, "{reads:?}");

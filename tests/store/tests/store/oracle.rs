@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use ostrakon_core::store::*;
-
-use crate::answers::{Line, item_line, show};
+use ostrakon_store_tests::responses::{Line, abbreviate, item_line};
 
 #[derive(Clone, Default)]
 struct Version {
@@ -38,7 +37,7 @@ impl Version {
         format!(
             "{} {}",
             item_line(&item),
-            show(if has_value { &self.value } else { &[] })
+            abbreviate(if has_value { &self.value } else { &[] })
         )
     }
 

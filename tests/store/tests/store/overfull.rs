@@ -3,15 +3,15 @@
 use fastrand::Rng;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::Call;
+use ostrakon_store_tests::world::{World, rid};
 
-use crate::answers::Call;
 use crate::filler::{Filler, Pattern};
-use crate::machine::Machine;
 use crate::oracle::Oracle;
-use crate::plan::{Asked, layout_of};
+use crate::plan::{PlannedRequest, layout_of};
 use crate::quota::{Shape, usage};
 use crate::random::{require_progress, seeds};
-use crate::world::{World, rid};
 
 fn is_out_of_pages(notice: &Notice) -> bool {
     matches!(
@@ -25,11 +25,11 @@ fn is_out_of_pages(notice: &Notice) -> bool {
 
 /// Each of four generations keeps a zone of free pages.
 fn world_with_all_zones(seed: u64, layout: Layout, rules: Rules) -> World {
-    let mut world = World::new(seed, layout, Machine::ROOMY, 1);
+    let mut world = World::new(seed, layout, Machine::FULL_CACHE, 1);
     world.rules = rules;
     for _ in 0..4 {
         world.fail_over();
-        world.ask(0, &Request::of(&[]));
+        world.execute(0, &Request::of(&[]));
     }
     world
 }
@@ -39,11 +39,11 @@ fn fill(world: &mut World, pattern: &Pattern) -> Oracle {
     let (mut filler, mut oracle, mut rng) = (Filler::new(pattern), Oracle::new(), world.rng.fork());
     let mut last: Option<Call> = None;
     while !world.notices.iter().any(is_out_of_pages)
-        && let Some(asked) = filler.next(last.as_ref(), &mut rng)
+        && let Some(planned) = filler.next(last.as_ref(), &mut rng)
     {
-        let call: usize = asked.begin(world, 0);
+        let call: usize = planned.begin(world, 0);
         let call: &Call = last.insert(world.finish(0, call));
-        if let Asked::Txn(_, [ops, _]) = asked
+        if let PlannedRequest::Txn(_, [ops, _]) = planned
             && call.result != Some(Err(Failure::Full))
         {
             oracle.execute(&ops);
@@ -54,7 +54,7 @@ fn fill(world: &mut World, pattern: &Pattern) -> Oracle {
 
 fn assert_content(world: &mut World, mut oracle: Oracle) {
     let everything: [Op<'_>; 1] = [Op::Range(Range::of(Keys::From(&[])))];
-    let call: Call = world.ask(0, &Request::of(&everything));
+    let call: Call = world.execute(0, &Request::of(&everything));
     assert_eq!(
         (call.result, call.outcome),
         (Some(Ok(())), Some((oracle.revision, true)))
@@ -75,7 +75,7 @@ fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders
     }
     let was_stuck: bool = is_stuck(&world);
     if was_stuck {
-        let refused: Call = world.ask(0, &Request::of(&[Op::get(b"k")]));
+        let refused: Call = world.execute(0, &Request::of(&[Op::get(b"k")]));
         let failure: Failure = refused.result.unwrap().unwrap_err();
         assert!(failure.to_string().contains("no free page"), "{failure}");
     }
@@ -110,7 +110,12 @@ fn random_overfilled_stores_recover() {
 #[test]
 fn transaction_that_may_not_fit_is_rejected_but_succeeds_in_parts() {
     const PUTS: u32 = 25;
-    let mut world = World::new(1, layout_of(3, 1000, 30_000).with_history(0), Machine::ROOMY, 1);
+    let mut world = World::new(
+        1,
+        layout_of(3, 1000, 30_000).with_history(0),
+        Machine::FULL_CACHE,
+        1,
+    );
     let keys = Vec::from_iter((0..PUTS).map(|number| [&[b'k'; 500][..], &number.to_be_bytes()].concat()));
     let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
         key,
@@ -121,9 +126,9 @@ fn transaction_that_may_not_fit_is_rejected_but_succeeds_in_parts() {
     let (shape, mut count): (Shape, u32) = (Shape::sorted(592, 0), 1200);
     shape.fill(&mut world, 0..count);
     let mut revision: u64 = 0;
-    while world.ask(0, &Request::of(&puts)).result == Some(Ok(())) {
+    while world.execute(0, &Request::of(&puts)).result == Some(Ok(())) {
         count = shape.fill(&mut world, count..count + 20);
-        revision = world.ask(0, &Request::of(&[])).outcome.unwrap().0;
+        revision = world.execute(0, &Request::of(&[])).outcome.unwrap().0;
     }
     let Usage {
         used_bytes,
@@ -136,6 +141,9 @@ fn transaction_that_may_not_fit_is_rejected_but_succeeds_in_parts() {
     );
     world.fail_over();
     for (part, revision) in puts.chunks(5).zip(revision + 1..) {
-        assert_eq!(world.ask(0, &Request::of(part)).outcome, Some((revision, true)));
+        assert_eq!(
+            world.execute(0, &Request::of(part)).outcome,
+            Some((revision, true))
+        );
     }
 }

@@ -2,9 +2,9 @@
 
 use fastrand::Rng;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::world::World;
 
 use crate::filler::Pattern;
-use crate::world::World;
 
 /// What a seed chooses. Requests borrow their keys and values from here.
 pub(crate) struct Plan {
@@ -126,7 +126,7 @@ impl Plan {
         &self.noise[if rng.bool() { 0 } else { rng.usize(..4000) }..][..length.min(self.value_bytes_max)]
     }
 
-    fn compare(&self, rng: &mut Rng, known: &Known) -> Compare<'_> {
+    fn compare(&self, rng: &mut Rng, observed: &Observed) -> Compare<'_> {
         Compare {
             keys: self.keys(rng),
             relation: [
@@ -137,21 +137,21 @@ impl Plan {
             ][rng.usize(..4)],
             field: match rng.u8(..6) {
                 0 => Field::Version(rng.u64(..3)),
-                1 => Field::Created(known.revision(rng)),
-                2 => Field::Modified(known.revision(rng)),
-                3 => Field::Lease(known.lease(rng)),
+                1 => Field::Created(observed.revision(rng)),
+                2 => Field::Modified(observed.revision(rng)),
+                3 => Field::Lease(observed.lease(rng)),
                 _ => Field::Value(self.value(rng)),
             },
         }
     }
 
-    fn ops(&self, rng: &mut Rng, known: &Known) -> Vec<Op<'_>> {
+    fn ops(&self, rng: &mut Rng, observed: &Observed) -> Vec<Op<'_>> {
         let count = [0, 1, 1, 1, 3, 8][rng.usize(..6)];
         let op = |_| match rng.u8(..20) {
             0..12 => Op::Put {
                 key: self.key(rng),
                 value: self.value(rng),
-                lease: known.lease(rng),
+                lease: observed.lease(rng),
                 previous: rng.bool(),
             },
             12 | 13 => Op::Delete {
@@ -159,7 +159,7 @@ impl Plan {
                 previous: rng.bool(),
             },
             _ => Op::Range(Range {
-                revision: if rng.bool() { 0 } else { known.revision(rng) },
+                revision: if rng.bool() { 0 } else { observed.revision(rng) },
                 limit: [0, 1, 5][rng.usize(..3)],
                 detail: [Detail::Values, Detail::Keys, Detail::Count][rng.usize(..3)],
                 ..Range::of(self.keys(rng))
@@ -172,32 +172,33 @@ impl Plan {
         ops
     }
 
-    pub(crate) fn request(&self, rng: &mut Rng, known: &Known, may_watch: bool) -> Asked<'_> {
+    pub(crate) fn request(&self, rng: &mut Rng, observed: &Observed, may_watch: bool) -> PlannedRequest<'_> {
         let control = match rng.u8(..60) {
             0 | 1 => Control::Grant(u64::MAX),
-            2 => Control::Revoke(known.lease(rng)),
-            3 => Control::KeepAlive(known.lease(rng)),
-            4 | 5 if self.compacts => Control::Compact(known.revision(rng)),
+            2 => Control::Revoke(observed.lease(rng)),
+            3 => Control::KeepAlive(observed.lease(rng)),
+            4 | 5 if self.compacts => Control::Compact(observed.revision(rng)),
             6..10 if may_watch => {
-                let (keys, from) = (self.keys(rng), known.revision(rng) + rng.u64(..3));
-                return Asked::Watch(Watch {
+                let (keys, from) = (self.keys(rng), observed.revision(rng) + rng.u64(..3));
+                return PlannedRequest::Watch(Watch {
                     keys,
                     from,
                     previous: rng.bool(),
                 });
             }
             _ => {
-                let compares =
-                    Vec::from_iter((0..rng.usize(..5).saturating_sub(2)).map(|_| self.compare(rng, known)));
+                let compares = Vec::from_iter(
+                    (0..rng.usize(..5).saturating_sub(2)).map(|_| self.compare(rng, observed)),
+                );
                 let otherwise = if compares.is_empty() {
                     Vec::new()
                 } else {
-                    self.ops(rng, known)
+                    self.ops(rng, observed)
                 };
-                return Asked::Txn(compares, [self.ops(rng, known), otherwise]);
+                return PlannedRequest::Txn(compares, [self.ops(rng, observed), otherwise]);
             }
         };
-        Asked::Control(control)
+        PlannedRequest::Control(control)
     }
 }
 
@@ -216,19 +217,19 @@ pub(crate) fn layout_of(format: u8, blocks: u64, request_bytes: usize) -> Layout
 }
 
 /// What the clients have learnt.
-pub(crate) struct Known {
+pub(crate) struct Observed {
     pub(crate) newest: u64,
     leases: Vec<LeaseId>,
 }
 
-impl Known {
+impl Observed {
     pub(crate) fn of(world: &World) -> Self {
-        let users = || world.users.iter().map(|user| &user.client.application);
-        let leases = users()
+        let nodes = || world.nodes.iter().map(|node| &node.client.application);
+        let leases = nodes()
             .flat_map(|calls| calls.all.iter().rev().take(20))
             .filter_map(|call| call.lease);
         Self {
-            newest: users().map(|calls| calls.seen).fold(1, u64::max),
+            newest: nodes().map(|calls| calls.seen).fold(1, u64::max),
             leases: leases.map(|(id, _)| id).collect(),
         }
     }
@@ -246,16 +247,16 @@ impl Known {
 }
 
 #[derive(Debug)]
-pub(crate) enum Asked<'a> {
+pub(crate) enum PlannedRequest<'a> {
     Txn(Vec<Compare<'a>>, [Vec<Op<'a>>; 2]),
     Watch(Watch<'a>),
     Control(Control),
     Extension(Extension<'a>),
 }
 
-impl Asked<'_> {
+impl PlannedRequest<'_> {
     /// Returns the index of the call.
-    pub(crate) fn begin(&self, world: &mut World, user: usize) -> usize {
+    pub(crate) fn begin(&self, world: &mut World, node: usize) -> usize {
         let request: Request<'_> = match self {
             Self::Txn(compares, [then, otherwise]) => Request::Txn {
                 compares,
@@ -267,10 +268,10 @@ impl Asked<'_> {
             Self::Extension(extension) => {
                 let mut bytes: Vec<u8> = vec![0; extension.encode(&mut []).unwrap_err()];
                 extension.encode(&mut bytes).unwrap();
-                return world.begin_bytes(user, bytes);
+                return world.begin_bytes(node, bytes);
             }
         };
-        world.begin(user, &request)
+        world.begin(node, &request)
     }
 
     /// Whether a full store may refuse the request.

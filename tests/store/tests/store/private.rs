@@ -2,12 +2,12 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::Call;
+use ostrakon_store_tests::world::World;
 
-use crate::answers::Call;
-use crate::damage::{leaves_with, read_all};
-use crate::machine::Machine;
+use crate::corruption::{leaves_with, read_all};
 use crate::scenarios::{key, put, second_format, world};
-use crate::world::World;
 
 fn bytes_of(version: Option<u64>, encode: impl Fn(&mut [u8]) -> Result<usize, usize>) -> Vec<u8> {
     let mut bytes = vec![0; encode(&mut []).unwrap_err()];
@@ -15,14 +15,14 @@ fn bytes_of(version: Option<u64>, encode: impl Fn(&mut [u8]) -> Result<usize, us
     version.into_iter().flat_map(precondition).chain(bytes).collect()
 }
 
-fn ask(world: &mut World, request: Vec<u8>) -> Call {
+fn execute(world: &mut World, request: Vec<u8>) -> Call {
     let call = world.begin_bytes(0, request);
     world.run_until(|world| world.call(0, call).result.is_some());
     world.call(0, call).clone()
 }
 
 pub(crate) fn extension(world: &mut World, request: Extension<'_>) -> Call {
-    ask(world, bytes_of(None, |bytes| request.encode(bytes)))
+    execute(world, bytes_of(None, |bytes| request.encode(bytes)))
 }
 
 fn set(world: &mut World, slot: u8, value: &[u8]) {
@@ -48,7 +48,7 @@ fn private_value_is_not_listed_and_adds_no_revision() {
     let all = read_all(&mut world, 0, false);
     assert_eq!((all.outcome, all.lines.len()), (Some((revision, true)), 2));
     let (keys, previous) = (Keys::From(&[]), false);
-    world.ask(0, &Request::of(&[Op::Delete { keys, previous }]));
+    world.execute(0, &Request::of(&[Op::Delete { keys, previous }]));
     assert_eq!(
         (get(&mut world, 0), get(&mut world, 1)),
         (b"secret".to_vec(), Vec::new())
@@ -89,7 +89,7 @@ fn request_with_an_old_version_changes_nothing() {
     let mut world = world(1000, Machine::LARGE);
     let put_if = |world: &mut World, version| {
         let request = bytes_of(version, |bytes| Request::of(&[Op::put(b"k", b"")]).encode(bytes));
-        ask(world, request).result.unwrap()
+        execute(world, request).result.unwrap()
     };
     for change in [
         Extension::SetPrivate { slot: 7, value: b"" },
@@ -107,14 +107,14 @@ fn request_with_an_old_version_changes_nothing() {
 fn read_never_mixes_two_private_value_versions() {
     let mut world = world(1000, Machine::LARGE);
     set(&mut world, 0, &[1; 50_000]);
-    world.users[1].is_deaf = true;
+    world.nodes[1].is_receive_paused = true;
     let call = world.begin_bytes(
         1,
         bytes_of(None, |bytes| Extension::GetPrivate { slot: 0 }.encode(bytes)),
     );
     world.run_for(Duration::from_millis(100));
     set(&mut world, 0, &[2; 50_000]);
-    world.users[1].is_deaf = false;
+    world.nodes[1].is_receive_paused = false;
     world.run_until(|world| world.call(1, call).result.is_some());
     assert_eq!(world.call(1, call).result, Some(Err(Failure::STALE)));
 }
@@ -122,8 +122,8 @@ fn read_never_mixes_two_private_value_versions() {
 #[test]
 fn guarded_store_refuses_older_clients_and_ends_their_watches() {
     let mut world = world(1000, Machine::LARGE);
-    world.old_user = Some(1);
-    let old_get = |world: &mut World| world.ask(1, &Request::of(&[Op::get(b"k")])).result.unwrap();
+    world.legacy_node = Some(1);
+    let old_get = |world: &mut World| world.execute(1, &Request::of(&[Op::get(b"k")])).result.unwrap();
     let (keys, from, previous) = (Keys::One(b"other"), 0, false);
     let watch = world.begin(1, &Request::Watch(Watch { keys, from, previous }));
     assert_eq!(old_get(&mut world), Ok(()));
@@ -133,7 +133,7 @@ fn guarded_store_refuses_older_clients_and_ends_their_watches() {
     for seconds in [0, 6] {
         world.run_for(Duration::from_secs(seconds));
         world.fail_over();
-        let old_put = world.ask(1, &Request::of(&[Op::put(b"k", b"")])).result;
+        let old_put = world.execute(1, &Request::of(&[Op::put(b"k", b"")])).result;
         assert_eq!(
             (old_put, old_get(&mut world)),
             (Some(Err(Failure::NoStore)), Err(Failure::NoStore))
@@ -149,7 +149,7 @@ fn store_of_format_2_has_a_status_and_no_private_values() {
     let mut world = second_format(1000, Machine::LARGE);
     assert_eq!(status(&mut world).private_version, None);
     for (version, request) in [(None, Extension::Guard(true)), (Some(0), Extension::Status)] {
-        let call = ask(&mut world, bytes_of(version, |bytes| request.encode(bytes)));
+        let call = execute(&mut world, bytes_of(version, |bytes| request.encode(bytes)));
         assert_eq!(call.result, Some(Err(Failure::Malformed)));
     }
 }
@@ -176,7 +176,7 @@ fn full_store_still_accepts_private_value() {
     let mut world = world(1000, Machine::LARGE);
     let mut keys = (0..).map(key);
     while world
-        .ask(0, &Request::of(&[Op::put(&keys.next().unwrap(), &[1; 9000])]))
+        .execute(0, &Request::of(&[Op::put(&keys.next().unwrap(), &[1; 9000])]))
         .result
         == Some(Ok(()))
     {

@@ -4,11 +4,11 @@ use ostrakon_core::Duration;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::tools::{LEASE_CHARGE, Packing, put_charge};
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::private::{extension, status};
 use crate::scenarios::{control, grant, key, put};
-use crate::world::World;
 
 const PAGE: u64 = BLOCK_BYTES as u64;
 
@@ -17,7 +17,7 @@ pub(crate) fn large(blocks: u64) -> World {
 }
 
 pub(crate) fn usage(world: &mut World) -> Usage {
-    world.ask(0, &Request::Control(Control::Usage)).usage.unwrap()
+    world.execute(0, &Request::Control(Control::Usage)).usage.unwrap()
 }
 
 /// All pages in use. A leak shows here, and not in the usage of format 4.
@@ -92,7 +92,7 @@ impl Shape {
                 lease: self.lease,
                 previous: false,
             }));
-            match world.ask(0, &Request::of(&puts)).result.unwrap() {
+            match world.execute(0, &Request::of(&puts)).result.unwrap() {
                 Ok(()) => numbers.start += keys.len() as u32,
                 Err(Failure::Full) => batch /= 2,
                 Err(failure) => panic!("{failure}"),
@@ -157,7 +157,7 @@ fn rejected_put_keeps_history_and_delete_frees_quota() {
     let count: u32 = shape.fill(&mut world, 0..u32::MAX);
     assert_eq!(usage(&mut world).oldest, 1);
     let (first, previous) = (shape.key(count / 2), false);
-    world.ask(
+    world.execute(
         0,
         &Request::of(&[Op::Delete {
             keys: Keys::From(&first),
@@ -260,7 +260,7 @@ fn full_store_for_firmware_is_restored_to_the_same_layout() {
             keys: Keys::From(&[]),
             previous: false,
         };
-        assert_eq!(new.ask(0, &Request::of(&[delete])).result, Some(Ok(())));
+        assert_eq!(new.execute(0, &Request::of(&[delete])).result, Some(Ok(())));
         assert_eq!(shape.fill(&mut new, 0..1), 1);
     }
 }
@@ -302,7 +302,7 @@ fn densest_store_of_format_3_is_restored_with_the_reserve() {
             "an import must refuse {shape:?} up front"
         );
         new.fail_over();
-        new.ask(
+        new.execute(
             0,
             &Request::of(&[Op::Delete {
                 keys: Keys::From(&[]),
@@ -343,7 +343,7 @@ fn leaf_splitting_transaction_fits_nearly_full_store() {
             (0..length).map(|index| [shape.key(index * 37 % length * count / length), vec![0]].concat()),
         );
         let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, b"")));
-        assert_eq!(world.ask(0, &Request::of(&puts)).result, Some(Ok(())));
+        assert_eq!(world.execute(0, &Request::of(&puts)).result, Some(Ok(())));
         world.fail_over();
         put(&mut world, b"k", b"");
     }

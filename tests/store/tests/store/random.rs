@@ -7,32 +7,32 @@ use std::panic::catch_unwind;
 use fastrand::Rng;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::Call;
+use ostrakon_store_tests::world::World;
 
-use crate::answers::Call;
 use crate::filler::Filler;
 use crate::long_keys::{ATTACHMENTS, tables_with_tries};
-use crate::machine::Machine;
 use crate::oracle::Oracle;
-use crate::plan::{Asked, Known, Plan};
+use crate::plan::{Observed, Plan, PlannedRequest};
 use crate::private::extension;
-use crate::world::World;
 
-const USERS: usize = 3;
+const NODE_COUNT: usize = 3;
 
-/// A request, its user and call, and the newest revision that anybody had seen when it began.
+/// A request, its node and call, and the newest revision that anybody had seen when it began.
 struct Sent<'a> {
-    asked: Asked<'a>,
-    user: usize,
+    planned: PlannedRequest<'a>,
+    node: usize,
     call: usize,
     after: u64,
 }
 
 impl<'a> Sent<'a> {
-    fn begin(world: &mut World, user: usize, asked: Asked<'a>) -> Self {
-        let (after, call): (u64, usize) = (Known::of(world).newest, asked.begin(world, user));
+    fn begin(world: &mut World, node: usize, planned: PlannedRequest<'a>) -> Self {
+        let (after, call): (u64, usize) = (Observed::of(world).newest, planned.begin(world, node));
         Self {
-            asked,
-            user,
+            planned,
+            node,
             call,
             after,
         }
@@ -47,7 +47,7 @@ fn machine(plan: &Plan, is_filling: bool, rng: &mut Rng) -> Machine {
     };
     let mut machine: Machine = [Machine::SMALLEST, small, Machine::LARGE][rng.usize(..3)];
     if is_filling && rng.u8(..8) > 0 {
-        machine = Machine::ROOMY;
+        machine = Machine::FULL_CACHE;
     }
     machine.pages = plan
         .growths
@@ -67,17 +67,17 @@ fn grow(world: &mut World, plan: &Plan) {
     }
 }
 
-fn cause_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
+fn inject_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
     match rng.u8(..4) {
         1 | 2 if plan.layout.has_seats() => crate::seats::take_over(world, rng),
-        0 => world.disconnect(rng.usize(..USERS)),
+        0 => world.disconnect(rng.usize(..NODE_COUNT)),
         // A leader that grows takes a new number, and must be fenced until it has one (A4).
         1 if plan.lacks_fence
             && world.has_one_leader()
             && (plan.growths.is_empty() || world.store().dimensions().is_some()) =>
         {
             world.elect();
-            world.disconnect(rng.usize(..USERS));
+            world.disconnect(rng.usize(..NODE_COUNT));
         }
         1 if world.has_one_leader() => world.stop_cleanly(),
         1 => {}
@@ -96,7 +96,7 @@ fn cause_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
 /// writes.
 fn run(seed: u64, rules: Rules, cut_at: Option<u64>) -> u64 {
     let mut rng = Rng::with_seed(seed);
-    play(seed, (Plan::new(&mut rng), rng), rules, cut_at)
+    run_plan(seed, (Plan::new(&mut rng), rng), rules, cut_at)
 }
 
 /// Runs a seed in a small store with seats, whose rings and pages are soon used again.
@@ -113,12 +113,12 @@ pub(crate) fn run_with_seats(seed: u64, rules: Rules) {
         steps_per_fault: [60, 400][rng.usize(..2)],
         ..Plan::new(&mut rng)
     };
-    play(seed, (plan, rng), rules, None);
+    run_plan(seed, (plan, rng), rules, None);
 }
 
 fn run_mixed(seed: u64, rules: Rules) {
     let mut rng = Rng::with_seed(seed);
-    play(seed, (Plan::mixed(&mut rng), rng), rules, None);
+    run_plan(seed, (Plan::mixed(&mut rng), rng), rules, None);
 }
 
 /// Runs a seed with these keys in a store of format 4. See [`run`].
@@ -132,7 +132,7 @@ pub(crate) fn run_with_keys(seed: u64, keys: Vec<Vec<u8>>, requests: usize, cut_
     let layout: Layout = Layout::plan_large(blocks, Some(40_000))
         .unwrap()
         .with_history(history);
-    play(
+    run_plan(
         seed,
         (
             Plan {
@@ -155,12 +155,12 @@ pub(crate) fn seeds(usual: &str) -> std::ops::Range<u64> {
     first.parse().unwrap()..end.parse().unwrap()
 }
 
-fn play(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u64>) -> u64 {
+fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u64>) -> u64 {
     let mut world = World::new(
         seed,
         plan.layout,
         machine(&plan, plan.pattern.is_some(), &mut rng),
-        USERS,
+        NODE_COUNT,
     );
     (world.rules, world.read_errors) = (rules, [0, 0, 10][rng.usize(..3)]);
     let (mut sent, mut held) = (Vec::<Sent<'_>>::new(), None);
@@ -172,55 +172,56 @@ fn play(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u6
         if requests_left == 0 {
             break;
         }
-        let user = rng.usize(..USERS);
+        let node = rng.usize(..NODE_COUNT);
         if let Some(active) = &mut filler {
-            let last: Option<&Call> = sent.last().map(|sent| world.call(sent.user, sent.call));
+            let last: Option<&Call> = sent.last().map(|sent| world.call(sent.node, sent.call));
             if last.is_none_or(|last| last.result.is_some()) {
                 match active.next(last, &mut rng) {
-                    Some(asked) => sent.push(Sent::begin(&mut world, 0, asked)),
+                    Some(planned) => sent.push(Sent::begin(&mut world, 0, planned)),
                     None => filler = None,
                 }
             }
-        } else if world.users[user].client.free_lane().is_some() && rng.u8(..4) == 0 {
-            let known = Known::of(&world);
+        } else if world.nodes[node].client.free_lane().is_some() && rng.u8(..4) == 0 {
+            let observed = Observed::of(&world);
             let is_open_watch = |sent: &Sent<'_>| {
-                matches!(sent.asked, Asked::Watch(_)) && world.call(sent.user, sent.call).result.is_none()
+                matches!(sent.planned, PlannedRequest::Watch(_))
+                    && world.call(sent.node, sent.call).result.is_none()
             };
-            let may_watch = !sent.iter().any(|sent| sent.user == user && is_open_watch(sent));
-            let asked = plan.request(&mut rng, &known, may_watch);
-            sent.push(Sent::begin(&mut world, user, asked));
+            let may_watch = !sent.iter().any(|sent| sent.node == node && is_open_watch(sent));
+            let planned = plan.request(&mut rng, &observed, may_watch);
+            sent.push(Sent::begin(&mut world, node, planned));
             requests_left -= 1;
         }
         if !plan.growths.is_empty() && rng.u32(..if filler.is_some() { 20_000 } else { 300 }) == 0 {
             grow(&mut world, &plan);
         }
         if rng.u8(..50) == 0 {
-            let next = Some((user, Lane(rng.u8(..3)))).filter(|_| held.is_none());
+            let next = Some((node, Lane(rng.u8(..3)))).filter(|_| held.is_none());
             for (holds, lane) in [(false, std::mem::replace(&mut held, next)), (true, next)] {
-                lane.inspect(|&(user, lane)| world.users[user].client.hold(lane, holds));
+                lane.inspect(|&(node, lane)| world.nodes[node].client.hold(lane, holds));
             }
         }
         if cut.take_if(|at| world.writes >= *at).is_some() {
             world.fail_over();
         } else if cut_at.is_none() && rng.u32(..plan.steps_per_fault + step / 100) == 0 {
             world.machine = machine(&plan, filler.as_ref().is_some_and(Filler::is_filling), &mut rng);
-            cause_fault(&mut world, &plan, &mut rng);
+            inject_fault(&mut world, &plan, &mut rng);
         }
         world.step();
     }
-    held.inspect(|&(user, lane)| world.users[user].client.hold(lane, false));
+    held.inspect(|&(node, lane)| world.nodes[node].client.hold(lane, false));
     let writes = world.writes;
     finish(&mut world, &plan, &sent);
     writes
 }
 
 fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
-    let is_watch = |sent: &&Sent<'_>| matches!(sent.asked, Asked::Watch(_));
-    let has_ended = |world: &World, sent: &Sent<'_>| world.call(sent.user, sent.call).result.is_some();
+    let is_watch = |sent: &&Sent<'_>| matches!(sent.planned, PlannedRequest::Watch(_));
+    let has_ended = |world: &World, sent: &Sent<'_>| world.call(sent.node, sent.call).result.is_some();
     world.run_until(|world| sent.iter().all(|sent| is_watch(&sent) || has_ended(world, sent)));
     world.fail_over();
     let everything = [Op::Range(Range::of(Keys::From(&[])))];
-    let last = world.ask(0, &Request::of(&everything));
+    let last = world.execute(0, &Request::of(&everything));
     let mut oracle = replay(world, plan, sent);
     assert_eq!(
         (last.result, last.outcome),
@@ -228,14 +229,14 @@ fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
     );
     assert_eq!(last.lines, oracle.execute(&everything));
     for sent in sent {
-        let Asked::Watch(watch) = &sent.asked else {
+        let PlannedRequest::Watch(watch) = &sent.planned else {
             continue;
         };
         let expected = oracle.watch(watch, u64::MAX);
         world.run_until(|world| {
-            has_ended(world, sent) || world.call(sent.user, sent.call).lines.len() >= expected.len()
+            has_ended(world, sent) || world.call(sent.node, sent.call).lines.len() >= expected.len()
         });
-        let call = world.call(sent.user, sent.call);
+        let call = world.call(sent.node, sent.call);
         assert!(
             expected.starts_with(&call.lines),
             "{watch:?}: {:#?} {expected:#?}",
@@ -247,12 +248,12 @@ fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
         );
     }
     for sent in sent {
-        match world.call(sent.user, sent.call).result {
+        match world.call(sent.node, sent.call).result {
             None
             | Some(Ok(()) | Err(Failure::NoSuchLease | Failure::TooManyWatches | Failure::TooLong(_))) => {}
-            Some(Err(Failure::Full)) if sent.asked.adds_data() => {}
+            Some(Err(Failure::Full)) if sent.planned.adds_data() => {}
             Some(Err(Failure::Compacted(_))) if plan.compacts => {}
-            Some(Err(failure)) => panic!("{failure:?}: {:?}", sent.asked),
+            Some(Err(failure)) => panic!("{failure:?}: {:?}", sent.planned),
         }
     }
     assert!(
@@ -269,11 +270,11 @@ fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
 /// Without faults, a leader acknowledges a put. A full store must delete first.
 pub(crate) fn require_progress(world: &mut World) {
     world.read_errors = 0;
-    let put = |world: &mut World| world.ask(0, &Request::of(&[Op::put(b"x", b"")])).result;
+    let put = |world: &mut World| world.execute(0, &Request::of(&[Op::put(b"x", b"")])).result;
     let mut result: Option<Result<(), Failure>> = put(world);
     if result == Some(Err(Failure::Full)) {
         let revision: u64 = delete_all(world);
-        world.ask(0, &Request::Control(Control::Compact(revision)));
+        world.execute(0, &Request::Control(Control::Compact(revision)));
         result = put(world);
     }
     assert_eq!(result, Some(Ok(())));
@@ -285,7 +286,7 @@ fn delete_all(world: &mut World) -> u64 {
         keys: Keys::From(&[]),
         previous: false,
     };
-    let call: Call = world.ask(0, &Request::of(&[everything]));
+    let call: Call = world.execute(0, &Request::of(&[everything]));
     assert_eq!(call.result, Some(Ok(())));
     for slot in (0..PRIVATE_SLOTS)
         .filter(|_| world.layout.has_private_values())
@@ -300,25 +301,25 @@ fn delete_all(world: &mut World) -> u64 {
 /// Replays the responses in the order of their revisions. Of those with one revision, the one that made it
 /// comes first.
 fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
-    let answered = sent.iter().filter_map(|sent| {
-        let call = world.call(sent.user, sent.call);
+    let completed = sent.iter().filter_map(|sent| {
+        let call = world.call(sent.node, sent.call);
         Some((call.outcome?, sent, call))
     });
-    let mut answered = Vec::from_iter(answered);
-    answered.sort_by_key(|((revision, _), ..)| *revision);
+    let mut completed = Vec::from_iter(completed);
+    completed.sort_by_key(|((revision, _), ..)| *revision);
     let (mut oracle, mut granted) = (Oracle::new(), Vec::new());
-    for group in answered.chunk_by_mut(|one, other| one.0.0 == other.0.0) {
+    for group in completed.chunk_by_mut(|one, other| one.0.0 == other.0.0) {
         let revision = group[0].0.0;
         group.sort_by_key(|((_, succeeded), sent, call)| {
-            std::cmp::Reverse(claim(&oracle, &sent.asked, *succeeded, call))
+            std::cmp::Reverse(claim(&oracle, &sent.planned, *succeeded, call))
         });
         for &((_, succeeded), sent, call) in &*group {
             assert!(
                 revision >= sent.after + u64::from(revision > oracle.revision),
                 "an answer from the past"
             );
-            match &sent.asked {
-                Asked::Txn(compares, lists) => {
+            match &sent.planned {
+                PlannedRequest::Txn(compares, lists) => {
                     assert_eq!(
                         succeeded,
                         compares.iter().all(|compare| oracle.holds(compare)),
@@ -337,8 +338,8 @@ fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
                     };
                     assert_eq!(Some(&call.lines[..]), expected.get(..length), "{:?}", call.result);
                 }
-                Asked::Control(Control::Revoke(lease)) => oracle.revoke(*lease),
-                Asked::Control(Control::Grant(_)) => {
+                PlannedRequest::Control(Control::Revoke(lease)) => oracle.revoke(*lease),
+                PlannedRequest::Control(Control::Grant(_)) => {
                     assert!(!granted.contains(&call.lines), "two grants have one id");
                     granted.push(call.lines.clone());
                 }
@@ -350,8 +351,8 @@ fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
             );
         }
     }
-    for (_, sent, _) in answered {
-        if let Asked::Control(Control::Revoke(lease)) = sent.asked {
+    for (_, sent, _) in completed {
+        if let PlannedRequest::Control(Control::Revoke(lease)) = sent.planned {
             assert!(oracle.keys_of(lease).is_empty(), "a key has outlived its lease");
         }
     }
@@ -375,10 +376,12 @@ fn accept_lower_bounds(ops: &[Op<'_>], lines: &[String], expected: &mut [String]
 }
 
 /// How sure it is that this request has made the next revision.
-fn claim(oracle: &Oracle, asked: &Asked<'_>, succeeded: bool, call: &Call) -> u8 {
-    let ops = match asked {
-        Asked::Txn(_, lists) => &lists[usize::from(!succeeded)],
-        Asked::Control(Control::Revoke(lease)) => return 2 * u8::from(!oracle.keys_of(*lease).is_empty()),
+fn claim(oracle: &Oracle, planned: &PlannedRequest<'_>, succeeded: bool, call: &Call) -> u8 {
+    let ops = match planned {
+        PlannedRequest::Txn(_, lists) => &lists[usize::from(!succeeded)],
+        PlannedRequest::Control(Control::Revoke(lease)) => {
+            return 2 * u8::from(!oracle.keys_of(*lease).is_empty());
+        }
         _ => return 0,
     };
     let mut counts = call.lines.iter().filter(|line| line.starts_with("done "));
@@ -395,22 +398,24 @@ fn claim(oracle: &Oracle, asked: &Asked<'_>, succeeded: bool, call: &Call) -> u8
 
 fn check_that_no_page_leaks(world: &mut World) {
     delete_all(world);
-    for user in 0..USERS {
-        (0..3).for_each(|lane| world.users[user].client.cancel(Lane(lane)));
+    for node in 0..NODE_COUNT {
+        (0..3).for_each(|lane| world.nodes[node].client.cancel(Lane(lane)));
     }
     for _ in 0..2 {
-        let (revision, _) = world.ask(0, &Request::of(&[])).outcome.unwrap();
+        let (revision, _) = world.execute(0, &Request::of(&[])).outcome.unwrap();
         assert_eq!(
-            world.ask(0, &Request::Control(Control::Compact(revision))).result,
+            world
+                .execute(0, &Request::Control(Control::Compact(revision)))
+                .result,
             Some(Ok(()))
         );
         assert_eq!(
-            world.ask(0, &Request::of(&[Op::put(b"x", b"")])).result,
+            world.execute(0, &Request::of(&[Op::put(b"x", b"")])).result,
             Some(Ok(()))
         );
     }
     world.run_for(ostrakon_core::Duration::from_secs(12));
-    let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+    let usage = world.execute(0, &Request::Control(Control::Usage)).usage.unwrap();
     assert!(
         crate::quota::tree_bytes(world) <= 16 * 4096 && usage.history_bytes < 400,
         "{usage:?}"

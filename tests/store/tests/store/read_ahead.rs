@@ -2,11 +2,11 @@
 
 use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::device::PendingIo;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::device::Flight;
-use crate::machine::Machine;
 use crate::scenarios::{key, put, world};
-use crate::world::World;
 
 const KEYS: u64 = 1_500;
 
@@ -39,12 +39,12 @@ pub(crate) fn measure(world: &mut World, request: &Request<'_>) -> (usize, u64, 
     while world.call(0, call).result.is_none() && world.call(0, call).through == 0 {
         let mut held = Vec::new();
         for _ in 0..200 {
-            held.append(world.flights());
+            held.append(world.in_flight());
             world.step();
         }
-        held.append(world.flights());
+        held.append(world.in_flight());
         waits += u64::from(!held.is_empty());
-        held.into_iter().for_each(|flight| world.complete(flight));
+        held.into_iter().for_each(|io| world.complete(io));
     }
     (call, waits, world.device.reads - before)
 }
@@ -78,12 +78,12 @@ fn bad_block_in_multi_page_read_affects_only_its_page() {
     let mut range = Range::of(Keys::Between(b"a", b"z"));
     range.salvage = true;
     let call = world.begin(0, &Request::of(&[Op::Range(range)]));
-    let is_long = |flight: &&Flight| flight.transfer.action == Action::Read && flight.transfer.count >= 3;
+    let is_long = |io: &&PendingIo| io.transfer.action == Action::Read && io.transfer.count >= 3;
     let bad = loop {
         assert!(world.call(0, call).result.is_none(), "no read has several pages");
         world.step();
-        if let Some(flight) = world.flights().iter().find(is_long) {
-            break flight.transfer.first + 1;
+        if let Some(io) = world.in_flight().iter().find(is_long) {
+            break io.transfer.first + 1;
         }
     };
     world.device.unreadable.insert(bad);

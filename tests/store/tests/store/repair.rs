@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::device::Device;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::{Call, abbreviate};
+use ostrakon_store_tests::world::{World, rid};
 
-use crate::answers::{Call, show};
-use crate::damage::{is_of, read_all, restart_on};
-use crate::device::Device;
-use crate::machine::Machine;
+use crate::corruption::{has_kind, read_all, restart_on};
 use crate::scenarios::{control, exists, grant, key, put, put_with};
-use crate::world::{World, rid};
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const LEVEL: usize = 68;
 
-/// The second user asks.
+/// The second node sends the request.
 pub(crate) fn begin(world: &mut World, request: Maintenance) -> usize {
     world.begin_bytes(1, request.to_bytes().into())
 }
@@ -52,8 +52,8 @@ fn lost_keys(world: &mut World, content: &Content) -> Vec<Vec<u8>> {
     assert_eq!(all.result, Some(Ok(())));
     let (mut lines, mut lost) = (all.lines.iter().peekable(), Vec::new());
     for (key, value) in content {
-        match lines.next_if(|line| line.starts_with(&format!("Found {} ", show(key)))) {
-            Some(line) => assert!(line.ends_with(&show(value))),
+        match lines.next_if(|line| line.starts_with(&format!("Found {} ", abbreviate(key)))) {
+            Some(line) => assert!(line.ends_with(&abbreviate(value))),
             None => lost.push(key.clone()),
         }
     }
@@ -62,17 +62,17 @@ fn lost_keys(world: &mut World, content: &Content) -> Vec<Vec<u8>> {
 }
 
 /// The store passes verification, accepts any change, and has leaked no pages.
-fn expect_sound(world: &mut World) {
+fn expect_intact(world: &mut World) {
     assert!(succeeded(&maintain(world, Maintenance::Verify)));
     let delete = Op::Delete {
         keys: Keys::From(&[]),
         previous: false,
     };
-    assert_eq!(world.ask(0, &Request::of(&[delete])).result, Some(Ok(())));
+    assert_eq!(world.execute(0, &Request::of(&[delete])).result, Some(Ok(())));
     let revision = put(world, b"new", b"");
     assert_eq!(control(world, Control::Compact(revision)), Ok(()));
     world.run_for(Duration::from_secs(11));
-    let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+    let usage = world.execute(0, &Request::Control(Control::Usage)).usage.unwrap();
     assert!(
         usage.used_bytes <= 10 * 4096 && usage.history_bytes < 200,
         "{usage:?}"
@@ -88,19 +88,19 @@ fn needed_blocks(world: &mut World, device: &Device) -> Vec<u64> {
     Vec::from_iter(world.device.read_blocks.iter().copied().filter(is_written))
 }
 
-fn damage(world: &mut World, at: u64) {
+fn corruption(world: &mut World, at: u64) {
     match at % 2 {
         0 => world.device.block(at)[2000] ^= 1,
         _ => _ = world.device.unreadable.insert(at),
     }
 }
 
-fn damage_leaves_with(world: &mut World, part: &[u8]) {
+fn corrupt_leaves_with(world: &mut World, part: &[u8]) {
     let leaves = world
         .device
         .blocks
         .values_mut()
-        .filter(|bytes| is_of(bytes, Kind::StorePage) && bytes[LEVEL] == 0);
+        .filter(|bytes| has_kind(bytes, Kind::StorePage) && bytes[LEVEL] == 0);
     leaves
         .filter(|bytes| bytes.windows(part.len()).any(|found| found == part))
         .for_each(|bytes| bytes[0] ^= 1);
@@ -110,11 +110,11 @@ fn damage_leaves_with(world: &mut World, part: &[u8]) {
 fn single_block_repair_loses_keys_only_for_leaves() {
     for (keys, prefix_bytes) in [(1, 0), (150, 0), (50, 500)] {
         let (mut world, content) = filled(keys, prefix_bytes);
-        let (whole, mut losses) = (world.device.clone(), 0);
-        for at in needed_blocks(&mut world, &whole) {
+        let (intact, mut losses) = (world.device.clone(), 0);
+        for at in needed_blocks(&mut world, &intact) {
             println!("{keys} keys, block {at}");
-            restart_on(&mut world, &whole);
-            damage(&mut world, at);
+            restart_on(&mut world, &intact);
+            corruption(&mut world, at);
             let is_broken = read_all(&mut world, 0, false).result != Some(Ok(()));
             let verify = maintain(&mut world, Maintenance::Verify);
             let is_found = verify
@@ -130,18 +130,18 @@ fn single_block_repair_loses_keys_only_for_leaves() {
             if at % 3 == 0 {
                 world.fail_over();
             }
-            let (lost, bytes) = (lost_keys(&mut world, &content), &whole.blocks[&at]);
-            assert!(lost.iter().all(|key| repair.findings.name(key)), "{repair:?}");
+            let (lost, bytes) = (lost_keys(&mut world, &content), &intact.blocks[&at]);
+            assert!(lost.iter().all(|key| repair.findings.covers(key)), "{repair:?}");
             assert!(
                 lost.len()
-                    <= if is_of(bytes, Kind::StorePage) && bytes[LEVEL] == 0 {
+                    <= if has_kind(bytes, Kind::StorePage) && bytes[LEVEL] == 0 {
                         32
                     } else {
                         0
                     }
             );
             losses += lost.len();
-            expect_sound(&mut world);
+            expect_intact(&mut world);
         }
         assert!(losses >= content.len() / 2);
     }
@@ -150,16 +150,16 @@ fn single_block_repair_loses_keys_only_for_leaves() {
 #[test]
 fn repair_of_several_pages_survives_power_cuts() {
     let (mut world, content) = filled(50, 500);
-    let (whole, mut interrupted) = (world.device.clone(), 0);
-    let mut pages = needed_blocks(&mut world, &whole);
-    pages.retain(|at| is_of(&whole.blocks[at], Kind::StorePage));
+    let (intact, mut interrupted) = (world.device.clone(), 0);
+    let mut pages = needed_blocks(&mut world, &intact);
+    pages.retain(|at| has_kind(&intact.blocks[at], Kind::StorePage));
     for round in 0..80 {
         world.rng.shuffle(&mut pages);
-        let [calm, cut] = [0, 3].map(|cuts| {
-            restart_on(&mut world, &whole);
+        let [uninterrupted, cut] = [0, 3].map(|cuts| {
+            restart_on(&mut world, &intact);
             pages[..1 + round % 8]
                 .iter()
-                .for_each(|&at| damage(&mut world, at));
+                .for_each(|&at| corruption(&mut world, at));
             let call = begin(&mut world, Maintenance::Repair);
             for _ in 0..cuts {
                 let cut = world.writes + world.rng.u64(..40);
@@ -172,12 +172,15 @@ fn repair_of_several_pages_survives_power_cuts() {
                 lost_keys(&mut world, &content),
                 repair.findings.others.contains(&Finding::Interrupted),
             );
-            assert!(was_cut || lost.iter().all(|key| repair.findings.name(key)));
+            assert!(was_cut || lost.iter().all(|key| repair.findings.covers(key)));
             interrupted += u32::from(was_cut);
-            expect_sound(&mut world);
+            expect_intact(&mut world);
             lost
         });
-        assert!(calm == cut, "round {round}: a power cut costs no further key");
+        assert!(
+            uninterrupted == cut,
+            "round {round}: a power cut costs no further key"
+        );
     }
     assert!(interrupted > 20);
 }
@@ -190,7 +193,7 @@ fn resuming_repair_requires_maintenance_support() {
         .device
         .blocks
         .values_mut()
-        .filter(|bytes| is_of(bytes, Kind::StorePage) && bytes[LEVEL] > 0);
+        .filter(|bytes| has_kind(bytes, Kind::StorePage) && bytes[LEVEL] > 0);
     inner.for_each(|bytes| bytes[0] ^= 1);
     begin(&mut world, Maintenance::Repair);
     let cut = world.writes + 40;
@@ -209,8 +212,8 @@ fn resuming_repair_requires_maintenance_support() {
 fn repair_restores_corrupt_page_from_cache() {
     let (mut world, content) = filled(20, 0);
     world.await_idle_checkpoint();
-    damage_leaves_with(&mut world, b"\x02key000007");
-    assert!(maintain(&mut world, Maintenance::Verify).findings.name(&key(7)));
+    corrupt_leaves_with(&mut world, b"\x02key000007");
+    assert!(maintain(&mut world, Maintenance::Verify).findings.covers(&key(7)));
     let repair = maintain(&mut world, Maintenance::Repair);
     assert!(succeeded(&repair) && repair.findings.ranges.is_empty());
     world.fail_over();
@@ -225,7 +228,7 @@ fn corrupt_metadata_is_detected_and_repaired_online() {
             .device
             .blocks
             .values_mut()
-            .filter(|bytes| is_of(bytes, kind))
+            .filter(|bytes| has_kind(bytes, kind))
             .for_each(|bytes| bytes[0] ^= 1);
         assert!(!succeeded(&maintain(&mut world, Maintenance::Verify)), "{kind:?}");
         assert!(succeeded(&maintain(&mut world, Maintenance::Repair)));
@@ -238,18 +241,18 @@ fn corrupt_metadata_is_detected_and_repaired_online() {
 fn repair_reports_losses_before_dropping_keys_and_ending_watches() {
     let (mut world, _) = filled(150, 0);
     world.stop_cleanly();
-    damage_leaves_with(&mut world, b"\x02key000070");
+    corrupt_leaves_with(&mut world, b"\x02key000070");
     world.elect();
-    world.users[1].is_deaf = true;
+    world.nodes[1].is_receive_paused = true;
     let call = begin(&mut world, Maintenance::Repair);
     world.run_for(Duration::from_secs(2));
     let lane = world.lane(1, call);
-    world.users[1].client.cancel(lane);
+    world.nodes[1].client.cancel(lane);
     assert!(matches!(
         read_all(&mut world, 0, false).result,
         Some(Err(Failure::Damaged(_)))
     ));
-    world.users[1].is_deaf = false;
+    world.nodes[1].is_receive_paused = false;
     let watch = world.begin(
         0,
         &Request::Watch(Watch {
@@ -259,7 +262,11 @@ fn repair_reports_losses_before_dropping_keys_and_ending_watches() {
         }),
     );
     world.run_for(Duration::from_secs(1));
-    assert!(maintain(&mut world, Maintenance::Repair).findings.name(&key(70)));
+    assert!(
+        maintain(&mut world, Maintenance::Repair)
+            .findings
+            .covers(&key(70))
+    );
     assert!(matches!(
         world.finish(0, watch).result,
         Some(Err(Failure::Compacted(_)))
@@ -274,8 +281,8 @@ fn keys_expire_correctly_after_lease_records_are_lost() {
     put_with(&mut world, 0, b"key000070 leased", lease).unwrap();
     put_with(&mut world, 1, b"key000070 lock", LeaseId::of_mount(rid(1))).unwrap();
     world.stop_cleanly();
-    damage_leaves_with(&mut world, &[&[1][..], &lease.0.to_be_bytes(), b"key"].concat());
-    damage_leaves_with(&mut world, &[&[24, 0, 3][..], &lease.0.to_be_bytes()].concat());
+    corrupt_leaves_with(&mut world, &[&[1][..], &lease.0.to_be_bytes(), b"key"].concat());
+    corrupt_leaves_with(&mut world, &[&[24, 0, 3][..], &lease.0.to_be_bytes()].concat());
     world.elect();
     assert!(
         maintain(&mut world, Maintenance::Repair)
@@ -296,7 +303,7 @@ fn full_store_survives_the_loss_of_all_inner_pages() {
     let (mut world, mut content) = filled(1, 0);
     for key in (1..).map(|number| key(number * 7919 % 100_000)) {
         if world
-            .ask(0, &Request::of(&[Op::put(&key, &[1; 300])]))
+            .execute(0, &Request::of(&[Op::put(&key, &[1; 300])]))
             .outcome
             .is_none()
         {
@@ -309,12 +316,12 @@ fn full_store_survives_the_loss_of_all_inner_pages() {
         .device
         .blocks
         .values_mut()
-        .filter(|bytes| is_of(bytes, Kind::StorePage) && bytes[LEVEL] > 0);
+        .filter(|bytes| has_kind(bytes, Kind::StorePage) && bytes[LEVEL] > 0);
     inner.for_each(|bytes| bytes[0] ^= 1);
     world.elect();
     assert!(succeeded(&maintain(&mut world, Maintenance::Repair)));
     assert!(lost_keys(&mut world, &content).is_empty());
-    expect_sound(&mut world);
+    expect_intact(&mut world);
 }
 
 #[test]
@@ -327,7 +334,7 @@ fn lost_checkpoint_records_or_labels_need_offline_repair() {
                 .device
                 .blocks
                 .values_mut()
-                .filter(|bytes| is_of(bytes, kind))
+                .filter(|bytes| has_kind(bytes, kind))
                 .for_each(|bytes| bytes[0] ^= 1);
         };
         flip(&mut world);
@@ -355,11 +362,11 @@ fn requests_during_verify_or_repair_execute_once() {
 fn leaf_that_fails_after_its_check_is_reported_too() {
     let (mut world, content) = filled(150, 0);
     world.stop_cleanly();
-    damage_leaves_with(&mut world, b"\x02key000120");
+    corrupt_leaves_with(&mut world, b"\x02key000120");
     world.elect();
     let call = begin(&mut world, Maintenance::Repair);
-    world.run_until(|world| world.call(1, call).findings.name(&key(120)));
-    damage_leaves_with(&mut world, b"\x02key000040");
+    world.run_until(|world| world.call(1, call).findings.covers(&key(120)));
+    corrupt_leaves_with(&mut world, b"\x02key000040");
     let (repair, lost) = (world.finish(1, call), lost_keys(&mut world, &content));
-    assert!(lost.contains(&key(40)) && lost.iter().all(|key| repair.findings.name(key)));
+    assert!(lost.contains(&key(40)) && lost.iter().all(|key| repair.findings.covers(key)));
 }

@@ -3,12 +3,12 @@
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::damage::{is_of, read_all, restart_on};
-use crate::machine::Machine;
+use crate::corruption::{has_kind, read_all, restart_on};
 use crate::repair::{begin, maintain, succeeded};
 use crate::scenarios::{exists, key, put};
-use crate::world::World;
 
 const SECRET: &[u8] = b"the old owner's password";
 const KEYS: usize = 60;
@@ -95,8 +95,8 @@ fn reset_is_atomic_across_power_cuts() {
         world.run_for(time);
         world.fail_over();
         let keys = read_all(&mut world, 0, false).lines.len() - 1;
-        world.users[1].client.cancel(Lane(0));
-        world.users[1].is_mounted = true;
+        world.nodes[1].client.cancel(Lane(0));
+        world.nodes[1].is_mounted = true;
         if keys == KEYS {
             old += 1;
             world.run_for(Duration::from_secs(1));
@@ -116,16 +116,16 @@ fn reset_overwrites_predecessors_late_write() {
     let call = world.begin(0, &Request::of(&[Op::put(b"late", SECRET)]));
     let mut late = loop {
         world.step();
-        if let Some(flight) = world
-            .flights()
+        if let Some(io) = world
+            .in_flight()
             .iter()
-            .find(|flight| flight.is_write() && is_of(&flight.bytes, Kind::StoreLog))
+            .find(|io| io.is_write() && has_kind(&io.bytes, Kind::StoreLog))
         {
-            break flight.clone();
+            break io.clone();
         }
     };
     let lane = world.lane(0, call);
-    world.users[0].client.cancel(lane);
+    world.nodes[0].client.cancel(lane);
     world.fail_over();
     let reset = begin(&mut world, Maintenance::FactoryReset);
     world.run_for(Duration::from_millis(180));
@@ -154,7 +154,7 @@ fn reset_succeeds_despite_any_corruption() {
         for (&at, bytes) in device
             .blocks
             .iter_mut()
-            .filter(|(_, bytes)| lost.is_none_or(|kind| is_of(bytes, kind)))
+            .filter(|(_, bytes)| lost.is_none_or(|kind| has_kind(bytes, kind)))
         {
             bytes[2000] ^= 1;
             device.unreadable.extend(is_unreadable.then_some(at));
@@ -184,11 +184,11 @@ fn block_that_cannot_be_overwritten_is_reported() {
 #[test]
 fn write_interrupted_by_reset_is_not_repeated() {
     let mut world = used(1, layout(), Machine::LARGE);
-    world.users[0].is_deaf = true;
+    world.nodes[0].is_receive_paused = true;
     let call = world.begin(0, &Request::of(&[Op::put(b"once", SECRET)]));
     world.run_for(Duration::from_secs(1));
     assert!(succeeded(&maintain(&mut world, Maintenance::FactoryReset)));
-    world.users[0].is_deaf = false;
+    world.nodes[0].is_receive_paused = false;
     assert_eq!(world.finish(0, call).result, Some(Err(Failure::NoStore)));
     expect_new_store(&mut world);
 }
@@ -196,12 +196,12 @@ fn write_interrupted_by_reset_is_not_repeated() {
 #[test]
 fn reset_with_lost_response_is_not_repeated() {
     let mut world = used(1, layout(), Machine::LARGE);
-    world.users[1].is_deaf = true;
+    world.nodes[1].is_receive_paused = true;
     let reset = begin(&mut world, Maintenance::FactoryReset);
     world.run_for(Duration::from_secs(1));
     put(&mut world, b"new", b"");
     world.disconnect(1);
-    world.users[1].is_deaf = false;
+    world.nodes[1].is_receive_paused = false;
     assert!(succeeded(&world.finish(1, reset)));
     assert!(exists(&mut world, b"new") && !exists(&mut world, &key(0)));
 }

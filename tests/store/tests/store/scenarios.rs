@@ -2,10 +2,9 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
-
-use crate::answers::show;
-use crate::machine::Machine;
-use crate::world::{World, rid};
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::abbreviate;
+use ostrakon_store_tests::world::{World, rid};
 
 pub(crate) fn world(blocks: u64, machine: Machine) -> World {
     World::new(1, Layout::plan(blocks).unwrap(), machine, 2)
@@ -25,7 +24,7 @@ pub(crate) fn second_format(blocks: u64, machine: Machine) -> World {
 }
 
 pub(crate) fn put(world: &mut World, key: &[u8], value: &[u8]) -> u64 {
-    let call = world.ask(0, &Request::of(&[Op::put(key, value)]));
+    let call = world.execute(0, &Request::of(&[Op::put(key, value)]));
     assert_eq!(call.result, Some(Ok(())));
     call.outcome.unwrap().0
 }
@@ -35,26 +34,26 @@ pub(crate) fn key(number: u64) -> Vec<u8> {
 }
 
 pub(crate) fn exists(world: &mut World, key: &[u8]) -> bool {
-    world.ask(0, &Request::of(&[Op::get(key)])).lines.len() == 2
+    world.execute(0, &Request::of(&[Op::get(key)])).lines.len() == 2
 }
 
-pub(crate) fn put_with(world: &mut World, user: usize, key: &[u8], lease: LeaseId) -> Result<(), Failure> {
+pub(crate) fn put_with(world: &mut World, node: usize, key: &[u8], lease: LeaseId) -> Result<(), Failure> {
     let put = Op::Put {
         key,
         value: b"",
         lease,
         previous: false,
     };
-    world.ask(user, &Request::of(&[put])).result.unwrap()
+    world.execute(node, &Request::of(&[put])).result.unwrap()
 }
 
 pub(crate) fn control(world: &mut World, control: Control) -> Result<(), Failure> {
-    world.ask(0, &Request::Control(control)).result.unwrap()
+    world.execute(0, &Request::Control(control)).result.unwrap()
 }
 
 pub(crate) fn grant(world: &mut World, time_ms: u64) -> LeaseId {
     world
-        .ask(0, &Request::Control(Control::Grant(time_ms)))
+        .execute(0, &Request::Control(Control::Grant(time_ms)))
         .lease
         .unwrap()
         .0
@@ -65,14 +64,14 @@ fn large_value_round_trips_across_failovers() {
     let mut world = world(20_000, Machine::LARGE);
     let value = Vec::from_iter((0..3 << 19).map(|_| world.rng.u8(..)));
     let call = world.begin(0, &Request::of(&[Op::put(b"k", &value), Op::get(b"k")]));
-    let mut deaths = 0;
+    let mut crashes = 0;
     while world.call(0, call).result.is_none() {
-        (0..500 + 700 * deaths).for_each(|_| world.step());
+        (0..500 + 700 * crashes).for_each(|_| world.step());
         world.fail_over();
-        deaths += 1;
+        crashes += 1;
     }
-    assert!(deaths > 5);
-    let found = format!("Found k c2 m2 v1 l0 {}", show(&value));
+    assert!(crashes > 5);
+    let found = format!("Found k c2 m2 v1 l0 {}", abbreviate(&value));
     assert_eq!(
         world.call(0, call).lines,
         ["done 1 false", &found, "done 1 false"]
@@ -138,7 +137,7 @@ fn lease_listing_is_paginated() {
     let granted = Vec::from_iter((0..150).map(|_| format!("lease {}", grant(&mut world, 60_000).0)));
     let (mut listed, mut above) = (Vec::new(), LeaseId::NONE);
     loop {
-        let mut call = world.ask(0, &Request::Control(Control::Leases(above)));
+        let mut call = world.execute(0, &Request::Control(Control::Leases(above)));
         let end = call.lines.pop().unwrap();
         listed.extend(call.lines);
         if end.ends_with("false") {
@@ -151,9 +150,9 @@ fn lease_listing_is_paginated() {
 
 #[test]
 fn session_keys_are_deleted_even_across_failover() {
-    for server_dies in [false, true] {
+    for leader_crashes in [false, true] {
         let mut world = world(1000, Machine::SMALLEST);
-        let [own, other] = [0, 1].map(|user| LeaseId::of_mount(rid(user)));
+        let [own, other] = [0, 1].map(|node| LeaseId::of_mount(rid(node)));
         assert_eq!(
             put_with(&mut world, 0, b"stolen", other),
             Err(Failure::NoSuchLease)
@@ -161,7 +160,7 @@ fn session_keys_are_deleted_even_across_failover() {
         assert_eq!(put_with(&mut world, 0, b"stays", own), Ok(()));
         assert_eq!(put_with(&mut world, 1, b"goes", other), Ok(()));
         world.evict(1);
-        if server_dies {
+        if leader_crashes {
             world.fail_over();
         }
         world.run_for(Duration::from_millis(100));
@@ -183,7 +182,7 @@ fn full_store_refuses_puts_and_still_deletes_and_compacts() {
         let mut fill = |world: &mut World| loop {
             let keys = Vec::from_iter((next..next + keys_per_put).map(|number| key(number * 7919 % 100_000)));
             next += keys_per_put;
-            let call = world.ask(
+            let call = world.execute(
                 0,
                 &Request::of(&Vec::from_iter(keys.iter().map(|key| Op::put(key, &value)))),
             );
@@ -198,7 +197,7 @@ fn full_store_refuses_puts_and_still_deletes_and_compacts() {
             keys: Keys::From(&[]),
             previous: false,
         };
-        let (revision, _) = world.ask(0, &Request::of(&[delete])).outcome.unwrap();
+        let (revision, _) = world.execute(0, &Request::of(&[delete])).outcome.unwrap();
         world.fail_over();
         assert_eq!(control(&mut world, Control::Compact(revision)), Ok(()));
         let second = fill(&mut world) - first;
@@ -212,16 +211,16 @@ fn cached_results_of_many_clients_leave_space_to_delete() {
     let mut world = World::new(1, Layout::plan_for(500, 4000).unwrap(), Machine::LARGE, 2);
     let is_put = |world: &mut World, number| {
         world
-            .ask(0, &Request::of(&[Op::put(&key(number), &[1; 3000])]))
+            .execute(0, &Request::of(&[Op::put(&key(number), &[1; 3000])]))
             .result
             == Some(Ok(()))
     };
     let keys = (0..).take_while(|&number| is_put(&mut world, number)).count() as u64;
     let refusal = (2..20_000).find_map(|mount| {
-        world.alias = Some(rid(mount));
-        world.users[1].client = Client::new(Default::default());
+        world.shared_rid = Some(rid(mount));
+        world.nodes[1].client = Client::new(Default::default());
         world
-            .ask(1, &Request::Control(Control::Compact(keys + 1)))
+            .execute(1, &Request::Control(Control::Compact(keys + 1)))
             .result
             .unwrap()
             .err()
@@ -231,9 +230,9 @@ fn cached_results_of_many_clients_leave_space_to_delete() {
         keys: Keys::From(&[]),
         previous: false,
     };
-    world.alias = Some(rid(0));
+    world.shared_rid = Some(rid(0));
     assert_eq!(
-        world.ask(0, &Request::of(&[delete])).outcome,
+        world.execute(0, &Request::of(&[delete])).outcome,
         Some((keys + 2, true))
     );
     assert!(!exists(&mut world, &key(0)));
@@ -249,15 +248,15 @@ fn paused_reader_keeps_snapshot_without_blocking_others() {
     );
     (0..100).for_each(|number| _ = put(&mut world, &key(number), &[1; 200]));
     let everything = [Op::Range(Range::of(Keys::From(&[])))];
-    let expected = world.ask(1, &Request::of(&everything)).lines;
+    let expected = world.execute(1, &Request::of(&everything)).lines;
     let call = world.begin(1, &Request::of(&everything));
     world.run_until(|world| !world.call(1, call).lines.is_empty());
     let lane = world.lane(1, call);
-    world.users[1].client.hold(lane, true);
+    world.nodes[1].client.hold(lane, true);
     (0..200).for_each(|number| _ = put(&mut world, &key(number), b"later"));
     world.run_for(Duration::from_secs(20));
     assert!(world.call(1, call).lines.len() < 50);
-    world.users[1].client.hold(lane, false);
+    world.nodes[1].client.hold(lane, false);
     world.run_until(|world| world.call(1, call).result.is_some());
     assert_eq!(world.call(1, call).lines, expected);
 }
@@ -284,10 +283,10 @@ fn historical_read_pins_history_across_failover() {
     world.fail_over();
     world.run_until(|world| world.call(1, call).lines.len() > 30);
     let lane = world.lane(1, call);
-    world.users[1].client.hold(lane, true);
+    world.nodes[1].client.hold(lane, true);
     assert_eq!(control(&mut world, Control::Compact(newest)), Ok(()));
     world.run_for(Duration::from_secs(20));
-    world.users[1].client.hold(lane, false);
+    world.nodes[1].client.hold(lane, false);
     world.run_until(|world| world.call(1, call).result.is_some());
     assert_eq!(world.call(1, call).lines.len(), 101);
 }
@@ -309,7 +308,7 @@ fn idle_watch_survives_compaction_and_failover() {
     world.run_for(Duration::from_secs(11));
     (0..600).for_each(|_| _ = put(&mut world, b"busy", &[0; 100]));
     world.run_for(Duration::from_secs(1));
-    let result = world.ask(0, &Request::Watch(watch)).result;
+    let result = world.execute(0, &Request::Watch(watch)).result;
     assert!(
         matches!(result, Some(Err(Failure::Compacted(500..)))),
         "{result:?}"
@@ -340,7 +339,7 @@ fn request_beyond_a_limit_is_rejected() {
         (&[Op::put(b"k", b""), at(3)], Failure::Future(2)),
         (&[Op::put(b"k", b""), at(1)], Failure::Compacted(2)),
     ] {
-        assert_eq!(world.ask(0, &Request::of(ops)).result, Some(Err(failure)));
+        assert_eq!(world.execute(0, &Request::of(ops)).result, Some(Err(failure)));
     }
     assert_eq!(put(&mut world, b"k", b""), revision + 1);
 }
@@ -351,7 +350,7 @@ fn recovery_reads_barely_grow_with_store_size() {
         let mut world = world(8000, Machine::LARGE);
         for first in (0..keys).step_by(100) {
             let keys = Vec::from_iter((first..first + 100).map(key));
-            world.ask(
+            world.execute(
                 0,
                 &Request::of(&Vec::from_iter(keys.iter().map(|key| Op::put(key, &[1; 100])))),
             );

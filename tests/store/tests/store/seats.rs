@@ -9,12 +9,12 @@ use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::rules::{Marker, Rule, Rules, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::*;
+pub(crate) use ostrakon_store_tests::holders::{codec, holder};
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::Line;
+use ostrakon_store_tests::world::{World, rid};
 
-use crate::answers::Line;
-pub(crate) use crate::holders::{codec, holder};
-use crate::machine::Machine;
 use crate::random::{run_with_seats, seeds};
-use crate::world::{World, rid};
 
 const ONE: SeatNumber = SeatNumber::One;
 const TWO: SeatNumber = SeatNumber::Two;
@@ -28,9 +28,9 @@ pub(crate) fn take_over(world: &mut World, rng: &mut Rng) {
     }
     world.pause(old, [0, 100, 3000][rng.usize(..3)]);
     world.elect_in(Some(new));
-    for user in 0..world.users.len() {
+    for node in 0..world.nodes.len() {
         if rng.u8(..4) > 0 {
-            world.disconnect(user);
+            world.disconnect(node);
         }
     }
 }
@@ -42,28 +42,28 @@ fn world(rules: Rules) -> World {
     world
 }
 
-/// Lets a seat lead, with all users.
+/// Lets a seat lead, with all nodes.
 fn lead(world: &mut World, seat: SeatNumber) {
     world.elect_in(Some(seat));
-    (0..world.users.len()).for_each(|user| world.disconnect(user));
+    (0..world.nodes.len()).for_each(|node| world.disconnect(node));
 }
 
 fn put(world: &mut World, value: &[u8]) {
     assert_eq!(
-        world.ask(0, &Request::of(&[Op::put(b"k", value)])).result,
+        world.execute(0, &Request::of(&[Op::put(b"k", value)])).result,
         Some(Ok(()))
     );
 }
 
 fn get(world: &mut World, key: &[u8]) -> Vec<Line> {
-    let call = world.ask(0, &Request::of(&[Op::get(key)]));
+    let call = world.execute(0, &Request::of(&[Op::get(key)]));
     assert_eq!(call.result, Some(Ok(())));
     call.lines
 }
 
 /// Seat 1 pauses after this many steps of its recovery. Seat 2 then leads twice, and so uses its rings again.
 /// Seat 1 wakes, and no acknowledged put may be lost.
-fn wake_within_the_recovery(rules: Rules, steps: u32, leaderships: usize) {
+fn resume_during_recovery(rules: Rules, steps: u32, leaderships: usize) {
     let mut world = world(rules);
     world.machine = Machine::SMALLEST;
     lead(&mut world, TWO);
@@ -83,9 +83,9 @@ fn wake_within_the_recovery(rules: Rules, steps: u32, leaderships: usize) {
     assert_eq!(get(&mut world, b"k"), before);
 }
 
-fn wakes_everywhere(rules: Rules) {
+fn resume_at_each_step(rules: Rules) {
     for (steps, leaderships) in (0..300).step_by(3).flat_map(|steps| [(steps, 1), (steps, 3)]) {
-        wake_within_the_recovery(rules, steps, leaderships);
+        resume_during_recovery(rules, steps, leaderships);
     }
 }
 
@@ -106,26 +106,26 @@ fn simulation_fails_with_rules_disabled() {
 
 #[test]
 fn leader_may_pause_at_any_recovery_step() {
-    wakes_everywhere(Rules::ALL);
+    resume_at_each_step(Rules::ALL);
 }
 
 /// A recovery's I/O: `L` is a leadership check, `M` an epoch record, `W` another write, `r` another read.
 fn recovery_steps(world: &mut World, seat: SeatNumber) -> String {
-    let markers = Codec::seat_marker_blocks(0)[0]..=Codec::seat_marker_blocks(TURNS - 1)[1];
+    let epoch_records = Codec::seat_marker_blocks(0)[0]..=Codec::seat_marker_blocks(TURNS - 1)[1];
     world.crash();
     lead(world, seat);
     let mut steps = String::new();
     while !world.has_one_leader() {
-        for flight in std::mem::take(world.flights()) {
+        for io in std::mem::take(world.in_flight()) {
             steps.push(
-                match (flight.transfer.action, markers.contains(&flight.transfer.first)) {
+                match (io.transfer.action, epoch_records.contains(&io.transfer.first)) {
                     (Action::Read, true) => 'L',
                     (Action::Read, false) => 'r',
                     (_, true) => 'M',
                     (_, false) => 'W',
                 },
             );
-            world.complete(flight);
+            world.complete(io);
         }
         world.step();
     }
@@ -144,7 +144,7 @@ fn recovery_checks_leadership_before_log_copy_and_checkpoint() {
 
 #[test]
 fn checkpoint_record_is_duplicated_before_fallback_is_reused() {
-    let whole_roots = |rules| {
+    let intact_checkpoints = |rules| {
         let mut world = world(rules);
         recovery_steps(&mut world, ONE);
         // The last of these blocks is a copy of the label.
@@ -157,8 +157,8 @@ fn checkpoint_record_is_duplicated_before_fallback_is_reused() {
         recovery_steps(&mut world, ONE);
         world.device.block(newest)[..] != [0; BLOCK_BYTES]
     };
-    assert!(whole_roots(Rules::ALL));
-    assert!(!whole_roots(Rules::without(Rule::SpareFallback)));
+    assert!(intact_checkpoints(Rules::ALL));
+    assert!(!intact_checkpoints(Rules::without(Rule::SpareFallback)));
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn lost_epoch_record_stops_store_and_is_reported() {
     put(&mut world, b"a");
     let copies = Codec::seat_marker_blocks(3);
     copies.into_iter().for_each(|at| world.device.block(at)[70] ^= 1);
-    let call = world.ask(0, &Request::of(&[Op::get(b"k")]));
+    let call = world.execute(0, &Request::of(&[Op::get(b"k")]));
     assert_eq!(call.result, Some(Err(Failure::NoStore)));
     assert!(
         world
@@ -194,28 +194,29 @@ fn lost_epoch_record_stops_store_and_is_reported() {
 
 #[test]
 fn host_stops_serving_once_seat_is_reassigned() {
-    let goes_on = |rules| {
+    let continues = |rules| {
         let mut world = world(rules);
         lead(&mut world, ONE);
         put(&mut world, b"a");
         let codec = codec(&world.state, &mut world.device);
-        let markers = Vec::from_iter((0..SEAT_TURNS).flat_map(Codec::seat_marker_blocks));
-        for &at in &markers {
+        let epoch_records = Vec::from_iter((0..SEAT_TURNS).flat_map(Codec::seat_marker_blocks));
+        for &at in &epoch_records {
             let old = codec.read_seat_marker(world.device.block(at), at).unwrap();
             let host = Some(holder(TWO));
             *world.device.block(at) = codec.seat_marker(at, Marker { host, ..old }).1.to_vec();
         }
-        let turns =
-            |world: &mut World| Vec::from_iter(markers.iter().map(|&at| world.device.block(at).clone()));
-        let before = turns(&mut world);
+        let block_sets = |world: &mut World| {
+            Vec::from_iter(epoch_records.iter().map(|&at| world.device.block(at).clone()))
+        };
+        let before = block_sets(&mut world);
         get(&mut world, b"k");
-        let answers = !world.notices.contains(&Notice::Superseded);
+        let responses = !world.notices.contains(&Notice::Superseded);
         lead(&mut world, ONE);
         world.run_for(Duration::from_millis(100));
-        [answers, turns(&mut world) != before]
+        [responses, block_sets(&mut world) != before]
     };
-    assert_eq!(goes_on(Rules::ALL), [false; 2]);
-    assert_eq!(goes_on(Rules::without(Rule::OwnHost)), [true; 2]);
+    assert_eq!(continues(Rules::ALL), [false; 2]);
+    assert_eq!(continues(Rules::without(Rule::OwnHost)), [true; 2]);
 }
 
 #[test]
@@ -228,7 +229,7 @@ fn new_leader_keeps_unknown_clients_locks_for_one_second() {
         lease: LeaseId::of_mount(rid(1)),
         previous: false,
     };
-    assert_eq!(world.ask(1, &Request::of(&[lock])).result, Some(Ok(())));
+    assert_eq!(world.execute(1, &Request::of(&[lock])).result, Some(Ok(())));
     let held = get(&mut world, b"lock");
     world.crash();
     world.evict(1);

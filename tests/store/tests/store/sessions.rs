@@ -2,26 +2,26 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::scenarios::{first_format, put, world};
-use crate::world::World;
 
 /// A put is executed, but its response is lost, and its mount is evicted. The next leader has lost the client
 /// table, and admits the mount. Returns the put's result and the key.
 fn readmit(world: &mut World) -> (Result<(), Failure>, String) {
     put(world, b"earlier", b"");
-    world.users[0].is_deaf = true;
+    world.nodes[0].is_receive_paused = true;
     let call = world.begin(0, &Request::of(&[Op::put(b"k", b"")]));
     world.run_for(Duration::from_secs(1));
     world.evict(0);
     world.run_for(Duration::from_secs(1));
     world.fail_over();
-    (world.users[0].is_mounted, world.users[0].is_deaf) = (true, false);
+    (world.nodes[0].is_mounted, world.nodes[0].is_receive_paused) = (true, false);
     world.run_until(|world| world.call(0, call).result.is_some());
     (
         world.call(0, call).result.unwrap(),
-        world.ask(1, &Request::of(&[Op::get(b"k")])).lines.remove(0),
+        world.execute(1, &Request::of(&[Op::get(b"k")])).lines.remove(0),
     )
 }
 
@@ -52,13 +52,13 @@ fn eviction_never_duplicates_request() {
         world.rng.seed(seed);
         let calls = [b"a", b"b", b"c"].map(|key| world.begin(0, &Request::of(&[Op::put(key, b"")])));
         world.step();
-        world.users[0].client.hold(Lane(0), true);
+        world.nodes[0].client.hold(Lane(0), true);
         (0..seed % 60).for_each(|_| world.step());
         world.evict(0);
         world.run_for(Duration::from_millis(100));
-        world.users[0].is_mounted = true;
+        world.nodes[0].is_mounted = true;
         for first_only in [true, false] {
-            (0..3).for_each(|lane| world.users[0].client.hold(Lane(lane), first_only && lane > 0));
+            (0..3).for_each(|lane| world.nodes[0].client.hold(Lane(lane), first_only && lane > 0));
             world.run_for(Duration::from_millis(100));
         }
         assert!(
@@ -66,7 +66,7 @@ fn eviction_never_duplicates_request() {
             "{seed}"
         );
         let lines = world
-            .ask(1, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]))
+            .execute(1, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]))
             .lines;
         assert!(
             lines.iter().all(|line| !line.contains(" v2 ")),

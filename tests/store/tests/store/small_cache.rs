@@ -1,10 +1,10 @@
 //! The smallest cache of a volume serves the deepest tree, and the largest deletion.
 
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::{World, rid};
 
-use crate::machine::Machine;
 use crate::scenarios::{key, put};
-use crate::world::{World, rid};
 
 const ALL: Op<'_> = Op::Delete {
     keys: Keys::From(&[]),
@@ -31,18 +31,18 @@ fn longest_keys_fill_and_empty_store_with_smallest_cache() {
             let long = |number: u64| [vec![b'x'; KEY_BYTES_MAX - 9], key(number * step % 100_000)].concat();
             let fits = |&number: &u64| {
                 world
-                    .ask(0, &Request::of(&[Op::put(&long(number), &[1; 300])]))
+                    .execute(0, &Request::of(&[Op::put(&long(number), &[1; 300])]))
                     .outcome
                     .is_some()
             };
             let count = (0..).take_while(fits).count();
-            let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+            let usage = world.execute(0, &Request::Control(Control::Usage)).usage.unwrap();
             assert!(
                 usage.used_bytes + 2 * 4096 > usage.used_bytes_max,
                 "only the room ends the puts: {usage:?}"
             );
             world.fail_over();
-            let call = world.ask(0, &Request::of(&[ALL]));
+            let call = world.execute(0, &Request::of(&[ALL]));
             assert_eq!(
                 (call.result, call.lines),
                 (Some(Ok(())), vec![format!("done {count} false")])
@@ -57,7 +57,7 @@ fn delete_larger_than_history_succeeds() {
     for before in [None, Some(Op::put(b"a", b""))] {
         let mut world = World::new(1, smallest(), Machine::SMALLEST, 1);
         (0..1000).for_each(|number| _ = put(&mut world, &key(number), &[1; 160]));
-        let call = world.ask(0, &Request::of(&Vec::from_iter(before.into_iter().chain([ALL]))));
+        let call = world.execute(0, &Request::of(&Vec::from_iter(before.into_iter().chain([ALL]))));
         assert_eq!(call.result, Some(Ok(())));
         // Only the count of the first change is known without the history.
         assert_eq!(
@@ -65,7 +65,7 @@ fn delete_larger_than_history_succeeds() {
             before.map_or("done 1000 false", |_| "done 0 true")
         );
         assert_eq!(
-            crate::damage::read_all(&mut world, 0, false).lines,
+            crate::corruption::read_all(&mut world, 0, false).lines,
             ["done 0 false"]
         );
     }
@@ -96,7 +96,7 @@ fn run_concurrent_work(blocks: u64, pages: usize) {
         }),
     );
     for round in 0..2 * blocks {
-        let calls = [0, 0, 0, 1, 1].map(|user| {
+        let calls = [0, 0, 0, 1, 1].map(|node| {
             let key = [vec![b'x'; KEY_BYTES_MAX - 9], key(world.rng.u64(..10_000))].concat();
             let (value, near) = (
                 vec![1; [0, 320, 1200][world.rng.usize(..3)]],
@@ -115,28 +115,28 @@ fn run_concurrent_work(blocks: u64, pages: usize) {
                 300..700 => Op::Put {
                     key: &key,
                     value: &value,
-                    lease: LeaseId::of_mount(rid(user)),
+                    lease: LeaseId::of_mount(rid(node)),
                     previous: true,
                 },
                 _ => Op::put(&key, &value),
             };
-            (user, world.begin(user, &Request::of(&[op])))
+            (node, world.begin(node, &Request::of(&[op])))
         });
         if round % 300 == 0 {
             world.fail_over();
         }
-        for (user, call) in calls {
+        for (node, call) in calls {
             let mut steps = 0..3_000_000;
-            while world.call(user, call).result.is_none() {
+            while world.call(node, call).result.is_none() {
                 steps.next().expect("no livelock");
                 world.step();
             }
-            refusals += u32::from(world.call(user, call).result == Some(Err(Failure::Full)));
+            refusals += u32::from(world.call(node, call).result == Some(Err(Failure::Full)));
         }
     }
     assert!(refusals > 100, "{refusals}");
     world.evict(1);
-    assert_eq!(world.ask(0, &Request::of(&[ALL])).result, Some(Ok(())));
+    assert_eq!(world.execute(0, &Request::of(&[ALL])).result, Some(Ok(())));
     put(&mut world, b"k", b"");
 }
 

@@ -2,10 +2,10 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::scenarios::put;
-use crate::world::World;
 
 #[test]
 fn each_watch_kind_gets_only_matching_changes() {
@@ -32,9 +32,9 @@ fn each_watch_kind_gets_only_matching_changes() {
         },
         1 + sets.len(),
     );
-    for (&keys, user) in sets.iter().zip(1..) {
+    for (&keys, node) in sets.iter().zip(1..) {
         world.begin(
-            user,
+            node,
             &Request::Watch(Watch {
                 keys,
                 from: 2,
@@ -46,9 +46,9 @@ fn each_watch_kind_gets_only_matching_changes() {
         put(&mut world, key, b"");
         world.run_for(Duration::from_millis(20));
     }
-    for (set, user) in sets.iter().zip(1..) {
+    for (set, node) in sets.iter().zip(1..) {
         assert_eq!(
-            world.call(user, 0).lines.len(),
+            world.call(node, 0).lines.len(),
             keys.iter().filter(|key| set.contains(key)).count(),
             "{set:?}"
         );

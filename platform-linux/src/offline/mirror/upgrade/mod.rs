@@ -21,26 +21,26 @@ use crate::offline::{StoreHead, Volume, witness};
 
 /// Returns whether there was anything to do.
 pub(crate) fn upgrade(witness: &Path, replica: &Path, voters: Voters, write: &mut Write<'_>) -> Result<bool> {
-    let held: LockedReplica = LockedReplica::open(witness, replica)?;
-    held.require_stopped(witness, voters)?;
-    upgrade_held(witness, held, write)
+    let locked: LockedReplica = LockedReplica::open(witness, replica)?;
+    locked.require_stopped(witness, voters)?;
+    upgrade_locked(witness, locked, write)
 }
 
 /// [`upgrade`], for a caller that knows that no voter runs.
 pub(crate) fn upgrade_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<bool> {
-    upgrade_held(witness, LockedReplica::open(witness, replica)?, write)
+    upgrade_locked(witness, LockedReplica::open(witness, replica)?, write)
 }
 
-fn upgrade_held(witness: &Path, mut held: LockedReplica, write: &mut Write<'_>) -> Result<bool> {
-    if is_converted(&held, &witness::open(witness, witness::TIMEOUT)?)? {
+fn upgrade_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'_>) -> Result<bool> {
+    if is_converted(&locked, &witness::open(witness, witness::TIMEOUT)?)? {
         return Ok(false);
     }
-    held.claim(witness)?;
-    held.require_standalone()?;
-    held.write_head(held.label.head)?;
-    held.write_card(witness)?;
+    locked.claim(witness)?;
+    locked.require_standalone()?;
+    locked.write_head(locked.label.head)?;
+    locked.write_card(witness)?;
     let witness = Volume::on(open_exclusive(witness)?)?;
-    let replica: Volume = rewrite::upgrade_replica(held.volume, write)?;
+    let replica: Volume = rewrite::upgrade_replica(locked.volume, write)?;
     let source = Source::open(&replica)?;
     write_all(
         &witness,
@@ -57,13 +57,13 @@ fn shared_labels(source: &Source<'_>) -> impl Iterator<Item = Placed> + use<> {
 
 /// Whether the upgrade is complete. For a stale replica, the witness shows whether the other one was
 /// upgraded.
-fn is_converted(held: &LockedReplica, witness: &Volume) -> Result<bool> {
-    if held.is_stale() {
+fn is_converted(locked: &LockedReplica, witness: &Volume) -> Result<bool> {
+    if locked.is_stale() {
         return Ok(StoreHead::read(witness)
             .and_then(|head| head.layout())
             .is_some_and(|layout| layout.has_newest_format()));
     }
-    let source = Source::open(&held.volume)?;
+    let source = Source::open(&locked.volume)?;
     let is_shared = |(at, block): Placed| {
         read(witness.device(), source.volume_block(at), 1).is_ok_and(|found| found == block)
     };

@@ -18,12 +18,12 @@ fn images() -> [Vec<u8>; 3] {
 }
 
 fn unpack(images: &[Vec<u8>; 3]) -> (TempDir, [PathBuf; 3]) {
-    let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
-    let paths = NAMES.map(|name| folder.path().join(name));
+    let directory = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
+    let paths = NAMES.map(|name| directory.path().join(name));
     for (path, bytes) in paths.iter().zip(images) {
         fs::write(path, bytes).unwrap();
     }
-    (folder, paths)
+    (directory, paths)
 }
 
 fn run(witness: &Path, replica: &Path) -> Result<bool> {
@@ -48,7 +48,7 @@ fn revision(path: &Path) -> u64 {
 #[test]
 fn replica_whose_peer_has_claimed_witness_is_not_converted() {
     let images = images();
-    let (_folder, [witness, ours, theirs]) = unpack(&images);
+    let (_directory, [witness, ours, theirs]) = unpack(&images);
     // The peer dies before its card shows the claim.
     LockedReplica::open(&witness, &theirs)
         .unwrap()
@@ -67,7 +67,7 @@ mod slow {
         let images = images();
         let expected: u64 = revision(&unpack(&images).1[1]);
         let completes = |&cut: &usize| {
-            let ((_folder, [witness, ours, theirs]), mut left) = (unpack(&images), 0..cut);
+            let ((_directory, [witness, ours, theirs]), mut left) = (unpack(&images), 0..cut);
             let outcome = upgrade(
                 &witness,
                 &ours,

@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use fastrand::Rng;
 use ostrakon_core::store::{self, Control, Failure, Keys, Layout, LeaseId, Op, Request};
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::{Call, abbreviate};
+use ostrakon_store_tests::world::{World, rid};
 
-use super::answers::{Call, show};
-use super::machine::Machine;
 use super::tools::Image;
-use super::world::{World, rid};
 use super::{Map, pick};
 
 /// An upper bound on an operation's overhead in a request, besides its key and value.
@@ -104,7 +104,7 @@ pub(super) struct Leader {
 fn new_world(rng: &mut Rng, layout: Layout, client: usize) -> World {
     let machine: Machine = pick(rng, &[Machine::LARGE, Machine::LARGE, Machine::SMALLEST]);
     let mut world: World = World::new(rng.u64(..), layout, machine, 1);
-    world.alias = Some(rid(client));
+    world.shared_rid = Some(rid(client));
     world
 }
 
@@ -135,12 +135,12 @@ impl Leader {
     /// Returns whether the change was acknowledged. Only a full store may refuse it.
     fn change(&mut self, change: Change) -> bool {
         let call: usize = change.begin(&mut self.world);
-        let is_answered = |_| {
+        let has_response = |_| {
             self.world.step();
             self.world.call(0, call).result.is_some()
         };
         assert!(
-            (0..STEPS_MAX).any(is_answered),
+            (0..STEPS_MAX).any(has_response),
             "no progress: {:?}, {:?}",
             self.world.layout,
             self.world.machine
@@ -273,7 +273,7 @@ impl Leader {
             ),
             1 | 2 if self.shape.has_leases => {
                 self.delete_last(self.keys.len() * 4 / 5);
-                let grant: Call = self.world.ask(0, &Request::Control(Control::Grant(u64::MAX)));
+                let grant: Call = self.world.execute(0, &Request::Control(Control::Grant(u64::MAX)));
                 let lease: LeaseId = grant.lease.map_or(LeaseId::NONE, |(lease, _)| lease);
                 Change::Revoke(lease, self.fill(rng, usize::MAX, lease))
             }
@@ -319,14 +319,17 @@ impl Leader {
 
     pub(super) fn check_keys(&mut self) {
         let everything: [Op<'_>; 1] = [Op::Range(store::Range::of(Keys::From(&[])))];
-        let mut answer: Call = self.world.ask(0, &Request::of(&everything));
-        assert_eq!(answer.result, Some(Ok(())));
+        let mut response: Call = self.world.execute(0, &Request::of(&everything));
+        assert_eq!(response.result, Some(Ok(())));
         assert_eq!(
-            answer.lines.pop(),
+            response.lines.pop(),
             Some(format!("done {} false", self.keys.len()))
         );
-        for (line, (key, value)) in answer.lines.iter().zip(&self.keys) {
-            let (start, end) = (format!("Found {} ", show(key)), format!(" {}", show(value)));
+        for (line, (key, value)) in response.lines.iter().zip(&self.keys) {
+            let (start, end) = (
+                format!("Found {} ", abbreviate(key)),
+                format!(" {}", abbreviate(value)),
+            );
             assert!(line.starts_with(&start) && line.ends_with(&end), "{line}");
         }
     }

@@ -7,23 +7,6 @@ mod busy;
 mod load;
 mod tools;
 
-// The simulated leader and disk of the store's own tests.
-#[allow(dead_code)]
-#[path = "../../../../../tests/store/tests/store/answers.rs"]
-mod answers;
-#[allow(dead_code)]
-#[path = "../../../../../tests/store/tests/store/device.rs"]
-mod device;
-#[allow(dead_code)]
-#[path = "../../../../../tests/store/tests/store/holders.rs"]
-mod holders;
-#[allow(dead_code)]
-#[path = "../../../../../tests/store/tests/store/machine.rs"]
-mod machine;
-#[allow(dead_code)]
-#[path = "../../../../../tests/store/tests/store/world.rs"]
-mod world;
-
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::catch_unwind;
@@ -69,8 +52,8 @@ fn run(seed: u64) {
     let layout: Layout = draw_layout(rng);
     // A lost page may keep a revoke from finding its keys, so the model cannot predict leases and
     // corruption together.
-    let has_damage: bool = rng.bool();
-    let shape: Shape = Shape::draw(rng, &layout, !has_damage);
+    let has_corruption: bool = rng.bool();
+    let shape: Shape = Shape::draw(rng, &layout, !has_corruption);
     let mut leader: Leader = Leader::first(rng, layout, shape);
     let image: Image = Image::format(&leader.world);
     for _ in 0..rng.usize(1..=3) {
@@ -86,8 +69,8 @@ fn run(seed: u64) {
         }
         let mut keys: Map = image.export();
         assert!(outcomes.contains(&keys), "the export differs from the plain map");
-        if has_damage && rng.bool() {
-            image.damage_and_repair(rng, &mut keys);
+        if has_corruption && rng.bool() {
+            image.corrupt_and_repair(rng, &mut keys);
         }
         for _ in 0..rng.usize(1..=2) {
             image.run_tool(rng);

@@ -11,9 +11,9 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::Layout;
 use ostrakon_core::store::tools::{Link, Placed, Row, Sheet};
+use ostrakon_store_tests::world::World;
 use tempfile::NamedTempFile;
 
-use super::world::World;
 use super::{Map, pick};
 use crate::disk::{Access, DeviceFile, IoError};
 use crate::offline::exclusive::{Write, write_durably};
@@ -145,8 +145,8 @@ impl Image {
         Map::from_iter(content.into_iter().map(|(key, (value, _))| (key, value)))
     }
 
-    /// Damages some leaves. The repair may lose only the keys that it names.
-    pub(super) fn damage_and_repair(&self, rng: &mut Rng, keys: &mut Map) {
+    /// Corrupts some leaves. The repair may lose only the keys that it names.
+    pub(super) fn corrupt_and_repair(&self, rng: &mut Rng, keys: &mut Map) {
         // The history owns the chunks of old values, which lie in many leaves.
         let (count, hits_history) = pick(
             rng,
@@ -155,9 +155,8 @@ impl Image {
         let leaves: Vec<u64> = self.with_source(|source| {
             let survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
             let is_history = |link: Link| {
-                let sheet: Sheet = source.page(link).unwrap().unwrap();
-                sheet
-                    .rows()
+                let page: Sheet = source.page(link).unwrap().unwrap();
+                page.rows()
                     .all(|(key, value)| matches!(Row::decode(key, value), Some(Row::Change(..))))
             };
             let links = survey.leaves.iter().map(|&(_, link)| link);
@@ -192,12 +191,12 @@ impl Image {
             }
             let used_max: usize = source.codec.places().len() - rng.usize(16..40);
             loop {
-                let checkpoint: Checkpoint = draft.checkpoint(source, &Survey::default()).unwrap();
-                let mut splits: usize = used_max.saturating_sub(checkpoint.root.used as usize) / 2;
+                let checkpoint: Checkpoint = draft.build_checkpoint(source, &Survey::default()).unwrap();
+                let mut splits: usize = used_max.saturating_sub(checkpoint.record.used as usize) / 2;
                 let before: usize = draft.leaves.len();
                 for (from, leaf) in std::mem::take(&mut draft.leaves) {
-                    let sheet: Sheet = leaf.read(source).unwrap();
-                    let rows = || sheet.rows().map(|(key, value)| (key.to_vec(), value));
+                    let page: Sheet = leaf.read(source).unwrap();
+                    let rows = || page.rows().map(|(key, value)| (key.to_vec(), value));
                     match rows().count() / 2 {
                         half @ 1.. if splits > 0 => {
                             draft.leaves.extend(pack(0, rows().take(half)));

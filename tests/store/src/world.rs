@@ -13,10 +13,10 @@ use ostrakon_core::{
     BlockNo, DiskError, DiskOutcome, Duration, Geometry, Instant, Rid, SuperBlock, VolumeId, VolumeKey,
 };
 
-use super::answers::{Call, Calls, LANES};
-use super::device::{Device, Flight};
-use super::holders::{holder, name_holders};
-use super::machine::{Heap, Machine};
+use crate::device::{Device, PendingIo};
+use crate::holders::{assign_seats, holder};
+use crate::machine::{Heap, Machine};
+use crate::responses::{Call, Calls, LANES};
 
 const VOLUME: VolumeId = VolumeId([7; 16]);
 
@@ -34,7 +34,7 @@ struct Server {
     store: Box<dyn AnyStore>,
     term: u64,
     transfer_blocks: usize,
-    flights: Vec<Flight>,
+    in_flight: Vec<PendingIo>,
     phase: Phase,
     has_input: bool,
     seat: Option<SeatNumber>,
@@ -42,67 +42,83 @@ struct Server {
     pause: u32,
 }
 
-pub(crate) struct Late {
+/// A dead server's write that may still land.
+pub struct LateWrite {
     term: u64,
     seat: Option<SeatNumber>,
-    flight: Flight,
+    io: PendingIo,
 }
 
-pub(crate) struct User {
-    pub(crate) client: Client<Calls, LANES>,
-    pub(crate) is_mounted: bool,
+/// A client with its connection.
+pub struct Node {
+    /// The real store client.
+    pub client: Client<Calls, LANES>,
+    /// `false` after an eviction.
+    pub is_mounted: bool,
     /// The frames of the server wait in the connection.
-    pub(crate) is_deaf: bool,
+    pub is_receive_paused: bool,
     /// The term of the server that this client is connected to.
     server: Option<u64>,
-    up: VecDeque<Vec<u8>>,
-    down: VecDeque<Vec<u8>>,
+    to_server: VecDeque<Vec<u8>>,
+    to_client: VecDeque<Vec<u8>>,
 }
 
 /// Frames that a connection holds in each direction.
 const CONNECTION_FRAMES: usize = 3;
 
-pub(crate) struct World {
-    pub(crate) rng: Rng,
-    pub(crate) now: Instant,
-    pub(crate) device: Device,
-    pub(crate) users: Vec<User>,
-    pub(crate) machine: Machine,
-    pub(crate) rules: Rules,
-    pub(crate) notices: Vec<Notice>,
+/// One store with its disk, servers and clients.
+pub struct World {
+    /// Schedules the steps and the faults.
+    pub rng: Rng,
+    /// The simulated time.
+    pub now: Instant,
+    /// The shared disk.
+    pub device: Device,
+    /// The clients.
+    pub nodes: Vec<Node>,
+    /// The resources of the next leader.
+    pub machine: Machine,
+    /// The safety rules of the next leader.
+    pub rules: Rules,
+    /// The events of all servers so far.
+    pub notices: Vec<Notice>,
     /// Writes that were issued.
-    pub(crate) writes: u64,
+    pub writes: u64,
     /// Of a thousand reads, this many fail.
-    pub(crate) read_errors: u32,
+    pub read_errors: u32,
     failed: BTreeSet<u64>,
     /// The client is of a release that does not greet.
-    pub(crate) old_user: Option<usize>,
-    /// The frames of all users come from this mount, if it is set. All such mounts stay while one
+    pub legacy_node: Option<usize>,
+    /// The frames of all nodes come from this mount, if it is set. All such mounts stay while one
     /// is set.
-    pub(crate) alias: Option<Rid>,
-    pub(crate) state: SuperBlock,
+    pub shared_rid: Option<Rid>,
+    /// The volume's superblock.
+    pub state: SuperBlock,
     site: Site,
-    pub(crate) layout: Layout,
+    /// The layout that sizes the next leader's memory.
+    pub layout: Layout,
     /// Whether the next leader executes maintenance.
-    pub(crate) is_maintained: bool,
+    pub is_maintained: bool,
     quiet_at: Instant,
     /// The last one leads. The others were not fenced.
     servers: Vec<Server>,
     /// Writes of dead servers that may still land.
-    pub(crate) late: Vec<Late>,
+    pub late: Vec<LateWrite>,
     has_seats: bool,
     /// The term of the last server that has recovered.
     recovered_term: u64,
     buffer: Vec<u8>,
 }
 
-pub(crate) fn rid(user: usize) -> Rid {
-    Rid::new(100 + user as u64).unwrap()
+/// The mount ID of a node.
+pub fn rid(node: usize) -> Rid {
+    Rid::new(100 + node as u64).unwrap()
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, layout: Layout, machine: Machine, users: usize) -> Self {
-        let geometry = Geometry::plan(layout.blocks() + 1000, users as u32).unwrap();
+    /// Formats a store. The first step elects a leader.
+    pub fn new(seed: u64, layout: Layout, machine: Machine, nodes: usize) -> Self {
+        let geometry = Geometry::plan(layout.blocks() + 1000, nodes as u32).unwrap();
         let geometry = if layout.has_seats() {
             geometry.with_seats()
         } else {
@@ -120,32 +136,32 @@ impl World {
             .lay_out(&mut [0; BLOCK_BYTES], write)
             .unwrap();
         if layout.has_seats() {
-            name_holders(&state, &mut device);
+            assign_seats(&state, &mut device);
         }
-        let user = |_| User {
+        let node = |_| Node {
             client: Client::new(Calls {
                 takes_long_keys: layout.is_large(),
                 ..Calls::default()
             }),
             is_mounted: true,
-            is_deaf: false,
+            is_receive_paused: false,
             server: None,
-            up: VecDeque::new(),
-            down: VecDeque::new(),
+            to_server: VecDeque::new(),
+            to_client: VecDeque::new(),
         };
         Self {
             rng: Rng::with_seed(seed),
             now: Instant(1),
             device,
-            users: (0..users).map(user).collect(),
+            nodes: (0..nodes).map(node).collect(),
             machine,
             rules: Rules::ALL,
             notices: Vec::new(),
             writes: 0,
             read_errors: 0,
             failed: BTreeSet::new(),
-            old_user: None,
-            alias: None,
+            legacy_node: None,
+            shared_rid: None,
             is_maintained: false,
             quiet_at: Instant::NEVER,
             layout,
@@ -155,7 +171,7 @@ impl World {
                 first: geometry.reserved,
                 blocks: layout.blocks(),
                 term: Term(0),
-                clients: users as u32,
+                clients: nodes as u32,
                 checksum: crc32c::crc32c,
             },
             servers: Vec::new(),
@@ -167,39 +183,39 @@ impl World {
     }
 
     /// The same new world with leaders that perform maintenance.
-    pub(crate) fn maintained(mut self) -> Self {
+    pub fn maintained(mut self) -> Self {
         self.is_maintained = true;
-        for user in &mut self.users {
-            user.client = Client::new(Calls::default()).renewing_sessions();
+        for node in &mut self.nodes {
+            node.client = Client::new(Calls::default()).renewing_sessions();
         }
         self
     }
 
     /// The number in the volume of a block of the store.
-    pub(crate) fn block_number(&self, at: u64) -> BlockNo {
+    pub fn block_number(&self, at: u64) -> BlockNo {
         BlockNo(self.site.first.0 + at)
     }
 
     /// Starts a leader. Earlier ones that still run have no fence.
-    pub(crate) fn elect(&mut self) {
+    pub fn elect(&mut self) {
         let seat = self.has_seats.then(|| SeatNumber::ALL[self.rng.usize(..2)]);
         self.elect_in(seat);
     }
 
     /// The same with this seat. Its earlier leader ends, and so do that leader's writes (F2).
-    pub(crate) fn elect_in(&mut self, seat: Option<SeatNumber>) {
+    pub fn elect_in(&mut self, seat: Option<SeatNumber>) {
         self.site.term.0 += 1;
         let (term, machine, mut site) = (self.site.term.0, self.machine, self.site);
         let mut store = Store::new(Heap::new(machine, &self.layout), machine.parallel).with_rules(self.rules);
         if let Some(number) = seat {
             self.end_servers(|server| server.seat == seat);
             for mut late in self.late.extract_if(.., |late| late.seat == seat) {
-                self.device.complete(&mut late.flight);
+                self.device.complete(&mut late.io);
             }
             // An election without a fence may repeat a term.
             (store, site.term) = (store.with_seat(number, holder(number)), Term(1));
         } else {
-            // A block set (turn) is reused after four epochs, and a leader may consume two.
+            // A block set is reused after four epochs, and a leader may consume two.
             self.servers.retain(|server| server.term + 2 >= term);
             self.late.retain(|late| late.term + 2 >= term);
         }
@@ -216,7 +232,7 @@ impl World {
             store,
             term,
             transfer_blocks: machine.transfer_blocks,
-            flights: Vec::new(),
+            in_flight: Vec::new(),
             phase: Phase::Starting,
             has_input: true,
             seat,
@@ -225,106 +241,111 @@ impl World {
     }
 
     /// Pauses a seat's leader for this many steps, or resumes it.
-    pub(crate) fn pause(&mut self, seat: SeatNumber, steps: u32) {
+    pub fn pause(&mut self, seat: SeatNumber, steps: u32) {
         let of_seat = self.servers.iter_mut().filter(|server| server.seat == Some(seat));
         of_seat.for_each(|server| server.pause = steps);
     }
 
-    /// Ends all servers. Each write in flight is lost, whole, torn or late.
-    pub(crate) fn crash(&mut self) {
+    /// Ends all servers. Each write in flight is lost, complete, torn or late.
+    pub fn crash(&mut self) {
         self.end_servers(|_| true);
     }
 
     fn end_servers(&mut self, ends: impl Fn(&Server) -> bool) {
         for server in self.servers.extract_if(.., |server| ends(server)) {
             let (term, seat) = (server.term, server.seat);
-            for mut flight in server.flights.into_iter().filter(Flight::is_write) {
+            for mut io in server.in_flight.into_iter().filter(PendingIo::is_write) {
                 match self.rng.u8(..5) {
                     0 => {}
-                    1 => _ = self.device.complete(&mut flight),
-                    2 => self.device.tear(&flight, &mut self.rng),
-                    _ => self.late.push(Late { term, seat, flight }),
+                    1 => _ = self.device.complete(&mut io),
+                    2 => self.device.tear(&io, &mut self.rng),
+                    _ => self.late.push(LateWrite { term, seat, io }),
                 }
             }
         }
     }
 
-    pub(crate) fn fail_over(&mut self) {
+    /// Crashes all servers, cuts the disk's power, and starts a leader.
+    pub fn fail_over(&mut self) {
         self.crash();
         self.device.cut_power(&mut self.rng);
         self.elect();
     }
 
     /// Lets the leader make its last checkpoint, and ends it.
-    pub(crate) fn stop_cleanly(&mut self) {
-        (0..self.users.len()).for_each(|user| self.disconnect(user));
+    pub fn stop_cleanly(&mut self) {
+        (0..self.nodes.len()).for_each(|node| self.disconnect(node));
         let leader = self.servers.len() - 1;
-        let mut turns = 0..1_000_000;
+        let mut polls = 0..1_000_000;
         let finishes = self.servers[leader].store.finish();
         while finishes && self.servers[leader].phase == Phase::Running {
-            turns.next().expect("the stop ends");
+            polls.next().expect("the stop ends");
             self.now += Duration(20);
             self.servers[leader].has_input |= self.read_errors > 0;
-            self.turn(leader);
+            self.poll_server(leader);
         }
         self.crash();
     }
 
-    pub(crate) fn store(&mut self) -> &mut Store<Heap> {
+    /// The leader's store.
+    pub fn store(&mut self) -> &mut Store<Heap> {
         (*self.servers.last_mut().expect("a leader").store).as_mut()
     }
 
     /// The transfers of the leader that are in flight.
-    pub(crate) fn flights(&mut self) -> &mut Vec<Flight> {
-        &mut self.servers.last_mut().expect("a leader").flights
+    pub fn in_flight(&mut self) -> &mut Vec<PendingIo> {
+        &mut self.servers.last_mut().expect("a leader").in_flight
     }
 
-    /// Completes a transfer that was taken from [`flights`](Self::flights).
-    pub(crate) fn complete(&mut self, mut flight: Flight) {
-        let (server, tag) = (self.servers.last_mut().expect("a leader"), flight.transfer.tag);
+    /// Completes a transfer that was taken from [`in_flight`](Self::in_flight).
+    pub fn complete(&mut self, mut io: PendingIo) {
+        let (server, tag) = (self.servers.last_mut().expect("a leader"), io.transfer.tag);
         server
             .store
-            .handle_disk(self.now, tag, self.device.complete(&mut flight));
+            .handle_disk(self.now, tag, self.device.complete(&mut io));
         server.has_input = true;
     }
 
     /// The leaders so far.
-    pub(crate) const fn terms(&self) -> u64 {
+    pub const fn terms(&self) -> u64 {
         self.site.term.0
     }
 
     /// Whether the leader has recovered, and no earlier one runs.
-    pub(crate) fn has_one_leader(&self) -> bool {
+    pub fn has_one_leader(&self) -> bool {
         matches!(&self.servers[..], [one] if one.term == self.recovered_term)
     }
 
-    pub(crate) fn disconnect(&mut self, user: usize) {
-        let old = self.users[user].server.take();
+    /// Drops a node's connection and the frames in it. A mounted node then reconnects.
+    pub fn disconnect(&mut self, node: usize) {
+        let old = self.nodes[node].server.take();
         if let Some(server) = self.servers.iter_mut().find(|server| Some(server.term) == old) {
-            server.store.end_stream(Seat(user as u32));
+            server.store.end_stream(Seat(node as u32));
             server.has_input = true;
         }
-        self.users[user].up.clear();
-        self.users[user].down.clear();
+        self.nodes[node].to_server.clear();
+        self.nodes[node].to_client.clear();
     }
 
-    pub(crate) fn evict(&mut self, user: usize) {
-        self.disconnect(user);
-        self.users[user].is_mounted = false;
+    /// Disconnects a node, and ends its mount.
+    pub fn evict(&mut self, node: usize) {
+        self.disconnect(node);
+        self.nodes[node].is_mounted = false;
         for server in &mut self.servers {
             server.store.client_gone();
         }
     }
 
-    /// Begins a request on a free lane, and returns its index among the user's calls.
-    pub(crate) fn begin(&mut self, user: usize, request: &Request<'_>) -> usize {
+    /// Begins a request on a free lane, and returns its index among the node's calls.
+    pub fn begin(&mut self, node: usize, request: &Request<'_>) -> usize {
         let mut bytes = vec![0; request.encode(&mut []).unwrap_err()];
         request.encode(&mut bytes).unwrap();
-        self.begin_bytes(user, bytes)
+        self.begin_bytes(node, bytes)
     }
 
-    pub(crate) fn begin_bytes(&mut self, user: usize, request: Vec<u8>) -> usize {
-        let client = &mut self.users[user].client;
+    /// Like [`begin`](Self::begin), for an encoded request.
+    pub fn begin_bytes(&mut self, node: usize, request: Vec<u8>) -> usize {
+        let client = &mut self.nodes[node].client;
         let (lane, index) = (
             client.free_lane().expect("a free lane"),
             client.application.all.len(),
@@ -339,8 +360,8 @@ impl World {
     }
 
     /// The lane of a call that has not ended.
-    pub(crate) fn lane(&self, user: usize, call: usize) -> Lane {
-        let client = &self.users[user].client;
+    pub fn lane(&self, node: usize, call: usize) -> Lane {
+        let client = &self.nodes[node].client;
         let has_call =
             |&lane: &Lane| client.is_busy(lane) && client.application.on_lane[usize::from(lane.0)] == call;
         (0..LANES as u8)
@@ -349,23 +370,25 @@ impl World {
             .expect("the call is open")
     }
 
-    pub(crate) fn call(&self, user: usize, call: usize) -> &Call {
-        &self.users[user].client.application.all[call]
+    /// The call with the index that [`begin`](Self::begin) returned.
+    pub fn call(&self, node: usize, call: usize) -> &Call {
+        &self.nodes[node].client.application.all[call]
     }
 
-    /// Runs until a request is answered.
-    pub(crate) fn ask(&mut self, user: usize, request: &Request<'_>) -> Call {
-        let call = self.begin(user, request);
-        self.finish(user, call)
+    /// Sends a request, and runs until its response is complete.
+    pub fn execute(&mut self, node: usize, request: &Request<'_>) -> Call {
+        let call = self.begin(node, request);
+        self.finish(node, call)
     }
 
     /// Runs until a call has ended.
-    pub(crate) fn finish(&mut self, user: usize, call: usize) -> Call {
-        self.run_until(|world| world.call(user, call).result.is_some());
-        self.call(user, call).clone()
+    pub fn finish(&mut self, node: usize, call: usize) -> Call {
+        self.run_until(|world| world.call(node, call).result.is_some());
+        self.call(node, call).clone()
     }
 
-    pub(crate) fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+    /// Steps until the condition holds. Panics after ten simulated minutes.
+    pub fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
         let until = self.now + Duration::from_secs(600);
         while !is_done(self) {
             assert!(self.now < until, "no progress");
@@ -373,35 +396,37 @@ impl World {
         }
     }
 
-    pub(crate) fn run_for(&mut self, time: Duration) {
+    /// Steps for this much simulated time.
+    pub fn run_for(&mut self, time: Duration) {
         let until = self.now + time;
         self.run_until(|world| world.now >= until);
     }
 
     /// Stays idle until even a firmware leader has written its checkpoint.
-    pub(crate) fn await_idle_checkpoint(&mut self) {
+    pub fn await_idle_checkpoint(&mut self) {
         self.run_for(Duration::from_secs(1));
         self.now += Duration::from_secs(120);
         self.run_for(Duration::from_secs(5));
     }
 
-    pub(crate) fn step(&mut self) {
+    /// Advances each connection and server once, and replaces a failed leader.
+    pub fn step(&mut self) {
         self.now += Duration(20);
         while self.now >= self.quiet_at
             && let Some(mut late) = self.late.pop()
         {
-            self.device.complete(&mut late.flight);
+            self.device.complete(&mut late.io);
         }
         if !self.late.is_empty() && self.rng.u32(..150) == 0 {
-            let Late { mut flight, .. } = self.late.swap_remove(self.rng.usize(..self.late.len()));
-            self.device.complete(&mut flight);
+            let LateWrite { mut io, .. } = self.late.swap_remove(self.rng.usize(..self.late.len()));
+            self.device.complete(&mut io);
         }
         let mut is_active = false;
-        for user in 0..self.users.len() {
-            is_active |= self.move_frames(user);
+        for node in 0..self.nodes.len() {
+            is_active |= self.move_frames(node);
         }
         for server in 0..self.servers.len() {
-            is_active |= self.turn(server);
+            is_active |= self.poll_server(server);
         }
         let has_failed = |server: &Server| matches!(server.phase, Phase::Failed(_));
         match self.has_seats {
@@ -424,76 +449,77 @@ impl World {
     }
 
     fn move_frames(&mut self, index: usize) -> bool {
-        let (user, mut frame) = (&mut self.users[index], [0; BODY_BYTES_MAX]);
+        let (node, mut frame) = (&mut self.nodes[index], [0; BODY_BYTES_MAX]);
         let leader = self
             .servers
             .last()
             .filter(|server| server.phase != Phase::Starting);
-        let leader = leader.map(|server| server.term).filter(|_| user.is_mounted);
+        let leader = leader.map(|server| server.term).filter(|_| node.is_mounted);
         let Some(server) = self
             .servers
             .iter_mut()
-            .find(|server| Some(server.term) == user.server)
+            .find(|server| Some(server.term) == node.server)
         else {
             self.disconnect(index);
-            self.users[index].server = leader;
-            self.users[index].client.begin_stream();
+            self.nodes[index].server = leader;
+            self.nodes[index].client.begin_stream();
             return leader.is_some();
         };
-        while user.up.len() < CONNECTION_FRAMES
-            && let Some(length) = user.client.give(&mut frame)
+        while node.to_server.len() < CONNECTION_FRAMES
+            && let Some(length) = node.client.give(&mut frame)
         {
-            if self.old_user != Some(index) || frame[..length] != GREETING {
-                user.up.push_back(frame[..length].to_vec());
+            if self.legacy_node != Some(index) || frame[..length] != GREETING {
+                node.to_server.push_back(frame[..length].to_vec());
             }
         }
-        let is_active = !user.up.is_empty() || !user.down.is_empty() && !user.is_deaf;
+        let is_active = !node.to_server.is_empty() || !node.to_client.is_empty() && !node.is_receive_paused;
         if server.pause == 0
             && self.rng.bool()
-            && let Some(frame) = user.up.pop_front()
+            && let Some(frame) = node.to_server.pop_front()
         {
             match server.phase {
-                Phase::Off | Phase::Unavailable => user.client.refused(),
-                _ if !server.store.accepts(&frame) => user.client.refused(),
+                Phase::Off | Phase::Unavailable => node.client.refused(),
+                _ if !server.store.accepts(&frame) => node.client.refused(),
                 _ => server
                     .store
-                    .take(Seat(index as u32), self.alias.unwrap_or(rid(index)), &frame)
+                    .take(Seat(index as u32), self.shared_rid.unwrap_or(rid(index)), &frame)
                     .expect("a valid frame"),
             }
             server.has_input = true;
         }
-        if !user.is_deaf
+        if !node.is_receive_paused
             && self.rng.bool()
-            && let Some(frame) = user.down.pop_front()
+            && let Some(frame) = node.to_client.pop_front()
         {
-            user.client.take(&frame).expect("a valid frame");
+            node.client.take(&frame).expect("a valid frame");
             server.has_input = true;
         }
         is_active
     }
 
     /// Completes a transfer, and polls the store if that is due. So a lost wake-up stops the world.
-    fn turn(&mut self, index: usize) -> bool {
+    fn poll_server(&mut self, index: usize) -> bool {
         let (server, now) = (&mut self.servers[index], self.now);
         if server.pause > 0 {
             server.pause -= 1;
             return true;
         }
-        let is_ready = |flight: &&Flight| !self.device.holds(flight, now);
-        let ready = server.flights.iter().filter(is_ready).count();
+        let is_ready = |io: &&PendingIo| !self.device.is_delayed(io, now);
+        let ready = server.in_flight.iter().filter(is_ready).count();
         if ready > 0 && self.rng.u8(..3) == 0 {
-            let mut indexes = (0..server.flights.len()).filter(|&index| is_ready(&&server.flights[index]));
+            let mut indexes =
+                (0..server.in_flight.len()).filter(|&index| is_ready(&&server.in_flight[index]));
             let index = indexes.nth(self.rng.usize(..ready)).expect("it was counted");
-            let mut flight = server.flights.swap_remove(index);
-            let (tag, fails) = (flight.transfer.tag, self.rng.u32(..1000) < self.read_errors);
+            let mut io = server.in_flight.swap_remove(index);
+            let (tag, fails) = (io.transfer.tag, self.rng.u32(..1000) < self.read_errors);
             // These errors are transient: no block fails twice in a row.
-            let fails = fails && self.failed.insert(flight.transfer.first);
+            let fails = fails && self.failed.insert(io.transfer.first);
             if !fails {
-                self.failed.remove(&flight.transfer.first);
+                self.failed.remove(&io.transfer.first);
             }
-            let outcome = match flight.transfer.action {
+            let outcome = match io.transfer.action {
                 Action::Read if fails => DiskOutcome::Failed(DiskError::TimedOut),
-                _ => self.device.complete(&mut flight),
+                _ => self.device.complete(&mut io),
             };
             server.store.handle_disk(now, tag, outcome);
             server.has_input = true;
@@ -502,16 +528,16 @@ impl World {
             return ready > 0;
         }
         let is_mounted = |client: Rid| {
-            self.alias.is_some()
+            self.shared_rid.is_some()
                 || self
-                    .users
+                    .nodes
                     .iter()
                     .zip(0..)
-                    .any(|(user, index)| user.is_mounted && rid(index) == client)
+                    .any(|(node, index)| node.is_mounted && rid(index) == client)
         };
         server.phase = server.store.poll(now, Some(&is_mounted));
         if server.store.take_restart() {
-            (0..self.users.len()).for_each(|user| self.disconnect(user));
+            (0..self.nodes.len()).for_each(|node| self.disconnect(node));
         }
         let server = &mut self.servers[index];
         while let Some(notice) = (*server.store).as_mut().poll_notice() {
@@ -521,15 +547,15 @@ impl World {
             self.notices.push(notice);
         }
         let mut frame = [0; BODY_BYTES_MAX];
-        while let Some(Seat(user)) = server
+        while let Some(Seat(node)) = server
             .store
-            .choose_seat(&mut |seat| self.users[seat.0 as usize].down.len() < CONNECTION_FRAMES)
+            .choose_seat(&mut |seat| self.nodes[seat.0 as usize].to_client.len() < CONNECTION_FRAMES)
         {
-            let given = server
+            let response = server
                 .store
                 .give(&mut frame)
                 .map(|length| frame[..length].to_vec());
-            self.users[user as usize].down.extend(given);
+            self.nodes[node as usize].to_client.extend(response);
         }
         self.buffer.resize(server.transfer_blocks * BLOCK_BYTES, 0xa5);
         while let Some(transfer) = server.store.poll_disk(now, &mut self.buffer) {
@@ -538,16 +564,16 @@ impl World {
                     <= self.site.blocks.max(server.store.grown_blocks()),
                 "{transfer:?}"
             );
-            let mut flight = Flight {
+            let mut io = PendingIo {
                 transfer,
                 bytes: Vec::new(),
                 issued: now,
             };
-            if flight.is_write() {
-                flight.bytes = self.buffer[..transfer.count as usize * BLOCK_BYTES].to_vec();
+            if io.is_write() {
+                io.bytes = self.buffer[..transfer.count as usize * BLOCK_BYTES].to_vec();
                 self.writes += 1;
             }
-            server.flights.push(flight);
+            server.in_flight.push(io);
         }
         true
     }

@@ -9,12 +9,12 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 use ostrakon_core::{DiskError, Duration};
+use ostrakon_store_tests::device::WriteFault;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::device::Fate;
-use crate::machine::Machine;
 use crate::random::seeds;
 use crate::scenarios::key;
-use crate::world::World;
 
 const WRITTEN: [Kind; 5] = [
     Kind::StoreRoot,
@@ -42,7 +42,7 @@ impl Run {
             .u64(..)
             .to_le_bytes()
             .repeat([1, 30, 300][self.rng.usize(..3)]);
-        let call = self.world.ask(0, &Request::of(&[Op::put(&key, &value)]));
+        let call = self.world.execute(0, &Request::of(&[Op::put(&key, &value)]));
         let values = self.values.entry(key).or_insert_with(|| vec![Vec::new()]);
         if let Some((revision, _)) = call.outcome {
             assert!(
@@ -64,25 +64,25 @@ impl Run {
     }
 
     /// Reads fail for a moment, at some step of a failover.
-    fn cause_passing_errors(&mut self) {
+    fn inject_transient_errors(&mut self) {
         self.world.fail_over();
         (0..self.rng.u32(..300)).for_each(|_| self.world.step());
         self.world.device.outage = Some(ERRORS[self.rng.usize(..3)]);
         self.world.run_for(Duration::from_millis(self.rng.u64(..1500)));
         self.world.device.outage = None;
-        // A damaged page is read again after ten seconds.
+        // A corrupt page is read again after ten seconds.
         self.world.run_for(Duration::from_secs(12));
     }
 
-    /// Returns whether the damage is confined to one copy, in format 3.
-    fn cause_damage(&mut self) -> bool {
+    /// Returns whether the corruption is confined to one copy, in format 3.
+    fn inject_corruption(&mut self) -> bool {
         let (at, kind) = (self.some_block(), WRITTEN[self.rng.usize(..WRITTEN.len())]);
         let (error, run) = (ERRORS[self.rng.usize(..3)], at..at + self.rng.u64(1..=17));
         let device = &mut self.world.device;
         let fault = self.rng.u8(..6);
         match fault {
-            0 | 1 => device.fates.push((kind, Fate::Lost)),
-            2 => device.fates.push((kind, Fate::Misdirected(at))),
+            0 | 1 => device.write_faults.push((kind, WriteFault::Lost)),
+            2 => device.write_faults.push((kind, WriteFault::Misdirected(at))),
             3 => _ = device.slow.insert(at, error),
             4 => device.unreadable.extend(run),
             _ => run.for_each(|at| device.block(at).fill(0)),
@@ -92,22 +92,24 @@ impl Run {
 
     /// Returns whether every key could be read.
     fn check(&mut self) -> bool {
-        let mut is_whole = true;
+        let mut is_intact = true;
         for (key, values) in &self.values {
-            let call = self.world.ask(0, &Request::of(&[Op::get(key)]));
-            let is_told = |notice: &Notice| match (call.result, *notice) {
-                (Some(Err(Failure::Damaged(block))), Notice::Damaged(told)) => block == told,
-                (Some(Err(Failure::Stuck { block, .. })), Notice::Stuck { block: told, .. }) => block == told,
+            let call = self.world.execute(0, &Request::of(&[Op::get(key)]));
+            let is_reported = |notice: &Notice| match (call.result, *notice) {
+                (Some(Err(Failure::Damaged(block))), Notice::Damaged(reported)) => block == reported,
+                (Some(Err(Failure::Stuck { block, .. })), Notice::Stuck { block: reported, .. }) => {
+                    block == reported
+                }
                 (Some(Err(Failure::NoStore)), Notice::NoLabel | Notice::Unreadable(_)) => true,
                 _ => false,
             };
             match call.result {
                 Some(Ok(())) => assert!(values.contains(&call.value), "a put is lost without a message"),
-                failure => assert!(self.world.notices.iter().any(is_told), "{failure:?}"),
+                failure => assert!(self.world.notices.iter().any(is_reported), "{failure:?}"),
             }
-            is_whole &= call.result == Some(Ok(()));
+            is_intact &= call.result == Some(Ok(()));
         }
-        is_whole
+        is_intact
     }
 }
 
@@ -132,26 +134,26 @@ fn run(seed: u64, rules: Rules) -> bool {
     };
     for _ in 0..run.rng.u8(1..6) {
         (0..run.rng.u8(..40)).for_each(|_| assert!(run.put(), "a passing error has stopped the store"));
-        run.cause_passing_errors();
+        run.inject_transient_errors();
     }
     assert!(run.check(), "a passing error has cost a key");
-    let is_harmless = run.cause_damage() && layout.has_newest_format();
-    if !run.world.device.fates.is_empty() && run.rng.bool() {
+    let is_harmless = run.inject_corruption() && layout.has_newest_format();
+    if !run.world.device.write_faults.is_empty() && run.rng.bool() {
         run.world.fail_over();
     }
     (0..[1, 4, 60][run.rng.usize(..3)]).for_each(|_| _ = run.put());
-    run.world.device.fates.clear();
+    run.world.device.write_faults.clear();
     // In format 2, only a later write of the log shows that both copies of a block are lost.
     if !layout.has_newest_format() {
         (0..2).for_each(|_| _ = run.put());
     }
     match run.rng.bool() {
         true => run.world.fail_over(),
-        false => run.cause_passing_errors(),
+        false => run.inject_transient_errors(),
     }
-    let is_whole = run.check();
-    assert!(is_whole || !is_harmless, "the loss of one copy has cost a key");
-    is_whole
+    let is_intact = run.check();
+    assert!(is_intact || !is_harmless, "the loss of one copy has cost a key");
+    is_intact
 }
 
 #[test]

@@ -1,15 +1,15 @@
-//! The background scrub (patrol) of all pages.
+//! The background scrub of all pages.
 
 use std::collections::BTreeSet;
 
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
 use ostrakon_core::{BlockNo, Duration};
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::damage::{is_of, leaves_with, mend_checksum};
-use crate::machine::Machine;
+use crate::corruption::{has_kind, leaves_with, recompute_checksum};
 use crate::scenarios::{exists, key, put, world};
-use crate::world::World;
 
 /// Keys of this length make a tree of several levels.
 fn long_key(number: u64) -> Vec<u8> {
@@ -35,7 +35,7 @@ fn idle(world: &mut World, seconds: u64) {
 
 fn pages(world: &mut World) -> u64 {
     world
-        .ask(0, &Request::Control(Control::Usage))
+        .execute(0, &Request::Control(Control::Usage))
         .usage
         .unwrap()
         .used_bytes
@@ -57,10 +57,10 @@ fn scrub_checks_every_page() {
     world.device.read_blocks.clear();
     idle(&mut world, 2 * pages * 13 + 3600);
     let mut read = world.device.read_blocks.clone();
-    read.retain(|&at| is_of(world.device.block(at), Kind::StorePage));
+    read.retain(|&at| has_kind(world.device.block(at), Kind::StorePage));
     assert_eq!((read.len() as u64, reported(&world)), (pages, vec![]));
 
-    // The leaves are damaged in three ways. The cache has some of them.
+    // The leaves are corrupt in three ways. The cache has some of them.
     read.retain(|&at| world.device.block(at)[68] == 0);
     for &at in &read {
         let block = world.device.block(at);
@@ -70,7 +70,7 @@ fn scrub_checks_every_page() {
             _ => {
                 // A page from a different checkpoint, as after a lost write.
                 block[64] ^= 1;
-                mend_checksum(block);
+                recompute_checksum(block);
             }
         }
     }
@@ -88,13 +88,13 @@ fn scrub_continues_past_corrupt_inner_page() {
     let has_early_key = |block: &[u8]| block.windows(9).any(|part| part.starts_with(b"kkey0000"));
     let inner = world.device.blocks.iter();
     let inner =
-        inner.filter(|(_, block)| is_of(block, Kind::StorePage) && block[68] == 1 && has_early_key(block));
+        inner.filter(|(_, block)| has_kind(block, Kind::StorePage) && block[68] == 1 && has_early_key(block));
     let inner = Vec::from_iter(inner.map(|(&at, _)| at));
     world.device.unreadable.extend(inner.iter().chain(&last));
     idle(&mut world, pages * 13);
-    for damaged in [inner, last] {
+    for corrupt in [inner, last] {
         assert!(
-            damaged
+            corrupt
                 .iter()
                 .any(|&at| reported(&world).contains(&world.block_number(at)))
         );
@@ -127,22 +127,22 @@ fn scrub_does_not_report_reused_page() {
         change_all(&mut world);
         idle(&mut world, 30);
         world.run_for(Duration::from_millis(100));
-        while world.flights().is_empty() {
+        while world.in_flight().is_empty() {
             world.step();
         }
-        let read = std::mem::take(world.flights());
+        let read = std::mem::take(world.in_flight());
         assert_eq!(read.len(), 1);
         let at = read[0].transfer.first;
         let page = world.device.block(at).clone();
         while *world.device.block(at) == page {
             change_all(&mut world);
         }
-        world.flights().extend(read);
+        world.in_flight().extend(read);
     }
     // The scrub now reaches pages that are not written yet.
     for number in 0..600 {
         world.now += Duration::from_secs(60);
-        world.ask(
+        world.execute(
             0,
             &Request::of(&[Op::put(
                 &key(number * 7 % 50),

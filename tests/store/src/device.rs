@@ -10,24 +10,30 @@ use ostrakon_core::{DiskError, DiskOutcome, Duration, Instant};
 
 /// A transfer that is in flight, with the bytes of a write.
 #[derive(Clone)]
-pub(crate) struct Flight {
-    pub(crate) transfer: Transfer,
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) issued: Instant,
+pub struct PendingIo {
+    /// The store's request.
+    pub transfer: Transfer,
+    /// The data to write, or the data read.
+    pub bytes: Vec<u8>,
+    /// When the store issued it.
+    pub issued: Instant,
 }
 
 /// A share of the reads of one kind of block is bad.
 #[derive(Clone, Debug)]
-pub(crate) struct BadReads {
-    pub(crate) kind: Kind,
+pub struct BadReads {
+    /// The affected blocks.
+    pub kind: Kind,
     /// `None` flips a bit instead.
-    pub(crate) error: Option<DiskError>,
-    pub(crate) percent: u8,
-    pub(crate) rng: Rng,
+    pub error: Option<DiskError>,
+    /// The probability for each block read.
+    pub percent: u8,
+    /// Separate from the world's, so that these faults do not shift its draws.
+    pub rng: Rng,
 }
 
 impl BadReads {
-    fn strike(&mut self, bytes: &mut [u8]) -> Option<DiskError> {
+    fn inject(&mut self, bytes: &mut [u8]) -> Option<DiskError> {
         let mut is_bad: bool = false;
         for block in bytes.chunks_mut(BLOCK_BYTES) {
             if block[10] == self.kind as u8 && self.rng.u8(..100) < self.percent {
@@ -44,40 +50,50 @@ const SLOW: Duration = Duration::from_secs(2);
 
 /// What the disk does with a write, although it reports success.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fate {
+pub enum WriteFault {
+    /// Nothing is written.
     Lost,
     /// The bytes land at this block.
     Misdirected(u64),
 }
 
-impl Flight {
-    pub(crate) fn is_write(&self) -> bool {
+impl PendingIo {
+    /// Whether it changes blocks.
+    pub fn is_write(&self) -> bool {
         matches!(self.transfer.action, Action::Write | Action::WriteDurably)
     }
 }
 
+/// A disk with a volatile write cache, and the faults to inject.
 #[derive(Clone, Default)]
-pub(crate) struct Device {
-    pub(crate) blocks: BTreeMap<u64, Vec<u8>>,
+pub struct Device {
+    /// The content that a read returns.
+    pub blocks: BTreeMap<u64, Vec<u8>>,
     /// The durable content of the blocks that were written since the last flush.
     before_flush: BTreeMap<u64, Vec<u8>>,
-    pub(crate) unreadable: BTreeSet<u64>,
-    pub(crate) unwritable: BTreeSet<u64>,
+    /// Reads of these blocks fail until they are rewritten.
+    pub unreadable: BTreeSet<u64>,
+    /// Writes to these blocks fail.
+    pub unwritable: BTreeSet<u64>,
     /// Blocks whose reads fail after a long time, with this error.
-    pub(crate) slow: BTreeMap<u64, DiskError>,
+    pub slow: BTreeMap<u64, DiskError>,
     /// Every read fails with this error.
-    pub(crate) outage: Option<DiskError>,
+    pub outage: Option<DiskError>,
     /// No transfer completes before this time.
-    pub(crate) stalls_until: Instant,
-    /// The fates of the next writes of a kind of block.
-    pub(crate) fates: Vec<(Kind, Fate)>,
-    pub(crate) bad_reads: Option<BadReads>,
-    pub(crate) reads: u64,
-    pub(crate) read_blocks: BTreeSet<u64>,
+    pub stalls_until: Instant,
+    /// The faults for the next writes of a kind of block.
+    pub write_faults: Vec<(Kind, WriteFault)>,
+    /// Transient read faults.
+    pub bad_reads: Option<BadReads>,
+    /// The number of blocks read.
+    pub reads: u64,
+    /// Every block that was read.
+    pub read_blocks: BTreeSet<u64>,
 }
 
 impl Device {
-    pub(crate) fn block(&mut self, at: u64) -> &mut Vec<u8> {
+    /// A block's content. An unwritten block is zero.
+    pub fn block(&mut self, at: u64) -> &mut Vec<u8> {
         self.blocks.entry(at).or_insert_with(|| vec![0; BLOCK_BYTES])
     }
 
@@ -91,31 +107,31 @@ impl Device {
     }
 
     /// Whether the disk is still at work on a transfer.
-    pub(crate) fn holds(&self, flight: &Flight, now: Instant) -> bool {
-        now < self.stalls_until || self.slow_error(flight.transfer).is_some() && now < flight.issued + SLOW
+    pub fn is_delayed(&self, io: &PendingIo, now: Instant) -> bool {
+        now < self.stalls_until || self.slow_error(io.transfer).is_some() && now < io.issued + SLOW
     }
 
-    /// Executes a transfer. The bytes of a read go into the flight.
-    pub(crate) fn complete<'a>(&mut self, flight: &'a mut Flight) -> DiskOutcome<'a> {
+    /// Executes a transfer. The bytes of a read go into `io`.
+    pub fn complete<'a>(&mut self, io: &'a mut PendingIo) -> DiskOutcome<'a> {
         let Transfer {
             action, first, count, ..
-        } = flight.transfer;
+        } = io.transfer;
         if let Some(error) = self
-            .slow_error(flight.transfer)
+            .slow_error(io.transfer)
             .or(self.outage.filter(|_| action == Action::Read))
         {
             return DiskOutcome::Failed(error);
         }
-        let is_hit = |(kind, _): &(Kind, Fate)| flight.is_write() && flight.bytes[10] == *kind as u8;
+        let is_hit = |(kind, _): &(Kind, WriteFault)| io.is_write() && io.bytes[10] == *kind as u8;
         let first = match self
-            .fates
+            .write_faults
             .iter()
             .position(is_hit)
-            .map(|index| self.fates.remove(index).1)
+            .map(|index| self.write_faults.remove(index).1)
         {
             None => first,
-            Some(Fate::Lost) => return DiskOutcome::Done,
-            Some(Fate::Misdirected(elsewhere)) => elsewhere,
+            Some(WriteFault::Lost) => return DiskOutcome::Done,
+            Some(WriteFault::Misdirected(elsewhere)) => elsewhere,
         };
         let blocks = first..first + u64::from(count);
         match action {
@@ -125,19 +141,17 @@ impl Device {
             Action::Read => {
                 self.reads += u64::from(count);
                 self.read_blocks.extend(blocks.clone());
-                blocks.for_each(|at| flight.bytes.extend_from_slice(self.block(at)));
-                let error: Option<DiskError> = self
-                    .bad_reads
-                    .as_mut()
-                    .and_then(|bad| bad.strike(&mut flight.bytes));
-                return error.map_or(DiskOutcome::Read(&flight.bytes), DiskOutcome::Failed);
+                blocks.for_each(|at| io.bytes.extend_from_slice(self.block(at)));
+                let error: Option<DiskError> =
+                    self.bad_reads.as_mut().and_then(|bad| bad.inject(&mut io.bytes));
+                return error.map_or(DiskOutcome::Read(&io.bytes), DiskOutcome::Failed);
             }
             Action::Flush => self.before_flush.clear(),
             _ if blocks.clone().any(|at| self.unwritable.contains(&at)) => {
                 return DiskOutcome::Failed(DiskError::Medium);
             }
             Action::Write | Action::WriteDurably => {
-                for (at, bytes) in blocks.zip(flight.bytes.chunks(BLOCK_BYTES)) {
+                for (at, bytes) in blocks.zip(io.bytes.chunks(BLOCK_BYTES)) {
                     let old = std::mem::replace(self.block(at), bytes.to_vec());
                     match action {
                         Action::Write => _ = self.before_flush.entry(at).or_insert(old),
@@ -152,15 +166,15 @@ impl Device {
     }
 
     /// Writes only some sectors.
-    pub(crate) fn tear(&mut self, flight: &Flight, rng: &mut Rng) {
-        for (at, bytes) in (flight.transfer.first..).zip(flight.bytes.chunks(BLOCK_BYTES)) {
-            let whole = [None, Some(true), Some(false)][rng.usize(..3)];
+    pub fn tear(&mut self, io: &PendingIo, rng: &mut Rng) {
+        for (at, bytes) in (io.transfer.first..).zip(io.bytes.chunks(BLOCK_BYTES)) {
+            let all_or_none = [None, Some(true), Some(false)][rng.usize(..3)];
             for (old, new) in self
                 .block(at)
                 .chunks_mut(SECTOR_BYTES)
                 .zip(bytes.chunks(SECTOR_BYTES))
             {
-                if whole.unwrap_or_else(|| rng.bool()) {
+                if all_or_none.unwrap_or_else(|| rng.bool()) {
                     old.copy_from_slice(new);
                 }
             }
@@ -168,7 +182,7 @@ impl Device {
     }
 
     /// Loses some of the writes since the last flush.
-    pub(crate) fn cut_power(&mut self, rng: &mut Rng) {
+    pub fn cut_power(&mut self, rng: &mut Rng) {
         let unflushed = std::mem::take(&mut self.before_flush);
         self.blocks.extend(unflushed.into_iter().filter(|_| rng.bool()));
     }

@@ -5,17 +5,22 @@ use ostrakon_core::store::*;
 
 /// The memory and the disk requests of a server.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Machine {
+pub struct Machine {
     /// The cache has at least the pages that the layout needs.
-    pub(crate) pages: usize,
-    pub(crate) log_blocks: usize,
-    pub(crate) calls: usize,
-    pub(crate) transfer_blocks: usize,
-    pub(crate) parallel: Parallel,
+    pub pages: usize,
+    /// The size of the log buffer.
+    pub log_blocks: usize,
+    /// The number of call slots.
+    pub calls: usize,
+    /// The largest disk request.
+    pub transfer_blocks: usize,
+    /// The limits on concurrent disk requests.
+    pub parallel: Parallel,
 }
 
 impl Machine {
-    pub(crate) const SMALLEST: Self = Self {
+    /// The minimum of everything, as in firmware.
+    pub const SMALLEST: Self = Self {
         pages: 0,
         log_blocks: LOG_BLOCKS_MIN,
         calls: CALLS_MIN,
@@ -23,7 +28,8 @@ impl Machine {
         parallel: Parallel::ONE,
     };
 
-    pub(crate) const LARGE: Self = Self {
+    /// A host with concurrent multi-block transfers.
+    pub const LARGE: Self = Self {
         pages: 256,
         log_blocks: 32,
         calls: 32,
@@ -36,13 +42,14 @@ impl Machine {
     };
 
     /// Caches all of a small store, which makes a long run fast.
-    pub(crate) const ROOMY: Self = Self {
+    pub const FULL_CACHE: Self = Self {
         pages: 900,
         ..Self::LARGE
     };
 }
 
-pub(crate) struct Heap {
+/// A server's buffers, filled with garbage at first.
+pub struct Heap {
     machine: Machine,
     long_key_bytes: usize,
     blocks: Vec<Block>,

@@ -2,37 +2,48 @@
 
 use ostrakon_core::store::*;
 
-pub(crate) const LANES: usize = 3;
+/// The request slots of each client.
+pub const LANES: usize = 3;
 
 /// A piece of a response, as text. The value of an item is reassembled.
-pub(crate) type Line = String;
+pub type Line = String;
 
 /// A request with its response.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Call {
-    pub(crate) request: Vec<u8>,
+pub struct Call {
+    /// The encoded request.
+    pub request: Vec<u8>,
     /// The revision and the success of the outcome.
-    pub(crate) outcome: Option<(u64, bool)>,
-    pub(crate) lines: Vec<Line>,
-    pub(crate) through: u64,
-    pub(crate) findings: Findings,
+    pub outcome: Option<(u64, bool)>,
+    /// The pieces received so far.
+    pub lines: Vec<Line>,
+    /// The revision up to which a watch has reported all changes.
+    pub through: u64,
+    /// What a maintenance request has reported.
+    pub findings: Findings,
     /// The last whole value.
-    pub(crate) value: Vec<u8>,
-    pub(crate) usage: Option<Usage>,
-    pub(crate) lease: Option<(LeaseId, u64)>,
-    pub(crate) result: Option<Result<(), Failure>>,
+    pub value: Vec<u8>,
+    /// The response to a usage request.
+    pub usage: Option<Usage>,
+    /// The last lease in the response, and its remaining milliseconds.
+    pub lease: Option<(LeaseId, u64)>,
+    /// `None` while the call is open.
+    pub result: Option<Result<(), Failure>>,
     /// The item whose value is not complete: its line, its value so far, and its length.
-    pub(crate) partial: Option<(Line, Vec<u8>, usize)>,
+    pub partial: Option<(Line, Vec<u8>, usize)>,
     /// The parts of the next item's key.
-    pub(crate) long_key: Vec<u8>,
+    pub long_key: Vec<u8>,
 }
 
 /// The findings of a maintenance request.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Findings {
-    pub(crate) ranges: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    pub(crate) values: Vec<Vec<u8>>,
-    pub(crate) others: Vec<Finding<'static>>,
+pub struct Findings {
+    /// The half-open ranges in which keys may be lost.
+    pub ranges: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The keys whose values are lost.
+    pub values: Vec<Vec<u8>>,
+    /// The findings that name no key.
+    pub others: Vec<Finding<'static>>,
 }
 
 impl Findings {
@@ -50,7 +61,7 @@ impl Findings {
     }
 
     /// Whether the loss of this key was reported.
-    pub(crate) fn name(&self, key: &Vec<u8>) -> bool {
+    pub fn covers(&self, key: &Vec<u8>) -> bool {
         self.values.contains(key)
             || self
                 .ranges
@@ -59,7 +70,8 @@ impl Findings {
     }
 }
 
-pub(crate) fn item_line(item: &Item<'_>) -> Line {
+/// An item without its value.
+pub fn item_line(item: &Item<'_>) -> Line {
     let Item {
         role,
         created,
@@ -70,13 +82,13 @@ pub(crate) fn item_line(item: &Item<'_>) -> Line {
     } = item;
     format!(
         "{role:?} {} c{created} m{modified} v{version} l{}",
-        show(item.key),
+        abbreviate(item.key),
         lease.0
     )
 }
 
 /// Long bytes are shown by their beginning and their checksum.
-pub(crate) fn show(bytes: &[u8]) -> String {
+pub fn abbreviate(bytes: &[u8]) -> String {
     match bytes.len() {
         ..=12 => bytes.escape_ascii().to_string(),
         length => format!(
@@ -87,13 +99,17 @@ pub(crate) fn show(bytes: &[u8]) -> String {
     }
 }
 
+/// The application of a simulated client.
 #[derive(Default)]
-pub(crate) struct Calls {
-    pub(crate) all: Vec<Call>,
-    pub(crate) on_lane: [usize; LANES],
+pub struct Calls {
+    /// Every call so far, oldest first.
+    pub all: Vec<Call>,
+    /// The index in `all` of each request slot's latest call.
+    pub on_lane: [usize; LANES],
     /// The highest revision that a response has shown.
-    pub(crate) seen: u64,
-    pub(crate) takes_long_keys: bool,
+    pub seen: u64,
+    /// Whether the client accepts format 4's long keys.
+    pub takes_long_keys: bool,
 }
 
 impl Application for Calls {
@@ -139,7 +155,7 @@ impl Application for Calls {
             Piece::Usage(usage) => call.usage = Some(usage),
         }
         if let Some((line, value, _)) = call.partial.take_if(|(_, value, length)| value.len() == *length) {
-            call.lines.push(format!("{line} {}", show(&value)));
+            call.lines.push(format!("{line} {}", abbreviate(&value)));
             call.value = value;
         }
     }

@@ -4,12 +4,12 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 use ostrakon_core::{DiskError, Duration};
+use ostrakon_store_tests::device::WriteFault;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::damage::{assert_stuck_at_one_of, blocks_of, is_of, leaves_with, read_all, restart_on};
-use crate::device::Fate;
-use crate::machine::Machine;
+use crate::corruption::{assert_stuck_at_one_of, blocks_of, has_kind, leaves_with, read_all, restart_on};
 use crate::scenarios::{control, exists, first_format, key, put, put_with, second_format, world};
-use crate::world::World;
 
 const KEYS: u64 = 60;
 
@@ -32,11 +32,11 @@ fn is_stuck(world: &World) -> bool {
 #[test]
 fn slow_and_immediate_read_failures_give_same_result() {
     for mut world in [world(1000, Machine::LARGE), with_seats()].map(filled) {
-        let whole = world.device.clone();
-        for &at in whole.blocks.keys() {
+        let intact = world.device.clone();
+        for &at in intact.blocks.keys() {
             let error = [DiskError::TimedOut, DiskError::Failed][at as usize % 2];
             let [at_once, slowly] = [None, Some(error)].map(|error| {
-                restart_on(&mut world, &whole);
+                restart_on(&mut world, &intact);
                 world.device.slow.extend(error.map(|error| (at, error)));
                 world.device.unreadable.extend(error.is_none().then_some(at));
                 let call = read_all(&mut world, 0, false);
@@ -113,7 +113,11 @@ fn stuck_leader_resumes_when_block_is_readable() {
         for mut world in [world(1000, Machine::SMALLEST), with_seats()].map(filled) {
             let expected = read_all(&mut world, 0, false).lines;
             world.fail_over();
-            let blocks = world.device.blocks.iter().filter(|(_, block)| is_of(block, kind));
+            let blocks = world
+                .device
+                .blocks
+                .iter()
+                .filter(|(_, block)| has_kind(block, kind));
             world.device.unreadable = blocks.map(|(&at, _)| at).collect();
             world.run_until(is_stuck);
             world.run_for(Duration::from_millis(1500));
@@ -141,13 +145,13 @@ fn stuck_record_is_applied_once_after_page_recovers() {
         .unwrap();
     world.device.unreadable.extend(leaves_with(&world, &[0xee; 100]));
     for value in [&[2; 5000][..], &[3; 5000], b"short"] {
-        let call = world.ask(1, &Request::of(&[Op::put(b"second", value)]));
+        let call = world.execute(1, &Request::of(&[Op::put(b"second", value)]));
         assert!(matches!(call.result, Some(Err(Failure::Stuck { .. }))));
     }
     assert_eq!(read_all(&mut world, revision - 1, true).result, Some(Ok(())));
     world.device.unreadable.clear();
     world.run_for(Duration::from_secs(2));
-    let call = world.ask(0, &Request::of(&[Op::get(b"second")]));
+    let call = world.execute(0, &Request::of(&[Op::get(b"second")]));
     assert!(call.value == [2; 5000] && call.outcome == Some((revision + 1, true)) && world.terms() == 1);
 }
 
@@ -173,7 +177,7 @@ fn read_errors_cause_bounded_handovers_and_corruption_causes_none() {
 fn lease_timer_pauses_during_disk_stall() {
     for mut world in [world(1000, Machine::LARGE), first_format(1000, Machine::LARGE)] {
         let (lease, _) = world
-            .ask(0, &Request::Control(Control::Grant(3000)))
+            .execute(0, &Request::Control(Control::Grant(3000)))
             .lease
             .unwrap();
         put_with(&mut world, 0, b"alive", lease).unwrap();
@@ -189,11 +193,12 @@ fn lease_timer_pauses_during_disk_stall() {
     }
 }
 
-/// The second leader acknowledges some puts and dies. This many writes of its first root are lost.
-fn lose_first_root(world: World, writes: usize) -> World {
+/// The second leader acknowledges some puts and dies. This many writes of its first checkpoint
+/// record are lost.
+fn lose_first_checkpoint(world: World, writes: usize) -> World {
     let mut world = filled(world);
     world.fail_over();
-    world.device.fates = vec![(Kind::StoreRoot, Fate::Lost); writes];
+    world.device.write_faults = vec![(Kind::StoreRoot, WriteFault::Lost); writes];
     (0..3).for_each(|_| _ = put(&mut world, b"new", b""));
     world.fail_over();
     world
@@ -202,14 +207,14 @@ fn lose_first_root(world: World, writes: usize) -> World {
 #[test]
 fn lost_first_checkpoint_is_tolerated_or_reported() {
     assert!(exists(
-        &mut lose_first_root(world(1000, Machine::LARGE), 1),
+        &mut lose_first_checkpoint(world(1000, Machine::LARGE), 1),
         b"new"
     ));
     for (world, writes) in [
         (world(1000, Machine::LARGE), 2),
         (second_format(1000, Machine::LARGE), 1),
     ] {
-        let mut world = lose_first_root(world, writes);
+        let mut world = lose_first_checkpoint(world, writes);
         // Further leaders leave the ring of the second one alone.
         for _ in 0..6 {
             assert_stuck_at_one_of(&mut world, &[14, 16]);
@@ -221,9 +226,9 @@ fn lost_first_checkpoint_is_tolerated_or_reported() {
 #[test]
 fn format_3_survives_losing_any_64_kib_of_metadata() {
     let mut world = filled(world(1000, Machine::LARGE));
-    let (expected, whole) = (read_all(&mut world, 0, false).lines, world.device.clone());
+    let (expected, intact) = (read_all(&mut world, 0, false).lines, world.device.clone());
     for first in 0..=5 {
-        restart_on(&mut world, &whole);
+        restart_on(&mut world, &intact);
         (first..first + 17).for_each(|at| world.device.block(at).fill(0));
         assert!(read_all(&mut world, 0, false).lines == expected, "{first}");
     }
@@ -251,7 +256,7 @@ fn late_checkpoint_record_does_not_hide_next_generation() {
         let mut late = world.device.blocks.clone();
         before
             .blocks
-            .extend(late.extract_if(.., |_, block| !is_of(block, Kind::StoreRoot)));
+            .extend(late.extract_if(.., |_, block| !has_kind(block, Kind::StoreRoot)));
         restart_on(&mut world, &before);
         put(&mut world, b"new", b"");
         world.device.blocks.extend(late);
@@ -260,7 +265,7 @@ fn late_checkpoint_record_does_not_hide_next_generation() {
     }
 }
 
-/// S1. Generation 5 would take the turn of generation 1, whose root is the fallback of that of 2.
+/// S1. Generation 5 would take the block set of generation 1, whose checkpoint is generation 2's fallback.
 #[test]
 fn leader_preserves_fallback_of_single_copy_checkpoint() {
     for (rules, expected) in [(Rules::ALL, 7), (Rules::without(Rule::SpareFallback), 5)] {
@@ -290,15 +295,15 @@ fn format_3_log_survives_lost_write_or_64_kib_loss() {
     for machine in [Machine::SMALLEST, Machine::LARGE] {
         let mut world = World::new(1, Layout::plan_for(2000, 9000).unwrap(), machine, 1);
         (0..5).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 1200]));
-        let (whole, log) = (world.device.clone(), blocks_of(&world.device, Kind::StoreLog, 1));
-        world.device.fates.push((Kind::StoreLog, Fate::Lost));
+        let (intact, log) = (world.device.clone(), blocks_of(&world.device, Kind::StoreLog, 1));
+        world.device.write_faults.push((Kind::StoreLog, WriteFault::Lost));
         put(&mut world, b"last", b"");
         world.fail_over();
         assert!(exists(&mut world, b"last"));
-        restart_on(&mut world, &whole);
+        restart_on(&mut world, &intact);
         let expected = read_all(&mut world, 0, false).lines;
         for first in log[0] - 10..=log[log.len() - 1] {
-            restart_on(&mut world, &whole);
+            restart_on(&mut world, &intact);
             match first % 2 {
                 0 => (first..first + 17).for_each(|at| world.device.block(at).fill(0)),
                 _ => world.device.unreadable.extend(first..first + 17),
@@ -311,7 +316,7 @@ fn format_3_log_survives_lost_write_or_64_kib_loss() {
 #[test]
 fn transient_error_does_not_hide_lost_first_checkpoint() {
     for (kind, generation) in [(Kind::StoreLog, 1), (Kind::StoreMap, 2), (Kind::StoreLog, 2)] {
-        let mut world = lose_first_root(second_format(1000, Machine::LARGE), 1);
+        let mut world = lose_first_checkpoint(second_format(1000, Machine::LARGE), 1);
         world
             .device
             .unreadable

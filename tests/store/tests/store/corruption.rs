@@ -1,16 +1,16 @@
-//! Damaged blocks and hostile bytes.
+//! Corrupt blocks and hostile bytes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::device::Device;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::responses::Call;
+use ostrakon_store_tests::world::{World, rid};
 
-use crate::answers::Call;
-use crate::device::Device;
-use crate::machine::Machine;
 use crate::scenarios::{control, exists, key, put, put_with, second_format, world};
-use crate::world::{World, rid};
 
 const KEYS: u64 = 150;
 
@@ -42,21 +42,21 @@ pub(crate) fn read_all(world: &mut World, revision: u64, salvage: bool) -> Call 
         salvage,
         ..Range::of(Keys::From(&[]))
     };
-    world.ask(0, &Request::of(&[Op::Range(range)]))
+    world.execute(0, &Request::of(&[Op::Range(range)]))
 }
 
-pub(crate) fn is_of(block: &[u8], kind: Kind) -> bool {
+pub(crate) fn has_kind(block: &[u8], kind: Kind) -> bool {
     block[10] == kind as u8
 }
 
-/// Damages each block in turn.
+/// Corrupts each block in turn.
 #[test]
 fn corrupt_block_never_yields_wrong_data() {
     let mut world = filled();
-    let (expected, whole) = (read_all(&mut world, 0, false).lines, world.device.clone());
+    let (expected, intact) = (read_all(&mut world, 0, false).lines, world.device.clone());
     let (mut failed, mut stuck) = (0, 0);
-    for &at in whole.blocks.keys() {
-        restart_on(&mut world, &whole);
+    for &at in intact.blocks.keys() {
+        restart_on(&mut world, &intact);
         match at % 2 {
             0 => world.device.block(at)[2000] ^= 1,
             _ => _ = world.device.unreadable.insert(at),
@@ -96,29 +96,29 @@ fn corrupt_block_never_yields_wrong_data() {
     assert!(failed > 0 && stuck > 5, "{failed} {stuck}");
 }
 
-/// The log and the first root of a generation matter only until a checkpoint, which needs no load.
+/// The log and the first checkpoint of a generation matter only until the next, which needs no load.
 #[test]
 fn idle_store_survives_loss_of_log_or_any_checkpoint_record() {
     let mut world = second_format(1000, Machine::LARGE);
     put(&mut world, b"k", b"");
     world.run_for(Duration::from_secs(6));
-    let (whole, writes) = (world.device.clone(), world.writes);
+    let (intact, writes) = (world.device.clone(), world.writes);
     world.run_for(Duration::from_secs(20));
     assert_eq!(world.writes, writes);
     let blocks_of = |kind| {
-        let blocks = whole.blocks.iter().filter(|(_, block)| is_of(block, kind));
+        let blocks = intact.blocks.iter().filter(|(_, block)| has_kind(block, kind));
         Vec::from_iter(blocks.map(|(&at, _)| at))
     };
-    let (log, roots) = (blocks_of(Kind::StoreLog), blocks_of(Kind::StoreRoot));
-    for lost in roots.chunks(2).chain([&log[..]]) {
-        restart_on(&mut world, &whole);
+    let (log, checkpoints) = (blocks_of(Kind::StoreLog), blocks_of(Kind::StoreRoot));
+    for lost in checkpoints.chunks(2).chain([&log[..]]) {
+        restart_on(&mut world, &intact);
         world.device.unreadable.extend(lost);
         assert!(exists(&mut world, b"k"), "{lost:?}");
     }
 }
 
 pub(crate) fn blocks_of(device: &Device, kind: Kind, generation: u64) -> Vec<u64> {
-    let is_wanted = |block: &[u8]| is_of(block, kind) && block[64..72] == generation.to_le_bytes();
+    let is_wanted = |block: &[u8]| has_kind(block, kind) && block[64..72] == generation.to_le_bytes();
     let blocks = device.blocks.iter().filter(|(_, block)| is_wanted(block));
     blocks.map(|(&at, _)| at).collect()
 }
@@ -134,9 +134,9 @@ pub(crate) fn assert_stuck_at_one_of(world: &mut World, blocks: &[u64]) {
 fn unreadable_end_of_the_log_is_not_mistaken_for_a_crash() {
     let mut world = world(1000, Machine::LARGE);
     (0..9).for_each(|number| _ = put(&mut world, &key(number), b""));
-    let whole = world.device.clone();
-    let tail = &blocks_of(&whole, Kind::StoreLog, 1)[3..];
-    restart_on(&mut world, &whole);
+    let intact = world.device.clone();
+    let tail = &blocks_of(&intact, Kind::StoreLog, 1)[3..];
+    restart_on(&mut world, &intact);
     world.device.unreadable.extend(tail);
     assert_stuck_at_one_of(&mut world, tail);
     world.device.unreadable.clear();
@@ -156,18 +156,22 @@ fn losing_all_checkpoint_records_does_not_roll_back_generation() {
         }
         put(&mut world, b"new", b"");
         world.run_for(Duration::from_secs(seconds));
-        let whole = world.device.clone();
-        let roots = blocks_of(&whole, Kind::StoreRoot, generation);
-        restart_on(&mut world, &whole);
+        let intact = world.device.clone();
+        let checkpoints = blocks_of(&intact, Kind::StoreRoot, generation);
+        restart_on(&mut world, &intact);
         match is_readable {
-            // Only the epoch record (marker) shows that the epoch has begun.
+            // Only the epoch record shows that the epoch has begun.
             true => {
-                let lost = [blocks_of(&whole, Kind::StoreMarker, generation), roots.clone()].concat();
+                let lost = [
+                    blocks_of(&intact, Kind::StoreMarker, generation),
+                    checkpoints.clone(),
+                ]
+                .concat();
                 lost.iter().for_each(|&at| world.device.block(at).fill(7));
             }
-            false => world.device.unreadable.extend(&roots),
+            false => world.device.unreadable.extend(&checkpoints),
         }
-        assert_stuck_at_one_of(&mut world, &roots);
+        assert_stuck_at_one_of(&mut world, &checkpoints);
     }
 }
 
@@ -175,18 +179,18 @@ fn losing_all_checkpoint_records_does_not_roll_back_generation() {
 fn tolerates_unreadable_old_checkpoint_records() {
     let mut world = world(1000, Machine::LARGE);
     put(&mut world, b"k", b"");
-    let whole = world.device.clone();
-    restart_on(&mut world, &whole);
+    let intact = world.device.clone();
+    restart_on(&mut world, &intact);
     // The next leader dies after writing its epoch record.
     while blocks_of(&world.device, Kind::StoreMarker, 2).is_empty() {
         world.step();
     }
-    let whole = world.device.clone();
-    restart_on(&mut world, &whole);
+    let intact = world.device.clone();
+    restart_on(&mut world, &intact);
     world
         .device
         .unreadable
-        .extend(blocks_of(&whole, Kind::StoreRoot, 0));
+        .extend(blocks_of(&intact, Kind::StoreRoot, 0));
     assert!(exists(&mut world, b"k"));
 }
 
@@ -199,11 +203,11 @@ fn detects_lost_page_write() {
         world.device.clone()
     });
     let expected = read_all(&mut world, 0, false).lines;
-    let mut noticed = 0;
+    let mut detected = 0;
     for (&at, page) in old
         .blocks
         .iter()
-        .filter(|(_, block)| is_of(block, Kind::StorePage))
+        .filter(|(_, block)| has_kind(block, Kind::StorePage))
     {
         restart_on(&mut world, &new);
         world.device.block(at).copy_from_slice(page);
@@ -211,15 +215,15 @@ fn detects_lost_page_write() {
         assert!(
             expected.starts_with(&call.lines) && (call.lines == expected) == call.result.unwrap().is_ok()
         );
-        noticed += u32::from(call.lines != expected);
+        detected += u32::from(call.lines != expected);
     }
-    assert!(noticed > 0);
+    assert!(detected > 0);
 }
 
 /// The leaves that have these bytes.
 pub(crate) fn leaves_with(world: &World, bytes: &[u8]) -> Vec<u64> {
     let has = |block: &[u8]| {
-        is_of(block, Kind::StorePage)
+        has_kind(block, Kind::StorePage)
             && block[68] == 0
             && block.windows(bytes.len()).any(|part| part == bytes)
     };
@@ -242,15 +246,15 @@ fn compaction_frees_the_history_around_corrupt_pages() {
         .last()
         .unwrap();
     let history_row = [&[6][..], &200_u64.to_be_bytes(), b"\0k"].concat();
-    let damaged = [
+    let corrupt = [
         leaves_with(&world, &[0xee; 900]),
         leaves_with(&world, &history_row),
     ];
-    assert!(damaged.iter().all(|leaves| !leaves.is_empty()));
-    world.device.unreadable.extend(damaged.concat());
+    assert!(corrupt.iter().all(|leaves| !leaves.is_empty()));
+    world.device.unreadable.extend(corrupt.concat());
     assert_eq!(control(&mut world, Control::Compact(revision)), Ok(()));
     world.run_for(Duration::from_secs(12));
-    let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+    let usage = world.execute(0, &Request::Control(Control::Usage)).usage.unwrap();
     assert!(usage.used_bytes < 30 * 4096, "{usage:?}");
 }
 
@@ -289,13 +293,13 @@ fn stuck_replay_keeps_its_log_for_the_next_leader() {
     world.run_until(|world| blocks_of(&world.device, Kind::StoreLog, 1).len() == 2 * 31);
     world.fail_over();
     let find = |world: &World, kind, number: u64| {
-        let is_it =
-            |block: &[u8]| is_of(block, kind) && block[64] == 2 && block[80..88] == number.to_le_bytes();
+        let is_expected =
+            |block: &[u8]| has_kind(block, kind) && block[64] == 2 && block[80..88] == number.to_le_bytes();
         world
             .device
             .blocks
             .iter()
-            .find(|(_, block)| is_it(block))
+            .find(|(_, block)| is_expected(block))
             .map(|(&at, _)| at)
     };
     world.run_until(|world| find(world, Kind::StoreRoot, 2).is_some());
@@ -317,24 +321,24 @@ fn unapplied_record_stays_in_log_for_next_leader() {
     assert!(exists(&mut world, b"second"));
 }
 
-/// The mark counts pieces, and one piece stands for all keys of a damaged page.
+/// The mark counts pieces, and one piece stands for all keys of a corrupt page.
 #[test]
 fn salvage_fails_if_corruption_differs_after_failover() {
-    for is_damaged_first in [false, true] {
+    for is_corrupt_first in [false, true] {
         let mut world = world(2000, Machine::SMALLEST);
         (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
         let leaves = leaves_with(&world, b"\x02key000020");
         world
             .device
             .unreadable
-            .extend(leaves.iter().filter(|_| is_damaged_first));
+            .extend(leaves.iter().filter(|_| is_corrupt_first));
         let range = Range {
             salvage: true,
             ..Range::of(Keys::From(&[]))
         };
         let call = world.begin(0, &Request::of(&[Op::Range(range)]));
         world.run_until(|world| world.call(0, call).lines.len() > 100);
-        world.device.unreadable = leaves.into_iter().filter(|_| !is_damaged_first).collect();
+        world.device.unreadable = leaves.into_iter().filter(|_| !is_corrupt_first).collect();
         world.fail_over();
         world.run_until(|world| world.call(0, call).result.is_some());
         assert!(matches!(
@@ -363,7 +367,7 @@ fn unreadable_label_reports_back_off() {
     assert_eq!(world.notices, [Notice::Unreadable(world.block_number(0)); 5]);
 }
 
-pub(crate) fn mend_checksum(block: &mut [u8]) {
+pub(crate) fn recompute_checksum(block: &mut [u8]) {
     let crc = crc32c::crc32c(&block[4..]);
     block[..4].copy_from_slice(&crc.to_le_bytes());
 }
@@ -371,26 +375,30 @@ pub(crate) fn mend_checksum(block: &mut [u8]) {
 #[test]
 fn store_with_mirror_member_in_checkpoint_is_not_written() {
     let mut world = filled();
-    let whole = world.device.clone();
-    let roots = whole
+    let intact = world.device.clone();
+    let checkpoints = intact
         .blocks
         .iter()
-        .filter(|(_, block)| is_of(block, Kind::StoreRoot));
+        .filter(|(_, block)| has_kind(block, Kind::StoreRoot));
     let number = |block: &[u8], at: usize| u64::from_le_bytes(block[at..at + 8].try_into().unwrap());
-    let newest = roots.clone().map(|(_, root)| number(root, 80)).max().unwrap();
+    let newest = checkpoints
+        .clone()
+        .map(|(_, checkpoint)| number(checkpoint, 80))
+        .max()
+        .unwrap();
     for (has_mirror, offset) in [(false, 172), (true, 172), (true, 180)] {
-        restart_on(&mut world, &whole);
-        for (&at, root) in roots
+        restart_on(&mut world, &intact);
+        for (&at, checkpoint) in checkpoints
             .clone()
-            .filter(|(_, root)| (number(root, 80) == newest) == has_mirror)
+            .filter(|(_, checkpoint)| (number(checkpoint, 80) == newest) == has_mirror)
         {
-            let members = [156, 164, 172, 180].map(|at| number(root, at));
+            let members = [156, 164, 172, 180].map(|at| number(checkpoint, at));
             assert_eq!(
                 members, [0; 4],
                 "the first release takes any other root for damaged"
             );
             world.device.block(at)[offset] = 2;
-            mend_checksum(world.device.block(at));
+            recompute_checksum(world.device.block(at));
         }
         let writes = world.writes;
         let result = read_all(&mut world, 0, false).result.unwrap();
@@ -399,23 +407,23 @@ fn store_with_mirror_member_in_checkpoint_is_not_written() {
     }
 }
 
-/// The checksums are right, so the store may answer anything.
+/// The checksums are right, so the store may return anything.
 #[test]
 fn forged_blocks_cause_no_panic() {
-    let whole = filled().device;
-    let blocks = Vec::from_iter(whole.blocks.keys().copied());
+    let intact = filled().device;
+    let blocks = Vec::from_iter(intact.blocks.keys().copied());
     let rounds = std::env::var("OSTRAKON_STORE_FORGERIES").map_or(400, |rounds| rounds.parse().unwrap());
     for round in 0..rounds {
         let mut world = world(1000, Machine::SMALLEST);
         world.rng.seed(round);
-        restart_on(&mut world, &whole);
+        restart_on(&mut world, &intact);
         for _ in 0..20 {
             let at = blocks[world.rng.usize(..blocks.len())];
             let offset =
                 [64..130, 64..4096, 3900..4096].map(|range| world.rng.usize(range))[world.rng.usize(..3)];
             let block = world.device.block(at);
             block[offset] = [0, 0xff, block[offset] ^ 1, world.rng.u8(..)][world.rng.usize(..4)];
-            mend_checksum(block);
+            recompute_checksum(block);
         }
         let delete = Op::Delete {
             keys: Keys::Prefix(b"key0000"),
@@ -475,12 +483,13 @@ fn mangled_requests_cause_no_panic() {
         bytes[at] = [0xff, world.rng.u8(..12)][world.rng.usize(..2)];
         world.begin_bytes(0, bytes);
         (0..world.rng.u32(..40)).for_each(|_| world.step());
-        world.users[0].client.cancel(Lane(0));
+        world.nodes[0].client.cancel(Lane(0));
     }
     put(&mut world, b"k", b"the store still works");
 }
 
-/// The markers and the roots of turn 0 are neighbours. Without them, generation 4 has left no trace.
+/// The epoch records and the checkpoint records of block set 0 are adjacent. Without them,
+/// generation 4 has left no trace.
 #[test]
 fn store_waits_while_epoch_and_checkpoint_records_are_unreadable() {
     let mut world = second_format(1000, Machine::SMALLEST);
@@ -503,14 +512,14 @@ fn superseded_leader_does_not_report_reused_pages_as_corrupt() {
         |world: &mut World, value| (0..600).for_each(|number| _ = put(world, &key(number), &[value; 300]));
     put_all(&mut world, 1);
     world.run_for(Duration::from_secs(6));
-    world.users[1].is_deaf = true;
+    world.nodes[1].is_receive_paused = true;
     let call = world.begin(1, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]));
     world.run_for(Duration::from_millis(100));
     world.elect();
     world.disconnect(0);
     (2..5).for_each(|value| put_all(&mut world, value));
     assert!(!world.notices.contains(&Notice::Superseded));
-    world.users[1].is_deaf = false;
+    world.nodes[1].is_receive_paused = false;
     world.run_until(|world| world.call(1, call).result.is_some());
     assert!(!matches!(
         world.call(1, call).result,
@@ -538,7 +547,7 @@ fn allocation_zones_prevent_reuse_of_pages_with_late_writes() {
         let before = world.device.clone();
         world.run_for(Duration::from_secs(6));
         let mut late = world.device.blocks.clone();
-        late.retain(|at, block| is_of(block, Kind::StorePage) && before.blocks.get(at) != Some(block));
+        late.retain(|at, block| has_kind(block, Kind::StorePage) && before.blocks.get(at) != Some(block));
         restart_on(&mut world, &before);
         let are_untouched = |round| {
             (0..600).for_each(|number| _ = put(&mut world, &key(number), &[round; 300]));
@@ -554,7 +563,7 @@ fn leader_refuses_store_marked_closed() {
     for copy in [0, 1, 21] {
         let mut world = world(1000, Machine::SMALLEST);
         world.device.block(copy)[100] |= 1;
-        mend_checksum(world.device.block(copy));
+        recompute_checksum(world.device.block(copy));
         assert_eq!(
             (read_all(&mut world, 0, false).result, world.writes),
             (Some(Err(Failure::NoStore)), 0)

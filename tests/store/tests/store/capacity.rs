@@ -2,10 +2,10 @@
 
 use ostrakon_core::Duration;
 use ostrakon_core::store::*;
+use ostrakon_store_tests::machine::Machine;
+use ostrakon_store_tests::world::World;
 
-use crate::machine::Machine;
 use crate::scenarios::{control, put, world};
-use crate::world::World;
 
 /// Objects of 0.1 to 6 kB change at random, as those of Kubernetes do, and slowly grow in number. Returns the
 /// bytes of the keys and values at the first refusal, in percent of the advertised capacity.
@@ -25,7 +25,7 @@ fn fill(mut world: World) -> u64 {
         let length = [100..320, 321..1500, 1500..6000, 1500..6000].map(|range| world.rng.usize(range));
         let value = vec![round as u8; length[world.rng.usize(..4)]];
         match world
-            .ask(0, &Request::of(&[Op::put(name(index).as_bytes(), &value)]))
+            .execute(0, &Request::of(&[Op::put(name(index).as_bytes(), &value)]))
             .result
         {
             Some(Ok(())) => {}
@@ -45,12 +45,12 @@ fn fill(mut world: World) -> u64 {
     for (index, value) in objects.iter().enumerate() {
         assert!(
             world
-                .ask(0, &Request::of(&[Op::get(name(index).as_bytes())]))
+                .execute(0, &Request::of(&[Op::get(name(index).as_bytes())]))
                 .value
                 == *value
         );
     }
-    let usage = world.ask(0, &Request::Control(Control::Usage)).usage.unwrap();
+    let usage = world.execute(0, &Request::Control(Control::Usage)).usage.unwrap();
     (live as u64 + usage.history_bytes) * 100 / usage.used_bytes_max
 }
 
@@ -69,7 +69,7 @@ fn compaction_succeeds_after_size_based_trimming() {
     (0..9).for_each(|_| _ = put(&mut world, b"k", b""));
     world.run_for(Duration::from_secs(11));
     for succeeded in [true, false] {
-        let call = world.ask(0, &Request::Control(Control::Compact(5)));
+        let call = world.execute(0, &Request::Control(Control::Compact(5)));
         assert_eq!((call.result, call.outcome), (Some(Ok(())), Some((10, succeeded))));
     }
     assert_eq!(

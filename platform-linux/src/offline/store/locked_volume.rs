@@ -1,0 +1,341 @@
+//! The write path of the commands in `rewrite`: locks an idle volume, and commits a [`Draft`] or a new
+//! layout in an order that survives a power cut at any write.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ostrakon_core::format::{Geometry, SuperBlock};
+use ostrakon_core::store::tools::{Codec, Counters, Placed};
+use ostrakon_core::superblock::Copies;
+
+use super::disk_replay::{Applied, CorruptionPolicy, apply_log};
+use super::row_repair::{clear_private, remove};
+use super::{Draft, Flaw, FlawKind, Result, Scope, Source, StoreError, Survey};
+use crate::offline::allocation::{allocate, extend_image};
+use crate::offline::change::{self, ChangeError};
+use crate::offline::exclusive::{Write, await_crashed_voters, check_idle, superblock_copies, write_all};
+use crate::offline::seats::Seats;
+use crate::offline::{Region, Table, Volume, checksum};
+
+/// Whether the operator has confirmed that all voters are stopped. Without fencing, nothing kills a
+/// paused leader, and the disk does not reveal it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Voters {
+    #[default]
+    Unknown,
+    Stopped,
+    /// They may also have crashed. Their last writes land within this time.
+    StoppedOrCrashed(Duration),
+}
+
+impl Voters {
+    /// Fails if a voter that the device does not show may still write.
+    pub(crate) fn check(self, volume: &Volume) -> Result<()> {
+        match self == Self::Unknown && volume.state().geometry.has_seats() {
+            true => Err(StoreError::MayBePaused),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Pages reserved for a command's own edits to a draft: eight leaves, and their paths.
+const EDIT_PAGES: usize = 64;
+
+/// A locked volume on which no former leader's write can land, so the pages reserved for leaders are
+/// free. The proof is a clean stop (R9), plus the operator's confirmation if there is no fence. For a
+/// replica, it is the caller's lock.
+pub(super) struct LockedVolume {
+    pub(super) volume: Volume,
+    /// The voters' election blocks when the command began.
+    pub(super) region: Region,
+}
+
+impl LockedVolume {
+    pub(super) fn open(path: &Path, voters: Voters) -> Result<Self> {
+        let volume = Volume::on(change::open_locked(path)?)?;
+        voters.check(&volume)?;
+        let region = Region::read(&volume);
+        match (check_idle(&volume, &region, &Table::read(&volume)), voters) {
+            // With corrupt seat records no voter can start, so none could stop cleanly.
+            (Err(unclean), Voters::StoppedOrCrashed(write_time)) if volume.state().geometry.has_seats() => {
+                await_crashed_voters(&volume, &region, write_time, unclean)?
+            }
+            (outcome, _) => outcome?,
+        }
+        Ok(Self { volume, region })
+    }
+
+    /// Writes blocks durably and in order. A voter writes to the quorum region long before it touches the
+    /// store, so checking that region before each batch detects a host that has started meanwhile.
+    fn write(
+        &self,
+        source: &Source<'_>,
+        blocks: impl IntoIterator<Item = Placed>,
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        const BATCH: usize = 16;
+        for batch in Vec::from_iter(blocks).chunks(BATCH) {
+            if Region::read(&self.volume).blocks != self.region.blocks {
+                return Err(ChangeError::Changed.into());
+            }
+            write_all(
+                &self.volume,
+                batch.iter().map(|(at, block)| (source.volume_block(*at), block)),
+                write,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// If the draft does not fit into the free pages, applies the log on disk in several checkpoints. It
+    /// first tries to keep corrupt pages, and then drops them. Returns the updated survey and draft.
+    pub(super) fn ensure_space(
+        &self,
+        source: &mut Source<'_>,
+        scope: Scope,
+        (mut survey, mut draft): (Survey, Draft),
+        write: &mut Write<'_>,
+    ) -> Result<(Survey, Draft)> {
+        for policy in [CorruptionPolicy::Keep, CorruptionPolicy::Drop] {
+            if !draft.lacked_pages && draft.fits(source, &survey, EDIT_PAGES)? {
+                break;
+            }
+            let mut write_step = |source: &Source<'_>, blocks: Vec<Placed>| self.write(source, blocks, write);
+            let applied: Applied = apply_log(source, &survey, policy, &mut write_step)?;
+            if applied == Applied::Nothing {
+                continue;
+            }
+            let mut next: Survey = Survey::scan(source, scope, &mut |_, _| {})?;
+            if next.is_under_repair() {
+                // Unlike a later run, this one knows which rows were dropped.
+                let root_page = source.volume_block(source.codec.page_block(next.checkpoint.tree.place));
+                next.flaws.retain(|flaw| flaw.block != root_page);
+                next.flaws
+                    .extend(survey.flaws.into_iter().filter(|flaw| flaw.kind.loses_data()));
+            }
+            let expected: Counters = draft.checkpoint.counters;
+            (draft, survey) = (Draft::build(source, &next)?, next);
+            // The on-disk replay loses no record, unless the device has returned different data this time.
+            if (draft.checkpoint.counters.applied, draft.revision()) != (expected.applied, expected.revision)
+            {
+                return Err(ChangeError::Changed.into());
+            }
+            if applied == Applied::All {
+                break;
+            }
+        }
+        Ok((survey, draft))
+    }
+
+    /// Commits a draft, and removes its garbage in as many generations as the free pages demand.
+    pub(super) fn commit_without_garbage(
+        &self,
+        source: &mut Source<'_>,
+        (mut survey, mut draft): (Survey, Draft),
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        let (garbage, mut is_committed): (Vec<Vec<u8>>, bool) = (std::mem::take(&mut draft.garbage), false);
+        let mut rest: &[Vec<u8>] = &garbage;
+        loop {
+            let mut count: usize = rest.len();
+            while count > 0 {
+                let mut smaller: Draft = draft.clone();
+                remove(source, &mut smaller, &rest[..count])?;
+                if smaller.fits(source, &survey, 0)? {
+                    draft = smaller;
+                    break;
+                }
+                count /= 2;
+            }
+            // The repair itself is committed even if no removal fits. That may free pages for the next round.
+            if count > 0 || !is_committed {
+                self.commit(source, &survey, &draft, write)?;
+            }
+            rest = &rest[count..];
+            // Garbage only wastes space, so it stays if a later round cannot remove any.
+            if rest.is_empty() || count == 0 && is_committed {
+                return Ok(());
+            }
+            (*source, is_committed) = (Source::open(source.volume)?, true);
+            survey = survey_for_rewrite(source)?;
+            draft = Draft::build(source, &survey)?;
+        }
+    }
+
+    /// Writes the draft as a new generation: the epoch records first, then the pages, the allocation map
+    /// and the checkpoint record, which is the commit point. Corrupt checkpoint slots are erased only
+    /// after that, and the labels are rewritten last.
+    fn commit(
+        &self,
+        source: &Source<'_>,
+        survey: &Survey,
+        draft: &Draft,
+        write: &mut Write<'_>,
+    ) -> Result<()> {
+        let (codec, checkpoint_writes) = (source.codec, draft.build_checkpoint(source, survey)?.blocks);
+        let corrupt_headers = survey
+            .flaws
+            .iter()
+            .filter(|flaw| {
+                matches!(
+                    flaw.kind,
+                    FlawKind::Header | FlawKind::FirstCheckpoint | FlawKind::Checkpoint
+                )
+            })
+            .map(|flaw| flaw.block.0 - source.volume_block(0).0);
+        // Corrupt checkpoint slots are erased, or every later survey would report them again. From format 3
+        // on, the fixed area (`ROOTS`) has unused blocks, and the second copies lie outside it.
+        let mut slots_to_erase = Vec::from_iter(
+            corrupt_headers
+                .filter(|at| Codec::ROOTS.contains(at) || codec.root_blocks().any(|slot| slot == *at)),
+        );
+        for at in codec.root_blocks() {
+            let bytes = source.read(at)?;
+            // An interrupted upgrade may have left its label in a checkpoint record's slot. An unreadable
+            // slot, which reads as empty, could make recovery suspect a lost checkpoint (S9).
+            let is_label = Codec::of_label(source.volume.state(), checksum, &bytes, at).is_some();
+            slots_to_erase.extend((is_label || bytes.is_empty()).then_some(at));
+        }
+        // Never erase the new checkpoint record, or the label copy that shares the fixed area.
+        slots_to_erase.retain(|&at| {
+            checkpoint_writes.iter().all(|&(written, _)| written != at)
+                && codec.label_blocks().all(|label| label != at)
+        });
+        let erased = Vec::from_iter(slots_to_erase.into_iter().map(|at| (at, [0; _])));
+        if codec.layout().online_growths() > 0 {
+            // The new checkpoint record carries no layout, so the labels must hold the current one first
+            // (G3).
+            self.write(source, source.labels(), write)?;
+        }
+        let epoch_records =
+            Codec::MARKERS.map(|at| codec.marker(at, draft.checkpoint.name.generation.number));
+        let seat_records = match codec.layout().has_seats() {
+            true => Seats::read(source)?.repaired(draft.checkpoint.name.generation.number)?,
+            false => Vec::new(),
+        };
+        self.write(
+            source,
+            epoch_records
+                .chain(seat_records)
+                .chain(checkpoint_writes)
+                .chain(erased)
+                .chain(source.labels()),
+            write,
+        )
+    }
+
+    /// Changes the store's layout.
+    ///
+    /// 1. Commit a checkpoint in the old layout, with an empty log and only pages that both layouts have.
+    /// 2. Close all labels, so that no leader sees a mix of both layouts.
+    /// 3. Write the map and the checkpoint record's other copy at their new locations, and open the labels.
+    ///
+    /// If a write fails in step 2 or 3, it tries to restore the old layout.
+    pub(super) fn convert(&self, source: &mut Source<'_>, new: Codec, write: &mut Write<'_>) -> Result<()> {
+        let survey = survey_for_rewrite(source)?;
+        allocate(
+            self.volume.device().path(),
+            source.volume_block(new.layout().blocks()).0,
+        )
+        .map_err(StoreError::Allocation)?;
+        let draft = Draft::build(source, &survey)?;
+        let (mut survey, mut draft) =
+            self.ensure_space(source, Scope::WithoutLeaves, (survey, draft), write)?;
+        draft.relocate_leaves(source, &new)?;
+        survey
+            .parents
+            .retain(|_, page| new.places().contains(&page.place));
+        survey
+            .used_pages
+            .extend(source.codec.places().start..new.places().start);
+        self.commit(source, &survey, &draft, write)?;
+        if new.layout() == source.codec.layout() {
+            return Ok(());
+        }
+        survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
+        // All copies of the old label are valid now.
+        let closed = || new.label_blocks().map(|at| new.label(at, true));
+        let Err(cause) = self.write(source, closed().chain(reopen_writes(&new, &survey)), write) else {
+            return Ok(());
+        };
+        let old: Codec = source.codec;
+        let added = new
+            .label_blocks()
+            .filter(|&at| old.label_blocks().all(|label| label != at));
+        // Write a free page first, so that a device that still tears writes does not destroy another label.
+        let probe = survey
+            .unused_pages(&old)
+            .filter(|page_no| new.places().contains(page_no))
+            .take(1);
+        let rollback = probe
+            .map(|page_no| (old.page_block(page_no), [0; _]))
+            .chain(closed())
+            .chain(added.map(|at| (at, [0; _])))
+            .chain(reopen_writes(&old, &survey));
+        Err(match self.write(source, rollback, write) {
+            Ok(()) => cause,
+            Err(_) => StoreError::LeftClosed(Box::new(cause)),
+        })
+    }
+
+    /// Removes the token signing key. A gateway generates a new one at the next login.
+    pub(super) fn revoke_tokens(&self, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
+        let mut source: Source<'_> = match Source::open(&self.volume) {
+            Ok(source) if source.codec.layout().has_private_values() => source,
+            Ok(_) | Err(StoreError::NoStore) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let survey: Survey = survey_for_rewrite(&source)?;
+        let draft = Draft::build(&mut source, &survey)?;
+        let (survey, mut draft) =
+            self.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;
+        // An interrupted run may have left the new checkpoint record without its second copy.
+        if clear_private(&source, &mut draft, tokens_slot)? || !survey.flaws.is_empty() {
+            self.commit(&source, &survey, &draft, write)?;
+        }
+        Ok(())
+    }
+
+    /// Extends an image file if needed, and records the new size in the superblock.
+    pub(super) fn extend(&mut self, geometry: Geometry, write: &mut Write<'_>) -> Result<()> {
+        let old = *self.volume.state();
+        extend_image(self.volume.device(), geometry.total_blocks()).map_err(StoreError::Allocation)?;
+        // An interrupted run may have updated one copy. If one stands alone, the other may be unwritable.
+        if geometry != old.geometry || (self.volume.view().copies != Copies::Equal && !old.alone) {
+            let state = SuperBlock {
+                seq: old.seq + 1,
+                alone: false,
+                geometry,
+                ..old
+            };
+            write_all(&self.volume, superblock_copies(&self.volume, &state), write)?;
+            self.volume.reread()?;
+        }
+        Ok(())
+    }
+}
+
+/// The writes that reopen a closed store with this layout. The checkpoint record's first copy already exists.
+fn reopen_writes(codec: &Codec, survey: &Survey) -> Vec<Placed> {
+    let mut bits: Vec<u8> = vec![0; codec.layout().map_bytes()];
+    let map = codec.map(
+        survey.checkpoint.name,
+        survey.used_pages.iter().copied(),
+        &mut bits,
+    );
+    let labels = codec.label_blocks().map(|at| codec.label(at, false));
+    map.chain(codec.root(&survey.checkpoint).skip(1))
+        .chain(labels)
+        .collect()
+}
+
+/// Surveys all but the leaves. Fails if a rewrite would lose data, which only a repair may do.
+fn survey_for_rewrite(source: &Source<'_>) -> Result<Survey> {
+    let survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
+    let needs_repair =
+        |flaw: &&Flaw| flaw.kind.loses_data() || matches!(flaw.kind, FlawKind::Reported | FlawKind::Label);
+    match survey.flaws.iter().find(needs_repair) {
+        Some(flaw) => Err(StoreError::NeedsRepair(flaw.block)),
+        None => Ok(survey),
+    }
+}
