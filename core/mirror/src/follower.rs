@@ -13,7 +13,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use crate::blocks::blocks_in;
 use crate::history::History;
 use crate::io::Io;
-use crate::message::{Blocks, Body, Reply, SessionRequest, Ticket, Work, WorkResult};
+use crate::message::{Blocks, Body, Operation, OperationResult, Reply, SessionRequest, Ticket};
 use crate::regions::Regions;
 use crate::replica::{Completion, ReadPolicy, Replica};
 use crate::rules::{Head, Invitation, Occasion, Rule, Standing, WitnessId};
@@ -41,7 +41,7 @@ enum ReplyKind {
 #[derive(Debug)]
 pub(crate) struct Follower {
     pub(crate) session: Ticket,
-    opening: SessionRequest,
+    session_request: SessionRequest,
     stage: Stage,
     /// The history to record with the pairing. An older release sends none.
     history: Option<History>,
@@ -51,10 +51,10 @@ pub(crate) struct Follower {
 
 impl Follower {
     /// The caller must have started to write the replica's new header.
-    pub(crate) const fn new(session: Ticket, opening: SessionRequest) -> Self {
+    pub(crate) const fn new(session: Ticket, session_request: SessionRequest) -> Self {
         Self {
             session,
-            opening,
+            session_request,
             stage: Stage::Opening,
             history: None,
             transfers: BTreeMap::new(),
@@ -74,7 +74,7 @@ impl Follower {
         let (
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation),
             Stage::OutOfDate,
-        ) = (self.opening, self.stage)
+        ) = (self.session_request, self.stage)
         else {
             return None;
         };
@@ -89,67 +89,69 @@ impl Follower {
         io: &mut Io,
         replica: &mut Replica,
         leader: Option<Head>,
-        (theirs, work): (Ticket, Work),
+        (leader_ticket, operation): (Ticket, Operation),
     ) -> Option<()> {
-        let (own, blocks) = (io.ticket(), io.regions.store());
-        let fits = |first: u64, count: u32| {
+        let (local_ticket, blocks) = (io.ticket(), io.regions.store());
+        let is_valid_range = |first: u64, count: u32| {
             (1..=TRANSFER_BLOCKS_MAX).contains(&count)
                 && blocks.contains(&first)
                 && first + u64::from(count) <= blocks.end
         };
-        let withholds: bool = leader.is_some_and(|head| io.rules().withholds_from(&head));
+        let withholds_blocks: bool = leader.is_some_and(|header| io.rules().withholds_from(&header));
         let mut read = |first: u64, count: u32| {
             let end: u64 = first + u64::from(count);
-            replica.read(now, io, own, first..end, ReadPolicy::SkipKnownBad);
+            replica.read(now, io, local_ticket, first..end, ReadPolicy::SkipKnownBad);
         };
-        let wanted = match (self.opening, self.stage, work) {
-            (SessionRequest::AskConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
-            (.., Work::Confirm) => {
-                self.reply(io, Reply::Done(theirs, WorkResult::Nothing));
+        let reply_kind = match (self.session_request, self.stage, operation) {
+            (SessionRequest::RequestConsent { .. }, ..) | (_, Stage::Opening, _) => return None,
+            (.., Operation::Confirm) => {
+                self.reply(io, Reply::Done(leader_ticket, OperationResult::Nothing));
                 return Some(());
             }
-            (.., Work::Flush) => {
-                replica.flush(now, io, own);
+            (.., Operation::Flush) => {
+                replica.flush(now, io, local_ticket);
                 ReplyKind::Nothing
             }
             (
                 ..,
-                Work::Write {
+                Operation::Write {
                     first,
                     bytes,
                     durable,
                 },
-            ) if fits(first, blocks_in(&bytes)) && bytes.len().is_multiple_of(BLOCK_BYTES) => {
+            ) if is_valid_range(first, blocks_in(&bytes)) && bytes.len().is_multiple_of(BLOCK_BYTES) => {
                 replica.write(
                     now,
                     io,
-                    own,
+                    local_ticket,
                     (first, bytes),
                     io.rules().is_durable_at_peer(durable),
                 );
                 ReplyKind::Nothing
             }
-            (.., Work::Hash { first, count, seed }) if fits(first, count) => {
+            (.., Operation::Hash { first, count, seed }) if is_valid_range(first, count) => {
                 read(first, count);
                 ReplyKind::Hashes { count, seed }
             }
-            (.., Work::Digest { first, count, seed }) if fits(first, count) => {
+            (.., Operation::Digest { first, count, seed }) if is_valid_range(first, count) => {
                 read(first, count);
                 ReplyKind::Digests { count, seed }
             }
-            (.., Work::SyncPoint(point)) => {
-                replica.set_sync_point(now, io, own, point, Regions::new());
+            (.., Operation::SyncPoint(point)) => {
+                replica.set_sync_point(now, io, local_ticket, point, Regions::new());
                 ReplyKind::Nothing
             }
-            (_, Stage::OutOfDate, Work::Fetch { first, count }) if fits(first, count) && withholds => {
+            (_, Stage::OutOfDate, Operation::Fetch { first, count })
+                if is_valid_range(first, count) && withholds_blocks =>
+            {
                 let blank: Blocks = Blocks {
                     bytes: vec![0; count as usize * BLOCK_BYTES],
                     unreadable: 0,
                 };
-                self.reply(io, Reply::Done(theirs, WorkResult::Blocks(blank)));
+                self.reply(io, Reply::Done(leader_ticket, OperationResult::Blocks(blank)));
                 return Some(());
             }
-            (.., Work::Fetch { first, count }) if fits(first, count) => {
+            (.., Operation::Fetch { first, count }) if is_valid_range(first, count) => {
                 read(first, count);
                 ReplyKind::Blocks { count }
             }
@@ -159,61 +161,63 @@ impl Follower {
             !replica.is_standalone() || !io.rules().hold(Rule::AloneRefuses),
             "C1: a standalone replica follows no leader"
         );
-        self.transfers.insert(own, (theirs, wanted));
+        self.transfers.insert(local_ticket, (leader_ticket, reply_kind));
         Some(())
     }
 
     /// Replies to the leader. A failed read is reported as unreadable blocks.
     pub(crate) fn handle_completion(&mut self, io: &mut Io, (ticket, result): Completion) {
-        let Some((theirs, wanted)) = self.transfers.remove(&ticket) else {
+        let Some((leader_ticket, reply_kind)) = self.transfers.remove(&ticket) else {
             return;
         };
         let blocks = |count| result.unwrap_or_else(|_| Blocks::unreadable(count));
-        let found = match wanted {
-            ReplyKind::Nothing => WorkResult::Nothing,
-            ReplyKind::Hashes { count, seed } => WorkResult::Hashes(blocks(count).hashes(seed)),
+        let reply_data = match reply_kind {
+            ReplyKind::Nothing => OperationResult::Nothing,
+            ReplyKind::Hashes { count, seed } => OperationResult::Hashes(blocks(count).hashes(seed)),
             ReplyKind::Digests { count, seed } => {
                 let blocks: Blocks = blocks(count);
-                WorkResult::Digests(
+                OperationResult::Digests(
                     blocks.hashes(seed),
                     (0..blocks.count()).map(|index| blocks.version(index)).collect(),
                 )
             }
-            ReplyKind::Blocks { count } => WorkResult::Blocks(blocks(count)),
+            ReplyKind::Blocks { count } => OperationResult::Blocks(blocks(count)),
         };
-        self.reply(io, Reply::Done(theirs, found));
+        self.reply(io, Reply::Done(leader_ticket, reply_data));
     }
 
     /// Once the header is durable, accepts the session (C5, C6) or records the pairing (C8).
     pub(crate) fn poll(&mut self, io: &mut Io, replica: &mut Replica, witness: &Witness) {
-        let Some(head) = replica.settled_head() else {
+        let Some(header) = replica.settled_header() else {
             return;
         };
         match self.stage {
             Stage::Opening => {
                 self.stage = Stage::OutOfDate;
-                let reply: Reply = match self.opening {
-                    SessionRequest::InviteIncremental(_) => Reply::Accepted(replica.intent.changes()),
-                    SessionRequest::Invite(_) | SessionRequest::AskConsent { .. } => Reply::IsBehind,
+                let reply: Reply = match self.session_request {
+                    SessionRequest::InviteIncremental(_) => Reply::Accepted(replica.intent.summary()),
+                    SessionRequest::Invite(_) | SessionRequest::RequestConsent { .. } => {
+                        Reply::MarkedOutOfDate
+                    }
                 };
                 self.reply(io, reply);
             }
             Stage::OutOfDate => {}
-            Stage::Paired(invitation, named) => {
-                let is_paired = head.standing == Standing::Paired && head.pair == Some(invitation.pair);
+            Stage::Paired(invitation, leader_witness) => {
+                let is_paired = header.standing == Standing::Paired && header.pair == Some(invitation.pair);
                 // Record the witness only if the leader's status record was seen there. Otherwise each
                 // host could win a claim on its own clone of the witness.
-                let is_proven = match witness.is_shared.filter(|_| witness.id() == named) {
+                let is_proven = match witness.is_shared.filter(|_| witness.id() == leader_witness) {
                     Some(is_shared) => is_shared,
                     // While the witness is unreachable for either host, the last proof stands.
-                    None if is_paired => head.witness == named,
-                    None => witness.inherited.witness() == named,
+                    None if is_paired => header.witness == leader_witness,
+                    None => witness.inherited.witness() == leader_witness,
                 };
-                let paired = invitation.paired(io.rules().witness_of_peer(named, is_proven));
+                let paired = invitation.paired(io.rules().witness_of_peer(leader_witness, is_proven));
                 if !is_paired {
-                    replica.write_head_and_history(io, paired, self.history.take(), Occasion::Pair);
-                } else if paired != head {
-                    replica.write_head(io, paired, Occasion::Other);
+                    replica.write_header_and_history(io, paired, self.history.take(), Occasion::Pair);
+                } else if paired != header {
+                    replica.write_header(io, paired, Occasion::Other);
                 }
             }
         }

@@ -46,43 +46,50 @@ pub(crate) const fn is_leap_ahead(theirs: u64, ours: u64) -> bool {
     theirs.saturating_sub(ours) > GENERATIONS_PER_LEAP / 2
 }
 
-/// Whether a replica without a history is in split brain. `card` is the other seat's.
-pub(crate) fn is_split(
+/// Whether a replica without a history is in split brain. `record` is the other seat's.
+pub(crate) fn is_split_brain(
     rules: Rules,
-    head: &Head,
-    was_split: bool,
+    header: &Head,
+    was_split_brain: bool,
     peer: Option<Peer<'_>>,
-    card: Option<Card>,
+    record: Option<Card>,
 ) -> bool {
     let own: Peer<'_> = Peer {
-        head: *head,
+        head: *header,
         history: None,
-        newest: head.rank(),
+        newest: header.rank(),
     };
     match peer.map(|peer| (peer.head, peer.history)) {
         Some((theirs, Some(history))) => relation_to_peer(&theirs, history, &own) == Relation::Diverged,
         Some((theirs, None)) if theirs.standing == Standing::Behind => false,
-        Some((theirs, None)) => was_split || rules.is_split(head, theirs.rank()),
-        None => was_split || rules.is_split(head, card.and_then(|card| card.own)),
+        Some((theirs, None)) => was_split_brain || rules.is_split(header, theirs.rank()),
+        None => was_split_brain || rules.is_split(header, record.and_then(|record| record.own)),
     }
 }
 
 /// How a replica with a history relates to a connected one without.
-pub(crate) fn relation_to_peer(head: &Head, own: &History, peer: &Peer<'_>) -> Relation {
+pub(crate) fn relation_to_peer(header: &Head, own: &History, peer: &Peer<'_>) -> Relation {
     match (peer.head.pair == Some(own.tip), peer.head.standing) {
+        // The peer has continued standalone from the pairing that is still this replica's tip.
         (true, Standing::Alone) => Relation::Superseded,
         (true, _) => Relation::Covers,
-        (false, Standing::Alone) if peer.head.rank() >= head.rank() => Relation::Diverged,
+        // Without a history, nothing proves that a higher rank contains this replica's writes.
+        (false, Standing::Alone) if peer.head.rank() >= header.rank() => Relation::Diverged,
         (false, _) if peer.newest > Some(own.rank) => Relation::Diverged,
         (false, _) => Relation::Covers,
     }
 }
 
 /// The same for the disconnected replica of `seat`, if the witness shows no history for it.
-pub(crate) fn relation_to_card(own: &History, view: &WitnessView, seat: SeatNumber) -> Relation {
+pub(crate) fn relation_to_status_record(own: &History, view: &WitnessView, seat: SeatNumber) -> Relation {
     let is_unmigrated =
-        |card: &Card| !card.names_histories || view.of(seat).is_some_and(|it| it.present.is_none());
-    match view.card(seat).filter(is_unmigrated).and_then(|card| card.own) {
+        |record: &Card| !record.names_histories || view.of(seat).is_some_and(|it| it.present.is_none());
+    match view
+        .card(seat)
+        .filter(is_unmigrated)
+        .and_then(|record| record.own)
+    {
+        // A higher rank in the same epoch: the peer has gone standalone from this pairing.
         Some(theirs) if theirs > own.rank && theirs.epoch == own.rank.epoch => Relation::Superseded,
         Some(theirs) if theirs > own.rank || theirs == own.rank && theirs.is_alone => Relation::Diverged,
         _ => Relation::Covers,
@@ -94,7 +101,7 @@ pub(crate) fn has_proof(view: &WitnessView, seat: SeatNumber) -> bool {
     view.card(seat).and_then(abandoned_rank).is_some()
 }
 
-/// Whether that promotion gave up this history, and its replica has begun no branch since. The proof counts
+/// Whether that promotion abandoned this history, and its replica has begun no branch since. The proof counts
 /// only if release 0.7.0 has written it, or has invalidated the promoted replica's history.
 pub(crate) fn is_abandoned(own: &History, view: &WitnessView, seat: SeatNumber) -> bool {
     let published: Option<&History> =
@@ -102,57 +109,62 @@ pub(crate) fn is_abandoned(own: &History, view: &WitnessView, seat: SeatNumber) 
     has_proof(view, seat)
         && SeatNumber::ALL
             .into_iter()
-            .any(|seat| view.card(seat).is_some_and(|card| !card.names_histories))
+            .any(|seat| view.card(seat).is_some_and(|record| !record.names_histories))
         && published.is_some_and(|it| it.tip == own.tip)
 }
 
 /// The proof that a replica was abandoned must stay on the witness until its label records that.
-pub(crate) fn must_keep_card(
-    head: Option<Head>,
+pub(crate) fn must_keep_status_record(
+    header: Option<Head>,
     history: Option<&History>,
     view: &WitnessView,
     seat: SeatNumber,
 ) -> bool {
     let abandoned: Option<Rank> = view.card(seat).and_then(abandoned_rank);
     abandoned.is_some()
-        && head.is_none_or(|head| head.rank() == abandoned)
+        && header.is_none_or(|header| header.rank() == abandoned)
         && history.is_none_or(|own| is_abandoned(own, view, seat))
 }
 
 /// The other seat's status record as a promotion to `rank` rewrites it, to prove that it has seen it.
-pub const fn superseded(card: Card, rank: Rank) -> Card {
+pub const fn superseded(record: Card, rank: Rank) -> Card {
     Card {
         stamp: OFFLINE_STAMP,
         newest: rank,
-        ..card
+        ..record
     }
 }
 
 /// The rank that a promotion of the other replica has knowingly abandoned, according to this record.
-fn abandoned_rank(card: Card) -> Option<Rank> {
-    card.own
-        .filter(|&own| card.stamp == OFFLINE_STAMP && own < card.newest)
+fn abandoned_rank(record: Card) -> Option<Rank> {
+    record
+        .own
+        .filter(|&own| record.stamp == OFFLINE_STAMP && own < record.newest)
 }
 
-/// Whether this replica must not yield to a higher rank. `own_card` is its status record on the witness.
-pub fn is_protected(rules: Rules, head: &Head, own_card: Option<Card>) -> bool {
-    (head.standing, head.pair, head.witness) == (Standing::Alone, None, Some(PROMOTED))
-        && own_card.and_then(abandoned_rank) != head.rank()
+/// Whether this replica must not yield to a higher rank. `own_record` is its status record on the witness.
+pub fn is_protected(rules: Rules, header: &Head, own_record: Option<Card>) -> bool {
+    (header.standing, header.pair, header.witness) == (Standing::Alone, None, Some(PROMOTED))
+        && own_record.and_then(abandoned_rank) != header.rank()
         && rules.hold(Rule::OwnHistory)
 }
 
 /// The next header of a protected replica. `peer` is the rank that the connected host reports for itself.
 /// Only an unreadable witness could still hold the proof that this replica was abandoned.
-pub(crate) fn contest(head: Head, peer: Option<Rank>, is_witness_readable: bool) -> Option<Head> {
+pub(crate) fn next_protected_header(
+    header: Head,
+    peer: Option<Rank>,
+    is_witness_readable: bool,
+) -> Option<Head> {
     // Adopting a rank that the peer does not hold as a standalone replica could outrank its newer data.
     let epoch: u64 = peer.filter(|peer| peer.is_alone)?.epoch;
-    match epoch.cmp(&head.epoch) {
+    match epoch.cmp(&header.epoch) {
         // Equal ranks make both hosts report split brain (C14).
-        Ordering::Greater => is_witness_readable.then_some(Head { epoch, ..head }),
+        Ordering::Greater => is_witness_readable.then_some(Head { epoch, ..header }),
         // The hosts have met, so any higher rank comes from the operator's next choice.
         Ordering::Equal => Some(Head {
             witness: None,
-            ..head
+            ..header
         }),
         Ordering::Less => None,
     }

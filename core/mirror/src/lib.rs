@@ -19,6 +19,16 @@
 //! | `io` | settings, and requests to the platform |
 //! | [`rules`], [`history`], `verdict` | the safety-critical decisions; which replica a resync may overwrite |
 //! | [`legacy`] | the rules for replicas that a release before 0.8.0 has written |
+//!
+//! Some public names differ from the terms of the manual:
+//!
+//! | name | term |
+//! |---|---|
+//! | `Copy` | replica |
+//! | `Head` | replica header |
+//! | `Standing`: `Alone`, `Paired`, `Behind` | replica state: standalone, paired, out of date |
+//! | `Card` | status record |
+//! | `Occasion` | the reason for a header write |
 
 #![no_std]
 #![forbid(unsafe_code)]

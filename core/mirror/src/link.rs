@@ -69,9 +69,9 @@ impl Link {
     }
 
     /// Whether the peer will know this header and history when it gets the next message.
-    pub(crate) fn has_announced(&self, head: Head, history: Option<&History>) -> bool {
+    pub(crate) fn has_announced(&self, header: Head, history: Option<&History>) -> bool {
         (self.connection.as_ref().and_then(|it| it.last_sent))
-            .is_some_and(|(status, tip, _)| (status.head, tip) == (Some(head), history.map(|it| it.tip)))
+            .is_some_and(|(status, tip, _)| (status.header, tip) == (Some(header), history.map(|it| it.tip)))
     }
 
     fn silence(&self, now: Instant) -> Option<Duration> {

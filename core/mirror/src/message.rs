@@ -67,7 +67,7 @@ impl Body {
             }
             Self::Status(
                 Status {
-                    newest: Rank { epoch, .. },
+                    highest_rank: Rank { epoch, .. },
                     ..
                 },
                 _,
@@ -89,16 +89,16 @@ impl Body {
 pub(crate) struct Status {
     pub(crate) addr: SocketAddr,
     /// The sender's replica header. `None` while its replica is unusable.
-    pub(crate) head: Option<Head>,
+    pub(crate) header: Option<Head>,
     pub(crate) is_slow: bool,
     /// The highest rank that the sender knows of (C18).
-    pub(crate) newest: Rank,
+    pub(crate) highest_rank: Rank,
     /// The witness id, and the stamp of the sender's status record on that witness.
-    pub(crate) card: Option<(WitnessId, u64)>,
+    pub(crate) record: Option<(WitnessId, u64)>,
     /// Whether the sender finds the witness healthy and fast enough for the election.
     pub(crate) can_use_witness: bool,
     /// Whether the sender leads, and has sent all its election blocks on this connection.
-    pub(crate) serves: bool,
+    pub(crate) is_serving: bool,
     pub(crate) resync_percent: Option<u8>,
     pub(crate) extension: Option<Extension>,
 }
@@ -108,7 +108,7 @@ pub(crate) struct Status {
 pub(crate) struct Extension {
     pub(crate) fallback: Fallback,
     /// The sender is shutting down, and waits for its peer to go standalone.
-    pub(crate) is_leaving: bool,
+    pub(crate) is_shutting_down: bool,
     /// See [`CopyLabel::extent`](crate::blocks::CopyLabel::extent).
     pub(crate) extent: u64,
 }
@@ -134,7 +134,7 @@ pub(crate) struct SyncPoint {
 
 /// The content of a write-intent bitmap.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Changes {
+pub(crate) struct BitmapSummary {
     /// The older and the newer sync point, and the marks since each.
     pub(crate) points: [Option<SyncPointId>; 2],
     pub(crate) since: [Regions; 2],
@@ -159,10 +159,10 @@ pub(crate) struct ShadowWrite {
 pub(crate) enum SessionRequest {
     /// Asks the peer to mark itself out of date, so that the leader may run standalone (C5). The ballot
     /// is a term and a rid. If two leaders ask each other, the lower ballot consents.
-    AskConsent { pair: PairId, ballot: (u64, u64) },
+    RequestConsent { pair: PairId, ballot: (u64, u64) },
     /// Offers a full resync (C6).
     Invite(Invitation),
-    /// Offers a bitmap-based resync. The peer accepts with its [`Changes`].
+    /// Offers a bitmap-based resync. The peer accepts with its [`BitmapSummary`].
     InviteIncremental(Invitation),
 }
 
@@ -170,7 +170,7 @@ pub(crate) enum SessionRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
     Open(SessionRequest),
-    Work(Ticket, Work),
+    Operation(Ticket, Operation),
     /// The resync is complete, and the leader has recorded the pairing with this witness (C8).
     Pair(Option<WitnessId>),
     End,
@@ -180,7 +180,7 @@ pub(crate) enum Command {
 
 /// An operation on the follower's replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Work {
+pub(crate) enum Operation {
     Write {
         first: u64,
         #[serde(with = "serde_bytes")]
@@ -212,16 +212,16 @@ pub(crate) enum Work {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
     /// Accepts a session: the peer has durably marked its replica out of date.
-    IsBehind,
-    Done(Ticket, WorkResult),
+    MarkedOutOfDate,
+    Done(Ticket, OperationResult),
     /// The peer refuses the session, or leaves it.
     End,
-    Accepted(Changes),
+    Accepted(BitmapSummary),
 }
 
-/// The result of a [`Work`] item. An unreadable block has no hash.
+/// The result of an [`Operation`]. An unreadable block has no hash.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum WorkResult {
+pub(crate) enum OperationResult {
     Nothing,
     Hashes(Vec<Option<u64>>),
     Blocks(Blocks),
@@ -280,7 +280,7 @@ mod tests {
             panic!("no status");
         };
         assert_eq!(
-            (status.newest.epoch, status.serves, status.extension),
+            (status.highest_rank.epoch, status.is_serving, status.extension),
             (5, true, None)
         );
         assert!(Message::decode(&bytes[..14]).is_none());

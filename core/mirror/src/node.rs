@@ -1,9 +1,8 @@
 //! The state that outlives a role: this host's replica, witness and link to the peer.
 //!
 //! From it, `Mirror` derives whether the host may lead, and its health report. A *paired* replica was in
-//! sync when it last recorded its state. To lead, it must first become standalone (`Alone`), either by
-//! the peer's *consent* (C5) or by winning a *claim* on the witness (C4). A *card* is a host's status
-//! record on the witness.
+//! sync when it last recorded its state. To lead, it must first become standalone (`Alone`), either by the
+//! peer's *consent* (C5) or by winning a *claim* on the witness (C4).
 
 use core::net::SocketAddr;
 
@@ -23,7 +22,7 @@ use crate::witness::Witness;
 
 /// A host that has lost its network lets the peer take over for this long. If it claimed the witness at
 /// once, the only up-to-date replica would be unreachable for clients.
-const YIELD_TIME: Duration = Duration::from_secs(4);
+const TAKEOVER_GRACE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -33,21 +32,21 @@ pub(crate) struct Node {
     pub(crate) link: Link,
     pub(crate) resync_failures: ResyncFailures,
     /// This host is shutting down, and no longer waits for a resync.
-    pub(crate) is_leaving: bool,
+    pub(crate) is_shutting_down: bool,
     /// The highest replica rank that this host has seen. An unmigrated replica yields to it (C18).
     pub(crate) highest_rank: Rank,
     /// The platform reports that this host has lost its network.
-    pub(crate) is_cut_off: bool,
+    pub(crate) is_network_down: bool,
     /// The number of blocks that this host has repaired as the leader.
-    pub(crate) healed: u64,
+    pub(crate) repaired_blocks: u64,
 }
 
 impl Node {
-    pub(crate) fn is_peer_leaving(&self) -> bool {
+    pub(crate) fn is_peer_shutting_down(&self) -> bool {
         self.link
             .peer()
             .and_then(|peer| peer.extension)
-            .is_some_and(|extension| extension.is_leaving)
+            .is_some_and(|extension| extension.is_shutting_down)
     }
 
     /// The peer replica's size in blocks after online growth. 0 if it has not grown, or is unknown.
@@ -60,74 +59,83 @@ impl Node {
 
     /// The peer's replica, if it is connected and usable.
     pub(crate) fn peer(&self) -> Option<Peer<'_>> {
-        let (status, head) = (self.link.peer()?, self.peer_head()?);
+        let (status, header) = (self.link.peer()?, self.peer_header()?);
         let has_store: bool = status
             .extension
             .is_none_or(|it| it.fallback != Fallback::Incomplete);
         Some(Peer {
-            head,
+            head: header,
             history: self
                 .link
                 .peer_history()
                 .filter(|_| self.io.rules().hold(Rule::Ancestry)),
-            newest: has_store.then_some(status.newest),
+            newest: has_store.then_some(status.highest_rank),
         })
     }
 
     /// What the peer and the witness show about a replica with a history (C10).
     pub(crate) fn verdict(&self) -> Verdict<'_> {
-        let (Some(head), Some(own)) = (self.replica.head(), self.replica.history()) else {
+        let (Some(header), Some(own)) = (self.replica.header(), self.replica.history()) else {
             return Verdict::default();
         };
-        (self.witness.view).verdict(self.io.rules(), self.io.settings.seat, (&head, own), self.peer())
+        (self.witness.view).verdict(
+            self.io.rules(),
+            self.io.settings.seat,
+            (&header, own),
+            self.peer(),
+        )
     }
 
     /// Whether a resync of the peer loses nothing, as far as its last status shows. The peer checks too.
-    pub(crate) fn covers_peer(&self, head: &Head) -> bool {
+    pub(crate) fn covers_peer(&self, header: &Head) -> bool {
         match self.replica.history().zip(self.peer()) {
-            Some((own, peer)) => peer.seen_from(self.io.rules(), head, own) == Relation::Covers,
-            None => !self.is_split() && !self.is_contested(head),
+            Some((own, peer)) => peer.seen_from(self.io.rules(), header, own) == Relation::Covers,
+            None => !self.is_split_brain() && !self.is_contested(header),
         }
     }
 
     /// Detects split brain (C14). It lasts until the operator chooses a replica.
-    pub(crate) fn is_split(&self) -> bool {
-        let Some(head) = self.replica.head() else {
+    pub(crate) fn is_split_brain(&self) -> bool {
+        let Some(header) = self.replica.header() else {
             return false;
         };
-        let (rules, was_split): (Rules, bool) = (self.io.rules(), self.replica.has_diverged());
+        let (rules, was_split_brain): (Rules, bool) = (self.io.rules(), self.replica.has_diverged());
         if self.replica.history().is_none() {
-            let card = self.witness.view.card(other(self.io.settings.seat));
-            return legacy::is_split(rules, &head, was_split, self.peer(), card);
+            let record = self.witness.view.card(other(self.io.settings.seat));
+            return legacy::is_split_brain(rules, &header, was_split_brain, self.peer(), record);
         }
-        self.verdict().is_split_after(was_split && self.peer().is_none())
+        self.verdict()
+            .is_split_after(was_split_brain && self.peer().is_none())
     }
 
     /// C18: this replica was promoted by an older release, and no later promotion is known to have
     /// abandoned it.
-    pub(crate) fn is_protected(&self, head: &Head) -> bool {
+    pub(crate) fn is_protected(&self, header: &Head) -> bool {
         self.replica.history().is_none()
             && legacy::is_protected(
                 self.io.rules(),
-                head,
+                header,
                 self.witness.view.card(self.io.settings.seat),
             )
     }
 
     /// C18: a protected replica knows of a higher rank, so it neither begins to lead nor invites.
-    fn is_contested(&self, head: &Head) -> bool {
-        self.is_protected(head) && head.rank() < Some(self.highest_rank)
+    fn is_contested(&self, header: &Head) -> bool {
+        self.is_protected(header) && header.rank() < Some(self.highest_rank)
     }
 
     /// Whether to report split brain: by C14, or because the witness does not order two promotions (C18).
     fn needs_operator_choice(&self) -> bool {
-        let is_contested: bool = self.replica.head().is_some_and(|head| self.is_contested(&head));
-        self.is_split() || is_contested && self.witness.id().is_some()
+        let is_contested: bool = self
+            .replica
+            .header()
+            .is_some_and(|header| self.is_contested(&header));
+        self.is_split_brain() || is_contested && self.witness.id().is_some()
     }
 
     /// Whether the resync target, local or remote, could be promoted.
     fn fallback(&self) -> Option<Fallback> {
-        let peer = self.link.peer().filter(|peer| peer.head.is_some());
+        let peer = self.link.peer().filter(|peer| peer.header.is_some());
         Some(match self.replica.state()? {
             Standing::Behind => self.replica.fallback(),
             Standing::Paired | Standing::Alone => peer?
@@ -136,56 +144,66 @@ impl Node {
         })
     }
 
-    pub(crate) fn peer_head(&self) -> Option<Head> {
-        self.link.peer()?.head
+    pub(crate) fn peer_header(&self) -> Option<Head> {
+        self.link.peer()?.header
     }
 
     /// Prefers the address that a connected peer reports. While disconnected, the witness comes first,
     /// because only it knows of a replacement host.
     pub(crate) fn peer_addr(&self) -> Option<SocketAddr> {
-        let card = self.witness.view.card(other(self.io.settings.seat));
+        let record = self.witness.view.card(other(self.io.settings.seat));
         // A promotion on a new witness leaves no address.
-        let card = card.filter(|card| !self.link.is_up() && !card.addr.ip().is_unspecified());
-        card.map(|card| card.addr)
+        let record = record.filter(|record| !self.link.is_up() && !record.addr.ip().is_unspecified());
+        record
+            .map(|record| record.addr)
             .or(self.link.addr)
             .or(self.replica.peer)
     }
 
     pub(crate) fn update_highest_rank(&mut self) {
-        let cards = self.witness.view.cards.iter().flatten().map(|card| card.newest);
-        let (own, peer) = (self.replica.head(), self.link.peer());
-        let ranks = cards
-            .chain(own.and_then(|head| head.rank()))
-            .chain(peer.map(|peer| peer.newest));
+        let records = self
+            .witness
+            .view
+            .cards
+            .iter()
+            .flatten()
+            .map(|record| record.newest);
+        let (own, peer) = (self.replica.header(), self.link.peer());
+        let ranks = records
+            .chain(own.and_then(|header| header.rank()))
+            .chain(peer.map(|peer| peer.highest_rank));
         self.highest_rank = ranks.fold(self.highest_rank, Rank::max);
     }
 
-    /// Whether the witness works, is the one that `head` names, and has shown no claim of this epoch by
+    /// Whether the witness works, is the one that `header` names, and has shown no claim of this epoch by
     /// the peer.
-    pub(crate) fn could_claim(&self, head: &Head) -> bool {
+    pub(crate) fn could_claim(&self, header: &Head) -> bool {
         let is_named = self
             .witness
             .id()
-            .is_some_and(|id| self.io.rules().may_claim_at(head, id));
-        is_named && self.witness.outclaimed != Some(head.epoch)
+            .is_some_and(|id| self.io.rules().may_claim_at(header, id));
+        is_named && self.witness.peer_claimed_epoch != Some(header.epoch)
     }
 
     /// Whether the peer, by its last status, could consent to this replica going standalone.
-    pub(crate) fn could_consent(&self, head: &Head) -> bool {
-        let consent = self.peer_head().zip(head.pair);
+    pub(crate) fn could_consent(&self, header: &Head) -> bool {
+        let consent = self.peer_header().zip(header.pair);
         consent.is_some_and(|(theirs, pair)| self.io.rules().consent(&theirs, pair).is_some())
     }
 
-    /// Whether this host has lost its network, and still leaves the takeover to its peer: see [`YIELD_TIME`].
-    pub(crate) fn yields(&self, now: Instant) -> bool {
+    /// Whether this host has lost its network, and still leaves the takeover to its peer: see
+    /// [`TAKEOVER_GRACE_TIME`].
+    pub(crate) fn defers_to_peer(&self, now: Instant) -> bool {
         // With a longer failure-detection time, the peer takes over later.
         let delay: Duration = self.io.settings.link_timeout_growth();
-        self.is_cut_off && !self.link.is_up() && now.since(self.link.lost_at) < YIELD_TIME + delay
+        self.is_network_down
+            && !self.link.is_up()
+            && now.since(self.link.lost_at) < TAKEOVER_GRACE_TIME + delay
     }
 
     pub(crate) fn is_in_sync(&self) -> bool {
-        let pair = |head: Option<Head>| head.filter(|head| head.standing == Standing::Paired)?.pair;
-        pair(self.replica.head()).is_some_and(|own| pair(self.peer_head()) == Some(own))
+        let pair = |header: Option<Head>| header.filter(|header| header.standing == Standing::Paired)?.pair;
+        pair(self.replica.header()).is_some_and(|own| pair(self.peer_header()) == Some(own))
     }
 
     /// Whether the other replica is as current as this one, and faster.
@@ -195,61 +213,63 @@ impl Node {
 
     /// Why this host should not try to lead, or `None` if it may.
     pub(crate) fn obstacle(&self, now: Instant) -> Option<Obstacle> {
-        let Some(head) = self.replica.head().filter(|_| !self.is_slower_than_peer()) else {
+        let Some(header) = self.replica.header().filter(|_| !self.is_slower_than_peer()) else {
             return Some(Obstacle::Copy);
         };
-        match head.standing {
+        match header.standing {
             _ if self.needs_operator_choice() => Some(Obstacle::Split),
-            _ if !self.io.rules().may_lead(&head) => Some(Obstacle::Behind),
-            _ if self.is_contested(&head) => Some(Obstacle::Unconfirmed),
+            _ if !self.io.rules().may_lead(&header) => Some(Obstacle::Behind),
+            _ if self.is_contested(&header) => Some(Obstacle::Unconfirmed),
             Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
-            _ if self.could_consent(&head) => None,
-            _ if self.witness.outclaimed == Some(head.epoch) => Some(Obstacle::Outclaimed),
-            _ if head.witness.is_none() => Some(Obstacle::NeedsPeer),
-            _ if !self.could_claim(&head) => Some(Obstacle::Unconfirmed),
-            _ => self.yields(now).then_some(Obstacle::CutOff),
+            _ if self.could_consent(&header) => None,
+            _ if self.witness.peer_claimed_epoch == Some(header.epoch) => Some(Obstacle::Outclaimed),
+            _ if header.witness.is_none() => Some(Obstacle::NeedsPeer),
+            _ if !self.could_claim(&header) => Some(Obstacle::Unconfirmed),
+            _ => self.defers_to_peer(now).then_some(Obstacle::CutOff),
         }
     }
 
     /// `resync_percent` is set if this host leads a resync.
     pub(crate) fn report(&self, now: Instant, resync_percent: Option<u8>) -> Report {
-        let (head, peer) = (self.replica.head(), self.link.peer());
+        let (header, peer) = (self.replica.header(), self.link.peer());
         let stall: Option<Degraded> = self.resync_failures.stall(now).map(Degraded::Stalled);
         let replicas = match (peer, resync_percent.or(peer.and_then(|peer| peer.resync_percent))) {
             _ if self.is_in_sync() => Redundancy::Two,
-            _ if head.is_none() => Redundancy::One(Degraded::OwnReplica),
+            _ if header.is_none() => Redundancy::One(Degraded::OwnReplica),
             _ if self.needs_operator_choice() => Redundancy::One(Degraded::Split),
             (None, _) => Redundancy::One(stall.unwrap_or(Degraded::Peer)),
-            _ if self.is_peer_leaving() => Redundancy::One(Degraded::Peer),
+            _ if self.is_peer_shutting_down() => Redundancy::One(Degraded::Peer),
             (_, Some(percent)) => stall.map_or(Redundancy::Resyncing(percent), Redundancy::One),
-            (Some(peer), _) if peer.head.is_none() || peer.is_slow => Redundancy::One(Degraded::PeerReplica),
+            (Some(peer), _) if peer.header.is_none() || peer.is_slow => {
+                Redundancy::One(Degraded::PeerReplica)
+            }
             _ if self.peer_extent() < self.replica.extent() => Redundancy::One(Degraded::PeerReplica),
             _ if self.replica.is_slow() || self.replica.extent() < self.peer_extent() => {
                 Redundancy::One(Degraded::OwnReplica)
             }
             (Some(peer), _)
-                if [head, peer.head]
+                if [header, peer.header]
                     .iter()
                     .flatten()
-                    .all(|head| head.rank().is_none()) =>
+                    .all(|header| header.rank().is_none()) =>
             {
                 Redundancy::One(Degraded::Current)
             }
             _ => Redundancy::One(stall.unwrap_or(Degraded::Resync)),
         };
-        let is_unnamed =
-            head.is_some_and(|head| head.standing == Standing::Paired && head.witness != self.witness.id());
+        let is_unnamed = header
+            .is_some_and(|header| header.standing == Standing::Paired && header.witness != self.witness.id());
         Report {
-            standing: head.map(|head| head.standing),
+            standing: header.map(|header| header.standing),
             replicas,
-            replica: self.replica.trouble(),
+            replica: self.replica.fault(),
             witness: self
                 .witness
-                .trouble(now)
+                .fault(now)
                 .or(is_unnamed.then_some(WitnessTrouble::Unnamed)),
             obstacle: self.obstacle(now),
             peer: self.peer_addr(),
-            healed: self.healed,
+            healed: self.repaired_blocks,
             corrupt: self.replica.corrupt.first().copied(),
             mismatched: self.replica.mismatched.first().copied(),
             fallback: self.fallback(),

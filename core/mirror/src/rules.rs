@@ -81,8 +81,11 @@ impl Head {
 
     /// The same header with another replica state.
     #[must_use]
-    pub const fn with(self, standing: Standing) -> Self {
-        Self { standing, ..self }
+    pub const fn with(self, replica_state: Standing) -> Self {
+        Self {
+            standing: replica_state,
+            ..self
+        }
     }
 
     /// The header of a superseded replica. Without its pair id, it cannot consent to another stale one.
@@ -159,7 +162,7 @@ pub enum Confirmation {
 /// Why a replica header is written, which decides whether a flush must precede it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Occasion {
-    /// The host begins to lead or to follow.
+    /// The host opens its replica, or begins to lead or to follow.
     Role,
     /// The resync has ended.
     Pair,
@@ -349,35 +352,35 @@ rules! {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Rules {
     /// One bit for each disabled rule.
-    missing: u64,
+    disabled: u64,
 }
 
 const _: () = assert!(Rule::ALL.len() <= u64::BITS as usize);
 
 impl Rules {
     /// All rules.
-    pub const ALL: Self = Self { missing: 0 };
+    pub const ALL: Self = Self { disabled: 0 };
 
     /// Disables one rule, for tests.
     #[must_use]
     pub const fn without(self, rule: Rule) -> Self {
-        let missing = self.missing | 1 << rule as u32;
-        Self { missing }
+        let disabled = self.disabled | 1 << rule as u32;
+        Self { disabled }
     }
 
     /// Whether a rule is enabled.
     pub const fn hold(self, rule: Rule) -> bool {
-        self.missing >> rule as u32 & 1 == 0
+        self.disabled >> rule as u32 & 1 == 0
     }
 
     /// C1: whether a new role may begin. It must wait for in-flight writes.
-    pub const fn may_take_role(self, has_open_writes: bool) -> bool {
-        !has_open_writes || !self.hold(Rule::OwnWritesEnd)
+    pub const fn may_take_role(self, has_writes_in_flight: bool) -> bool {
+        !has_writes_in_flight || !self.hold(Rule::OwnWritesEnd)
     }
 
     /// C1, C8: whether the replica is flushed before its header is written.
-    pub const fn flushes_for(self, occasion: Occasion) -> bool {
-        match occasion {
+    pub const fn flushes_for(self, reason: Occasion) -> bool {
+        match reason {
             Occasion::Role => self.hold(Rule::FlushFirst),
             Occasion::Pair => self.hold(Rule::FlushResync),
             Occasion::Other => false,
@@ -385,19 +388,19 @@ impl Rules {
     }
 
     /// C2: whether a replica with this header may lead.
-    pub fn may_lead(self, head: &Head) -> bool {
-        head.standing != Standing::Behind || !self.hold(Rule::BehindNeverLeads)
+    pub fn may_lead(self, header: &Head) -> bool {
+        header.standing != Standing::Behind || !self.hold(Rule::BehindNeverLeads)
     }
 
     /// C3: whether a request may be acknowledged, once the local disk has completed it.
-    pub fn may_complete(self, access: Access, confirmation: Confirmation, is_alone: bool) -> bool {
+    pub fn may_complete(self, access: Access, confirmation: Confirmation, is_standalone: bool) -> bool {
         let needs_peer = self.hold(match access {
             Access::Read => Rule::ConfirmReads,
             Access::Write => Rule::WaitForPeer,
         });
         !needs_peer
             || confirmation == Confirmation::Given
-            || confirmation == Confirmation::Unasked && is_alone
+            || confirmation == Confirmation::Unasked && is_standalone
     }
 
     /// C3: whether the peer makes a write durable before acknowledging it.
@@ -415,21 +418,22 @@ impl Rules {
     }
 
     /// C4: whether a replica with this header may claim on this witness.
-    pub fn may_claim_at(self, head: &Head, witness: WitnessId) -> bool {
+    pub fn may_claim_at(self, header: &Head, witness: WitnessId) -> bool {
         match self.hold(Rule::NamedWitness) {
-            true => head.witness == Some(witness),
-            false => head.witness.is_some(),
+            true => header.witness == Some(witness),
+            false => header.witness.is_some(),
         }
     }
 
     /// C4: whether a claim may continue after reading `found` from the peer's slot.
-    pub fn passes(self, reading: Reading, head: &Head, found: Slot) -> bool {
-        let counts = self.hold(match reading {
+    pub fn passes(self, reading: Reading, header: &Head, found: Slot) -> bool {
+        let is_read_enabled = self.hold(match reading {
             Reading::Before => Rule::ReadBefore,
             Reading::After => Rule::ReadAfter,
         });
-        let is_taken = found.epoch == head.epoch || found.epoch > head.epoch && self.hold(Rule::OrHigher);
-        self.may_claim_at(head, found.witness) && !(counts && is_taken)
+        let is_claimed =
+            found.epoch == header.epoch || found.epoch > header.epoch && self.hold(Rule::OrHigher);
+        self.may_claim_at(header, found.witness) && !(is_read_enabled && is_claimed)
     }
 
     fn refuses_sessions(self, own: &Head) -> bool {
@@ -439,12 +443,12 @@ impl Rules {
     /// C5: the header that a peer writes before it consents. `None` if it refuses.
     pub fn consent(self, own: &Head, pair: PairId) -> Option<Head> {
         let is_same_pair = own.pair == Some(pair) || !self.hold(Rule::SamePair);
-        let standing = match self.hold(Rule::ConsentDurable) {
+        let replica_state = match self.hold(Rule::ConsentDurable) {
             true => Standing::Behind,
             false => own.standing,
         };
         (self.hold(Rule::Consent) && is_same_pair && !self.refuses_sessions(own))
-            .then_some(own.with(standing))
+            .then_some(own.with(replica_state))
     }
 
     /// C5: whether a host may consent to a leader with the ballot `theirs`. That must exceed any ballot
@@ -466,11 +470,11 @@ impl Rules {
 
     /// C6: the header that a peer writes before it accepts an invitation. `None` if it refuses.
     pub fn accept(self, own: &Head, invitation: Invitation) -> Option<Head> {
-        let head = match self.hold(Rule::BehindFirst) {
+        let header = match self.hold(Rule::BehindFirst) {
             true => invitation.paired(None).with(Standing::Behind),
             false => *own,
         };
-        (!self.refuses_sessions(own)).then_some(head)
+        (!self.refuses_sessions(own)).then_some(header)
     }
 
     /// C6: whether requests are forwarded to a peer that has accepted an invitation.

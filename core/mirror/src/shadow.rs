@@ -34,14 +34,14 @@ struct WitnessRequest {
     request: DiskRequest,
     since: Instant,
     /// The shadow's write counter when the request was issued.
-    changes: u64,
+    write_count: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Shadow {
     bytes: Vec<u8>,
     /// Counts writes. `changed_at` holds its value at each block's last write.
-    changes: u64,
+    write_count: u64,
     changed_at: Vec<u64>,
     /// When each read last went to the witness, by its first block. Any write empties this.
     read_at: BTreeMap<u64, Instant>,
@@ -58,7 +58,7 @@ pub(crate) struct Shadow {
     is_witness_stale: bool,
     witness: Option<WitnessId>,
     /// This host serves the store, and has sent its entire shadow to the peer.
-    pub(crate) is_shared: bool,
+    pub(crate) is_sent_to_peer: bool,
 }
 
 fn blocks_of(request: &DiskRequest) -> Range<u64> {
@@ -100,7 +100,7 @@ impl Shadow {
             });
         Self {
             bytes,
-            changes: 0,
+            write_count: 0,
             changed_at: vec![0; blocks],
             read_at: BTreeMap::new(),
             is_on_witness: false,
@@ -111,7 +111,7 @@ impl Shadow {
             catching_up: None,
             is_witness_stale: false,
             witness: None,
-            is_shared: false,
+            is_sent_to_peer: false,
         }
     }
 
@@ -124,8 +124,8 @@ impl Shadow {
     /// Whether one transfer may cover these blocks. Superblocks go singly, because a label lies between them.
     fn is_valid_range(io: &Io, blocks: &Range<u64>) -> bool {
         let geometry = &io.settings.state.geometry;
-        let is_super = SUPER_COPIES.contains(&BlockNo(blocks.start)) && blocks.end == blocks.start + 1;
-        is_super || geometry.doorbell.0 <= blocks.start && blocks.end <= geometry.reserved.0
+        let is_superblock = SUPER_COPIES.contains(&BlockNo(blocks.start)) && blocks.end == blocks.start + 1;
+        is_superblock || geometry.doorbell.0 <= blocks.start && blocks.end <= geometry.reserved.0
     }
 
     fn get(&self, blocks: &Range<u64>) -> Vec<u8> {
@@ -134,10 +134,10 @@ impl Shadow {
 
     fn set(&mut self, first: u64, bytes: &[u8]) {
         self.bytes[first as usize * BLOCK_BYTES..][..bytes.len()].copy_from_slice(bytes);
-        self.changes += 1;
+        self.write_count += 1;
         self.read_at.clear();
         for at in first..first + u64::from(blocks_in(bytes)) {
-            self.changed_at[at as usize] = self.changes;
+            self.changed_at[at as usize] = self.write_count;
             self.dirty_for_replica.insert(at);
         }
     }
@@ -166,7 +166,7 @@ impl Shadow {
                     .read_at
                     .get(&first.0)
                     .is_some_and(|&at| now.since(at) < interval);
-                let needs_witness: bool = !(is_fresh && self.is_shared && link.is_responsive(now));
+                let needs_witness: bool = !(is_fresh && self.is_sent_to_peer && link.is_responsive(now));
                 (is_on_witness && needs_witness).then(|| {
                     self.read_at.insert(first.0, now);
                     io.read(Device::Witness, place(first), count)
@@ -203,7 +203,7 @@ impl Shadow {
         let waiting = WitnessRequest {
             request,
             since: now,
-            changes: self.changes,
+            write_count: self.write_count,
         };
         self.awaiting_witness.insert(transfer, waiting);
     }
@@ -246,7 +246,7 @@ impl Shadow {
         if let DiskOutcome::Read(bytes) = outcome {
             for (at, block) in blocks_of(&waiting.request).zip(bytes.chunks(BLOCK_BYTES)) {
                 // Keep the shadow's block if the witness's is corrupt, or predates a write to the shadow.
-                let is_new = self.changed_at[at as usize] <= waiting.changes
+                let is_new = self.changed_at[at as usize] <= waiting.write_count
                     && nth_block(&self.bytes, at as usize) != block;
                 if is_new && !self.dirty_for_witness.contains(&at) && io.settings.is_intact(at, block) {
                     self.set(at, block);
@@ -275,7 +275,7 @@ impl Shadow {
     }
 
     pub(crate) fn link_ended(&mut self, io: &mut Io) {
-        self.is_shared = false;
+        self.is_sent_to_peer = false;
         for id in core::mem::take(&mut self.awaiting_peer).into_values() {
             io.complete(id, Ok(None));
         }
@@ -293,14 +293,14 @@ impl Shadow {
         (self.is_on_witness, self.catching_up) = (false, None);
     }
 
-    /// Chooses between witness and shadow, and writes back dirty blocks. `serves` means that this host
+    /// Chooses between witness and shadow, and writes back dirty blocks. `is_serving` means that this host
     /// executes the store's requests, which makes its shadow authoritative.
     pub(crate) fn poll(
         &mut self,
         now: Instant,
         io: &mut Io,
         (replica, witness, link): (&mut Replica, &mut Witness, &Link),
-        serves: bool,
+        is_serving: bool,
     ) {
         let is_overdue = |(_, waiting): &(IoId, WitnessRequest)| now.since(waiting.since) > SLOW_AFTER;
         let overdue: BTreeMap<_, _>;
@@ -310,16 +310,17 @@ impl Shadow {
         for waiting in overdue.into_values() {
             self.fall_back(now, io, witness, &waiting);
         }
-        if serves && link.is_up() && !self.is_shared {
-            self.share(io);
+        if is_serving && link.is_up() && !self.is_sent_to_peer {
+            self.send_to_peer(io);
         }
-        self.is_shared = serves && link.is_up();
+        self.is_sent_to_peer = is_serving && link.is_up();
         self.is_on_witness &= self.witness == witness.id();
-        self.catch_up(io, witness, link, serves);
+        self.catch_up(io, witness, link, is_serving);
         let is_usable = witness.is_usable(now) && link.peer().is_none_or(|peer| peer.can_use_witness);
+        // Requests return to the witness only after it has received the writes that it missed.
         let has_caught_up = self.dirty_for_witness.is_empty() && self.catching_up.is_none();
         self.is_on_witness =
-            is_usable && (self.is_on_witness || has_caught_up && !(serves && self.is_witness_stale));
+            is_usable && (self.is_on_witness || has_caught_up && !(is_serving && self.is_witness_stale));
         self.is_witness_stale &= !self.is_on_witness;
         if replica.can_write_in_background()
             && let Some(blocks) = take_run(&mut self.dirty_for_replica)
@@ -329,7 +330,7 @@ impl Shadow {
     }
 
     /// Sends the entire shadow to the peer.
-    fn share(&self, io: &mut Io) {
+    fn send_to_peer(&self, io: &mut Io) {
         let mut blocks = Self::all(io);
         while let Some(run) = take_run(&mut blocks) {
             io.send(Body::ShadowWrite(ShadowWrite {
@@ -342,18 +343,20 @@ impl Shadow {
     }
 
     /// Writes what the witness lacks, so that clients on other hosts find the leader there.
-    fn catch_up(&mut self, io: &mut Io, witness: &Witness, link: &Link, serves: bool) {
+    fn catch_up(&mut self, io: &mut Io, witness: &Witness, link: &Link, is_serving: bool) {
         // The peer leads but cannot use the witness, so this host updates it instead.
-        let stands_in = link.peer().is_some_and(|peer| peer.serves && peer.card.is_none());
+        let updates_for_peer = link
+            .peer()
+            .is_some_and(|peer| peer.is_serving && peer.record.is_none());
         // Writes from an isolated host must not reach the witness: they would undo the peer's election.
-        let is_isolated = !serves && !link.is_up() && !self.dirty_for_witness.is_empty();
+        let is_isolated = !is_serving && !link.is_up() && !self.dirty_for_witness.is_empty();
         let is_new =
             core::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
         if witness.id().is_none() || is_new || is_isolated {
             self.is_witness_stale = true;
             return self.dirty_for_witness.clear();
         }
-        if self.is_witness_stale && (serves || stands_in) {
+        if self.is_witness_stale && (is_serving || updates_for_peer) {
             (self.dirty_for_witness, self.is_witness_stale) = (Self::all(io), false);
         }
         if self.catching_up.is_none()

@@ -17,16 +17,16 @@ use crate::io::Settings;
 use crate::message::{MESSAGE_BYTES_MAX, Message};
 
 /// A frame starts with its own length and the payload length. They differ because short frames are padded.
-const FRAME_HEAD_BYTES: usize = LENGTH_BYTES + 2;
-const PIECE_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEAD_BYTES - TAG_BYTES;
+const FRAME_HEADER_BYTES: usize = LENGTH_BYTES + 2;
+const PAYLOAD_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_HEADER_BYTES - TAG_BYTES;
 
 /// Each message in the stream has a length prefix.
 const PREFIX_BYTES: usize = 4;
 
 #[derive(Debug)]
 enum Side {
-    Connects(Initiator),
-    Listens(Responder),
+    Initiator(Initiator),
+    Responder(Responder),
 }
 
 /// One end of one connection.
@@ -47,12 +47,12 @@ pub struct Tunnel {
 impl Tunnel {
     /// Creates the connecting end. `seed` must be fresh and random.
     pub fn connected(settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
-        Self::new(Side::Connects(Initiator::new(Offer::OURS)), settings, seed)
+        Self::new(Side::Initiator(Initiator::new(Offer::OURS)), settings, seed)
     }
 
     /// Creates the accepting end. `seed` must be fresh and random.
     pub fn accepted(settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
-        Self::new(Side::Listens(Responder::default()), settings, seed)
+        Self::new(Side::Responder(Responder::default()), settings, seed)
     }
 
     fn new(side: Side, settings: &Settings, seed: [u8; SEED_BYTES]) -> Self {
@@ -71,8 +71,8 @@ impl Tunnel {
     /// Whether the handshake has succeeded.
     pub const fn is_open(&self) -> bool {
         match &self.side {
-            Side::Connects(initiator) => initiator.is_open(),
-            Side::Listens(responder) => matches!(responder, Responder::Open(..)),
+            Side::Initiator(initiator) => initiator.is_open(),
+            Side::Responder(responder) => matches!(responder, Responder::Open(..)),
         }
     }
 
@@ -91,11 +91,11 @@ impl Tunnel {
         loop {
             let rest = &mut bytes[consumed..];
             let (frame, length) = match &mut self.side {
-                Side::Connects(initiator) => match initiator.take(&secret, &self.identity, rest)? {
+                Side::Initiator(initiator) => match initiator.take(&secret, &self.identity, rest)? {
                     (Heard::Frame(frame), length) => (Some(frame), length),
                     (_, length) => (None, length),
                 },
-                Side::Listens(responder) => match responder.take(&secret, rest)? {
+                Side::Responder(responder) => match responder.take(&secret, rest)? {
                     (Arrived::Frame(frame), length) => (Some(frame), length),
                     (_, length) => (None, length),
                 },
@@ -105,9 +105,9 @@ impl Tunnel {
             }
             consumed += length;
             if let Some(frame) = frame {
-                let (used, piece) = frame[LENGTH_BYTES..].split_first_chunk().ok_or(Broken)?;
-                let piece = piece.get(..u16::from_le_bytes(*used).into()).ok_or(Broken)?;
-                self.incoming.extend_from_slice(piece);
+                let (used, payload) = frame[LENGTH_BYTES..].split_first_chunk().ok_or(Broken)?;
+                let payload = payload.get(..u16::from_le_bytes(*used).into()).ok_or(Broken)?;
+                self.incoming.extend_from_slice(payload);
             }
         }
     }
@@ -148,18 +148,18 @@ impl Tunnel {
     pub fn transmit(&mut self, wire: &mut Vec<u8>) -> Result<(), Broken> {
         let mut frame = [0; FRAME_BYTES_MAX];
         if !self.is_open() {
-            let length = self.shake_hands(&mut frame);
+            let length = self.write_handshake(&mut frame);
             wire.extend_from_slice(&frame[..length.unwrap_or(0)]);
             return Ok(());
         }
-        for piece in self.outgoing.chunks(PIECE_BYTES_MAX) {
+        for payload in self.outgoing.chunks(PAYLOAD_BYTES_MAX) {
             frame[..FRAME_BYTES].fill(0);
-            frame[LENGTH_BYTES..FRAME_HEAD_BYTES].copy_from_slice(&(piece.len() as u16).to_le_bytes());
-            frame[FRAME_HEAD_BYTES..][..piece.len()].copy_from_slice(piece);
-            let length = FRAME_BYTES.max(FRAME_HEAD_BYTES + piece.len());
+            frame[LENGTH_BYTES..FRAME_HEADER_BYTES].copy_from_slice(&(payload.len() as u16).to_le_bytes());
+            frame[FRAME_HEADER_BYTES..][..payload.len()].copy_from_slice(payload);
+            let length = FRAME_BYTES.max(FRAME_HEADER_BYTES + payload.len());
             let length = match &mut self.side {
-                Side::Connects(initiator) => initiator.encrypt(&mut frame, length),
-                Side::Listens(responder) => responder.encrypt(&mut frame, length),
+                Side::Initiator(initiator) => initiator.encrypt(&mut frame, length),
+                Side::Responder(responder) => responder.encrypt(&mut frame, length),
             };
             wire.extend_from_slice(&frame[..length.ok_or(Broken)?]);
         }
@@ -167,7 +167,7 @@ impl Tunnel {
         Ok(())
     }
 
-    fn shake_hands(&mut self, out: &mut [u8]) -> Option<usize> {
+    fn write_handshake(&mut self, out: &mut [u8]) -> Option<usize> {
         let (identity, entropy) = (&self.identity, &mut self.entropy);
         let secret = Secret {
             volume: self.mirror,
@@ -175,8 +175,8 @@ impl Tunnel {
             server: identity.fingerprint(),
         };
         match &mut self.side {
-            Side::Connects(initiator) => initiator.hello(&secret, identity, entropy, out),
-            Side::Listens(responder) => responder.challenge(entropy, out).or_else(|| {
+            Side::Initiator(initiator) => initiator.hello(&secret, identity, entropy, out),
+            Side::Responder(responder) => responder.challenge(entropy, out).or_else(|| {
                 let reply = responder.reply(&secret, identity, Offer::OURS, entropy, out);
                 reply.map(|(length, _)| length)
             }),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     /// Returns the bytes on the wire. They arrive in two parts.
-    fn carry(from: &mut Tunnel, to: &mut Tunnel) -> Result<Vec<u8>, Broken> {
+    fn deliver(from: &mut Tunnel, to: &mut Tunnel) -> Result<Vec<u8>, Broken> {
         let mut wire = Vec::new();
         from.transmit(&mut wire)?;
         let mut received = wire.clone();
@@ -229,15 +229,15 @@ mod tests {
     fn open(theirs: &Settings) -> Result<(Tunnel, Tunnel), Broken> {
         let mut listener = Tunnel::accepted(&settings(1, 1), [1; 32]);
         let mut caller = Tunnel::connected(theirs, [2; 32]);
-        carry(&mut listener, &mut caller)?;
-        carry(&mut caller, &mut listener)?;
-        carry(&mut listener, &mut caller).map(|_| (listener, caller))
+        deliver(&mut listener, &mut caller)?;
+        deliver(&mut caller, &mut listener)?;
+        deliver(&mut listener, &mut caller).map(|_| (listener, caller))
     }
 
     #[test]
     fn messages_of_each_length_arrive_in_order_and_encrypted() {
         let (mut listener, mut caller) = open(&settings(1, 1)).unwrap();
-        for length in [0, 1, PIECE_BYTES_MAX - 9, PIECE_BYTES_MAX, 128 << 12] {
+        for length in [0, 1, PAYLOAD_BYTES_MAX - 9, PAYLOAD_BYTES_MAX, 128 << 12] {
             let sent = [b'a', b'b'].map(|letter| vec![letter; length]);
             for bytes in sent.clone() {
                 let (ticket, first, is_on_witness) = (None, 0, false);
@@ -248,11 +248,11 @@ mod tests {
                     is_on_witness,
                 })));
             }
-            let wire = carry(&mut caller, &mut listener).unwrap();
+            let wire = deliver(&mut caller, &mut listener).unwrap();
             assert!(!wire.windows(8).any(|bytes| bytes == b"aaaaaaaa"));
             for bytes in sent {
                 let found = listener.next_message().unwrap();
-                assert!(matches!(found, Some(Message(Body::ShadowWrite(note))) if note.bytes == bytes));
+                assert!(matches!(found, Some(Message(Body::ShadowWrite(write))) if write.bytes == bytes));
             }
             assert!(listener.next_message().unwrap().is_none());
         }

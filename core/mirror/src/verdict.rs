@@ -16,26 +16,26 @@ const WATCH_MARGIN: Duration = Duration::from_millis(500);
 
 impl Peer<'_> {
     /// How a replica with this header and history relates to the peer.
-    pub fn seen_from(&self, rules: Rules, head: &Head, own: &History) -> Relation {
+    pub fn seen_from(&self, rules: Rules, header: &Head, own: &History) -> Relation {
         match self.history {
             Some(theirs) => own.relation(rules, theirs),
-            None => legacy::relation_to_peer(head, own, self),
+            None => legacy::relation_to_peer(header, own, self),
         }
     }
 
     /// C10: whether a resync from this peer may overwrite a replica with this history.
-    pub fn may_overwrite(&self, rules: Rules, head: &Head, own: Option<&History>) -> bool {
-        own.is_none_or(|own| self.seen_from(rules, head, own) == Relation::Superseded)
+    pub fn may_overwrite(&self, rules: Rules, header: &Head, own: Option<&History>) -> bool {
+        own.is_none_or(|own| self.seen_from(rules, header, own) == Relation::Superseded)
     }
 }
 
 impl WitnessView {
     /// How long a promotion watches for this seat's voter (C17). `None` if its replica cannot serve.
     pub fn watch_time(&self, seat: SeatNumber) -> Option<Duration> {
-        let card: Card = self
+        let record: Card = self
             .card(seat)
-            .filter(|card| card.own.is_some() || self.was_leading(seat))?;
-        Some(match card.names_histories {
+            .filter(|record| record.own.is_some() || self.was_leading(seat))?;
+        Some(match record.names_histories {
             true => BRANCH_LEASE + WATCH_MARGIN,
             false => legacy::CARD_INTERVAL_MAX,
         })
@@ -48,25 +48,25 @@ impl WitnessView {
     }
 
     /// Whether a replica of `seat` with this header and history may still lead, as far as the witness shows.
-    pub fn is_current(&self, seat: SeatNumber, head: &Head, own: Option<&History>) -> bool {
-        head.standing != Standing::Behind
-            && own.map_or(head.rank() >= self.newest(), |own| {
-                self.verdict(Rules::ALL, seat, (head, own), None) == Verdict::default()
+    pub fn is_current(&self, seat: SeatNumber, header: &Head, own: Option<&History>) -> bool {
+        header.standing != Standing::Behind
+            && own.map_or(header.rank() >= self.newest(), |own| {
+                self.verdict(Rules::ALL, seat, (header, own), None) == Verdict::default()
             })
     }
 
     /// The state of a seat's replica. Its own record is stale while its host is down.
     pub fn standing(&self, seat: SeatNumber) -> Standing {
-        let head: Head = self.head(seat);
-        match self.is_current(seat, &head, self.of(seat).and_then(|it| it.present.as_ref())) {
-            true => head.standing,
+        let header: Head = self.header(seat);
+        match self.is_current(seat, &header, self.of(seat).and_then(|it| it.present.as_ref())) {
+            true => header.standing,
             false => Standing::Behind,
         }
     }
 
     /// The part of a replica's header that its status record shows.
-    fn head(&self, seat: SeatNumber) -> Head {
-        (self.card(seat).and_then(|card| card.own)).map_or_else(Head::default, |rank| Head {
+    fn header(&self, seat: SeatNumber) -> Head {
+        (self.card(seat).and_then(|record| record.own)).map_or_else(Head::default, |rank| Head {
             standing: if rank.is_alone {
                 Standing::Alone
             } else {
@@ -80,50 +80,55 @@ impl WitnessView {
     /// Whether the witness shows split brain that no promotion has resolved.
     pub fn shows_split_brain(&self) -> bool {
         SeatNumber::ALL.into_iter().any(|seat| {
-            let (head, histories): (Head, Option<&SeatHistories>) = (self.head(seat), self.of(seat));
+            let (header, histories): (Head, Option<&SeatHistories>) = (self.header(seat), self.of(seat));
             let has_diverged: bool = histories.is_some_and(|it| it.has_diverged);
-            let is_tied: bool = Rules::ALL.is_split(&head, self.head(other(seat)).rank());
+            let is_tied: bool = Rules::ALL.is_split(&header, self.header(other(seat)).rank());
             match histories.and_then(|it| it.present.as_ref()) {
                 Some(own) => {
                     (has_diverged || is_tied)
                         && self
-                            .verdict(Rules::ALL, seat, (&head, own), None)
+                            .verdict(Rules::ALL, seat, (&header, own), None)
                             .is_split_after(has_diverged)
                 }
-                None => is_tied || has_diverged && head.rank() >= self.newest(),
+                None => is_tied || has_diverged && header.rank() >= self.newest(),
             }
         })
     }
 
-    /// Judges the replica of `seat` by the witness, and by the peer if that is connected.
+    /// Compares the replica of `seat` with the witness, and with the peer if that is connected.
     pub fn verdict<'a>(
         &'a self,
         rules: Rules,
         seat: SeatNumber,
-        (head, own): (&Head, &History),
+        (header, own): (&Head, &History),
         peer: Option<Peer<'a>>,
     ) -> Verdict<'a> {
         let mut verdict: Verdict<'a> = Verdict::default();
-        let could_lead: bool = head.standing != Standing::Behind;
+        let could_lead: bool = header.standing != Standing::Behind;
         for of in [seat, other(seat)] {
             let Some(served) = self.of(of).and_then(|it| it.served.as_ref()) else {
                 continue;
             };
-            // A promotion without the witness must start although that still shows the lost replica. And
-            // a connected peer has replaced the replica that it shows for the other seat.
-            let is_rival: bool = served.rank > own.rank
+            // A diverged history on the witness proves split brain if it has a higher rank. Otherwise:
+            // - In this seat, it is that of a disk which this one has replaced. It counts if this one's
+            //   newest branch is standalone, unless it may be an ancestor that is no longer retained.
+            // - In the other seat, a lower rank is ignored, so that a replica promoted without the witness
+            //   can start. An equal rank counts until the peer connects and shows its present replica.
+            let is_competing: bool = served.rank > own.rank
                 || match of == seat {
                     true => own.rank.is_alone && !own.may_have_forgotten(served),
                     false => served.rank == own.rank && peer.is_none(),
                 };
             let relation: Relation = own.relation(rules, served);
-            if relation != Relation::Diverged || is_rival && could_lead {
+            if relation != Relation::Diverged || is_competing && could_lead {
                 verdict.note(relation, Some(served).filter(|_| of != seat));
             }
         }
         match peer {
-            Some(peer) => verdict.note(peer.seen_from(rules, head, own), peer.history),
-            None if could_lead => verdict.note(legacy::relation_to_card(own, self, other(seat)), None),
+            Some(peer) => verdict.note(peer.seen_from(rules, header, own), peer.history),
+            None if could_lead => {
+                verdict.note(legacy::relation_to_status_record(own, self, other(seat)), None)
+            }
             None => {}
         }
         verdict.is_split &= rules.hold(Rule::HaltOnSplit);

@@ -1,8 +1,8 @@
 //! Decides which of two intact versions of a block is newer, so that the leader can repair a lost write
 //! (C13).
 //!
-//! It uses the counters in the store's blocks. A *generation* is one leader's epoch, a *marker* is its
-//! epoch record, and a *root* is a checkpoint record. `seq` numbers the checkpoints.
+//! It uses the counters in the store's blocks. A *generation* is one leader's epoch, and `seq` numbers the
+//! checkpoints.
 
 use core::cmp::Ordering;
 
@@ -17,8 +17,8 @@ const CHECKPOINTS_AHEAD_MAX: u64 = 2;
 /// A store block's kind, and its position in the write history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Version {
-    Marker { generation: u64 },
-    Root { generation: u64, seq: u64 },
+    EpochRecord { generation: u64 },
+    CheckpointRecord { generation: u64, seq: u64 },
     Map { generation: u64, seq: u64 },
     Log { generation: u64, number: u64 },
     Page { wrapped_seq: u64 },
@@ -36,8 +36,8 @@ impl Version {
     /// The result is meaningful only for an intact block.
     pub(crate) fn of(block: &[u8]) -> Option<Self> {
         Some(match Origin::of(block.try_into().ok()?)? {
-            Origin::Marker(generation) => Self::Marker { generation },
-            Origin::Root(name) => Self::Root {
+            Origin::Marker(generation) => Self::EpochRecord { generation },
+            Origin::Root(name) => Self::CheckpointRecord {
                 generation: name.generation.number,
                 seq: name.seq,
             },
@@ -57,8 +57,8 @@ impl Version {
     /// `None` for a page, which stores too few bits of its generation.
     pub(crate) const fn generation(self) -> Option<u64> {
         match self {
-            Self::Marker { generation }
-            | Self::Root { generation, .. }
+            Self::EpochRecord { generation }
+            | Self::CheckpointRecord { generation, .. }
             | Self::Map { generation, .. }
             | Self::Log { generation, .. } => Some(generation),
             Self::Page { .. } => None,
@@ -75,14 +75,16 @@ impl Checkpoints {
                 let latest: u64 = self.newest + CHECKPOINTS_AHEAD_MAX;
                 latest.checked_sub(latest.wrapping_sub(wrapped_seq) % Origin::PAGE_SEQ_MODULUS)
             }
-            Version::Marker { .. } | Version::Root { .. } | Version::Log { .. } => None,
+            Version::EpochRecord { .. } | Version::CheckpointRecord { .. } | Version::Log { .. } => None,
         }
     }
 
     fn sort_key(self, version: Version) -> Option<(u64, u64)> {
         Some(match version {
-            Version::Marker { generation } => (generation, 0),
-            Version::Root { generation, seq } | Version::Map { generation, seq } => (generation, seq),
+            Version::EpochRecord { generation } => (generation, 0),
+            Version::CheckpointRecord { generation, seq } | Version::Map { generation, seq } => {
+                (generation, seq)
+            }
             Version::Log { generation, number } => (generation, number),
             Version::Page { .. } => (0, self.checkpoint(version)?),
         })
@@ -114,7 +116,7 @@ mod tests {
 
     #[test]
     fn page_versions_are_ordered_across_wraparound() {
-        let roots = Checkpoints {
+        let checkpoints = Checkpoints {
             newest: WRAP + 50,
             shared: Some(WRAP + 10),
         };
@@ -124,13 +126,16 @@ mod tests {
             })
         };
         let theirs = |was_acknowledged: bool| Some(Newer::Theirs { was_acknowledged });
-        assert_eq!(roots.newer(page(WRAP + 1), page(WRAP - 1)), Some(Newer::Ours));
-        assert_eq!(roots.newer(page(WRAP - 1), page(WRAP + 10)), theirs(true));
-        assert_eq!(roots.newer(page(WRAP - 1), page(WRAP + 11)), theirs(false));
-        // An ancient page looks new, but never beats one that the leader wrote while standalone.
-        assert_eq!(roots.newer(page(WRAP + 20), page(30)), theirs(false));
         assert_eq!(
-            roots.newer(page(7), Some(Version::Marker { generation: 9 })),
+            checkpoints.newer(page(WRAP + 1), page(WRAP - 1)),
+            Some(Newer::Ours)
+        );
+        assert_eq!(checkpoints.newer(page(WRAP - 1), page(WRAP + 10)), theirs(true));
+        assert_eq!(checkpoints.newer(page(WRAP - 1), page(WRAP + 11)), theirs(false));
+        // An ancient page looks new, but never beats one that the leader wrote while standalone.
+        assert_eq!(checkpoints.newer(page(WRAP + 20), page(30)), theirs(false));
+        assert_eq!(
+            checkpoints.newer(page(7), Some(Version::EpochRecord { generation: 9 })),
             None
         );
     }

@@ -21,7 +21,7 @@ pub(crate) struct Bitmap {
     /// The older and the newer sync point.
     pub(crate) points: [Option<SyncPointId>; 2],
     /// The sequence number of the last checkpoint record written while the replicas were in sync.
-    pub(crate) shared_root: Option<u64>,
+    pub(crate) shared_checkpoint: Option<u64>,
     /// The regions that may have changed since either point.
     pub(crate) marks: Regions,
 }
@@ -29,8 +29,8 @@ pub(crate) struct Bitmap {
 impl Codec {
     pub(crate) fn bitmap(&self, id: BitmapId, bitmap: &Bitmap) -> Block {
         let [older, newer] = bitmap.points.map(encode_id);
-        let shared_root: u64 = bitmap.shared_root.map_or(0, |seq| seq + 1);
-        let mut block: Block = self.write(Kind::Bitmap, BITMAP, &[id.get(), older, newer, shared_root]);
+        let shared_checkpoint: u64 = bitmap.shared_checkpoint.map_or(0, |seq| seq + 1);
+        let mut block: Block = self.write(Kind::Bitmap, BITMAP, &[id.get(), older, newer, shared_checkpoint]);
         for &region in &bitmap.marks {
             block[BITS_FROM + usize::from(region / 8)] |= 1 << (region % 8);
         }
@@ -39,12 +39,12 @@ impl Codec {
 
     pub(crate) fn read_bitmap(&self, bytes: &[u8]) -> Option<(BitmapId, Bitmap)> {
         let block: &Block = bytes.try_into().ok()?;
-        let [id, older, newer, shared_root, ..] = fields_of(block)?;
+        let [id, older, newer, shared_checkpoint, ..] = fields_of(block)?;
         let is_marked = |region: &Region| block[BITS_FROM + usize::from(region / 8)] >> (region % 8) & 1 == 1;
         let id: BitmapId = BitmapId::new(id)?;
         let bitmap = Bitmap {
             points: [older, newer].map(SyncPointId::new),
-            shared_root: shared_root.checked_sub(1),
+            shared_checkpoint: shared_checkpoint.checked_sub(1),
             marks: (0..REGIONS_MAX as Region).filter(is_marked).collect(),
         };
         (self.bitmap(id, &bitmap) == *block).then_some((id, bitmap))

@@ -23,7 +23,7 @@ const _: () = assert!(HISTORIES_FROM + 2 * HISTORY_BYTES <= BLOCK_BYTES);
 pub struct ReplicaHistories {
     /// `None` for a blank or unmigrated replica.
     pub own: Option<History>,
-    /// In split brain, the other replica's. A promotion gives it up, even without the witness.
+    /// In split brain, the other replica's. A promotion abandons it, even without the witness.
     pub rival: Option<History>,
 }
 
@@ -57,7 +57,7 @@ impl WitnessView {
 
     /// A seat's histories, unless an older release has used that seat since.
     pub fn of(&self, seat: SeatNumber) -> Option<&SeatHistories> {
-        let is_named: bool = self.card(seat).is_some_and(|card| card.names_histories);
+        let is_named: bool = self.card(seat).is_some_and(|record| record.names_histories);
         self.histories[seat.index() as usize]
             .as_ref()
             .filter(|_| is_named)
@@ -71,7 +71,7 @@ impl WitnessView {
 
     /// The highest rank that either host has seen.
     pub fn newest(&self) -> Option<Rank> {
-        self.cards.iter().flatten().map(|card| card.newest).max()
+        self.cards.iter().flatten().map(|record| record.newest).max()
     }
 
     /// Whether this seat's voter was leading standalone at its last write.

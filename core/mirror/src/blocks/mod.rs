@@ -1,7 +1,7 @@
 //! The disk format of the mirror's metadata, shared by the running mirror and the offline tools.
 //!
 //! A *label* identifies a replica or a witness. The witness also holds each host's status record
-//! (*card*), and the *slots* in which a host claims the right to run standalone.
+//! ([`Card`]), and the *slots* in which a host claims the right to run standalone.
 //! `docs/internals/two-copies.md` has the byte layout.
 
 mod bitmap;
@@ -79,9 +79,9 @@ type Fields = [u64; FIELDS];
 #[derive(Clone, Copy)]
 #[repr(u16)]
 enum Kind {
-    CopyLabel = 1,
+    ReplicaLabel = 1,
     WitnessLabel = 2,
-    Card = 3,
+    StatusRecord = 3,
     Slot = 4,
     Bitmap = 5,
     UndoHeader = 6,
@@ -93,7 +93,7 @@ enum Kind {
 impl Kind {
     const fn version(self) -> u16 {
         match self {
-            Self::CopyLabel | Self::WitnessLabel | Self::Card | Self::Slot => VERSION,
+            Self::ReplicaLabel | Self::WitnessLabel | Self::StatusRecord | Self::Slot => VERSION,
             Self::Bitmap | Self::UndoHeader | Self::UndoEmpty => RESYNC_VERSION,
             Self::ReplicaHistories | Self::SeatHistories => HISTORY_VERSION,
         }
@@ -194,14 +194,14 @@ pub struct CopyLabel {
 impl CopyLabel {
     /// The label of a new mirror's first replica, which starts standalone.
     pub fn first(witness: WitnessId) -> Self {
-        let head = Head {
+        let header = Head {
             standing: Standing::Alone,
             witness: Some(witness),
             ..Head::default()
         };
         Self {
             seq: 1,
-            head,
+            head: header,
             is_consistent: true,
             ..Self::default()
         }
@@ -298,7 +298,7 @@ impl Codec {
             Label::Copy(CopyLabel {
                 seq,
                 seat,
-                head,
+                head: header,
                 is_consistent,
                 peer,
                 bitmap,
@@ -309,25 +309,25 @@ impl Codec {
             }) => {
                 let flags: u64 =
                     u64::from(has_diverged) * DIVERGED_FLAG + u64::from(names_histories) * HISTORIES_FLAG;
-                let state: u64 = u64::from(RESYNC_VERSION) | flags | encode_id(undo) << UNDO_ID_SHIFT;
-                let (seat, standing) = (seat.map_or(0, |seat| seat.index() + 1), head.standing as u64);
-                let (pair, witness) = (encode_id(head.pair), encode_id(head.witness));
+                let resync_state: u64 = u64::from(RESYNC_VERSION) | flags | encode_id(undo) << UNDO_ID_SHIFT;
+                let (seat, replica_state) = (seat.map_or(0, |seat| seat.index() + 1), header.standing as u64);
+                let (pair, witness) = (encode_id(header.pair), encode_id(header.witness));
                 let fields = [
                     seq,
                     seat,
-                    standing,
-                    head.epoch,
+                    replica_state,
+                    header.epoch,
                     pair,
                     witness,
                     is_consistent.into(),
                 ];
                 self.write(
-                    Kind::CopyLabel,
+                    Kind::ReplicaLabel,
                     at,
                     &[
                         &fields[..],
                         &encode_addr(peer),
-                        &[state, encode_id(bitmap), extent],
+                        &[resync_state, encode_id(bitmap), extent],
                     ]
                     .concat(),
                 )
@@ -343,7 +343,7 @@ impl Codec {
         let [
             seq,
             seat,
-            standing,
+            replica_state,
             epoch,
             pair,
             witness,
@@ -351,64 +351,67 @@ impl Codec {
             a,
             b,
             c,
-            state,
+            resync_state,
             bitmap,
             extent,
-        ] = self.read(Kind::CopyLabel, at, bytes)?;
-        let is_known: bool = u16::from(state as u8) == RESYNC_VERSION;
+        ] = self.read(Kind::ReplicaLabel, at, bytes)?;
+        let is_known_version: bool = u16::from(resync_state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
             seq: checked_counter(seq)?,
             seat: choose(seat, [None, Some(SeatNumber::One), Some(SeatNumber::Two)])?,
             head: Head {
-                standing: choose(standing, [Standing::Behind, Standing::Paired, Standing::Alone])?,
+                standing: choose(
+                    replica_state,
+                    [Standing::Behind, Standing::Paired, Standing::Alone],
+                )?,
                 epoch: checked_counter(epoch)?,
                 pair: PairId::new(pair),
                 witness: WitnessId::new(witness),
             },
             is_consistent: choose(is_consistent, [false, true])?,
             peer: decode_addr([a, b, c]),
-            bitmap: BitmapId::new(bitmap).filter(|_| is_known),
-            undo: UndoId::new(state >> UNDO_ID_SHIFT).filter(|_| is_known),
-            has_diverged: is_known && state & DIVERGED_FLAG != 0,
+            bitmap: BitmapId::new(bitmap).filter(|_| is_known_version),
+            undo: UndoId::new(resync_state >> UNDO_ID_SHIFT).filter(|_| is_known_version),
+            has_diverged: is_known_version && resync_state & DIVERGED_FLAG != 0,
             extent: (extent <= DEVICE_BLOCKS_LIMIT).then_some(extent)?,
-            names_histories: is_known && state & HISTORIES_FLAG != 0,
+            names_histories: is_known_version && resync_state & HISTORIES_FLAG != 0,
         }))
     }
 
     /// Encodes a seat's status record.
-    pub fn card(&self, seat: SeatNumber, card: &Card) -> Block {
-        let (own, newest) = (encode_rank(card.own), encode_rank(Some(card.newest)));
-        let version: u64 = u64::from(card.names_histories) * u64::from(HISTORY_VERSION);
+    pub fn card(&self, seat: SeatNumber, record: &Card) -> Block {
+        let (own, newest) = (encode_rank(record.own), encode_rank(Some(record.newest)));
+        let version: u64 = u64::from(record.names_histories) * u64::from(HISTORY_VERSION);
         let fields = [
-            &[card.stamp][..],
+            &[record.stamp][..],
             &own,
             &newest,
-            &encode_addr(Some(card.addr)),
+            &encode_addr(Some(record.addr)),
             &[version],
         ]
         .concat();
-        self.write(Kind::Card, card_block(seat), &fields)
+        self.write(Kind::StatusRecord, card_block(seat), &fields)
     }
 
     /// Decodes a seat's status record. `None` if it is invalid.
     pub fn read_card(&self, seat: SeatNumber, bytes: &[u8]) -> Option<Card> {
         let [
             stamp,
-            standing,
+            replica_state,
             epoch,
-            newest_standing,
-            newest_epoch,
+            highest_state,
+            highest_epoch,
             a,
             b,
             c,
             version,
             ..,
-        ] = self.read(Kind::Card, card_block(seat), bytes)?;
+        ] = self.read(Kind::StatusRecord, card_block(seat), bytes)?;
         Some(Card {
             stamp,
             addr: decode_addr([a, b, c])?,
-            own: decode_rank(standing, epoch),
-            newest: decode_rank(newest_standing, newest_epoch)?,
+            own: decode_rank(replica_state, epoch),
+            newest: decode_rank(highest_state, highest_epoch)?,
             names_histories: version == u64::from(HISTORY_VERSION),
         })
     }
@@ -424,11 +427,11 @@ impl Codec {
         geometry: Geometry,
         witness: WitnessId,
     ) -> impl Iterator<Item = (BlockNo, Block)> {
-        let cards = SeatNumber::ALL.map(|seat| (card_block(seat), [0; BLOCK_BYTES]));
+        let records = SeatNumber::ALL.map(|seat| (card_block(seat), [0; BLOCK_BYTES]));
         let slots = (slot_block(&geometry, SeatNumber::One, 0).0..witness_blocks(&geometry)).map(BlockNo);
         let slots = slots.map(move |at| (at, self.slot(at, Slot { witness, epoch: 0 })));
         let labels = LABELS.map(|at| (at, self.label(at, &Label::Witness(Some(witness)))));
-        cards.into_iter().chain(slots).chain(labels)
+        records.into_iter().chain(slots).chain(labels)
     }
 
     /// `None` if the slot is not valid.
@@ -453,10 +456,10 @@ fn encode_rank(rank: Option<Rank>) -> [u64; 2] {
     rank.map_or([0; 2], |rank| [1 + u64::from(rank.is_alone), rank.epoch])
 }
 
-fn decode_rank(standing: u64, epoch: u64) -> Option<Rank> {
+fn decode_rank(replica_state: u64, epoch: u64) -> Option<Rank> {
     Some(Rank {
         epoch: checked_counter(epoch)?,
-        is_alone: choose(standing, [None, Some(false), Some(true)])??,
+        is_alone: choose(replica_state, [None, Some(false), Some(true)])??,
     })
 }
 
@@ -498,7 +501,7 @@ mod tests {
         checksum: portable,
     };
 
-    fn copy_label(seq: u64, peer: &str) -> Label {
+    fn replica_label(seq: u64, peer: &str) -> Label {
         Label::Copy(CopyLabel {
             seq,
             seat: Some(SeatNumber::Two),
@@ -520,7 +523,10 @@ mod tests {
 
     #[test]
     fn newest_valid_label_wins() {
-        let (old, new) = (copy_label(4, "10.0.0.1:341"), copy_label(5, "[fd00::1]:341"));
+        let (old, new) = (
+            replica_label(4, "10.0.0.1:341"),
+            replica_label(5, "[fd00::1]:341"),
+        );
         let [first, second] = [CODEC.label(LABELS[0], &old), CODEC.label(LABELS[1], &new)];
         let found = |labels| identify(labels, portable).map(|(_, label)| label);
         assert_eq!(identify([&first, &second], portable), Some((CODEC.identity, new)));
@@ -530,7 +536,7 @@ mod tests {
 
     #[test]
     fn each_changed_byte_makes_a_block_invalid() {
-        let block = CODEC.label(LABELS[0], &copy_label(1, ""));
+        let block = CODEC.label(LABELS[0], &replica_label(1, ""));
         for index in (0..200).chain([BLOCK_BYTES - 1]) {
             let mut changed = block;
             changed[index] ^= 1;
@@ -540,7 +546,7 @@ mod tests {
 
     #[test]
     fn version_3_has_the_documented_bytes() {
-        let label: Block = CODEC.label(LABELS[0], &copy_label(1, ""));
+        let label: Block = CODEC.label(LABELS[0], &replica_label(1, ""));
         assert_eq!(label[8..12], [2, 0, 1, 0]);
         assert_eq!(label[144..153], [3, 1, 255, 255, 255, 255, 255, 255, 10]);
         assert_eq!(label[160], 11);
@@ -548,7 +554,7 @@ mod tests {
         let id: NonZeroU64 = NonZeroU64::new(10).unwrap();
         let bitmap = Bitmap {
             points: [NonZeroU64::new(11), NonZeroU64::new(12)],
-            shared_root: Some(12),
+            shared_checkpoint: Some(12),
             marks: [0, 9, 30_719].into(),
         };
         let mut block: Block = CODEC.bitmap(id, &bitmap);

@@ -23,7 +23,7 @@ use crate::rules::{Head, Invitation, Rank, Rule, Rules, Standing, checked_counte
 pub type BranchId = NonZeroU64;
 
 /// A standalone leader extends a branch that the witness shows for only this long after its last
-/// heartbeat there. So a promotion that has seen no heartbeat for longer gives up no later write.
+/// heartbeat there. So a promotion that has seen no heartbeat for longer abandons no later write.
 pub const BRANCH_LEASE: Duration = Duration::from_secs(3);
 
 /// The end of a branch that counts in full.
@@ -36,7 +36,7 @@ pub enum BranchKind {
     Standalone,
     /// It was written to both.
     Paired,
-    /// It is the other replica's, and a promotion gave it up.
+    /// It is the other replica's, and a promotion abandoned it.
     Abandoned,
 }
 
@@ -62,7 +62,7 @@ pub(crate) const ANCESTORS_MAX: usize =
 pub(crate) struct Ancestor {
     pub(crate) id: BranchId,
     pub(crate) kind: BranchKind,
-    /// The last of its log records that the history contains, or has given up.
+    /// The last of its log records that the history contains, or has abandoned.
     pub(crate) end: u64,
 }
 
@@ -98,7 +98,7 @@ pub struct Peer<'a> {
 /// How a replica's history relates to another one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Relation {
-    /// It contains the other one, or has given it up.
+    /// It contains the other one, or has abandoned it.
     Covers,
     /// The other one covers it, and has more.
     Superseded,
@@ -108,12 +108,12 @@ pub enum Relation {
 
 impl History {
     /// A history without ancestors.
-    fn root(tip: BranchId, head: &Head, position: Position) -> Self {
+    fn root(tip: BranchId, header: &Head, position: Position) -> Self {
         Self {
             tip,
             rank: Rank {
-                epoch: head.epoch,
-                is_alone: head.standing != Standing::Paired,
+                epoch: header.epoch,
+                is_alone: header.standing != Standing::Paired,
             },
             position,
             is_open: false,
@@ -123,27 +123,27 @@ impl History {
     }
 
     /// Replaces a corrupt history. Only the tip of a paired replica is known without it.
-    pub fn unknown(head: &Head, random: BranchId) -> Self {
-        let pairing: Option<BranchId> = head.pair.filter(|_| head.standing == Standing::Paired);
-        Self::root(pairing.unwrap_or(random), head, Position::default())
+    pub fn unknown(header: &Head, random: BranchId) -> Self {
+        let pairing: Option<BranchId> = header.pair.filter(|_| header.standing == Standing::Paired);
+        Self::root(pairing.unwrap_or(random), header, Position::default())
     }
 
-    /// The history of a replica that begins to serve standalone in `epoch`. `head` and `before` are its
+    /// The history of a replica that begins to serve standalone in `epoch`. `header` and `before` are its
     /// state until then. This migrates a replica without a history, which descends from its last pairing.
-    pub fn standalone(before: Option<&Self>, head: &Head, at: Position, tip: BranchId, epoch: u64) -> Self {
+    pub fn standalone(before: Option<&Self>, header: &Head, at: Position, tip: BranchId, epoch: u64) -> Self {
         let rank: Rank = Rank {
             epoch,
             is_alone: true,
         };
-        let paired: Head = head.with(Standing::Paired);
-        match (before, head.pair, head.standing) {
+        let paired: Head = header.with(Standing::Paired);
+        match (before, header.pair, header.standing) {
             (Some(before), ..) => before.fork(at.logged, tip, rank),
             (None, Some(pair), Standing::Paired | Standing::Alone) => {
                 Self::root(pair, &paired, at).fork(at.logged, tip, rank)
             }
             (None, ..) => Self {
                 rank,
-                ..Self::root(tip, head, at)
+                ..Self::root(tip, header, at)
             },
         }
     }
@@ -199,7 +199,7 @@ impl History {
             && (BranchKind::ALL.into_iter()).all(|kind| self.count(kind) <= kind.retained())
     }
 
-    /// Records that a promotion gives up `other`. If that is open, its [`BRANCH_LEASE`] must have expired.
+    /// Records that a promotion abandons `other`. If that is open, its [`BRANCH_LEASE`] must have expired.
     pub fn abandon(&mut self, other: &Self) {
         let tip_end: u64 = if other.is_open {
             ENTIRE
@@ -224,8 +224,8 @@ impl History {
 
     /// Whether a resync from this history may overwrite `other`.
     ///
-    /// After a crash, either replica may have a last group commit that the other lacks, and that no
-    /// client was told of. So only the records before it count, unless the branch was abandoned.
+    /// After a crash, either replica may have a last group commit that the other lacks, and that was never
+    /// acknowledged to a client. So only the records before it count, unless the branch was abandoned.
     pub fn covers(&self, rules: Rules, other: &Self) -> bool {
         let reaches = |end: u64, needed: u64| needed <= end || !rules.hold(Rule::ForkPosition);
         let Position {

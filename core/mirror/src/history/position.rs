@@ -81,12 +81,13 @@ impl LogTracker {
         };
         let (codec, mut newest): (Codec, Option<Root>) = (codec.following_roots(&mut read)?, None);
         for at in codec.root_blocks() {
-            let roots = newest.into_iter().chain(codec.read_root(read(at)?.as_ref(), at));
-            newest = roots.max_by_key(|root| (root.name.generation.number, root.name.seq));
+            let checkpoints = newest.into_iter().chain(codec.read_root(read(at)?.as_ref(), at));
+            newest =
+                checkpoints.max_by_key(|checkpoint| (checkpoint.name.generation.number, checkpoint.name.seq));
         }
-        if let Some(root) = newest {
-            tracker.note_root(&root);
-            tracker.scan_log(&codec, &root, read)?;
+        if let Some(checkpoint) = newest {
+            tracker.observe_checkpoint(&checkpoint);
+            tracker.scan_log(&codec, &checkpoint, read)?;
         }
         Ok(tracker)
     }
@@ -95,21 +96,21 @@ impl LogTracker {
     fn scan_log<B: AsRef<[u8]>, E>(
         &mut self,
         codec: &Codec,
-        root: &Root,
+        checkpoint: &Root,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<(), E> {
-        let mut end: u64 = root.log_from;
-        for number in codec.log_numbers(root) {
+        let mut end: u64 = checkpoint.log_from;
+        for number in codec.log_numbers(checkpoint) {
             if number > end + codec.log_overshoot() {
                 break;
             }
-            for at in codec.log_blocks(root.name, number) {
+            for at in codec.log_blocks(checkpoint.name, number) {
                 let bytes: B = read(at)?;
                 if let Some((name, durable)) = codec.read_log(bytes.as_ref(), at)
-                    && (name.generation, name.number) == (root.name.generation, number)
-                    && (number == end || durable.max(root.log_until) > end)
+                    && (name.generation, name.number) == (checkpoint.name.generation, number)
+                    && (number == end || durable.max(checkpoint.log_until) > end)
                 {
-                    self.note_log(name, durable, codec.read_records(bytes.as_ref(), at).last());
+                    self.observe_log_block(name, durable, codec.read_records(bytes.as_ref(), at).last());
                     end = number + 1;
                     break;
                 }
@@ -125,12 +126,14 @@ impl LogTracker {
                 self.codec = Codec::of_label(state, checksum, block, at).map(|it| it.0);
             }
             (Some(codec), Some(Origin::Root(_))) => {
-                codec.read_root(block, at).inspect(|root| self.note_root(root));
+                codec
+                    .read_root(block, at)
+                    .inspect(|checkpoint| self.observe_checkpoint(checkpoint));
             }
             // This skips second copies, and repairs of older blocks.
             (Some(codec), Some(Origin::Log(name))) if (name.generation.number, name.number) >= self.next => {
                 if let Some((_, durable)) = codec.read_log(block, at) {
-                    self.note_log(name, durable, codec.read_records(block, at).last());
+                    self.observe_log_block(name, durable, codec.read_records(block, at).last());
                 }
             }
             _ => {}
@@ -145,17 +148,17 @@ impl LogTracker {
         };
     }
 
-    fn note_root(&mut self, root: &Root) {
-        self.next = self.next.max((root.name.generation.number, 0));
+    fn observe_checkpoint(&mut self, checkpoint: &Root) {
+        self.next = self.next.max((checkpoint.name.generation.number, 0));
         self.position = self.position.merged(Position {
-            committed: root.counters.applied,
-            logged: root.counters.applied,
-            revision: root.counters.revision,
+            committed: checkpoint.counters.applied,
+            logged: checkpoint.counters.applied,
+            revision: checkpoint.counters.revision,
         });
     }
 
     /// The log was durable below block `durable` when this one was written.
-    fn note_log(&mut self, name: LogName, durable: u64, last: Option<RecordSummary>) {
+    fn observe_log_block(&mut self, name: LogName, durable: u64, last: Option<RecordSummary>) {
         let previous: Option<(LogName, u64)> =
             self.last_header.filter(|it| it.0.generation == name.generation);
         self.position = self.position.merged(Position {

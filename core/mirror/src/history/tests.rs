@@ -17,12 +17,12 @@ fn written(history: &History, logged: u64) -> History {
 }
 
 fn in_sync(logged: u64) -> History {
-    let head: Head = Invitation {
+    let header: Head = Invitation {
         epoch: 3,
         pair: id(1),
     }
     .paired(None);
-    written(&History::root(id(1), &head, Position::default()), logged)
+    written(&History::root(id(1), &header, Position::default()), logged)
 }
 
 fn standalone(before: &History, tip: u64) -> History {

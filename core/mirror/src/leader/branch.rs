@@ -1,4 +1,4 @@
-//! Keeps a standalone leader's requests in a branch that a promotion can give up exactly (C17).
+//! Keeps a standalone leader's requests in a branch that a promotion can abandon exactly (C17).
 
 use ostrakon_core::Instant;
 
@@ -25,8 +25,8 @@ impl Leader {
         };
         let has_expired: bool =
             node.witness.has_branch_expired(now, branch) && node.io.rules().hold(Rule::BranchLease);
-        // A working witness gets a moment: to receive a new branch, so that a promotion can give it up, and to
-        // tell a leader that was paused whether a promotion has done so.
+        // Wait briefly for a working witness. It should receive a new branch, so that a promotion can
+        // abandon it. It also shows a leader that was paused whether a promotion has done so.
         self.witness_wait
             .take_if(|wait| (wait.branch, wait.has_expired) != (branch, has_expired));
         let wait: &WitnessWait = self.witness_wait.get_or_insert(WitnessWait {
@@ -38,9 +38,9 @@ impl Leader {
         if has_expired
             && has_waited
             && !self.tasks.is_empty()
-            && let Some(head) = node.replica.settled_head()
+            && let Some(header) = node.replica.settled_header()
         {
-            node.replica.begin_branch(&mut node.io, head, Occasion::Other);
+            node.replica.begin_branch(&mut node.io, header, Occasion::Other);
         }
         !has_expired && (has_waited || node.witness.shows_open_branch(node.io.settings.seat, branch))
     }

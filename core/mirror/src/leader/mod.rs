@@ -36,10 +36,10 @@ use crate::witness::{Claim, ClaimOutcome};
 const STORE_IDLE_TIME: Duration = Duration::from_millis(20);
 
 /// How long to wait for consent before trying a claim, and vice versa.
-const TRY_TIME: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The delay before a claim, which lets a successor claim first. If both hosts claim, both may lose.
-const CLAIM_PAUSE: Duration = Duration::from_millis(100);
+const CLAIM_DELAY: Duration = Duration::from_millis(100);
 
 /// A leader that cannot go standalone resigns after this time.
 const STANDALONE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,9 +47,9 @@ const STANDALONE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The peer's time to accept a session, in multiples of `write_time_max`.
 const INVITATION_WRITES: u64 = 3;
 
-/// Each session that has stalled the store doubles the pause before the next invitation.
-const INVITATION_PAUSE_MIN: Duration = Duration::from_millis(500);
-const INVITATION_PAUSE_MAX: Duration = Duration::from_secs(16);
+/// Each session that has stalled the store doubles the backoff before the next invitation.
+const INVITATION_BACKOFF_MIN: Duration = Duration::from_millis(500);
+const INVITATION_BACKOFF_MAX: Duration = Duration::from_secs(16);
 
 /// A store that has not written by this time is presumed unable to open. The peer may have the blocks
 /// that it lacks.
@@ -86,7 +86,7 @@ pub(crate) struct Leader {
     /// Whether the flush that begins a role has been requested (C1).
     has_taken_role: bool,
     /// Whether the replica has been standalone in this role, so that requests may run (C2).
-    pub(crate) serves: bool,
+    pub(crate) is_serving: bool,
     witness_wait: Option<WitnessWait>,
     session: Option<Session>,
     pub(crate) claim: Option<Claim>,
@@ -94,14 +94,14 @@ pub(crate) struct Leader {
     progress: Progress,
     /// The last invitation, and the lineage that the peer's header showed before the invitation replaced
     /// it (C16).
-    invited: Option<(PairId, Lineage)>,
+    last_invitation: Option<(PairId, Lineage)>,
     /// Since when the leader has been trying to go standalone.
     blocked_since: Option<Instant>,
     /// The earliest times for the next consent request, claim and invitation.
-    ask_at: Instant,
+    request_consent_at: Instant,
     claim_at: Instant,
     invite_at: Instant,
-    invitation_pause: Duration,
+    invitation_backoff: Duration,
     /// When the store made its last request.
     requested_at: Instant,
     has_written: bool,
@@ -117,18 +117,18 @@ impl Leader {
             ballot,
             since: now,
             has_taken_role: false,
-            serves: false,
+            is_serving: false,
             witness_wait: None,
             session: None,
             claim: None,
             tasks: Tasks::default(),
             progress: Progress::default(),
-            invited: None,
+            last_invitation: None,
             blocked_since: None,
-            ask_at: now,
+            request_consent_at: now,
             claim_at: now,
             invite_at: now,
-            invitation_pause: Duration::ZERO,
+            invitation_backoff: Duration::ZERO,
             requested_at: now,
             has_written: false,
             has_recovered: false,
@@ -165,14 +165,15 @@ impl Leader {
     }
 
     /// Compares a block that the store has rejected with the peer's, to repair it.
-    pub(crate) fn suspect(&mut self, now: Instant, io: &mut Io, block: BlockNo) {
+    pub(crate) fn repair_rejected(&mut self, now: Instant, io: &mut Io, block: BlockNo) {
         if self.peer().is_some() {
-            self.tasks.add(now, io, block.0..block.0 + 1, TaskKind::Suspect);
+            self.tasks
+                .add(now, io, block.0..block.0 + 1, TaskKind::RepairRejected);
         }
     }
 
-    pub(crate) fn handle_completion(&mut self, now: Instant, finished: Completion) {
-        self.tasks.local_finished(now, finished);
+    pub(crate) fn handle_completion(&mut self, now: Instant, completion: Completion) {
+        self.tasks.handle_local_completion(now, completion);
     }
 
     pub(crate) fn resync_percent(&self) -> Option<u8> {
@@ -196,9 +197,9 @@ impl Leader {
         let sync: &Synchronizer = session.sync.as_ref()?;
         Some(Peer {
             has_bitmap: sync.peer_has_bitmap,
-            lineage: match self.invited {
+            lineage: match self.last_invitation {
                 _ if is_in_sync || sync.shares_history => Lineage::Shared,
-                invited => invited.map_or(Lineage::Unrelated, |(_, lineage)| lineage),
+                last_invitation => last_invitation.map_or(Lineage::Unrelated, |(_, lineage)| lineage),
             },
             session: session.id,
             seed: invitation.pair.get(),
@@ -206,15 +207,15 @@ impl Leader {
         })
     }
 
-    fn open(&mut self, now: Instant, io: &mut Io, opening: SessionRequest) {
-        let stage = match opening {
-            SessionRequest::AskConsent { .. } => SessionStage::AwaitingConsent,
+    fn open(&mut self, now: Instant, io: &mut Io, session_request: SessionRequest) {
+        let stage = match session_request {
+            SessionRequest::RequestConsent { .. } => SessionStage::AwaitingConsent,
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
                 SessionStage::Inviting(invitation)
             }
         };
         let id: Ticket = io.ticket();
-        io.send(Body::Command(id, Command::Open(opening)));
+        io.send(Body::Command(id, Command::Open(session_request)));
         self.session = Some(Session {
             id,
             stage,
@@ -227,55 +228,56 @@ impl Leader {
         self.session
             .as_ref()
             .inspect(|session| io.send(Body::Command(session.id, Command::End)));
-        self.lose_session(now, CLAIM_PAUSE);
+        self.forget_session(now, CLAIM_DELAY);
     }
 
-    /// Forgets the session, and delays the next claim by at least `pause`.
-    pub(crate) fn lose_session(&mut self, now: Instant, pause: Duration) {
+    /// Forgets the session, and delays the next claim by at least `claim_delay`.
+    pub(crate) fn forget_session(&mut self, now: Instant, claim_delay: Duration) {
         let Some(session) = self.session.take() else {
             return;
         };
-        self.tasks.lose_peer();
-        self.claim_at = now + pause.max(CLAIM_PAUSE);
+        self.tasks.handle_session_end();
+        self.claim_at = now + claim_delay.max(CLAIM_DELAY);
         match session.stage {
-            SessionStage::AwaitingConsent => self.ask_at = now + TRY_TIME,
+            SessionStage::AwaitingConsent => self.request_consent_at = now + ATTEMPT_TIMEOUT,
             SessionStage::Consented => {}
-            _ if now.since(session.since) > INVITATION_PAUSE_MAX.times(2) => {
-                self.invitation_pause = Duration::ZERO
+            _ if now.since(session.since) > INVITATION_BACKOFF_MAX.times(2) => {
+                self.invitation_backoff = Duration::ZERO
             }
-            _ => self.invite_at = self.invite_at.max(now + CLAIM_PAUSE),
+            _ => self.invite_at = self.invite_at.max(now + CLAIM_DELAY),
         }
     }
 
     /// Handles a link timeout. A flapping link does not increase the backoff while resyncs make progress.
-    pub(crate) fn lose_link(&mut self, now: Instant, node: &mut Node) {
+    pub(crate) fn handle_link_timeout(&mut self, now: Instant, node: &mut Node) {
         if node.resync_failures.recent(now).is_none() {
-            self.invitation_pause = Duration::ZERO;
+            self.invitation_backoff = Duration::ZERO;
         }
-        let pause: Duration = node.io.settings.remaining_cut_off_delay();
-        self.drop_peer(now, &mut node.io, pause);
+        let claim_delay: Duration = node.io.settings.remaining_cut_off_delay();
+        self.drop_peer(now, &mut node.io, claim_delay);
     }
 
     fn abort_session(&mut self, now: Instant, node: &mut Node, cause: Stall) {
         node.resync_failures.add(now, cause);
-        self.drop_peer(now, &mut node.io, CLAIM_PAUSE);
+        self.drop_peer(now, &mut node.io, CLAIM_DELAY);
     }
 
     /// Ends a session that has failed or stalled the store, and backs off.
-    fn drop_peer(&mut self, now: Instant, io: &mut Io, pause: Duration) {
+    fn drop_peer(&mut self, now: Instant, io: &mut Io, claim_delay: Duration) {
         let Some(session) = &self.session else { return };
         io.send(Body::Command(session.id, Command::End));
-        let was_asking = matches!(
+        let was_consent_session = matches!(
             session.stage,
             SessionStage::AwaitingConsent | SessionStage::Consented
         );
-        self.lose_session(now, pause);
-        if !was_asking {
-            self.invitation_pause = self
-                .invitation_pause
+        self.forget_session(now, claim_delay);
+        if !was_consent_session {
+            self.invitation_backoff = self
+                .invitation_backoff
                 .times(2)
-                .clamp(INVITATION_PAUSE_MIN, INVITATION_PAUSE_MAX);
-            (self.invite_at, self.ask_at) = (now + self.invitation_pause, now + TRY_TIME);
+                .clamp(INVITATION_BACKOFF_MIN, INVITATION_BACKOFF_MAX);
+            (self.invite_at, self.request_consent_at) =
+                (now + self.invitation_backoff, now + ATTEMPT_TIMEOUT);
         }
     }
 
@@ -295,20 +297,22 @@ impl Leader {
                 if matches!(stage, SessionStage::Resyncing(_)) {
                     node.resync_failures.add(now, Stall::Peer);
                 }
-                self.lose_session(now, CLAIM_PAUSE);
+                self.forget_session(now, CLAIM_DELAY);
             }
-            (Reply::IsBehind, SessionStage::AwaitingConsent) => session.stage = SessionStage::Consented,
-            (reply @ (Reply::IsBehind | Reply::Accepted(_)), SessionStage::Inviting(invitation)) => {
-                let changes = match &reply {
-                    Reply::Accepted(changes) => Some(changes),
+            (Reply::MarkedOutOfDate, SessionStage::AwaitingConsent) => {
+                session.stage = SessionStage::Consented
+            }
+            (reply @ (Reply::MarkedOutOfDate | Reply::Accepted(_)), SessionStage::Inviting(invitation)) => {
+                let summary = match &reply {
+                    Reply::Accepted(summary) => Some(summary),
                     _ => None,
                 };
-                let sync = Synchronizer::begin(now, &mut node.io, &node.replica, changes);
+                let sync = Synchronizer::begin(now, &mut node.io, &node.replica, summary);
 
                 (session.stage, session.sync) = (SessionStage::Resyncing(invitation), Some(sync));
             }
-            (Reply::Done(ticket, found), _) => self.tasks.peer_finished(ticket, found)?,
-            (Reply::IsBehind | Reply::Accepted(_), _) => return None,
+            (Reply::Done(ticket, result), _) => self.tasks.handle_peer_completion(ticket, result)?,
+            (Reply::MarkedOutOfDate | Reply::Accepted(_), _) => return None,
         }
         Some(())
     }
@@ -316,33 +320,33 @@ impl Leader {
     /// Advances the role. State changes wait until the previous header write is durable, so that no
     /// decision rests on a header that a crash could undo.
     pub(crate) fn poll(&mut self, now: Instant, node: &mut Node) -> Result<(), MustResign> {
-        if self.tasks.is_peer_late(now, &node.io) {
+        if self.tasks.has_peer_timed_out(now, &node.io) {
             self.abort_session(now, node, Stall::Peer);
         }
         if !self.has_taken_role {
-            let Some(head) = node.replica.settled_head() else {
+            let Some(header) = node.replica.settled_header() else {
                 return Ok(());
             };
             // The replica may have consented to its peer while this leadership began (C2).
-            if !node.io.rules().may_lead(&head) {
+            if !node.io.rules().may_lead(&header) {
                 return Err(MustResign);
             }
-            match head.standing {
+            match header.standing {
                 // The disk may be a snapshot from the middle of its last branch (C10).
-                Standing::Alone => node.replica.begin_branch(&mut node.io, head, Occasion::Role),
-                _ => node.replica.write_head(&mut node.io, head, Occasion::Role),
+                Standing::Alone => node.replica.begin_branch(&mut node.io, header, Occasion::Role),
+                _ => node.replica.write_header(&mut node.io, header, Occasion::Role),
             }
             node.replica.forget_versions();
             self.has_taken_role = true;
         }
-        self.serves |= node.replica.settled_head().is_some() && node.replica.is_standalone();
+        self.is_serving |= node.replica.settled_header().is_some() && node.replica.is_standalone();
         // Retire finished comparisons first, so that `poll_sync` can replace them in the same call.
         self.poll_tasks(now, node);
-        if let Some(head) = node.replica.settled_head() {
+        if let Some(header) = node.replica.settled_header() {
             match self.session {
-                Some(_) => self.poll_session(now, node, head),
-                None if head.standing == Standing::Alone => self.invite(now, node, head),
-                None => self.try_standalone(now, node, head)?,
+                Some(_) => self.poll_session(now, node, header),
+                None if header.standing == Standing::Alone => self.invite(now, node, header),
+                None => self.try_standalone(now, node, header)?,
             }
         }
         self.poll_sync(now, node);
@@ -351,7 +355,7 @@ impl Leader {
     }
 
     fn poll_tasks(&mut self, now: Instant, node: &mut Node) {
-        if !self.serves || !self.poll_branch(now, node) {
+        if !self.is_serving || !self.poll_branch(now, node) {
             return;
         }
         let mut context = Context {
@@ -359,7 +363,7 @@ impl Leader {
             peer: self.peer(),
             io: &mut node.io,
             replica: &mut node.replica,
-            healed: &mut node.healed,
+            repaired_blocks: &mut node.repaired_blocks,
         };
         if self.tasks.poll(&mut context).is_err() {
             self.abort_session(now, node, Stall::OwnDisk);
@@ -400,15 +404,15 @@ impl Leader {
     }
 
     /// Advances the session. The leader's header records a pairing before the peer learns of it (C8).
-    fn poll_session(&mut self, now: Instant, node: &mut Node, head: Head) {
+    fn poll_session(&mut self, now: Instant, node: &mut Node, header: Head) {
         let Some(session) = &mut self.session else { return };
         let (age, witness) = (now.since(session.since), node.witness.id());
         match session.stage {
             SessionStage::Consented => {
-                node.replica.begin_branch(&mut node.io, head, Occasion::Other);
+                node.replica.begin_branch(&mut node.io, header, Occasion::Other);
                 self.close(now, &mut node.io);
             }
-            SessionStage::AwaitingConsent if age > TRY_TIME && node.could_claim(&head) => {
+            SessionStage::AwaitingConsent if age > ATTEMPT_TIMEOUT && node.could_claim(&header) => {
                 self.drop_peer(now, &mut node.io, Duration::ZERO)
             }
             SessionStage::AwaitingConsent | SessionStage::Inviting(_)
@@ -417,10 +421,10 @@ impl Leader {
                 self.abort_session(now, node, Stall::Peer);
             }
             // Closing makes the leader ask for consent, while the departing peer can still give it.
-            SessionStage::Paired(_) if node.is_peer_leaving() && !node.is_leaving => {
+            SessionStage::Paired(_) if node.is_peer_shutting_down() && !node.is_shutting_down => {
                 self.close(now, &mut node.io)
             }
-            SessionStage::Resyncing(_) if node.is_peer_leaving() => self.close(now, &mut node.io),
+            SessionStage::Resyncing(_) if node.is_peer_shutting_down() => self.close(now, &mut node.io),
             SessionStage::Resyncing(invitation) => {
                 let has_resynced: bool = session
                     .sync
@@ -434,9 +438,9 @@ impl Leader {
                         .filter(|_| node.link.peer_supports_history())
                         .map(|history| history.paired(invitation));
                     // Keep the previous witness if none is reachable: it may return.
-                    node.replica.write_head_and_history(
+                    node.replica.write_header_and_history(
                         &mut node.io,
-                        invitation.paired(witness.or(head.witness)),
+                        invitation.paired(witness.or(header.witness)),
                         history,
                         Occasion::Other,
                     );
@@ -445,18 +449,18 @@ impl Leader {
             }
             SessionStage::Pairing(invitation) => {
                 let command: Command = match node.replica.history() {
-                    Some(history) => Command::PairWithHistory(head.witness, history.clone()),
-                    None => Command::Pair(head.witness),
+                    Some(history) => Command::PairWithHistory(header.witness, history.clone()),
+                    None => Command::Pair(header.witness),
                 };
                 node.io.send(Body::Command(session.id, command));
                 (session.stage, self.progress) = (SessionStage::Paired(invitation), Progress::default());
                 for &block in &node.replica.corrupt {
-                    self.suspect(now, &mut node.io, BlockNo(block));
+                    self.repair_rejected(now, &mut node.io, BlockNo(block));
                 }
             }
             // Only a new pairing can record a replaced witness.
             SessionStage::Paired(_)
-                if witness != head.witness && node.witness.is_shared == Some(true) && witness.is_some() =>
+                if witness != header.witness && node.witness.is_shared == Some(true) && witness.is_some() =>
             {
                 self.close(now, &mut node.io);
             }
@@ -465,74 +469,78 @@ impl Leader {
     }
 
     /// Offers a resync, if the peer is ready for one and the backoff has passed (C6).
-    fn invite(&mut self, now: Instant, node: &mut Node, head: Head) {
+    fn invite(&mut self, now: Instant, node: &mut Node, header: Head) {
         self.blocked_since = None;
         let is_peer_ready = node.link.peer().is_some_and(|peer| {
-            peer.head.is_some_and(|head| head.standing != Standing::Alone)
+            peer.header
+                .is_some_and(|header| header.standing != Standing::Alone)
                 && (!peer.is_slow || node.replica.is_slow())
         });
         let cannot_open = !self.has_written && now.since(self.since) > STORE_OPEN_TIMEOUT;
         // A resync must cover all that either replica may hold (C15).
         let is_same_size: bool = node.peer_extent() == node.replica.extent();
-        let may_pair: bool = is_peer_ready && is_same_size && !node.is_peer_leaving();
+        let may_pair: bool = is_peer_ready && is_same_size && !node.is_peer_shutting_down();
+        // The peer checks the invitation against the last status that it has received (C10).
         if may_pair
-            && node.covers_peer(&head)
-            && node.link.has_announced(head, node.replica.history())
+            && node.covers_peer(&header)
+            && node.link.has_announced(header, node.replica.history())
             && now >= self.invite_at
             && (self.has_recovered || cannot_open)
         {
             let random: PairId = node.io.random_id();
             // A removed replica may have left a higher rank on the witness, which older releases obey.
-            let epoch: u64 = head.epoch.max(node.highest_rank.epoch);
-            let invitation = node.io.rules().invitation(&Head { epoch, ..head }, random);
-            let theirs: Head = node.link.peer().and_then(|peer| peer.head).unwrap_or_default();
-            let lineage: Lineage = match self.invited {
-                Some((pair, lineage)) if theirs.pair == Some(pair) && head.pair != Some(pair) => lineage,
-                _ => Lineage::of_heads(&head, &theirs),
+            let epoch: u64 = header.epoch.max(node.highest_rank.epoch);
+            let invitation = node.io.rules().invitation(&Head { epoch, ..header }, random);
+            let theirs: Head = node.link.peer().and_then(|peer| peer.header).unwrap_or_default();
+            let lineage: Lineage = match self.last_invitation {
+                // The peer's header is from an unfinished resync, and no longer shows its lineage.
+                Some((pair, lineage)) if theirs.pair == Some(pair) && header.pair != Some(pair) => lineage,
+                _ => Lineage::of_heads(&header, &theirs),
             };
-            self.invited = Some((invitation.pair, lineage));
-            let opening: SessionRequest = match node.link.peer().and_then(|peer| peer.extension) {
+            self.last_invitation = Some((invitation.pair, lineage));
+            let session_request: SessionRequest = match node.link.peer().and_then(|peer| peer.extension) {
                 Some(_) => SessionRequest::InviteIncremental(invitation),
                 None => SessionRequest::Invite(invitation),
             };
-            self.open(now, &mut node.io, opening);
+            self.open(now, &mut node.io, session_request);
         }
     }
 
     /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
-    fn try_standalone(&mut self, now: Instant, node: &mut Node, head: Head) -> Result<(), MustResign> {
+    fn try_standalone(&mut self, now: Instant, node: &mut Node, header: Head) -> Result<(), MustResign> {
         let blocked_since = *self.blocked_since.get_or_insert(now);
-        let pair = head
-            .pair
-            .filter(|_| now >= self.ask_at && node.link.is_responsive(now) && node.could_consent(&head));
+        let pair = header.pair.filter(|_| {
+            now >= self.request_consent_at && node.link.is_responsive(now) && node.could_consent(&header)
+        });
         match (
-            self.claim.as_ref().map(|claim| (claim.verdict, claim.since)),
+            self.claim.as_ref().map(|claim| (claim.outcome, claim.since)),
             pair,
         ) {
             (Some((Some(ClaimOutcome::Won), _)), _) => {
                 self.claim = None;
-                node.replica.begin_branch(&mut node.io, head, Occasion::Other);
+                node.replica.begin_branch(&mut node.io, header, Occasion::Other);
             }
-            (Some((Some(verdict), _)), _) => {
-                node.witness.outclaimed = (verdict == ClaimOutcome::Lost).then_some(head.epoch);
-                (self.claim, self.claim_at) = (None, now + TRY_TIME);
+            (Some((Some(outcome), _)), _) => {
+                node.witness.peer_claimed_epoch = (outcome == ClaimOutcome::Lost).then_some(header.epoch);
+                (self.claim, self.claim_at) = (None, now + ATTEMPT_TIMEOUT);
             }
-            (Some((None, since)), pair) if pair.is_none() || now.since(since) < TRY_TIME => {}
+            // A claim is in flight. It is abandoned only if it is slow and the peer could consent.
+            (Some((None, since)), pair) if pair.is_none() || now.since(since) < ATTEMPT_TIMEOUT => {}
             (None, _) if now.since(blocked_since) > STANDALONE_TIMEOUT + node.io.settings.cut_off_delay => {
                 return Err(MustResign);
             }
             (_, Some(pair)) => {
                 let ballot = (self.ballot.term.0, self.ballot.rid.value());
                 (self.claim, node.link.consent_request) = (None, Some((pair, ballot)));
-                self.open(now, &mut node.io, SessionRequest::AskConsent { pair, ballot });
+                self.open(now, &mut node.io, SessionRequest::RequestConsent { pair, ballot });
             }
-            (_, None) if node.yields(now) => return Err(MustResign),
+            (_, None) if node.defers_to_peer(now) => return Err(MustResign),
             (_, None) => {
                 let witness = node
                     .witness
                     .id()
-                    .filter(|_| now >= self.claim_at && node.could_claim(&head));
-                self.claim = witness.map(|witness| Claim::begin(now, &mut node.io, head, witness));
+                    .filter(|_| now >= self.claim_at && node.could_claim(&header));
+                self.claim = witness.map(|witness| Claim::begin(now, &mut node.io, header, witness));
             }
         }
         Ok(())

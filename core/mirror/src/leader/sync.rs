@@ -10,7 +10,7 @@ use ostrakon_core::{Duration, Instant};
 use super::task::TaskKind;
 use super::tasks::Tasks;
 use crate::io::Io;
-use crate::message::{Changes, SyncPoint};
+use crate::message::{BitmapSummary, SyncPoint};
 use crate::regions::{Region, RegionMap, Regions};
 use crate::replica::Replica;
 use crate::rules::{Rule, SyncPointId};
@@ -80,7 +80,7 @@ pub(super) struct Synchronizer {
     scrub: Scan,
     /// Recently written regions. Their chunks alternate with those of the full pass.
     batch: Scan,
-    is_turn_of_batch: bool,
+    is_batch_next: bool,
     /// When the scrub compares its next chunk, and when it starts its next full pass.
     scrub_at: Instant,
     pass_at: Instant,
@@ -97,8 +97,13 @@ impl Synchronizer {
     /// Plans the resync: the regions that either replica has marked since a shared sync point, or all if
     /// there is none, plus known corrupt blocks. From now on, every request must be forwarded to the
     /// peer.
-    pub(super) fn begin(now: Instant, io: &mut Io, replica: &Replica, theirs: Option<&Changes>) -> Self {
-        let (ours, rules, all) = (replica.intent.changes(), io.rules(), io.regions.all());
+    pub(super) fn begin(
+        now: Instant,
+        io: &mut Io,
+        replica: &Replica,
+        theirs: Option<&BitmapSummary>,
+    ) -> Self {
+        let (ours, rules, all) = (replica.intent.summary(), io.rules(), io.regions.all());
         let shared =
             theirs.and_then(|theirs| Some((theirs, rules.shared_point(ours.points, theirs.points)?)));
         let is_due = |region: &Region| {
@@ -129,7 +134,7 @@ impl Synchronizer {
                 ..Scan::default()
             },
             batch: Scan::default(),
-            is_turn_of_batch: false,
+            is_batch_next: false,
             scrub_at: now + SCRUB_INTERVAL,
             pass_at: now,
             written: None,
@@ -164,8 +169,8 @@ impl Synchronizer {
     }
 
     pub(super) fn poll_resync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, is_store_busy: bool) {
-        let yields: bool = is_store_busy && now.since(self.since) > BURST_TIME;
-        let limit: usize = if yields {
+        let is_throttled: bool = is_store_busy && now.since(self.since) > BURST_TIME;
+        let limit: usize = if is_throttled {
             COMPARISONS_WHILE_BUSY
         } else {
             COMPARISONS_MAX
@@ -209,8 +214,8 @@ impl Synchronizer {
         if let Some((mut batch, _)) = self.written.take_if(|(_, at)| now.since(*at) >= SCRUB_BATCH_TIME) {
             self.batch.due.append(&mut batch);
         }
-        self.is_turn_of_batch = !self.batch.is_empty() && (!self.is_turn_of_batch || self.scrub.is_empty());
-        let scan: &mut Scan = if self.is_turn_of_batch {
+        self.is_batch_next = !self.batch.is_empty() && (!self.is_batch_next || self.scrub.is_empty());
+        let scan: &mut Scan = if self.is_batch_next {
             &mut self.batch
         } else {
             &mut self.scrub

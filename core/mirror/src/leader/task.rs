@@ -2,7 +2,8 @@
 //! bitmap sync point. `Tasks` decides when each may start.
 //!
 //! Writes go to both replicas. Reads and comparisons read locally, fetch the peer's data if blocks are
-//! corrupt or differ, and repair them (C9, C13, C16). *Give* copies to the peer, and *take* from it.
+//! corrupt or differ, and repair them (C9, C13, C16).
+//! `Repair::Give` copies to the peer, and `Repair::Take` from it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -13,7 +14,7 @@ use ostrakon_core::{DiskError, Instant, IoId};
 
 use crate::blocks::nth_block;
 use crate::io::Io;
-use crate::message::{Blocks, Body, Command, Mask, SyncPoint, Ticket, Work, WorkResult};
+use crate::message::{Blocks, Body, Command, Mask, Operation, OperationResult, SyncPoint, Ticket};
 use crate::regions::Regions;
 use crate::replica::{ReadPolicy, Replica};
 use crate::rules::{Access, Condition, Confirmation, Lineage, Newer, Repair, Rules, Standing};
@@ -32,7 +33,7 @@ pub(super) enum TaskKind {
     /// Compares the replicas, and repairs what differs.
     Compare,
     /// Like `Compare`, for a block that the store has rejected although its checksum may be valid.
-    Suspect,
+    RepairRejected,
     /// Both replicas record this point. The leader keeps these regions marked.
     SyncPoint(SyncPoint, Regions),
 }
@@ -47,7 +48,7 @@ enum Stage {
     /// Reading the local blocks a second time, to rule out a transient misread (C9).
     Rereading(Mask),
     /// Waiting for the last I/O, and for permission to acknowledge the request (C3).
-    Ending,
+    Completing,
 }
 
 /// The peer, once it has accepted a resync.
@@ -67,7 +68,7 @@ pub(super) struct Context<'a> {
     pub(super) io: &'a mut Io,
     pub(super) replica: &'a mut Replica,
     pub(super) peer: Option<Peer>,
-    pub(super) healed: &'a mut u64,
+    pub(super) repaired_blocks: &'a mut u64,
 }
 
 /// A local read has failed, so the resync cannot continue.
@@ -86,7 +87,7 @@ pub(super) struct Task {
     peer_pending: u32,
     confirmation: Confirmation,
     ours: Result<Blocks, DiskError>,
-    theirs: WorkResult,
+    theirs: OperationResult,
 }
 
 fn indices(mask: Mask) -> impl Iterator<Item = usize> {
@@ -119,7 +120,7 @@ impl Task {
             peer_pending: 0,
             confirmation: Confirmation::Unasked,
             ours: Ok(Blocks::default()),
-            theirs: WorkResult::Nothing,
+            theirs: OperationResult::Nothing,
         }
     }
 
@@ -127,12 +128,12 @@ impl Task {
     pub(super) const fn request_id(&self) -> Option<IoId> {
         match self.kind {
             TaskKind::Write(id, ..) | TaskKind::Flush(id) | TaskKind::Read(id) => Some(id),
-            TaskKind::Compare | TaskKind::Suspect | TaskKind::SyncPoint(..) => None,
+            TaskKind::Compare | TaskKind::RepairRejected | TaskKind::SyncPoint(..) => None,
         }
     }
 
     pub(super) const fn is_comparison(&self) -> bool {
-        matches!(self.kind, TaskKind::Compare | TaskKind::Suspect)
+        matches!(self.kind, TaskKind::Compare | TaskKind::RepairRejected)
     }
 
     pub(super) const fn is_sync_point(&self) -> bool {
@@ -152,7 +153,7 @@ impl Task {
     }
 
     /// Whether this is a request that has begun without the peer.
-    pub(super) fn is_unconfirmed(&self) -> bool {
+    pub(super) fn bypasses_peer(&self) -> bool {
         self.request_id().is_some() && !self.is_waiting() && self.confirmation == Confirmation::Unasked
     }
 
@@ -160,12 +161,13 @@ impl Task {
         (self.blocks.end - self.blocks.start) as u32
     }
 
-    fn command(&mut self, context: &mut Context<'_>, work: Work) {
+    fn command(&mut self, context: &mut Context<'_>, operation: Operation) {
         if let Some(peer) = context.peer {
             self.peer_pending += 1;
-            context
-                .io
-                .send(Body::Command(peer.session, Command::Work(self.ticket, work)));
+            context.io.send(Body::Command(
+                peer.session,
+                Command::Operation(self.ticket, operation),
+            ));
         }
     }
 
@@ -200,13 +202,13 @@ impl Task {
         let is_forwarded = context
             .peer
             .is_some_and(|peer| context.io.rules().forwards(peer.is_in_sync));
-        (self.stage, self.since) = (Stage::Ending, context.now);
-        let work = match &mut self.kind {
+        (self.stage, self.since) = (Stage::Completing, context.now);
+        let operation = match &mut self.kind {
             &mut TaskKind::Write(_, ref mut bytes, durable) => {
                 let bytes = core::mem::take(bytes);
                 let theirs = if is_forwarded { bytes.clone() } else { Vec::new() };
                 self.write(context, first, bytes, durable);
-                Work::Write {
+                Operation::Write {
                     first,
                     bytes: theirs,
                     durable,
@@ -215,22 +217,22 @@ impl Task {
             TaskKind::Flush(_) => {
                 self.local_pending += 1;
                 context.replica.flush(context.now, context.io, self.ticket);
-                Work::Flush
+                Operation::Flush
             }
             TaskKind::Read(_) => {
                 self.stage = Stage::Reading;
                 self.read(context);
-                Work::Confirm
+                Operation::Confirm
             }
-            TaskKind::Compare | TaskKind::Suspect => {
+            TaskKind::Compare | TaskKind::RepairRejected => {
                 let seed = context.peer.map_or(0, |peer| peer.seed);
                 self.stage = Stage::Reading;
                 self.read(context);
-                let work: Work = match context.peer.is_some_and(|peer| peer.has_bitmap) {
-                    true => Work::Digest { first, count, seed },
-                    false => Work::Hash { first, count, seed },
+                let operation: Operation = match context.peer.is_some_and(|peer| peer.has_bitmap) {
+                    true => Operation::Digest { first, count, seed },
+                    false => Operation::Hash { first, count, seed },
                 };
-                return self.command(context, work);
+                return self.command(context, operation);
             }
             &mut TaskKind::SyncPoint(point, ref mut marks) => {
                 self.local_pending += 1;
@@ -241,16 +243,16 @@ impl Task {
                     point,
                     core::mem::take(marks),
                 );
-                return self.command(context, Work::SyncPoint(point));
+                return self.command(context, Operation::SyncPoint(point));
             }
         };
         if is_forwarded {
             self.confirmation = Confirmation::Awaited;
-            self.command(context, work);
+            self.command(context, operation);
         }
     }
 
-    pub(super) fn local_finished(&mut self, now: Instant, result: Result<Blocks, DiskError>) {
+    pub(super) fn handle_local_completion(&mut self, now: Instant, result: Result<Blocks, DiskError>) {
         (self.local_pending, self.since) = (self.local_pending - 1, now);
         if !result.as_ref().is_ok_and(|blocks| blocks.bytes.is_empty()) {
             self.ours = result;
@@ -258,39 +260,42 @@ impl Task {
     }
 
     /// Returns `None` on a protocol violation.
-    pub(super) fn peer_finished(&mut self, found: WorkResult) -> Option<()> {
+    pub(super) fn handle_peer_completion(&mut self, result: OperationResult) -> Option<()> {
         let count = self.count() as usize;
-        let fits = match (&found, self.stage) {
-            (WorkResult::Hashes(hashes), Stage::Reading) => {
+        let is_expected = match (&result, self.stage) {
+            (OperationResult::Hashes(hashes), Stage::Reading) => {
                 self.request_id().is_none() && hashes.len() == count
             }
-            (WorkResult::Digests(hashes, versions), Stage::Reading) => {
+            (OperationResult::Digests(hashes, versions), Stage::Reading) => {
                 self.is_comparison() && [hashes.len(), versions.len()] == [count; 2]
             }
-            (WorkResult::Blocks(blocks), Stage::Fetching(_)) => blocks.bytes.len() == count * BLOCK_BYTES,
-            (WorkResult::Nothing, Stage::Reading) => self.request_id().is_some(),
-            (found, stage) => matches!((found, stage), (WorkResult::Nothing, Stage::Ending)),
+            (OperationResult::Blocks(blocks), Stage::Fetching(_)) => {
+                blocks.bytes.len() == count * BLOCK_BYTES
+            }
+            (OperationResult::Nothing, Stage::Reading) => self.request_id().is_some(),
+            (result, stage) => matches!((result, stage), (OperationResult::Nothing, Stage::Completing)),
         };
-        self.peer_pending = self.peer_pending.checked_sub(1).filter(|_| fits)?;
+        self.peer_pending = self.peer_pending.checked_sub(1).filter(|_| is_expected)?;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Given;
         }
-        self.theirs = found;
+        self.theirs = result;
         Some(())
     }
 
     /// Handles the end of the session, and returns whether to keep the task. A comparison is kept only to
     /// lock its blocks until its local writes complete.
-    pub(super) fn lose_peer(&mut self) -> bool {
-        let stays = self.request_id().is_some() || self.stage == Stage::Ending && self.local_pending > 0;
+    pub(super) fn handle_session_end(&mut self) -> bool {
+        let is_kept =
+            self.request_id().is_some() || self.stage == Stage::Completing && self.local_pending > 0;
         self.peer_pending = 0;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Unasked;
         }
         if matches!(self.stage, Stage::Fetching(_) | Stage::Rereading(_)) {
-            self.stage = Stage::Ending;
+            self.stage = Stage::Completing;
         }
-        stays
+        is_kept
     }
 
     /// Advances as far as possible. Returns whether the task has finished.
@@ -298,16 +303,16 @@ impl Task {
         while self.local_pending == 0 && self.peer_pending == 0 {
             match (self.stage, context.peer) {
                 (Stage::Waiting, _) => break,
-                (Stage::Ending, _) => return Ok(self.end(context)),
-                (_, None) => self.stage = Stage::Ending,
+                (Stage::Completing, _) => return Ok(self.end(context)),
+                (_, None) => self.stage = Stage::Completing,
                 // A transient read error must not let an out-of-date replica's blocks win.
                 (_, Some(peer)) if self.ours.is_err() && !peer.is_in_sync => {
                     self.request_id().ok_or(ResyncFailed)?;
-                    self.stage = Stage::Ending;
+                    self.stage = Stage::Completing;
                 }
                 (Stage::Reading, Some(peer)) => self.compare(context, peer),
-                (Stage::Fetching(wanted) | Stage::Rereading(wanted), Some(peer)) => {
-                    self.repair(context, peer, wanted)
+                (Stage::Fetching(to_repair) | Stage::Rereading(to_repair), Some(peer)) => {
+                    self.repair(context, peer, to_repair)
                 }
             }
             self.since = context.now;
@@ -331,16 +336,16 @@ impl Task {
 
     /// Chooses between an intact local block and the peer's differing one, by their versions (C13).
     fn arbitrate(&self, context: &Context<'_>, peer: Peer, index: usize, theirs: Option<Version>) -> Repair {
-        let roots = Checkpoints {
-            newest: context.replica.newest_root,
+        let checkpoints = Checkpoints {
+            newest: context.replica.newest_checkpoint,
             shared: context
                 .replica
                 .intent
-                .shared_root()
+                .shared_checkpoint()
                 .filter(|_| peer.lineage == Lineage::Shared),
         };
         let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
-        match roots.newer(ours, theirs) {
+        match checkpoints.newer(ours, theirs) {
             // The store verifies a page or map against the pointer to it, so a wrong one does no further
             // harm.
             Some(Newer::Theirs { .. })
@@ -372,9 +377,9 @@ impl Task {
     /// the peer's.
     fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
         let (all, io) = (0..self.count() as usize, &*context.io);
-        let wanted =
+        let to_repair =
             match &self.theirs {
-                WorkResult::Hashes(theirs) | WorkResult::Digests(theirs, _) => {
+                OperationResult::Hashes(theirs) | OperationResult::Digests(theirs, _) => {
                     let ours = self
                         .ours
                         .as_ref()
@@ -392,9 +397,9 @@ impl Task {
                 |at: &u64| self.blocks.contains(at) && ours.get((at - self.blocks.start) as usize).is_some();
             context.replica.mismatched.retain(|at| !is_rechecked(at));
         }
-        let is_ours_right = |index: usize| {
+        let does_local_win = |index: usize| {
             let theirs: Option<Version> = match &self.theirs {
-                WorkResult::Digests(_, versions) => versions[index],
+                OperationResult::Digests(_, versions) => versions[index],
                 _ => None,
             };
             self.own_condition(io, index) == Condition::Intact
@@ -402,29 +407,31 @@ impl Task {
                 && self.arbitrate(context, peer, index, theirs) == Repair::Give
         };
         // Most comparisons of a resync need none of the peer's bytes.
-        if wanted == 0 || !peer.is_in_sync && indices(wanted).all(is_ours_right) {
-            self.stage = Stage::Ending;
-            return self.copy_to_peer(context, wanted, false);
+        if to_repair == 0 || !peer.is_in_sync && indices(to_repair).all(does_local_win) {
+            self.stage = Stage::Completing;
+            return self.copy_to_peer(context, to_repair, false);
         }
         let (first, count) = (self.blocks.start, self.count());
-        self.stage = Stage::Fetching(wanted);
-        self.command(context, Work::Fetch { first, count });
+        self.stage = Stage::Fetching(to_repair);
+        self.command(context, Operation::Fetch { first, count });
     }
 
-    /// Repairs the `wanted` blocks, once the peer's data has arrived.
+    /// Repairs the blocks in `to_repair`, once the peer's data has arrived.
     ///
     /// 1. Choose each block's direction by integrity (C9) or version (C13).
     /// 2. Override that if the peer's block may come from an abandoned history (C16).
     /// 3. In a resync, read doubtful local blocks once more and start over, because the peer's may be stale.
     /// 4. Write the repairs, and record the mismatches that remain.
-    fn repair(&mut self, context: &mut Context<'_>, peer: Peer, wanted: Mask) {
-        let WorkResult::Blocks(theirs) = core::mem::replace(&mut self.theirs, WorkResult::Nothing) else {
-            return self.stage = Stage::Ending;
+    fn repair(&mut self, context: &mut Context<'_>, peer: Peer, to_repair: Mask) {
+        let OperationResult::Blocks(theirs) = core::mem::replace(&mut self.theirs, OperationResult::Nothing)
+        else {
+            return self.stage = Stage::Completing;
         };
         let (io, rules) = (&*context.io, context.io.rules());
-        let (mut takes, mut gives, mut undecided, mut heals): (Mask, Mask, Mask, u64) = (0, 0, 0, 0);
+        let (mut from_peer, mut to_peer, mut unresolved, mut repaired): (Mask, Mask, Mask, u64) =
+            (0, 0, 0, 0);
         let mut has_refused: bool = false;
-        for index in indices(wanted) {
+        for index in indices(to_repair) {
             let (ours, other) = (
                 self.own_condition(io, index),
                 self.condition(io, Some(&theirs), index),
@@ -442,55 +449,61 @@ impl Task {
             let confined: Repair = rules.confine(repair, peer.lineage, is_leap_ahead);
             has_refused |= repair == Repair::Take && confined != repair;
             match confined {
-                Repair::Leave if matches!(self.kind, TaskKind::Suspect) && other == Condition::Intact => {
-                    (takes, heals) = (takes | 1 << index, heals + 1);
+                // The versions are inconclusive, but the store has rejected the local block (C13).
+                Repair::Leave
+                    if matches!(self.kind, TaskKind::RepairRejected) && other == Condition::Intact =>
+                {
+                    (from_peer, repaired) = (from_peer | 1 << index, repaired + 1);
                 }
                 Repair::Take
                     if ours == Condition::Unreadable && self.may_be_only_current(context, peer, index) =>
                 {
-                    undecided |= 1 << index
+                    unresolved |= 1 << index
                 }
                 Repair::Take => {
-                    takes |= 1 << index;
+                    from_peer |= 1 << index;
                     // Filling a blank block in a resync is not counted: the peer may just hold an
                     // unacknowledged write of the last leader.
-                    heals += u64::from(peer.is_in_sync || own != Some(&[0; BLOCK_BYTES]));
+                    repaired += u64::from(peer.is_in_sync || own != Some(&[0; BLOCK_BYTES]));
                 }
                 Repair::Give if self.request_id().is_none() => {
-                    gives |= 1 << index;
-                    heals += u64::from(peer.is_in_sync && ours == Condition::Intact);
+                    to_peer |= 1 << index;
+                    repaired += u64::from(peer.is_in_sync && ours == Condition::Intact);
                 }
-                Repair::Leave if are_both_intact => undecided |= 1 << index,
+                Repair::Leave if are_both_intact => unresolved |= 1 << index,
                 Repair::Give | Repair::Leave => {}
             }
         }
         // A misread block must neither be replaced, nor reach the peer.
         let has_corrupt: bool =
-            indices(wanted).any(|index| self.own_condition(io, index) == Condition::Invalid);
-        if (takes != 0 || has_refused || has_corrupt)
+            indices(to_repair).any(|index| self.own_condition(io, index) == Condition::Invalid);
+        if (from_peer != 0 || has_refused || has_corrupt)
             && rules.reads_again(peer.is_in_sync)
-            && self.stage == Stage::Fetching(wanted)
+            && self.stage == Stage::Fetching(to_repair)
         {
-            (self.stage, self.theirs) = (Stage::Rereading(wanted), WorkResult::Blocks(theirs));
+            (self.stage, self.theirs) = (Stage::Rereading(to_repair), OperationResult::Blocks(theirs));
             return self.read(context);
         }
-        debug_assert!(takes & gives == 0, "a block is repaired in one direction");
+        debug_assert!(from_peer & to_peer == 0, "a block is repaired in one direction");
         let free: usize = MISMATCHED_MAX - context.replica.mismatched.len();
-        let undecided = indices(undecided).map(|index| self.blocks.start + index as u64);
-        context.replica.mismatched.extend(undecided.take(free));
-        *context.healed += heals;
-        self.stage = Stage::Ending;
-        self.copy_to_peer(context, gives, peer.is_in_sync);
+        let unresolved = indices(unresolved).map(|index| self.blocks.start + index as u64);
+        context.replica.mismatched.extend(unresolved.take(free));
+        *context.repaired_blocks += repaired;
+        self.stage = Stage::Completing;
+        self.copy_to_peer(context, to_peer, peer.is_in_sync);
         // The peer is in sync before the label says so.
-        let was_paired: bool = context.replica.head().is_some_and(|head| head.pair.is_some());
+        let was_paired: bool = context
+            .replica
+            .header()
+            .is_some_and(|header| header.pair.is_some());
         assert!(
-            takes == 0
+            from_peer == 0
                 || peer.is_in_sync
                 || was_paired && peer.lineage != Lineage::Unrelated
                 || rules != Rules::ALL,
             "C16: a leader takes no block from a replica that may hold another history"
         );
-        self.copy_from_peer(context, takes, &theirs);
+        self.copy_from_peer(context, from_peer, &theirs);
     }
 
     fn copy_to_peer(&mut self, context: &mut Context<'_>, mask: Mask, durable: bool) {
@@ -500,7 +513,7 @@ impl Task {
             let first = self.blocks.start + run.start as u64;
             self.command(
                 context,
-                Work::Write {
+                Operation::Write {
                     first,
                     bytes,
                     durable,

@@ -11,7 +11,7 @@ use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::task::{Context, ResyncFailed, Task, TaskKind};
 use crate::io::Io;
-use crate::message::{Ticket, WorkResult};
+use crate::message::{OperationResult, Ticket};
 use crate::replica::Completion;
 
 #[derive(Debug, Default)]
@@ -41,22 +41,22 @@ impl Tasks {
 
     /// Whether every request in progress was forwarded to the peer.
     pub(super) fn are_all_forwarded(&self) -> bool {
-        !self.0.values().any(Task::is_unconfirmed)
+        !self.0.values().any(Task::bypasses_peer)
     }
 
-    pub(super) fn local_finished(&mut self, now: Instant, (ticket, result): Completion) {
+    pub(super) fn handle_local_completion(&mut self, now: Instant, (ticket, result): Completion) {
         if let Some(task) = self.0.get_mut(&ticket) {
-            task.local_finished(now, result);
+            task.handle_local_completion(now, result);
         }
     }
 
     /// Returns `None` on a protocol violation.
-    pub(super) fn peer_finished(&mut self, ticket: Ticket, found: WorkResult) -> Option<()> {
-        self.0.get_mut(&ticket)?.peer_finished(found)
+    pub(super) fn handle_peer_completion(&mut self, ticket: Ticket, result: OperationResult) -> Option<()> {
+        self.0.get_mut(&ticket)?.handle_peer_completion(result)
     }
 
-    pub(super) fn lose_peer(&mut self) {
-        self.0.retain(|_, task| task.lose_peer());
+    pub(super) fn handle_session_end(&mut self) {
+        self.0.retain(|_, task| task.handle_session_end());
     }
 
     pub(super) fn fail_all(self, io: &mut Io) {
@@ -67,7 +67,7 @@ impl Tasks {
 
     /// Whether the peer has timed out. A comparison may hit a slow block that its next write could
     /// repair, so it also gets the disk timeout, unless a store request is blocked.
-    pub(super) fn is_peer_late(&self, now: Instant, io: &Io) -> bool {
+    pub(super) fn has_peer_timed_out(&self, now: Instant, io: &Io) -> bool {
         let peer_timeout: Duration = io.settings.peer_timeout();
         let is_blocked = |task: &Task| {
             task.request_id().is_some() && task.is_waiting() && now.since(task.since) > peer_timeout
@@ -104,9 +104,9 @@ impl Tasks {
         );
         let may_begin = |(&ticket, task): (&Ticket, &Task)| {
             let blocks = |(_, earlier): (_, &Task)| {
-                let is_shared =
+                let overlaps =
                     earlier.blocks.start < task.blocks.end && task.blocks.start < earlier.blocks.end;
-                rules.must_wait(is_shared, earlier.only_reads() && task.only_reads())
+                rules.must_wait(overlaps, earlier.only_reads() && task.only_reads())
             };
             (!self.0.range(..ticket).any(blocks)).then_some(ticket)
         };

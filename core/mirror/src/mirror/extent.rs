@@ -10,7 +10,7 @@ impl Mirror {
     pub fn missing_extent(&self, requested: u64) -> Option<u64> {
         let (replica, wanted) = (&self.node.replica, requested.max(self.node.peer_extent()));
         let wanted: u64 = wanted.min(self.node.io.regions.extended(wanted).store().end);
-        (replica.head().is_some() && wanted > replica.extent().max(replica.allocated)).then_some(wanted)
+        (replica.header().is_some() && wanted > replica.extent().max(replica.allocated)).then_some(wanted)
     }
 
     /// The platform has durably extended the open replica to this size.

@@ -24,7 +24,7 @@ use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings};
 use crate::leader::Leader;
 use crate::link::Link;
-use crate::message::{Body, Command, Extension, Message, Reply, SessionRequest, Status, Ticket, Work};
+use crate::message::{Body, Command, Extension, Message, Operation, Reply, SessionRequest, Status, Ticket};
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
@@ -42,8 +42,8 @@ const CORRUPT_MAX: usize = 256;
 #[derive(Debug)]
 enum Role {
     Idle,
-    Leads(Box<Leader>),
-    Follows(Follower),
+    Leader(Box<Leader>),
+    Follower(Follower),
 }
 
 /// The replication layer between a node's `Mount` and its disks.
@@ -64,7 +64,7 @@ pub struct Mirror {
     used_ballot: Option<Ballot>,
     resigned: Option<Ballot>,
     /// Whether nothing kept this host from leading at the last call of `turn`.
-    was_willing: bool,
+    was_eligible: bool,
     shutdown: Shutdown,
     due_at: Instant,
 }
@@ -82,17 +82,17 @@ impl Mirror {
                 io,
                 link: Link::new(now),
                 resync_failures: ResyncFailures::default(),
-                is_leaving: false,
+                is_shutting_down: false,
                 highest_rank: Rank::default(),
-                is_cut_off: false,
-                healed: 0,
+                is_network_down: false,
+                repaired_blocks: 0,
             },
             role: Role::Idle,
             new_requests: Vec::new(),
             pending_session: None,
             used_ballot: None,
             resigned: None,
-            was_willing: true,
+            was_eligible: true,
             shutdown: Shutdown::NotRequested,
             due_at: now,
         }
@@ -118,7 +118,7 @@ impl Mirror {
             Device::Witness => {
                 witness.handle(now, io, id, outcome);
                 self.shadow.handle(now, io, witness, id, outcome);
-                if let Role::Leads(leader) = &mut self.role {
+                if let Role::Leader(leader) = &mut self.role {
                     leader
                         .claim
                         .iter_mut()
@@ -147,7 +147,7 @@ impl Mirror {
     /// transfers for it. A replica stays open.
     pub fn handle_vanished(&mut self, now: Instant, device: Device) {
         match device {
-            Device::Copy => self.node.replica.has_vanished = true,
+            Device::Copy => self.node.replica.is_file_removed = true,
             Device::Witness => self.witness_changed(now, false),
             Device::Undo => {}
         }
@@ -156,7 +156,7 @@ impl Mirror {
     fn witness_changed(&mut self, now: Instant, is_open: bool) {
         self.node.witness.set_open(now, is_open);
         self.shadow.witness_changed(&mut self.node.io);
-        if let Role::Leads(leader) = &mut self.role {
+        if let Role::Leader(leader) = &mut self.role {
             leader.claim.iter_mut().for_each(|claim| claim.interrupt());
         }
     }
@@ -168,12 +168,12 @@ impl Mirror {
 
     /// The connection to the peer has closed.
     pub fn handle_unlinked(&mut self, now: Instant) {
-        if self.node.link.is_up() && !self.node.is_peer_leaving() {
+        if self.node.link.is_up() && !self.node.is_peer_shutting_down() {
             self.node.resync_failures.add(now, Stall::Link);
         }
         match &mut self.role {
-            Role::Leads(leader) => leader.lose_session(now, Duration::ZERO),
-            Role::Follows(_) | Role::Idle => self.role = Role::Idle,
+            Role::Leader(leader) => leader.forget_session(now, Duration::ZERO),
+            Role::Follower(_) | Role::Idle => self.role = Role::Idle,
         }
         self.pending_session = None;
         self.node.link.end(now);
@@ -215,20 +215,20 @@ impl Mirror {
         match (body, &mut self.role) {
             (Body::ShadowWrite(write), _) => self.shadow.handle_peer_write(io, &write)?,
             (Body::ShadowAck(ticket), _) => self.shadow.handle_peer_ack(io, ticket),
-            (Body::Reply(session, reply), Role::Leads(leader)) => {
+            (Body::Reply(session, reply), Role::Leader(leader)) => {
                 leader.handle_reply(now, &mut self.node, session, reply)?
             }
-            (Body::Command(session, Command::Open(opening)), _) => {
-                self.pending_session = Some((session, opening))
+            (Body::Command(session, Command::Open(session_request)), _) => {
+                self.pending_session = Some((session, session_request))
             }
-            (Body::Command(session, command), Role::Follows(follower)) if session == follower.session => {
+            (Body::Command(session, command), Role::Follower(follower)) if session == follower.session => {
                 match command {
-                    Command::Work(ticket, work) => {
-                        if matches!(work, Work::Write { .. }) {
+                    Command::Operation(ticket, operation) => {
+                        if matches!(operation, Operation::Write { .. }) {
                             resync_failures.clear();
                         }
-                        let leader: Option<Head> = link.peer().and_then(|peer| peer.head);
-                        follower.execute(now, io, replica, leader, (ticket, work))?;
+                        let leader: Option<Head> = link.peer().and_then(|peer| peer.header);
+                        follower.execute(now, io, replica, leader, (ticket, operation))?;
                     }
                     Command::Pair(witness) => follower.pair(witness, None)?,
                     Command::PairWithHistory(witness, history) => follower.pair(witness, Some(history))?,
@@ -246,14 +246,14 @@ impl Mirror {
 
     /// Handles a notice from the local store: the end of its recovery, or a corrupt block to repair.
     pub fn handle_notice(&mut self, now: Instant, notice: &Notice) {
-        let Role::Leads(leader) = &mut self.role else {
+        let Role::Leader(leader) = &mut self.role else {
             return;
         };
         leader.has_recovered |= matches!(notice, Notice::Recovered { .. } | Notice::Stuck { .. });
         if let Notice::Damaged(block) | Notice::Stuck { block, .. } = *notice
             && block != Failure::NO_FREE_PAGE
         {
-            leader.suspect(now, &mut self.node.io, block);
+            leader.repair_rejected(now, &mut self.node.io, block);
             if self.node.replica.corrupt.len() < CORRUPT_MAX {
                 self.node.replica.corrupt.insert(block.0);
             }
@@ -262,13 +262,13 @@ impl Mirror {
 
     /// Passes the replica's completions to the current role. Ends the role if the replica has failed.
     fn dispatch_completions(&mut self, now: Instant) {
-        if self.node.replica.head().is_none() {
+        if self.node.replica.header().is_none() {
             self.end_role(now);
         }
-        while let Some(finished) = self.node.replica.next_completion() {
+        while let Some(completion) = self.node.replica.next_completion() {
             match &mut self.role {
-                Role::Leads(leader) => leader.handle_completion(now, finished),
-                Role::Follows(follower) => follower.handle_completion(&mut self.node.io, finished),
+                Role::Leader(leader) => leader.handle_completion(now, completion),
+                Role::Follower(follower) => follower.handle_completion(&mut self.node.io, completion),
                 Role::Idle => {}
             }
         }
@@ -278,34 +278,41 @@ impl Mirror {
         self.node.replica.corrupt.clear();
         self.node.replica.mismatched.clear();
         match core::mem::replace(&mut self.role, Role::Idle) {
-            Role::Leads(leader) => leader.end(now, &mut self.node.io),
-            Role::Follows(follower) => self.node.io.send(Body::Reply(follower.session, Reply::End)),
+            Role::Leader(leader) => leader.end(now, &mut self.node.io),
+            Role::Follower(follower) => self.node.io.send(Body::Reply(follower.session, Reply::End)),
             Role::Idle => {}
         }
     }
 
     /// Processes all input. Keeps `mount` from campaigning, or makes it resign, if this host must not lead.
     ///
-    /// Call it before the first `Mount::turn`, and after each. Set `is_cut_off` if the platform knows
+    /// Call it before the first `Mount::turn`, and after each. Set `is_network_down` if the platform knows
     /// that this host has lost its network.
     #[doc(alias = "poll")]
-    pub fn turn<M: Memory, S: Service>(&mut self, now: Instant, mount: &mut Mount<M, S>, is_cut_off: bool) {
+    pub fn turn<M: Memory, S: Service>(
+        &mut self,
+        now: Instant,
+        mount: &mut Mount<M, S>,
+        is_network_down: bool,
+    ) {
         let ballot = mount.acting_ballot(now);
-        self.node.is_cut_off = is_cut_off;
+        self.node.is_network_down = is_network_down;
         self.poll(now, ballot);
         // Holding the replica implies holding the seat, and the status records prove that the witness is
         // shared.
         mount.skip_seat_wait();
         mount.trust_disk();
-        let is_willing = self.node.obstacle(now).is_none();
-        if core::mem::replace(&mut self.was_willing, is_willing) != is_willing || !is_willing {
-            mount.set_eagerness(if is_willing {
+        let is_eligible = self.node.obstacle(now).is_none();
+        if core::mem::replace(&mut self.was_eligible, is_eligible) != is_eligible || !is_eligible {
+            mount.set_eagerness(if is_eligible {
                 Eagerness::Usual
             } else {
                 Eagerness::Unwilling
             });
         }
-        let has_role = matches!(self.role, Role::Leads(_)) && !self.node.is_slower_than_peer();
+        // A ballot gets only one attempt at the leader role. If that role was refused or has ended, or the
+        // peer's disk is faster, the node resigns, once per ballot.
+        let has_role = matches!(self.role, Role::Leader(_)) && !self.node.is_slower_than_peer();
         if ballot.is_some() && ballot == self.used_ballot && !has_role && self.resigned != ballot {
             self.resigned = ballot;
             mount.resign(now);
@@ -318,34 +325,34 @@ impl Mirror {
     fn poll(&mut self, now: Instant, ballot: Option<Ballot>) {
         self.due_at = now + TICK;
         if self.node.link.is_dead(now, self.node.io.settings.link_timeout()) {
-            if let Role::Leads(leader) = &mut self.role {
-                leader.lose_link(now, &mut self.node);
+            if let Role::Leader(leader) = &mut self.role {
+                leader.handle_link_timeout(now, &mut self.node);
             }
             self.disconnect(now);
         }
         self.node.replica.poll(now, &mut self.node.io);
-        self.retire_stale_replica(now);
-        self.close_vanished_replica();
-        self.record_split();
+        self.demote_stale_replica(now);
+        self.close_removed_replica();
+        self.record_split_brain();
         self.dispatch_completions(now);
         self.open_session(now);
         self.dispatch_requests(now, ballot);
         let node = &mut self.node;
         match &mut self.role {
-            Role::Leads(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
-            Role::Follows(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
+            Role::Leader(leader) => leader.poll(now, node).unwrap_or_else(|_| self.end_role(now)),
+            Role::Follower(follower) => follower.poll(&mut node.io, &mut node.replica, &node.witness),
             Role::Idle => node.replica.cancel_queued_writes(),
         }
         self.poll_components(now);
     }
 
     /// A deleted file stays in use while it may be the only up-to-date replica.
-    fn close_vanished_replica(&mut self) {
-        let Some(head) = self.node.replica.settled_head() else {
+    fn close_removed_replica(&mut self) {
+        let Some(header) = self.node.replica.settled_header() else {
             return;
         };
-        let is_redundant = head.standing == Standing::Behind || self.node.is_in_sync();
-        if self.node.replica.has_vanished && is_redundant {
+        let is_redundant = header.standing == Standing::Behind || self.node.is_in_sync();
+        if self.node.replica.is_file_removed && is_redundant {
             self.node
                 .replica
                 .fail(&mut self.node.io, ReplicaTrouble::Vanished);
@@ -354,69 +361,70 @@ impl Mirror {
 
     /// Refuses the peer's session request, or ends the current role and becomes its follower (C5, C6).
     fn open_session(&mut self, now: Instant) {
-        let (head, rules) = (self.node.replica.settled_head(), self.node.io.rules());
-        let is_due = head.is_some() || self.node.replica.head().is_none();
-        let Some((session, opening)) = self.pending_session.take_if(|_| is_due) else {
+        let (header, rules) = (self.node.replica.settled_header(), self.node.io.rules());
+        // Wait for a pending header write. An unusable replica refuses at once.
+        let is_due = header.is_some() || self.node.replica.header().is_none();
+        let Some((session, session_request)) = self.pending_session.take_if(|_| is_due) else {
             return;
         };
         let own = match &self.role {
-            Role::Leads(leader) => Some((leader.ballot.term.0, leader.ballot.rid.value())),
-            Role::Follows(_) | Role::Idle => None,
+            Role::Leader(leader) => Some((leader.ballot.term.0, leader.ballot.rid.value())),
+            Role::Follower(_) | Role::Idle => None,
         };
-        let next = head.and_then(|head| match opening {
-            SessionRequest::AskConsent { pair, ballot } => {
+        let next = header.and_then(|header| match session_request {
+            SessionRequest::RequestConsent { pair, ballot } => {
                 let asked = self.node.link.consent_request.filter(|&(of, _)| of == pair);
                 let gives_way = rules.gives_way(own, asked.map(|(_, ballot)| ballot), ballot);
-                rules.consent(&head, pair).filter(|_| gives_way)
+                rules.consent(&header, pair).filter(|_| gives_way)
             }
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
                 let is_covered: bool = (self.node.peer())
-                    .is_some_and(|source| source.may_overwrite(rules, &head, self.node.replica.history()));
-                rules.accept(&head, invitation).filter(|_| is_covered)
+                    .is_some_and(|source| source.may_overwrite(rules, &header, self.node.replica.history()));
+                rules.accept(&header, invitation).filter(|_| is_covered)
             }
         });
         let Some(next) = next else {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
-        let [own, leader]: [Head; 2] = [head, self.node.peer_head()].map(Option::unwrap_or_default);
+        let [own, leader]: [Head; 2] = [header, self.node.peer_header()].map(Option::unwrap_or_default);
         self.node.witness.inherited.begin_session(&own, &next, &leader);
         let Node {
             io, replica, link, ..
         } = &mut self.node;
         match link.peer_supports_history() {
-            true => replica.write_head(io, next, Occasion::Role),
+            true => replica.write_header(io, next, Occasion::Role),
             // An older release leads, so the pair is ordered by rank again (C18).
-            false => replica.write_head_and_history(io, next, None, Occasion::Role),
+            false => replica.write_header_and_history(io, next, None, Occasion::Role),
         }
-        self.role = Role::Follows(Follower::new(session, opening));
+        self.role = Role::Follower(Follower::new(session, session_request));
     }
 
     /// Passes new store requests to the leader role, or fails them. A ballot's first request starts that
     /// role, and losing the ballot ends it.
     fn dispatch_requests(&mut self, now: Instant, ballot: Option<Ballot>) {
-        if matches!(&self.role, Role::Leads(leader) if Some(leader.ballot) != ballot) {
+        if matches!(&self.role, Role::Leader(leader) if Some(leader.ballot) != ballot) {
             self.end_role(now);
         }
         if let Some(ballot) = ballot.filter(|_| !self.new_requests.is_empty() && self.used_ballot != ballot) {
             self.used_ballot = Some(ballot);
             if self.node.obstacle(now).is_none() {
                 self.end_role(now);
-                self.role = Role::Leads(Box::new(Leader::new(now, ballot)));
+                self.role = Role::Leader(Box::new(Leader::new(now, ballot)));
             }
         }
         for (request, bytes) in self.new_requests.drain(..) {
             match &mut self.role {
-                Role::Leads(leader) => leader.submit(now, &mut self.node.io, request, bytes),
-                Role::Follows(_) | Role::Idle => self.node.io.complete(request.id(), Err(DiskError::Failed)),
+                Role::Leader(leader) => leader.submit(now, &mut self.node.io, request, bytes),
+                Role::Follower(_) | Role::Idle => self.node.io.complete(request.id(), Err(DiskError::Failed)),
             }
         }
     }
 
     fn leader(&self) -> Option<&Leader> {
         match &self.role {
-            Role::Leads(leader) => Some(leader),
-            Role::Follows(_) | Role::Idle => None,
+            Role::Leader(leader) => Some(leader),
+            Role::Follower(_) | Role::Idle => None,
         }
     }
 
@@ -425,16 +433,16 @@ impl Mirror {
     }
 
     fn poll_components(&mut self, now: Instant) {
-        let (serves, resync_percent) = (
-            self.leader().is_some_and(|leader| leader.serves),
+        let (is_serving, resync_percent) = (
+            self.leader().is_some_and(|leader| leader.is_serving),
             self.resync_percent(),
         );
-        let (peer, newest) = (self.node.peer_addr(), self.node.highest_rank);
-        let (is_in_sync, is_leaving) = (self.node.is_in_sync(), self.node.is_leaving);
+        let (peer, highest_rank) = (self.node.peer_addr(), self.node.highest_rank);
+        let (is_in_sync, is_shutting_down) = (self.node.is_in_sync(), self.node.is_shutting_down);
         let activity: Activity = match (&self.role, self.node.replica.state()) {
-            (Role::Leads(_), Some(Standing::Alone)) if serves => Activity::LeadingStandalone,
-            (Role::Leads(_), Some(Standing::Paired)) if serves => Activity::Replicating,
-            (Role::Follows(follower), Some(Standing::Paired)) if follower.has_paired() => {
+            (Role::Leader(_), Some(Standing::Alone)) if is_serving => Activity::LeadingStandalone,
+            (Role::Leader(_), Some(Standing::Paired)) if is_serving => Activity::Replicating,
+            (Role::Follower(follower), Some(Standing::Paired)) if follower.has_paired() => {
                 Activity::Replicating
             }
             _ => Activity::Idle,
@@ -451,14 +459,14 @@ impl Mirror {
         } = &mut self.node;
         replica.peer = peer;
         replica.poll(now, io);
-        let (head, peer_card) = (replica.head(), link.peer().and_then(|peer| peer.card));
+        let (header, peer_record) = (replica.header(), link.peer().and_then(|peer| peer.record));
         witness.poll(
             now,
             io,
             ProbeInput {
-                head,
-                newest,
-                peer_card,
+                header,
+                highest_rank,
+                peer_record,
                 is_in_sync,
                 tip: replica.history().map(|history| history.tip),
                 activity,
@@ -466,20 +474,20 @@ impl Mirror {
             },
             replica.history(),
         );
-        self.shadow.poll(now, io, (replica, witness, link), serves);
+        self.shadow.poll(now, io, (replica, witness, link), is_serving);
         let status = Status {
             addr: io.settings.addr,
-            head,
+            header,
             is_slow: replica.is_slow(),
-            newest,
-            card: witness.own_card(),
+            highest_rank,
+            record: witness.own_record(),
             can_use_witness: witness.is_usable(now),
-            serves: self.shadow.is_shared,
+            is_serving: self.shadow.is_sent_to_peer,
             resync_percent,
             extension: Some(Extension {
                 fallback: replica.fallback(),
                 extent: replica.extent(),
-                is_leaving,
+                is_shutting_down,
             }),
         };
         link.poll(now, io, status, replica.history(), peer);

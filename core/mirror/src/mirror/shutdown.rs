@@ -23,7 +23,7 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(8);
 pub(super) enum Shutdown {
     NotRequested,
     FinishingResync { since: Instant, until: Instant },
-    Leaving { since: Instant },
+    Announced { since: Instant },
 }
 
 impl Mirror {
@@ -33,32 +33,35 @@ impl Mirror {
         let (since, until): (Instant, Instant) = match self.shutdown {
             Shutdown::NotRequested => (now, now + LINK_TIME),
             Shutdown::FinishingResync { since, until } => (since, until),
-            Shutdown::Leaving { .. } => return true,
+            Shutdown::Announced { .. } => return true,
         };
         let is_source: bool = self.leader().is_some() || self.node.replica.is_standalone();
         let until: Instant = match self.report(now).replicas {
-            _ if !is_source || self.node.is_peer_leaving() => now,
+            _ if !is_source || self.node.is_peer_shutting_down() => now,
             Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,
             Redundancy::One(Degraded::Peer) if self.node.peer_addr().is_some() => until,
             Redundancy::One(Degraded::PeerReplica) => until.max(since + OPEN_TIME),
             Redundancy::One(_) | Redundancy::Two => now,
         };
-        self.node.is_leaving = now >= until.min(since + RESYNC_TIME_MAX);
-        self.shutdown = match self.node.is_leaving {
-            true => Shutdown::Leaving { since: now },
+        self.node.is_shutting_down = now >= until.min(since + RESYNC_TIME_MAX);
+        self.shutdown = match self.node.is_shutting_down {
+            true => Shutdown::Announced { since: now },
             false => Shutdown::FinishingResync { since, until },
         };
-        self.node.is_leaving
+        self.node.is_shutting_down
     }
 
     /// Whether the process should outlive its mount, because the peer is about to ask for consent (C5).
     pub fn is_needed_by_peer(&self, now: Instant) -> bool {
-        let (Shutdown::Leaving { since }, Some(peer)) = (self.shutdown, self.node.link.peer()) else {
+        let (Shutdown::Announced { since }, Some(peer)) = (self.shutdown, self.node.link.peer()) else {
             return false;
         };
-        peer.head.is_some_and(|head| head.standing == Standing::Paired)
-            && peer.extension.is_some_and(|extension| !extension.is_leaving)
-            && self.node.replica.head().is_some()
+        peer.header
+            .is_some_and(|header| header.standing == Standing::Paired)
+            && peer
+                .extension
+                .is_some_and(|extension| !extension.is_shutting_down)
+            && self.node.replica.header().is_some()
             && now.since(since) < RELEASE_TIME_MAX
     }
 }

@@ -26,22 +26,22 @@ impl Replica {
     }
 
     /// Schedules a standalone header with a new branch.
-    pub(crate) fn begin_branch(&mut self, io: &mut Io, head: Head, occasion: Occasion) {
+    pub(crate) fn begin_branch(&mut self, io: &mut Io, header: Head, reason: Occasion) {
         let (before, at): (Option<&History>, Position) = (self.history(), self.log.position);
         let next: Option<History> = (io.rules().hold(Rule::Ancestry))
-            .then(|| History::standalone(before, &head, at, io.random_id(), head.epoch));
-        self.write_head_and_history(io, head.with(Standing::Alone), next, occasion);
+            .then(|| History::standalone(before, &header, at, io.random_id(), header.epoch));
+        self.write_header_and_history(io, header.with(Standing::Alone), next, reason);
     }
 
-    /// Like `write_head`, and also replaces the history.
-    pub(crate) fn write_head_and_history(
+    /// Like `write_header`, and also replaces the history.
+    pub(crate) fn write_header_and_history(
         &mut self,
         io: &mut Io,
-        head: Head,
+        header: Head,
         history: Option<History>,
-        occasion: Occasion,
+        reason: Occasion,
     ) {
-        self.write_head(io, head, occasion);
+        self.write_header(io, header, reason);
         // A resync target has not seen the part of the log that was equal already.
         if let Some(history) = &history {
             self.log.position = self.log.position.merged(history.position);
@@ -50,8 +50,8 @@ impl Replica {
     }
 
     /// Whether the label lacks the latest state of the other replica in split brain.
-    pub(crate) fn has_unrecorded_rival(&self) -> bool {
-        self.rival != self.histories.rival
+    pub(crate) fn has_unrecorded_diverged_peer(&self) -> bool {
+        self.diverged_peer != self.histories.rival
     }
 
     pub(super) fn observe_write(&mut self, io: &Io, first: u64, bytes: &[u8]) {
@@ -102,7 +102,7 @@ impl Replica {
                 (self.log, self.scanned) = (log, None);
                 self.log.position = log.position.or_recorded(recorded);
                 self.update_position();
-                self.write_head(io, label.head, Occasion::Role);
+                self.write_header(io, label.head, Occasion::Role);
             }
         }
     }

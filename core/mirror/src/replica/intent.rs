@@ -1,19 +1,18 @@
 //! The in-memory state of the write-intent bitmap (C11). `Replica` does its I/O.
 //!
 //! A *sync point* is a position in the write stream that each replica records after a flush. If both know
-//! the same point, they differ only in regions that one of them has marked since then. A *root* is one of
-//! the store's checkpoint records.
+//! the same point, they differ only in regions that one of them has marked since then.
 
 use core::ops::Range;
 
 use crate::blocks::{Bitmap, BitmapId};
-use crate::message::{Changes, SyncPoint, Ticket};
+use crate::message::{BitmapSummary, SyncPoint, Ticket};
 use crate::regions::{Region, Regions};
 use crate::rules::Standing;
 
 /// A sync point that waits for its flush.
 #[derive(Debug)]
-struct OpenPoint {
+struct PendingSyncPoint {
     ticket: Ticket,
     point: SyncPoint,
     marks: Regions,
@@ -24,7 +23,7 @@ pub(crate) struct IntentBitmap {
     /// `None` until the label was read.
     pub(super) id: Option<BitmapId>,
     /// The content of the next bitmap write.
-    wanted: Bitmap,
+    next: Bitmap,
     is_dirty: bool,
     /// The marks that are on disk whether or not the in-flight write lands.
     durable: Regions,
@@ -32,13 +31,13 @@ pub(crate) struct IntentBitmap {
     writing: Option<(Regions, Option<Ticket>)>,
     /// The marks since the newer point.
     recent: Regions,
-    open_point: Option<OpenPoint>,
+    pending_point: Option<PendingSyncPoint>,
     /// The sync point that waits for the next write.
     committed: Option<Ticket>,
     is_paired: bool,
-    /// No root was written since the replica was last paired.
-    are_roots_shared: bool,
-    last_root_written: Option<u64>,
+    /// No checkpoint record was written since the replica was last paired.
+    are_checkpoints_shared: bool,
+    last_checkpoint_written: Option<u64>,
 }
 
 impl IntentBitmap {
@@ -52,33 +51,33 @@ impl IntentBitmap {
             id: Some(id),
             durable: bitmap.marks.clone(),
             recent: bitmap.marks.clone(),
-            wanted: bitmap,
+            next: bitmap,
             ..Self::default()
         }
     }
 
-    pub(crate) fn changes(&self) -> Changes {
-        Changes {
-            points: self.wanted.points,
-            since: [self.wanted.marks.clone(), self.recent.clone()],
-            was_in_sync: self.wanted.shared_root.is_some(),
+    pub(crate) fn summary(&self) -> BitmapSummary {
+        BitmapSummary {
+            points: self.next.points,
+            since: [self.next.marks.clone(), self.recent.clone()],
+            was_in_sync: self.next.shared_checkpoint.is_some(),
         }
     }
 
     pub(crate) fn mark_count(&self) -> usize {
-        self.wanted.marks.len()
+        self.next.marks.len()
     }
 
-    pub(crate) const fn shared_root(&self) -> Option<u64> {
-        self.wanted.shared_root
+    pub(crate) const fn shared_checkpoint(&self) -> Option<u64> {
+        self.next.shared_checkpoint
     }
 
     pub(super) fn mark(&mut self, regions: Range<Region>) {
         for region in regions {
-            self.is_dirty |= self.wanted.marks.insert(region);
+            self.is_dirty |= self.next.marks.insert(region);
             self.recent.insert(region);
-            if let Some(open) = &mut self.open_point {
-                open.marks.insert(region);
+            if let Some(pending) = &mut self.pending_point {
+                pending.marks.insert(region);
             }
         }
     }
@@ -88,37 +87,40 @@ impl IntentBitmap {
     }
 
     /// `marks` are the regions in which the replicas may differ at this point.
-    pub(super) fn open_point(&mut self, ticket: Ticket, point: SyncPoint, marks: Regions) {
-        self.open_point = Some(OpenPoint { ticket, point, marks });
+    pub(super) fn begin_point(&mut self, ticket: Ticket, point: SyncPoint, marks: Regions) {
+        self.pending_point = Some(PendingSyncPoint { ticket, point, marks });
     }
 
     /// Records a sync point after its flush. Drops only the marks from before the last point that both
     /// replicas know, because the peer may never record the new one.
     pub(super) fn commit_point(&mut self, ticket: Ticket) {
-        let Some(OpenPoint { point, marks, .. }) = self.open_point.take_if(|open| open.ticket == ticket)
+        let Some(PendingSyncPoint { point, marks, .. }) =
+            self.pending_point.take_if(|pending| pending.ticket == ticket)
         else {
             return;
         };
-        let wanted: &mut Bitmap = &mut self.wanted;
-        let kept = point.previous.filter(|_| wanted.points.contains(&point.previous));
+        let next: &mut Bitmap = &mut self.next;
+        let kept = point.previous.filter(|_| next.points.contains(&point.previous));
+        // Without a previous point, no resync can use the old marks. If it is the newer of the two, only
+        // the marks since then are needed. If it is the older one, all stay.
         if kept.is_none() {
-            wanted.marks.clear();
-            wanted.shared_root.take_if(|_| !self.is_paired);
-        } else if kept == wanted.points[1] {
-            wanted.marks = core::mem::take(&mut self.recent);
+            next.marks.clear();
+            next.shared_checkpoint.take_if(|_| !self.is_paired);
+        } else if kept == next.points[1] {
+            next.marks = core::mem::take(&mut self.recent);
         }
-        wanted.marks.extend(&marks);
-        wanted.points = [kept, Some(point.id)];
+        next.marks.extend(&marks);
+        next.points = [kept, Some(point.id)];
         (self.recent, self.committed, self.is_dirty) = (marks, Some(ticket), true);
     }
 
     /// The bitmap, if a write is due.
     pub(super) fn begin_write(&mut self) -> Option<(BitmapId, &Bitmap)> {
         let id: BitmapId = self.id.filter(|_| self.is_dirty)?;
-        self.durable.retain(|region| self.wanted.marks.contains(region));
-        self.writing = Some((self.wanted.marks.clone(), self.committed.take()));
+        self.durable.retain(|region| self.next.marks.contains(region));
+        self.writing = Some((self.next.marks.clone(), self.committed.take()));
         self.is_dirty = false;
-        Some((id, &self.wanted))
+        Some((id, &self.next))
     }
 
     /// Returns the sync point that is durable now.
@@ -128,26 +130,32 @@ impl IntentBitmap {
         point
     }
 
-    pub(super) fn set_replica_state(&mut self, standing: Standing) {
-        let is_paired: bool = standing == Standing::Paired;
+    pub(super) fn set_replica_state(&mut self, replica_state: Standing) {
+        let is_paired: bool = replica_state == Standing::Paired;
         self.is_dirty |= core::mem::replace(&mut self.is_paired, is_paired) != is_paired;
-        self.are_roots_shared = is_paired || self.are_roots_shared && standing == Standing::Alone;
+        // Going standalone keeps them shared until the next checkpoint record is written.
+        self.are_checkpoints_shared =
+            is_paired || self.are_checkpoints_shared && replica_state == Standing::Alone;
         if is_paired {
-            self.wanted.shared_root = self.last_root_written.or(self.wanted.shared_root).or(Some(0));
+            self.next.shared_checkpoint = self
+                .last_checkpoint_written
+                .or(self.next.shared_checkpoint)
+                .or(Some(0));
         }
     }
 
-    pub(super) fn root_written(&mut self, seq: u64) {
-        (self.last_root_written, self.are_roots_shared) = (Some(seq), self.is_paired);
+    pub(super) fn checkpoint_written(&mut self, seq: u64) {
+        (self.last_checkpoint_written, self.are_checkpoints_shared) = (Some(seq), self.is_paired);
         if self.is_paired {
-            self.wanted.shared_root = Some(seq);
+            self.next.shared_checkpoint = Some(seq);
         }
     }
 
-    /// A checkpoint does not rewrite the bitmap, so after a restart the store's recovery supplies the root.
-    pub(super) fn root_read(&mut self, seq: u64) {
-        if self.are_roots_shared && self.wanted.shared_root < Some(seq) {
-            (self.wanted.shared_root, self.is_dirty) = (Some(seq), true);
+    /// A checkpoint does not rewrite the bitmap, so after a restart the store's recovery supplies the
+    /// number of the last shared one.
+    pub(super) fn checkpoint_read(&mut self, seq: u64) {
+        if self.are_checkpoints_shared && self.next.shared_checkpoint < Some(seq) {
+            (self.next.shared_checkpoint, self.is_dirty) = (Some(seq), true);
         }
     }
 }

@@ -1,5 +1,9 @@
 //! Verifies and updates the replica's *label*, which holds its replication state, the header (`Head`).
 //!
+//! A replica is standalone (`Standing::Alone`) if it is the only up-to-date one, paired if it was in sync
+//! when it recorded that, and otherwise out of date (`Standing::Behind`). An *invitation* is a leader's
+//! offer to resync its peer, and carries a new pair id.
+//!
 //! An update first flushes the data and creates the undo file, if the new label depends on them. It then
 //! rereads the old label, to detect a wiped or replaced device, and writes the histories. Writing both
 //! copies of the label commits it.
@@ -11,7 +15,7 @@ use ostrakon_core::{BlockNo, Duration, Instant};
 
 use super::history::Scanned;
 use super::intent::IntentBitmap;
-use super::{Purpose, Replica};
+use super::{IoPurpose, Replica};
 use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, ReplicaHistories, history_blocks, undo_id};
 use crate::history::BranchId;
 use crate::io::{Device, Io, Settings};
@@ -53,52 +57,68 @@ pub(super) struct LabelUpdate {
 }
 
 impl Replica {
-    /// Schedules a header write. No other one may be pending: see `settled_head`.
-    pub(crate) fn write_head(&mut self, io: &mut Io, head: Head, occasion: Occasion) {
+    /// Schedules a header write. No other one may be pending: see `settled_header`.
+    ///
+    /// The `reason` decides what must happen before the label is written:
+    ///
+    /// - `Occasion::Role`: this host opens the replica, or starts to lead or follow. Queued writes are
+    ///   dropped, and those in flight complete and are flushed, so none lands in the new role (C1).
+    /// - `Occasion::Pair`: this replica's resync has ended. A flush makes the copied blocks durable before
+    ///   the label says that it is in sync (C8).
+    /// - `Occasion::Other`: no flush, because the header does not depend on earlier writes.
+    pub(crate) fn write_header(&mut self, io: &mut Io, header: Head, reason: Occasion) {
         let Some(label) = self.label else { return };
-        let is_behind: bool = head.standing == Standing::Behind;
-        let is_invited: bool = head.pair.is_some() && head.pair != label.head.pair;
-        if is_behind && label.head.standing == Standing::Alone {
+        let is_out_of_date: bool = header.standing == Standing::Behind;
+        // In an out-of-date header, a new pair id means that this replica accepts an invitation, so a
+        // resync is about to overwrite it. The leader's header gets that id later, with the pairing.
+        let has_new_pair_id: bool = header.pair.is_some() && header.pair != label.head.pair;
+        if is_out_of_date && label.head.standing == Standing::Alone {
             // Its history is abandoned, so no sync point relates it to the peer's.
             self.intent = IntentBitmap::empty(io.random_id());
         }
-        if occasion == Occasion::Role {
+        if reason == Occasion::Role {
             self.cancel_queued_writes();
         }
-        if is_behind && is_invited {
+        if is_out_of_date && has_new_pair_id {
             self.log.reset();
         }
         self.pending_histories = ReplicaHistories {
             own: self.histories.own.clone(),
-            rival: self.rival.clone(),
+            rival: self.diverged_peer.clone(),
         };
-        let starts_undo: bool = is_invited && io.rules().starts_undo(label.is_consistent);
+        // Only a consistent replica is worth saving. A resumed resync keeps its first undo file (C12).
+        let starts_undo: bool = has_new_pair_id && io.rules().starts_undo(label.is_consistent);
         let next = CopyLabel {
             seq: label.seq + 1,
-            head,
-            is_consistent: !is_behind || label.is_consistent && !is_invited,
+            head: header,
+            // A paired or standalone replica is a point-in-time image of the store. Becoming out of date
+            // changes no block, so the flag keeps its value. An invitation clears it, because the resync
+            // mixes old and new blocks. Until the pairing, a promotion then needs the undo file (C12).
+            is_consistent: !is_out_of_date || label.is_consistent && !has_new_pair_id,
             // Normalized, because the next check compares this label with what it reads back.
             peer: blocks::normalize_addr(self.peer),
             seat: Some(io.settings.seat),
             bitmap: self.intent.id,
-            undo: match (is_behind, starts_undo) {
+            undo: match (is_out_of_date, starts_undo) {
                 (false, _) => None,
                 (true, true) => Some(undo_id(io.random_id())),
                 (true, false) => label.undo.filter(|_| !self.undo.has_failed),
             },
-            has_diverged: label.has_diverged && head.standing == label.head.standing,
+            // A change of state clears split brain. If it persists, a later poll records it again (C14).
+            has_diverged: label.has_diverged && header.standing == label.head.standing,
             extent: label.extent.max(self.allocated),
+            // `Step::WriteHistories` sets this.
             names_histories: false,
         };
         assert!(
-            self.pending_label.replace((next, occasion)).is_none(),
-            "one head at a time"
+            self.pending_label.replace((next, reason)).is_none(),
+            "one header write at a time"
         );
     }
 
-    /// Like `write_head`, and also records split brain or its end (C14).
-    pub(crate) fn set_diverged(&mut self, io: &mut Io, head: Head, has_diverged: bool) {
-        self.write_head(io, head, Occasion::Other);
+    /// Like `write_header`, and also records split brain or its end (C14).
+    pub(crate) fn set_diverged(&mut self, io: &mut Io, header: Head, has_diverged: bool) {
+        self.write_header(io, header, Occasion::Other);
         if let Some((next, _)) = &mut self.pending_label {
             next.has_diverged = has_diverged;
         }
@@ -122,16 +142,19 @@ impl Replica {
         if self.update.is_some() || !self.is_open || self.scanned.is_some() {
             return;
         }
-        if let Some(head) = self
-            .settled_head()
+        // Queued writes wait until the label drops a failed undo file (C12), and online growth waits until
+        // it records the new size (C15).
+        if let Some(header) = self
+            .settled_header()
             .filter(|_| self.undo.has_failed && self.undo_id().is_some() || self.allocated > self.extent())
         {
-            self.write_head(io, head, Occasion::Other);
+            self.write_header(io, header, Occasion::Other);
         }
         let step: Step = match self.pending_label {
             Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_writes_in_flight()) => return,
+            // The removal in flight could delete the new undo file.
             Some((next, _)) if next.undo.is_some() && self.is_removing_undo() => return,
-            Some((_, occasion)) if io.rules().flushes_for(occasion) => Step::Flush,
+            Some((_, reason)) if io.rules().flushes_for(reason) => Step::Flush,
             Some(_) => self.step_after_flush(),
             None if self.probed_at.is_none_or(|at| now.since(at) >= PROBE_INTERVAL) => Step::Probe,
             None => return,
@@ -153,32 +176,32 @@ impl Replica {
         );
         let before: usize = self.transfers.len();
         match (step, self.pending_label) {
-            (Step::Flush, _) => self.track(now, io.flush(Device::Copy), Purpose::LabelStep),
+            (Step::Flush, _) => self.track(now, io.flush(Device::Copy), IoPurpose::LabelStep),
             (Step::PrepareUndo, Some((CopyLabel { undo: Some(id), .. }, _))) => {
                 self.prepare_undo(now, io, id)
             }
-            (Step::WriteHistories, Some((mut label, occasion))) => {
+            (Step::WriteHistories, Some((mut label, reason))) => {
                 label.names_histories = true;
-                self.pending_label = Some((label, occasion));
+                self.pending_label = Some((label, reason));
                 for at in history_blocks(label.seq) {
                     let block: Vec<u8> = io
                         .settings
                         .codec
                         .replica_histories(at, label.seq, &self.pending_histories)
                         .to_vec();
-                    self.track(now, io.write(Device::Copy, at, block, true), Purpose::LabelStep);
+                    self.track(now, io.write(Device::Copy, at, block, true), IoPurpose::LabelStep);
                 }
             }
-            (Step::Write, Some((label, occasion))) => {
+            (Step::Write, Some((label, reason))) => {
                 assert!(
-                    occasion != Occasion::Role
+                    reason != Occasion::Role
                         || !self.has_writes_in_flight()
                         || !io.rules().hold(Rule::OwnWritesEnd),
                     "C1: a role begins when the writes of the last one have ended"
                 );
                 for at in LABELS {
                     let block: Vec<u8> = io.settings.codec.label(at, &Label::Copy(label)).to_vec();
-                    self.track(now, io.write(Device::Copy, at, block, true), Purpose::LabelStep);
+                    self.track(now, io.write(Device::Copy, at, block, true), IoPurpose::LabelStep);
                 }
             }
             _ => {
@@ -188,7 +211,7 @@ impl Replica {
                     &LABELS
                 };
                 for (index, &at) in blocks.iter().enumerate() {
-                    self.track(now, io.read(Device::Copy, at, 1), Purpose::LabelRead(index));
+                    self.track(now, io.read(Device::Copy, at, 1), IoPurpose::LabelRead(index));
                 }
             }
         }
@@ -218,13 +241,14 @@ impl Replica {
                 self.label = self.pending_label.take().map(|(label, _)| label);
                 self.histories = core::mem::take(&mut self.pending_histories);
                 self.update_position();
-                (self.is_ready, self.trouble) = (true, None);
+                (self.is_ready, self.fault) = (true, None);
                 io.regions =
                     RegionMap::of(blocks::store(&io.settings.state.geometry)).extended(self.extent());
                 (self.probed_at, self.written_at) = (Some(now), Some(now));
                 self.intent.set_replica_state(self.state().unwrap_or_default());
                 self.remove_unused_undo(now, io);
             }
+            // The first read since the replica was opened.
             (_, None, Some(found)) => {
                 (self.label, self.peer) = (Some(found), self.peer.or(found.peer));
                 self.intent = match io.settings.codec.read_bitmap(bitmap) {
@@ -239,7 +263,7 @@ impl Replica {
                     let random: BranchId = io.random_id();
                     self.histories = io.settings.codec.read_replica_histories(&found, copies, random);
                 }
-                (self.rival, self.scanned) = (self.histories.rival.clone(), Some(Scanned::new()));
+                (self.diverged_peer, self.scanned) = (self.histories.rival.clone(), Some(Scanned::new()));
                 self.continue_scan(now, io);
             }
             (_, None, None) => self.fail(io, ReplicaTrouble::Foreign),
@@ -254,7 +278,7 @@ impl Replica {
                 if self.pending_label.is_none()
                     && self.written_at.is_none_or(|at| now.since(at) >= REWRITE_INTERVAL)
                 {
-                    self.write_head(io, label.head, Occasion::Other);
+                    self.write_header(io, label.head, Occasion::Other);
                 }
             }
         }

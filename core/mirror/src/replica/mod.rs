@@ -51,7 +51,7 @@ pub(crate) type Completion = (Ticket, Result<Blocks, DiskError>);
 
 /// What an in-flight I/O is for.
 #[derive(Debug)]
-enum Purpose {
+enum IoPurpose {
     /// A write of these blocks, or a flush if the range is empty.
     Write(Ticket, Range<u64>),
     Read(Read),
@@ -79,7 +79,7 @@ pub(crate) struct Replica {
     histories: ReplicaHistories,
     pending_histories: ReplicaHistories,
     /// In split brain, the other replica's history, for the next label.
-    pub(crate) rival: Option<History>,
+    pub(crate) diverged_peer: Option<History>,
     log: LogTracker,
     /// Set while the log's end is searched, between the first read and write of the label.
     scanned: Option<Scanned>,
@@ -87,7 +87,7 @@ pub(crate) struct Replica {
     /// When the label was last probed, and last written.
     probed_at: Option<Instant>,
     written_at: Option<Instant>,
-    transfers: BTreeMap<IoId, (Purpose, Instant)>,
+    transfers: BTreeMap<IoId, (IoPurpose, Instant)>,
     queue: BTreeMap<Ticket, QueuedWrite>,
     completions: VecDeque<Completion>,
     pub(crate) intent: IntentBitmap,
@@ -95,18 +95,18 @@ pub(crate) struct Replica {
     /// Blocks whose reads fail slowly, and when that was found.
     slow_bad_blocks: BTreeMap<u64, Instant>,
     /// The highest sequence number of a checkpoint record that the current leadership has read or written.
-    pub(crate) newest_root: u64,
+    pub(crate) newest_checkpoint: u64,
     /// Likewise, the highest generation (one leader's epoch) in any block.
     newest_generation: Option<u64>,
     /// The peer's address, for the next label.
     pub(crate) peer: Option<SocketAddr>,
     /// The times of the first and last slow transfer in the current slow period.
     slow: Option<(Instant, Instant)>,
-    trouble: Option<ReplicaTrouble>,
+    fault: Option<ReplicaTrouble>,
     /// The size in blocks to which the platform has extended the replica since opening it.
     pub(crate) allocated: u64,
     /// The path no longer names the open file.
-    pub(crate) has_vanished: bool,
+    pub(crate) is_file_removed: bool,
     /// Blocks that the store of this host has found corrupt, and that nothing has replaced since.
     pub(crate) corrupt: BTreeSet<u64>,
     /// Blocks that differ from the peer's or cannot be compared, where neither is provably newer (C13).
@@ -114,18 +114,18 @@ pub(crate) struct Replica {
 }
 
 /// The highest sequence number of an intact checkpoint record among these blocks.
-fn newest_root_in(io: &Io, first: u64, bytes: &[u8]) -> Option<u64> {
+fn newest_checkpoint_in(io: &Io, first: u64, bytes: &[u8]) -> Option<u64> {
     let seq = |(at, block): (u64, &[u8])| match Version::of(block)? {
-        Version::Root { seq, .. } if io.settings.is_intact(at, block) => Some(seq),
+        Version::CheckpointRecord { seq, .. } if io.settings.is_intact(at, block) => Some(seq),
         _ => None,
     };
     (first..).zip(bytes.chunks(BLOCK_BYTES)).filter_map(seq).max()
 }
 
 impl Replica {
-    pub(crate) fn closed(trouble: ReplicaTrouble) -> Self {
+    pub(crate) fn closed(fault: ReplicaTrouble) -> Self {
         Self {
-            trouble: Some(trouble),
+            fault: Some(fault),
             ..Self::default()
         }
     }
@@ -141,7 +141,7 @@ impl Replica {
 
     /// Resets the highest versions seen: in earlier roles they may have come from an abandoned history.
     pub(crate) const fn forget_versions(&mut self) {
-        (self.newest_root, self.newest_generation) = (0, None);
+        (self.newest_checkpoint, self.newest_generation) = (0, None);
     }
 
     /// Whether this version is so far ahead that the peer must have been promoted (C16).
@@ -151,13 +151,13 @@ impl Replica {
     }
 
     /// The last header written. `None` while the replica is unusable.
-    pub(crate) fn head(&self) -> Option<Head> {
+    pub(crate) fn header(&self) -> Option<Head> {
         self.label.filter(|_| self.is_ready).map(|label| label.head)
     }
 
     /// The header, or `None` while an update is pending. Every state change waits for this.
-    pub(crate) fn settled_head(&self) -> Option<Head> {
-        self.head().filter(|_| self.pending_label.is_none())
+    pub(crate) fn settled_header(&self) -> Option<Head> {
+        self.header().filter(|_| self.pending_label.is_none())
     }
 
     /// The size in blocks that the label records after online growth, or else 0.
@@ -166,7 +166,7 @@ impl Replica {
     }
 
     pub(crate) fn state(&self) -> Option<Standing> {
-        self.head().map(|head| head.standing)
+        self.header().map(|header| header.standing)
     }
 
     /// False as soon as a pairing starts to be written, because from then on requests need the peer (C3).
@@ -201,9 +201,9 @@ impl Replica {
             .is_some_and(|(first, last)| last.since(first) >= SLOW_AFTER)
     }
 
-    pub(crate) fn trouble(&self) -> Option<ReplicaTrouble> {
-        let vanished = self.has_vanished.then_some(ReplicaTrouble::Vanished);
-        self.trouble
+    pub(crate) fn fault(&self) -> Option<ReplicaTrouble> {
+        let vanished = self.is_file_removed.then_some(ReplicaTrouble::Vanished);
+        self.fault
             .or(vanished)
             .or(self.is_slow().then_some(ReplicaTrouble::Slow))
     }
@@ -213,25 +213,25 @@ impl Replica {
             is_open: true,
             peer: self.peer,
             slow: self.slow,
-            trouble: self.trouble,
+            fault: self.fault,
             ..Self::default()
         };
     }
 
-    pub(crate) fn fail(&mut self, io: &mut Io, trouble: ReplicaTrouble) {
+    pub(crate) fn fail(&mut self, io: &mut Io, fault: ReplicaTrouble) {
         *self = Self {
             peer: self.peer,
             slow: self.slow,
-            ..Self::closed(trouble)
+            ..Self::closed(fault)
         };
         io.outputs.push_back(Output::Reopen);
     }
 
-    fn track(&mut self, now: Instant, id: IoId, purpose: Purpose) {
+    fn track(&mut self, now: Instant, id: IoId, purpose: IoPurpose) {
         self.transfers.insert(id, (purpose, now));
     }
 
-    fn purposes(&self) -> impl Iterator<Item = &Purpose> {
+    fn purposes(&self) -> impl Iterator<Item = &IoPurpose> {
         self.transfers.values().map(|(purpose, _)| purpose)
     }
 
@@ -239,7 +239,7 @@ impl Replica {
         self.is_ready
             && !self
                 .purposes()
-                .any(|purpose| matches!(purpose, Purpose::Background))
+                .any(|purpose| matches!(purpose, IoPurpose::Background))
     }
 
     /// Only for blocks outside the store.
@@ -247,7 +247,7 @@ impl Replica {
         self.track(
             now,
             io.write(Device::Copy, first, bytes, false),
-            Purpose::Background,
+            IoPurpose::Background,
         );
     }
 
@@ -267,37 +267,37 @@ impl Replica {
         };
         let is_slow: bool = now.since(begun) > SLOW_AFTER;
         let shows_disk_speed: bool = match &purpose {
-            Purpose::Read(read) => bytes.is_ok() || !read.tolerates_bad_blocks(),
-            Purpose::Undo(_) => false,
+            IoPurpose::Read(read) => bytes.is_ok() || !read.tolerates_bad_blocks(),
+            IoPurpose::Undo(_) => false,
             _ => true,
         };
         if is_slow && shows_disk_speed {
             self.slow = Some((self.slow.map_or(now, |(first, _)| first), now));
         }
         match (purpose, bytes) {
-            (Purpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
+            (IoPurpose::Read(read), _) => self.continue_read(now, io, read, bytes, is_slow),
             // On a timeout, reopen the replica and keep the undo file: it holds the only consistent state.
             (
-                Purpose::Undo(UndoStep::Create | UndoStep::Lookup(..) | UndoStep::Save(_)),
+                IoPurpose::Undo(UndoStep::Create | UndoStep::Lookup(..) | UndoStep::Save(_)),
                 Err(DiskError::TimedOut),
             ) => self.fail(io, ReplicaTrouble::Fails),
-            (Purpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
-            (Purpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
+            (IoPurpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
+            (IoPurpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
                 self.label_read(index, bytes.unwrap_or_default())
             }
             (_, Err(_)) => self.fail(io, ReplicaTrouble::Fails),
-            (Purpose::Write(ticket, blocks), _) => {
+            (IoPurpose::Write(ticket, blocks), _) => {
                 self.forget_bad_blocks(&blocks);
                 self.completions.push_back((ticket, Ok(Blocks::default())));
             }
-            (Purpose::LabelStep, _) => self.label_step_done(),
-            (Purpose::Bitmap, _) => {
+            (IoPurpose::LabelStep, _) => self.label_step_done(),
+            (IoPurpose::Bitmap, _) => {
                 let point: Option<Ticket> = self.intent.end_write();
                 self.completions
                     .extend(point.map(|ticket| (ticket, Ok(Blocks::default()))));
             }
-            (Purpose::SyncPointFlush(ticket), _) => self.intent.commit_point(ticket),
-            (Purpose::Background, _) => {}
+            (IoPurpose::SyncPointFlush(ticket), _) => self.intent.commit_point(ticket),
+            (IoPurpose::Background, _) => {}
         }
     }
 

@@ -8,7 +8,7 @@ use core::ops::Range;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, Duration, Instant};
 
-use super::{Purpose, Replica, newest_root_in};
+use super::{IoPurpose, Replica, newest_checkpoint_in};
 use crate::blocks::LABELS;
 use crate::io::{Device, Io};
 use crate::message::{Blocks, Ticket};
@@ -120,7 +120,7 @@ impl Replica {
         self.track(
             now,
             io.read(Device::Copy, first, count),
-            Purpose::Read(Read { step, ..read }),
+            IoPurpose::Read(Read { step, ..read }),
         );
     }
 
@@ -143,15 +143,15 @@ impl Replica {
                 };
                 self.end_read(now, io, &read, Ok(blocks));
             }
-            (Step::All, Err(DiskError::Medium)) => self.read_singly(now, io, read, first, 0),
+            (Step::All, Err(DiskError::Medium)) => self.read_block_by_block(now, io, read, first, 0),
             (Step::Single { at, .. }, Ok(bytes)) => {
                 let index = (at - first) as usize;
                 read.found.bytes[index * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(bytes);
                 read.found.unreadable &= !(1 << index);
-                self.read_singly(now, io, read, at + 1, 0);
+                self.read_block_by_block(now, io, read, at + 1, 0);
             }
             (Step::Single { at, .. }, Err(DiskError::Medium)) if !was_slow => {
-                self.read_singly(now, io, read, at + 1, 0)
+                self.read_block_by_block(now, io, read, at + 1, 0)
             }
             (Step::Single { at, .. }, Err(DiskError::Medium))
             | (
@@ -164,10 +164,10 @@ impl Replica {
                 if !read.is_overwritten && self.slow_bad_blocks.len() < BAD_BLOCKS_MAX {
                     self.slow_bad_blocks.insert(at, now);
                 }
-                self.read_singly(now, io, read, at + 1, 0);
+                self.read_block_by_block(now, io, read, at + 1, 0);
             }
             (Step::Control { at, failures }, Ok(_) | Err(DiskError::Medium)) => {
-                self.read_singly(now, io, read, at, failures)
+                self.read_block_by_block(now, io, read, at, failures)
             }
             (Step::All, Err(_)) if read.tolerates_bad_blocks() => {
                 self.issue_read(
@@ -196,7 +196,7 @@ impl Replica {
     }
 
     /// Continues block by block at `from`, which has already failed `failures` times.
-    fn read_singly(&mut self, now: Instant, io: &mut Io, mut read: Read, from: u64, failures: u8) {
+    fn read_block_by_block(&mut self, now: Instant, io: &mut Io, mut read: Read, from: u64, failures: u8) {
         if read.found.bytes.is_empty() {
             read.found = Blocks::unreadable(read.count());
         }
@@ -217,9 +217,9 @@ impl Replica {
     fn end_read(&mut self, now: Instant, io: &mut Io, read: &Read, result: Result<Blocks, DiskError>) {
         if let Ok(blocks) = &result {
             self.note_generations(io, read.blocks.start, &blocks.bytes);
-            if let Some(seq) = newest_root_in(io, read.blocks.start, &blocks.bytes) {
-                self.newest_root = self.newest_root.max(seq);
-                self.intent.root_read(seq);
+            if let Some(seq) = newest_checkpoint_in(io, read.blocks.start, &blocks.bytes) {
+                self.newest_checkpoint = self.newest_checkpoint.max(seq);
+                self.intent.checkpoint_read(seq);
             }
         }
         match read.reader {
@@ -238,7 +238,7 @@ impl Replica {
     pub(super) fn forget_bad_blocks(&mut self, written: &Range<u64>) {
         self.slow_bad_blocks.retain(|block, _| !written.contains(block));
         for (purpose, _) in self.transfers.values_mut() {
-            if let Purpose::Read(read) = purpose {
+            if let IoPurpose::Read(read) = purpose {
                 read.is_overwritten |= read.blocks.start < written.end && written.start < read.blocks.end;
             }
         }

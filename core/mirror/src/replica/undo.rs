@@ -14,7 +14,7 @@ use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{BlockNo, DiskError, Instant};
 
 use super::reads::{ReadPolicy, Reader};
-use super::{Purpose, Replica};
+use super::{IoPurpose, Replica};
 use crate::blocks::{UNDO_HEADER, UndoId};
 use crate::io::{Device, Io};
 use crate::message::{Blocks, Ticket};
@@ -65,14 +65,14 @@ impl Replica {
             return self.track(
                 now,
                 io.read(Device::Undo, UNDO_HEADER, 1),
-                Purpose::Undo(UndoStep::Verify(id)),
+                IoPurpose::Undo(UndoStep::Verify(id)),
             );
         }
         let header: Vec<u8> = io.settings.codec.undo_header(id).to_vec();
         self.track(
             now,
             io.write(Device::Undo, UNDO_HEADER, header, true),
-            Purpose::Undo(UndoStep::Create),
+            IoPurpose::Undo(UndoStep::Create),
         );
     }
 
@@ -80,13 +80,13 @@ impl Replica {
         if self.undo_id().is_none() && !core::mem::replace(&mut self.undo.is_removed, true) {
             self.undo.saved.clear();
             let id = io.write(Device::Undo, UNDO_HEADER, vec![0; BLOCK_BYTES], false);
-            self.track(now, id, Purpose::Undo(UndoStep::Remove));
+            self.track(now, id, IoPurpose::Undo(UndoStep::Remove));
         }
     }
 
     pub(super) fn is_removing_undo(&self) -> bool {
         self.purposes()
-            .any(|purpose| matches!(purpose, Purpose::Undo(UndoStep::Remove)))
+            .any(|purpose| matches!(purpose, IoPurpose::Undo(UndoStep::Remove)))
     }
 
     /// Starts to save the old content of `blocks`. Returns true if there is nothing to save.
@@ -139,7 +139,7 @@ impl Replica {
             return self.begin_read(now, io, reader, blocks, ReadPolicy::SkipKnownBad);
         }
         let id = io.read(Device::Undo, BlockNo(blocks.start), old.count() as u32);
-        self.track(now, id, Purpose::Undo(UndoStep::Lookup(key, old)));
+        self.track(now, id, IoPurpose::Undo(UndoStep::Lookup(key, old)));
     }
 
     /// `bytes` is `None` if the transfer has failed.
@@ -194,7 +194,7 @@ impl Replica {
         self.track(
             now,
             io.write(Device::Undo, first, old.bytes, true),
-            Purpose::Undo(UndoStep::Save(key)),
+            IoPurpose::Undo(UndoStep::Save(key)),
         );
     }
 }

@@ -9,7 +9,7 @@ use core::ops::Range;
 use ostrakon_core::{BlockNo, Instant};
 
 use super::undo::UndoStep;
-use super::{Purpose, Replica, newest_root_in};
+use super::{IoPurpose, Replica, newest_checkpoint_in};
 use crate::blocks::{BITMAP, blocks_in};
 use crate::io::{Device, Io};
 use crate::message::{SyncPoint, Ticket};
@@ -42,9 +42,9 @@ impl Replica {
         self.intent.mark(io.regions.covering(&blocks));
         self.note_generations(io, first, &bytes);
         self.observe_write(io, first, &bytes);
-        if let Some(seq) = newest_root_in(io, first, &bytes) {
-            self.newest_root = self.newest_root.max(seq);
-            self.intent.root_written(seq);
+        if let Some(seq) = newest_checkpoint_in(io, first, &bytes) {
+            self.newest_checkpoint = self.newest_checkpoint.max(seq);
+            self.intent.checkpoint_written(seq);
         }
         let key: Ticket = io.ticket();
         let is_saved: bool = self.begin_saving(now, io, key, &blocks);
@@ -61,7 +61,7 @@ impl Replica {
     }
 
     pub(crate) fn flush(&mut self, now: Instant, io: &mut Io, ticket: Ticket) {
-        self.track(now, io.flush(Device::Copy), Purpose::Write(ticket, 0..0));
+        self.track(now, io.flush(Device::Copy), IoPurpose::Write(ticket, 0..0));
     }
 
     /// Flushes, and then records a sync point: a position in the write stream from which a resync can
@@ -77,16 +77,16 @@ impl Replica {
     ) {
         if io.rules().hold(Rule::KeepOpenWrites) {
             let issued = self.purposes().filter_map(|purpose| match purpose {
-                Purpose::Write(_, blocks) => Some(blocks),
+                IoPurpose::Write(_, blocks) => Some(blocks),
                 _ => None,
             });
 
-            let open = issued.chain(self.queue.values().map(|write| &write.blocks));
-            marks.extend(open.flat_map(|blocks| io.regions.covering(blocks)));
+            let unfinished = issued.chain(self.queue.values().map(|write| &write.blocks));
+            marks.extend(unfinished.flat_map(|blocks| io.regions.covering(blocks)));
         }
-        self.intent.open_point(ticket, point, marks);
+        self.intent.begin_point(ticket, point, marks);
         match io.rules().hold(Rule::FlushSyncPoint) {
-            true => self.track(now, io.flush(Device::Copy), Purpose::SyncPointFlush(ticket)),
+            true => self.track(now, io.flush(Device::Copy), IoPurpose::SyncPointFlush(ticket)),
             false => self.intent.commit_point(ticket),
         }
     }
@@ -98,14 +98,20 @@ impl Replica {
 
     pub(super) fn has_writes_in_flight(&self) -> bool {
         self.purposes()
-            .any(|purpose| matches!(purpose, Purpose::Write(..) | Purpose::Undo(UndoStep::Save(_))))
+            .any(|purpose| matches!(purpose, IoPurpose::Write(..) | IoPurpose::Undo(UndoStep::Save(_))))
     }
 
     pub(super) fn poll_writes(&mut self, now: Instant, io: &mut Io) {
-        let is_writing_bitmap: bool = self.purposes().any(|purpose| matches!(purpose, Purpose::Bitmap));
+        let is_writing_bitmap: bool = self
+            .purposes()
+            .any(|purpose| matches!(purpose, IoPurpose::Bitmap));
         if !is_writing_bitmap && let Some((id, bitmap)) = self.intent.begin_write() {
             let block: Vec<u8> = io.settings.codec.bitmap(id, bitmap).to_vec();
-            self.track(now, io.write(Device::Copy, BITMAP, block, true), Purpose::Bitmap);
+            self.track(
+                now,
+                io.write(Device::Copy, BITMAP, block, true),
+                IoPurpose::Bitmap,
+            );
         }
         for (key, write) in core::mem::take(&mut self.queue) {
             let is_marked: bool = self.intent.are_durable(io.regions.covering(&write.blocks));
@@ -119,7 +125,7 @@ impl Replica {
                     write.bytes,
                     write.durable,
                 );
-                self.track(now, id, Purpose::Write(write.ticket, write.blocks));
+                self.track(now, id, IoPurpose::Write(write.ticket, write.blocks));
             } else {
                 self.queue.insert(key, write);
             }

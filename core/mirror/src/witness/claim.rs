@@ -21,54 +21,54 @@ pub(crate) enum ClaimOutcome {
 
 #[derive(Debug)]
 pub(crate) struct Claim {
-    head: Head,
+    header: Head,
     witness: WitnessId,
     pub(crate) since: Instant,
     /// The I/O in flight: one of the two reads, or `None` for the write.
     transfer: (IoId, Option<Reading>),
-    pub(crate) verdict: Option<ClaimOutcome>,
+    pub(crate) outcome: Option<ClaimOutcome>,
 }
 
 /// The peer's claim slot for this header's epoch.
-pub(super) fn peer_slot(io: &Io, head: &Head) -> ostrakon_core::BlockNo {
-    let slot = io.rules().slot(head.epoch, SLOTS);
+pub(super) fn peer_slot(io: &Io, header: &Head) -> ostrakon_core::BlockNo {
+    let slot = io.rules().slot(header.epoch, SLOTS);
     slot_block(&io.settings.state.geometry, other(io.settings.seat), slot)
 }
 
 impl Claim {
-    pub(crate) fn begin(now: Instant, io: &mut Io, head: Head, witness: WitnessId) -> Self {
+    pub(crate) fn begin(now: Instant, io: &mut Io, header: Head, witness: WitnessId) -> Self {
         Self {
-            head,
+            header,
             witness,
             since: now,
             transfer: (
-                io.read(Device::Witness, peer_slot(io, &head), 1),
+                io.read(Device::Witness, peer_slot(io, &header), 1),
                 Some(Reading::Before),
             ),
-            verdict: None,
+            outcome: None,
         }
     }
 
     /// Fails an undecided claim. All three transfers must succeed on the same device.
     pub(crate) fn interrupt(&mut self) {
-        self.verdict.get_or_insert(ClaimOutcome::Failed);
+        self.outcome.get_or_insert(ClaimOutcome::Failed);
     }
 
     pub(crate) fn handle(&mut self, io: &mut Io, id: IoId, outcome: DiskOutcome<'_>) {
-        if id != self.transfer.0 || self.verdict.is_some() {
+        if id != self.transfer.0 || self.outcome.is_some() {
             return;
         }
-        let (settings, rival) = (io.settings, peer_slot(io, &self.head));
+        let (settings, peer_block) = (io.settings, peer_slot(io, &self.header));
         match (self.transfer.1, outcome) {
             (None, DiskOutcome::Done) => {
-                self.transfer = (io.read(Device::Witness, rival, 1), Some(Reading::After))
+                self.transfer = (io.read(Device::Witness, peer_block, 1), Some(Reading::After))
             }
-            (Some(reading), DiskOutcome::Read(bytes)) => match settings.codec.read_slot(rival, bytes) {
+            (Some(reading), DiskOutcome::Read(bytes)) => match settings.codec.read_slot(peer_block, bytes) {
                 Some(found) if found.witness != self.witness => self.interrupt(),
-                Some(found) if !settings.rules.passes(reading, &self.head, found) => {
-                    self.verdict = Some(ClaimOutcome::Lost);
+                Some(found) if !settings.rules.passes(reading, &self.header, found) => {
+                    self.outcome = Some(ClaimOutcome::Lost);
                 }
-                Some(_) if reading == Reading::After => self.verdict = Some(ClaimOutcome::Won),
+                Some(_) if reading == Reading::After => self.outcome = Some(ClaimOutcome::Won),
                 Some(_) => self.write(io),
                 None => self.interrupt(),
             },
@@ -77,7 +77,7 @@ impl Claim {
     }
 
     fn write(&mut self, io: &mut Io) {
-        let (settings, epoch, witness) = (io.settings, self.head.epoch, self.witness);
+        let (settings, epoch, witness) = (io.settings, self.header.epoch, self.witness);
         let at = slot_block(
             &settings.state.geometry,
             settings.seat,

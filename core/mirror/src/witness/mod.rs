@@ -1,6 +1,6 @@
 //! Monitors the witness, the shared device that breaks ties between the two hosts.
 //!
-//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records (*cards*)
+//! `Mirror` runs a periodic *probe*. It reads the witness's label, both hosts' status records (`Card`)
 //! and histories, and the peer's claim slot, and rewrites the local ones if needed. This shows whether
 //! the witness is healthy and really shared, and whether the peer has claimed the right to run standalone.
 
@@ -37,19 +37,19 @@ const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
 /// A standalone replica waits up to this long for the first probe, which could show that it is out of date.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
-/// A card with a stamp that is up to this much higher was written later by the same process.
+/// A status record with a stamp that is up to this much higher was written later by the same process.
 const STAMPS_MAX: u64 = 1 << 32;
 
-/// The id of a witness, and the stamp of a card on it.
-type CardStamp = (WitnessId, u64);
+/// The id of a witness, and the stamp of a status record on it.
+type RecordStamp = (WitnessId, u64);
 
 /// A probe's I/O, in order: two reads, then the writes that are due.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    Header,
+    Metadata,
     Slot(WitnessId, Head),
     Histories(WitnessId),
-    Card(WitnessId, Card),
+    StatusRecord(WitnessId, Card),
 }
 
 #[derive(Debug)]
@@ -57,22 +57,22 @@ struct Probe {
     step: Step,
     transfer: IoId,
     since: Instant,
-    /// The card that the peer reported having written before the probe began.
-    expected: Option<CardStamp>,
+    /// The status record that the peer reported having written before the probe began.
+    expected: Option<RecordStamp>,
 }
 
 /// What a probe does next.
 enum Next {
     Step(Step, IoId),
-    Ends(Result<WitnessId, WitnessTrouble>),
+    Done(Result<WitnessId, WitnessTrouble>),
 }
 
 /// The host state that a probe depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ProbeInput {
-    pub(crate) head: Option<Head>,
-    pub(crate) newest: Rank,
-    pub(crate) peer_card: Option<CardStamp>,
+    pub(crate) header: Option<Head>,
+    pub(crate) highest_rank: Rank,
+    pub(crate) peer_record: Option<RecordStamp>,
     pub(crate) is_in_sync: bool,
     pub(crate) tip: Option<BranchId>,
     pub(crate) activity: Activity,
@@ -100,14 +100,15 @@ pub(crate) struct Witness {
     /// The content of a [`Step::Histories`].
     publishing: Option<SeatHistories>,
     lease: Option<BranchLease>,
-    /// The local card, and when it was written.
+    /// The local status record, and when it was written.
     written: Option<(Card, Instant)>,
     stamp: u64,
-    /// Whether the last probe has found the card that the peer had written. `None` if it knew of none.
+    /// Whether the last probe has found the status record that the peer reported having written, which
+    /// proves that both hosts use the same device (C8). `None` if the peer had reported none.
     pub(crate) is_shared: Option<bool>,
     pub(crate) inherited: InheritedProof,
     /// An epoch that the peer has claimed.
-    pub(crate) outclaimed: Option<u64>,
+    pub(crate) peer_claimed_epoch: Option<u64>,
     /// The witness counts as slow until then.
     slow_until: Instant,
     /// An exponential moving average.
@@ -132,7 +133,7 @@ impl Witness {
             stamp,
             is_shared: None,
             inherited: InheritedProof::default(),
-            outclaimed: None,
+            peer_claimed_epoch: None,
             slow_until: now,
             mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
@@ -154,7 +155,7 @@ impl Witness {
         self.state.ok()
     }
 
-    pub(crate) fn own_card(&self) -> Option<CardStamp> {
+    pub(crate) fn own_record(&self) -> Option<RecordStamp> {
         Some((self.id()?, self.written?.0.stamp))
     }
 
@@ -163,7 +164,7 @@ impl Witness {
         now >= self.probed_by
     }
 
-    pub(crate) fn trouble(&self, now: Instant) -> Option<WitnessTrouble> {
+    pub(crate) fn fault(&self, now: Instant) -> Option<WitnessTrouble> {
         let hangs = self
             .probe
             .as_ref()
@@ -175,11 +176,11 @@ impl Witness {
 
     /// Whether the election should use the witness, as far as this host can tell.
     pub(crate) fn is_usable(&self, now: Instant) -> bool {
-        self.trouble(now).is_none() && self.mean_latency <= MEAN_LATENCY_MAX
+        self.fault(now).is_none() && self.mean_latency <= MEAN_LATENCY_MAX
     }
 
-    pub(crate) fn record_latency(&mut self, took: Duration) {
-        self.mean_latency = Duration((3 * self.mean_latency.0 + took.min(SLOW_AFTER).0) / 4);
+    pub(crate) fn record_latency(&mut self, latency: Duration) {
+        self.mean_latency = Duration((3 * self.mean_latency.0 + latency.min(SLOW_AFTER).0) / 4);
     }
 
     /// A request of the election has failed, or takes too long.
@@ -193,10 +194,10 @@ impl Witness {
             let count = seat_history_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
             (self.input, self.history) = (input, history.cloned());
             self.probe = Some(Probe {
-                step: Step::Header,
+                step: Step::Metadata,
                 transfer: io.read(Device::Witness, LABELS[0], count as u32),
                 since: now,
-                expected: input.peer_card,
+                expected: input.peer_record,
             });
         }
     }
@@ -210,20 +211,20 @@ impl Witness {
             self.slow_until = now + SLOW_COOLDOWN;
         }
         let next = match (probe.step, outcome) {
-            (Step::Header, DiskOutcome::Read(bytes)) => self.read_header(now, io, bytes, probe.expected),
-            (Step::Slot(witness, head), DiskOutcome::Read(bytes)) => {
-                self.check_peer_slot(now, io, bytes, witness, &head)
+            (Step::Metadata, DiskOutcome::Read(bytes)) => self.read_metadata(now, io, bytes, probe.expected),
+            (Step::Slot(witness, header), DiskOutcome::Read(bytes)) => {
+                self.check_peer_slot(now, io, bytes, witness, &header)
             }
             (Step::Histories(witness), DiskOutcome::Done) => {
                 self.histories_written(now, probe.since, io.settings.seat);
-                self.write_card(now, io, witness)
+                self.write_status_record(now, io, witness)
             }
-            (Step::Card(witness, card), DiskOutcome::Done) => {
-                self.view.cards[io.settings.seat.index() as usize] = Some(card);
-                self.written = Some((card, now));
-                Next::Ends(Ok(witness))
+            (Step::StatusRecord(witness, record), DiskOutcome::Done) => {
+                self.view.cards[io.settings.seat.index() as usize] = Some(record);
+                self.written = Some((record, now));
+                Next::Done(Ok(witness))
             }
-            _ => Next::Ends(Err(WitnessTrouble::Fails)),
+            _ => Next::Done(Err(WitnessTrouble::Fails)),
         };
         match next {
             Next::Step(step, transfer) => {
@@ -235,7 +236,7 @@ impl Witness {
                     ..probe
                 });
             }
-            Next::Ends(state) => {
+            Next::Done(state) => {
                 self.written.take_if(|_| state.is_err());
                 let interval: Duration = match state {
                     Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
@@ -246,22 +247,32 @@ impl Witness {
         }
     }
 
-    fn read_header(&mut self, now: Instant, io: &mut Io, bytes: &[u8], expected: Option<CardStamp>) -> Next {
+    fn read_metadata(
+        &mut self,
+        now: Instant,
+        io: &mut Io,
+        bytes: &[u8],
+        expected: Option<RecordStamp>,
+    ) -> Next {
         let codec = io.settings.codec;
         let Some(Label::Witness(Some(witness))) = codec.read_label(LABELS[0], nth_block(bytes, 0)) else {
-            return Next::Ends(Err(WitnessTrouble::Invalid));
+            return Next::Done(Err(WitnessTrouble::Invalid));
         };
         self.view = codec.read_witness(|at: BlockNo| nth_block(bytes, (at.0 - LABELS[0].0) as usize));
         let theirs: Option<Card> = self.view.card(other(io.settings.seat));
         self.is_shared = expected.map(|(id, stamp)| {
-            id == witness && theirs.is_some_and(|card| card.stamp.wrapping_sub(stamp) < STAMPS_MAX)
+            id == witness && theirs.is_some_and(|record| record.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });
         self.inherited.note_probe(self.is_shared);
-        self.outclaimed.take_if(|_| self.state != Ok(witness));
-        match self.input.head.filter(|head| head.standing == Standing::Paired) {
-            Some(head) => {
-                let read = io.read(Device::Witness, claim::peer_slot(io, &head), 1);
-                Next::Step(Step::Slot(witness, head), read)
+        self.peer_claimed_epoch.take_if(|_| self.state != Ok(witness));
+        match self
+            .input
+            .header
+            .filter(|header| header.standing == Standing::Paired)
+        {
+            Some(header) => {
+                let read = io.read(Device::Witness, claim::peer_slot(io, &header), 1);
+                Next::Step(Step::Slot(witness, header), read)
             }
             None => self.publish(now, io, witness),
         }
@@ -273,15 +284,15 @@ impl Witness {
         io: &mut Io,
         bytes: &[u8],
         witness: WitnessId,
-        head: &Head,
+        header: &Head,
     ) -> Next {
-        let found = io.settings.codec.read_slot(claim::peer_slot(io, head), bytes);
+        let found = io.settings.codec.read_slot(claim::peer_slot(io, header), bytes);
         let Some(found) = found.filter(|found| found.witness == witness) else {
-            return Next::Ends(Err(WitnessTrouble::Invalid));
+            return Next::Done(Err(WitnessTrouble::Invalid));
         };
         let rules = io.rules();
-        if rules.may_claim_at(head, witness) && !rules.passes(Reading::Before, head, found) {
-            self.outclaimed = Some(head.epoch);
+        if rules.may_claim_at(header, witness) && !rules.passes(Reading::Before, header, found) {
+            self.peer_claimed_epoch = Some(header.epoch);
         }
         self.publish(now, io, witness)
     }

@@ -10,8 +10,8 @@ use crate::io::{Device, Io};
 use crate::legacy;
 use crate::rules::{Head, Rank, Rule, WitnessId};
 
-/// An unchanged card is rewritten this often, to detect a witness that rejects writes.
-const CARD_INTERVAL: Duration = Duration::from_secs(10);
+/// An unchanged status record is rewritten this often, to detect a witness that rejects writes.
+const STATUS_RECORD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What this host does with its replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,7 +31,7 @@ pub(super) struct BranchLease {
 }
 
 impl Witness {
-    /// Whether a promotion may have given up this branch, so that nothing may be added to it.
+    /// Whether a promotion may have abandoned this branch, so that nothing may be added to it.
     pub(crate) fn has_branch_expired(&self, now: Instant, branch: BranchId) -> bool {
         self.lease
             .is_some_and(|lease| lease.branch == branch && now >= lease.until)
@@ -45,15 +45,15 @@ impl Witness {
     }
 
     pub(super) fn publish(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
-        let (seat, head): (SeatNumber, Option<Head>) = (io.settings.seat, self.input.head);
-        if legacy::must_keep_card(head, self.history.as_ref(), &self.view, seat) {
-            return Next::Ends(Ok(witness));
+        let (seat, header): (SeatNumber, Option<Head>) = (io.settings.seat, self.input.header);
+        if legacy::must_keep_status_record(header, self.history.as_ref(), &self.view, seat) {
+            return Next::Done(Ok(witness));
         }
         // Beside newer histories, a promotion's proof would appear to apply to them.
         let has_proof: bool = legacy::has_proof(&self.view, seat);
         let due: Option<SeatHistories> = self.due_histories(seat);
         let Some(histories) = due.filter(|_| io.rules().hold(Rule::Ancestry) && !has_proof) else {
-            return self.write_card(now, io, witness);
+            return self.write_status_record(now, io, witness);
         };
         // A write that fails may still land, so the lease starts with the attempt.
         if let Some(branch) = self.input.open_branch()
@@ -76,7 +76,7 @@ impl Witness {
     fn due_histories(&self, seat: SeatNumber) -> Option<SeatHistories> {
         let found: Option<&SeatHistories> = self.view.of(seat);
         let mut next: SeatHistories = found.cloned().unwrap_or_default();
-        if self.input.head.is_some() {
+        if self.input.header.is_some() {
             let is_open: bool = self.input.open_branch().is_some();
             next.present = self.history.clone().map(|own| History { is_open, ..own });
             next.has_diverged = self.input.has_diverged;
@@ -84,7 +84,7 @@ impl Witness {
                 next.served.clone_from(&next.present);
             }
         }
-        let could_serve: bool = self.input.head.is_some_and(|head| head.rank().is_some());
+        let could_serve: bool = self.input.header.is_some_and(|header| header.rank().is_some());
         (could_serve && !self.input.is_in_sync || found != Some(&next)).then(|| SeatHistories {
             stamp: next.stamp.wrapping_add(1),
             ..next
@@ -100,26 +100,28 @@ impl Witness {
         }
     }
 
-    pub(super) fn write_card(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
+    pub(super) fn write_status_record(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
         let seat: SeatNumber = io.settings.seat;
-        let ranks = self.view.cards.iter().flatten().map(|card| card.newest);
-        let mut card: Card = Card {
+        let ranks = self.view.cards.iter().flatten().map(|record| record.newest);
+        let mut record: Card = Card {
             stamp: self.stamp,
             addr: io.settings.addr,
-            own: self.input.head.as_ref().and_then(Head::rank),
-            newest: ranks.fold(self.input.newest, Rank::max),
+            own: self.input.header.as_ref().and_then(Head::rank),
+            newest: ranks.fold(self.input.highest_rank, Rank::max),
             names_histories: io.rules().hold(Rule::Ancestry)
                 && (self.view.of(seat).is_some() || !legacy::has_proof(&self.view, seat)),
         };
-        let is_fresh: bool = self.written.is_some_and(|(_, at)| now.since(at) < CARD_INTERVAL);
-        if is_fresh && self.view.card(seat) == Some(card) {
-            return Next::Ends(Ok(witness));
+        let is_fresh: bool = self
+            .written
+            .is_some_and(|(_, at)| now.since(at) < STATUS_RECORD_INTERVAL);
+        if is_fresh && self.view.card(seat) == Some(record) {
+            return Next::Done(Ok(witness));
         }
         self.stamp = self.stamp.wrapping_add(1);
-        card.stamp = self.stamp;
-        let block = io.settings.codec.card(seat, &card).to_vec();
+        record.stamp = self.stamp;
+        let block = io.settings.codec.card(seat, &record).to_vec();
         Next::Step(
-            Step::Card(witness, card),
+            Step::StatusRecord(witness, record),
             io.write(Device::Witness, card_block(seat), block, true),
         )
     }

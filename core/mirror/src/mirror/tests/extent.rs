@@ -2,7 +2,7 @@
 
 use ostrakon_core::{BlockNo, Duration};
 
-use super::rig::{Rig, place, version};
+use super::rig::{Rig, test_block, version};
 use super::{before_resync, paired};
 use crate::rules::Rules;
 use crate::rules::Standing::{Alone, Behind, Paired};
@@ -11,7 +11,7 @@ const EXTENT: u64 = 1_500;
 
 fn extend(rig: &mut Rig, host: usize) {
     rig.hosts[host].mirror.handle_extended(EXTENT);
-    rig.pass(Duration::from_secs(1));
+    rig.run_for(Duration::from_secs(1));
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn growth_requires_new_size_in_both_labels() {
         [EXTENT; 3]
     );
     let write = rig.write_at(0, BlockNo(EXTENT - 1), &version(5), true);
-    assert!(rig.succeeds(0, write) && rig.standings() == [Paired; 2]);
+    assert!(rig.succeeds(0, write) && rig.replica_states() == [Paired; 2]);
     assert!(rig.hosts[1].replica.block(BlockNo(EXTENT - 1)) == version(5));
 }
 
@@ -39,11 +39,13 @@ fn resync_waits_for_equal_sizes_and_covers_new_blocks() {
     for larger in 0..2 {
         let mut rig = before_resync(Rules::ALL);
         extend(&mut rig, larger);
-        rig.tell_recovered(0);
+        rig.notify_recovered(0);
         rig.settle();
-        assert!(rig.standings() == [Alone, Behind] && rig.hosts[1].replica.block(place()) == version(1));
+        assert!(
+            rig.replica_states() == [Alone, Behind] && rig.hosts[1].replica.block(test_block()) == version(1)
+        );
         extend(&mut rig, 1 - larger);
-        assert_eq!(rig.standings(), [Paired; 2]);
+        assert_eq!(rig.replica_states(), [Paired; 2]);
         assert!(
             rig.hosts[1]
                 .replica

@@ -3,8 +3,8 @@
 use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, IoId};
 
-use super::rig::{CODEC, Disk, Rig, place, version};
-use super::{EPOCH, OTHER_PAIR, before_resync, head, paired, resync};
+use super::rig::{CODEC, Disk, Rig, test_block, version};
+use super::{EPOCH, OTHER_PAIR, before_resync, header, paired, resync};
 use crate::blocks::{Card, CopyLabel, ReplicaHistories, card_block, history_blocks};
 use crate::history::{BRANCH_LEASE, BranchId, History, Position};
 use crate::message::{Body, Command, SessionRequest};
@@ -17,16 +17,16 @@ const RELEASE_0_7_0: Rules = Rules::ALL.without(Rule::Ancestry);
 const PROMOTED: Head = Head {
     epoch: 2_048,
     pair: None,
-    ..head(Alone)
+    ..header(Alone)
 };
 
 fn history(rig: &Rig, host: usize) -> Option<History> {
     rig.hosts[host].mirror.node.replica.history().cloned()
 }
 
-fn put_replica(rig: &mut Rig, host: usize, head: Head, own: Option<History>) {
+fn put_replica(rig: &mut Rig, host: usize, header: Head, own: Option<History>) {
     let label: CopyLabel = CopyLabel {
-        head,
+        head: header,
         names_histories: own.is_some(),
         bitmap: None,
         ..rig.label(host)
@@ -48,10 +48,10 @@ pub(super) fn returned_disk_does_not_stop_the_leader(rules: Rules) -> bool {
         let mut rig: Rig = paired(rules);
         put_replica(&mut rig, 1, PROMOTED, history);
         rig.power_cycle(1);
-        rig.pass(Duration::from_secs(1));
+        rig.run_for(Duration::from_secs(1));
         let write: IoId = rig.write(0, 3, true);
         rig.succeeds(0, write)
-            && rig.hosts[1].replica.block(place()) == version(2)
+            && rig.hosts[1].replica.block(test_block()) == version(2)
             && (0..2).all(|host| rig.report(host).obstacle == Some(Obstacle::Split))
     })
 }
@@ -65,9 +65,9 @@ pub(super) fn newer_replica_refuses_a_restored_leader(rules: Rules) -> bool {
             logged: 2,
             revision: 3,
         },
-        ..History::unknown(&head(Paired), BranchId::MIN)
+        ..History::unknown(&header(Paired), BranchId::MIN)
     };
-    put_replica(&mut rig, 1, head(Paired), Some(newer));
+    put_replica(&mut rig, 1, header(Paired), Some(newer));
     rig.power_cycle(1);
     let request: SessionRequest = SessionRequest::Invite(Invitation {
         epoch: EPOCH + 1,
@@ -75,7 +75,7 @@ pub(super) fn newer_replica_refuses_a_restored_leader(rules: Rules) -> bool {
     });
     (rig.hosts[1].mirror).handle_message(rig.now, Message(Body::Command(1, Command::Open(request))));
     rig.settle();
-    rig.head(1) == head(Paired)
+    rig.header(1) == header(Paired)
 }
 
 pub(super) fn leader_changes_its_branch_after_missed_heartbeats(rules: Rules) -> bool {
@@ -83,11 +83,11 @@ pub(super) fn leader_changes_its_branch_after_missed_heartbeats(rules: Rules) ->
     let first: Option<History> = history(&rig, 0);
     let is_same_branch: [bool; 2] = [false, true].map(|witness_hangs| {
         if witness_hangs {
-            rig.hosts[0].holds = |device, _| device == Device::Witness;
+            rig.hosts[0].holds_io = |device, _| device == Device::Witness;
         }
         rig.write(0, 3, true);
-        rig.pass(BRANCH_LEASE + Duration::from_secs(1));
-        rig.hosts[0].holds = |_, _| false;
+        rig.run_for(BRANCH_LEASE + Duration::from_secs(1));
+        rig.hosts[0].holds_io = |_, _| false;
         rig.settle();
         let write: IoId = rig.write(0, 4, true);
         assert!(rig.succeeds(0, write));
@@ -107,7 +107,7 @@ fn serving_leader_survives_promotion_that_missed_its_heartbeats() {
     put_replica(&mut rig, 1, PROMOTED, Some(promoted));
     rig.power_cycle(1);
     assert_eq!(
-        (rig.standings(), rig.report(1).obstacle),
+        (rig.replica_states(), rig.report(1).obstacle),
         ([Alone; 2], Some(Obstacle::Split))
     );
 }
@@ -156,27 +156,30 @@ fn old_release_promotion_never_overwrites_newer_writes() {
     // A proof that names the histories is from this release, whose host was rolled back afterwards.
     for (has_served, names_histories) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut rig: Rig = before_resync(Rules::ALL);
-        rig.hosts[0].holds = |device, _| device == Device::Witness;
+        rig.hosts[0].holds_io = |device, _| device == Device::Witness;
         if has_served {
             rig.elect(0, 2);
             rig.settle();
         }
         let (seat, rank): (SeatNumber, Rank) = (SeatNumber::One, PROMOTED.rank().unwrap());
-        let card: Card = CODEC
+        let record: Card = CODEC
             .read_card(seat, &rig.witness.block(card_block(seat)))
             .unwrap();
         let proof: Card = Card {
             names_histories,
-            ..legacy::superseded(card, rank)
+            ..legacy::superseded(record, rank)
         };
         rig.witness
             .durable
             .insert(card_block(seat), CODEC.card(seat, &proof));
         put_replica(&mut rig, 1, PROMOTED, None);
         restart_with(&mut rig, 1, RELEASE_0_7_0);
-        rig.hosts[0].holds = |_, _| false;
+        rig.hosts[0].holds_io = |_, _| false;
         rig.power_cycle(0);
-        rig.pass(Duration::from_secs(3));
-        assert_eq!(rig.standings(), [if has_served { Alone } else { Behind }, Alone]);
+        rig.run_for(Duration::from_secs(3));
+        assert_eq!(
+            rig.replica_states(),
+            [if has_served { Alone } else { Behind }, Alone]
+        );
     }
 }

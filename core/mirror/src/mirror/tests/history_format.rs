@@ -9,7 +9,7 @@ use crate::history::{BranchId, History, Position};
 use crate::rules::{Head, Invitation, PairId};
 
 fn in_sync(logged: u64) -> History {
-    let head: Head = Invitation {
+    let header: Head = Invitation {
         epoch: 3,
         pair: PairId::MIN,
     }
@@ -20,7 +20,7 @@ fn in_sync(logged: u64) -> History {
             logged,
             revision: logged + 1,
         },
-        ..History::unknown(&head, BranchId::MAX)
+        ..History::unknown(&header, BranchId::MAX)
     }
 }
 

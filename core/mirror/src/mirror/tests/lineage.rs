@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use ostrakon_core::Duration;
 use ostrakon_core::store::{Block, Notice};
 
-use super::rig::{Rig, map, map_of, place, root};
-use super::{EPOCH, OTHER_PAIR, head, reads_store, resync};
+use super::rig::{Rig, checkpoint_record, map, map_of, test_block};
+use super::{EPOCH, OTHER_PAIR, header, reads_store, resync};
 use crate::rules::Standing::{self, Alone, Behind, Paired};
 use crate::rules::{GENERATIONS_PER_LEAP, Head, Rank, Rule, Rules};
 use crate::{Device, Obstacle, legacy};
@@ -17,20 +17,22 @@ const CORRUPT: Block = [0xAA; _];
 const PROMOTED: Head = Head {
     epoch: EPOCH + 2_048,
     pair: None,
-    ..head(Alone)
+    ..header(Alone)
 };
 
 const OUTRANKED: Head = Head {
     pair: None,
-    ..head(Behind)
+    ..header(Behind)
 };
 
 /// Host 0 leads, and has not invited its peer yet. Each has one of these blocks.
-fn before_resync(rules: [Rules; 2], heads: [Head; 2], blocks: [Block; 2]) -> Rig {
-    let mut rig: Rig = Rig::new(Rules::ALL, heads);
+fn before_resync(rules: [Rules; 2], headers: [Head; 2], blocks: [Block; 2]) -> Rig {
+    let mut rig: Rig = Rig::new(Rules::ALL, headers);
     for ((host, rules), block) in rig.hosts.iter_mut().zip(rules).zip(blocks) {
         host.mirror.node.io.settings.rules = rules;
-        host.replica.durable.extend([(place(), block), root(1)]);
+        host.replica
+            .durable
+            .extend([(test_block(), block), checkpoint_record(1)]);
     }
     rig.link();
     rig.elect(0, 1);
@@ -41,8 +43,8 @@ fn before_resync(rules: [Rules; 2], heads: [Head; 2], blocks: [Block; 2]) -> Rig
 /// The blocks after the resync and a pass of the scrub.
 fn outcome(rig: Rig) -> [Block; 2] {
     let mut rig: Rig = resync(rig);
-    rig.pass(Duration::from_secs(3));
-    rig.hosts.each_ref().map(|host| host.replica.block(place()))
+    rig.run_for(Duration::from_secs(3));
+    rig.hosts.each_ref().map(|host| host.replica.block(test_block()))
 }
 
 /// Stands for a host of release 0.5.0 or 0.6.0.
@@ -72,10 +74,10 @@ fn replica_that_missed_last_pairing_is_no_repair_source() {
     };
     let of_unflushed_resync: Head = Head {
         witness: None,
-        ..head(Behind)
+        ..header(Behind)
     };
     for theirs in [of_earlier_epoch, of_unfinished_resync, of_unflushed_resync] {
-        let rig: Rig = before_resync([Rules::ALL; 2], [head(Alone), theirs], [BLANK, map(9)]);
+        let rig: Rig = before_resync([Rules::ALL; 2], [header(Alone), theirs], [BLANK, map(9)]);
         assert!(outcome(rig) == [BLANK; 2], "{theirs:?}");
     }
 }
@@ -85,7 +87,7 @@ fn rejected_block_is_not_replaced_from_an_abandoned_history() {
     let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [map(3), map(9)]);
     rig.hosts[0]
         .mirror
-        .handle_notice(rig.now, &Notice::Damaged(place()));
+        .handle_notice(rig.now, &Notice::Damaged(test_block()));
     assert!(outcome(rig) == [map(3); 2]);
 }
 
@@ -94,36 +96,38 @@ fn resync_overwrites_abandoned_block_despite_read_errors() {
     for unreadable in [&[0][..], &[1], &[0, 1]] {
         let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
         for &host in unreadable {
-            rig.hosts[host].replica.timeouts = Vec::from([place()]);
+            rig.hosts[host].replica.timeouts = Vec::from([test_block()]);
         }
-        rig.tell_recovered(0);
-        rig.pass(Duration::from_secs(1));
-        assert_eq!(rig.standings(), [Paired; 2]);
+        rig.notify_recovered(0);
+        rig.run_for(Duration::from_secs(1));
+        assert_eq!(rig.replica_states(), [Paired; 2]);
         assert!(
-            rig.hosts.iter().all(|host| host.replica.block(place()) == BLANK),
+            rig.hosts
+                .iter()
+                .all(|host| host.replica.block(test_block()) == BLANK),
             "{unreadable:?}"
         );
     }
 }
 
-/// Release 0.6.0 leaves the same head after an interrupted promotion as after an outage.
+/// Release 0.6.0 leaves the same header after an interrupted promotion as after an outage.
 #[test]
 fn peer_is_repair_source_unless_its_promotion_has_begun() {
     for (generation, is_taken) in [(4, true), (GENERATIONS_PER_LEAP + 1, false)] {
         let blocks: [Block; 2] = [CORRUPT, map_of(generation)];
-        let rig: Rig = before_resync([Rules::ALL; 2], [head(Alone), OUTRANKED], blocks);
+        let rig: Rig = before_resync([Rules::ALL; 2], [header(Alone), OUTRANKED], blocks);
         assert!(outcome(rig) == [blocks[usize::from(is_taken)]; 2], "{generation}");
     }
 }
 
 #[test]
 fn resumed_resync_keeps_the_lineage_of_the_first_attempt() {
-    for (own, expected) in [(head(Alone), map(9)), (PROMOTED, CORRUPT)] {
+    for (own, expected) in [(header(Alone), map(9)), (PROMOTED, CORRUPT)] {
         let mut rig: Rig = before_resync([Rules::ALL, OLD], [own, OUTRANKED], [CORRUPT, map(9)]);
-        rig.hosts[1].holds = reads_store;
-        rig.tell_recovered(0);
-        rig.pass(Duration::from_millis(600));
-        rig.hosts[1].holds = |_, _| false;
+        rig.hosts[1].holds_io = reads_store;
+        rig.notify_recovered(0);
+        rig.run_for(Duration::from_millis(600));
+        rig.hosts[1].holds_io = |_, _| false;
         rig.power_cycle(1);
         assert!(outcome(rig) == [expected; 2], "{own:?}");
     }
@@ -139,10 +143,10 @@ const fn protected(epoch: u64) -> Head {
 
 /// The state and the split brain flag of each replica, after a later promotion has met a higher one.
 fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
-    let heads: [Head; 2] = [2_048, 4_096].map(protected);
-    let mut rig: Rig = Rig::new(rules, heads);
+    let headers: [Head; 2] = [2_048, 4_096].map(protected);
+    let mut rig: Rig = Rig::new(rules, headers);
     rig.link();
-    rig.pass(Duration::from_secs(3));
+    rig.run_for(Duration::from_secs(3));
     [0, 1].map(|host| (rig.label(host).head.standing, rig.label(host).has_diverged))
 }
 
@@ -161,9 +165,9 @@ fn restored_promoted_replica_does_not_adopt_its_lost_rank() {
         is_alone: true,
     };
     rig.link();
-    rig.pass(Duration::from_secs(3));
+    rig.run_for(Duration::from_secs(3));
     assert_eq!(
-        (rig.head(0), rig.report(0).obstacle),
+        (rig.header(0), rig.report(0).obstacle),
         (protected(2_048), Some(Obstacle::Split))
     );
 }
@@ -173,7 +177,7 @@ fn outranked_promoted_replica_waits_for_the_witness() {
     let mut rig: Rig = Rig::new(Rules::ALL, [2_048, 4_096].map(protected));
     rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
     rig.link();
-    rig.pass(Duration::from_secs(15));
+    rig.run_for(Duration::from_secs(15));
     assert_eq!(
         [0, 1].map(|host| rig.report(host).obstacle),
         [Some(Obstacle::Unconfirmed), None]

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use ostrakon_core::session::handshake::Entropy;
 use ostrakon_core::{DiskRequest, IoId};
 
-use self::rig::{Rig, WITNESS, place, version};
+use self::rig::{Rig, WITNESS, test_block, version};
 use crate::blocks::{LABELS, SLOTS};
 use crate::message::{Body, Command, SessionRequest};
 use crate::rules::Standing::{Alone, Behind, Paired};
@@ -24,9 +24,9 @@ const EPOCH: u64 = 5;
 const PAIR: PairId = PairId::new(50).unwrap();
 const OTHER_PAIR: PairId = PairId::new(60).unwrap();
 
-const fn head(standing: Standing) -> Head {
+const fn header(replica_state: Standing) -> Head {
     Head {
-        standing,
+        standing: replica_state,
         epoch: EPOCH,
         pair: Some(PAIR),
         witness: Some(WITNESS),
@@ -34,17 +34,17 @@ const fn head(standing: Standing) -> Head {
 }
 
 /// Two hosts that have read their devices, but are not connected.
-fn apart(rules: Rules, heads: [Head; 2]) -> Rig {
-    let mut rig = Rig::new(rules, heads);
+fn disconnected(rules: Rules, headers: [Head; 2]) -> Rig {
+    let mut rig = Rig::new(rules, headers);
     rig.settle();
     rig
 }
 
 /// Host 0 leads standalone, and has not yet invited its peer, which has an older block.
 fn before_resync(rules: Rules) -> Rig {
-    let mut rig = Rig::new(rules, [head(Alone), head(Behind)]);
+    let mut rig = Rig::new(rules, [header(Alone), header(Behind)]);
     for (host, seq) in rig.hosts.iter_mut().zip([2, 1]) {
-        host.replica.durable.insert(place(), version(seq));
+        host.replica.durable.insert(test_block(), version(seq));
     }
     rig.link();
     let read = rig.elect(0, 1);
@@ -53,9 +53,9 @@ fn before_resync(rules: Rules) -> Rig {
 }
 
 fn resync(mut rig: Rig) -> Rig {
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     rig.settle();
-    assert_eq!(rig.standings(), [Paired; 2]);
+    assert_eq!(rig.replica_states(), [Paired; 2]);
     rig
 }
 
@@ -70,24 +70,24 @@ fn leads(mut rig: Rig, host: usize) -> bool {
 }
 
 fn writes_store(device: Device, request: &DiskRequest) -> bool {
-    device == Device::Copy && matches!(*request, DiskRequest::Write { first, .. } if first == place())
+    device == Device::Copy && matches!(*request, DiskRequest::Write { first, .. } if first == test_block())
 }
 
 fn reads_store(device: Device, request: &DiskRequest) -> bool {
-    device == Device::Copy && matches!(*request, DiskRequest::Read { first, .. } if first == place())
+    device == Device::Copy && matches!(*request, DiskRequest::Read { first, .. } if first == test_block())
 }
 
 /// Whether a request stays open while the peer is silent, and after the link has ended.
 fn waits_for_peer(rules: Rules, submit: fn(&mut Rig) -> IoId) -> bool {
     let mut rig = paired(rules);
-    rig.hosts[1].is_mute = true;
+    rig.hosts[1].holds_messages = true;
     let request = submit(&mut rig);
     rig.settle();
     rig.hosts[0].mirror.handle_unlinked(rig.now);
     !rig.succeeds(0, request)
 }
 
-/// The head of host 1 after an invitation.
+/// The header of host 1 after an invitation.
 fn invited(rules: Rules, own: Head) -> Head {
     let mut rig = Rig::new(rules, [Head::default(), own]);
     rig.link();
@@ -97,19 +97,19 @@ fn invited(rules: Rules, own: Head) -> Head {
         .mirror
         .handle_message(rig.now, Message(Body::Command(1, command)));
     rig.settle();
-    rig.head(1)
+    rig.header(1)
 }
 
 /// Returns whether the mirror has behaved correctly.
-type Scene = fn(Rules) -> bool;
+type Scenario = fn(Rules) -> bool;
 
 /// `None` for a rule that the mirror cannot leave out. Each of those has a test below.
-fn scene(rule: Rule) -> Option<Scene> {
+fn scenario(rule: Rule) -> Option<Scenario> {
     Some(match rule {
         Rule::OneRole | Rule::ForgetClaim | Rule::AlwaysResync | Rule::LeaderFirst => return None,
         Rule::OwnWritesEnd => |rules| {
             let mut rig = paired(rules);
-            rig.hosts[1].holds = writes_store;
+            rig.hosts[1].holds_io = writes_store;
             rig.write(0, 3, true);
             rig.settle();
             !leads(rig, 1)
@@ -119,50 +119,50 @@ fn scene(rule: Rule) -> Option<Scene> {
             rig.write(0, 3, false);
             rig.settle();
             let read = rig.elect(1, 2);
-            rig.succeeds(1, read) && rig.hosts[1].replica.durable[&place()] == version(3)
+            rig.succeeds(1, read) && rig.hosts[1].replica.durable[&test_block()] == version(3)
         },
-        Rule::BehindNeverLeads => |rules| !leads(apart(rules, [head(Behind); 2]), 0),
+        Rule::BehindNeverLeads => |rules| !leads(disconnected(rules, [header(Behind); 2]), 0),
         Rule::WaitForPeer => |rules| waits_for_peer(rules, |rig| rig.write(0, 3, true)),
         Rule::PeerDurable => |rules| {
             let mut rig = paired(rules);
             let write = rig.write(0, 3, true);
-            rig.succeeds(0, write) && rig.hosts[1].replica.durable[&place()] == version(3)
+            rig.succeeds(0, write) && rig.hosts[1].replica.durable[&test_block()] == version(3)
         },
         Rule::ConfirmReads => |rules| waits_for_peer(rules, |rig| rig.read(0)),
         Rule::ReadBefore => |rules| {
-            let mut rig = apart(rules, [head(Paired); 2]);
+            let mut rig = disconnected(rules, [header(Paired); 2]);
             rig.put_claim(1, EPOCH);
             rig.elect(0, 1);
             rig.settle();
             !rig.has_claimed(0, EPOCH)
         },
         Rule::ReadAfter => |rules| {
-            let mut rig = apart(rules, [head(Paired); 2]);
+            let mut rig = disconnected(rules, [header(Paired); 2]);
             for host in 0..2 {
                 rig.elect(host, 1);
             }
             rig.settle();
             assert!(rig.has_claimed(0, EPOCH) && rig.has_claimed(1, EPOCH));
-            rig.standings() != [Alone; 2]
+            rig.replica_states() != [Alone; 2]
         },
         Rule::OrHigher => |rules| {
-            let mut rig = apart(rules, [head(Paired); 2]);
+            let mut rig = disconnected(rules, [header(Paired); 2]);
             rig.put_claim(1, EPOCH + SLOTS);
             !leads(rig, 0)
         },
         Rule::OwnSlot => |rules| {
-            let mut rig = apart(rules, [head(Paired); 2]);
+            let mut rig = disconnected(rules, [header(Paired); 2]);
             let read = rig.elect(0, 1);
             rig.succeeds(0, read) && rig.has_claimed(0, EPOCH)
         },
         Rule::NamedWitness => |rules| {
             let witness = WitnessId::new(7);
             !leads(
-                apart(
+                disconnected(
                     rules,
                     [Head {
                         witness,
-                        ..head(Paired)
+                        ..header(Paired)
                     }; 2],
                 ),
                 0,
@@ -174,7 +174,7 @@ fn scene(rule: Rule) -> Option<Scene> {
                 rules,
                 [Head {
                     witness,
-                    ..head(Paired)
+                    ..header(Paired)
                 }; 2],
             );
             rig.link();
@@ -182,27 +182,27 @@ fn scene(rule: Rule) -> Option<Scene> {
         },
         Rule::ConsentDurable => |rules| {
             // Otherwise the leader's new rank would mark its peer out of date a moment later.
-            let mut rig = Rig::new(rules.without(Rule::HeedRank), [head(Paired); 2]);
+            let mut rig = Rig::new(rules.without(Rule::HeedRank), [header(Paired); 2]);
             rig.link();
             let read = rig.elect(0, 1);
-            rig.succeeds(0, read) && rig.standings() == [Alone, Behind]
+            rig.succeeds(0, read) && rig.replica_states() == [Alone, Behind]
         },
         Rule::OneConsent => |rules| {
-            let mut rig = Rig::new(rules, [head(Paired); 2]);
+            let mut rig = Rig::new(rules, [header(Paired); 2]);
             rig.link();
-            rig.hosts[0].is_mute = true;
+            rig.hosts[0].holds_messages = true;
             rig.elect(0, 2);
             rig.settle();
             rig.hosts[0].ballot = None;
             rig.elect(1, 1);
             rig.settle();
-            rig.standings() == [Paired; 2]
+            rig.replica_states() == [Paired; 2]
         },
         Rule::SamePair => |rules| {
             let (one, pair) = (
                 Head {
                     witness: None,
-                    ..head(Paired)
+                    ..header(Paired)
                 },
                 Some(OTHER_PAIR),
             );
@@ -213,78 +213,78 @@ fn scene(rule: Rule) -> Option<Scene> {
         Rule::RandomPair => |rules| {
             let mut other = before_resync(rules);
             other.hosts[0].mirror.node.io.entropy = Entropy::new([9; 32]);
-            resync(other).head(0).pair != paired(rules).head(0).pair
+            resync(other).header(0).pair != paired(rules).header(0).pair
         },
-        Rule::AloneRefuses => |rules| invited(rules, head(Alone)) == head(Alone),
+        Rule::AloneRefuses => |rules| invited(rules, header(Alone)) == header(Alone),
         Rule::BehindFirst => |rules| {
-            let found = invited(rules, head(Paired));
+            let found = invited(rules, header(Paired));
             (found.standing, found.pair) == (Behind, Some(OTHER_PAIR))
         },
         Rule::ForwardInResync => |rules| {
             let mut rig = before_resync(rules);
-            rig.hosts[1].holds = writes_store;
-            rig.tell_recovered(0);
+            rig.hosts[1].holds_io = writes_store;
+            rig.notify_recovered(0);
             rig.settle();
-            rig.hosts[1].is_mute = true;
+            rig.hosts[1].holds_messages = true;
             let flush = rig.flush(0);
             !rig.succeeds(0, flush)
         },
         Rule::RangeLock => |rules| {
             let mut rig = before_resync(rules);
-            rig.hosts[1].holds = reads_store;
-            rig.tell_recovered(0);
+            rig.hosts[1].holds_io = reads_store;
+            rig.notify_recovered(0);
             rig.settle();
             rig.write(0, 3, true);
             rig.settle();
-            rig.hosts[1].holds = |_, _| false;
-            resync(rig).hosts[1].replica.block(place()) == version(3)
+            rig.hosts[1].holds_io = |_, _| false;
+            resync(rig).hosts[1].replica.block(test_block()) == version(3)
         },
         // A sync point would flush a moment later.
         Rule::FlushResync => |rules| {
             paired(rules.without(Rule::FlushSyncPoint)).hosts[1]
                 .replica
-                .durable[&place()]
+                .durable[&test_block()]
                 == version(2)
         },
         Rule::ProveWitness => |rules| {
             let mut rig = before_resync(rules);
             rig.hosts[1].own_witness = Some(rig.witness.clone());
             let rig = resync(rig);
-            [rig.head(0).witness, rig.head(1).witness] == [Some(WITNESS), None]
+            [rig.header(0).witness, rig.header(1).witness] == [Some(WITNESS), None]
         },
         Rule::HealReads => |rules| {
             let mut rig = paired(rules);
-            rig.hosts[0].replica.durable.remove(&place());
+            rig.hosts[0].replica.durable.remove(&test_block());
             let read = rig.read(0);
-            rig.succeeds(0, read) && rig.hosts[0].replica.block(place()) == version(2)
+            rig.succeeds(0, read) && rig.hosts[0].replica.block(test_block()) == version(2)
         },
         Rule::KeepIntact => |rules| {
             let mut rig = before_resync(rules);
-            rig.hosts[0].replica.durable.remove(&place());
-            resync(rig).hosts[1].replica.block(place()) == version(1)
+            rig.hosts[0].replica.durable.remove(&test_block());
+            resync(rig).hosts[1].replica.block(test_block()) == version(1)
         },
         Rule::ReadAgain => |rules| {
             let mut rig = before_resync(rules);
-            rig.hosts[0].replica.garbles = true;
+            rig.hosts[0].replica.corrupts_next_read = true;
             resync(rig)
                 .hosts
                 .iter()
-                .all(|host| host.replica.block(place()) == version(2))
+                .all(|host| host.replica.block(test_block()) == version(2))
         },
         Rule::HeedRank => |rules| {
             let epoch = EPOCH + 1;
             let mut rig = Rig::new(
                 rules,
                 [
-                    head(Alone),
+                    header(Alone),
                     Head {
                         epoch,
-                        ..head(Paired)
+                        ..header(Paired)
                     },
                 ],
             );
             rig.link();
-            rig.standings() == [Behind, Paired]
+            rig.replica_states() == [Behind, Paired]
         },
         Rule::Ancestry => histories::returned_disk_does_not_stop_the_leader,
         Rule::ForkPosition => histories::newer_replica_refuses_a_restored_leader,
@@ -308,13 +308,13 @@ fn scene(rule: Rule) -> Option<Scene> {
 
 #[test]
 fn each_mirror_rule_is_necessary() {
-    let behaves = |&rule: &Rule| Some((rule, [Rules::ALL, Rules::ALL.without(rule)].map(scene(rule)?)));
-    let wrong = Rule::ALL
+    let behaves = |&rule: &Rule| Some((rule, [Rules::ALL, Rules::ALL.without(rule)].map(scenario(rule)?)));
+    let failures = Rule::ALL
         .iter()
         .filter_map(behaves)
         .filter(|(_, found)| *found != [true, false]);
     assert_eq!(
-        Vec::from_iter(wrong),
+        Vec::from_iter(failures),
         [],
         "whether the mirror behaves with the rule, and without it"
     );
@@ -323,62 +323,62 @@ fn each_mirror_rule_is_necessary() {
 #[test]
 fn leader_fails_requests_after_yielding_to_successor() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[0].holds = reads_store;
+    rig.hosts[0].holds_io = reads_store;
     let open = rig.read(0);
     let theirs = rig.elect(1, 2);
     assert!(rig.succeeds(1, theirs));
-    rig.hosts[0].holds = |_, _| false;
+    rig.hosts[0].holds_io = |_, _| false;
     let later = rig.write(0, 3, true);
     rig.settle();
-    assert_eq!([open, later].map(|id| rig.hosts[0].answers[&id]), [false; 2]);
+    assert_eq!([open, later].map(|id| rig.hosts[0].completions[&id]), [false; 2]);
     assert!(
         rig.hosts
             .iter()
-            .all(|host| host.replica.block(place()) == version(2))
+            .all(|host| host.replica.block(test_block()) == version(2))
     );
 }
 
 #[test]
 fn witness_claim_has_no_effect_after_leadership_loss() {
-    let mut rig = apart(Rules::ALL, [head(Paired); 2]);
-    rig.hosts[0].holds =
+    let mut rig = disconnected(Rules::ALL, [header(Paired); 2]);
+    rig.hosts[0].holds_io =
         |device, request| device == Device::Witness && matches!(request, DiskRequest::Write { .. });
     rig.elect(0, 1);
     rig.settle();
     rig.hosts[0].ballot = None;
-    rig.hosts[0].holds = |_, _| false;
+    rig.hosts[0].holds_io = |_, _| false;
     rig.settle();
     assert!(rig.has_claimed(0, EPOCH));
-    assert_eq!(rig.standings(), [Paired; 2]);
+    assert_eq!(rig.replica_states(), [Paired; 2]);
 }
 
 #[test]
 fn peer_marked_paired_is_still_resynced() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[1].holds = writes_store;
+    rig.hosts[1].holds_io = writes_store;
     rig.write(0, 3, true);
     rig.settle();
-    rig.hosts[1].holds = |_, _| false;
+    rig.hosts[1].holds_io = |_, _| false;
     rig.hosts[0].ballot = None;
     rig.power_cycle(1);
-    assert_eq!(rig.standings(), [Paired; 2]);
+    assert_eq!(rig.replica_states(), [Paired; 2]);
     rig.elect(0, 2);
     rig.settle();
-    assert!(resync(rig).hosts[1].replica.block(place()) == version(3));
+    assert!(resync(rig).hosts[1].replica.block(test_block()) == version(3));
 }
 
 #[test]
 fn leader_records_pairing_before_peer() {
     let mut rig = before_resync(Rules::ALL);
-    rig.hosts[0].holds = |device, request| {
+    rig.hosts[0].holds_io = |device, request| {
         device == Device::Copy
             && matches!(request, DiskRequest::Write { first, .. } if LABELS.contains(first))
     };
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     rig.settle();
-    assert!(rig.hosts[1].replica.block(place()) == version(2));
-    assert_eq!(rig.standings(), [Alone, Behind]);
-    rig.hosts[0].holds = |_, _| false;
+    assert!(rig.hosts[1].replica.block(test_block()) == version(2));
+    assert_eq!(rig.replica_states(), [Alone, Behind]);
+    rig.hosts[0].holds_io = |_, _| false;
     resync(rig);
 }
 
@@ -388,20 +388,20 @@ fn resync_starts_only_after_store_recovery() {
     rig.write(0, 3, true);
     // Longer than a store that has not written may take to open.
     (0..50).for_each(|_| rig.settle());
-    assert_eq!(rig.head(1), head(Behind));
+    assert_eq!(rig.header(1), header(Behind));
     resync(rig);
 }
 
 #[test]
 fn out_of_range_epoch_closes_link() {
-    let mut rig = Rig::new(Rules::ALL, [head(Paired); 2]);
+    let mut rig = Rig::new(Rules::ALL, [header(Paired); 2]);
     rig.link();
     let (epoch, pair, mirror) = (u64::MAX, OTHER_PAIR, &mut rig.hosts[1].mirror);
     let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
     mirror.handle_message(rig.now, Message(Body::Command(1, command)));
     assert!(matches!(mirror.next_output(), Some(Output::Disconnect)));
     rig.settle();
-    assert_eq!(rig.head(1), head(Paired));
+    assert_eq!(rig.header(1), header(Paired));
 }
 
 #[test]

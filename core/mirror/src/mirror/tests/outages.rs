@@ -12,21 +12,21 @@ fn survivor_of_resync(leader: Head, peer: Head, is_interrupted: bool) -> Rig {
     rig.link();
     rig.elect(0, 1);
     rig.settle();
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     if is_interrupted {
-        rig.hosts[1].holds =
-            |_, request| matches!(*request, DiskRequest::Read { first, .. } if first == place());
+        rig.hosts[1].holds_io =
+            |_, request| matches!(*request, DiskRequest::Read { first, .. } if first == test_block());
         rig.settle();
-        assert_eq!((rig.head(1).standing, rig.head(1).witness), (Behind, None));
+        assert_eq!((rig.header(1).standing, rig.header(1).witness), (Behind, None));
         for host in &mut rig.hosts {
             host.mirror.handle_unlinked(rig.now);
-            host.holds = |_, _| false;
+            host.holds_io = |_, _| false;
         }
         rig.link();
     }
-    rig.pass(Duration::from_millis(300));
-    assert_eq!(rig.standings(), [Paired; 2]);
-    (rig.hosts[0].ballot, rig.hosts[0].is_mute) = (None, true);
+    rig.run_for(Duration::from_millis(300));
+    assert_eq!(rig.replica_states(), [Paired; 2]);
+    (rig.hosts[0].ballot, rig.hosts[0].holds_messages) = (None, true);
     rig.hosts[1].mirror.handle_unlinked(rig.now);
     rig.hosts[1].mirror.handle_opened(rig.now, Device::Witness);
     rig.settle();
@@ -36,7 +36,7 @@ fn survivor_of_resync(leader: Head, peer: Head, is_interrupted: bool) -> Rig {
 #[test]
 fn the_survivor_leads_with_a_witness_that_the_previous_pairing_has_proven() {
     for is_interrupted in [false, true] {
-        let mut rig: Rig = survivor_of_resync(head(Alone), head(Behind), is_interrupted);
+        let mut rig: Rig = survivor_of_resync(header(Alone), header(Behind), is_interrupted);
         let read: IoId = rig.elect(1, 2);
         assert!(rig.succeeds(1, read), "{is_interrupted}");
     }
@@ -45,18 +45,18 @@ fn the_survivor_leads_with_a_witness_that_the_previous_pairing_has_proven() {
 /// A leader names the witness without proof, so one header does not suffice.
 #[test]
 fn the_survivor_needs_its_peer_unless_both_headers_of_a_pairing_named_the_witness() {
-    let unnamed = |standing: Standing| Head {
+    let unnamed = |replica_state: Standing| Head {
         witness: None,
-        ..head(standing)
+        ..header(replica_state)
     };
-    let stranger: Head = Head {
+    let of_other_pairing: Head = Head {
         pair: Some(OTHER_PAIR),
-        ..head(Behind)
+        ..header(Behind)
     };
     for (leader, peer) in [
-        (unnamed(Alone), head(Behind)),
-        (head(Alone), unnamed(Behind)),
-        (head(Alone), stranger),
+        (unnamed(Alone), header(Behind)),
+        (header(Alone), unnamed(Behind)),
+        (header(Alone), of_other_pairing),
     ] {
         assert_eq!(
             survivor_of_resync(leader, peer, false).report(1).obstacle,
@@ -67,32 +67,32 @@ fn the_survivor_needs_its_peer_unless_both_headers_of_a_pairing_named_the_witnes
 
 #[test]
 fn a_proof_is_not_inherited_after_a_probe_has_found_a_clone() {
-    let mut rig: Rig = Rig::new(Rules::ALL, [head(Alone), head(Behind)]);
+    let mut rig: Rig = Rig::new(Rules::ALL, [header(Alone), header(Behind)]);
     rig.hosts[1].own_witness = Some(rig.witness.clone());
     rig.link();
     rig.elect(0, 1);
     rig.settle();
     assert_eq!(rig.report(1).witness, Some(crate::WitnessTrouble::NotShared));
     rig.hosts[1].mirror.handle_vanished(rig.now, Device::Witness);
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     rig.settle();
-    assert_eq!((rig.head(1).standing, rig.head(1).witness), (Paired, None));
+    assert_eq!((rig.header(1).standing, rig.header(1).witness), (Paired, None));
 }
 
 #[test]
 fn a_raised_silence_rides_out_a_longer_stall_of_the_peer() {
     let mut rig: Rig = before_resync(Rules::ALL);
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     rig.settle();
     for (silence_ms, timeout_ms) in [(50, 800), (1_500, 800), (60_000, 2_000), (3_000, 1_600)] {
         let settings = &mut rig.hosts[0].mirror.node.io.settings;
         settings.silence_max = Duration::from_millis(silence_ms);
         assert_eq!(settings.link_timeout(), Duration::from_millis(timeout_ms));
     }
-    rig.hosts[1].is_mute = true;
+    rig.hosts[1].holds_messages = true;
     let write: IoId = rig.write(0, 3, true);
-    rig.pass(Duration::from_millis(1_400));
-    assert_eq!(rig.standings(), [Paired; 2]);
-    rig.hosts[1].is_mute = false;
+    rig.run_for(Duration::from_millis(1_400));
+    assert_eq!(rig.replica_states(), [Paired; 2]);
+    rig.hosts[1].holds_messages = false;
     assert!(rig.succeeds(0, write));
 }

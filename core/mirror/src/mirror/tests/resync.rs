@@ -5,16 +5,16 @@ use alloc::vec::Vec;
 use ostrakon_core::store::{Block, Notice};
 use ostrakon_core::{BlockNo, DiskRequest, Duration};
 
-use super::rig::{CODEC, Rig, map, place, root, version};
-use super::{apart, before_resync, head, leads, paired, reads_store, resync, writes_store};
+use super::rig::{CODEC, Rig, checkpoint_record, map, test_block, version};
+use super::{before_resync, disconnected, header, leads, paired, reads_store, resync, writes_store};
 use crate::blocks::{BITMAP, CopyLabel, LABELS, UNDO_HEADER};
 use crate::rules::Rules;
 use crate::rules::Standing::{Alone, Behind, Paired};
 use crate::{Degraded, Device, Fallback, Redundancy, Stall};
 
-/// A block in another region and another comparison than [`place`].
-fn far() -> BlockNo {
-    BlockNo(place().0 + 64)
+/// A block in another region and another comparison than [`test_block`].
+fn distant_block() -> BlockNo {
+    BlockNo(test_block().0 + 64)
 }
 
 /// This host goes standalone by consent, and invites nobody yet.
@@ -25,31 +25,34 @@ fn standalone(mut rig: Rig, host: usize) -> Rig {
 }
 
 fn both_have(rig: &Rig, block: Block) -> bool {
-    rig.hosts.iter().all(|host| host.replica.block(place()) == block)
+    rig.hosts
+        .iter()
+        .all(|host| host.replica.block(test_block()) == block)
 }
 
 /// Marks so many regions that in-sync replicas set sync points.
 fn force_sync_points(rig: &mut Rig) {
     for _ in 0..2 {
         for region in 4..12 {
-            rig.write_at(0, BlockNo(place().0 + 4 * region), &version(0), false);
+            rig.write_at(0, BlockNo(test_block().0 + 4 * region), &version(0), false);
         }
-        rig.pass(Duration::from_millis(300));
+        rig.run_for(Duration::from_millis(300));
     }
 }
 
-/// A resync that has overwritten [`place`], and cannot end.
+/// A resync that has overwritten [`test_block`], and cannot end.
 fn stuck_resync(mut rig: Rig) -> Rig {
-    rig.hosts[1].holds = |device, request| {
-        device == Device::Copy && matches!(*request, DiskRequest::Read { first, .. } if first == far())
+    rig.hosts[1].holds_io = |device, request| {
+        device == Device::Copy
+            && matches!(*request, DiskRequest::Read { first, .. } if first == distant_block())
     };
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     rig.settle();
-    assert!(both_have(&rig, version(2)) && rig.standings() == [Alone, Behind]);
+    assert!(both_have(&rig, version(2)) && rig.replica_states() == [Alone, Behind]);
     rig
 }
 
-/// What a promotion of host 1 would find at [`place`].
+/// What a promotion of host 1 would find at [`test_block`].
 fn promoted(rig: &Rig) -> Option<Block> {
     let host = &rig.hosts[1];
     let id = rig
@@ -59,14 +62,14 @@ fn promoted(rig: &Rig) -> Option<Block> {
     let saved = host
         .undo
         .durable
-        .get(&place())
-        .and_then(|entry| CODEC.read_undo_entry(id, place(), entry));
-    Some(saved.unwrap_or(host.replica.block(place())))
+        .get(&test_block())
+        .and_then(|entry| CODEC.read_undo_entry(id, test_block(), entry));
+    Some(saved.unwrap_or(host.replica.block(test_block())))
 }
 
 pub(super) fn a_write_waits_for_its_mark(rules: Rules) -> bool {
     let mut rig = standalone(paired(rules), 0);
-    rig.hosts[0].holds = |_, request| matches!(*request, DiskRequest::Write { first: BITMAP, .. });
+    rig.hosts[0].holds_io = |_, request| matches!(*request, DiskRequest::Write { first: BITMAP, .. });
     rig.write(0, 3, true);
     rig.settle();
     both_have(&rig, version(2))
@@ -74,10 +77,10 @@ pub(super) fn a_write_waits_for_its_mark(rules: Rules) -> bool {
 
 pub(super) fn an_unacknowledged_write_of_the_peer_is_reverted(rules: Rules) -> bool {
     let mut rig = paired(rules);
-    rig.hosts[0].holds = |_, request| matches!(*request, DiskRequest::Write { first: BITMAP, .. });
+    rig.hosts[0].holds_io = |_, request| matches!(*request, DiskRequest::Write { first: BITMAP, .. });
     rig.write(0, 3, true);
     rig.settle();
-    rig.hosts[0].holds = |_, _| false;
+    rig.hosts[0].holds_io = |_, _| false;
     rig.power_cycle(0);
     both_have(&resync(standalone(rig, 0)), version(2))
 }
@@ -94,7 +97,7 @@ pub(super) fn a_restored_replica_is_compared_in_full(rules: Rules) -> bool {
 
 pub(super) fn a_write_of_an_older_release_is_found(rules: Rules) -> bool {
     let mut rig = standalone(paired(rules), 0);
-    rig.hosts[0].replica.durable.insert(place(), version(3));
+    rig.hosts[0].replica.durable.insert(test_block(), version(3));
     rig.put_label(
         0,
         CopyLabel {
@@ -116,32 +119,32 @@ pub(super) fn a_cached_write_outlives_its_mark(rules: Rules) -> bool {
 
 pub(super) fn a_hanging_write_stays_marked(rules: Rules) -> bool {
     let mut rig = paired(rules);
-    rig.hosts[0].holds = writes_store;
+    rig.hosts[0].holds_io = writes_store;
     rig.write(0, 3, true);
     (0..2).for_each(|_| force_sync_points(&mut rig));
-    rig.hosts[0].holds = |_, _| false;
+    rig.hosts[0].holds_io = |_, _| false;
     rig.power_cycle(0);
     both_have(&resync(standalone(rig, 0)), version(2))
 }
 
 pub(super) fn a_resumed_resync_skips_nothing(rules: Rules) -> bool {
     let mut rig = before_resync(rules);
-    rig.hosts[1].holds = reads_store;
-    rig.tell_recovered(0);
-    rig.pass(Duration::from_millis(600));
-    rig.hosts[1].holds = |_, _| false;
+    rig.hosts[1].holds_io = reads_store;
+    rig.notify_recovered(0);
+    rig.run_for(Duration::from_millis(600));
+    rig.hosts[1].holds_io = |_, _| false;
     rig.power_cycle(1);
     both_have(&resync(rig), version(2))
 }
 
 pub(super) fn a_write_waits_for_the_undo_file(rules: Rules) -> bool {
     let mut rig = before_resync(rules);
-    rig.hosts[1].holds = |device, request| match *request {
-        DiskRequest::Write { first, .. } => device == Device::Undo && first == place(),
-        DiskRequest::Read { first, .. } => device == Device::Copy && first == far(),
+    rig.hosts[1].holds_io = |device, request| match *request {
+        DiskRequest::Write { first, .. } => device == Device::Undo && first == test_block(),
+        DiskRequest::Read { first, .. } => device == Device::Copy && first == distant_block(),
         DiskRequest::Flush { .. } => false,
     };
-    rig.tell_recovered(0);
+    rig.notify_recovered(0);
     rig.settle();
     promoted(&rig) == Some(version(1))
 }
@@ -156,20 +159,20 @@ pub(super) fn a_restart_keeps_the_state_from_before_the_resync(rules: Rules) -> 
     promoted(&rig) == Some(version(1))
 }
 
-/// In-sync replicas whose last root is number 5. One of them lacks the write of map `seq`.
+/// In-sync replicas whose last checkpoint is number 5. One of them lacks the write of map `seq`.
 fn after_lost_write(rules: Rules, host: usize, seq: u64) -> Rig {
     let mut rig = paired(rules);
-    rig.write_at(0, place(), &map(seq), true);
-    let (at, block) = root(5);
+    rig.write_at(0, test_block(), &map(seq), true);
+    let (at, block) = checkpoint_record(5);
     rig.write_at(0, at, &block, true);
     rig.settle();
-    rig.hosts[host].replica.durable.insert(place(), map(3));
+    rig.hosts[host].replica.durable.insert(test_block(), map(3));
     rig
 }
 
 pub(super) fn a_new_leader_takes_the_write_that_it_has_lost(rules: Rules) -> bool {
     let mut rig = standalone(after_lost_write(rules, 1, 5), 1);
-    rig.tell_recovered(1);
+    rig.notify_recovered(1);
     rig.settle();
     both_have(&rig, map(5)) && rig.report(1).healed == 1
 }
@@ -193,9 +196,9 @@ pub(super) fn a_block_of_another_history_never_wins(rules: Rules) -> bool {
 }
 
 pub(super) fn split_brain_outlives_its_evidence(rules: Rules) -> bool {
-    let mut rig = apart(rules, [head(Alone); 2]);
+    let mut rig = disconnected(rules, [header(Alone); 2]);
     rig.link();
-    let mut restarted = Rig::new(rules, [head(Alone), head(Behind)]);
+    let mut restarted = Rig::new(rules, [header(Alone), header(Behind)]);
     restarted.put_label(0, rig.label(0));
     restarted.settle();
     !leads(restarted, 0)
@@ -203,7 +206,7 @@ pub(super) fn split_brain_outlives_its_evidence(rules: Rules) -> bool {
 
 #[test]
 fn split_brain_ends_when_one_replica_is_deleted() {
-    let mut rig = Rig::new(Rules::ALL, [head(Alone); 2]);
+    let mut rig = Rig::new(Rules::ALL, [header(Alone); 2]);
     rig.link();
     assert_eq!(rig.report(0).replicas, Redundancy::One(Degraded::Split));
     rig.hosts[1].replica = Default::default();
@@ -219,16 +222,16 @@ fn resync_reads_only_the_changed_region() {
     rig.hosts[0].replica.blocks_read.clear();
     let rig = resync(rig);
     assert!(both_have(&rig, version(3)));
-    assert_eq!(rig.hosts[0].replica.blocks_read.range(place()..).count(), 4);
+    assert_eq!(rig.hosts[0].replica.blocks_read.range(test_block()..).count(), 4);
     assert!(rig.hosts[1].undo.durable.is_empty());
 }
 
 #[test]
 fn full_resync_resumes_after_both_hosts_have_restarted() {
     let mut rig = stuck_resync(before_resync(Rules::ALL));
-    rig.pass(Duration::from_millis(1_200));
+    rig.run_for(Duration::from_millis(1_200));
     (0..2).for_each(|host| rig.power_cycle(host));
-    rig.hosts[1].holds = |_, _| false;
+    rig.hosts[1].holds_io = |_, _| false;
     let mut rig = standalone(rig, 0);
     rig.hosts[0].replica.blocks_read.clear();
     let rig = resync(rig);
@@ -236,10 +239,10 @@ fn full_resync_resumes_after_both_hosts_have_restarted() {
         rig.hosts[0]
             .replica
             .blocks_read
-            .range(BlockNo(place().0 + 4)..)
+            .range(BlockNo(test_block().0 + 4)..)
             .next()
             .map(|(&at, _)| at),
-        Some(far())
+        Some(distant_block())
     );
 }
 
@@ -258,8 +261,8 @@ fn failed_undo_file_is_reported_and_the_resync_continues() {
 #[test]
 fn undo_file_timeout_interrupts_resync_but_keeps_undo_data() {
     let mut rig = before_resync(Rules::ALL);
-    rig.hosts[1].undo.timeouts = Vec::from([place()]);
-    rig.tell_recovered(0);
+    rig.hosts[1].undo.timeouts = Vec::from([test_block()]);
+    rig.notify_recovered(0);
     rig.settle();
     assert!(promoted(&rig) == Some(version(1)));
 }
@@ -267,14 +270,14 @@ fn undo_file_timeout_interrupts_resync_but_keeps_undo_data() {
 #[test]
 fn read_timeout_never_causes_repair_from_older_block() {
     let mut rig = before_resync(Rules::ALL);
-    rig.hosts[0].replica.timeouts = Vec::from([place()]);
-    rig.tell_recovered(0);
-    rig.pass(Duration::from_secs(4));
+    rig.hosts[0].replica.timeouts = Vec::from([test_block()]);
+    rig.notify_recovered(0);
+    rig.run_for(Duration::from_secs(4));
     assert_eq!(
-        (rig.standings(), rig.report(0).mismatched),
-        ([Paired; 2], Some(place().0))
+        (rig.replica_states(), rig.report(0).mismatched),
+        ([Paired; 2], Some(test_block().0))
     );
-    assert!(rig.hosts[0].replica.block(place()) == version(2));
+    assert!(rig.hosts[0].replica.block(test_block()) == version(2));
 }
 
 #[test]
@@ -282,7 +285,7 @@ fn block_that_store_has_rejected_never_replaces_newer_one() {
     let mut rig = standalone(after_lost_write(Rules::ALL, 0, 6), 0);
     rig.hosts[0]
         .mirror
-        .handle_notice(rig.now, &Notice::Damaged(place()));
+        .handle_notice(rig.now, &Notice::Damaged(test_block()));
     assert!(both_have(&resync(rig), map(6)));
 }
 
@@ -290,20 +293,22 @@ fn block_that_store_has_rejected_never_replaces_newer_one() {
 fn resync_continues_past_read_timeout() {
     for host in 0..2 {
         let mut rig = before_resync(Rules::ALL);
-        rig.hosts[host].replica.timeouts = Vec::from([BlockNo(place().0 + 1)]);
-        rig.tell_recovered(0);
-        rig.pass(Duration::from_millis(300));
-        assert!(rig.standings() == [Paired; 2] && both_have(&rig, version(2)));
+        rig.hosts[host].replica.timeouts = Vec::from([BlockNo(test_block().0 + 1)]);
+        rig.notify_recovered(0);
+        rig.run_for(Duration::from_millis(300));
+        assert!(rig.replica_states() == [Paired; 2] && both_have(&rig, version(2)));
     }
 }
 
 #[test]
 fn failed_disk_is_not_repaired_with_older_blocks() {
     let mut rig = before_resync(Rules::ALL);
-    rig.hosts[0].replica.timeouts = Vec::from([place(), LABELS[0]]);
-    rig.tell_recovered(0);
-    rig.pass(Duration::from_millis(300));
-    assert!(rig.standings() == [Alone, Behind] && rig.hosts[0].replica.block(place()) == version(2));
+    rig.hosts[0].replica.timeouts = Vec::from([test_block(), LABELS[0]]);
+    rig.notify_recovered(0);
+    rig.run_for(Duration::from_millis(300));
+    assert!(
+        rig.replica_states() == [Alone, Behind] && rig.hosts[0].replica.block(test_block()) == version(2)
+    );
 }
 
 #[test]
@@ -324,7 +329,7 @@ fn flapping_link_reports_stalled_resync_until_progress() {
 fn scrub_repairs_a_lost_write_of_either_replica() {
     for host in 0..2 {
         let mut rig = after_lost_write(Rules::ALL, host, 6);
-        rig.pass(Duration::from_secs(4));
+        rig.run_for(Duration::from_secs(4));
         assert!(both_have(&rig, map(6)) && rig.report(0).healed == 1);
     }
 }
@@ -332,22 +337,22 @@ fn scrub_repairs_a_lost_write_of_either_replica() {
 #[test]
 fn scrub_reports_unresolvable_mismatch() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[1].replica.durable.insert(place(), version(9));
-    rig.pass(Duration::from_secs(4));
-    assert_eq!(rig.report(0).mismatched, Some(place().0));
-    assert!(rig.hosts.each_ref().map(|host| host.replica.block(place())) == [2, 9].map(version));
+    rig.hosts[1].replica.durable.insert(test_block(), version(9));
+    rig.run_for(Duration::from_secs(4));
+    assert_eq!(rig.report(0).mismatched, Some(test_block().0));
+    assert!(rig.hosts.each_ref().map(|host| host.replica.block(test_block())) == [2, 9].map(version));
 }
 
 #[test]
 fn idle_store_is_read_once_in_a_scrub_period() {
     let mut rig = paired(Rules::ALL);
     rig.hosts[1].replica.blocks_read.clear();
-    rig.pass(Duration::from_secs(10));
+    rig.run_for(Duration::from_secs(10));
     assert!(
         rig.hosts[1]
             .replica
             .blocks_read
-            .range(place()..)
+            .range(test_block()..)
             .map(|(_, &reads)| reads)
             .eq([1; 72])
     );
@@ -357,29 +362,29 @@ fn idle_store_is_read_once_in_a_scrub_period() {
 fn leader_shutdown_waits_for_resync() {
     let mut rig = stuck_resync(before_resync(Rules::ALL));
     assert!(!rig.hosts[0].mirror.request_shutdown(rig.now));
-    rig.pass(Duration::from_secs(4));
+    rig.run_for(Duration::from_secs(4));
     assert!(!rig.hosts[0].mirror.request_shutdown(rig.now));
-    rig.hosts[1].holds = |_, _| false;
+    rig.hosts[1].holds_io = |_, _| false;
     rig.settle();
     assert!(rig.hosts[0].mirror.request_shutdown(rig.now));
     rig.settle();
-    assert_eq!(rig.standings(), [Paired; 2]);
+    assert_eq!(rig.replica_states(), [Paired; 2]);
 }
 
 #[test]
 fn standby_shutdown_waits_until_leader_is_standalone() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[0].holds = |device, _| device == Device::Witness;
+    rig.hosts[0].holds_io = |device, _| device == Device::Witness;
     assert!(rig.hosts[1].mirror.request_shutdown(rig.now) && rig.hosts[1].mirror.is_needed_by_peer(rig.now));
-    rig.pass(Duration::from_millis(300));
-    assert_eq!(rig.standings(), [Alone, Behind]);
+    rig.run_for(Duration::from_millis(300));
+    assert_eq!(rig.replica_states(), [Alone, Behind]);
     assert!(!rig.hosts[1].mirror.is_needed_by_peer(rig.now));
 }
 
 #[test]
 fn partial_messages_count_as_link_activity() {
     let mut rig = paired(Rules::ALL);
-    rig.hosts[0].is_mute = true;
+    rig.hosts[0].holds_messages = true;
     for _ in 0..20 {
         rig.hosts[1].mirror.handle_link_activity(rig.now);
         rig.settle();
@@ -390,7 +395,7 @@ fn partial_messages_count_as_link_activity() {
 #[test]
 fn misread_block_is_read_again_before_it_reaches_the_peer() {
     let mut rig = before_resync(Rules::ALL);
-    rig.hosts[1].replica.durable.insert(place(), [0xAA; _]);
-    rig.hosts[0].replica.garbles = true;
+    rig.hosts[1].replica.durable.insert(test_block(), [0xAA; _]);
+    rig.hosts[0].replica.corrupts_next_read = true;
     assert!(both_have(&resync(rig), version(2)));
 }

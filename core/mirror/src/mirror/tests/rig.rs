@@ -39,18 +39,18 @@ fn state() -> SuperBlock {
 }
 
 /// Most tests use only this block of the store.
-pub(super) fn place() -> BlockNo {
+pub(super) fn test_block() -> BlockNo {
     state().geometry.reserved
 }
 
 /// A valid block for that position. Each `seq` gives a different one.
 pub(super) fn version(seq: u64) -> Block {
     let mut block = [0; BLOCK_BYTES];
-    SuperBlock { seq, ..state() }.encode(place(), portable, &mut block);
+    SuperBlock { seq, ..state() }.encode(test_block(), portable, &mut block);
     block
 }
 
-/// A block that names checkpoint `seq` of generation 0, as a root and a map do.
+/// A block that names checkpoint `seq` of generation 0, as a checkpoint record and a map do.
 fn of_checkpoint(kind: Kind, at: BlockNo, seq: u64) -> Block {
     let mut block: Block = [0; BLOCK_BYTES];
     state().encode(at, portable, &mut block);
@@ -63,7 +63,7 @@ fn of_checkpoint(kind: Kind, at: BlockNo, seq: u64) -> Block {
 }
 
 pub(super) fn map(seq: u64) -> Block {
-    of_checkpoint(Kind::StoreMap, place(), seq)
+    of_checkpoint(Kind::StoreMap, test_block(), seq)
 }
 
 /// A map of another generation.
@@ -75,8 +75,8 @@ pub(super) fn map_of(generation: u64) -> Block {
     block
 }
 
-pub(super) fn root(seq: u64) -> (BlockNo, Block) {
-    let at = BlockNo(place().0 + 1);
+pub(super) fn checkpoint_record(seq: u64) -> (BlockNo, Block) {
+    let at = BlockNo(test_block().0 + 1);
     (at, of_checkpoint(Kind::StoreRoot, at, seq))
 }
 
@@ -85,7 +85,7 @@ pub(super) struct Disk {
     pub(super) durable: BTreeMap<BlockNo, Block>,
     cache: BTreeMap<BlockNo, Block>,
     /// The next read of the store gives zeros.
-    pub(super) garbles: bool,
+    pub(super) corrupts_next_read: bool,
     /// A read of any of these blocks times out.
     pub(super) timeouts: Vec<BlockNo>,
     /// Each write beyond the first block fails.
@@ -112,10 +112,10 @@ impl Disk {
     }
 
     /// Returns the bytes of a read.
-    fn carry_out(&mut self, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
+    fn execute(&mut self, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
         match request {
             DiskRequest::Read { first, count, .. }
-                if first == place() && core::mem::take(&mut self.garbles) =>
+                if first == test_block() && core::mem::take(&mut self.corrupts_next_read) =>
             {
                 return Some(vec![0; count as usize * BLOCK_BYTES]);
             }
@@ -154,13 +154,13 @@ pub(super) struct Host {
     pub(super) own_witness: Option<Disk>,
     pub(super) ballot: Option<Ballot>,
     /// These transfers are held back.
-    pub(super) holds: fn(Device, &DiskRequest) -> bool,
+    pub(super) holds_io: fn(Device, &DiskRequest) -> bool,
     /// This host's messages are held back.
-    pub(super) is_mute: bool,
+    pub(super) holds_messages: bool,
     transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
     outbox: Vec<Message>,
-    /// Whether each answered request has succeeded.
-    pub(super) answers: BTreeMap<IoId, bool>,
+    /// Whether each completed request has succeeded.
+    pub(super) completions: BTreeMap<IoId, bool>,
 }
 
 pub(super) struct Rig {
@@ -171,8 +171,8 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    /// Two hosts without a link, which have not looked at their devices yet.
-    pub(super) fn new(rules: Rules, heads: [Head; 2]) -> Self {
+    /// Two hosts without a link, which have not read their devices yet.
+    pub(super) fn new(rules: Rules, headers: [Head; 2]) -> Self {
         let now = Instant(1);
         let host = |index: usize| {
             let settings = Settings {
@@ -190,7 +190,7 @@ impl Rig {
             mirror.handle_opened(now, Device::Copy);
             mirror.handle_opened(now, Device::Witness);
             let label = Label::Copy(CopyLabel {
-                head: heads[index],
+                head: headers[index],
                 ..CopyLabel::first(WITNESS)
             });
             Host {
@@ -202,11 +202,11 @@ impl Rig {
                 undo: Disk::default(),
                 own_witness: None,
                 ballot: None,
-                holds: |_, _| false,
-                is_mute: false,
+                holds_io: |_, _| false,
+                holds_messages: false,
                 transfers: Vec::new(),
                 outbox: Vec::new(),
-                answers: BTreeMap::new(),
+                completions: BTreeMap::new(),
             }
         };
         Self {
@@ -238,23 +238,23 @@ impl Rig {
                 match output {
                     Output::Transfer(device, request, bytes) => host.transfers.push((device, request, bytes)),
                     Output::Send(message) => host.outbox.push(message),
-                    Output::Answer(id, outcome) => _ = host.answers.insert(id, outcome.is_ok()),
+                    Output::Answer(id, outcome) => _ = host.completions.insert(id, outcome.is_ok()),
                     Output::Connect(_) => {}
                     Output::Reopen if !host.undo.timeouts.is_empty() => {}
                     Output::Disconnect | Output::Reopen => panic!("host {index}: {output:?}"),
                 }
             }
-            let holds = host.holds;
+            let holds_io = host.holds_io;
             let due = host
                 .transfers
-                .extract_if(.., |(device, request, _)| !holds(*device, request));
+                .extract_if(.., |(device, request, _)| !holds_io(*device, request));
             for (device, request, bytes) in due {
                 let disk = match device {
                     Device::Copy => &mut host.replica,
                     Device::Undo => &mut host.undo,
                     Device::Witness => host.own_witness.as_mut().unwrap_or(&mut self.witness),
                 };
-                let read = disk.carry_out(request, &bytes);
+                let read = disk.execute(request, &bytes);
                 let request_writes: bool =
                     matches!(request, DiskRequest::Write { first, .. } if first != UNDO_HEADER);
                 let outcome = match disk.times_out(request) {
@@ -264,7 +264,7 @@ impl Rig {
                 };
                 host.mirror.handle_transfer(now, device, request.id(), outcome);
             }
-            if !host.is_mute {
+            if !host.holds_messages {
                 for message in core::mem::take(&mut host.outbox) {
                     self.hosts[1 - index].mirror.handle_message(now, message);
                 }
@@ -277,7 +277,7 @@ impl Rig {
         (0..60).for_each(|_| self.step());
     }
 
-    pub(super) fn pass(&mut self, time: Duration) {
+    pub(super) fn run_for(&mut self, time: Duration) {
         (0..time.0 / STEP.0).for_each(|_| self.step());
     }
 
@@ -292,7 +292,7 @@ impl Rig {
         self.hosts[1 - index].mirror.handle_unlinked(now);
         self.link();
         // A leader pauses before it invites again.
-        self.pass(Duration::from_millis(100));
+        self.run_for(Duration::from_millis(100));
     }
 
     pub(super) fn report(&self, host: usize) -> Report {
@@ -311,7 +311,7 @@ impl Rig {
         self.read(host)
     }
 
-    pub(super) fn tell_recovered(&mut self, host: usize) {
+    pub(super) fn notify_recovered(&mut self, host: usize) {
         let notice = Notice::Recovered {
             generation: 1,
             revision: 1,
@@ -331,14 +331,14 @@ impl Rig {
     pub(super) fn read(&mut self, host: usize) -> IoId {
         self.submit(host, &[], |id| DiskRequest::Read {
             id,
-            first: place(),
+            first: test_block(),
             count: 1,
             limit: STEP,
         })
     }
 
     pub(super) fn write(&mut self, host: usize, seq: u64, durable: bool) -> IoId {
-        self.write_at(host, place(), &version(seq), durable)
+        self.write_at(host, test_block(), &version(seq), durable)
     }
 
     pub(super) fn write_at(&mut self, host: usize, first: BlockNo, block: &Block, durable: bool) -> IoId {
@@ -358,11 +358,11 @@ impl Rig {
     /// Whether a request has succeeded by the time that all has settled.
     pub(super) fn succeeds(&mut self, host: usize, id: IoId) -> bool {
         self.settle();
-        self.hosts[host].answers.get(&id) == Some(&true)
+        self.hosts[host].completions.get(&id) == Some(&true)
     }
 
-    /// The head that a new process would find.
-    pub(super) fn head(&self, host: usize) -> Head {
+    /// The header that a new process would find.
+    pub(super) fn header(&self, host: usize) -> Head {
         self.label(host).head
     }
 
@@ -374,8 +374,8 @@ impl Rig {
         }
     }
 
-    pub(super) fn standings(&self) -> [Standing; 2] {
-        [0, 1].map(|host| self.head(host).standing)
+    pub(super) fn replica_states(&self) -> [Standing; 2] {
+        [0, 1].map(|host| self.header(host).standing)
     }
 
     fn slot(host: usize, epoch: u64) -> BlockNo {
