@@ -13,7 +13,7 @@ use ostrakon_tests::sim::dice::Dice;
 
 use crate::losses::Contents;
 use crate::process::Input;
-use crate::world::{Happening, MS, Time, World, note};
+use crate::world::{MS, SimEvent, Time, World, trace};
 
 #[derive(Clone)]
 pub(crate) struct Disk {
@@ -73,7 +73,7 @@ impl Disk {
         }
     }
 
-    fn carry_out(&mut self, request: DiskRequest, bytes: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
+    fn execute(&mut self, request: DiskRequest, bytes: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
         match request {
             DiskRequest::Read { first, count, .. } => return self.read(first.0, count.into()).map(Some),
             DiskRequest::Write { first, durable, .. } => self.write(first.0, bytes, durable),
@@ -85,10 +85,10 @@ impl Disk {
 
 /// One host's I/O path to one device.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Path {
+pub(crate) enum PathState {
     #[default]
-    Works,
-    /// Each transfer fails. A write may land all the same.
+    Healthy,
+    /// Each transfer fails. A write may still reach the disk.
     Fails,
     /// Each transfer times out, and lands when the path works again.
     Hangs,
@@ -97,157 +97,150 @@ pub(crate) enum Path {
 }
 
 /// A transfer that has not reached its device yet.
-pub(crate) struct Flight {
+pub(crate) struct PendingIo {
     pub(crate) host: usize,
     pub(crate) device: Device,
     /// Which open of the device it belongs to.
-    opening: u64,
+    open_count: u64,
     request: DiskRequest,
     bytes: Vec<u8>,
-    is_answered: bool,
+    is_completed: bool,
     pub(crate) is_hung: bool,
 }
 
 impl World {
     pub(crate) fn disk_of(&mut self, host: usize, device: Device) -> &mut Disk {
         match device {
-            Device::Copy => &mut self.hosts[host].copy,
+            Device::Copy => &mut self.hosts[host].replica,
             Device::Undo => &mut self.hosts[host].undo,
             Device::Witness => &mut self.witness,
         }
     }
 
     pub(crate) fn submit(&mut self, host: usize, device: Device, request: DiskRequest, bytes: Vec<u8>) {
-        let (id, opening) = (self.number(), self.hosts[host].openings[device as usize]);
+        let (id, open_count) = (self.next_id(), self.hosts[host].open_counts[device as usize]);
         let usual = self.dice.scattered(self.latency / 8, self.latency);
-        let after = match self.hosts[host].paths[device as usize] {
-            Path::Slow(time) => time,
+        let delay = match self.hosts[host].paths[device as usize] {
+            PathState::Slow(time) => time,
             // A rare slow transfer lets others overtake it.
-            _ if self.is_stormy && self.dice.one_in(200) => self.dice.scattered(MS, 300 * MS),
+            _ if self.is_in_fault_burst && self.dice.one_in(200) => self.dice.scattered(MS, 300 * MS),
             _ => usual,
         };
-        let flight = Flight {
+        let io = PendingIo {
             host,
             device,
-            opening,
+            open_count,
             request,
             bytes,
-            is_answered: false,
+            is_completed: false,
             is_hung: false,
         };
-        self.flights.insert(id, flight);
-        self.after(after.min(self.write_time / 2), Happening::Land(id));
+        self.pending_io.insert(id, io);
+        self.schedule(delay.min(self.write_time_max / 2), SimEvent::ExecuteIo(id));
     }
 
-    fn answer(&mut self, flight: &mut Flight, outcome: Result<Option<Vec<u8>>, DiskError>) {
-        if !std::mem::replace(&mut flight.is_answered, true) {
-            let input = Input::Transfer(flight.device, flight.opening, flight.request.id(), outcome);
-            let after = self.dice.scattered(1, self.latency / 4);
-            self.after(
-                after,
-                Happening::Input(flight.host, self.hosts[flight.host].life, input),
+    fn complete_io(&mut self, io: &mut PendingIo, outcome: Result<Option<Vec<u8>>, DiskError>) {
+        if !std::mem::replace(&mut io.is_completed, true) {
+            let input = Input::Transfer(io.device, io.open_count, io.request.id(), outcome);
+            let delay = self.dice.scattered(1, self.latency / 4);
+            self.schedule(
+                delay,
+                SimEvent::Input(io.host, self.hosts[io.host].incarnation, input),
             );
         }
     }
 
     /// Whether the disk acknowledges this store write but drops it.
-    fn drops(&mut self, flight: &Flight) -> bool {
-        let origin: Option<Origin> = flight.bytes.first_chunk().and_then(Origin::of);
-        let is_due = |spares_log: &mut bool| {
-            flight.device == Device::Copy
-                && origin.is_some_and(|origin| !(*spares_log && matches!(origin, Origin::Log(_))))
+    fn drops(&mut self, io: &PendingIo) -> bool {
+        let origin: Option<Origin> = io.bytes.first_chunk().and_then(Origin::of);
+        let is_due = |excludes_log: &mut bool| {
+            io.device == Device::Copy
+                && origin.is_some_and(|origin| !(*excludes_log && matches!(origin, Origin::Log(_))))
                 && self.dice.one_in(3)
         };
-        let drops: bool = self.hosts[flight.host].drops_write.take_if(is_due).is_some();
-        if drops && let DiskRequest::Write { first, .. } = flight.request {
-            self.stale_block = Some((first.0, *self.hosts[flight.host].copy.block(first.0)));
-            note!(
+        let drops: bool = self.hosts[io.host].drops_write.take_if(is_due).is_some();
+        if drops && let DiskRequest::Write { first, .. } = io.request {
+            self.stale_block = Some((first.0, *self.hosts[io.host].replica.block(first.0)));
+            trace!(
                 self,
-                "FAULT: host {} drops {:?} of {origin:?}",
-                flight.host,
-                flight.request
+                "FAULT: host {} drops {:?} of {origin:?}", io.host, io.request
             );
-            self.tally.lost_writes += 1;
+            self.stats.lost_writes += 1;
         }
         drops
     }
 
-    pub(crate) fn land(&mut self, id: u64) {
-        let Some(mut flight) = self.flights.remove(&id) else {
+    pub(crate) fn execute_io(&mut self, id: u64) {
+        let Some(mut io) = self.pending_io.remove(&id) else {
             return;
         };
-        let path = self.hosts[flight.host].paths[flight.device as usize];
-        if path == Path::Hangs {
-            if std::mem::replace(&mut flight.is_hung, true) {
-                self.answer(&mut flight, Err(DiskError::TimedOut));
+        let path = self.hosts[io.host].paths[io.device as usize];
+        if path == PathState::Hangs {
+            if std::mem::replace(&mut io.is_hung, true) {
+                self.complete_io(&mut io, Err(DiskError::TimedOut));
             } else {
-                self.after(self.write_time / 2, Happening::Land(id));
+                self.schedule(self.write_time_max / 2, SimEvent::ExecuteIo(id));
             }
-            self.flights.insert(id, flight);
+            self.pending_io.insert(id, io);
             return;
         }
-        if let (DiskRequest::Write { first, .. }, Device::Copy) = (flight.request, flight.device) {
-            self.check_not_abandoned(flight.host, first.0, &flight.bytes);
+        if let (DiskRequest::Write { first, .. }, Device::Copy) = (io.request, io.device) {
+            self.check_not_abandoned(io.host, first.0, &io.bytes);
         }
         let mut outcome = Err(DiskError::Failed);
-        if self.drops(&flight) {
+        if self.drops(&io) {
             outcome = Ok(None);
-        } else if path != Path::Fails || self.dice.one_in(4) {
-            let done = self
-                .disk_of(flight.host, flight.device)
-                .carry_out(flight.request, &flight.bytes);
-            outcome = if path == Path::Fails { outcome } else { done };
+        } else if path != PathState::Fails || self.dice.one_in(4) {
+            let done = self.disk_of(io.host, io.device).execute(io.request, &io.bytes);
+            outcome = if path == PathState::Fails { outcome } else { done };
         }
-        if let (DiskRequest::Write { first, .. }, Device::Copy, Ok(_)) =
-            (flight.request, flight.device, &outcome)
-        {
-            self.note_replica_write(flight.host, first, &flight.bytes);
+        if let (DiskRequest::Write { first, .. }, Device::Copy, Ok(_)) = (io.request, io.device, &outcome) {
+            self.note_replica_write(io.host, first, &io.bytes);
         }
-        // The disk may give wrong bytes once, and the right ones in the next read.
+        // The disk may return corrupt data once, and correct data in the next read.
         if let (Ok(Some(bytes)), true) = (
             &mut outcome,
-            flight.device == Device::Copy && self.hosts[flight.host].garbles,
+            io.device == Device::Copy && self.hosts[io.host].corrupts_next_read,
         ) {
-            self.hosts[flight.host].garbles = bytes.len() < 64 * BLOCK_BYTES;
+            self.hosts[io.host].corrupts_next_read = bytes.len() < 64 * BLOCK_BYTES;
             bytes
                 .iter_mut()
                 .skip(99)
                 .step_by(BLOCK_BYTES)
-                .filter(|_| !self.hosts[flight.host].garbles)
+                .filter(|_| !self.hosts[io.host].corrupts_next_read)
                 .for_each(|byte| *byte ^= 1);
         }
-        if matches!(flight.request, DiskRequest::Write { first, .. } if flight.device == Device::Copy && first.0 <= 32)
+        if matches!(io.request, DiskRequest::Write { first, .. } if io.device == Device::Copy && first.0 <= 32)
         {
-            self.check_heads();
+            self.check_single_standalone();
             self.note_histories();
         }
-        self.answer(&mut flight, outcome);
+        self.complete_io(&mut io, outcome);
     }
 
-    /// Lets the hung transfers of a host continue. Those for the witness may take their time.
+    /// Lets the hung transfers of a host continue. Those for the witness may be delayed further.
     pub(crate) fn release_hung(&mut self, host: usize) {
         let hung = self
-            .flights
+            .pending_io
             .iter()
-            .filter(|(_, flight)| flight.host == host && flight.is_hung);
-        for (id, is_late) in Vec::from_iter(
-            hung.map(|(&id, flight)| (id, flight.device == Device::Witness && flight.is_answered)),
-        ) {
-            let after = self.dice.scattered(1, if is_late { 2_000 * MS } else { 10 * MS });
-            self.after(after, Happening::Land(id));
+            .filter(|(_, io)| io.host == host && io.is_hung);
+        for (id, is_late) in
+            Vec::from_iter(hung.map(|(&id, io)| (id, io.device == Device::Witness && io.is_completed)))
+        {
+            let delay = self.dice.scattered(1, if is_late { 2_000 * MS } else { 10 * MS });
+            self.schedule(delay, SimEvent::ExecuteIo(id));
         }
     }
 
-    /// Ends the transfers to a device. A write may reach its cache.
-    pub(crate) fn cut_flights(&mut self, is_cut: impl Fn(&Flight) -> bool) {
-        let cut: BTreeMap<_, _>;
-        (cut, self.flights) = std::mem::take(&mut self.flights)
+    /// Aborts the transfers to a device. A write may reach its cache.
+    pub(crate) fn abort_io(&mut self, is_aborted: impl Fn(&PendingIo) -> bool) {
+        let aborted: BTreeMap<_, _>;
+        (aborted, self.pending_io) = std::mem::take(&mut self.pending_io)
             .into_iter()
-            .partition(|(_, flight)| is_cut(flight));
-        for flight in cut.into_values() {
-            if let (DiskRequest::Write { first, .. }, true) = (flight.request, self.dice.one_in(2)) {
-                self.disk_of(flight.host, flight.device)
-                    .write(first.0, &flight.bytes, false);
+            .partition(|(_, io)| is_aborted(io));
+        for io in aborted.into_values() {
+            if let (DiskRequest::Write { first, .. }, true) = (io.request, self.dice.one_in(2)) {
+                self.disk_of(io.host, io.device).write(first.0, &io.bytes, false);
             }
         }
     }

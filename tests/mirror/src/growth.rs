@@ -1,4 +1,4 @@
-//! The store and both replicas grow, as `ostrakon grow` orders it (C15).
+//! The store and both replicas grow online, as with `ostrakon grow` (C15).
 
 use std::ops::Range;
 
@@ -12,26 +12,26 @@ use crate::world::World;
 /// Each growth adds this many blocks.
 pub(crate) const STEP_BLOCKS: u64 = 300;
 
-/// A host needs about this many turns to extend its replica.
-const ALLOCATION_TURNS: u64 = 20;
+/// A host needs about this many polls to extend its replica.
+const ALLOCATION_POLLS: u64 = 20;
 
-/// The blocks of the store that the operator wants, and those of the last leader that served.
+/// The store's size in blocks: as the operator has requested it, and as the last leader reported it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Growth {
-    ordered: u64,
+    requested: u64,
     reached: u64,
 }
 
 impl World {
-    pub(crate) fn order_growth(&mut self) {
-        let blocks: u64 = self.growth.ordered.max(self.state.geometry.reserved_blocks) + STEP_BLOCKS;
+    pub(crate) fn request_growth(&mut self) {
+        let blocks: u64 = self.growth.requested.max(self.state.geometry.reserved_blocks) + STEP_BLOCKS;
         if blocks <= GROWN_BLOCKS_MAX {
-            self.growth.ordered = blocks;
+            self.growth.requested = blocks;
         }
     }
 
     pub(crate) const fn has_grown(&self) -> bool {
-        self.growth.reached == self.growth.ordered
+        self.growth.reached == self.growth.requested
     }
 
     /// The blocks that either replica has for the store.
@@ -40,7 +40,7 @@ impl World {
         let extents = self
             .hosts
             .iter()
-            .filter_map(|host| match volume::label(&host.copy)? {
+            .filter_map(|host| match volume::label(&host.replica)? {
                 Label::Copy(label) => Some(label.extent),
                 Label::Witness(_) => None,
             });
@@ -49,8 +49,8 @@ impl World {
 }
 
 impl Process {
-    pub(crate) fn turn_growth(&mut self, world: &mut World) {
-        let (Some(mirror), blocks @ 1..) = (&mut self.mirror, world.growth.ordered) else {
+    pub(crate) fn poll_growth(&mut self, world: &mut World) {
+        let (Some(mirror), blocks @ 1..) = (&mut self.mirror, world.growth.requested) else {
             return;
         };
         let (ends, extent) = (
@@ -60,7 +60,7 @@ impl Process {
         let present: Option<u64> = ends.backend.store.dimensions().map(|store| store.layout.blocks());
         world.growth.reached = present.unwrap_or(world.growth.reached);
         if let Some(missing) = mirror.missing_extent(present.map_or(0, |_| extent))
-            && world.dice.one_in(ALLOCATION_TURNS)
+            && world.dice.one_in(ALLOCATION_POLLS)
         {
             mirror.handle_extended(missing);
         }

@@ -11,7 +11,7 @@ use ostrakon_tests::sim::store::ledger::Ledger;
 
 use crate::world::World;
 
-/// No history of a run comes near so many revisions.
+/// No history of a run comes close to this many revisions.
 const REVISION_MARGIN: u64 = 1_000_000;
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(crate) struct Histories {
     /// The highest rank in the current history.
     rank: Rank,
     /// This host's replica is from a promotion that the last one has missed, so its rank does not count.
-    pub(crate) rival: Option<usize>,
+    pub(crate) diverged_host: Option<usize>,
     /// By host: what was acknowledged when its replica was last up to date. Its promotion must keep that.
     guaranteed: [Rc<Ledger>; 2],
     /// The same for the last pairing, with its epoch. The standby's label may land after its end.
@@ -60,25 +60,25 @@ impl World {
         if !self.histories.is_tracking {
             return;
         }
-        let (heads, histories) = ([0, 1].map(|host| self.head(host)), &mut self.histories);
+        let (headers, histories) = ([0, 1].map(|host| self.header(host)), &mut self.histories);
         histories.rank = (0..2)
-            .filter(|&host| histories.rival != Some(host))
-            .filter_map(|host| heads[host].rank())
+            .filter(|&host| histories.diverged_host != Some(host))
+            .filter_map(|host| headers[host].rank())
             .fold(histories.rank, Rank::max);
         histories
-            .rival
-            .take_if(|host| heads[*host].standing != Standing::Alone);
-        let heard: Rc<Ledger> = Rc::new(self.ledger.clone());
-        for (host, head) in heads.into_iter().enumerate() {
-            let is_paired: bool = head.standing == Standing::Paired;
-            if head.rank() == Some(histories.rank) && histories.rival != Some(host) {
-                histories.guaranteed[host] = Rc::clone(&heard);
+            .diverged_host
+            .take_if(|host| headers[*host].standing != Standing::Alone);
+        let acknowledged: Rc<Ledger> = Rc::new(self.ledger.clone());
+        for (host, header) in headers.into_iter().enumerate() {
+            let is_paired: bool = header.standing == Standing::Paired;
+            if header.rank() == Some(histories.rank) && histories.diverged_host != Some(host) {
+                histories.guaranteed[host] = Rc::clone(&acknowledged);
                 if is_paired {
-                    histories.of_pairing = Some((head.epoch, Rc::clone(&heard)));
+                    histories.of_pairing = Some((header.epoch, Rc::clone(&acknowledged)));
                 }
             } else if let Some((epoch, ledger)) = &histories.of_pairing
                 && is_paired
-                && head.epoch == *epoch
+                && header.epoch == *epoch
             {
                 histories.guaranteed[host] = Rc::clone(ledger);
             }
@@ -87,8 +87,8 @@ impl World {
 
     /// This host's replica was promoted, and continues at `revision`.
     pub(crate) fn begin_history(&mut self, host: usize, revision: u64, had_witness: bool) {
-        let (rank, theirs) = (self.head(host).rank(), self.head(1 - host).rank());
-        let [kept, other] = [host, 1 - host].map(|host| &self.hosts[host].copy);
+        let (rank, theirs) = (self.header(host).rank(), self.header(1 - host).rank());
+        let [kept, other] = [host, 1 - host].map(|host| &self.hosts[host].replica);
         let abandoned = (self.store_blocks().map(|at| (at, *other.block(at))))
             .filter(|(at, block)| block != kept.block(*at) && Origin::of(block).is_some());
         self.histories.abandoned = abandoned.collect();
@@ -104,22 +104,23 @@ impl World {
         };
         let collision: Option<RangeInclusive<u64>> = histories.earlier.iter().find(collides).cloned();
         (histories.first_revision, histories.last_revision) = (revision, revision);
-        (histories.rank, histories.rival) = (rank.unwrap_or_default(), (theirs >= rank).then_some(1 - host));
+        (histories.rank, histories.diverged_host) =
+            (rank.unwrap_or_default(), (theirs >= rank).then_some(1 - host));
         (histories.is_tracking, histories.of_pairing) = (true, None);
         self.ledger.rewind(&histories.guaranteed[host], revision);
         if let Some(used) = collision {
-            self.violate(format!(
+            self.report_violation(format!(
                 "a promotion continues at revision {revision}, after {used:?}"
             ));
         } else if had_witness && !is_informed {
-            self.violate(format!("a promotion with the witness gets only {rank:?}"));
+            self.report_violation(format!("a promotion with the witness gets only {rank:?}"));
         }
     }
 
     pub(crate) fn check_not_abandoned(&mut self, host: usize, first: u64, bytes: &[u8]) {
         let is_abandoned = |(at, block): &(u64, &Block)| self.histories.abandoned.get(at) == Some(block);
         if let Some((at, block)) = (first..).zip(bytes.as_chunks().0).find(is_abandoned) {
-            self.violate(format!(
+            self.report_violation(format!(
                 "host {host} writes {:?} of the abandoned history to block {at}",
                 Origin::of(block)
             ));

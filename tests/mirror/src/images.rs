@@ -14,11 +14,11 @@ use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::run::RECOVERY_TIME;
 use crate::volume;
-use crate::world::{HOSTS, Happening, World};
+use crate::world::{HOSTS, SimEvent, World};
 
 const BLANK: Block = [0; BLOCK_BYTES];
 
-/// About the writes of a command on the simulated store.
+/// The approximate number of writes that a command makes on the simulated store.
 const WRITES_MAX: u64 = 40;
 
 pub(crate) struct Images {
@@ -54,7 +54,7 @@ impl World {
     pub(crate) fn stop_all(&mut self) {
         (0..HOSTS).for_each(|host| self.disable(host));
         self.expect("the end of all transfers", RECOVERY_TIME, |world| {
-            !world.has_faults() && world.flights.is_empty()
+            !world.has_faults() && world.pending_io.is_empty()
         });
         self.note_histories();
     }
@@ -62,14 +62,14 @@ impl World {
     pub(crate) fn disable(&mut self, host: usize) {
         let loses_power: bool = self.dice.one_in(2);
         self.hosts[host].is_disabled = true;
-        self.begin(Fault::Crash { host, loses_power });
+        self.inject(Fault::Crash { host, loses_power });
     }
 
     /// Starts a voter, and the plain client if the run has one.
     pub(crate) fn enable(&mut self, voter: usize) {
         for host in [voter].into_iter().chain(self.has_client.then_some(HOSTS - 1)) {
             self.hosts[host].is_disabled = false;
-            self.after(0, Happening::Start(host));
+            self.schedule(0, SimEvent::Start(host));
         }
     }
 
@@ -91,7 +91,7 @@ impl World {
             _directory: directory,
         };
         let blocks: u64 = self.store_blocks().end;
-        save(&self.hosts[host].copy, blocks, &images.replica);
+        save(&self.hosts[host].replica, blocks, &images.replica);
         if *self.hosts[host].undo.block(UNDO_HEADER.0) != BLANK {
             save(&self.hosts[host].undo, blocks, &images.undo);
         }
@@ -104,8 +104,8 @@ impl World {
         }
         let outcome: T = commands(self, &images);
         self.note_label(host);
-        let before: Disk = std::mem::replace(&mut self.hosts[host].copy, load(&images.replica));
-        self.hosts[host].copy.contents = before.contents;
+        let before: Disk = std::mem::replace(&mut self.hosts[host].replica, load(&images.replica));
+        self.hosts[host].replica.contents = before.contents;
         self.note_label(host);
         if !images.undo.exists() {
             self.hosts[host].undo = volume::blank();
@@ -128,7 +128,7 @@ impl World {
     ) -> Result<T, Failure> {
         loop {
             match command(self.draw_write_limit()) {
-                Err(Failure::Interrupted) => self.tally.interrupted_commands += 1,
+                Err(Failure::Interrupted) => self.stats.interrupted_commands += 1,
                 outcome => return outcome,
             }
         }

@@ -1,13 +1,13 @@
 //! Runs the real election, store and mirror on two simulated replicas and a witness, in virtual time. One
 //! seed determines a run.
 //!
-//! - `run`: the episodes of a run, and what each must lead to.
+//! - `run`: the *episodes* (fault scenarios) of a run, and their expected outcomes.
 //! - `faults`: transient faults.
 //! - `promotion`, `maintenance`: episodes with the real offline tools, which run on `images` of the disks.
 //! - `histories`: what a promotion may lose, and what it must not.
 //! - `operator`, `losses`: a careless operator, and what a resync must not destroy even then.
 //! - `world`: time, the hosts, and the checks after each step.
-//! - `process`: a mount with its mirror, and their platform.
+//! - `process`: a node with its mirror, and their platform.
 //! - `disk`, `net`: the devices and the connections.
 //! - `volume`: what `ostrakon mirror` leaves on the devices.
 
@@ -29,4 +29,4 @@ mod run;
 mod volume;
 mod world;
 
-pub use run::{Episode, Plan, Tally, run};
+pub use run::{Episode, RunConfig, Stats, run};

@@ -1,4 +1,4 @@
-//! The invariant of C10: a resync destroys no acknowledged write, unless a promotion gave it up.
+//! The invariant of C10: a resync destroys no acknowledged write, unless a promotion abandoned it.
 //!
 //! It follows log blocks from disk to disk, and never looks at the mirror's own histories.
 
@@ -52,7 +52,7 @@ fn log_writes(bytes: &[u8]) -> impl Iterator<Item = LogWrite> {
 pub(crate) struct Contents {
     writes: BTreeSet<LogWrite>,
     /// What the promotions in its past were allowed to lose.
-    given_up: BTreeSet<LogWrite>,
+    abandoned: BTreeSet<LogWrite>,
     /// When the operator last chose it. That overrides earlier promotions of the other replica.
     pub(crate) chosen_at: Time,
     /// The invitation of an unfinished resync, and its writes.
@@ -90,7 +90,7 @@ impl World {
         if LABELS.contains(&first) {
             return self.note_label(host);
         }
-        let Contents { writes, resync, .. } = &mut self.hosts[host].copy.contents;
+        let Contents { writes, resync, .. } = &mut self.hosts[host].replica.contents;
         resync
             .as_mut()
             .map_or(writes, |(_, incoming)| incoming)
@@ -99,10 +99,10 @@ impl World {
 
     /// The *paired* label drops the undo file, and so destroys the replica's previous contents.
     pub(crate) fn note_label(&mut self, host: usize) {
-        let Some(label) = volume::replica_label(&self.hosts[host].copy) else {
+        let Some(label) = volume::replica_label(&self.hosts[host].replica) else {
             return;
         };
-        let contents: &mut Contents = &mut self.hosts[host].copy.contents;
+        let contents: &mut Contents = &mut self.hosts[host].replica.contents;
         match (label.head.pair, contents.resync.take()) {
             (Some(pair), resync) if !label.is_consistent => {
                 contents.resync = resync.filter(|it| it.0 == pair).or(Some((pair, BTreeSet::new())));
@@ -110,16 +110,16 @@ impl World {
             (Some(pair), Some((_, incoming))) if label.head.standing == Standing::Paired => {
                 let mut next: Contents = self.losses.pairings.get(&pair).cloned().unwrap_or_default();
                 next.writes.extend(incoming);
-                let is_given_up =
-                    |write: &LogWrite| next.chosen_at >= contents.chosen_at && next.given_up.contains(write);
+                let is_abandoned =
+                    |write: &LogWrite| next.chosen_at >= contents.chosen_at && next.abandoned.contains(write);
                 let lost: BTreeSet<(u64, u64)> = (contents.writes.difference(&next.writes))
-                    .filter(|write| self.losses.acknowledged.contains(write) && !is_given_up(write))
+                    .filter(|write| self.losses.acknowledged.contains(write) && !is_abandoned(write))
                     .map(|write| (write.generation, write.group_commit))
                     .collect();
                 *contents = next;
-                self.tally.commits_lost_to_restores += lost.len() as u64;
+                self.stats.commits_lost_to_restores += lost.len() as u64;
                 if lost.len() > usize::from(self.losses.has_restored_disk) {
-                    self.violate(format!(
+                    self.report_violation(format!(
                         "a resync destroys {} acknowledged commits of host {host}",
                         lost.len()
                     ));
@@ -137,9 +137,9 @@ impl World {
 
     /// The operator has accepted the loss of all earlier writes that this replica lacks.
     pub(crate) fn note_promotion(&mut self, host: usize) {
-        let contents: &mut Contents = &mut self.hosts[host].copy.contents;
-        contents.given_up = &self.losses.acknowledged - &contents.writes;
+        let contents: &mut Contents = &mut self.hosts[host].replica.contents;
+        contents.abandoned = &self.losses.acknowledged - &contents.writes;
         contents.chosen_at = self.now;
-        self.tally.promotions += 1;
+        self.stats.promotions += 1;
     }
 }

@@ -9,14 +9,14 @@ use std::time::Instant;
 
 use clap::Parser;
 use ostrakon_mirror::rules::{Rule, Rules};
-use ostrakon_mirror_tests::{Episode, Plan, Tally, run};
+use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 
 const EXIT_VIOLATION: u8 = 10;
 
 /// The search stops after this many runs have failed.
 const FAILURES_MAX: usize = 20;
 
-/// Runs the real election, store and mirror on two simulated copies and a witness.
+/// Runs the real election, store and mirror on two simulated replicas and a witness.
 ///
 /// Exit codes: 0 no violation, 2 usage error, 10 violation.
 #[derive(Parser, Debug)]
@@ -28,13 +28,13 @@ struct Options {
     /// The number of runs
     #[arg(long, default_value_t = 1_000)]
     runs: u64,
-    /// Play only episodes of this kind
+    /// Run only this fault scenario
     #[arg(long)]
     episode: Option<Episode>,
-    /// Leave this rule out. May be repeated
+    /// Disable this safety rule. May be repeated
     #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     without: Vec<Rule>,
-    /// Play one run, and print its events
+    /// Run one seed, and print its events
     #[arg(long, conflicts_with = "runs")]
     trace: bool,
 }
@@ -49,23 +49,23 @@ fn parse_rule(name: &str) -> Result<Rule, String> {
 fn main() -> ExitCode {
     let (options, begun) = (Options::parse(), Instant::now());
     let runs = if options.trace { 1 } else { options.runs };
-    let (next, results) = (AtomicU64::new(0), Mutex::new((0, Tally::default(), 0)));
-    let play = || {
+    let (next, results) = (AtomicU64::new(0), Mutex::new((0, Stats::default(), 0)));
+    let worker = || {
         while let Some(number) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&number| number < runs) {
-            let plan = Plan {
+            let config = RunConfig {
                 seed: options.seed.wrapping_add(number),
                 rules: options.without.iter().copied().fold(Rules::ALL, Rules::without),
                 episode: options.episode,
-                traces: options.trace,
+                is_tracing: options.trace,
             };
             let outcome =
-                std::panic::catch_unwind(|| run(&plan)).unwrap_or_else(|_| Err("a panic".to_owned()));
-            let (played, tally, failures) = &mut *results.lock().expect("no thread panics with it");
-            *played += 1;
+                std::panic::catch_unwind(|| run(&config)).unwrap_or_else(|_| Err("a panic".to_owned()));
+            let (completed, stats, failures) = &mut *results.lock().expect("the mutex is not poisoned");
+            *completed += 1;
             match outcome {
-                Ok(more) => *tally += more,
-                Err(wrong) => {
-                    println!("seed {}: {wrong}", plan.seed);
+                Ok(more) => *stats += more,
+                Err(violation) => {
+                    println!("seed {}: {violation}", config.seed);
                     *failures += 1;
                 }
             }
@@ -76,12 +76,12 @@ fn main() -> ExitCode {
     };
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(play);
+            scope.spawn(worker);
         }
     });
-    let (played, tally, failures) = results.into_inner().expect("no thread panics with it");
+    let (completed, stats, failures) = results.into_inner().expect("the mutex is not poisoned");
     println!(
-        "{played} runs in {:.0?}, {failures} failed: {tally:?}",
+        "{completed} runs in {:.0?}, {failures} failed: {stats:?}",
         begun.elapsed()
     );
     ExitCode::from(if failures == 0 { 0 } else { EXIT_VIOLATION })

@@ -18,7 +18,7 @@ use crate::growth::STEP_BLOCKS;
 use crate::images::Images;
 use crate::run::RECOVERY_TIME;
 use crate::volume;
-use crate::world::{MS, SECOND, Time, World, note};
+use crate::world::{MS, SECOND, Time, World, trace};
 
 fn store_format(replica: &Path) -> Option<u32> {
     let volume: Volume = Volume::open(replica, Access::Read).ok()?;
@@ -30,14 +30,14 @@ impl World {
         for _ in 0..self.dice.between(1, 3) {
             // The voters stop in the middle of a fault, an election or a resync.
             let (fault, time): (Fault, Time) = (self.draw_fault(), self.dice.scattered(MS, 2 * SECOND));
-            self.strike(fault);
-            self.pass(time);
+            self.inject_transient(fault);
+            self.run_for(time);
             match self.dice.one_in(2) {
                 true => self.upgrade(host),
                 false => self.repair_and_grow(host),
             }
             (0..2).for_each(|host| self.enable(host));
-            self.expect_calm();
+            self.expect_healthy();
             host = self.dice.below(2) as usize;
         }
     }
@@ -52,13 +52,15 @@ impl World {
                     .complete(|limit| in_process::upgrade_replica(&images.witness, &images.replica, limit))?;
                 Ok(store_format(&images.replica) > before)
             });
-            note!(self, "UPGRADE on host {host}: {outcome:?}");
+            trace!(self, "UPGRADE on host {host}: {outcome:?}");
             match outcome {
-                Ok(has_changed) => self.tally.upgrades += u64::from(has_changed),
+                Ok(has_changed) => self.stats.upgrades += u64::from(has_changed),
                 Err(Failure::Reported(why))
                     if why.contains("not known to be the only")
-                        && self.head(host).standing != Standing::Alone => {}
-                Err(failure) => self.violate(format!("the upgrade on host {host} fails: {failure:?}")),
+                        && self.header(host).standing != Standing::Alone => {}
+                Err(failure) => {
+                    self.report_violation(format!("the upgrade on host {host} fails: {failure:?}"))
+                }
             }
         }
     }
@@ -68,30 +70,31 @@ impl World {
         self.expect("the end of all faults", RECOVERY_TIME, |world| {
             !world.has_faults()
         });
-        self.expect_calm();
+        self.expect_healthy();
         self.disable(1 - host);
         self.expect("a standalone host", RECOVERY_TIME, |world| {
-            world.head(host).standing == Standing::Alone
+            world.header(host).standing == Standing::Alone
         });
         let time: Time = self.dice.scattered(MS, SECOND);
-        self.pass(time);
+        self.run_for(time);
         self.stop_all();
-        if self.wrong.is_some() {
+        if self.violation.is_some() {
             return;
         }
         let outcome: Result<(), Failure> =
             self.with_images(host, true, |world, images| world.rebuild(host, images));
-        note!(
+        trace!(
             self,
-            "REPAIR AND GROWTH on host {host}: {outcome:?}, {:?}",
-            self.state.geometry
+            "REPAIR AND GROWTH on host {host}: {outcome:?}, {:?}", self.state.geometry
         );
-        let labels: [&[u8]; 2] = LABELS.map(|at| &self.hosts[host].copy.block(at.0)[..]);
+        let labels: [&[u8]; 2] = LABELS.map(|at| &self.hosts[host].replica.block(at.0)[..]);
         match (outcome, identify(labels, self.codec.checksum)) {
             (Ok(()), Some((identity, _))) => self.codec.identity = identity,
-            (outcome, _) => self.violate(format!("the maintenance on host {host} fails: {outcome:?}")),
+            (outcome, _) => {
+                self.report_violation(format!("the maintenance on host {host} fails: {outcome:?}"))
+            }
         }
-        self.hosts[1 - host].copy = volume::blank();
+        self.hosts[1 - host].replica = volume::blank();
     }
 
     fn rebuild(&mut self, host: usize, images: &Images) -> Result<(), Failure> {
@@ -101,12 +104,12 @@ impl World {
         if !grows || self.dice.one_in(2) {
             self.corrupt_maps(host, images);
             let has_repaired: bool = self.complete(|limit| in_process::repair(&images.replica, limit))?;
-            self.tally.repairs += u64::from(has_repaired);
+            self.stats.repairs += u64::from(has_repaired);
         }
         if grows {
             let device_blocks: u64 = self.state.geometry.reserved.0 + blocks;
             self.complete(|limit| in_process::grow(&images.replica, device_blocks, limit))?;
-            self.tally.growths += 1;
+            self.stats.growths += 1;
         }
         in_process::convert(&images.witness, &images.replica)?;
         self.state = *Volume::open(&images.replica, Access::Read)
@@ -117,7 +120,12 @@ impl World {
 
     /// No leader can open the store then, but a repair loses no key.
     fn corrupt_maps(&self, host: usize, images: &Images) {
-        let is_map = |at: &u64| matches!(Origin::of(self.hosts[host].copy.block(*at)), Some(Origin::Map(_)));
+        let is_map = |at: &u64| {
+            matches!(
+                Origin::of(self.hosts[host].replica.block(*at)),
+                Some(Origin::Map(_))
+            )
+        };
         let file: File = (File::options().write(true).open(&images.replica)).expect("the image exists");
         for at in self.store_blocks().filter(is_map) {
             (file.write_all_at(&[0x5a; BLOCK_BYTES], at * BLOCK_BYTES as u64))

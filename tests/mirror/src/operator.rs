@@ -9,11 +9,11 @@ use ostrakon_linux::simulated_advice;
 use ostrakon_mirror::blocks::WitnessView;
 use ostrakon_mirror::{Device, Obstacle};
 
-use crate::disk::{Disk, Path};
+use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
-use crate::run::{RECOVERY_TIME, is_calm};
+use crate::run::{RECOVERY_TIME, is_healthy};
 use crate::volume;
-use crate::world::{MS, SECOND, Time, World, note};
+use crate::world::{MS, SECOND, Time, World, trace};
 
 /// After this many promotions, the advice counts as circular.
 const ADVISED_PROMOTIONS_MAX: usize = 2;
@@ -36,7 +36,7 @@ enum Action {
     SwapDisks,
     RestoreWitness,
     NewWitness,
-    Storm,
+    FaultBurst,
     EndPartition,
 }
 
@@ -57,7 +57,7 @@ const ACTIONS: [Action; 16] = {
         SwapDisks,
         RestoreWitness,
         NewWitness,
-        Storm,
+        FaultBurst,
         EndPartition,
     ]
 };
@@ -74,7 +74,7 @@ struct Operator {
 
 impl World {
     pub(crate) fn operate_carelessly(&mut self) {
-        (self.checks_answers, self.has_old_copy) = (false, true);
+        (self.checks_responses, self.has_restored_replica) = (false, true);
         let mut operator: Operator = Operator::default();
         for _ in 0..self.dice.between(2, 7) {
             self.take_snapshots(&mut operator);
@@ -82,10 +82,10 @@ impl World {
                 self.dice.pick(&ACTIONS).expect("some"),
                 self.dice.below(2) as usize,
             );
-            note!(self, "OPERATOR: {action:?}, host {host}");
+            trace!(self, "OPERATOR: {action:?}, host {host}");
             self.act(&mut operator, action, host);
             let pause: Time = self.dice.scattered(200 * MS, 4 * SECOND);
-            self.pass(pause);
+            self.run_for(pause);
         }
         self.act(&mut operator, Action::EndPartition, 0);
         self.follow_advice(&mut operator);
@@ -94,7 +94,7 @@ impl World {
     fn take_snapshots(&self, operator: &mut Operator) {
         operator.witnesses.push(self.witness.clone());
         for (disks, host) in operator.disks.iter_mut().zip(&self.hosts) {
-            disks.push([host.copy.clone(), host.undo.clone()]);
+            disks.push([host.replica.clone(), host.undo.clone()]);
         }
     }
 
@@ -110,21 +110,21 @@ impl World {
             }
             Action::PromoteBehindPartition => {
                 self.power_off(host);
-                self.pass(3 * SECOND);
+                self.run_for(3 * SECOND);
                 let hiding: [Fault; 3] = [
-                    Fault::Part,
+                    Fault::Partition,
                     Fault::Freeze(1 - host),
-                    Fault::Path(1 - host, Device::Witness, Path::Fails),
+                    Fault::Path(1 - host, Device::Witness, PathState::Fails),
                 ];
-                for fault in [Fault::Part, self.dice.pick(&hiding).expect("three")] {
-                    self.begin(fault);
+                for fault in [Fault::Partition, self.dice.pick(&hiding).expect("three")] {
+                    self.inject(fault);
                     operator.partition.push(fault);
                 }
                 self.promote_carelessly(operator, host);
             }
             Action::ChangeMind => {
                 self.power_off(1 - host);
-                self.pass(3 * SECOND);
+                self.run_for(3 * SECOND);
                 self.power_off(host);
                 let witness: Disk = self.witness.clone();
                 self.promote_carelessly(operator, 1 - host);
@@ -141,7 +141,7 @@ impl World {
             }
             Action::RollBack => {
                 let time: Time = self.dice.scattered(20 * MS, 2 * SECOND);
-                self.pass(time);
+                self.run_for(time);
                 self.power_off(1 - host);
                 self.losses.has_restored_disk = true;
                 self.plug_in(
@@ -155,10 +155,10 @@ impl World {
                 (0..2).for_each(|host| self.power_off(host));
                 for _ in 0..2 {
                     let [one, two] =
-                        [0, 1].map(|host| [self.hosts[host].copy.clone(), self.hosts[host].undo.clone()]);
+                        [0, 1].map(|host| [self.hosts[host].replica.clone(), self.hosts[host].undo.clone()]);
                     self.plug_in(0, two);
                     self.plug_in(1, one);
-                    self.pass(500 * MS);
+                    self.run_for(500 * MS);
                     (0..2).for_each(|host| self.power_off(host));
                 }
                 (0..2).for_each(|host| self.erase_replica_of_other_seat(host));
@@ -170,23 +170,26 @@ impl World {
                 );
                 operator.has_bypassed_witness = true;
             }
-            Action::Storm => self.storm(false),
-            Action::EndPartition => operator.partition.drain(..).for_each(|fault| self.mend(fault)),
+            Action::FaultBurst => self.fault_burst(false),
+            Action::EndPartition => operator
+                .partition
+                .drain(..)
+                .for_each(|fault| self.clear_fault(fault)),
         }
     }
 
     /// A blank disk takes the seat of the first voter that opens it.
     fn erase_replica_of_other_seat(&mut self, host: usize) {
-        if volume::replica_label(&self.hosts[host].copy).and_then(|label| label.seat)
+        if volume::replica_label(&self.hosts[host].replica).and_then(|label| label.seat)
             == Some(SeatNumber::ALL[1 - host])
         {
-            self.hosts[host].copy = volume::blank();
+            self.hosts[host].replica = volume::blank();
         }
     }
 
     fn power_off(&mut self, host: usize) {
         self.hosts[host].is_disabled = true;
-        self.begin(Fault::Crash {
+        self.inject(Fault::Crash {
             host,
             loses_power: true,
         });
@@ -194,7 +197,7 @@ impl World {
 
     fn plug_in(&mut self, host: usize, devices: [Disk; 2]) {
         self.power_off(host);
-        [self.hosts[host].copy, self.hosts[host].undo] = devices;
+        [self.hosts[host].replica, self.hosts[host].undo] = devices;
         self.enable(host);
     }
 
@@ -215,7 +218,7 @@ impl World {
     /// The command's watch of the witness, in virtual time.
     fn sees_voter(&mut self, host: usize) -> bool {
         let (before, seat): (WitnessView, SeatNumber) = (self.witness_view(), SeatNumber::ALL[host]);
-        self.pass(before.watch_time(seat).map_or(0, |time| time.0));
+        self.run_for(before.watch_time(seat).map_or(0, |time| time.0));
         self.witness_view().has_acted_since(&before, seat)
     }
 
@@ -223,7 +226,7 @@ impl World {
         let outcome: Result<[u64; 2], Failure> = self.with_images(host, has_witness, |_, images| {
             in_process::promote(&images.witness, &images.replica, limit)
         });
-        note!(
+        trace!(
             self,
             "PROMOTION of host {host}, witness {has_witness}: {outcome:?}"
         );
@@ -232,14 +235,14 @@ impl World {
             Ok([_, revision])
                 if revision <= self.histories.last_revision && !operator.has_bypassed_witness =>
             {
-                self.violate(format!("a promotion goes back to revision {revision}"));
+                self.report_violation(format!("a promotion goes back to revision {revision}"));
             }
             Ok(_) => self.note_promotion(host),
-            Err(Failure::Interrupted) => self.tally.interrupted_commands += 1,
+            Err(Failure::Interrupted) => self.stats.interrupted_commands += 1,
             Err(Failure::Reported(why)) if why.contains("already") => {
-                self.hosts[host].copy.contents.chosen_at = self.now
+                self.hosts[host].replica.contents.chosen_at = self.now
             }
-            Err(failure) => self.violate(format!("the promotion of host {host} fails: {failure:?}")),
+            Err(failure) => self.report_violation(format!("the promotion of host {host} fails: {failure:?}")),
         }
     }
 
@@ -247,14 +250,14 @@ impl World {
     fn recovers(&mut self) -> bool {
         (0..2).for_each(|host| self.enable(host));
         // A replaced witness is noticed by the next probe.
-        self.pass(3 * SECOND);
-        let is_healthy = |world: &Self| {
-            (0..2).all(|host| world.report(host).is_some_and(is_calm)) && world.leader().is_some()
+        self.run_for(3 * SECOND);
+        let has_recovered = |world: &Self| {
+            (0..2).all(|host| world.report(host).is_some_and(is_healthy)) && world.leader().is_some()
         };
         let obstacle = |world: &Self, host: usize| -> Option<Obstacle> { world.report(host)?.obstacle };
         let is_blocked = |world: &Self| (0..2).all(|host| obstacle(world, host).is_some());
         for _ in 0..RECOVERY_TIME / SECOND {
-            if self.run_until(SECOND, is_healthy) {
+            if self.run_until(SECOND, has_recovered) {
                 return true;
             } else if !self.run_until(2 * SECOND, |world| !is_blocked(world)) {
                 break;
@@ -266,11 +269,11 @@ impl World {
     fn follow_advice(&mut self, operator: &mut Operator) {
         for promotions in 0.. {
             if self.recovers() {
-                return self.expect_calm();
+                return self.expect_healthy();
             }
             let mut candidates: Vec<usize> = (0..2).filter(|&host| self.is_promotable(host)).collect();
             // Only a backup helps if the operator has removed each complete replica.
-            if candidates.is_empty() || self.wrong.is_some() {
+            if candidates.is_empty() || self.violation.is_some() {
                 return;
             }
             let advice: [String; 2] = [0, 1].map(|host| {
@@ -279,16 +282,16 @@ impl World {
                 })
                 .unwrap_or_default()
             });
-            note!(self, "ADVICE: {advice:#?}");
+            trace!(self, "ADVICE: {advice:#?}");
             candidates.retain(|&host| advice[host].contains("mirror promote"));
             let Some(host) = self
                 .dice
                 .pick(&candidates)
                 .filter(|_| promotions < ADVISED_PROMOTIONS_MAX)
             else {
-                return self.violate(format!("the advice leads to no healthy pair: {advice:?}"));
+                return self.report_violation(format!("the advice leads to no healthy pair: {advice:?}"));
             };
-            self.tally.split_brains += u64::from(advice[host].contains("split brain"));
+            self.stats.split_brains += u64::from(advice[host].contains("split brain"));
             self.stop_all();
             self.run_promote(operator, host, true, None);
         }

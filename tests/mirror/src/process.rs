@@ -1,4 +1,4 @@
-//! A process: a real mount with a client of the store, and on a voter the store and the mirror.
+//! A process: a real node with a store client, and on a voter the store and the mirror.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,21 +19,21 @@ use ostrakon_tests::sim::machine::Slots;
 use ostrakon_tests::sim::store::StoreProfile;
 use ostrakon_tests::sim::store::ends::Ends;
 
-use crate::net::{EndId, Packet, Port};
+use crate::net::{EndpointId, Packet, Port};
 use crate::volume::{CLIENTS, CODEC};
-use crate::world::{Happening, MS, Time, World, note};
+use crate::world::{MS, SimEvent, Time, World, trace};
 
-/// The time of one turn.
-const TURN_TIME: Time = 10;
+/// The duration of one event loop iteration.
+const POLL_TIME: Time = 10;
 
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// With the opening of the device that it belongs to.
+    /// A completion, with the device's open count at submission.
     Transfer(Device, u64, IoId, Result<Option<Vec<u8>>, DiskError>),
-    Answer(IoId, Result<Option<Vec<u8>>, DiskError>),
+    Completion(IoId, Result<Option<Vec<u8>>, DiskError>),
     Opened(Device),
     Vanished(Device),
-    Packets(EndId, Vec<Packet>),
+    Packets(EndpointId, Vec<Packet>),
     Resign,
     Shutdown,
 }
@@ -65,22 +65,22 @@ pub(crate) struct Process {
     pub(crate) mirror: Option<Mirror>,
     pub(crate) inputs: Vec<Input>,
     pub(crate) wake_at: Time,
-    pub(crate) is_told_to_stop: bool,
+    pub(crate) is_shutdown_requested: bool,
     is_unmounting: bool,
     has_unmounted: bool,
-    /// When the request of each lane began.
-    pub(crate) asked_at: [Time; 4],
+    /// When the request in each request slot began.
+    pub(crate) requested_at: [Time; 4],
     pub(crate) is_put: [bool; 4],
 }
 
 #[derive(Default)]
 pub(crate) struct Sockets {
     listens: bool,
-    /// Each end with the bytes that the mount has not consumed.
-    pub(crate) open: BTreeMap<Port, (EndId, Vec<u8>)>,
+    /// Each end with the bytes that the node has not consumed.
+    pub(crate) open: BTreeMap<Port, (EndpointId, Vec<u8>)>,
     is_linked: bool,
     connected_at: Time,
-    pub(crate) proofs: BTreeMap<Port, ProofOfDeath>,
+    pub(crate) crash_notices: BTreeMap<Port, ProofOfDeath>,
 }
 
 fn addr(host: usize, port: u16) -> SocketAddr {
@@ -102,14 +102,14 @@ fn outcome(result: &Result<Option<Vec<u8>>, DiskError>) -> DiskOutcome<'_> {
 }
 
 impl Process {
-    pub(crate) fn new(world: &mut World, host: usize, front: &[u8]) -> Self {
+    pub(crate) fn new(world: &mut World, host: usize, first_blocks: &[u8]) -> Self {
         let (now, seat) = (Instant(world.now), SeatNumber::ALL.get(host).copied());
         let config = Config {
             voter: seat.map(|_| VoterConfig {
                 can_fence: false,
                 ..VoterConfig::fencing(addr(host, 340), FenceParam::default())
             }),
-            write_time_max: Duration(world.write_time),
+            write_time_max: Duration(world.write_time_max),
             silence_max: Duration::from_millis(1_500),
             checksum: CODEC.checksum,
             ..Config::client(Rid::new(world.dice.any() | 1).expect("it is not 0"))
@@ -140,34 +140,34 @@ impl Process {
                 WithStore(ends),
             ),
             sockets: Sockets::default(),
-            mirror: settings.map(|settings| Mirror::new(now, settings, front, seeds[1])),
+            mirror: settings.map(|settings| Mirror::new(now, settings, first_blocks, seeds[1])),
             inputs: Vec::new(),
             wake_at: Time::MAX,
-            is_told_to_stop: false,
+            is_shutdown_requested: false,
             is_unmounting: false,
             has_unmounted: false,
-            asked_at: [0; _],
+            requested_at: [0; _],
             is_put: [false; _],
         }
     }
 
-    fn take(&mut self, world: &mut World, host: usize, input: Input) {
+    fn handle_input(&mut self, world: &mut World, host: usize, input: Input) {
         let now = Instant(world.now);
         match (input, &mut self.mirror) {
-            (Input::Transfer(device, opening, ..), _)
-                if opening != world.hosts[host].openings[device as usize] => {}
+            (Input::Transfer(device, open_count, ..), _)
+                if open_count != world.hosts[host].open_counts[device as usize] => {}
             (Input::Transfer(device, _, id, result), Some(mirror)) => {
                 mirror.handle_transfer(now, device, id, outcome(&result))
             }
-            (Input::Transfer(_, _, id, result) | Input::Answer(id, result), _) => {
+            (Input::Transfer(_, _, id, result) | Input::Completion(id, result), _) => {
                 self.mount.handle_disk(now, id, outcome(&result))
             }
             (Input::Opened(device), Some(mirror)) => {
-                world.hosts[host].openings[device as usize] += 1;
+                world.hosts[host].open_counts[device as usize] += 1;
                 mirror.handle_opened(now, device);
             }
             (Input::Vanished(device), Some(mirror)) => {
-                world.hosts[host].openings[device as usize] += u64::from(device == Device::Witness);
+                world.hosts[host].open_counts[device as usize] += u64::from(device == Device::Witness);
                 mirror.handle_vanished(now, device);
             }
             (Input::Opened(_) | Input::Vanished(_), None) => {}
@@ -175,11 +175,11 @@ impl Process {
                 .into_iter()
                 .for_each(|packet| self.receive(world, end, packet)),
             (Input::Resign, _) => self.mount.resign(now),
-            (Input::Shutdown, _) => self.is_told_to_stop = true,
+            (Input::Shutdown, _) => self.is_shutdown_requested = true,
         }
     }
 
-    fn receive(&mut self, world: &mut World, end: EndId, packet: Packet) {
+    fn receive(&mut self, world: &mut World, end: EndpointId, packet: Packet) {
         let (now, sockets) = (Instant(world.now), &mut self.sockets);
         let port = sockets
             .open
@@ -217,7 +217,7 @@ impl Process {
             }
             (Packet::Close, Some(port), mirror) => {
                 sockets.open.remove(&port);
-                sockets.proofs.remove(&port);
+                sockets.crash_notices.remove(&port);
                 match (port, mirror) {
                     (Port::Mount(conn), _) => self.mount.handle_closed(now, ConnId(conn)),
                     (Port::Link, Some(mirror)) if std::mem::take(&mut sockets.is_linked) => {
@@ -230,10 +230,10 @@ impl Process {
         }
     }
 
-    /// Takes all input, and gives the mount and the mirror a turn. Returns whether the mount has ended.
-    pub(crate) fn turn(&mut self, world: &mut World, host: usize) -> bool {
+    /// Handles all input, and polls the node and the mirror. Returns whether the process exits.
+    pub(crate) fn poll(&mut self, world: &mut World, host: usize) -> bool {
         for input in std::mem::take(&mut self.inputs) {
-            self.take(world, host, input);
+            self.handle_input(world, host, input);
         }
         let now = Instant(world.now);
         for (&port, (_, unread)) in self
@@ -247,7 +247,7 @@ impl Process {
                 unread.drain(..consumed);
             }
         }
-        if self.is_told_to_stop
+        if self.is_shutdown_requested
             && !self.is_unmounting
             && self
                 .mirror
@@ -257,12 +257,12 @@ impl Process {
             self.is_unmounting = true;
             self.mount.unmount(now);
         }
-        self.turn_growth(world);
-        self.turn_mirror(world, host);
+        self.poll_growth(world);
+        self.poll_mirror(world, host);
         let (sockets, mirror) = (&mut self.sockets, self.mirror.as_mut());
         self.has_unmounted |= self
             .mount
-            .turn(&mut Turn {
+            .turn(&mut SimPlatform {
                 world,
                 host,
                 sockets,
@@ -275,7 +275,7 @@ impl Process {
                 .iter_mut()
                 .for_each(|mirror| mirror.handle_notice(now, &notice));
         }
-        self.turn_mirror(world, host);
+        self.poll_mirror(world, host);
         let deadlines = [
             self.mount.next_deadline(),
             self.mirror.as_ref().map(Mirror::next_deadline),
@@ -284,7 +284,7 @@ impl Process {
         world.wake(
             host,
             self,
-            due.map_or(Time::MAX, |due| due.0.max(now.0 + TURN_TIME)),
+            due.map_or(Time::MAX, |due| due.0.max(now.0 + POLL_TIME)),
         );
         self.has_unmounted
             && !self
@@ -293,22 +293,29 @@ impl Process {
                 .is_some_and(|mirror| mirror.is_needed_by_peer(now))
     }
 
-    fn turn_mirror(&mut self, world: &mut World, host: usize) {
+    fn poll_mirror(&mut self, world: &mut World, host: usize) {
         let (Some(mirror), sockets) = (&mut self.mirror, &mut self.sockets) else {
             return;
         };
-        mirror.turn(Instant(world.now), &mut self.mount, world.hosts[host].is_cut_off);
+        mirror.turn(
+            Instant(world.now),
+            &mut self.mount,
+            world.hosts[host].is_network_down,
+        );
         while let Some(output) = mirror.next_output() {
-            if world.spends_last_step(host) {
+            if world.count_down_to_crash(host) {
                 return;
             }
             let link = sockets.open.get(&Port::Link).map(|open| open.0);
             match output {
                 Output::Transfer(device, request, bytes) => world.submit(host, device, request, bytes),
                 Output::Reopen => {
-                    note!(world, "host {host} closes its copy");
-                    world.hosts[host].openings[Device::Copy as usize] += 1;
-                    world.after(100 * MS, Happening::OpenCopy(host, world.hosts[host].life));
+                    trace!(world, "host {host} closes its replica");
+                    world.hosts[host].open_counts[Device::Copy as usize] += 1;
+                    world.schedule(
+                        100 * MS,
+                        SimEvent::OpenReplica(host, world.hosts[host].incarnation),
+                    );
                 }
                 Output::Connect(_) if link.is_some() && world.now < sockets.connected_at + 1_000 * MS => {}
                 Output::Connect(to) => {
@@ -330,9 +337,9 @@ impl Process {
                 }
                 Output::Answer(id, result) => {
                     world.losses.note_completion(host, id, result.is_ok());
-                    world.after(
-                        TURN_TIME,
-                        Happening::Input(host, world.hosts[host].life, Input::Answer(id, result)),
+                    world.schedule(
+                        POLL_TIME,
+                        SimEvent::Input(host, world.hosts[host].incarnation, Input::Completion(id, result)),
                     );
                 }
             }
@@ -340,8 +347,8 @@ impl Process {
     }
 }
 
-/// The platform during one turn of a mount.
-struct Turn<'a> {
+/// The platform during one event loop iteration of a node.
+struct SimPlatform<'a> {
     world: &'a mut World,
     host: usize,
     sockets: &'a mut Sockets,
@@ -350,13 +357,13 @@ struct Turn<'a> {
 
 pub(crate) const BUFFER_BYTES: usize = TRANSFER_BLOCKS_MAX as usize * BLOCK_BYTES;
 
-impl Platform for Turn<'_> {
+impl Platform for SimPlatform<'_> {
     fn now(&self) -> Instant {
         Instant(self.world.now)
     }
 
     fn wait<M: Memory, S: Service>(&mut self, _: &mut Mount<M, S>, _: Option<Instant>) {
-        unreachable!("the world gives each turn");
+        unreachable!("the simulator drives the event loop");
     }
 
     fn follow(&mut self, _: Leadership) -> Option<Remains> {
@@ -364,7 +371,7 @@ impl Platform for Turn<'_> {
     }
 
     fn tell(&mut self, event: Event) {
-        note!(self.world, "host {}: {event:?}", self.host);
+        trace!(self.world, "host {}: {event:?}", self.host);
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
@@ -376,7 +383,7 @@ impl Platform for Turn<'_> {
                 self.sockets.open.insert(Port::of(conn), (end, Vec::new()));
             }
             NetRequest::Close(conn) => {
-                self.sockets.proofs.remove(&Port::of(conn));
+                self.sockets.crash_notices.remove(&Port::of(conn));
                 if let Some((end, _)) = self.sockets.open.remove(&Port::of(conn)) {
                     self.world.send(end, Packet::Close);
                 }
@@ -397,7 +404,7 @@ impl Platform for Turn<'_> {
     }
 
     fn entrust(&mut self, conn: ConnId, proof: &ProofOfDeath) {
-        self.sockets.proofs.insert(Port::of(conn), *proof);
+        self.sockets.crash_notices.insert(Port::of(conn), *proof);
     }
 
     fn fence(&mut self, _: &FenceRequest) -> Option<FenceOutcome> {

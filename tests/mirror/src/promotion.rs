@@ -11,12 +11,12 @@ use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::run::RECOVERY_TIME;
 use crate::volume;
-use crate::world::{MS, SECOND, Time, World, note};
+use crate::world::{MS, SECOND, Time, World, trace};
 
 /// The witness during a promotion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Witness {
-    /// It has the cards of both hosts.
+    /// It has the status records of both hosts.
     Present,
     /// The command does not reach it, and the voters do.
     Unreachable,
@@ -26,7 +26,7 @@ enum Witness {
 
 impl World {
     pub(crate) fn is_promotable(&self, host: usize) -> bool {
-        let Some(Label::Copy(label)) = volume::label(&self.hosts[host].copy) else {
+        let Some(Label::Copy(label)) = volume::label(&self.hosts[host].replica) else {
             return false;
         };
         let has_undo = |id| *self.hosts[host].undo.block(UNDO_HEADER.0) == self.codec.undo_header(id);
@@ -36,23 +36,23 @@ impl World {
     /// Promotes this replica, or the other one if the operator's mind changes after an interruption.
     /// Returns the host that may serve now.
     fn promote(&mut self, mut host: usize, witness: Witness) -> usize {
-        while self.wrong.is_none() {
+        while self.violation.is_none() {
             host = if self.is_promotable(host) { host } else { 1 - host };
             let limit: WriteLimit = self.draw_write_limit();
             let outcome: Result<[u64; 2], Failure> =
                 self.with_images(host, witness != Witness::Unreachable, |_, images| {
                     in_process::promote(&images.witness, &images.replica, limit)
                 });
-            note!(
+            trace!(
                 self,
                 "PROMOTION of host {host}, witness {witness:?}: {outcome:?}, {:?}",
-                self.head(host)
+                self.header(host)
             );
-            let [rank, theirs] = [host, 1 - host].map(|host| self.head(host).rank());
+            let [rank, theirs] = [host, 1 - host].map(|host| self.header(host).rank());
             match outcome {
                 Ok([_, revision]) => {
                     self.note_promotion(host);
-                    self.has_old_copy = true;
+                    self.has_restored_replica = true;
                     let is_informed: bool = self.histories.is_exceeded_by(rank);
                     self.begin_history(host, revision, witness == Witness::Present);
                     if !is_informed {
@@ -62,11 +62,13 @@ impl World {
                     break;
                 }
                 Err(Failure::Interrupted) => {
-                    self.tally.interrupted_commands += 1;
+                    self.stats.interrupted_commands += 1;
                     host = if self.dice.one_in(3) { 1 - host } else { host };
                 }
                 Err(Failure::Reported(why)) if why.contains("already") && rank > theirs => break,
-                Err(failure) => self.violate(format!("the promotion of host {host} fails: {failure:?}")),
+                Err(failure) => {
+                    self.report_violation(format!("the promotion of host {host} fails: {failure:?}"))
+                }
             }
         }
         host
@@ -83,7 +85,7 @@ impl World {
 
     /// A replica's history as of its last label.
     pub(crate) fn history(&self, host: usize) -> Option<History> {
-        let replica: &Disk = &self.hosts[host].copy;
+        let replica: &Disk = &self.hosts[host].replica;
         let label: CopyLabel = volume::replica_label(replica)?;
         let copies: [&[u8]; 2] = history_blocks(label.seq).map(|at| &replica.block(at.0)[..]);
         self.codec
@@ -91,7 +93,7 @@ impl World {
             .own
     }
 
-    /// Whether the other replica has a branch that this one neither contains nor has given up.
+    /// Whether the other replica has a branch that this one neither contains nor has abandoned.
     fn has_missed_branch(&self, host: usize) -> bool {
         (self.history(host).zip(self.history(1 - host)))
             .is_some_and(|(own, theirs)| !own.covers(Rules::ALL, &theirs))
@@ -99,7 +101,7 @@ impl World {
 
     fn serve_for_a_while(&mut self) {
         let time: Time = self.dice.scattered(10 * MS, 2 * SECOND);
-        self.pass(time);
+        self.run_for(time);
     }
 
     /// Each restart begins a new leader epoch.
@@ -117,11 +119,15 @@ impl World {
     /// The abandoned replica must learn of the promotion before any fault cuts it off.
     fn bring_back(&mut self, host: usize) {
         self.enable(host);
-        self.expect("that the abandoned replica is given up", RECOVERY_TIME, |world| {
-            world
-                .report(host)
-                .is_some_and(|report| report.standing == Some(Standing::Behind))
-        });
+        self.expect(
+            "that the abandoned replica is marked out of date",
+            RECOVERY_TIME,
+            |world| {
+                world
+                    .report(host)
+                    .is_some_and(|report| report.standing == Some(Standing::Behind))
+            },
+        );
     }
 
     fn resync_partly(&mut self, host: usize) {
@@ -129,14 +135,14 @@ impl World {
         self.run_until(20 * SECOND, |world| {
             (world.report(1 - host)).is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
         });
-        let last_step: u64 = self.tally.steps + self.dice.below(1_000);
-        self.run_until(SECOND, |world| world.tally.steps >= last_step);
+        let last_step: u64 = self.stats.steps + self.dice.below(1_000);
+        self.run_until(SECOND, |world| world.stats.steps >= last_step);
         self.disable(host);
     }
 
     /// Starts the other host, whose last branch the promotion of `host` has missed.
     fn expect_split(&mut self, host: usize) {
-        self.histories.rival = Some(1 - host);
+        self.histories.diverged_host = Some(1 - host);
         self.enable(1 - host);
         self.expect("that both hosts report split brain", 5 * SECOND, |world| {
             let is_split =
@@ -148,8 +154,8 @@ impl World {
     /// Returns the host that the operator keeps.
     fn resolve_split(&mut self, host: usize) -> usize {
         self.expect_split(host);
-        // Both hosts write their cards meanwhile.
-        self.pass(SECOND);
+        // Both hosts write their status records meanwhile.
+        self.run_for(SECOND);
         self.stop_all();
         let choice: usize = self.dice.below(2) as usize;
         self.promote(choice, Witness::Present)
@@ -170,15 +176,15 @@ impl World {
         kept
     }
 
-    pub(crate) fn promote_in_turn(&mut self, mut host: usize) {
+    pub(crate) fn promote_repeatedly(&mut self, mut host: usize) {
         self.track_histories();
         if self.dice.one_in(4) {
-            self.storm(false);
-            self.expect_calm();
+            self.fault_burst(false);
+            self.expect_healthy();
         }
         if !self.dice.one_in(4) {
             self.disable(host);
-            self.expect_fail_over();
+            self.expect_failover();
         }
         self.serve_for_a_while();
         let mut kept: usize = host;
@@ -197,8 +203,8 @@ impl World {
                 0 | 1 => self.resync_partly(1 - kept),
                 2 => {
                     self.bring_back(1 - kept);
-                    self.storm(false);
-                    self.expect_calm();
+                    self.fault_burst(false);
+                    self.expect_healthy();
                 }
                 _ => {}
             }
@@ -213,21 +219,21 @@ impl World {
         if self.hosts[other].is_disabled && self.dice.one_in(4) {
             self.stop_all();
             let abandoned: [Disk; 2] = [
-                std::mem::replace(&mut self.hosts[other].copy, volume::blank()),
+                std::mem::replace(&mut self.hosts[other].replica, volume::blank()),
                 std::mem::replace(&mut self.hosts[other].undo, volume::blank()),
             ];
             (0..2).for_each(|host| self.enable(host));
-            self.expect_calm();
-            self.has_old_copy = true;
+            self.expect_healthy();
+            self.has_restored_replica = true;
             self.disable(other);
-            self.cut_flights(|flight| flight.host == other);
-            self.expect_fail_over();
-            [self.hosts[other].copy, self.hosts[other].undo] = abandoned;
+            self.abort_io(|io| io.host == other);
+            self.expect_failover();
+            [self.hosts[other].replica, self.hosts[other].undo] = abandoned;
         }
         self.enable(other);
-        self.expect_calm();
-        self.begin(Fault::Move);
-        self.pass(100 * MS);
+        self.expect_healthy();
+        self.inject(Fault::Switchover);
+        self.run_for(100 * MS);
     }
 
     /// All processes are stopped, and the witness may have forgotten anything.
@@ -239,7 +245,7 @@ impl World {
     /// Only the stale replica of this host is left, and the new witness lacks the other host's claim.
     pub(crate) fn lose_standalone_host_and_witness(&mut self, host: usize) {
         self.disable(host);
-        self.expect_fail_over();
+        self.expect_failover();
         self.serve_for_a_while();
         self.stop_all();
         self.replace_witness(None);
@@ -247,11 +253,11 @@ impl World {
     }
 
     /// Returns `false` if no consistent replica is left, so that only a backup helps.
-    pub(crate) fn recover_from_ruin(&mut self, host: usize) -> bool {
+    pub(crate) fn recover_from_permanent_loss(&mut self, host: usize) -> bool {
         // A wiped host restarts, and the probes find a new witness.
-        self.pass(3 * SECOND);
+        self.run_for(3 * SECOND);
         let from: Time = self.now;
-        if self.run_until(10 * SECOND, |world| world.answered_from > from) {
+        if self.run_until(10 * SECOND, |world| world.last_served_request_at > from) {
             return true;
         }
         self.stop_all();

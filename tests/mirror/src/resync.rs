@@ -8,12 +8,12 @@ use ostrakon_mirror::blocks::{Label, UNDO_HEADER, store};
 use ostrakon_mirror::rules::Standing;
 use ostrakon_mirror::{Device, Obstacle, Redundancy};
 
-use crate::disk::{Disk, Path};
+use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
 use crate::process::Input;
-use crate::run::is_calm;
+use crate::run::is_healthy;
 use crate::volume::{self, CODEC};
-use crate::world::{Happening, MS, SECOND, Time, World, note};
+use crate::world::{MS, SECOND, SimEvent, Time, World, trace};
 
 /// All corrupt blocks are alike to the store.
 fn intact_or_empty(at: u64, block: Block) -> Block {
@@ -29,39 +29,39 @@ impl World {
             host,
             loses_power: true,
         };
-        self.begin(fault);
+        self.inject(fault);
         fault
     }
 
     fn replicas_differ(&self, at: u64) -> bool {
-        let [one, other] = [0, 1].map(|host| self.hosts[host].copy.block(at));
+        let [one, other] = [0, 1].map(|host| self.hosts[host].replica.block(at));
         one != other && intact_or_empty(at, *one) != intact_or_empty(at, *other)
     }
 
     /// Finds a block that a resync has skipped, before the scrub hides that. Writes in flight may end first.
     pub(crate) fn check_equal(&mut self) {
         let mut suspects: Vec<u64> = self.store_blocks().collect();
-        let (end, healed) = (self.now + 500 * MS, self.tally.healed);
-        while !self.has_damage
-            && self.wrong.is_none()
-            && (0..2).all(|host| self.report(host).is_some_and(is_calm))
+        let (end, repaired_blocks) = (self.now + 500 * MS, self.stats.repaired_blocks);
+        while !self.has_corruption
+            && self.violation.is_none()
+            && (0..2).all(|host| self.report(host).is_some_and(is_healthy))
         {
-            if self.now > end && self.flights.is_empty() || self.tally.healed > healed {
-                self.violate(format!("in-sync replicas differ in {suspects:?}"));
+            if self.now > end && self.pending_io.is_empty() || self.stats.repaired_blocks > repaired_blocks {
+                self.report_violation(format!("in-sync replicas differ in {suspects:?}"));
             }
             suspects.retain(|&at| self.replicas_differ(at));
             if suspects.is_empty() {
                 return;
             }
-            self.pass(MS);
+            self.run_for(MS);
         }
     }
 
     /// A promotion must find the state from before the resync, or the label of an in-sync replica.
     fn check_promotable(&mut self, host: usize, before: &Disk) {
-        let (replica, undo) = (&self.hosts[host].copy, &self.hosts[host].undo);
+        let (replica, undo) = (&self.hosts[host].replica, &self.hosts[host].undo);
         let Some(Label::Copy(label)) = volume::label(replica) else {
-            return self.violate("the replica has lost its label".to_owned());
+            return self.report_violation("the replica has lost its label".to_owned());
         };
         let id = label
             .undo
@@ -74,7 +74,7 @@ impl World {
         let is_promotable: bool =
             (label.is_consistent || id.is_some()) && self.store_blocks().all(is_unchanged);
         if !is_promotable {
-            self.violate(format!(
+            self.report_violation(format!(
                 "the replica of host {host} cannot be promoted: {label:?}"
             ));
         }
@@ -83,93 +83,101 @@ impl World {
     /// Interrupts a resync up to three times. The leader's disk could be lost at each of these moments.
     pub(crate) fn interrupt_resync(&mut self, host: usize) {
         let mut outage: Fault = self.cut_power(host);
-        let (before, epoch) = (self.hosts[host].copy.clone(), self.head(host).epoch);
-        self.expect_fail_over();
+        let (before, epoch) = (self.hosts[host].replica.clone(), self.header(host).epoch);
+        self.expect_failover();
         let time = self.dice.scattered(100 * MS, 6 * SECOND);
-        self.pass(time);
+        self.run_for(time);
         let has_paired = |world: &Self| {
-            world.head(1 - host).epoch > epoch && world.head(host).standing == Standing::Paired
+            world.header(1 - host).epoch > epoch && world.header(host).standing == Standing::Paired
         };
         for _ in 0..self.dice.between(1, 3) {
-            self.mend(outage);
+            self.clear_fault(outage);
             self.run_until(20 * SECOND, |world| {
                 world
                     .report(1 - host)
                     .is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
             });
-            let last_step: u64 = self.tally.steps + self.dice.below(300);
+            let last_step: u64 = self.stats.steps + self.dice.below(300);
             self.run_until(SECOND, |world| {
-                world.tally.steps >= last_step || has_paired(world)
+                world.stats.steps >= last_step || has_paired(world)
             });
             outage = self.cut_power(host);
             if has_paired(self) {
                 break;
             }
-            self.tally.interrupted_resyncs += 1;
+            self.stats.interrupted_resyncs += 1;
             self.check_promotable(host, &before);
-            self.pass(SECOND);
+            self.run_for(SECOND);
         }
-        self.mend(outage);
+        self.clear_fault(outage);
     }
 
     /// One disk drops a write. The leader may change before the scrub finds that.
     pub(crate) fn lose_write(&mut self, host: usize) {
         // Until then, most writes go to empty blocks.
-        self.pass(2 * SECOND);
-        let spares_log: bool = !self.dice.one_in(4);
-        (self.hosts[host].drops_write, self.has_damage) = (Some(spares_log), true);
+        self.run_for(2 * SECOND);
+        let excludes_log: bool = !self.dice.one_in(4);
+        (self.hosts[host].drops_write, self.has_corruption) = (Some(excludes_log), true);
         self.run_until(15 * SECOND, |world| world.hosts[host].drops_write.is_none());
         self.hosts[host].drops_write = None;
         let time = self.dice.scattered(10 * MS, 2 * SECOND);
-        self.pass(time);
-        let sequel: u64 = self.dice.below(4);
-        match sequel {
+        self.run_for(time);
+        let follow_up: u64 = self.dice.below(4);
+        match follow_up {
             0 => {}
             1 => (0..2).for_each(|host| {
-                self.strike(Fault::Crash {
+                self.inject_transient(Fault::Crash {
                     host,
                     loses_power: false,
                 })
             }),
-            _ => self.begin(Fault::Move),
+            _ => self.inject(Fault::Switchover),
         }
-        self.pass(SECOND);
-        self.expect_calm();
+        self.run_for(SECOND);
+        self.expect_healthy();
         let blocks: Vec<u64> = store(&self.state.geometry)
             .filter(|&at| self.replicas_differ(at))
             .collect();
-        self.expect_of_disks("that the lost write is repaired", 20 * SECOND, |world| {
+        self.expect_on_disks("that the lost write is repaired", 20 * SECOND, |world| {
             !blocks.iter().any(|&at| world.replicas_differ(at))
         });
         // The store remembers a corrupt page for 10 s.
-        self.pass(100 * MS);
-        self.pass(if self.has_store_met_damage { 11 * SECOND } else { 0 });
+        self.run_for(100 * MS);
+        self.run_for(if self.has_store_seen_corruption {
+            11 * SECOND
+        } else {
+            0
+        });
         // A resync may revert a write that the store no longer needs, but the scrub never does.
         let is_on_both =
-            |(at, old): &(u64, Block)| (0..2).all(|host| self.hosts[host].copy.block(*at) == old);
-        if sequel == 0 && self.stale_block.as_ref().is_some_and(is_on_both) {
-            self.violate("the stale block has replaced the good one".to_owned());
+            |(at, old): &(u64, Block)| (0..2).all(|host| self.hosts[host].replica.block(*at) == old);
+        if follow_up == 0 && self.stale_block.as_ref().is_some_and(is_on_both) {
+            self.report_violation("the stale block has replaced the good one".to_owned());
         }
         // The next leader has no cache, and must find each page.
-        (self.has_damage, self.has_store_met_damage, self.stale_block) = (false, false, None);
-        self.begin(Fault::Move);
-        self.pass(100 * MS);
+        (
+            self.has_corruption,
+            self.has_store_seen_corruption,
+            self.stale_block,
+        ) = (false, false, None);
+        self.inject(Fault::Switchover);
+        self.run_for(100 * MS);
     }
 
     /// Both hosts restart in turn, and the second one does not wait for the resync.
-    pub(crate) fn restart_in_turn(&mut self, first: usize) {
-        let outage: Option<Fault> = self.dice.one_in(2).then_some(Fault::Witness(Path::Fails));
-        outage.inspect(|&fault| self.begin(fault));
+    pub(crate) fn rolling_restart(&mut self, first: usize) {
+        let outage: Option<Fault> = self.dice.one_in(2).then_some(Fault::Witness(PathState::Fails));
+        outage.inspect(|&fault| self.inject(fault));
         for host in [first, 1 - first] {
-            note!(self, "host {host} is told to stop");
+            trace!(self, "host {host} is asked to shut down");
 
-            self.tell(host, Input::Shutdown);
+            self.queue_input(host, Input::Shutdown);
             self.expect("a clean stop", 60 * SECOND, |world| {
                 world.hosts[host].process.is_none()
             });
-            self.expect_fail_over();
+            self.expect_failover();
 
-            self.mend(Fault::Crash {
+            self.clear_fault(Fault::Crash {
                 host,
                 loses_power: false,
             });
@@ -195,10 +203,10 @@ impl World {
         });
         let power_cut: Option<Fault> = self.leader().map(|leader| self.cut_power(leader));
         let pause: Time = self.dice.scattered(100 * MS, 10 * SECOND);
-        self.pass(pause);
-        self.mend(outage);
+        self.run_for(pause);
+        self.clear_fault(outage);
         self.expect_service(20 * SECOND);
-        power_cut.inspect(|&fault| self.mend(fault));
+        power_cut.inspect(|&fault| self.clear_fault(fault));
     }
 
     /// The witness forgets a claim, and both hosts go standalone. Once they know, neither takes over,
@@ -206,20 +214,24 @@ impl World {
     pub(crate) fn split_brain(&mut self, host: usize) {
         self.track_histories();
         self.histories.is_tracking = false;
-        (self.has_work, self.has_old_copy, self.checks_answers) = (false, true, false);
+        (
+            self.is_workload_enabled,
+            self.has_restored_replica,
+            self.checks_responses,
+        ) = (false, true, false);
         let (witness, first) = (self.witness.clone(), self.cut_power(1 - host));
         self.expect("a standalone host", 20 * SECOND, |world| {
-            world.head(host).standing == Standing::Alone
+            world.header(host).standing == Standing::Alone
         });
         let second: Fault = self.cut_power(host);
-        self.cut_flights(|flight| flight.device == Device::Witness);
+        self.abort_io(|io| io.device == Device::Witness);
         self.witness = witness;
-        self.mend(first);
+        self.clear_fault(first);
         self.expect("split brain", 20 * SECOND, |world| {
-            world.head(1 - host).standing == Standing::Alone
+            world.header(1 - host).standing == Standing::Alone
         });
-        self.pass(SECOND);
-        self.mend(second);
+        self.run_for(SECOND);
+        self.clear_fault(second);
         self.expect("that both hosts report split brain", 5 * SECOND, |world| {
             (0..2).all(|host| {
                 world
@@ -227,15 +239,15 @@ impl World {
                     .is_some_and(|report| report.obstacle == Some(Obstacle::Split))
             })
         });
-        let leaders: u64 = self.tally.leaders;
+        let leaders: u64 = self.stats.leaders;
         self.cut_power(1 - host);
-        if self.run_until(6 * SECOND, |world| world.tally.leaders > leaders) {
-            self.violate("a host has taken over after split brain".to_owned());
+        if self.run_until(6 * SECOND, |world| world.stats.leaders > leaders) {
+            self.report_violation("a host has taken over after split brain".to_owned());
         }
         let kept: usize = self.dice.below(2) as usize;
         self.stop_all();
-        (self.has_work, self.checks_answers) = (true, true);
-        self.after(0, Happening::Work);
+        (self.is_workload_enabled, self.checks_responses) = (true, true);
+        self.schedule(0, SimEvent::IssueRequests);
         self.recover_by_promotion(kept);
     }
 }

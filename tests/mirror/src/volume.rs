@@ -56,7 +56,7 @@ pub(crate) fn witness(codec: Codec, state: SuperBlock, id: WitnessId) -> Disk {
     disk
 }
 
-pub(crate) fn first_copy(witness: WitnessId, grows: bool) -> Disk {
+pub(crate) fn first_replica(witness: WitnessId, grows: bool) -> Disk {
     // A store for small caches would stay in format 3 at an upgrade.
     let layout: Layout = match grows {
         true => growable_layout(true),

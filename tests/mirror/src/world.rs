@@ -12,14 +12,14 @@ use ostrakon_tests::sim::store::Ask;
 use ostrakon_tests::sim::store::ends::Heard;
 use ostrakon_tests::sim::store::ledger::{KEYS, Ledger};
 
-use crate::disk::{Disk, Flight, Path};
+use crate::disk::{Disk, PathState, PendingIo};
 use crate::faults::Fault;
 use crate::growth::Growth;
 use crate::histories::Histories;
 use crate::losses::Losses;
-use crate::net::{End, EndId, Packet};
+use crate::net::{Endpoint, EndpointId, Packet};
 use crate::process::{BUFFER_BYTES, Input, Process};
-use crate::run::{Plan, Tally};
+use crate::run::{RunConfig, Stats};
 use crate::volume;
 
 /// Microseconds.
@@ -33,51 +33,51 @@ pub(crate) const HOSTS: usize = 3;
 /// Only a livelock takes this many steps.
 const STEPS_MAX: u64 = 5_000_000;
 
-macro_rules! note {
+macro_rules! trace {
     ($world:expr, $($text:tt)*) => {
-        if $world.traces {
+        if $world.is_tracing {
             println!("{:10.4}  {}", $world.now as f64 / 1e6, format_args!($($text)*));
         }
     };
 }
-pub(crate) use note;
+pub(crate) use trace;
 
 #[derive(Debug)]
-pub(crate) enum Happening {
-    Land(u64),
-    Deliver(EndId),
-    /// These identify a host and the incarnation (life) of its process.
+pub(crate) enum SimEvent {
+    ExecuteIo(u64),
+    Deliver(EndpointId),
+    /// These identify a host and the incarnation of its process.
     Input(usize, u64, Input),
     Wake(usize, u64),
-    OpenCopy(usize, u64),
+    OpenReplica(usize, u64),
     Start(usize),
-    Work,
-    Mend(Fault),
+    IssueRequests,
+    ClearFault(Fault),
 }
 
 pub(crate) struct Host {
     pub(crate) process: Option<Box<Process>>,
     /// The incarnation number of the process.
-    pub(crate) life: u64,
-    pub(crate) copy: Disk,
+    pub(crate) incarnation: u64,
+    pub(crate) replica: Disk,
     pub(crate) undo: Disk,
     /// The disk drops one of its next writes. If `true`, it is not a log write.
     pub(crate) drops_write: Option<bool>,
 
     /// By device: its I/O path, and how often it was opened or closed.
-    pub(crate) paths: [Path; 3],
-    pub(crate) openings: [u64; 3],
+    pub(crate) paths: [PathState; 3],
+    pub(crate) open_counts: [u64; 3],
     pub(crate) has_power: bool,
     pub(crate) is_frozen: bool,
     /// The operator keeps its process stopped.
     pub(crate) is_disabled: bool,
-    pub(crate) is_cut_off: bool,
+    pub(crate) is_network_down: bool,
     /// Its next process keeps no history, like release 0.7.0.
     pub(crate) runs_old_release: bool,
-    /// The next read of a whole part gives wrong bytes.
-    pub(crate) garbles: bool,
+    /// The next replica read of at least 64 blocks, as in a resync, returns corrupt data.
+    pub(crate) corrupts_next_read: bool,
     /// The process dies after this many outputs of its mirror. If `true`, its power fails too.
-    pub(crate) fuse: Option<(u64, bool)>,
+    pub(crate) crash_countdown: Option<(u64, bool)>,
     report: Option<Report>,
 }
 
@@ -85,9 +85,9 @@ pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) dice: Dice,
     pub(crate) rules: Rules,
-    pub(crate) traces: bool,
-    queue: BTreeMap<(Time, u64), Happening>,
-    numbers: u64,
+    pub(crate) is_tracing: bool,
+    queue: BTreeMap<(Time, u64), SimEvent>,
+    last_id: u64,
     pub(crate) hosts: [Host; HOSTS],
     pub(crate) witness: Disk,
     /// These two change when the volume is converted again.
@@ -95,199 +95,203 @@ pub(crate) struct World {
     pub(crate) state: SuperBlock,
     /// Whether the third host runs a client.
     pub(crate) has_client: bool,
-    pub(crate) flights: BTreeMap<u64, Flight>,
-    pub(crate) ends: BTreeMap<EndId, End>,
+    pub(crate) pending_io: BTreeMap<u64, PendingIo>,
+    pub(crate) endpoints: BTreeMap<EndpointId, Endpoint>,
     /// The two replica hosts are partitioned from each other.
-    pub(crate) is_parted: bool,
-    pub(crate) is_stormy: bool,
-    /// The faults whose end is planned.
-    pub(crate) mends: u32,
-    pub(crate) has_work: bool,
-    /// A leader may have met damage before it could heal.
-    pub(crate) has_damage: bool,
-    pub(crate) has_store_met_damage: bool,
+    pub(crate) is_partitioned: bool,
+    pub(crate) is_in_fault_burst: bool,
+    /// The number of active faults that are scheduled to be cleared.
+    pub(crate) transient_faults: u32,
+    pub(crate) is_workload_enabled: bool,
+    /// A leader may read a corrupt block before it is repaired.
+    pub(crate) has_corruption: bool,
+    pub(crate) has_store_seen_corruption: bool,
     /// The first block that a dropped write should have replaced.
     pub(crate) stale_block: Option<(u64, Block)>,
     /// A replica was restored, and has not paired again.
-    pub(crate) has_old_copy: bool,
+    pub(crate) has_restored_replica: bool,
     /// Split brain has two histories, and the ledger only one.
-    pub(crate) checks_answers: bool,
-    /// The longest usual time of a transfer, W, and the longest pause of the clients.
+    pub(crate) checks_responses: bool,
+    /// The maximum disk latency without faults.
     pub(crate) latency: Time,
-    pub(crate) write_time: Time,
+    /// The I/O timeout, W.
+    pub(crate) write_time_max: Time,
     /// The failure-detection time of each host's mirror.
     pub(crate) link_silences: [Time; 2],
-    pub(crate) work_pause: Time,
+    pub(crate) request_interval_max: Time,
     pub(crate) buffer: Vec<u8>,
     pub(crate) ledger: Ledger,
     pub(crate) histories: Histories,
     pub(crate) losses: Losses,
     /// The start time of the newest request that has a response.
-    pub(crate) answered_from: Time,
-    pub(crate) tally: Tally,
+    pub(crate) last_served_request_at: Time,
+    pub(crate) stats: Stats,
     pub(crate) growth: Growth,
-    pub(crate) wrong: Option<String>,
+    pub(crate) violation: Option<String>,
 }
 
 impl World {
-    pub(crate) fn new(plan: &Plan) -> Self {
-        let mut dice = Dice::new(plan.seed);
+    pub(crate) fn new(config: &RunConfig) -> Self {
+        let mut dice = Dice::new(config.seed);
         let first = dice.below(2) as usize;
         let host = |host| Host {
             process: None,
-            life: 0,
-            copy: if host == first {
-                volume::first_copy(WitnessId::MIN, plan.grows())
+            incarnation: 0,
+            replica: if host == first {
+                volume::first_replica(WitnessId::MIN, config.grows())
             } else {
                 volume::blank()
             },
             paths: Default::default(),
-            openings: [0; 3],
+            open_counts: [0; 3],
             undo: volume::blank(),
             drops_write: None,
 
             has_power: true,
             is_frozen: false,
             is_disabled: false,
-            is_cut_off: false,
+            is_network_down: false,
             runs_old_release: false,
-            garbles: false,
-            fuse: None,
+            corrupts_next_read: false,
+            crash_countdown: None,
             report: None,
         };
         let mut world = Self {
             now: SECOND,
-            rules: plan.rules,
-            traces: plan.traces,
+            rules: config.rules,
+            is_tracing: config.is_tracing,
             queue: BTreeMap::new(),
-            numbers: 0,
+            last_id: 0,
             hosts: std::array::from_fn(host),
             witness: volume::witness(volume::CODEC, volume::state(), WitnessId::MIN),
             codec: volume::CODEC,
             state: volume::state(),
             has_client: false,
-            flights: BTreeMap::new(),
-            ends: BTreeMap::new(),
-            is_parted: false,
+            pending_io: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
+            is_partitioned: false,
             growth: Growth::default(),
-            is_stormy: false,
-            mends: 0,
-            has_work: true,
-            has_damage: false,
-            has_store_met_damage: false,
+            is_in_fault_burst: false,
+            transient_faults: 0,
+            is_workload_enabled: true,
+            has_corruption: false,
+            has_store_seen_corruption: false,
             stale_block: None,
-            has_old_copy: false,
-            checks_answers: true,
+            has_restored_replica: false,
+            checks_responses: true,
             latency: dice.scattered(500, 8 * MS),
-            link_silences: match plan.seed % 24 {
+            link_silences: match config.seed % 24 {
                 5 => [5 * SECOND; 2],
                 13 => [5 * SECOND, 1_500 * MS],
                 21 => [1_500 * MS, 5 * SECOND],
                 _ => [1_500 * MS; 2],
             },
-            write_time: dice.pick(&[SECOND, 4 * SECOND]).unwrap_or(SECOND),
-            work_pause: dice.scattered(50 * MS, 500 * MS),
+            write_time_max: dice.pick(&[SECOND, 4 * SECOND]).unwrap_or(SECOND),
+            request_interval_max: dice.scattered(50 * MS, 500 * MS),
             buffer: vec![0; BUFFER_BYTES],
             ledger: Ledger::default(),
             histories: Histories::default(),
             losses: Losses::default(),
-            answered_from: 0,
-            tally: Tally::default(),
-            wrong: None,
+            last_served_request_at: 0,
+            stats: Stats::default(),
+            violation: None,
             dice,
         };
         world.has_client = world.dice.below(2) == 0;
         for host in 0..HOSTS - usize::from(!world.has_client) {
-            let after = world.dice.below(100 * MS);
-            world.after(after, Happening::Start(host));
+            let delay = world.dice.below(100 * MS);
+            world.schedule(delay, SimEvent::Start(host));
         }
-        world.after(0, Happening::Work);
+        world.schedule(0, SimEvent::IssueRequests);
         world
     }
 
-    pub(crate) const fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    pub(crate) const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
-    pub(crate) fn after(&mut self, time: Time, happening: Happening) {
-        let key = (self.now + time, self.number());
-        self.queue.insert(key, happening);
+    pub(crate) fn schedule(&mut self, time: Time, event: SimEvent) {
+        let key = (self.now + time, self.next_id());
+        self.queue.insert(key, event);
     }
 
-    pub(crate) fn violate(&mut self, what: String) {
-        if self.wrong.is_none() {
-            note!(self, "WRONG: {what}");
-            (self.wrong, self.traces) = (Some(what), false);
+    pub(crate) fn report_violation(&mut self, what: String) {
+        if self.violation.is_none() {
+            trace!(self, "VIOLATION: {what}");
+            (self.violation, self.is_tracing) = (Some(what), false);
         }
     }
 
     /// Runs until the condition holds, for `time` at most. Returns whether it holds.
     pub(crate) fn run_until(&mut self, time: Time, holds: impl Fn(&Self) -> bool) -> bool {
         let end = self.now + time;
-        while self.wrong.is_none() && !holds(self) {
+        while self.violation.is_none() && !holds(self) {
             let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) else {
                 self.now = end;
                 return false;
             };
-            let ((at, _), happening) = next.remove_entry();
+            let ((at, _), event) = next.remove_entry();
             self.now = at;
-            self.step(happening);
-            self.tally.steps += 1;
-            if self.tally.steps == STEPS_MAX {
-                self.violate("the run never rests".to_owned());
+            self.step(event);
+            self.stats.steps += 1;
+            if self.stats.steps == STEPS_MAX {
+                self.report_violation("livelock: the run has reached its step limit".to_owned());
             }
         }
-        self.wrong.is_none()
+        self.violation.is_none()
     }
 
-    pub(crate) fn pass(&mut self, time: Time) {
+    pub(crate) fn run_for(&mut self, time: Time) {
         self.run_until(time, |_| false);
     }
 
-    fn step(&mut self, happening: Happening) {
-        match happening {
-            Happening::Land(id) => self.land(id),
-            Happening::Deliver(end) => self.deliver(end),
-            Happening::Input(host, life, input) => self.give(host, life, input),
-            Happening::Wake(host, life) => {
+    fn step(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::ExecuteIo(id) => self.execute_io(id),
+            SimEvent::Deliver(end) => self.deliver(end),
+            SimEvent::Input(host, incarnation, input) => self.deliver_input(host, incarnation, input),
+            SimEvent::Wake(host, incarnation) => {
                 let is_due = self.hosts[host]
                     .process
                     .as_ref()
                     .is_some_and(|process| process.wake_at <= self.now);
-                if is_due && self.hosts[host].life == life {
-                    self.turn(host);
+                if is_due && self.hosts[host].incarnation == incarnation {
+                    self.poll(host);
                 }
             }
-            Happening::OpenCopy(host, life) if self.hosts[host].life == life => {
+            SimEvent::OpenReplica(host, incarnation) if self.hosts[host].incarnation == incarnation => {
                 let is_busy = self
-                    .flights
+                    .pending_io
                     .values()
-                    .any(|flight| flight.host == host && flight.device == Device::Copy);
+                    .any(|io| io.host == host && io.device == Device::Copy);
                 match is_busy
                     || matches!(
                         self.hosts[host].paths[Device::Copy as usize],
-                        Path::Fails | Path::Hangs
+                        PathState::Fails | PathState::Hangs
                     ) {
-                    true => self.after(100 * MS, Happening::OpenCopy(host, life)),
-                    false => self.give(host, life, Input::Opened(Device::Copy)),
+                    true => self.schedule(100 * MS, SimEvent::OpenReplica(host, incarnation)),
+                    false => self.deliver_input(host, incarnation, Input::Opened(Device::Copy)),
                 }
             }
-            Happening::OpenCopy(..) => {}
-            Happening::Start(host) => self.start(host),
-            Happening::Work if self.has_work => self.work(),
-            Happening::Work => {}
-            Happening::Mend(fault) => {
-                self.mends -= 1;
-                self.mend(fault);
+            SimEvent::OpenReplica(..) => {}
+            SimEvent::Start(host) => self.start(host),
+            SimEvent::IssueRequests if self.is_workload_enabled => self.issue_requests(),
+            SimEvent::IssueRequests => {}
+            SimEvent::ClearFault(fault) => {
+                self.transient_faults -= 1;
+                self.clear_fault(fault);
             }
         }
     }
 
-    pub(crate) fn give(&mut self, host: usize, life: u64, input: Input) {
-        if let (true, Some(process)) = (self.hosts[host].life == life, &mut self.hosts[host].process) {
+    pub(crate) fn deliver_input(&mut self, host: usize, incarnation: u64, input: Input) {
+        if let (true, Some(process)) = (
+            self.hosts[host].incarnation == incarnation,
+            &mut self.hosts[host].process,
+        ) {
             process.inputs.push(input);
-            self.turn(host);
+            self.poll(host);
         }
     }
 
@@ -295,50 +299,50 @@ impl World {
         if at < process.wake_at || process.wake_at <= self.now {
             process.wake_at = at;
             if at != Time::MAX {
-                self.after(at - self.now, Happening::Wake(host, self.hosts[host].life));
+                self.schedule(at - self.now, SimEvent::Wake(host, self.hosts[host].incarnation));
             }
         }
     }
 
-    pub(crate) fn turn(&mut self, host: usize) {
+    pub(crate) fn poll(&mut self, host: usize) {
         let is_frozen = self.hosts[host].is_frozen;
         let Some(mut process) = self.hosts[host].process.take_if(|_| !is_frozen) else {
             return;
         };
-        let has_ended = process.turn(self, host);
-        self.check_answers(host, &mut process);
+        let has_ended = process.poll(self, host);
+        self.check_responses(host, &mut process);
         let report = process
             .mirror
             .as_ref()
             .map(|mirror| mirror.report(Instant(self.now)));
         let before = std::mem::replace(&mut self.hosts[host].report, report);
         if let Some(report) = report.filter(|_| report != before) {
-            note!(self, "host {host}: {report:?}");
-            self.tally.healed += report.healed - before.map_or(0, |before| before.healed);
+            trace!(self, "host {host}: {report:?}");
+            self.stats.repaired_blocks += report.healed - before.map_or(0, |before| before.healed);
         }
-        let stays_down: bool = process.is_told_to_stop;
+        let stays_down: bool = process.is_shutdown_requested;
         self.hosts[host].process = Some(process);
-        match self.hosts[host].fuse {
-            Some((0, loses_power)) => self.strike(Fault::Crash { host, loses_power }),
+        match self.hosts[host].crash_countdown {
+            Some((0, loses_power)) => self.inject_transient(Fault::Crash { host, loses_power }),
             _ if has_ended && stays_down => self.kill(host),
             _ if has_ended => {
                 self.kill(host);
-                self.after(SECOND, Happening::Start(host));
+                self.schedule(SECOND, SimEvent::Start(host));
             }
             _ => {}
         }
     }
 
     /// Whether the process of this host dies before its next output.
-    pub(crate) fn spends_last_step(&mut self, host: usize) -> bool {
-        let Some((steps, _)) = &mut self.hosts[host].fuse else {
+    pub(crate) fn count_down_to_crash(&mut self, host: usize) -> bool {
+        let Some((steps, _)) = &mut self.hosts[host].crash_countdown else {
             return false;
         };
         *steps = steps.saturating_sub(1);
         *steps == 0
     }
 
-    /// The report of a process that runs.
+    /// The report of a running process.
     pub(crate) fn report(&self, host: usize) -> Option<Report> {
         self.hosts[host].report
     }
@@ -349,37 +353,47 @@ impl World {
         if machine.process.is_some() || machine.is_disabled {
             return;
         }
-        let works = |device: Device| matches!(machine.paths[device as usize], Path::Works | Path::Slow(_));
-        let devices = [(Device::Witness, &self.witness), (Device::Copy, &machine.copy)];
+        let works = |device: Device| {
+            matches!(
+                machine.paths[device as usize],
+                PathState::Healthy | PathState::Slow(_)
+            )
+        };
+        let devices = [(Device::Witness, &self.witness), (Device::Copy, &machine.replica)];
         let usable = devices
             .into_iter()
             .find(|&(device, disk)| works(device) && volume::label(disk).is_some());
-        let front = usable.and_then(|(_, disk)| disk.read(0, volume::state().geometry.reserved.0).ok());
-        let Some(front) = front else {
-            return self.after(200 * MS, Happening::Start(host));
+        let first_blocks =
+            usable.and_then(|(_, disk)| disk.read(0, volume::state().geometry.reserved.0).ok());
+        let Some(first_blocks) = first_blocks else {
+            return self.schedule(200 * MS, SimEvent::Start(host));
         };
-        note!(self, "host {host} starts");
-        let process = Box::new(Process::new(self, host, &front));
+        trace!(self, "host {host} starts");
+        let process = Box::new(Process::new(self, host, &first_blocks));
         let machine = &mut self.hosts[host];
-        (machine.life, machine.process, machine.has_power) = (machine.life + 1, Some(process), true);
-        machine.openings = machine.openings.map(|opening| opening + 1);
-        let life = machine.life;
-        self.after(0, Happening::Input(host, life, Input::Opened(Device::Witness)));
-        self.after(0, Happening::OpenCopy(host, life));
+        (machine.incarnation, machine.process, machine.has_power) =
+            (machine.incarnation + 1, Some(process), true);
+        machine.open_counts = machine.open_counts.map(|open_count| open_count + 1);
+        let incarnation = machine.incarnation;
+        self.schedule(
+            0,
+            SimEvent::Input(host, incarnation, Input::Opened(Device::Witness)),
+        );
+        self.schedule(0, SimEvent::OpenReplica(host, incarnation));
         self.resume_net();
     }
 
-    /// Ends a process. While its host has power, the peers hear of that.
+    /// Ends a process. While its host has power, the peers are notified.
     pub(crate) fn kill(&mut self, host: usize) {
         (
             self.hosts[host].report,
-            self.hosts[host].fuse,
+            self.hosts[host].crash_countdown,
             self.hosts[host].is_frozen,
         ) = (None, None, false);
         let Some(process) = self.hosts[host].process.take() else {
             return;
         };
-        self.hosts[host].life += 1;
+        self.hosts[host].incarnation += 1;
         for (port, (end, _)) in process
             .sockets
             .open
@@ -387,14 +401,14 @@ impl World {
             .filter(|_| self.hosts[host].has_power)
             .collect::<Vec<_>>()
         {
-            if let Some(proof) = process.sockets.proofs.get(&port) {
+            if let Some(proof) = process.sockets.crash_notices.get(&port) {
                 self.send(end, Packet::Bytes(proof.0.to_vec()));
             }
             self.send(end, Packet::Close);
         }
     }
 
-    fn work(&mut self) {
+    fn issue_requests(&mut self) {
         for _ in 0..self.dice.scattered(1, 4) {
             let (host, key) = (
                 self.dice.below(HOSTS as u64) as usize,
@@ -406,14 +420,16 @@ impl World {
                 6..=8 => Ask::Read(key),
                 _ => Ask::Watch,
             };
-            self.ask(host, ask);
+            self.begin_request(host, ask);
         }
-        let pause = self.dice.scattered(self.work_pause / 8, self.work_pause);
-        self.after(pause, Happening::Work);
+        let pause = self
+            .dice
+            .scattered(self.request_interval_max / 8, self.request_interval_max);
+        self.schedule(pause, SimEvent::IssueRequests);
     }
 
     /// Returns whether the request has begun.
-    pub(crate) fn ask(&mut self, host: usize, ask: Ask) -> bool {
+    pub(crate) fn begin_request(&mut self, host: usize, ask: Ask) -> bool {
         let is_frozen = self.hosts[host].is_frozen;
         let Some(process) = self.hosts[host].process.as_mut().filter(|_| !is_frozen) else {
             return false;
@@ -424,38 +440,40 @@ impl World {
             return false;
         };
         ends.begin(lane, self.ledger.begin((rid, lane), ask));
-        process.asked_at[usize::from(lane.0)] = self.now;
+        process.requested_at[usize::from(lane.0)] = self.now;
         process.is_put[usize::from(lane.0)] = matches!(ask, Ask::Put(_));
-        self.turn(host);
+        self.poll(host);
         true
     }
 
-    /// Whether the mount of this host has all its responses.
-    pub(crate) fn is_answered(&self, host: usize) -> bool {
+    /// Whether this host's node has all its responses.
+    pub(crate) fn has_all_responses(&self, host: usize) -> bool {
         let process = self.hosts[host].process.as_ref();
         process.is_some_and(|process| !self.ledger.waits(process.mount.rid()))
     }
 
-    fn check_answers(&mut self, host: usize, process: &mut Process) {
+    fn check_responses(&mut self, host: usize, process: &mut Process) {
         let rid = process.mount.rid();
         for (lane, heard) in std::mem::take(&mut process.mount.service().0.client.application.heard) {
             match heard {
-                _ if !self.checks_answers => {}
-                // A late write of the election may make a leader forget a mount.
+                _ if !self.checks_responses => {}
+                // A late write of the election may make a leader forget a node.
                 Heard::Ended(Err(Failure::NoStore)) => self.ledger.forget((rid, lane)),
-                Heard::Ended(Err(Failure::Damaged(_) | Failure::Stuck { .. })) if self.has_damage => {
+                Heard::Ended(Err(Failure::Damaged(_) | Failure::Stuck { .. })) if self.has_corruption => {
                     self.ledger.forget((rid, lane))
                 }
                 _ => {
-                    if let Err(wrong) = self.ledger.hear((rid, lane), heard) {
-                        self.violate(format!("host {host} hears {heard:?}: {wrong}"));
+                    if let Err(violation) = self.ledger.hear((rid, lane), heard) {
+                        self.report_violation(format!("host {host} receives {heard:?}: {violation}"));
                     }
                 }
             }
             if heard == Heard::Ended(Ok(())) {
-                self.answered_from = self.answered_from.max(process.asked_at[usize::from(lane.0)]);
-                self.tally.answers += 1;
-                self.tally.puts += u64::from(process.is_put[usize::from(lane.0)]);
+                self.last_served_request_at = self
+                    .last_served_request_at
+                    .max(process.requested_at[usize::from(lane.0)]);
+                self.stats.responses += 1;
+                self.stats.puts += u64::from(process.is_put[usize::from(lane.0)]);
             }
             if let Heard::Outcome(revision, _) = heard {
                 self.histories.note_revision(revision);
@@ -464,29 +482,31 @@ impl World {
     }
 
     pub(crate) fn check_notice(&mut self, host: usize, notice: &Notice) {
-        note!(self, "host {host}: {notice:?}");
+        trace!(self, "host {host}: {notice:?}");
         match notice {
             Notice::Recovered { generation, .. } => {
-                self.tally.leaders += 1;
+                self.stats.leaders += 1;
                 self.losses.serving[host] = *generation;
             }
             Notice::Superseded => {}
-            Notice::Damaged(_) | Notice::Stuck { .. } if self.has_damage => self.has_store_met_damage = true,
-            _ => self.violate(format!("the store of host {host} reports {notice:?}")),
+            Notice::Damaged(_) | Notice::Stuck { .. } if self.has_corruption => {
+                self.has_store_seen_corruption = true
+            }
+            _ => self.report_violation(format!("the store of host {host} reports {notice:?}")),
         }
     }
 
-    /// The head on a host's replica.
-    pub(crate) fn head(&self, host: usize) -> Head {
-        match volume::label(&self.hosts[host].copy) {
+    /// The header on a host's replica.
+    pub(crate) fn header(&self, host: usize) -> Head {
+        match volume::label(&self.hosts[host].replica) {
             Some(Label::Copy(label)) => label.head,
             _ => Head::default(),
         }
     }
 
-    pub(crate) fn check_heads(&mut self) {
-        if !self.has_old_copy && (0..2).all(|host| self.head(host).standing == Standing::Alone) {
-            self.violate("both copies are alone".to_owned());
+    pub(crate) fn check_single_standalone(&mut self) {
+        if !self.has_restored_replica && (0..2).all(|host| self.header(host).standing == Standing::Alone) {
+            self.report_violation("both replicas are standalone".to_owned());
         }
     }
 }

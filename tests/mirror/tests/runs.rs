@@ -4,20 +4,20 @@
 
 use clap::ValueEnum;
 use ostrakon_mirror::rules::{Rule, Rules};
-use ostrakon_mirror_tests::{Episode, Plan, Tally, run};
+use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 
 /// Each rule with an episode and a seed that fail without it. The search starts at that seed and
 /// wraps around, so an outdated seed only costs time.
 const RULES: [(Rule, Episode, u64); 17] = [
-    (Rule::NamedWitness, Episode::Ruin, 1),
+    (Rule::NamedWitness, Episode::PermanentLoss, 1),
     (Rule::Consent, Episode::LostWitness, 0),
-    (Rule::ConsentDurable, Episode::Storm, 673),
+    (Rule::ConsentDurable, Episode::FaultBurst, 673),
     (Rule::ForwardInResync, Episode::LostHost, 4),
     (Rule::RangeLock, Episode::LostHost, 19),
     (Rule::FlushSyncPoint, Episode::InterruptedResync, 26),
-    (Rule::HealReads, Episode::Damage, 1),
-    (Rule::KeepIntact, Episode::Damage, 1),
-    (Rule::BothBitmaps, Episode::Cut, 2),
+    (Rule::HealReads, Episode::Corruption, 1),
+    (Rule::KeepIntact, Episode::Corruption, 1),
+    (Rule::BothBitmaps, Episode::NetworkFailure, 2),
     (Rule::SharedPoint, Episode::LostHost, 0),
     (Rule::SaveFirst, Episode::InterruptedResync, 0),
     (Rule::NewerWins, Episode::LostWrite, 9),
@@ -30,27 +30,27 @@ const RULES: [(Rule, Episode, u64); 17] = [
 
 const SEEDS_MAX: u64 = 400;
 
-const fn plan(seed: u64, episode: Episode, rules: Rules) -> Plan {
-    Plan {
+const fn config(seed: u64, episode: Episode, rules: Rules) -> RunConfig {
+    RunConfig {
         seed,
         rules,
         episode: Some(episode),
-        traces: false,
+        is_tracing: false,
     }
 }
 
-fn run_each_episode(seed_count: u64) -> Tally {
-    let mut tally = Tally::default();
+fn run_each_episode(seed_count: u64) -> Stats {
+    let mut stats = Stats::default();
     for &episode in Episode::value_variants() {
         for seed in 0..seed_count {
-            tally += run(&plan(seed, episode, Rules::ALL)).unwrap_or_else(|wrong| {
+            stats += run(&config(seed, episode, Rules::ALL)).unwrap_or_else(|violation| {
                 let name = episode.to_possible_value().unwrap();
                 let options = format!("--seed {seed} --episode {} --trace", name.get_name());
-                panic!("{wrong}. Replay it with: cargo xtask sim-copies {options}")
+                panic!("{violation}. Replay it with: cargo xtask sim-copies {options}")
             });
         }
     }
-    tally
+    stats
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn each_fault_scenario_passes_with_one_seed() {
 #[test]
 fn runs_with_offline_tools_are_deterministic() {
     for episode in [Episode::Promotion, Episode::Maintenance] {
-        let [first, second] = [(); 2].map(|()| run(&plan(1, episode, Rules::ALL)));
+        let [first, second] = [(); 2].map(|()| run(&config(1, episode, Rules::ALL)));
         assert_eq!(first, second, "{episode:?}");
     }
 }
@@ -71,7 +71,7 @@ fn runs_with_offline_tools_are_deterministic() {
 #[test]
 fn simulation_fails_with_rules_disabled() {
     for (rule, episode, first) in RULES {
-        let fails = |seed| run(&plan(seed, episode, Rules::ALL.without(rule))).is_err();
+        let fails = |seed| run(&config(seed, episode, Rules::ALL.without(rule))).is_err();
         assert!((first..first + SEEDS_MAX).chain(0..first).any(fails), "{rule:?}");
     }
 }
@@ -80,7 +80,7 @@ fn simulation_fails_with_rules_disabled() {
 #[test]
 fn simulation_fails_without_final_resync_flush() {
     let rules: Rules = Rules::ALL.without(Rule::FlushSyncPoint);
-    let passes = |seed: u64, rules: Rules| run(&plan(seed, Episode::InterruptedResync, rules)).is_ok();
+    let passes = |seed: u64, rules: Rules| run(&config(seed, Episode::InterruptedResync, rules)).is_ok();
     assert!(
         (0..SEEDS_MAX).any(|seed| !passes(seed, rules.without(Rule::FlushResync)) && passes(seed, rules))
     );
@@ -92,9 +92,9 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn suggested_commands_resolve_operator_caused_split_brain() {
-        let split_brains = |seed: u64| match run(&plan(seed, Episode::CarelessOperator, Rules::ALL)) {
-            Ok(tally) => tally.split_brains,
-            Err(wrong) => panic!("seed {seed}: {wrong}"),
+        let split_brains = |seed: u64| match run(&config(seed, Episode::CarelessOperator, Rules::ALL)) {
+            Ok(stats) => stats.split_brains,
+            Err(violation) => panic!("seed {seed}: {violation}"),
         };
         assert!((550..600).map(split_brains).sum::<u64>() > 0);
     }
@@ -102,19 +102,19 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn each_fault_scenario_passes_with_several_seeds() {
-        let tally: Tally = run_each_episode(8);
+        let stats: Stats = run_each_episode(8);
         assert!(
-            tally.leaders > 80
-                && tally.answers > 5_000
-                && tally.healed > 0
-                && tally.lost_writes > 0
-                && tally.interrupted_resyncs > 0
-                && tally.promotions > 0
-                && tally.upgrades > 0
-                && tally.repairs > 0
-                && tally.growths > 0
-                && tally.interrupted_commands > 0,
-            "{tally:?}"
+            stats.leaders > 80
+                && stats.responses > 5_000
+                && stats.repaired_blocks > 0
+                && stats.lost_writes > 0
+                && stats.interrupted_resyncs > 0
+                && stats.promotions > 0
+                && stats.upgrades > 0
+                && stats.repairs > 0
+                && stats.growths > 0
+                && stats.interrupted_commands > 0,
+            "{stats:?}"
         );
     }
 }
