@@ -21,7 +21,7 @@ pub use shared::{SharedTcp, Stack};
 
 /// Limits the frames received, and those sent per socket, in one poll, so that a flood cannot starve disk
 /// I/O.
-const FRAMES_PER_TURN: usize = 32;
+const FRAMES_PER_POLL: usize = 32;
 
 /// Retry interval while the NIC accepts no frames. Without a carrier, it may never interrupt.
 const TX_RETRY_INTERVAL: Duration = Duration::from_millis(2);
@@ -68,12 +68,12 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
         }
     }
 
-    /// Enables link monitoring. The mount ends with [`NetworkLost`](crate::Error::NetworkLost) if `works`
-    /// keeps returning `false` for `cut_max`, for example because the cable is unplugged. A leader hands
-    /// over earlier if another voter has a link.
+    /// Enables link monitoring. The mount ends with [`NetworkLost`](crate::Error::NetworkLost) if
+    /// `is_link_up` keeps returning `false` for `down_time_max`, for example because the cable is
+    /// unplugged. A leader hands over earlier if another voter has a link.
     #[doc(alias = "monitor_link")]
-    pub fn watch(&mut self, works: fn(&mut D) -> bool, cut_max: Duration) {
-        (self.link_check, self.down_time_max) = (Some(works), cut_max);
+    pub fn watch(&mut self, is_link_up: fn(&mut D) -> bool, down_time_max: Duration) {
+        (self.link_check, self.down_time_max) = (Some(is_link_up), down_time_max);
     }
 
     /// The device.
@@ -87,16 +87,16 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
     }
 
     fn check_link(&mut self, now: Instant) {
-        let Some(works) = self.link_check.map(|works| works(&mut self.device)) else {
+        let Some(is_link_up) = self.link_check.map(|check| check(&mut self.device)) else {
             return;
         };
-        self.state = Some(link_state(works));
-        match (works, self.down_since) {
+        self.state = Some(link_state(is_link_up));
+        match (is_link_up, self.down_since) {
             (false, None) => warn!("net: the interface is down"),
             (true, Some(_)) => info!("net: the interface is up"),
             _ => {}
         }
-        self.down_since = (!works).then(|| self.down_since.unwrap_or(now));
+        self.down_since = (!is_link_up).then(|| self.down_since.unwrap_or(now));
     }
 
     /// Returns whether smoltcp has sent everything that the NIC accepts. Each `poll_egress` sends at most
@@ -106,7 +106,7 @@ impl<D: Device, const SOCKETS: usize> Tcp<D, SOCKETS> {
             self.interface
                 .poll_egress(time(now), &mut self.device, &mut self.sockets)
         };
-        (0..FRAMES_PER_TURN).any(|_| send() == PollResult::None)
+        (0..FRAMES_PER_POLL).any(|_| send() == PollResult::None)
     }
 
     fn lost_at(&self) -> Option<Instant> {
@@ -154,8 +154,8 @@ impl<D: Device, const SOCKETS: usize> Network for Tcp<D, SOCKETS> {
             let interface = &mut self.interface;
             interface.poll_ingress_single(time(now), &mut self.device, &mut self.sockets)
         };
-        let nothing = |_: &usize| receive() == PollIngressSingleResult::None;
-        self.due = (0..FRAMES_PER_TURN).find(nothing).is_none().then_some(now);
+        let is_drained = |_: &usize| receive() == PollIngressSingleResult::None;
+        self.due = (0..FRAMES_PER_POLL).find(is_drained).is_none().then_some(now);
         self.send_frames(now);
         self.table.with_sockets(&mut self.sockets).receive(now, sink);
         self.check_link(now);

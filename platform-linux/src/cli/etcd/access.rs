@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::front::{Settings, TlsVersion, Url};
+use super::gateway::{Settings, TlsVersion, Url};
 use crate::machine;
 use crate::placement::GatewayReport;
 use crate::placement::roster::{ClientAccess, Fingerprint, Issuer, NameKind, TlsAccess, name_covers};

@@ -44,7 +44,7 @@ Details: docs/etcd.md, and docs/etcd-options.md for the options that are not sho
 #[group(id = "etcd")]
 pub(in crate::cli) struct Args {
     #[command(flatten)]
-    pub(super) front: Settings,
+    pub(super) gateway: Settings,
     #[command(flatten)]
     pub(super) mount: mount_args::Args,
 }
@@ -237,9 +237,9 @@ impl Args {
     /// Rejects options that conflict, or that would accidentally expose the store.
     pub(super) fn check(&self) -> Result<(), String> {
         let mount = self.mount.options();
-        self.front
+        self.gateway
             .check_urls()
-            .and_then(|()| self.front.check_tls().map_err(str::to_owned))?;
+            .and_then(|()| self.gateway.check_tls().map_err(str::to_owned))?;
         if !mount.is_voter() && (mount.metrics_file.is_some() || mount.on_connected.is_some()) {
             let why = "--metrics-file and --on-connected apply only to a voter. Add --server-addr, or \
                 read the gateway's /metrics";

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::front::Settings;
+use super::gateway::Settings;
 use crate::placement::roster;
 
 fn compared(settings: &Settings) -> roster::Settings {

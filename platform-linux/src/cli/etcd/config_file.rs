@@ -8,7 +8,7 @@ use std::path::Path;
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
-use super::front::read_text;
+use super::gateway::read_text;
 use crate::untrusted::printable;
 
 const CLIENT_SECURITY: &str = "client-transport-security";

@@ -4,7 +4,7 @@
 //! - `sources`, `config_file`, `ignored`: compatibility with etcd's flags, variables and configuration file.
 //! - `compared`: the options that should agree on all hosts.
 //! - `access`: the gateway's report on which clients it admits.
-//! - `front`: the interface that the gateway program uses.
+//! - `gateway`: the interface that the gateway program uses.
 //! - `copied`: the records that the gateway program sends to `kv import`.
 
 mod access;
@@ -13,7 +13,7 @@ mod auto_compaction;
 mod compared;
 mod config_file;
 mod copied;
-pub mod front;
+pub mod gateway;
 mod ignored;
 mod sources;
 mod url;
@@ -45,7 +45,7 @@ const EXAMINE_VARIABLE: &str = "OSTRAKON_EXAMINE";
 #[derive(Debug)]
 pub(super) struct Parsed {
     pub(super) options: Options,
-    pub(super) settings: front::Settings,
+    pub(super) settings: gateway::Settings,
     /// Warnings about options that have no effect.
     pub(super) notes: Vec<String>,
     /// The variables and the file from which options were taken.
@@ -66,17 +66,17 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
     let args = args
         .map_err(|error| first_paragraph(&error))
         .and_then(|mut args| {
-            args.front.remove_redundant_urls();
+            args.gateway.remove_redundant_urls();
             args.check().map(|()| args)
         });
     let args = args.map_err(|why| match &taken[..] {
         [] => why,
         taken => format!("{why} (with options from {})", taken.join(", ")),
     })?;
-    notes.extend(args.front.notes());
+    notes.extend(args.gateway.notes());
     Ok(Parsed {
         options: args.mount.options(),
-        settings: args.front,
+        settings: args.gateway,
         notes,
         origins: taken,
     })
@@ -198,9 +198,9 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
     } = parse(words, &Vec::from_iter(std::env::vars_os()))
         .map_err(|why| Exit::Usage.because(file.locate(&why)))?;
     if !taken.is_empty() {
-        front::log(format_args!("options are taken from {}", taken.join(", ")));
+        gateway::log(format_args!("options are taken from {}", taken.join(", ")));
     }
-    notes.iter().for_each(front::warn);
+    notes.iter().for_each(gateway::warn);
     options.gateway_settings = Some(compared::changed_settings(&settings));
     options.client_addr = options
         .server_addr
@@ -249,9 +249,9 @@ mod tests {
             "--auto-tls --auto-tls=no --proxy=Off --auth-token-ttl 0",
             "--client-cert-auth=false --client-cert-auth=0",
         ] {
-            let urls: Vec<front::Url> = parsed(line).settings.listen_client_urls;
+            let urls: Vec<gateway::Url> = parsed(line).settings.listen_client_urls;
             assert_eq!(
-                Vec::from_iter(urls.iter().map(front::Url::addr)),
+                Vec::from_iter(urls.iter().map(gateway::Url::addr)),
                 ["127.0.0.1:2379".parse().ok()],
                 "{line}"
             );

@@ -132,11 +132,11 @@ fn means_default(name: &str, value: &OsStr) -> bool {
     value.is_empty() || value == "0" && ZERO_IS_DEFAULT.contains(&name)
 }
 
-fn means_the_same(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
-    let truth = |value: &OsStr| parse_switch(value.to_str()?).ok();
+fn is_equivalent(option: &Arg, one: &OsStr, other: &OsStr) -> bool {
+    let as_bool = |value: &OsStr| parse_switch(value.to_str()?).ok();
     match option.get_long() {
         Some(name) if name.ends_with("-file") => one == other,
-        _ if option.is_require_equals_set() => truth(one) == truth(other),
+        _ if option.is_require_equals_set() => as_bool(one) == as_bool(other),
         _ => one.eq_ignore_ascii_case(other),
     }
 }
@@ -219,7 +219,7 @@ impl Joiner {
         if self
             .chosen
             .get(name)
-            .is_some_and(|earlier| !means_the_same(option, &earlier.value, &given.value))
+            .is_some_and(|earlier| !is_equivalent(option, &earlier.value, &given.value))
         {
             let conflict: String = format!("--{name} is given twice with different values");
             self.joined.notes.push(match is_list {
@@ -242,8 +242,9 @@ impl Joiner {
         let keys: Vec<config_file::Key> = config_file::read(path)?;
         for (index, key) in keys.iter().enumerate() {
             // As in etcd, the last of two equal keys counts, unless that could open a port or lift a restriction.
-            let may_yield: bool = !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
-            if may_yield
+            let is_overridable: bool =
+                !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
+            if is_overridable
                 && keys[index + 1..]
                     .iter()
                     .any(|later| later.option == key.option && !later.value.is_empty())
@@ -282,7 +283,7 @@ impl Joiner {
         };
         let (name, label) = (option.get_long().unwrap_or_default().to_owned(), &given.label);
         match self.chosen.get(&name) {
-            Some(first) if means_the_same(option, &first.value, &given.value) => {}
+            Some(first) if is_equivalent(option, &first.value, &given.value) => {}
             Some(first) if RESTRICTING.contains(&name.as_str()) => {
                 return Err(format!(
                     "{} and {label} have different values. Remove one of them",
@@ -339,11 +340,11 @@ impl Joiner {
 
 /// Parses one value in isolation, so that an error can name the variable or key that it came from.
 fn validate(option: &Arg, value: &OsStr) -> Result<(), String> {
-    let alone = Arg::new("value")
+    let positional = Arg::new("value")
         .value_parser(option.get_value_parser().clone())
         .value_delimiter(option.get_value_delimiter());
     let tried = Command::new("")
-        .arg(alone)
+        .arg(positional)
         .try_get_matches_from(["".as_ref(), "--".as_ref(), value]);
     tried
         .map(drop)

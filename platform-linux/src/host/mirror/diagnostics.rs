@@ -9,7 +9,7 @@ use ostrakon_mirror::{
     Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble,
 };
 
-use super::drive::Drive;
+use super::device::DeviceDriver;
 use crate::host::{Copies, Part};
 use crate::untrusted::shell_word;
 
@@ -58,7 +58,7 @@ impl Diagnostics {
         &mut self,
         now: Instant,
         report: Report,
-        [copy, witness]: [&Drive; 2],
+        [replica, witness]: [&DeviceDriver; 2],
         undo_error: Option<&str>,
     ) -> Option<MirrorHealth> {
         self.has_witness_worked |= report.witness.is_none();
@@ -66,20 +66,20 @@ impl Diagnostics {
             Some(_) => self.is_witness_unverified || !self.has_witness_worked && witness.error.is_some(),
             None => self.is_witness_unverified && report.replicas != Redundancy::Two,
         };
-        let mut lasts = |index: usize, is_troubled: bool, time| {
-            self.faulty_since[index] = is_troubled.then(|| self.faulty_since[index].unwrap_or(now));
+        let mut has_lasted = |index: usize, is_faulty: bool, time| {
+            self.faulty_since[index] = is_faulty.then(|| self.faulty_since[index].unwrap_or(now));
             self.faulty_since[index].is_some_and(|at| now.since(at) >= time)
         };
         let is_slow = report.witness == Some(WitnessTrouble::Slow);
         // 0: a replica fault has lasted. 1: so has a witness fault. 2: the replication status is known.
         // The others are only there so that a change of them is published.
         let reportable = [
-            lasts(
+            has_lasted(
                 0,
                 report.replica.is_some() || report.corrupt.or(report.mismatched).is_some(),
                 DEBOUNCE_TIME,
             ),
-            lasts(
+            has_lasted(
                 1,
                 report.witness.is_some(),
                 if is_slow {
@@ -90,7 +90,7 @@ impl Diagnostics {
             ) || self.is_witness_unverified,
             now.since(self.started_at) >= DEBOUNCE_TIME || !matches!(report.replicas, Redundancy::One(_)),
             self.is_stopping,
-            copy.extension_error.is_some(),
+            replica.extension_error.is_some(),
             // An error with a remedy, as when a share that hung returns stale.
             witness.error.as_ref().is_some_and(|error| error.contains(". ")),
         ];
@@ -99,10 +99,10 @@ impl Diagnostics {
             return None;
         }
         let impaired = [
-            (copy.extension_error.as_ref()).map(|why| {
+            (replica.extension_error.as_ref()).map(|reason| {
                 (
                     Part::Copy,
-                    format!("the replica must grow with the store, but {why}"),
+                    format!("the replica must grow with the store, but {reason}"),
                 )
             }),
             report
@@ -112,15 +112,15 @@ impl Diagnostics {
             report
                 .corrupt
                 .filter(|_| reportable[0])
-                .map(|block| (Part::Copy, describe_corruption(block, copy))),
+                .map(|block| (Part::Copy, describe_corruption(block, replica))),
             report
                 .replica
                 .filter(|_| reportable[0])
-                .map(|trouble| (Part::Copy, describe_replica(trouble, copy))),
+                .map(|fault| (Part::Copy, describe_replica(fault, replica))),
             report
                 .witness
                 .filter(|_| reportable[1])
-                .map(|trouble| (Part::Witness, describe_witness(trouble, witness, report.obstacle))),
+                .map(|fault| (Part::Witness, describe_witness(fault, witness, report.obstacle))),
         ];
         Some(MirrorHealth {
             copies: reportable[2].then(|| replication_status(&report, self.is_stopping, undo_error)),
@@ -129,11 +129,11 @@ impl Diagnostics {
     }
 }
 
-fn describe_corruption(block: u64, drive: &Drive) -> String {
+fn describe_corruption(block: u64, driver: &DeviceDriver) -> String {
     format!(
         "block {block} of the store is corrupt, and was not repaired from the other replica. If the other host is down, start \
          it before any repair. Otherwise run `ostrakon kv verify {}`",
-        shell_word(&drive.path)
+        shell_word(&driver.path)
     )
 }
 
@@ -144,9 +144,9 @@ fn describe_mismatch(block: u64) -> String {
     )
 }
 
-fn describe_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
-    let path = drive.path.display();
-    match (trouble, &drive.error) {
+fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver) -> String {
+    let path = driver.path.display();
+    match (fault, &driver.error) {
         (ReplicaTrouble::Slow, _) => {
             format!("the replica {path} takes more than a second per request. Check its disk")
         }
@@ -169,11 +169,11 @@ fn describe_replica(trouble: ReplicaTrouble, drive: &Drive) -> String {
     }
 }
 
-fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obstacle>) -> String {
+fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Option<Obstacle>) -> String {
     const RISK: &str = "The store stops if the other host fails too";
-    let path = drive.path.display();
+    let path = driver.path.display();
     // A new witness cannot break a tie until both hosts have used it.
-    let renewal = |advice: &'static str| -> &'static str {
+    let replacement_advice = |advice: &'static str| -> &'static str {
         match obstacle {
             Some(Obstacle::Unconfirmed | Obstacle::NeedsPeer) => {
                 "A new witness does not help without the other host"
@@ -181,16 +181,16 @@ fn describe_witness(trouble: WitnessTrouble, drive: &Drive, obstacle: Option<Obs
             _ => advice,
         }
     };
-    match trouble {
+    match fault {
         WitnessTrouble::Fails => format!(
             "the witness {path} cannot be used: {}. {RISK}. Restore access to it. {}",
-            drive.error.as_deref().unwrap_or("it does not respond"),
-            renewal("If both hosts have lost it, run `ostrakon mirror witness`")
+            driver.error.as_deref().unwrap_or("it does not respond"),
+            replacement_advice("If both hosts have lost it, run `ostrakon mirror witness`")
         ),
         WitnessTrouble::Invalid => {
             format!(
                 "{path} is corrupt, or is not the witness of this replica. {RISK}. Check the path. {}",
-                renewal("If it is correct, run `ostrakon mirror witness`")
+                replacement_advice("If it is correct, run `ostrakon mirror witness`")
             )
         }
         WitnessTrouble::NotShared => format!(
@@ -285,10 +285,10 @@ fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&st
     let peer: String = report.peer.map_or("the other host".to_owned(), |addr| {
         format!("the other host ({addr})")
     });
-    let is_behind: bool = report.standing == Some(Standing::Behind);
+    let is_out_of_date: bool = report.standing == Some(Standing::Behind);
     let (count, swept_percent, message): (u8, Option<u8>, String) = match report.replicas {
         Redundancy::Two => (2, None, "both replicas are in sync".to_owned()),
-        Redundancy::Resyncing(percent) if is_stopping && !is_behind => (
+        Redundancy::Resyncing(percent) if is_stopping && !is_out_of_date => (
             1,
             Some(percent),
             "the leader is finishing the resync before it stops".to_owned(),
@@ -312,6 +312,6 @@ fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&st
             .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),
         resync_risk: report
             .fallback
-            .and_then(|fallback| describe_fallback(fallback, &peer, undo_error.filter(|_| is_behind))),
+            .and_then(|fallback| describe_fallback(fallback, &peer, undo_error.filter(|_| is_out_of_date))),
     }
 }

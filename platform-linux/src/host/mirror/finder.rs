@@ -21,7 +21,7 @@ use crate::runtime::RuntimeDir;
 const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
 
 /// How long to wait for the first valid response.
-const HANG_TIME: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One replica, or the witness.
 #[derive(Default)]
@@ -64,10 +64,10 @@ fn read_both(path: &Path, volume: VolumeId) -> [Option<(SuperBlock, Vec<u8>)>; 2
 
 impl SuperblockFinder {
     pub(in crate::host) fn of(path: &Path, volume: VolumeId) -> Self {
-        let noted = RuntimeDir::default_dir().mirror_of(path);
-        let paths = noted.map_or_else(
+        let registered = RuntimeDir::default_dir().mirror_of(path);
+        let paths = registered.map_or_else(
             || vec![path.to_owned()],
-            |noted| [noted.replicas, vec![noted.witness]].concat(),
+            |registered| [registered.replicas, vec![registered.witness]].concat(),
         );
         let sources = Arc::<Sources>::default();
         sources.lock().resize_with(paths.len(), Source::default);
@@ -108,13 +108,13 @@ impl BlockIo for SuperblockFinder {
             source.is_busy = self.start_read(index);
         }
         let is_any_busy = |all: &mut Vec<Source>| all.iter().any(|source| source.is_busy);
-        let lacks_answer = |all: &mut Vec<Source>| {
+        let lacks_response = |all: &mut Vec<Source>| {
             is_any_busy(all)
                 && all
                     .iter()
                     .all(|source| source.is_busy || source.found[copy].is_none())
         };
-        let waited = changed.wait_timeout_while(sources, HANG_TIME, lacks_answer);
+        let waited = changed.wait_timeout_while(sources, RESPONSE_TIMEOUT, lacks_response);
         let waited = changed.wait_timeout_while(
             waited.unwrap_or_else(PoisonError::into_inner).0,
             STRAGGLER_WAIT,

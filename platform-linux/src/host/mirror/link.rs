@@ -106,7 +106,7 @@ pub(super) struct Link {
     open: Option<Connection>,
     /// Whether a socket may have input, and whether EOF may follow that input.
     is_ready: bool,
-    is_ending: bool,
+    is_read_closed: bool,
     /// The open connection has failed, and the mirror does not know yet.
     is_broken: bool,
 }
@@ -123,14 +123,14 @@ impl Link {
             candidates: VecDeque::new(),
             open: None,
             is_ready: true,
-            is_ending: false,
+            is_read_closed: false,
             is_broken: false,
         })
     }
 
     pub(super) fn set_ready(&mut self, event: &mio::event::Event) {
         self.is_ready = true;
-        self.is_ending |= event.is_read_closed();
+        self.is_read_closed |= event.is_read_closed();
     }
 
     pub(super) const fn has_work(&self) -> bool {
@@ -185,12 +185,12 @@ impl Link {
         }
         if is_ready {
             self.accept(now);
-            self.shake_hands(now, mirror);
+            self.poll_handshakes(now, mirror);
         }
     }
 
     fn receive(&mut self, now: Instant, mirror: &mut Mirror) -> Result<(), Closed> {
-        let (Some(open), is_ending) = (&mut self.open, std::mem::take(&mut self.is_ending)) else {
+        let (Some(open), is_read_closed) = (&mut self.open, std::mem::take(&mut self.is_read_closed)) else {
             return Ok(());
         };
         for _ in 0..READS_MAX {
@@ -203,11 +203,11 @@ impl Link {
             }
             if !has_more {
                 // Polling is edge-triggered: an EOF that came with this input raises no further event.
-                self.is_ready = is_ending;
+                self.is_ready = is_read_closed;
                 return Ok(());
             }
         }
-        (self.is_ready, self.is_ending) = (true, is_ending);
+        (self.is_ready, self.is_read_closed) = (true, is_read_closed);
         Ok(())
     }
 
@@ -224,14 +224,14 @@ impl Link {
         self.is_ready = true;
     }
 
-    fn shake_hands(&mut self, now: Instant, mirror: &mut Mirror) {
+    fn poll_handshakes(&mut self, now: Instant, mirror: &mut Mirror) {
         self.candidates
             .retain_mut(|candidate| candidate.read().and_then(|_| candidate.flush()).is_ok());
-        let proven = self
+        let authenticated = self
             .candidates
             .iter()
             .position(|candidate| candidate.tunnel.is_open());
-        if let Some(mut open) = proven.and_then(|index| self.candidates.remove(index)) {
+        if let Some(mut open) = authenticated.and_then(|index| self.candidates.remove(index)) {
             self.candidates.clear();
             open.input.resize(READ_BYTES, 0);
             (self.open, self.is_ready) = (Some(open), true);

@@ -2,14 +2,14 @@
 //! loop sends core's disk requests here, and this module executes the mirror's outputs on the local
 //! replica (`Device::Copy`), the witness disk and the link to the peer.
 //!
-//! - `drive`: the replica or the witness device.
+//! - `device`: the replica or the witness device.
 //! - `undo`: the replica's undo file.
 //! - `link`: the TCP connection to the peer.
 //! - `diagnostics`: status messages for the operator.
 //! - `finder`: how a non-voting client reads the superblock.
 
+mod device;
 mod diagnostics;
-mod drive;
 mod finder;
 mod link;
 mod undo;
@@ -31,10 +31,10 @@ use ostrakon_mirror::{Device, Mirror, Output, Settings};
 
 pub(super) use finder::SuperblockFinder;
 
+use self::device::DeviceDriver;
 use self::diagnostics::{Diagnostics, MirrorHealth};
-use self::drive::Drive;
 use self::link::Link;
-use self::undo::UndoDrive;
+use self::undo::UndoDriver;
 use crate::disk::{Access, DeviceFile, UndoFile};
 use crate::offline::mirror::open_replica;
 use crate::{clock, entropy};
@@ -61,7 +61,7 @@ impl MirrorHealthChannel {
 /// The options of a voter with a replica.
 pub(crate) struct MirrorOptions {
     pub(crate) settings: Settings,
-    pub(crate) copy: PathBuf,
+    pub(crate) replica: PathBuf,
     pub(crate) witness: PathBuf,
     /// The first blocks of the replica or the witness.
     pub(crate) first_blocks: Vec<u8>,
@@ -74,9 +74,9 @@ pub(crate) struct MirrorOptions {
 
 pub(super) struct MirrorDriver {
     mirror: Mirror,
-    replica: Drive,
-    witness: Drive,
-    undo: UndoDrive,
+    replica: DeviceDriver,
+    witness: DeviceDriver,
+    undo: UndoDriver,
     link: Link,
     diagnostics: Diagnostics,
     health_channel: Arc<MirrorHealthChannel>,
@@ -93,7 +93,7 @@ impl MirrorDriver {
     ) -> io::Result<Self> {
         let MirrorOptions {
             settings,
-            copy,
+            replica,
             witness,
             first_blocks,
             stall_files,
@@ -101,7 +101,7 @@ impl MirrorDriver {
             health_channel,
         } = options;
         let (now, time) = (clock::now(), clock::std_duration(settings.write_time_max));
-        let drive = |device: Device, path: PathBuf| {
+        let driver = |device: Device, path: PathBuf| {
             let (own, stall) = (path.clone(), stall_files[device as usize].clone());
             let open = move || {
                 crate::offline::witness::prime_name_cache(&own);
@@ -119,16 +119,16 @@ impl MirrorDriver {
                 file.set_delay(io_delay);
                 Ok(file)
             };
-            Drive::start(device, &path, Box::new(open), time, Arc::clone(wake))
+            DeviceDriver::start(device, &path, Box::new(open), time, Arc::clone(wake))
         };
         Ok(Self {
             link: Link::listen(settings, registry, token)?,
-            undo: UndoDrive::start(
-                UndoFile::of(&copy, settings.codec, settings.seat),
+            undo: UndoDriver::start(
+                UndoFile::of(&replica, settings.codec, settings.seat),
                 Arc::clone(wake),
             )?,
-            replica: drive(Device::Copy, copy)?,
-            witness: drive(Device::Witness, witness)?,
+            replica: driver(Device::Copy, replica)?,
+            witness: driver(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
             diagnostics: Diagnostics::new(now),
             health_channel,
@@ -174,16 +174,16 @@ impl MirrorDriver {
         self.health_channel
             .shared_extent
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
-        let (report, drives) = (self.mirror.report(now), [&self.replica, &self.witness]);
-        if let Some(condition) = self
+        let (report, drivers) = (self.mirror.report(now), [&self.replica, &self.witness]);
+        if let Some(health) = self
             .diagnostics
-            .update(now, report, drives, self.undo.last_error.as_deref())
+            .update(now, report, drivers, self.undo.last_error.as_deref())
         {
             *self
                 .health_channel
                 .health
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner) = condition;
+                .unwrap_or_else(PoisonError::into_inner) = health;
             self.replica.error.take_if(|_| report.replica.is_none());
             self.witness.error.take_if(|_| report.witness.is_none());
         }

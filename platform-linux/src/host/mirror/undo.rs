@@ -13,12 +13,12 @@ use ostrakon_mirror::{Device, Mirror};
 use super::Wake;
 use crate::disk::{Outcome, Pool, UndoFile};
 
-pub(super) struct UndoDrive {
+pub(super) struct UndoDriver {
     pool: Pool,
     pub(super) last_error: Option<String>,
 }
 
-impl UndoDrive {
+impl UndoDriver {
     pub(super) fn start(file: UndoFile, wake: Wake) -> io::Result<Self> {
         Ok(Self {
             pool: Pool::start(Arc::new(file), TRANSFER_BLOCKS_MAX, wake)?,

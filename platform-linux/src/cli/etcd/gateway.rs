@@ -1,5 +1,5 @@
-//! The interface between this library and the etcd gateway ("front"), `ostrakon-etcd`. Not for other
-//! programs.
+//! The interface between this library and the etcd gateway, `ostrakon-etcd`, which imports it as
+//! `cli::front`. Not for other programs.
 //!
 //! `ostrakon` passes its arguments on to that program, after expanding a configuration NAME and resolving
 //! host names, so both read the same options.
@@ -71,7 +71,7 @@ pub struct Target {
 pub fn begin() -> Result<Job, Exit> {
     cli::prepare_process();
     cli::forbid_core_dumps()?;
-    let by_hand = || {
+    let manual_start_error = || {
         Exit::Usage.because(
             "this program is started by `ostrakon etcd`, and cannot be run directly: \
             see `ostrakon etcd --help`",
@@ -80,12 +80,12 @@ pub fn begin() -> Result<Job, Exit> {
     let pause_ms = std::env::var(node::PAUSE_VARIABLE)
         .ok()
         .and_then(|text| text.parse().ok());
-    std::thread::sleep(Duration::from_millis(pause_ms.ok_or_else(by_hand)?));
+    std::thread::sleep(Duration::from_millis(pause_ms.ok_or_else(manual_start_error)?));
     if std::env::args_os()
         .nth(1)
         .is_some_and(|command| command == "etcd")
     {
-        return begin_to_serve();
+        return prepare_serve_job();
     }
     let parsed = cli::command()
         .try_get_matches()
@@ -97,11 +97,11 @@ pub fn begin() -> Result<Job, Exit> {
                 checks_hash: !args.skip_hash_check,
             },
         }),
-        _ => Err(by_hand()),
+        _ => Err(manual_start_error()),
     }
 }
 
-fn begin_to_serve() -> Result<Job, Exit> {
+fn prepare_serve_job() -> Result<Job, Exit> {
     let super::Parsed {
         options, settings, ..
     } = super::parse_own().map_err(|why| Exit::Usage.because(why))?;

@@ -28,16 +28,16 @@ use crate::offline::mirror::extend_replica;
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The pause after a device has failed, or could not be opened.
-const REOPEN_PAUSE: Duration = Duration::from_millis(500);
+const REOPEN_DELAY: Duration = Duration::from_millis(500);
 
 /// Opens a device, or says why it cannot.
 pub(super) type Opener = Box<dyn Fn() -> Result<DeviceFile, String> + Send>;
 
-enum DriveEvent {
+enum DeviceEvent {
     Opened(DeviceFile),
     OpenFailed(String),
     /// The path was deleted, or names another file now.
-    Vanished,
+    Removed,
     /// The replica's new size in blocks.
     Extended(Result<u64, String>),
 }
@@ -62,12 +62,12 @@ impl BlockIo for LockedFile {
     }
 }
 
-pub(super) struct Drive {
+pub(super) struct DeviceDriver {
     device: Device,
     pub(super) path: PathBuf,
     /// `None` while the device is closed.
     pool: Option<Pool>,
-    events: Receiver<DriveEvent>,
+    events: Receiver<DeviceEvent>,
     /// Asks the thread to reopen the device after this delay.
     reopen: Sender<Duration>,
     wake: Wake,
@@ -90,11 +90,11 @@ fn identity(found: &Stat) -> (u64, u64) {
 }
 
 /// The helper thread: opens the device, and watches its path until asked to reopen it. Runs until the
-/// drive is dropped.
+/// driver is dropped.
 fn watch(
     path: &Path,
     open: &Opener,
-    emit: &dyn Fn(DriveEvent),
+    emit: &dyn Fn(DeviceEvent),
     reopen: &Receiver<Duration>,
     missing_extent: &AtomicU64,
 ) -> Option<()> {
@@ -102,13 +102,13 @@ fn watch(
         let mut opened_id = match open() {
             Ok(file) => {
                 let own = rustix::fs::fstat(&file).ok().as_ref().map(identity);
-                emit(DriveEvent::Opened(file));
+                emit(DeviceEvent::Opened(file));
                 own
             }
-            Err(why) => {
-                emit(DriveEvent::OpenFailed(why));
+            Err(reason) => {
+                emit(DeviceEvent::OpenFailed(reason));
                 reopen
-                    .recv_timeout(REOPEN_PAUSE)
+                    .recv_timeout(REOPEN_DELAY)
                     .err()
                     .filter(|&error| error == RecvTimeoutError::Timeout)?;
                 continue;
@@ -116,7 +116,7 @@ fn watch(
         };
         loop {
             match reopen.recv_timeout(WATCH_INTERVAL) {
-                Ok(pause) => break std::thread::sleep(pause),
+                Ok(delay) => break std::thread::sleep(delay),
                 Err(RecvTimeoutError::Disconnected) => return None,
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -126,17 +126,17 @@ fn watch(
                 Err(errno) => [Errno::NOENT, Errno::STALE].contains(&errno),
             };
             if opened_id.take_if(is_gone).is_some() {
-                emit(DriveEvent::Vanished);
+                emit(DeviceEvent::Removed);
             }
             if let (Some(_), blocks @ 1..) = (opened_id, missing_extent.load(Ordering::Relaxed)) {
                 let extended = extend_replica(path, blocks).map_err(|error| error.to_string());
-                emit(DriveEvent::Extended(extended.map(|()| blocks)));
+                emit(DeviceEvent::Extended(extended.map(|()| blocks)));
             }
         }
     }
 }
 
-impl Drive {
+impl DeviceDriver {
     pub(super) fn start(
         device: Device,
         path: &Path,
@@ -176,7 +176,7 @@ impl Drive {
             let _ = self.reopen.send(if may_land {
                 self.write_time_max
             } else {
-                REOPEN_PAUSE
+                REOPEN_DELAY
             });
         }
     }
@@ -227,20 +227,20 @@ impl Drive {
         }
         // Reopen a failed witness, which the kernel may have recreated. The mirror itself closes a replica.
         if has_failed && self.device == Device::Witness {
-            self.vanish(now, mirror);
+            self.handle_removal(now, mirror);
         }
         while let Ok(event) = self.events.try_recv() {
             match event {
-                DriveEvent::Opened(file) => self.open(now, file, mirror),
-                DriveEvent::OpenFailed(why) => self.error = Some(why),
-                DriveEvent::Extended(Ok(blocks)) => mirror.handle_extended(blocks),
-                DriveEvent::Extended(Err(why)) => self.extension_error = Some(why),
-                DriveEvent::Vanished => self.vanish(now, mirror),
+                DeviceEvent::Opened(file) => self.open(now, file, mirror),
+                DeviceEvent::OpenFailed(reason) => self.error = Some(reason),
+                DeviceEvent::Extended(Ok(blocks)) => mirror.handle_extended(blocks),
+                DeviceEvent::Extended(Err(reason)) => self.extension_error = Some(reason),
+                DeviceEvent::Removed => self.handle_removal(now, mirror),
             }
         }
     }
 
-    fn vanish(&mut self, now: Instant, mirror: &mut Mirror) {
+    fn handle_removal(&mut self, now: Instant, mirror: &mut Mirror) {
         if self.pool.is_some() {
             mirror.handle_vanished(now, self.device);
         }
@@ -266,7 +266,7 @@ impl Drive {
             }
             Err(error) => {
                 self.error = Some(format!("cannot create a thread: {error}"));
-                let _ = self.reopen.send(REOPEN_PAUSE);
+                let _ = self.reopen.send(REOPEN_DELAY);
             }
         }
     }
