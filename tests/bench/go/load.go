@@ -81,14 +81,14 @@ func (b bench) put(client, number int) {
 	check(err)
 }
 
-// read returns an answer whose values are all whole.
+// read returns a response whose values are all complete.
 func (b bench) read(client int, from string, options ...clientv3.OpOption) *clientv3.GetResponse {
-	answer, err := b.connection(client).Get(b, from, options...)
+	response, err := b.connection(client).Get(b, from, options...)
 	check(err)
-	for _, found := range answer.Kvs {
+	for _, found := range response.Kvs {
 		expect("bytes", len(found.Value), *valueBytes)
 	}
-	return answer
+	return response
 }
 
 // updater changes objects as Kubernetes does. No two clients share one.
@@ -100,12 +100,12 @@ func (b bench) updater(client int) func() {
 		name := key(client*share + own)
 		isUnchanged := clientv3.Compare(clientv3.ModRevision(name), "=", seen[own])
 		txn := b.connection(client).Txn(b).If(isUnchanged)
-		answer, err := txn.Then(clientv3.OpPut(name, b.value)).Else(clientv3.OpGet(name)).Commit()
+		response, err := txn.Then(clientv3.OpPut(name, b.value)).Else(clientv3.OpGet(name)).Commit()
 		check(err)
-		if !answer.Succeeded {
+		if !response.Succeeded {
 			log.Fatalf("%s was changed by another client", name)
 		}
-		seen[own] = answer.Header.Revision
+		seen[own] = response.Header.Revision
 	}
 }
 

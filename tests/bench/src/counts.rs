@@ -21,7 +21,7 @@ use ostrakon_core::platform::disk::{DiskOutcome, DiskRequest};
 use ostrakon_core::platform::time::{Duration, Instant};
 use ostrakon_core::superblock::SuperStore;
 use ostrakon_harness::failure::{During, Failure, Result, ensure, exit};
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::processes::is_installed;
 
 const HELP: &str = "\
 cargo xtask counts [--write | --check]
@@ -91,7 +91,7 @@ fn main() -> ExitCode {
                 task(measured);
                 Ok(())
             }
-            None => Err(Failure::usage(format!("{name} is no option\n\n{HELP}"))),
+            None => Err(Failure::usage(format!("{name} is not an option\n\n{HELP}"))),
         },
     })
 }
@@ -102,10 +102,10 @@ fn measured(run: &mut dyn FnMut()) {
     run();
 }
 
-fn count_all(wish: Option<&str>) -> Result<()> {
-    if !cfg!(target_arch = "x86_64") || !is_there("valgrind") {
+fn count_all(pending_read: Option<&str>) -> Result<()> {
+    if !cfg!(target_arch = "x86_64") || !is_installed("valgrind") {
         println!(
-            "SKIPPED counts of instructions: they need x86_64 and valgrind (Debian: apt-get install valgrind)"
+            "SKIPPED instruction counts: they need x86_64 and valgrind (Debian: apt-get install valgrind)"
         );
         return Ok(());
     }
@@ -114,7 +114,7 @@ fn count_all(wish: Option<&str>) -> Result<()> {
         .split_once(HEAD)
         .and_then(|(above, rest)| Some((above, rest.split_once("\n\n")?)))
         .ok_or_else(|| Failure::new("docs/benchmarks.md has no table of instructions"))?;
-    let (mut table, mut complaints) = (String::new(), String::new());
+    let (mut table, mut errors) = (String::new(), String::new());
     for (name, _) in TASKS {
         let count = count(name)?;
         let _ = writeln!(table, "| {name} | {count} |");
@@ -127,23 +127,23 @@ fn count_all(wish: Option<&str>) -> Result<()> {
         // A few more instructions of a short operation do not matter.
         if before.is_none_or(|before| count > before.max(100) * 11 / 10) {
             let _ = writeln!(
-                complaints,
+                errors,
                 "{name}: {count} instructions, {before:?} in docs/benchmarks.md"
             );
         }
     }
     print!("{table}");
-    if wish == Some("--write") {
+    if pending_read == Some("--write") {
         return std::fs::write(FILE, format!("{above}{HEAD}{table}\n{below}"))
             .during("writing docs/benchmarks.md");
     }
-    ensure(wish.is_none() || complaints.is_empty(), || {
-        format!("{complaints}To accept this, run cargo xtask counts --write")
+    ensure(pending_read.is_none() || errors.is_empty(), || {
+        format!("{errors}To accept this, run cargo xtask counts --write")
     })
 }
 
 fn count(name: &str) -> Result<u64> {
-    let program = std::env::current_exe().during("looking for this program")?;
+    let program = std::env::current_exe().during("locating this program")?;
     let mut command = Command::new("valgrind");
     command
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])

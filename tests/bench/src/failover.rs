@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Fence, PATIENCE};
+use ostrakon_harness::cluster::{Fence, TEST_TIMEOUT};
 use ostrakon_harness::failure::Result;
 use rustix::process::Signal;
 
@@ -14,8 +14,9 @@ use crate::report::{median, spread};
 use crate::{Bench, server, switch, voter};
 
 const TEXT: &str = "\
-From a signal to the leader until its successor serves a client. *Agent* kills a process, and *switch*
-confirms at once, like an ideal power switch. A service starts `io-timeout` after a switch.";
+Time from killing, freezing or stopping the leader until its successor serves a client. The *agent* fence
+kills a process. The *switch* fence confirms at once, like an ideal power switch; a service then waits
+`io-timeout` before it starts.";
 
 /// Times after each signal, and times to join.
 #[derive(Default)]
@@ -61,7 +62,7 @@ fn ostrakon_and_etcd(bench: &mut Bench, rows: &mut Vec<Vec<String>>) -> Result<(
         ostrakon(bench, rows, build, &binary, rounds)?;
     }
     for (label, tight) in [("etcd", false), ("etcd, tuned", true)] {
-        let times = Etcd::start(bench, tight).and_then(|mut etcd| etcd.fail_overs(rounds));
+        let times = Etcd::start(bench, tight).and_then(|mut etcd| etcd.failovers(rounds));
         if let Some(times) = bench.report.optional(label, times) {
             row(rows, label, &times, None);
         }
@@ -78,26 +79,26 @@ fn ostrakon(
     rounds: usize,
 ) -> Result<()> {
     let (agent, lease) = (&Fence::Kill, &Fence::Lease);
-    let times = fail_overs(bench, binary, agent, &[], rounds)?;
+    let times = failovers(bench, binary, agent, &[], rounds)?;
     row(rows, &format!("{build}, agent"), &times, None);
     let fast = median(&times.killed);
-    let times = fail_overs(bench, binary, &switch()?, &[], rounds)?;
+    let times = failovers(bench, binary, &switch()?, &[], rounds)?;
     row(rows, &format!("{build}, switch"), &times, None);
     for (delay, rounds) in [(1, rounds), (10, rounds)] {
-        let times = fail_overs(
+        let times = failovers(
             bench,
             binary,
             agent,
             &["--io-delay-ms", &delay.to_string()],
             rounds,
         )?;
-        let label = format!("{build}, agent, disk slower by {delay} ms");
+        let label = format!("{build}, agent, {delay} ms added disk latency");
         // Each operation on the critical path adds its delay to the total. A delay of 1 ms would be lost in
         // the noise.
         let operations = (median(&times.killed) - fast) / f64::from(delay);
         row(rows, &label, &times, Some(operations).filter(|_| delay > 1));
     }
-    let times = fail_overs(bench, binary, lease, &[], 1)?;
+    let times = failovers(bench, binary, lease, &[], 1)?;
     row(rows, &format!("{build}, lease"), &times, None);
     Ok(())
 }
@@ -114,7 +115,7 @@ fn row(rows: &mut Vec<Vec<String>>, label: &str, times: &Times, operations: Opti
     ]);
 }
 
-fn fail_overs(
+fn failovers(
     bench: &Bench,
     binary: &Path,
     fence: &Fence,
@@ -131,10 +132,16 @@ fn fail_overs(
         let (leader, term) = server(&cluster)?;
         let (from, started) = (cluster.log().mark(), Instant::now());
         cluster.get_mut(leader).signal(signal)?;
-        let served = cluster.wait(from, PATIENCE * 2, "the client to be served again", |record| {
-            let later = record.event.term.is_some_and(|found| found > term);
-            (record.mount == client && record.event.kind == Kind::Connected && later).then_some(record.seen)
-        })?;
+        let served = cluster.wait(
+            from,
+            TEST_TIMEOUT * 2,
+            "the client to be served again",
+            |record| {
+                let later = record.event.term.is_some_and(|found| found > term);
+                (record.node == client && record.event.kind == Kind::Connected && later)
+                    .then_some(record.seen)
+            },
+        )?;
         let place = match signal {
             Signal::KILL => &mut times.killed,
             Signal::STOP => &mut times.frozen,

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::target_folder;
-use ostrakon_harness::cluster::{Cluster, MountId};
+use ostrakon_harness::cluster::{Cluster, NodeId};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::children;
 use rustix::process::{Pid, Signal, kill_process};
@@ -15,7 +15,8 @@ use crate::peers::{Etcd, start, until};
 use crate::report::number;
 
 const TEXT: &str = "\
-The leader is frozen, replaced and thawed. Each late line is a write by two hosts at once.";
+The leader is frozen, replaced and thawed. A late write is one that its program makes after the
+successor's program has started (split brain).";
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let mut rows = Vec::new();
@@ -38,18 +39,18 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     }
     let head = [
         "",
-        "successor's program began after, s",
-        "lines the frozen program wrote after that",
+        "time until the successor's program starts, s",
+        "late writes by the old leader's program",
     ];
     bench
         .report
-        .table("The frozen leader's program", TEXT, &head, &rows);
+        .table("Late writes of a frozen leader", TEXT, &head, &rows);
     Ok(())
 }
 
 /// The file of a host's program.
 fn file(cluster: &Cluster, host: usize) -> PathBuf {
-    cluster.folder().join(format!("lines{host}"))
+    cluster.dir().join(format!("lines{host}"))
 }
 
 fn lines(cluster: &Cluster, host: usize) -> usize {
@@ -61,10 +62,7 @@ fn lines(cluster: &Cluster, host: usize) -> usize {
 
 /// The program, as a script in a file. A tool that runs it might take its options for its own.
 fn writer(cluster: &Cluster, host: usize) -> Result<String> {
-    let (file, script) = (
-        file(cluster, host),
-        cluster.folder().join(format!("writer{host}")),
-    );
+    let (file, script) = (file(cluster, host), cluster.dir().join(format!("writer{host}")));
     let text = format!("while :; do echo x >>'{}'; sleep 0.05; done\n", file.display());
     std::fs::write(&script, text).during("writing a script")?;
     Ok(script.display().to_string())
@@ -84,7 +82,7 @@ fn signal(pid: u32, what: Signal) {
 /// Stops the first host until its successor has begun, and counts what its program writes then.
 fn freeze(
     cluster: &Cluster,
-    first: &[MountId],
+    first: &[NodeId],
     successor: impl FnOnce() -> Result<()>,
 ) -> Result<(Duration, usize)> {
     std::thread::sleep(Duration::from_secs(1));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId};
+use ostrakon_harness::cluster::{Cluster, NodeId};
 use ostrakon_harness::failure::{During, Failure, Result};
 use ostrakon_harness::loop_device::LoopDevice;
 
@@ -12,13 +12,13 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const TEXT: &str = "\
-The cost of one host with a fence. The leader's row counts all operations on the shared disk.";
+Resource usage per idle host, with fencing. The leader's row counts all operations on the shared disk.";
 
 /// A new disk in the directory of a cluster.
 fn disk(cluster: &Cluster, mebibytes: usize) -> Result<LoopDevice> {
-    let file = cluster.folder().join("disk");
+    let file = cluster.dir().join("disk");
     fill(&file, mebibytes)?;
-    LoopDevice::attach(&file, &["--direct-io=on"]).during("making a loop device, which takes root")
+    LoopDevice::attach(&file, &["--direct-io=on"]).during("creating a loop device, which needs root")
 }
 
 /// Reads and writes that a device has completed.
@@ -41,7 +41,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn of(cluster: &Cluster, id: MountId) -> Result<Self> {
+    pub(crate) fn of(cluster: &Cluster, id: NodeId) -> Result<Self> {
         let (read_bytes, written) = cluster.get(id).storage_bytes()?;
         let (cpu, memory) = cpu_and_memory(cluster.get(id).pid()).during(cluster.name(id))?;
         let storage = read_bytes + written;
@@ -77,13 +77,13 @@ pub(crate) fn cpu_and_memory(pid: u32) -> Result<(Duration, f64)> {
 struct Kind<'a> {
     label: &'a str,
     cluster: &'a Cluster,
-    hosts: Vec<MountId>,
+    hosts: Vec<NodeId>,
     device: Option<&'a LoopDevice>,
 }
 
 impl Kind<'_> {
     /// Usage of each host, and operations on the device.
-    fn look(&self) -> Result<(Vec<Usage>, u64)> {
+    fn sample(&self) -> Result<(Vec<Usage>, u64)> {
         let usages = self.hosts.iter().map(|&id| Usage::of(self.cluster, id));
         Ok((
             usages.collect::<Result<_>>()?,
@@ -118,7 +118,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let mut kinds = vec![
         kind("leader", &cluster, vec![leader], Some(&device)),
         kind("voter", &cluster, voters, None),
-        kind("plain client", &cluster, vec![client], None),
+        kind("non-voting client", &cluster, vec![client], None),
     ];
     if let Some((peer, device)) = &sanlock {
         kinds.push(kind(
@@ -133,12 +133,12 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     }
     // Let the work that follows an election or a join finish.
     std::thread::sleep(Duration::from_secs(5));
-    let before: Vec<_> = kinds.iter().map(Kind::look).collect();
+    let before: Vec<_> = kinds.iter().map(Kind::sample).collect();
     let seconds = if bench.quick { 5.0 } else { 20.0 };
     std::thread::sleep(Duration::from_secs_f64(seconds));
     let mut rows = Vec::new();
     for (kind, before) in kinds.iter().zip(before) {
-        let ((before, operations), (after, later)) = (before?, kind.look()?);
+        let ((before, operations), (after, later)) = (before?, kind.sample()?);
         // The mean of one host.
         let hosts = kind.hosts.len() as f64;
         let mean = |value: &dyn Fn(&Usage, &Usage) -> f64| {
@@ -163,11 +163,11 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         ]);
     }
     let head = [
-        "one host",
+        "host",
         "I/O operations/s",
-        "kB/s of storage",
+        "storage I/O, kB/s",
         "CPU, %",
-        "resident, MiB",
+        "resident memory, MiB",
     ];
     bench.report.table("Idle hosts", TEXT, &head, &rows);
     Ok(())

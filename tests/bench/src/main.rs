@@ -3,8 +3,8 @@
 #![forbid(unsafe_code)]
 
 mod failover;
-mod front;
 mod frozen;
+mod gateway;
 mod idle;
 mod peers;
 mod report;
@@ -17,7 +17,7 @@ use std::process::{Command, ExitCode};
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use ostrakon_harness::cargo::{build_with_front, target_folder, workspace};
-use ostrakon_harness::cluster::{Cluster, Fence, MountId, Options};
+use ostrakon_harness::cluster::{Cluster, Fence, NodeId, Options};
 use ostrakon_harness::failure::{During, Result, ensure, exit};
 use ostrakon_harness::processes::output;
 use report::{CHART, Report};
@@ -26,9 +26,9 @@ use report::{CHART, Report};
 type Part = (&'static str, fn(&mut Bench) -> Result<()>);
 
 const PARTS: [Part; 8] = [
-    ("etcd", front::run),
-    ("tuned", front::tuned::run),
-    ("sweep", front::resync::run),
+    ("etcd", gateway::run),
+    ("tuned", gateway::tuned::run),
+    ("sweep", gateway::resync::run),
     ("failover", failover::run),
     ("frozen", frozen::run),
     ("service", service::run),
@@ -36,14 +36,14 @@ const PARTS: [Part; 8] = [
     ("scale", scale::run),
 ];
 
-/// Measures ostrakon on this machine and on the disk of the target folder.
+/// Measures ostrakon on this machine and on the disk of the target directory.
 ///
 /// Also measures the newest etcd in PATH, sanlock and keepalived where they are installed. Writes
-/// tables, and the reason for everything that could not be measured. A whole run takes a quarter of
-/// an hour, and writes docs/benchmarks.md and its chart. A run with --quick, --only or --before writes
+/// tables, and the reason for everything that could not be measured. A full run takes about 15
+/// minutes, and writes docs/benchmarks.md and its chart. A run with --quick, --only or --before writes
 /// target/bench.md.
 ///
-/// A whole run needs root (for loop devices), 20,000 open files, and on Debian:
+/// A full run needs root (for loop devices), 20,000 open files, and on Debian:
 /// apt-get install etcd-server etcd-client strace sanlock postgresql-15 keepalived golang-go golang-etcd-server-dev
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]
@@ -54,13 +54,13 @@ struct Bench {
     /// Measure only these parts
     #[arg(long, value_name = "PART", num_args = 1.., value_parser = part_names())]
     only: Vec<String>,
-    /// Also measure the fail-over of an earlier build. The file must have the name ostrakon
+    /// Also measure the failover of an earlier build. The file must be named ostrakon
     #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
-    /// Minutes of load in the part tuned [default: 20 s, or 3 s with --quick]
+    /// Minutes of load in the `tuned` part [default: 20 s, or 3 s with --quick]
     #[arg(long, value_name = "N")]
     soak_minutes: Option<u64>,
-    /// Measure this build, and do not build the program. The file must have the name ostrakon
+    /// Measure this binary instead of building one. The file must be named ostrakon
     #[arg(long, value_name = "BINARY")]
     program: Option<PathBuf>,
     /// The `ostrakon` binary.
@@ -131,9 +131,9 @@ impl Bench {
         Cluster::unformatted(&self.binary, &target_folder(), &format!("bench-{name}"))
     }
 
-    /// Starts three voters and a plain client with these arguments, and waits until all are
+    /// Starts three voters and a non-voting client with these arguments, and waits until all are
     /// connected.
-    fn cluster(&self, binary: &Path, fence: &Fence, arguments: &[&str]) -> Result<(Cluster, MountId)> {
+    fn cluster(&self, binary: &Path, fence: &Fence, arguments: &[&str]) -> Result<(Cluster, NodeId)> {
         let mut cluster = Cluster::format(binary, &target_folder(), "bench", 2)?;
         let client = cluster.mount("client", Options::client().with(arguments))?;
         let mut all = vec![client];
@@ -145,7 +145,7 @@ impl Bench {
     }
 }
 
-fn voter(cluster: &mut Cluster, name: &str, fence: &Fence, arguments: &[&str]) -> Result<MountId> {
+fn voter(cluster: &mut Cluster, name: &str, fence: &Fence, arguments: &[&str]) -> Result<NodeId> {
     let options = Options {
         fence: Some(fence.clone()),
         ..Options::voter(cluster.free_addr()?)
@@ -165,26 +165,30 @@ fn switch() -> Result<Fence> {
 }
 
 /// Starts a voter with its own runtime directory. So it cannot see that another voter has died.
-fn voter_behind_switch(cluster: &mut Cluster, name: &str, mut options: Options) -> Result<MountId> {
-    let own = cluster.folder().join(name);
-    std::fs::create_dir(&own).during("making a runtime directory")?;
+fn voter_behind_switch(cluster: &mut Cluster, name: &str, mut options: Options) -> Result<NodeId> {
+    let own = cluster.dir().join(name);
+    std::fs::create_dir(&own).during("creating a runtime directory")?;
     if let Some(Fence::Other(script)) = &mut options.fence {
-        *script += &format!(" {}", cluster.folder().display());
+        *script += &format!(" {}", cluster.dir().display());
     }
     let options = options.with(&["--fence-param", name]);
     let mut command = cluster.tool().mount_command(&options);
     command.env("OSTRAKON_RUNTIME_DIR", &own);
     let id = cluster.start(name, options, command)?;
-    std::fs::write(own.join("pid"), cluster.get(id).pid().to_string()).during("noting a pid")?;
+    std::fs::write(own.join("pid"), cluster.get(id).pid().to_string()).during("recording a pid")?;
     Ok(id)
 }
 
-/// The mount that the device names as server, and its term.
-fn server(cluster: &Cluster) -> Result<(MountId, u64)> {
+/// The node that the device names as leader, and its term.
+fn server(cluster: &Cluster) -> Result<(NodeId, u64)> {
     let status = cluster.status()?;
     let found = status
         .server
         .as_ref()
         .and_then(|server| Some((cluster.by_rid(&server.rid)?, server.term)));
-    found.ok_or_else(|| cluster.failed(&format!("expected a server of ours; the device shows {status:?}")))
+    found.ok_or_else(|| {
+        cluster.failed(&format!(
+            "expected one of our nodes as leader; the device shows {status:?}"
+        ))
+    })
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::{LazyLock, mpsc};
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cluster::{Cluster, MountId, Options};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options};
 use ostrakon_harness::failure::{During, Failure, Result};
 use ostrakon_harness::processes::output;
 use rustix::process::Signal;
@@ -18,37 +18,37 @@ use crate::Bench;
 use crate::failover::Times;
 
 /// Longest wait for a system. sanlock needs minutes.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Repeats an attempt until it succeeds, or fails after a time.
 pub(crate) fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> Result<T> {
     let started = Instant::now();
-    while started.elapsed() < PATIENCE {
+    while started.elapsed() < TEST_TIMEOUT {
         if let Some(found) = attempt() {
             return Ok(found);
         }
         std::thread::sleep(Duration::from_millis(5));
     }
     Err(Failure::new(format!(
-        "waited {} s for {what}, in vain",
-        PATIENCE.as_secs()
+        "timed out after {} s waiting for {what}",
+        TEST_TIMEOUT.as_secs()
     )))
 }
 
 /// Starts a program of another system. It ends with the cluster.
-pub(crate) fn start(cluster: &mut Cluster, name: &str, mut command: Command) -> Result<MountId> {
+pub(crate) fn start(cluster: &mut Cluster, name: &str, mut command: Command) -> Result<NodeId> {
     command.stdin(Stdio::null()).stdout(Stdio::null());
     cluster.start(name, Options::default(), command)
 }
 
 /// The version and the path of the newest etcd in PATH.
 static NEWEST_ETCD: LazyLock<Option<(Vec<u32>, PathBuf)>> = LazyLock::new(|| {
-    let with_version = |folder: PathBuf| {
-        let text = output(Command::new(folder.join("etcd")).arg("--version")).ok()?;
+    let with_version = |dir: PathBuf| {
+        let text = output(Command::new(dir.join("etcd")).arg("--version")).ok()?;
         let numbers = text.lines().next()?.strip_prefix("etcd Version: ")?.split('.');
         Some((
             numbers.map_while(|number| number.parse().ok()).collect(),
-            folder.join("etcd"),
+            dir.join("etcd"),
         ))
     };
     std::env::split_paths(&std::env::var_os("PATH")?)
@@ -110,7 +110,7 @@ impl EtcdOptions {
 /// Members of etcd on loopback addresses.
 pub(crate) struct Etcd {
     pub(crate) cluster: Cluster,
-    pub(crate) members: Vec<MountId>,
+    pub(crate) members: Vec<NodeId>,
     pub(crate) addrs: Vec<SocketAddr>,
     options: EtcdOptions,
 }
@@ -149,7 +149,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    fn launch(&mut self, number: usize) -> Result<MountId> {
+    fn launch(&mut self, number: usize) -> Result<NodeId> {
         let peer = |addr: &SocketAddr| format!("http://{}:{}", addr.ip(), addr.port() + 1);
         let members: Vec<String> = self
             .addrs
@@ -167,7 +167,7 @@ impl Etcd {
                 "error",
                 "--data-dir",
             ])
-            .arg(self.cluster.folder().join(format!("m{number}")))
+            .arg(self.cluster.dir().join(format!("m{number}")))
             .args([
                 "--listen-client-urls",
                 &client,
@@ -228,7 +228,7 @@ impl Etcd {
 
     /// Replaces the data of the only member. Returns the time of the restore and of the start.
     pub(crate) fn restore(&mut self, snapshot: &Path) -> Result<Duration> {
-        let data: PathBuf = self.cluster.folder().join("m0");
+        let data: PathBuf = self.cluster.dir().join("m0");
         self.cluster.kill(self.members[0])?;
         std::fs::remove_dir_all(&data).during("removing etcd's data")?;
         // etcdutl came with 3.5.
@@ -245,7 +245,7 @@ impl Etcd {
     }
 
     /// Times from a signal to the leader until another member accepts a write.
-    pub(crate) fn fail_overs(&mut self, rounds: usize) -> Result<Times> {
+    pub(crate) fn failovers(&mut self, rounds: usize) -> Result<Times> {
         let mut times = Times::default();
         for round in 0..2 * rounds {
             std::thread::sleep(Duration::from_millis(500));
@@ -274,7 +274,7 @@ impl Etcd {
     }
 }
 
-/// Starts one write after the other until one is accepted, without waiting for answers. A member answers late
+/// Starts one write after the other until one is accepted, without waiting for responses. A member answers late
 /// if a write reached it before it detected the leader's death.
 fn first_put(addrs: &[SocketAddr]) -> Result<()> {
     let (send, done) = mpsc::channel();
@@ -302,19 +302,19 @@ fn post(addr: SocketAddr, path: &str, body: &str) -> Option<Value> {
         "POST {path} HTTP/1.1\r\nHost: {addr}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
     )
     .ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
     // The body may be one chunk. The JSON object lies between the outer braces.
-    let object = answer
+    let object = response
         .starts_with("HTTP/1.1 200")
-        .then(|| answer.get(answer.find('{')?..=answer.rfind('}')?))??;
+        .then(|| response.get(response.find('{')?..=response.rfind('}')?))??;
     serde_json::from_str(object).ok()
 }
 
 /// Two hosts of sanlock on one image, each a daemon with its own directory, without a watchdog.
 pub(crate) struct Sanlock {
     pub(crate) cluster: Cluster,
-    pub(crate) daemons: Vec<MountId>,
+    pub(crate) daemons: Vec<NodeId>,
     image: PathBuf,
     joins: Vec<Duration>,
 }
@@ -323,7 +323,7 @@ impl Sanlock {
     /// Formats an image in the directory of a new cluster, and starts both hosts.
     pub(crate) fn start(bench: &Bench, io_timeout: u32) -> Result<Self> {
         let cluster = bench.sandbox("sanlock")?;
-        let image = cluster.folder().join("sanlock.img");
+        let image = cluster.dir().join("sanlock.img");
         fill(&image, 16)?;
         Self::on(cluster, image, io_timeout)
     }
@@ -346,7 +346,7 @@ impl Sanlock {
             output(&mut command)?;
         }
         for host in 0..2 {
-            std::fs::create_dir_all(sanlock.folder(host)).during("making a folder for sanlock")?;
+            std::fs::create_dir_all(sanlock.dir(host)).during("creating a directory for sanlock")?;
             let started = Instant::now();
             let name = format!("host{host}");
             let arguments = [
@@ -354,7 +354,7 @@ impl Sanlock {
             ];
             let daemon = sanlock.command(host, &arguments);
             sanlock.daemons.push(start(&mut sanlock.cluster, &name, daemon)?);
-            until("a daemon of sanlock", || {
+            until("a sanlock daemon", || {
                 output(&mut sanlock.command(host, &["client", "status"])).ok()
             })?;
             let arguments = ["client", "add_lockspace", "-s", &spaces[host + 1], "-o", &timeout];
@@ -364,8 +364,8 @@ impl Sanlock {
         Ok(sanlock)
     }
 
-    fn folder(&self, host: usize) -> PathBuf {
-        self.cluster.folder().join(format!("h{host}"))
+    fn dir(&self, host: usize) -> PathBuf {
+        self.cluster.dir().join(format!("h{host}"))
     }
 
     fn resource(&self) -> String {
@@ -376,14 +376,14 @@ impl Sanlock {
         let mut command = Command::new("sanlock");
         command
             .args(arguments)
-            .env("SANLOCK_RUN_DIR", self.folder(host))
+            .env("SANLOCK_RUN_DIR", self.dir(host))
             .env("SANLOCK_PRIVILEGED", "0");
         command
     }
 
     /// Runs a program on the first host that holds the lease, and waits until it has written
     /// `file`.
-    pub(crate) fn hold(&mut self, program: &[&str], file: &Path) -> Result<MountId> {
+    pub(crate) fn hold(&mut self, program: &[&str], file: &Path) -> Result<NodeId> {
         let mut command = self.command(0, &["client", "command", "-r", &self.resource(), "-c"]);
         command.args(program);
         let holder = start(&mut self.cluster, "holder", command)?;
@@ -396,7 +396,7 @@ impl Sanlock {
     /// Waits until the second host gets the lease.
     pub(crate) fn take(&self) -> Result<()> {
         let resource = self.resource();
-        until("the lease of sanlock", || {
+        until("the sanlock lease", || {
             let taken = output(&mut self.command(
                 1,
                 &["client", "command", "-r", &resource, "-c", "/bin/echo", "taken"],
@@ -410,7 +410,7 @@ impl Sanlock {
 
     /// The time from the end of the first host until the second one gets the lease.
     pub(crate) fn fail_over(mut self) -> Result<Times> {
-        let file = self.cluster.folder().join("held");
+        let file = self.cluster.dir().join("held");
         let script = format!("echo held >'{}'; exec sleep 1000", file.display());
         let holder = self.hold(&["/bin/sh", "-c", &script], &file)?;
         let started = Instant::now();
@@ -428,7 +428,7 @@ impl Sanlock {
 
 /// Writes a file of zeros in full, so that reads reach the disk.
 pub(crate) fn fill(file: &Path, mebibytes: usize) -> Result<()> {
-    let mut image = File::create(file).during(format!("making {}", file.display()))?;
+    let mut image = File::create(file).during(format!("creating {}", file.display()))?;
     image
         .write_all(&vec![0; mebibytes << 20])
         .and_then(|()| image.sync_all())

@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn report_replaces_last_run_and_keeps_other_sections() {
         let mut report = Report::default();
-        report.table("Fail-over", "How.", &["ms"], &[vec!["new".to_owned()]]);
+        report.table("Failover", "How.", &["ms"], &[vec!["new".to_owned()]]);
         let old = include_str!("../../../docs/benchmarks.md");
         assert!(old.starts_with(HEAD));
         let text = report.document("this command", old);

@@ -12,12 +12,13 @@ use crate::report::number;
 use crate::{Bench, server};
 
 const TEXT: &str = "\
-All native clients connect at once: to a new leader (*cold*), or after a failover.";
+All native clients connect at once: to a new leader (*cold*), or after a failover.
+The times are until the first client, half of the clients, or all of them are connected.";
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How long the idle server is measured.
-const WATCH: Duration = Duration::from_secs(5);
+const OBSERVATION_TIME: Duration = Duration::from_secs(5);
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let mut rows = Vec::new();
@@ -32,11 +33,11 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     }
     let head = [
         "clients",
-        "server, MiB",
+        "leader memory, MiB",
         "cold: half / all, s",
-        "idle server, CPU, %",
+        "idle leader CPU, %",
         "failover: first / half / all, s",
-        "all leave, s",
+        "shutdown of all, s",
     ];
     bench.report.table("Thousands of clients", TEXT, &head, &rows);
     Ok(())
@@ -58,21 +59,21 @@ fn measure(bench: &Bench, clients: usize) -> Result<Vec<String>> {
         clients,
         sources: sources(ip, 8),
     })?;
-    let cold = load.wait_welcomed(0, started, PATIENCE)?;
+    let cold = load.wait_welcomed(0, started, TEST_TIMEOUT)?;
     std::thread::sleep(Duration::from_secs(5));
     let before = Usage::of(&cluster, leader)?;
-    std::thread::sleep(WATCH);
+    std::thread::sleep(OBSERVATION_TIME);
     let idle = Usage::of(&cluster, leader)?;
     ensure(load.losses() == 0, || {
-        format!("{} connections were lost while nothing happened", load.losses())
+        format!("{} connections were lost while idle", load.losses())
     })?;
     let started = Instant::now();
     cluster.get_mut(leader).kill()?;
-    let storm = load.wait_welcomed(term, started, PATIENCE)?;
+    let storm = load.wait_welcomed(term, started, TEST_TIMEOUT)?;
     ensure(load.evicted() == 0, || {
-        format!("{} clients were thrown out", load.evicted())
+        format!("{} clients were evicted", load.evicted())
     })?;
-    let leave = load.leave(PATIENCE)?;
+    let leave = load.leave(TEST_TIMEOUT)?;
     let seconds = |times: &[Duration]| {
         let times: Vec<String> = times.iter().map(|time| number(time.as_secs_f64())).collect();
         times.join(" / ")
@@ -83,7 +84,7 @@ fn measure(bench: &Bench, clients: usize) -> Result<Vec<String>> {
         seconds(&[cold.half, cold.all]),
         format!(
             "{:.2}",
-            (idle.cpu - before.cpu).as_secs_f64() / WATCH.as_secs_f64() * 100.0
+            (idle.cpu - before.cpu).as_secs_f64() / OBSERVATION_TIME.as_secs_f64() * 100.0
         ),
         seconds(&[storm.first, storm.half, storm.all]),
         seconds(&[leave]),

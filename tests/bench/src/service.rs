@@ -8,7 +8,7 @@ use std::time::Duration;
 use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::lan::signal;
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::site::recipes::{ETCD, PG, Recipe, Writer, post};
 use ostrakon_harness::site::{ADDRESS, NODES, Site};
 use rustix::process::{Pid, Signal};
@@ -17,7 +17,7 @@ use crate::Bench;
 use crate::report::spread;
 
 const TEXT: &str = "\
-A client's longest wait. The fence kills processes; after a power switch, add `io-timeout`.";
+The longest outage that a client sees. The fence kills processes; after a power switch, add `io-timeout`.";
 
 /// etcd holds this many values of 1 MiB: 158 MB.
 const ETCD_VALUES: u32 = 151;
@@ -25,7 +25,7 @@ const ETCD_VALUES: u32 = 151;
 /// A longer wait for a lost probe would count as time without the address.
 const PROBE_TIME: Duration = Duration::from_millis(1);
 
-const ADDRESS_ALONE: &str = r#"
+const ADDRESS_ONLY: &str = r#"
 device = "/dev/disk/by-id/VOTES"
 disk = ["none"]
 [[address]]
@@ -41,8 +41,8 @@ fn kill(site: &Site, host: usize) -> Result<()> {
     site.lan.kill(host)
 }
 
-fn move_away(site: &Site, host: usize) -> Result<()> {
-    site.order(host, "move", &[NODES[1 - host]]).map(drop)
+fn switch_over(site: &Site, host: usize) -> Result<()> {
+    site.admin(host, "move", &[NODES[1 - host]]).map(drop)
 }
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
@@ -54,13 +54,13 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
             etcd(bench, Site::kill_ostrakon, rounds),
         ),
         ("PostgreSQL, switchover", pg(bench, rounds)),
-        ("address alone, switchover", address(bench, rounds)),
+        ("floating IP only, switchover", address(bench, rounds)),
         (
-            "keepalived, an advert every 100 ms",
+            "keepalived, 100 ms advertisement interval",
             keepalived(bench, "0.1", rounds),
         ),
         (
-            "keepalived, an advert every 10 ms",
+            "keepalived, 10 ms advertisement interval",
             keepalived(bench, "0.01", rounds),
         ),
     ];
@@ -70,7 +70,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
             rows.push(vec![label.to_owned(), spread(&times)]);
         }
     }
-    bench.report.table("Services", TEXT, &["", "wait, ms"], &rows);
+    bench.report.table("Services", TEXT, &["", "outage, ms"], &rows);
     Ok(())
 }
 
@@ -115,14 +115,14 @@ fn etcd(bench: &Bench, fault: Fault, rounds: usize) -> Result<Vec<Duration>> {
 fn fill_etcd(site: &Site) -> Result<()> {
     let value = "AAAA".repeat((1 << 20) / 3);
     let put = |key| post("put", &format!(r#"{{"key":"A{key:07}","value":"{value}"}}"#)).map(drop);
-    // A busy disk can delay one answer for too long.
-    let insist = |key| put(key).or_else(|_| put(key)).or_else(|_| put(key));
-    site.as_client(|| (0..ETCD_VALUES).try_for_each(insist))?
+    // A busy disk can delay one response for too long.
+    let put_with_retries = |key| put(key).or_else(|_| put(key)).or_else(|_| put(key));
+    site.as_client(|| (0..ETCD_VALUES).try_for_each(put_with_retries))?
         .during("filling etcd")
 }
 
 fn pg(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
-    waits(&mut started(bench, &PG)?, PG.write, move_away, rounds)
+    waits(&mut started(bench, &PG)?, PG.write, switch_over, rounds)
 }
 
 /// Nobody listens at this port, so a refusal shows that a host has the address.
@@ -139,17 +139,17 @@ fn reach(_: u32) -> io::Result<()> {
 
 fn address(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
     let mut site = Site::new(&bench.binary, &target_folder(), "address")?;
-    site.install(ADDRESS_ALONE)?;
+    site.install(ADDRESS_ONLY)?;
     site.start_both()?;
-    waits(&mut site, reach, move_away, rounds)
+    waits(&mut site, reach, switch_over, rounds)
 }
 
 fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Duration>> {
-    ensure(is_there("keepalived"), || {
+    ensure(is_installed("keepalived"), || {
         "keepalived is not installed".to_owned()
     })?;
     let site = Site::new(&bench.binary, &target_folder(), "keepalived")?;
-    let file = site.folder().join("keepalived.conf");
+    let file = site.dir().join("keepalived.conf");
     let instance = format!("interface eth0\nvirtual_router_id 7\nnopreempt\nadvert_int {interval}");
     let text = format!(
         "global_defs {{\nvrrp_version 3\n}}\nvrrp_instance one {{\n{instance}\nvirtual_ipaddress {{\n{ADDRESS}/24\n}}\n}}\n"
@@ -163,7 +163,7 @@ fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Durati
         for option in ["--pid", "--vrrp_pid"] {
             command
                 .arg(option)
-                .arg(site.folder().join(format!("{host}{option}")));
+                .arg(site.dir().join(format!("{host}{option}")));
         }
         let child = site
             .lan

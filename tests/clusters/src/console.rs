@@ -9,7 +9,7 @@ use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 
 /// Longest wait for a step. The guest is fully emulated, and the machine may be busy.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The last line of a guest, when its machine has ended.
 pub(crate) const OFF: &str = "the machine is off";
@@ -17,11 +17,11 @@ pub(crate) const OFF: &str = "the machine is off";
 pub(crate) struct Console {
     name: String,
     child: Child,
-    keyboard: ChildStdin,
+    stdin: ChildStdin,
     lines: Receiver<Line>,
-    said: Vec<Line>,
+    printed: Vec<Line>,
     /// Number of lines that were waited for, and those before them.
-    heard: usize,
+    cursor: usize,
     reaper: Reaper,
 }
 
@@ -40,7 +40,7 @@ impl Console {
             .spawn()
             .during(format!("starting {}", command.get_program().display()))?;
         reaper.watch(child.id())?;
-        let (Some(keyboard), Some(screen)) = (child.stdin.take(), child.stdout.take()) else {
+        let (Some(stdin), Some(screen)) = (child.stdin.take(), child.stdout.take()) else {
             return Err(Failure::new("the guest has no serial line"));
         };
         let (send, lines) = mpsc::channel();
@@ -61,10 +61,10 @@ impl Console {
         Ok(Self {
             name,
             child,
-            keyboard,
+            stdin,
             lines,
-            said: Vec::new(),
-            heard: 0,
+            printed: Vec::new(),
+            cursor: 0,
             reaper: reaper.clone(),
         })
     }
@@ -75,56 +75,64 @@ impl Console {
     }
 
     /// Types a line into the guest's shell.
-    pub(crate) fn type_in(&mut self, line: &str) -> Result<()> {
-        writeln!(self.keyboard, "{line}")
-            .and_then(|()| self.keyboard.flush())
+    pub(crate) fn send_line(&mut self, line: &str) -> Result<()> {
+        writeln!(self.stdin, "{line}")
+            .and_then(|()| self.stdin.flush())
             .during("typing")
     }
 
     /// Runs a command in the guest's shell, and returns its exit code.
     pub(crate) fn run(&mut self, command: &str) -> Result<u8> {
-        self.type_in(&format!("{command}; echo ENDED=$?"))?;
+        self.send_line(&format!("{command}; echo ENDED=$?"))?;
         let line = self.wait("ENDED=")?;
         let code = line.text.rsplit('=').next().and_then(|code| code.parse().ok());
         code.ok_or_else(|| Failure::new(format!("no exit code: {}", line.text)))
     }
 
     /// Runs a command that must succeed.
-    pub(crate) fn must(&mut self, command: &str) -> Result<()> {
+    pub(crate) fn run_ok(&mut self, command: &str) -> Result<()> {
         let code = self.run(command)?;
         ensure(code == 0, || {
-            format!("guest {}: {command} ended with {code}", self.name)
+            format!("guest {}: {command} exited with {code}", self.name)
         })
     }
 
     /// Whether the machine had ended before this time.
     pub(crate) fn was_off_before(&mut self, time: Instant) -> bool {
-        self.said().iter().any(|line| line.text == OFF && line.at < time)
+        self.output_lines()
+            .iter()
+            .any(|line| line.text == OFF && line.at < time)
     }
 
-    /// All that the guest has said until now.
-    pub(crate) fn said(&mut self) -> &[Line] {
-        self.said.extend(self.lines.try_iter());
-        &self.said
+    /// All that the guest has printed so far.
+    pub(crate) fn output_lines(&mut self) -> &[Line] {
+        self.printed.extend(self.lines.try_iter());
+        &self.printed
     }
 
-    /// Waits for the next line with these words.
-    pub(crate) fn wait(&mut self, words: &str) -> Result<Line> {
-        let begun = Instant::now();
+    /// Waits for the next line that contains `pattern`.
+    pub(crate) fn wait(&mut self, pattern: &str) -> Result<Line> {
+        let started_at = Instant::now();
         loop {
-            let heard = self.heard;
-            if let Some(at) = self.said()[heard..]
+            let cursor = self.cursor;
+            if let Some(at) = self.output_lines()[cursor..]
                 .iter()
-                .position(|line| line.text.contains(words))
+                .position(|line| line.text.contains(pattern))
             {
-                self.heard += at + 1;
-                return Ok(self.said[self.heard - 1].clone());
+                self.cursor += at + 1;
+                return Ok(self.printed[self.cursor - 1].clone());
             }
-            let off = self.said.last().is_some_and(|line| line.text == OFF);
-            if off || begun.elapsed() > PATIENCE {
-                let last: Vec<_> = self.said.iter().rev().take(30).map(|line| &*line.text).collect();
+            let off = self.printed.last().is_some_and(|line| line.text == OFF);
+            if off || started_at.elapsed() > TEST_TIMEOUT {
+                let last: Vec<_> = self
+                    .printed
+                    .iter()
+                    .rev()
+                    .take(30)
+                    .map(|line| &*line.text)
+                    .collect();
                 return Err(Failure::new(format!(
-                    "guest {} never said {words}; the last it said, latest first:\n{}",
+                    "guest {} never printed {pattern}; its last output, newest first:\n{}",
                     self.name,
                     last.join("\n")
                 )));

@@ -4,7 +4,7 @@ use ostrakon_harness::cargo::{build, target_folder};
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::failure::Result;
 
-use super::story::{Fault, Machine, Story};
+use super::scenario::{Fault, Machine, Scenario};
 
 /// Shows a cluster of real processes on one image file in the target directory.
 ///
@@ -31,7 +31,7 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn begin(&self, cluster: &mut Cluster) {
         if self.keep {
-            println!("Files are kept in {}", cluster.keep_folder().display());
+            println!("Files are kept in {}", cluster.keep_dir().display());
         }
     }
 
@@ -47,14 +47,14 @@ pub(crate) const TIMES: [&str; 2] = ["--silence-ms", "2000"];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let cluster = Cluster::format(&build("ostrakon", false)?, &target_folder(), "demo", 2)?;
-    let mut story = Story::new(cluster, &TIMES);
-    options.begin(&mut story.cluster);
-    let outcome = play(&mut story);
-    options.end(&story.cluster);
-    story.end(outcome)
+    let mut scenario = Scenario::new(cluster, &TIMES);
+    options.begin(&mut scenario.cluster);
+    let outcome = play(&mut scenario);
+    options.end(&scenario.cluster);
+    scenario.end(outcome)
 }
 
-fn play(story: &mut Story) -> Result<()> {
+fn play(scenario: &mut Scenario) -> Result<()> {
     for (name, votes) in [
         ("anna", true),
         ("bert", true),
@@ -62,18 +62,18 @@ fn play(story: &mut Story) -> Result<()> {
         ("xaver", false),
         ("yves", false),
     ] {
-        story.add(name, Machine::Linux, votes)?;
+        scenario.add(name, Machine::Linux, votes)?;
     }
-    story.elect(
+    scenario.elect(
         "First election: three voters on a new volume, with a quorum of two",
         0..3,
     )?;
-    story.elect("Two non-voting clients join and connect to the leader", 3..5)?;
-    let killed = story.fail_over(Fault::Kill, true)?;
-    story.comes_back(&killed)?;
-    let frozen = story.fail_over(Fault::Freeze, true)?;
-    story.thaw(&frozen)?;
-    story.comes_back(&frozen)?;
-    story.one_leaves()?;
-    story.all_leave()
+    scenario.elect("Two non-voting clients join and connect to the leader", 3..5)?;
+    let killed = scenario.fail_over(Fault::Kill, true)?;
+    scenario.rejoin(&killed)?;
+    let frozen = scenario.fail_over(Fault::Freeze, true)?;
+    scenario.thaw(&frozen)?;
+    scenario.rejoin(&frozen)?;
+    scenario.one_leaves()?;
+    scenario.all_leave()
 }

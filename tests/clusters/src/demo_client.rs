@@ -8,12 +8,12 @@ use std::time::Instant;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::http;
 use serde_json::{Value, json};
 
-use super::words;
+use super::describe;
 
 const KEY: &str = "town";
 
@@ -25,7 +25,7 @@ pub(crate) struct Client {
 }
 
 /// A gateway, and a watch of the key there.
-pub(crate) struct Watch(SocketAddr, Answers);
+pub(crate) struct Watch(SocketAddr, Responses);
 
 impl Client {
     pub(crate) fn new() -> Self {
@@ -43,11 +43,11 @@ impl Client {
         ensure(created["result"]["created"] == true, || {
             format!("expected a new watch, found {created}")
         })?;
-        self.say(&format!("a client of host{host} watches the key `{KEY}`"));
+        self.print(&format!("a client of host{host} watches the key `{KEY}`"));
         Ok(Watch(addr, watch))
     }
 
-    pub(crate) fn sum_up(&self) {
+    pub(crate) fn print_summary(&self) {
         println!(
             "\nNo request failed. Each of the {} puts was applied once, and its watch reported it. Total \
              time: {:.1} s.",
@@ -64,64 +64,71 @@ impl Client {
         Watch(addr, watch): &mut Watch,
     ) -> Result<()> {
         let (from, sent) = (cluster.log().mark(), Instant::now());
-        self.say(&format!("the client sends `put {KEY} {value}`"));
+        self.print(&format!("the client sends `put {KEY} {value}`"));
         let request = json!({ "key": encoded(KEY), "value": encoded(value) });
         let revision = number(&call(*addr, "kv/put", &request)?.next()?["header"]["revision"])?;
         let waited_ms = sent.elapsed().as_secs_f32() * 1e3;
         self.puts += 1;
-        self.narrate(cluster, from);
-        self.say(&format!(
+        self.print_events(cluster, from);
+        self.print(&format!(
             "the put is acknowledged after {waited_ms:.0} ms, with revision {revision}"
         ));
-        let answer = watch.next()?;
-        let events = &answer["result"]["events"];
+        let response = watch.next()?;
+        let events = &response["result"]["events"];
         let change = &events[0]["kv"];
         let is_expected = events[1].is_null()
             && change["value"] == encoded(value)
             && number(&change["mod_revision"])? == revision
             && number(&change["version"])? == self.puts;
         ensure(is_expected, || {
-            format!("the watch reports {answer}, expected only put {}", self.puts)
+            format!("the watch reports {response}, expected only put {}", self.puts)
         })?;
-        self.say(&format!("the watch reports {value}, version {}", self.puts));
+        self.print(&format!("the watch reports {value}, version {}", self.puts));
         Ok(())
     }
 
     /// Prints the steps of a failover, if there was one.
-    fn narrate(&self, cluster: &Cluster, from: Mark) {
+    fn print_events(&self, cluster: &Cluster, from: Mark) {
         let steps = [Kind::Elected, Kind::Fencing, Kind::Fenced, Kind::Serving];
         for record in cluster.log().since(from) {
-            if let Some(deed) = words::deed(cluster, &record).filter(|_| steps.contains(&record.event.kind)) {
-                let host = words::host(cluster, record.mount);
-                self.say_at(record.seen, &format!("{host} {deed}"));
+            if let Some(event) =
+                describe::event(cluster, &record).filter(|_| steps.contains(&record.event.kind))
+            {
+                let host = describe::host(cluster, record.node);
+                self.print_at(record.seen, &format!("{host} {event}"));
             }
         }
     }
 
-    pub(crate) fn say(&self, sentence: &str) {
-        self.say_at(Instant::now(), sentence);
+    pub(crate) fn print(&self, message: &str) {
+        self.print_at(Instant::now(), message);
     }
 
-    pub(crate) fn say_at(&self, moment: Instant, sentence: &str) {
-        println!("{}", words::line(moment - self.started, sentence));
+    pub(crate) fn print_at(&self, moment: Instant, message: &str) {
+        println!("{}", describe::line(moment - self.started, message));
     }
 }
 
 /// The responses to one call. Each is a line of JSON.
-struct Answers(Lines<BufReader<TcpStream>>);
+struct Responses(Lines<BufReader<TcpStream>>);
 
-fn call(addr: SocketAddr, path: &str, request: &Value) -> Result<Answers> {
-    let stream = http::send(addr, &format!("POST /v3/{path}"), &request.to_string(), PATIENCE)?;
-    let mut answers = Answers(BufReader::new(stream).lines());
-    let status = answers.line()?;
-    while !answers.line()?.is_empty() {}
+fn call(addr: SocketAddr, path: &str, request: &Value) -> Result<Responses> {
+    let stream = http::send(
+        addr,
+        &format!("POST /v3/{path}"),
+        &request.to_string(),
+        TEST_TIMEOUT,
+    )?;
+    let mut responses = Responses(BufReader::new(stream).lines());
+    let status = responses.line()?;
+    while !responses.line()?.is_empty() {}
     match status.split(' ').nth(1) {
-        Some("200") => Ok(answers),
-        _ => Err(Failure::new(format!("{path}: {status}: {}", answers.line()?))),
+        Some("200") => Ok(responses),
+        _ => Err(Failure::new(format!("{path}: {status}: {}", responses.line()?))),
     }
 }
 
-impl Answers {
+impl Responses {
     fn line(&mut self) -> Result<String> {
         let line = self.0.next();
         line.ok_or_else(|| Failure::new("the gateway has closed the connection"))?

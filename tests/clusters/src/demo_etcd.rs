@@ -3,52 +3,55 @@
 use ostrakon_harness::cargo::{build_with_front, target_folder};
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::failure::{Result, ensure};
-use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::gateways::{Fault, Gateways, Role};
 
 use super::demo::{Options, TIMES};
 use super::demo_client::Client;
 
 /// Each fault, its title, and the values that the client puts before and during it.
-const ACTS: [(Fault, &str, [&str; 2]); 2] = [
+const STEPS: [(Fault, &str, [&str; 2]); 2] = [
     (Fault::Kill, "is killed (SIGKILL)", ["Athens", "Delphi"]),
     (Fault::Freeze, "freezes (SIGSTOP)", ["Sparta", "Olympia"]),
 ];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let mut fronts = Fronts::on(Cluster::unformatted(
+    let mut gateways = Gateways::on(Cluster::unformatted(
         &build_with_front(false)?,
         &target_folder(),
         "demo",
     )?);
-    options.begin(&mut fronts.cluster);
-    let outcome = play(&mut fronts, &mut Client::new());
-    options.end(&fronts.cluster);
-    fronts.explain(outcome)
+    options.begin(&mut gateways.cluster);
+    let outcome = play(&mut gateways, &mut Client::new());
+    options.end(&gateways.cluster);
+    gateways.with_logs(outcome)
 }
 
-fn play(fronts: &mut Fronts, client: &mut Client) -> Result<()> {
+fn play(gateways: &mut Gateways, client: &mut Client) -> Result<()> {
     println!("\n1. Two hosts run `ostrakon etcd` on one image file");
-    fronts.cluster.tool().format_store("64M")?;
+    gateways.cluster.tool().format_store("64M")?;
     for _ in 0..2 {
-        let host = fronts.add(Role::Both, &TIMES)?;
-        client.say(&format!("host{host} serves etcd clients at {}", fronts.url(host)));
+        let host = gateways.add(Role::Both, &TIMES)?;
+        client.print(&format!(
+            "host{host} serves etcd clients at {}",
+            gateways.url(host)
+        ));
     }
-    for (number, (fault, title, [before, during])) in (2..).zip(ACTS) {
+    for (number, (fault, title, [before, during])) in (2..).zip(STEPS) {
         println!("\n{number}. The leader {title}, while a client uses the other host");
-        let leader = fronts.leader()?;
+        let leader = gateways.leader()?;
         let other = 1 - leader;
-        let mut watch = client.watch(other, fronts.addr(other))?;
-        client.put(&fronts.cluster, before, &mut watch)?;
-        client.say(&format!("host{leader}, the leader, {title}"));
-        fronts.strike(leader, fault)?;
-        client.put(&fronts.cluster, during, &mut watch)?;
-        let successor = fronts.leader()?;
+        let mut watch = client.watch(other, gateways.addr(other))?;
+        client.put(&gateways.cluster, before, &mut watch)?;
+        client.print(&format!("host{leader}, the leader, {title}"));
+        gateways.inject(leader, fault)?;
+        client.put(&gateways.cluster, during, &mut watch)?;
+        let successor = gateways.leader()?;
         ensure(successor == other, || {
             format!("the device names host{successor} as leader, expected host{other}")
         })?;
-        fronts.revive(leader)?;
-        client.say(&format!("host{leader} is back, and serves clients again"));
+        gateways.restart_after_fault(leader)?;
+        client.print(&format!("host{leader} is back, and serves clients again"));
     }
-    client.sum_up();
+    client.print_summary();
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! What the tests of this package share with its program.
 
-pub mod dice;
 pub mod faults;
+pub mod rng;
 pub mod torture;

@@ -3,14 +3,14 @@
 mod console;
 mod demo;
 mod demo_client;
-mod demo_copies;
 mod demo_etcd;
+mod demo_replicas;
+mod describe;
 mod guests;
 mod monitor;
 mod run_qemu;
+mod scenario;
 mod scsi;
-mod story;
-mod words;
 
 use std::process::ExitCode;
 
@@ -25,8 +25,8 @@ enum Command {
     Demo(demo::Options),
     Faults(faults::Options),
     RunQemu(run_qemu::Options),
-    /// Plays the script of run-qemu with the RISC-V board of platform-qemu/firmware and two Linux
-    /// nodes. Then plays the scripts of `run-qemu --pair` and `run-qemu --serial`. For other
+    /// Runs the script of run-qemu with the RISC-V board of platform-qemu/firmware and two Linux
+    /// nodes. Then runs the scripts of `run-qemu --pair` and `run-qemu --serial`. For other
     /// combinations, use `run-qemu --firmware N`.
     Firmware {
         /// Lint the firmware first, as CI does
@@ -41,7 +41,7 @@ enum Command {
 fn main() -> ExitCode {
     exit(match Command::parse() {
         Command::Demo(options) if options.etcd => demo_etcd::run(&options),
-        Command::Demo(options) if options.copies => demo_copies::run(&options),
+        Command::Demo(options) if options.copies => demo_replicas::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Faults(options) => std::env::var_os(BINARY_VARIABLE)
             .map_or_else(|| build_with_front(!options.debug), |path| Ok(path.into()))

@@ -9,12 +9,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::HeaderMap;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::failure::Failure;
 use prost::Message;
 use tokio::runtime::Runtime;
 
-use crate::messages::{Call, Event, Progress, Watch, WatchAnswer, WatchOp, WatchRequest};
+use crate::messages::{Call, Event, Progress, Watch, WatchOp, WatchRequest, WatchResponse};
 
 /// A stream that nobody reads yet must not block the others.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -63,7 +63,7 @@ pub struct Client {
 impl Client {
     /// Connects to a gateway or to etcd.
     pub fn connect(addr: SocketAddr) -> Result<Self, Error> {
-        Self::with_timeout(addr, PATIENCE)
+        Self::with_timeout(addr, TEST_TIMEOUT)
     }
 
     /// Like [`connect`](Self::connect), but a call fails once the server has been silent for `timeout`.
@@ -73,7 +73,7 @@ impl Client {
 
     /// Like [`connect`](Self::connect), but a stream stalls once this many of its bytes are unread.
     pub fn with_window(addr: SocketAddr, window_bytes: u32) -> Result<Self, Error> {
-        Self::new(addr, PATIENCE, window_bytes)
+        Self::new(addr, TEST_TIMEOUT, window_bytes)
     }
 
     fn new(addr: SocketAddr, timeout: Duration, window_bytes: u32) -> Result<Self, Error> {
@@ -118,7 +118,7 @@ impl Client {
     }
 
     /// Sends a request, and waits for its response.
-    pub fn call<C: Call>(&self, request: &C) -> Result<C::Answer, Error> {
+    pub fn call<C: Call>(&self, request: &C) -> Result<C::Response, Error> {
         self.call_method(C::METHOD, request)
     }
 
@@ -130,20 +130,20 @@ impl Client {
     ) -> Result<A, Error> {
         let mut stream = self.open(method)?;
         stream.send(request, true)?;
-        let answer = stream
+        let response = stream
             .receive()?
-            .ok_or_else(|| broken("a call without an answer"))?;
+            .ok_or_else(|| broken("a call without a response"))?;
         match stream.receive::<A>()? {
-            None => Ok(answer),
-            Some(_) => Err(broken("a call with two answers")),
+            None => Ok(response),
+            Some(_) => Err(broken("a call with two responses")),
         }
     }
 
     /// Begins a watch on a stream of its own. Returns it with its first response.
-    pub fn watch(&self, watch: Watch) -> Result<(Watcher, WatchAnswer), Error> {
+    pub fn watch(&self, watch: Watch) -> Result<(Watcher, WatchResponse), Error> {
         let mut watcher = Watcher(self.open("Watch/Watch")?);
         watcher.send(WatchOp::Create(watch))?;
-        let first = watcher.answer()?;
+        let first = watcher.response()?;
         Ok((watcher, first))
     }
 
@@ -179,7 +179,7 @@ pub struct Watcher(Stream);
 
 impl Watcher {
     /// Waits for the next response.
-    pub fn answer(&mut self) -> Result<WatchAnswer, Error> {
+    pub fn response(&mut self) -> Result<WatchResponse, Error> {
         self.0
             .receive()?
             .ok_or_else(|| broken("the stream of a watch has ended"))
@@ -188,18 +188,18 @@ impl Watcher {
     /// Waits for the next response that has events. A canceled watch is an error.
     pub fn events(&mut self) -> Result<Vec<Event>, Error> {
         loop {
-            let answer = self.answer()?;
-            if answer.canceled {
-                return Err(broken(format!("a watch was canceled: {answer:?}")));
+            let response = self.response()?;
+            if response.canceled {
+                return Err(broken(format!("a watch was canceled: {response:?}")));
             }
-            if !answer.events.is_empty() {
-                return Ok(answer.events);
+            if !response.events.is_empty() {
+                return Ok(response.events);
             }
         }
     }
 
     /// Asks which revision the stream has reached.
-    pub fn ask_progress(&mut self) -> Result<(), Error> {
+    pub fn request_progress(&mut self) -> Result<(), Error> {
         self.send(WatchOp::Progress(Progress {}))
     }
 
@@ -279,7 +279,7 @@ fn wait<T>(
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     let outcome = runtime.block_on(async { tokio::time::timeout(timeout, work).await });
-    outcome.unwrap_or_else(|_| Err(broken(format!("no answer within {timeout:?}"))))
+    outcome.unwrap_or_else(|_| Err(broken(format!("no response within {timeout:?}"))))
 }
 
 fn status(headers: &HeaderMap) -> Result<(), Error> {

@@ -25,7 +25,7 @@ pub(crate) fn kubernetes(chosen: Option<PathBuf>) -> Result<PathBuf> {
         ]);
         command.arg("--prefix").arg(&prefix);
         succeed(command.args(["kubernetes-server=1.34", "kubernetes-client=1.34"]))
-            .during("installing Kubernetes (or name its folder with --bin)")
+            .during("installing Kubernetes (or name its directory with --bin)")
     })
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn patroni(chosen: Option<PathBuf>) -> Result<PathBuf> {
 
 pub(crate) fn postgres(chosen: Option<PathBuf>) -> Result<PathBuf> {
     match chosen {
-        Some(folder) => std::path::absolute(&folder).during(folder.display()),
+        Some(dir) => std::path::absolute(&dir).during(dir.display()),
         None => run("pg_config", &["--bindir"])
             .map(PathBuf::from)
             .during("looking for PostgreSQL (apt-get install postgresql, or use --postgres-bin)"),
@@ -70,11 +70,11 @@ fn find(
     install: impl FnOnce() -> Result<()>,
 ) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let has_all = |folder: &PathBuf| programs.iter().all(|program| folder.join(program).is_file());
-    let folder = match chosen.or_else(|| std::env::split_paths(&path).find(has_all)) {
-        Some(folder) => folder,
+    let has_all = |dir: &PathBuf| programs.iter().all(|program| dir.join(program).is_file());
+    let dir = match chosen.or_else(|| std::env::split_paths(&path).find(has_all)) {
+        Some(dir) => dir,
         None if has_all(&own) => own,
         None => install().map(|()| own)?,
     };
-    std::path::absolute(&folder).during(folder.display())
+    std::path::absolute(&dir).during(dir.display())
 }

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use ostrakon_etcd_tests::real::{self, Etcd};
 use ostrakon_harness::cargo::target_folder;
-use ostrakon_harness::cluster::{Cluster, MountId, Options};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options};
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::gateways::{Fault, Gateways, Role};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::wait::retry;
 use serde_json::{Value, json};
@@ -23,35 +23,42 @@ const OBJECTS: usize = 5;
 
 /// Each host has a voter, a gateway and an API server. kubectl uses the host that survives.
 pub(crate) fn run(binary: &Path, bin: &Path) -> Result<()> {
-    let mut fronts = Fronts::start(binary, &target_folder(), "256M", &[Role::Both, Role::Both])?;
-    let played = play(&mut fronts, bin);
-    fronts.explain(played)
+    let mut gateways = Gateways::start(binary, &target_folder(), "256M", &[Role::Both, Role::Both])?;
+    let played = play(&mut gateways, bin);
+    gateways.with_logs(played)
 }
 
-fn play(fronts: &mut Fronts, bin: &Path) -> Result<()> {
-    let folder = fronts.cluster.folder().to_owned();
-    let token = make_secrets(&folder)?;
-    let [first, second] = [0, 1].map(|host| fronts.addr(host));
+fn play(gateways: &mut Gateways, bin: &Path) -> Result<()> {
+    let dir = gateways.cluster.dir().to_owned();
+    let token = make_secrets(&dir)?;
+    let [first, second] = [0, 1].map(|host| gateways.addr(host));
     let servers = [
-        Server::start(&mut fronts.cluster, "apiserver0", first, Cache::On, bin, &token)?,
+        Server::start(&mut gateways.cluster, "apiserver0", first, Cache::On, bin, &token)?,
         // This server has no cache, so that its lists and watches reach the gateway.
-        Server::start(&mut fronts.cluster, "apiserver1", second, Cache::Off, bin, &token)?,
+        Server::start(
+            &mut gateways.cluster,
+            "apiserver1",
+            second,
+            Cache::Off,
+            bin,
+            &token,
+        )?,
     ];
-    for (round, (fault, strikes_leader)) in ROUNDS.into_iter().enumerate() {
-        let leader = fronts.leader()?;
-        let victim = if strikes_leader { leader } else { 1 - leader };
+    for (round, (fault, targets_leader)) in ROUNDS.into_iter().enumerate() {
+        let leader = gateways.leader()?;
+        let victim = if targets_leader { leader } else { 1 - leader };
         let (survivor, namespace) = (&servers[1 - victim], format!("round{round}"));
         output(&mut survivor.kubectl(&format!("create namespace {namespace}")))?;
         let list = format!("get configmaps --namespace {namespace} --output name --chunk-size 3");
 
-        let watched = folder.join(&namespace);
+        let watched = dir.join(&namespace);
         let mut watch = survivor.kubectl(&format!("{list} --watch"));
         watch.stdout(File::create(&watched).during(watched.display())?);
-        let watch = fronts.cluster.start(&namespace, Options::default(), watch)?;
+        let watch = gateways.cluster.start(&namespace, Options::default(), watch)?;
 
         let count = create_through(survivor, &namespace, || {
-            fronts.strike(victim, fault)?;
-            fronts.revive(victim)
+            gateways.inject(victim, fault)?;
+            gateways.restart_after_fault(victim)
         })?;
         let expected = Vec::from_iter((0..count).map(|number| format!("configmap/{}", name(number))));
         let is_complete = |text: String| {
@@ -63,58 +70,55 @@ fn play(fronts: &mut Fronts, bin: &Path) -> Result<()> {
         retry("the watch", || {
             is_complete(fs::read_to_string(&watched).during("reading")?)
         })?;
-        fronts.cluster.kill(watch)?;
+        gateways.cluster.kill(watch)?;
         servers[victim].wait_ready()?;
         is_complete(output(&mut servers[victim].kubectl(&list))?)?;
-        let whom = if strikes_leader { "leader" } else { "other voter" };
-        println!("{fault:?} of the {whom}: {count} objects created, watched and listed, without an error");
+        let target = if targets_leader { "leader" } else { "other voter" };
+        println!("{fault:?} of the {target}: {count} objects created, watched and listed, without an error");
     }
     Ok(())
 }
 
 /// Writes the files that each API server needs, and returns the token of its user.
-fn make_secrets(folder: &Path) -> Result<String> {
+fn make_secrets(dir: &Path) -> Result<String> {
     let token = output(Command::new("openssl").args(["rand", "-hex", "16"]))?;
-    fs::write(
-        folder.join("tokens.csv"),
-        format!("{token},test,1,system:masters\n"),
-    )
-    .during("writing a token")?;
+    fs::write(dir.join("tokens.csv"), format!("{token},test,1,system:masters\n"))
+        .during("writing a token")?;
     output(
         Command::new("openssl")
             .args(["genrsa", "-out", "accounts.key", "2048"])
-            .current_dir(folder),
+            .current_dir(dir),
     )?;
     Ok(token)
 }
 
 /// Takes the objects of an API server from etcd to the gateway and back, by snapshots.
 pub(crate) fn move_in_and_out(binary: &Path, bin: &Path) -> Result<()> {
-    let mut fronts = Fronts::start(binary, &target_folder(), "256M", &[Role::Both])?;
-    let moved = travel(&mut fronts, bin);
-    fronts.explain(moved)
+    let mut gateways = Gateways::start(binary, &target_folder(), "256M", &[Role::Both])?;
+    let moved = migrate(&mut gateways, bin);
+    gateways.with_logs(moved)
 }
 
-fn travel(fronts: &mut Fronts, bin: &Path) -> Result<()> {
-    let (front, cluster) = (fronts.addr(0), &mut fronts.cluster);
-    let (token, snapshot) = (make_secrets(cluster.folder())?, cluster.folder().join("snap.db"));
-    let mut journey = Journey {
+fn migrate(gateways: &mut Gateways, bin: &Path) -> Result<()> {
+    let (gateway, cluster) = (gateways.addr(0), &mut gateways.cluster);
+    let (token, snapshot) = (make_secrets(cluster.dir())?, cluster.dir().join("snap.db"));
+    let mut migration = Migration {
         bin,
         token,
         objects: String::new(),
         revision: 0,
     };
     let old = Etcd::start(cluster, "old", None)?;
-    journey.stay(cluster, "etcd", old.addr)?;
+    migration.run_on(cluster, "etcd", old.addr)?;
     cluster.kill(old.process)?;
     let mut import = cluster.tool().command(&["kv", "import"]);
     println!("{}", output(import.arg(cluster.image()).arg(&snapshot))?);
-    journey.stay(cluster, "front", front)?;
+    migration.run_on(cluster, "gateway", gateway)?;
     let new = Etcd::start(cluster, "new", Some(&snapshot))?;
-    journey.stay(cluster, "etcd-again", new.addr)
+    migration.run_on(cluster, "etcd-again", new.addr)
 }
 
-struct Journey<'a> {
+struct Migration<'a> {
     bin: &'a Path,
     token: String,
     /// The objects from the previous store, without their revisions.
@@ -123,10 +127,10 @@ struct Journey<'a> {
     revision: u64,
 }
 
-impl Journey<'_> {
+impl Migration<'_> {
     /// Runs an API server on this store. It must have the objects from the previous store, and changes them.
     /// Then it ends, and the store is saved as `snap.db`.
-    fn stay(&mut self, cluster: &mut Cluster, place: &str, store: SocketAddr) -> Result<()> {
+    fn run_on(&mut self, cluster: &mut Cluster, place: &str, store: SocketAddr) -> Result<()> {
         // Events have leases.
         const LIST: &str = "get configmaps,secrets,events,clusterroles --all-namespaces --chunk-size 7 --output \
             jsonpath={range.items[*]}{.kind},{.metadata.name},{.metadata.uid},{.metadata.labels},{.data},{.rules}{\"\\n\"}{end}";
@@ -154,7 +158,7 @@ impl Journey<'_> {
             format!("the revision {revision} follows {}", self.revision)
         })?;
 
-        let event = cluster.folder().join("event.json");
+        let event = cluster.dir().join("event.json");
         let object = json!({ "apiVersion": "v1", "kind": "Event", "metadata": { "name": place },
                              "involvedObject": { "namespace": "default" } });
         fs::write(&event, object.to_string()).during("writing an event")?;
@@ -222,10 +226,10 @@ enum Cache {
 
 /// An API server.
 struct Server {
-    process: MountId,
+    process: NodeId,
     addr: SocketAddr,
     bin: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     token: String,
 }
 
@@ -249,13 +253,13 @@ impl Server {
              --service-account-signing-key-file=accounts.key"
         );
         let mut command = Command::new(bin.join("kube-apiserver"));
-        command.args(arguments.split(' ')).current_dir(cluster.folder());
+        command.args(arguments.split(' ')).current_dir(cluster.dir());
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let server = Self {
             process: cluster.start(name, Options::default(), command)?,
             addr,
             bin: bin.to_owned(),
-            folder: cluster.folder().join(name),
+            dir: cluster.dir().join(name),
             token: token.to_owned(),
         };
         // Startup is CPU-heavy, so it gets twice the usual timeout.
@@ -277,7 +281,7 @@ impl Server {
         let mut command = Command::new(self.bin.join("kubectl"));
         command
             .env_clear()
-            .env("HOME", &self.folder)
+            .env("HOME", &self.dir)
             .args([
                 "--server",
                 &format!("https://{}", self.addr),
@@ -285,7 +289,7 @@ impl Server {
                 &self.token,
             ])
             .arg("--certificate-authority")
-            .arg(self.folder.join("apiserver.crt"))
+            .arg(self.dir.join("apiserver.crt"))
             .args(arguments.split(' '))
             .stdin(Stdio::null());
         command

@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use ostrakon_etcd_tests::compare::{self, Mix};
-use ostrakon_etcd_tests::history::{self, Blow, Faults, Freeze, Plan};
+use ostrakon_etcd_tests::history::{self, Faults, Freeze, Injection, Plan};
 use ostrakon_etcd_tests::steady;
 use ostrakon_harness::cargo::{build_with_front, target_folder};
 use ostrakon_harness::failure::{During, Result, exit};
-use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::gateways::Fault;
 
-/// Tests the etcd front as a black box. All servers listen on loopback addresses.
+/// Tests the etcd gateway as a black box. All servers listen on loopback addresses.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask etcd")]
 struct Arguments {
-    /// Test this build, and do not build the program. ostrakon-etcd must lie beside it
+    /// Test this binary instead of building one. ostrakon-etcd must be in the same directory
     #[arg(long, global = true, value_name = "BINARY")]
     program: Option<PathBuf>,
     #[command(subcommand)]
@@ -31,7 +31,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Test {
-    /// Send random requests to the front and to the etcd in PATH, and compare the answers
+    /// Send random requests to the gateway and to the etcd in PATH, and compare the responses
     Compare {
         /// The first seed
         #[arg(long, default_value_t = 0)]
@@ -43,15 +43,15 @@ enum Test {
         #[arg(long, value_enum, default_value_t = Mix::All)]
         mix: Mix,
     },
-    /// Check concurrent clients and watches through fail-overs, and count failed requests
+    /// Check concurrent clients and watches through failovers, and count failed requests
     History {
-        /// The number of fail-overs
+        /// The number of failovers
         #[arg(long, value_name = "N", default_value_t = 200)]
         fail_overs: usize,
         /// Freeze each Nth leader, and kill the others. With 0, kill all
         #[arg(long, value_name = "N", default_value_t = 4)]
         freeze_every: usize,
-        /// Decides the requests [default: a random one]
+        /// Seed of the requests [default: a random one]
         #[arg(long)]
         seed: Option<u64>,
     },
@@ -60,56 +60,56 @@ enum Test {
         /// The number of freezes
         #[arg(long, value_name = "N", default_value_t = 1000)]
         count: usize,
-        /// Decides the requests and the freezes [default: a random one]
+        /// Seed of the requests and the freezes [default: a random one]
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// The same with two copies: kill, freeze, cut off and wipe each host, each copy and the witness
+    /// The same with two replicas: kill, freeze, partition and wipe each host, each replica and the witness
     ///
     /// Needs root, because each host is a network namespace.
     Copies {
         /// The number of faults
         #[arg(long, value_name = "N", default_value_t = 200)]
         count: usize,
-        /// Leave out this many at the beginning
+        /// Skip this many faults at the start
         #[arg(long, value_name = "N", default_value_t = 0)]
         skip: usize,
-        /// Decides the requests [default: a random one]
+        /// Seed of the requests [default: a random one]
         #[arg(long)]
         seed: Option<u64>,
     },
     /// Put two hosts without a fence under full load, and fail at any election
     Steady {
-        /// For how long
+        /// The duration
         #[arg(long, default_value_t = 60)]
         minutes: u32,
     },
-    /// Run an API server of Kubernetes on each of two hosts, and kubectl through fail-overs
+    /// Run a Kubernetes API server on each of two hosts, and kubectl through failovers
     ///
     /// Needs openssl. Takes kube-apiserver and kubectl from PATH, or else installs version 1.34
-    /// below the target folder with micromamba.
+    /// below the target directory with micromamba.
     Kubernetes {
-        /// The folder of kube-apiserver and kubectl
+        /// The directory of kube-apiserver and kubectl
         #[arg(long, value_name = "FOLDER")]
         bin: Option<PathBuf>,
     },
-    /// Take an API server of Kubernetes from etcd to the front and back, by snapshots
+    /// Migrate a Kubernetes API server from etcd to the gateway and back, by snapshots
     ///
     /// Needs etcd and etcdctl, and what `kubernetes` needs.
     Move {
-        /// The folder of kube-apiserver and kubectl
+        /// The directory of kube-apiserver and kubectl
         #[arg(long, value_name = "FOLDER")]
         bin: Option<PathBuf>,
     },
-    /// Run Patroni with PostgreSQL on each of two hosts, through fail-overs and the loss of a host
+    /// Run Patroni with PostgreSQL on each of two hosts, through failovers and the loss of a host
     ///
-    /// Needs PostgreSQL. Takes patroni from PATH, or else installs it below the target folder with
+    /// Needs PostgreSQL. Takes patroni from PATH, or else installs it below the target directory with
     /// pip. If root runs this command, the user postgres runs both, and must be able to read them.
     Patroni {
-        /// The folder of patroni
+        /// The directory of patroni
         #[arg(long, value_name = "FOLDER")]
         bin: Option<PathBuf>,
-        /// The folder of postgres, pg_ctl and psql [default: the one that pg_config names]
+        /// The directory of postgres, pg_ctl and psql [default: the one that pg_config names]
         #[arg(long, value_name = "FOLDER")]
         postgres_bin: Option<PathBuf>,
     },
@@ -126,12 +126,12 @@ fn run(arguments: Arguments) -> Result<()> {
     };
     match arguments.test {
         Test::Compare { seed, seeds, mix } => {
-            let tally = compare::run(&binary, seed..seed.saturating_add(seeds), mix)?;
+            let stats = compare::run(&binary, seed..seed.saturating_add(seeds), mix)?;
             println!(
-                "equal: {} answers, {} events, and these errors:",
-                tally.answers, tally.events
+                "identical: {} responses, {} events, and these errors:",
+                stats.responses, stats.events
             );
-            for (text, count) in tally.refusals {
+            for (text, count) in stats.refusals {
                 println!("{count:8}  {text}");
             }
         }
@@ -151,7 +151,7 @@ fn run(arguments: Arguments) -> Result<()> {
                 late_watchers: 1,
             };
             println!(
-                "linearizable through {fail_overs} fail-overs: {}",
+                "linearizable through {fail_overs} failovers: {}",
                 history::run(&binary, &target_folder(), &plan)?
             );
         }
@@ -168,15 +168,15 @@ fn run(arguments: Arguments) -> Result<()> {
                 workers: 2,
                 late_watchers: 1,
             };
-            let tally = history::run(&binary, &target_folder(), &plan)?;
+            let stats = history::run(&binary, &target_folder(), &plan)?;
             println!(
-                "linearizable through {count} freezes with {leaders} further leaders, and {short} short ones: {tally}"
+                "linearizable through {count} freezes with {leaders} further leaders, and {short} short ones: {stats}"
             );
         }
         Test::Copies { count, skip, seed } => {
             let plan = Plan {
                 seed: seed.unwrap_or_else(|| fastrand::u64(..)),
-                faults: Faults::Mirrored(Blow::cycle().skip(skip).take(count).collect()),
+                faults: Faults::Mirrored(Injection::cycle().skip(skip).take(count).collect()),
                 workers: 1,
                 late_watchers: 0,
             };
@@ -186,9 +186,9 @@ fn run(arguments: Arguments) -> Result<()> {
             );
         }
         Test::Steady { minutes } => {
-            let (answers, longest) = steady::run(&binary, Duration::from_secs(60) * minutes)?;
+            let (responses, longest) = steady::run(&binary, Duration::from_secs(60) * minutes)?;
             println!(
-                "no election in {minutes} minutes: {answers} requests answered, longest wait {longest:.0?}"
+                "no election in {minutes} minutes: {responses} requests completed, longest wait {longest:.0?}"
             );
         }
         Test::Kubernetes { bin } => kubernetes::run(&binary, &install::kubernetes(bin)?)?,

@@ -77,7 +77,7 @@ pub struct Range {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct RangeAnswer {
+pub struct RangeResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(message, repeated, tag = "2")]
@@ -105,7 +105,7 @@ pub struct Put {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct PutAnswer {
+pub struct PutResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(message, optional, tag = "2")]
@@ -123,7 +123,7 @@ pub struct Delete {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct DeleteAnswer {
+pub struct DeleteResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(int64, tag = "2")]
@@ -196,21 +196,21 @@ pub struct Step {
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub enum OpAnswer {
+pub enum OpResponse {
     #[prost(message, tag = "1")]
-    Range(RangeAnswer),
+    Range(RangeResponse),
     #[prost(message, tag = "2")]
-    Put(PutAnswer),
+    Put(PutResponse),
     #[prost(message, tag = "3")]
-    Delete(DeleteAnswer),
+    Delete(DeleteResponse),
     #[prost(message, tag = "4")]
-    Txn(TxnAnswer),
+    Txn(TxnResponse),
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct StepAnswer {
-    #[prost(oneof = "OpAnswer", tags = "1, 2, 3, 4")]
-    pub op: Option<OpAnswer>,
+pub struct StepResponse {
+    #[prost(oneof = "OpResponse", tags = "1, 2, 3, 4")]
+    pub op: Option<OpResponse>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -224,13 +224,13 @@ pub struct Txn {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct TxnAnswer {
+pub struct TxnResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(bool, tag = "2")]
     pub succeeded: bool,
     #[prost(message, repeated, tag = "3")]
-    pub steps: Vec<StepAnswer>,
+    pub steps: Vec<StepResponse>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -256,7 +256,7 @@ pub struct Grant {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct LeaseAnswer {
+pub struct LeaseResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(int64, tag = "2")]
@@ -286,7 +286,7 @@ pub struct TimeToLive {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct TimeToLiveAnswer {
+pub struct TimeToLiveResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(int64, tag = "2")]
@@ -309,7 +309,7 @@ pub struct Lease {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct LeasesAnswer {
+pub struct LeasesResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(message, repeated, tag = "2")]
@@ -382,7 +382,7 @@ pub struct Event {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct WatchAnswer {
+pub struct WatchResponse {
     #[prost(message, required, tag = "1")]
     pub header: Header,
     #[prost(int64, tag = "2")]
@@ -399,31 +399,31 @@ pub struct WatchAnswer {
     pub events: Vec<Event>,
 }
 
-/// A request that has one answer.
+/// A request that has one response.
 pub trait Call: Message {
     /// The service and the method.
     const METHOD: &'static str;
-    type Answer: Message + Default;
+    type Response: Message + Default;
 }
 
 macro_rules! calls {
-    ($($request:ident: $method:literal => $answer:ident,)*) => {$(
+    ($($request:ident: $method:literal => $response:ident,)*) => {$(
         impl Call for $request {
             const METHOD: &'static str = $method;
-            type Answer = $answer;
+            type Response = $response;
         }
     )*};
 }
 
 calls! {
-    Range: "KV/Range" => RangeAnswer,
-    Put: "KV/Put" => PutAnswer,
-    Delete: "KV/DeleteRange" => DeleteAnswer,
-    Txn: "KV/Txn" => TxnAnswer,
+    Range: "KV/Range" => RangeResponse,
+    Put: "KV/Put" => PutResponse,
+    Delete: "KV/DeleteRange" => DeleteResponse,
+    Txn: "KV/Txn" => TxnResponse,
     Compact: "KV/Compact" => Done,
-    Grant: "Lease/LeaseGrant" => LeaseAnswer,
+    Grant: "Lease/LeaseGrant" => LeaseResponse,
     Revoke: "Lease/LeaseRevoke" => Done,
-    KeepAlive: "Lease/LeaseKeepAlive" => LeaseAnswer,
-    TimeToLive: "Lease/LeaseTimeToLive" => TimeToLiveAnswer,
-    Leases: "Lease/LeaseLeases" => LeasesAnswer,
+    KeepAlive: "Lease/LeaseKeepAlive" => LeaseResponse,
+    TimeToLive: "Lease/LeaseTimeToLive" => TimeToLiveResponse,
+    Leases: "Lease/LeaseLeases" => LeasesResponse,
 }

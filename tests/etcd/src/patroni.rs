@@ -13,9 +13,9 @@ use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::messages::KeyValue;
 use ostrakon_etcd_tests::requests::get;
 use ostrakon_harness::cargo::target_folder;
-use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
-use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::gateways::{Fault, Gateways, Role};
 use ostrakon_harness::http;
 use ostrakon_harness::processes::{self, output};
 use ostrakon_harness::wait::retry;
@@ -27,37 +27,37 @@ const LEADER_KEY: &str = "/service/test/leader";
 const STATUS_KEY: &str = "/service/test/status";
 
 /// Each poll costs a process or a request to Python.
-const LOOK_INTERVAL: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn run(binary: &Path, patroni_bin: &Path, postgres_bin: &Path) -> Result<()> {
-    let mut fronts = Fronts::start(binary, &target_folder(), "64M", &[Role::Both, Role::Both])?;
+    let mut gateways = Gateways::start(binary, &target_folder(), "64M", &[Role::Both, Role::Both])?;
     let mut databases = Databases::new(binary, patroni_bin, postgres_bin)?;
-    let played = play(&mut fronts, &mut databases);
-    fronts.explain(played.map_err(|failure| databases.cluster.failed(&failure.to_string())))
+    let played = play(&mut gateways, &mut databases);
+    gateways.with_logs(played.map_err(|failure| databases.cluster.failed(&failure.to_string())))
 }
 
-fn play(fronts: &mut Fronts, databases: &mut Databases) -> Result<()> {
-    databases.add(fronts.addr(0))?;
+fn play(gateways: &mut Gateways, databases: &mut Databases) -> Result<()> {
+    databases.add(gateways.addr(0))?;
     databases.wait_role(0, "/primary")?;
-    databases.add(fronts.addr(1))?;
+    databases.add(gateways.addr(1))?;
     databases.wait_role(1, "/replica")?;
     databases.sql(0, "create table numbers (number serial)")?;
-    let leader_key = read(fronts.addr(0), LEADER_KEY)?;
+    let leader_key = read(gateways.addr(0), LEADER_KEY)?;
 
     // The store's leader alternates, so each fault meets each of the two hosts.
     let faults = [Fault::Kill, Fault::Kill, Fault::Freeze, Fault::Freeze];
     for (rows, fault) in (1..).zip(faults) {
-        let victim = fronts.leader()?;
-        fronts.fail_over(fault)?;
-        let status = read(fronts.addr(0), STATUS_KEY)?;
+        let victim = gateways.leader()?;
+        gateways.fail_over(fault)?;
+        let status = read(gateways.addr(0), STATUS_KEY)?;
         databases.sql(0, "insert into numbers default values")?;
         databases.wait_rows(1, rows)?;
-        look("the primary to write its status", || {
-            ensure(read(fronts.addr(0), STATUS_KEY)? != status, || {
+        poll("the primary to write its status", || {
+            ensure(read(gateways.addr(0), STATUS_KEY)? != status, || {
                 "it is unchanged".to_owned()
             })
         })?;
-        let now = read(fronts.addr(1), LEADER_KEY)?;
+        let now = read(gateways.addr(1), LEADER_KEY)?;
         ensure(
             now.value == leader_key.value && now.create_revision == leader_key.create_revision,
             || format!("expected the leader key {leader_key:?}, found {now:?}"),
@@ -71,9 +71,9 @@ fn play(fronts: &mut Fronts, databases: &mut Databases) -> Result<()> {
     }
 
     databases.stop(0)?;
-    fronts.strike(0, Fault::Kill)?;
+    gateways.inject(0, Fault::Kill)?;
     databases.wait_role(1, "/primary")?;
-    look("the promotion", || {
+    poll("the promotion", || {
         databases.sql(1, "insert into numbers default values")
     })?;
     databases.wait_rows(1, faults.len() + 1)?;
@@ -81,21 +81,21 @@ fn play(fronts: &mut Fronts, databases: &mut Databases) -> Result<()> {
     Ok(())
 }
 
-fn read(front: SocketAddr, key: &str) -> Result<KeyValue> {
-    look(key, || {
-        let found = Client::connect(front)?.call(&get(key))?.kvs.pop();
+fn read(gateway: SocketAddr, key: &str) -> Result<KeyValue> {
+    poll(key, || {
+        let found = Client::connect(gateway)?.call(&get(key))?.kvs.pop();
         found.ok_or_else(|| Failure::new("there is no such key"))
     })
 }
 
-fn look<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+fn poll<T>(what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     retry(what, || {
-        attempt().inspect_err(|_| std::thread::sleep(LOOK_INTERVAL))
+        attempt().inspect_err(|_| std::thread::sleep(POLL_INTERVAL))
     })
 }
 
 struct Member {
-    patroni: MountId,
+    patroni: NodeId,
     rest: SocketAddr,
     postgres: SocketAddr,
     data: PathBuf,
@@ -125,8 +125,8 @@ impl Databases {
         };
         // The user postgres may be unable to reach the target directory.
         let cluster = Cluster::unformatted(binary, &std::env::temp_dir(), "ostrakon-patroni")?;
-        std::os::unix::fs::chown(cluster.folder(), owner.map(|(user, _)| user), None)
-            .during("giving a folder away")?;
+        std::os::unix::fs::chown(cluster.dir(), owner.map(|(user, _)| user), None)
+            .during("changing a directory's owner")?;
         let databases = Self {
             cluster,
             members: Vec::new(),
@@ -138,7 +138,7 @@ impl Databases {
         let version = output(databases.command(&databases.patroni).arg("--version"));
         println!(
             "{}",
-            version.during("the user of PostgreSQL cannot run Patroni (see --bin)")?
+            version.during("the PostgreSQL user cannot run Patroni (see --bin)")?
         );
         Ok(databases)
     }
@@ -149,8 +149,8 @@ impl Databases {
         command
             .env_clear()
             .env("PATH", "/usr/bin:/bin")
-            .env("HOME", self.cluster.folder());
-        command.current_dir(self.cluster.folder()).stdin(Stdio::null());
+            .env("HOME", self.cluster.dir());
+        command.current_dir(self.cluster.dir()).stdin(Stdio::null());
         if let Some((user, group)) = self.owner {
             command.uid(user).gid(group);
         }
@@ -158,18 +158,18 @@ impl Databases {
     }
 
     /// Starts a member that knows only this gateway.
-    fn add(&mut self, front: SocketAddr) -> Result<()> {
-        let (name, folder) = (format!("patroni{}", self.members.len()), self.cluster.folder());
+    fn add(&mut self, gateway: SocketAddr) -> Result<()> {
+        let (name, dir) = (format!("patroni{}", self.members.len()), self.cluster.dir());
         let (rest, postgres, data) = (
             self.cluster.free_addr()?,
             self.cluster.free_addr()?,
-            folder.join(&name),
+            dir.join(&name),
         );
         let account = |user: &str| json!({"username": user, "password": self.password});
         let settings = json!({
             "scope": "test",
             "name": name,
-            "etcd3": {"hosts": [front.to_string()], "use_proxies": true},
+            "etcd3": {"hosts": [gateway.to_string()], "use_proxies": true},
             "restapi": {"listen": rest.to_string(), "connect_address": rest.to_string()},
             "watchdog": {"mode": "off"},
             "bootstrap": {"dcs": {"ttl": 30, "loop_wait": 2, "retry_timeout": 10}, "initdb": ["no-sync"]},
@@ -202,8 +202,8 @@ impl Databases {
 
     /// Waits until Patroni answers `/primary` or `/replica` with 200.
     fn wait_role(&self, member: usize, path: &str) -> Result<()> {
-        look(path, || {
-            let (status, body) = http::get(self.members[member].rest, path, PATIENCE)?;
+        poll(path, || {
+            let (status, body) = http::get(self.members[member].rest, path, TEST_TIMEOUT)?;
             ensure(status == 200, || body)
         })
     }
@@ -229,7 +229,7 @@ impl Databases {
     }
 
     fn wait_rows(&self, member: usize, rows: usize) -> Result<()> {
-        look("the rows", || {
+        poll("the rows", || {
             let found = self.sql(member, "select count(*) from numbers")?;
             ensure(found == rows.to_string(), || {
                 format!("expected {rows}, found {found}")

@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use ostrakon_harness::cluster::{Cluster, MountId, Options};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options};
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::wait_healthy;
-use ostrakon_harness::processes::{is_there, output};
+use ostrakon_harness::gateways::wait_healthy;
+use ostrakon_harness::processes::{is_installed, output};
 
 /// An etcd with one member.
 pub struct Etcd {
     /// Where it listens for clients.
     pub addr: SocketAddr,
     /// Its process.
-    pub process: MountId,
+    pub process: NodeId,
 }
 
 impl Etcd {
@@ -30,7 +30,7 @@ impl Etcd {
                 .args(["snapshot", "restore"])
                 .arg(snapshot)
                 .args(member.split(' '));
-            output(restore.current_dir(cluster.folder()))?;
+            output(restore.current_dir(cluster.dir()))?;
         }
         // Even a lone member waits for an election.
         let arguments = format!(
@@ -38,7 +38,7 @@ impl Etcd {
              --advertise-client-urls=http://{addr} --heartbeat-interval=10 --election-timeout=100 --bcrypt-cost=4"
         );
         let mut command = Command::new("etcd");
-        command.args(arguments.split(' ')).current_dir(cluster.folder());
+        command.args(arguments.split(' ')).current_dir(cluster.dir());
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let process = cluster.start(name, Options::default(), command)?;
         wait_healthy(addr).map_err(|failure| cluster.failed(&failure.to_string()))?;
@@ -48,7 +48,11 @@ impl Etcd {
 
 /// The program that verifies and restores a snapshot.
 pub fn offline_tool() -> Command {
-    let mut command = Command::new(if is_there("etcdutl") { "etcdutl" } else { "etcdctl" });
+    let mut command = Command::new(if is_installed("etcdutl") {
+        "etcdutl"
+    } else {
+        "etcdctl"
+    });
     command.env("ETCDCTL_API", "3");
     command
 }
@@ -56,7 +60,7 @@ pub fn offline_tool() -> Command {
 /// Runs a script in the directory of the cluster. Its `etcdctl` talks to this server.
 pub fn script(cluster: &Cluster, server: SocketAddr, script: &str) -> Result<String> {
     let mut shell = Command::new("sh");
-    shell.args(["-ec", script]).current_dir(cluster.folder());
+    shell.args(["-ec", script]).current_dir(cluster.dir());
     shell
         .env("ETCDCTL_API", "3")
         .env("ETCDCTL_ENDPOINTS", server.to_string());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::target_folder;
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::{Fronts, Role};
+use ostrakon_harness::gateways::{Gateways, Role};
 
 use crate::client::Client;
 use crate::requests::{get, put};
@@ -16,10 +16,10 @@ const CLIENTS: usize = 64;
 const KEYS: u32 = 100_000;
 const VALUE_BYTES: usize = 256;
 
-/// Returns the number of answers, and the longest wait for one. Fails at the first error of a
+/// Returns the number of responses, and the longest wait for one. Fails at the first error of a
 /// client, or if a voter has lost its server or was elected.
 pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
-    let hosts = Fronts::start_with_seats(binary, &target_folder(), "1G", &ROLES, &[])?;
+    let hosts = Gateways::start_with_seats(binary, &target_folder(), "1G", &ROLES, &[])?;
     let (mark, until) = (hosts.cluster.log().mark(), Instant::now() + time);
     let outcomes = std::thread::scope(|scope| {
         let addrs = (0..CLIENTS).map(|client| hosts.addr(client % ROLES.len()));
@@ -31,9 +31,9 @@ pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
         )
     });
     hosts.cluster.expect_undisturbed(mark)?;
-    let add = |(answers, longest): (u64, Duration), (more, wait)| (answers + more, longest.max(wait));
+    let add = |(responses, longest): (u64, Duration), (more, wait)| (responses + more, longest.max(wait));
     Ok(hosts
-        .explain(outcomes)?
+        .with_logs(outcomes)?
         .into_iter()
         .fold((0, Duration::ZERO), add))
 }
@@ -41,14 +41,14 @@ pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
 /// Three puts and a get in turn, without a pause.
 fn work(addr: SocketAddr, until: Instant) -> Result<(u64, Duration)> {
     let (client, value) = (Client::connect(addr)?, "v".repeat(VALUE_BYTES));
-    let (mut answers, mut longest) = (0_u64, Duration::ZERO);
-    while let Some(begun) = Some(Instant::now()).filter(|&now| now < until) {
+    let (mut responses, mut longest) = (0_u64, Duration::ZERO);
+    while let Some(started_at) = Some(Instant::now()).filter(|&now| now < until) {
         let key = fastrand::u32(..KEYS).to_string();
-        match answers.is_multiple_of(4) {
+        match responses.is_multiple_of(4) {
             true => drop(client.call(&get(&key))?),
             false => drop(client.call(&put(&key, &value))?),
         }
-        (answers, longest) = (answers + 1, longest.max(begun.elapsed()));
+        (responses, longest) = (responses + 1, longest.max(started_at.elapsed()));
     }
-    Ok((answers, longest))
+    Ok((responses, longest))
 }

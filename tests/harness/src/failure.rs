@@ -11,7 +11,7 @@ const EXIT_USAGE: u8 = 2;
 
 /// Why a command or a test step failed.
 pub struct Failure {
-    sentence: String,
+    message: String,
     exit_code: u8,
 }
 
@@ -20,17 +20,17 @@ pub type Result<T> = std::result::Result<T, Failure>;
 
 impl Failure {
     /// A failure with a message that says what was found, and what was expected.
-    pub fn new(sentence: impl Into<String>) -> Self {
+    pub fn new(message: impl Into<String>) -> Self {
         Self {
-            sentence: sentence.into(),
+            message: message.into(),
             exit_code: EXIT_FAILED,
         }
     }
 
     /// A usage error.
-    pub fn usage(sentence: impl Into<String>) -> Self {
+    pub fn usage(message: impl Into<String>) -> Self {
         Self {
-            sentence: sentence.into(),
+            message: message.into(),
             exit_code: EXIT_USAGE,
         }
     }
@@ -38,14 +38,14 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sentence)
+        f.write_str(&self.message)
     }
 }
 
 // A test that returns an error prints it with `Debug`, so show the plain message.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sentence)
+        f.write_str(&self.message)
     }
 }
 
@@ -74,20 +74,20 @@ impl<T, E: fmt::Display> During<T> for std::result::Result<T, E> {
 }
 
 /// Fails with a message unless a condition holds.
-pub fn ensure(holds: bool, sentence: impl FnOnce() -> String) -> Result<()> {
+pub fn ensure(holds: bool, message: impl FnOnce() -> String) -> Result<()> {
     if holds {
         Ok(())
     } else {
-        Err(Failure::new(sentence()))
+        Err(Failure::new(message()))
     }
 }
 
 /// Fails with a usage error unless a condition on the arguments holds.
-pub fn demand(holds: bool, sentence: impl FnOnce() -> String) -> Result<()> {
+pub fn ensure_usage(holds: bool, message: impl FnOnce() -> String) -> Result<()> {
     if holds {
         Ok(())
     } else {
-        Err(Failure::usage(sentence()))
+        Err(Failure::usage(message()))
     }
 }
 
@@ -100,6 +100,6 @@ mod tests {
         let code = |result: Result<()>| result.map_err(|failure| failure.exit_code);
         assert_eq!(code(ensure(true, String::new)), Ok(()));
         assert_eq!(code(ensure(false, String::new)), Err(1));
-        assert_eq!(code(demand(false, String::new)), Err(2));
+        assert_eq!(code(ensure_usage(false, String::new)), Err(2));
     }
 }

@@ -38,13 +38,13 @@ fn exchange(
     body: &str,
     limit: Duration,
 ) -> Result<(u16, String)> {
-    let mut answer = String::new();
+    let mut response = String::new();
     send(addr, &format!("{method} {path}"), body, limit)?
-        .read_to_string(&mut answer)
+        .read_to_string(&mut response)
         .during(format!("reading {path} from {addr}"))?;
-    let parts = answer.split_once("\r\n\r\n").and_then(|(head, body)| {
+    let parts = response.split_once("\r\n\r\n").and_then(|(head, body)| {
         let status = head.split(' ').nth(1)?.parse().ok()?;
         Some((status, body.to_owned()))
     });
-    parts.ok_or_else(|| Failure::new(format!("expected HTTP from {addr}, found {answer:?}")))
+    parts.ok_or_else(|| Failure::new(format!("expected HTTP from {addr}, found {response:?}")))
 }

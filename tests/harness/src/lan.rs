@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::cluster::PATIENCE;
+use crate::cluster::TEST_TIMEOUT;
 use crate::failure::{During, Result, ensure};
 use crate::processes::{Wrapper, run};
 
@@ -75,7 +75,7 @@ impl Lan {
     }
 
     /// Cuts a host off from the network.
-    pub fn sever(&self, host: usize) -> Result<()> {
+    pub fn disconnect(&self, host: usize) -> Result<()> {
         self.in_hub(&["link", "set", &port_name(host), "down"])
     }
 
@@ -90,7 +90,7 @@ impl Lan {
     }
 
     /// Connects a host to the network again.
-    pub fn heal(&self, host: usize) -> Result<()> {
+    pub fn reconnect(&self, host: usize) -> Result<()> {
         self.in_hub(&["link", "set", &port_name(host), "up"])
     }
 
@@ -113,15 +113,15 @@ impl Lan {
 
     /// Kills all processes of this host. A thread that entered the host is not killed.
     pub fn kill(&self, host: usize) -> Result<()> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             let pids = self.pids(host)?;
             if pids.is_empty() {
                 return Ok(());
             }
             signal(&pids, Signal::KILL)?;
-            ensure(begun.elapsed() < PATIENCE, || {
-                format!("processes of host {host} were killed and do not end")
+            ensure(started_at.elapsed() < TEST_TIMEOUT, || {
+                format!("processes of host {host} were killed but do not exit")
             })?;
             std::thread::sleep(Duration::from_millis(1));
         }

@@ -1,11 +1,11 @@
 //! Common parts of the tests with real processes, and of the project's commands.
 //!
-//! - [`bench`](mod@bench): single commands on an image or on loop devices, for tests that assert.
+//! - [`fixture`]: single commands on an image or on loop devices, for tests that assert.
 //! - [`cargo`]: builds the programs of this workspace.
-//! - [`cluster`]: formats an image, runs mounts of it as processes, follows their events, and reads
+//! - [`cluster`]: formats an image, runs its nodes as processes, follows their events, and reads
 //!   the device through `ostrakon status` and `ostrakon dump`.
 //! - [`failure`]: the error type, a human-readable message.
-//! - [`fronts`]: hosts that serve etcd's protocol from one volume, and their failovers.
+//! - [`gateways`]: hosts that serve etcd's protocol from one volume, and their failovers.
 //! - [`http`]: one plain HTTP request.
 //! - [`lan`]: hosts as network namespaces.
 //! - [`loop_device`]: a file as a block device.
@@ -20,11 +20,11 @@
 #![forbid(unsafe_code)]
 
 pub mod aborts;
-pub mod bench;
 pub mod cargo;
 pub mod cluster;
 pub mod failure;
-pub mod fronts;
+pub mod fixture;
+pub mod gateways;
 pub mod http;
 pub mod lan;
 pub mod loop_device;

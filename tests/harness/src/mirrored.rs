@@ -14,9 +14,9 @@ use serde_json::Value;
 use crate::cargo::target_folder;
 use crate::cluster::event::{Kind, Record};
 use crate::cluster::log::Mark;
-use crate::cluster::{Cluster, Mount, MountId, Options, PATIENCE};
+use crate::cluster::{Cluster, Node, NodeId, Options, TEST_TIMEOUT};
 use crate::failure::{During, Failure, Result, ensure};
-use crate::fronts::wait_healthy;
+use crate::gateways::wait_healthy;
 use crate::lan::Lan;
 use crate::processes::{in_own_thread, output};
 use crate::wait::retry;
@@ -36,7 +36,7 @@ pub enum Device {
 struct Host {
     voter: SocketAddr,
     clients: SocketAddr,
-    mount: Option<MountId>,
+    node: Option<NodeId>,
 }
 
 /// The devices, and all processes.
@@ -71,12 +71,8 @@ impl Mirrored {
                 Some(lan) => [lan.addr(host), lan.addr(host), (Ipv4Addr::LOCALHOST, 2379).into()],
                 None => [cluster.free_addr()?, cluster.free_addr()?, cluster.free_addr()?],
             };
-            let mount = None;
-            Ok(Host {
-                voter,
-                clients,
-                mount,
-            })
+            let node = None;
+            Ok(Host { voter, clients, node })
         };
         Ok(Self {
             hosts: (0..=VOTERS).map(host).collect::<Result<_>>()?,
@@ -93,19 +89,19 @@ impl Mirrored {
     pub fn create(&mut self, size: &str) -> Result<()> {
         self.run(0, &format!("mirror create WITNESS --copy COPY --size {size}"))?;
         (0..VOTERS).try_for_each(|host| self.boot(host))?;
-        self.wait_for_two_copies().map(drop)
+        self.wait_until_in_sync().map(drop)
     }
 
     /// The file of a device.
     pub fn path(&self, host: usize, device: Device) -> PathBuf {
         match device {
-            Device::Copy => self.cluster.folder().join(&self.replicas[host]),
+            Device::Copy => self.cluster.dir().join(&self.replicas[host]),
             Device::Witness => self.cluster.image().to_owned(),
         }
     }
 
     fn stall_file(&self, host: usize, device: Device) -> PathBuf {
-        self.cluster.folder().join(format!("stall-{device:?}{host}"))
+        self.cluster.dir().join(format!("stall-{device:?}{host}"))
     }
 
     /// Where the gateway of a host listens. On a LAN, only that host reaches it.
@@ -114,13 +110,13 @@ impl Mirrored {
     }
 
     /// The newest process of a host.
-    pub fn mount(&self, host: usize) -> MountId {
-        self.hosts[host].mount.expect("the host was started")
+    pub fn node(&self, host: usize) -> NodeId {
+        self.hosts[host].node.expect("the host was started")
     }
 
     /// The same, to send it a signal.
-    pub fn process(&mut self, host: usize) -> &mut Mount {
-        self.cluster.get_mut(self.mount(host))
+    pub fn process(&mut self, host: usize) -> &mut Node {
+        self.cluster.get_mut(self.node(host))
     }
 
     /// A command line on a host. WITNESS, COPY and VOTER stand for its devices and its voter's options.
@@ -140,19 +136,19 @@ impl Mirrored {
             };
         }
         for (variable, name) in [("OSTRAKON_RUNTIME_DIR", "run"), ("OSTRAKON_STATE_DIR", "state")] {
-            command.env(variable, self.cluster.folder().join(format!("{name}{host}")));
+            command.env(variable, self.cluster.dir().join(format!("{name}{host}")));
         }
         let mut command = match &self.lan {
             Some(lan) => lan.within(host, &command),
             None => command,
         };
-        command.current_dir(self.cluster.folder()).stdin(Stdio::null());
+        command.current_dir(self.cluster.dir()).stdin(Stdio::null());
         command
     }
 
     /// Runs a command line that must succeed, and returns its output.
     pub fn run(&self, host: usize, line: &str) -> Result<String> {
-        self.explain(output(&mut self.command(host, line)))
+        self.with_logs(output(&mut self.command(host, line)))
     }
 
     /// Starts a stopped host.
@@ -172,7 +168,7 @@ impl Mirrored {
             }
         }
         command.stdout(Stdio::piped());
-        self.hosts[host].mount = Some(self.cluster.start(
+        self.hosts[host].node = Some(self.cluster.start(
             &format!("host{host}"),
             Options::default(),
             command,
@@ -188,15 +184,15 @@ impl Mirrored {
             lan.map_or(Ok(()), |lan| lan.enter(host))
                 .and_then(|()| wait_healthy(addr))
         };
-        self.explain(in_own_thread(wait))
+        self.with_logs(in_own_thread(wait))
     }
 
     /// Kills a host, and waits until its gateway has ended too.
     pub fn kill(&mut self, host: usize) -> Result<()> {
-        self.cluster.kill(self.mount(host))?;
+        self.cluster.kill(self.node(host))?;
         match &self.lan {
             Some(lan) => lan.kill(host),
-            None => retry("the end of a front", || {
+            None => retry("a gateway to exit", || {
                 std::net::TcpListener::bind(self.addr(host)).during("listening")
             })
             .map(drop),
@@ -206,7 +202,7 @@ impl Mirrored {
     /// Shuts a host down cleanly.
     pub fn stop(&mut self, host: usize) -> Result<()> {
         self.process(host).terminate()?;
-        self.cluster.wait_clean_exit(self.mount(host))
+        self.cluster.wait_clean_exit(self.node(host))
     }
 
     /// Makes a host's I/O to a device hang, until [`release`](Self::release).
@@ -216,7 +212,7 @@ impl Mirrored {
 
     /// Like [`stall`](Self::stall), but only for writes.
     pub fn stall_writes(&self, host: usize, device: Device) -> Result<()> {
-        let (path, draft) = (self.stall_file(host, device), self.cluster.folder().join("stall"));
+        let (path, draft) = (self.stall_file(host, device), self.cluster.dir().join("stall"));
         let made = fs::write(&draft, "writes").and_then(|()| fs::rename(draft, path));
         made.during("stalling a device")
     }
@@ -253,15 +249,15 @@ impl Mirrored {
     }
 
     /// Waits until the witness and both hosts show one pair, and nothing is impaired. Returns the leader.
-    pub fn wait_for_two_copies(&self) -> Result<usize> {
-        self.explain(retry("two copies", || {
+    pub fn wait_until_in_sync(&self) -> Result<usize> {
+        self.with_logs(retry("two copies", || {
             let status = self.status(0)?;
             let all = |list: &Value, holds: &dyn Fn(&Value) -> bool| {
                 list.as_array()
                     .is_some_and(|list| list.len() == VOTERS && list.iter().all(holds))
             };
             let (now, cards) = (&status["leader"], &status["mirror"]["copies"]);
-            let is_sound = all(cards, &|card| card["standing"] == "paired")
+            let is_intact = all(cards, &|card| card["standing"] == "paired")
                 && all(&now["hosts"], &|host| {
                     host["copy"] == "paired" && host["unfit"].is_null()
                 })
@@ -269,7 +265,7 @@ impl Mirrored {
                     host["impaired"].as_object().is_some_and(|parts| parts.is_empty())
                 })
                 && now["copies"]["count"] == 2;
-            ensure(is_sound, || format!("{cards} {now}"))?;
+            ensure(is_intact, || format!("{cards} {now}"))?;
             let leader = status["server_addr"].as_str().and_then(|addr| addr.parse().ok());
             let leader = self.hosts.iter().position(|host| Some(host.voter) == leader);
             leader.ok_or_else(|| Failure::new(format!("no host leads: {status}")))
@@ -284,20 +280,20 @@ impl Mirrored {
         name: &str,
         holds: impl Fn(&Value) -> bool,
     ) -> Result<Record> {
-        let (mount, kind) = (self.mount(host), Kind::Other(name.to_owned()));
+        let (node, kind) = (self.node(host), Kind::Other(name.to_owned()));
         self.cluster.wait(
             from,
-            PATIENCE,
+            TEST_TIMEOUT,
             &format!("the event {name} of host{host}"),
             |record| {
-                (record.mount == mount && record.event.kind == kind && holds(&record.event.object))
+                (record.node == node && record.event.kind == kind && holds(&record.event.object))
                     .then(|| record.clone())
             },
         )
     }
 
     /// Adds the last output of all hosts to a failure.
-    pub fn explain<T>(&self, result: Result<T>) -> Result<T> {
+    pub fn with_logs<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|failure| self.cluster.failed(&failure.to_string()))
     }
 }

@@ -28,10 +28,10 @@ impl Wrapper for Command {
 }
 
 /// Whether this program is in `PATH`. It is not run, because no probe option works for all programs.
-pub fn is_there(program: &str) -> bool {
+pub fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| {
-        let file = folder.join(program);
+    std::env::split_paths(&path).any(|dir| {
+        let file = dir.join(program);
         file.is_file() && access(&file, Access::EXEC_OK).is_ok()
     })
 }
@@ -40,7 +40,7 @@ pub fn is_there(program: &str) -> bool {
 ///
 /// A child inherits ignored signals, as under `nohup`, but not handlers. So install a no-op handler for each
 /// ignored signal.
-pub fn pass_on_default_signals() {
+pub fn reset_child_signals() {
     static DONE: Once = Once::new();
     DONE.call_once(|| {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -57,7 +57,7 @@ pub fn pass_on_default_signals() {
 /// Runs a command that must succeed. It inherits stdout and stderr.
 pub fn succeed(command: &mut Command) -> Result<()> {
     let status = command.status().during(format!("running {command:?}"))?;
-    ensure(status.success(), || format!("{command:?} ended with {status}"))
+    ensure(status.success(), || format!("{command:?} exited with {status}"))
 }
 
 /// Runs a command, and returns its trimmed stdout. If the command fails, the error holds its
@@ -67,7 +67,7 @@ pub fn output(command: &mut Command) -> Result<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     ensure(output.status.success(), || {
         format!(
-            "{command:?} ended with {}: {}",
+            "{command:?} exited with {}: {}",
             output.status,
             text(&output.stderr)
         )
@@ -85,7 +85,7 @@ pub fn follow(command: &mut Command, mut read: impl FnMut(&str)) -> Result<()> {
         read(&line);
     }
     let status = child.wait().during("waiting for the command")?;
-    ensure(status.success(), || format!("{command:?} ended with {status}"))
+    ensure(status.success(), || format!("{command:?} exited with {status}"))
 }
 
 /// The [`output`] of a program with these arguments.
@@ -93,16 +93,22 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String> {
     output(Command::new(program).args(arguments))
 }
 
-/// Runs `main` here, and `behind` in a thread that has the lowest priority. The programs that
-/// `behind` starts inherit this priority. Returns both results.
-pub fn beside<A, B: Send>(main: impl FnOnce() -> A, behind: impl FnOnce() -> B + Send) -> (A, B) {
+/// Runs `main` here, and `background` in a thread that has the lowest priority. The programs that
+/// `background` starts inherit this priority. Returns both results.
+pub fn with_background<A, B: Send>(
+    main: impl FnOnce() -> A,
+    background: impl FnOnce() -> B + Send,
+) -> (A, B) {
     thread::scope(|scope| {
-        let behind = scope.spawn(|| {
+        let background = scope.spawn(|| {
             // On Linux this changes only the calling thread.
             setpriority_process(None, 19).expect("every thread may lower its priority");
-            behind()
+            background()
         });
-        (main(), behind.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        (
+            main(),
+            background.join().unwrap_or_else(|panic| resume_unwind(panic)),
+        )
     })
 }
 
@@ -129,7 +135,7 @@ mod tests {
     #[test]
     fn finds_program_whose_version_flag_fails() {
         assert!(run("false", &["--version"]).is_err());
-        assert!(is_there("false") && is_there("/bin/sh"));
-        assert!(!is_there("no-such-program") && !is_there("/etc/passwd"));
+        assert!(is_installed("false") && is_installed("/bin/sh"));
+        assert!(!is_installed("no-such-program") && !is_installed("/etc/passwd"));
     }
 }

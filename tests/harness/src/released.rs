@@ -59,9 +59,9 @@ pub fn stored(name: &str) -> Result<Vec<u8>> {
 
 /// Unpacks a commit from the repository's history into the target directory, and returns its directory.
 pub fn sources(commit: &str) -> Result<PathBuf> {
-    let folder = target_folder().join("released").join(commit);
-    fs::create_dir_all(&folder).during(format!("making {}", folder.display()))?;
-    let archive = folder.with_extension("tar");
+    let dir = target_folder().join("released").join(commit);
+    fs::create_dir_all(&dir).during(format!("creating {}", dir.display()))?;
+    let archive = dir.with_extension("tar");
     let mut git = Command::new("git");
     git.current_dir(workspace())
         .args(["archive", commit, "--output"])
@@ -69,6 +69,6 @@ pub fn sources(commit: &str) -> Result<PathBuf> {
     output(&mut git).during(format!(
         "reading commit {commit}, which needs a clone with its history"
     ))?;
-    output(Command::new("tar").arg("-xf").arg(&archive).current_dir(&folder))?;
-    Ok(folder)
+    output(Command::new("tar").arg("-xf").arg(&archive).current_dir(&dir))?;
+    Ok(dir)
 }

@@ -15,7 +15,7 @@ use crate::failure::{During, Failure, Result, ensure};
 use crate::processes::succeed;
 
 /// This timeout only catches hangs. A step takes a few seconds.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 const DISK_BYTES: u64 = 4 << 20;
 const SLOTS: [&str; 2] = ["A", "B"];
 
@@ -39,7 +39,7 @@ impl Drop for Board {
 type Line = (u32, Option<String>);
 
 struct Chassis<'a> {
-    folder: &'a Path,
+    dir: &'a Path,
     command: &'a dyn Fn(&str) -> Command,
     boards: [Option<Board>; 2],
     lines: (Sender<Line>, Receiver<Line>),
@@ -48,10 +48,10 @@ struct Chassis<'a> {
 }
 
 impl Chassis<'_> {
-    fn switch_on(&mut self, slot: usize) -> Result<()> {
+    fn power_on(&mut self, slot: usize) -> Result<()> {
         let mut command = (self.command)(SLOTS[slot]);
         command
-            .current_dir(self.folder)
+            .current_dir(self.dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = command.spawn().during(format!("starting {command:?}"))?;
@@ -94,13 +94,13 @@ impl Chassis<'_> {
         let had_power = self.boards[1 - slot].take().is_some();
         self.type_line(slot, confirmation)?;
         if had_power {
-            self.switch_on(1 - slot)
+            self.power_on(1 - slot)
         } else {
             Ok(())
         }
     }
 
-    fn hear(&mut self, (id, line): Line) -> Result<()> {
+    fn handle_line(&mut self, (id, line): Line) -> Result<()> {
         let is_sender = |board: &Option<Board>| board.as_ref().is_some_and(|board| board.process.id() == id);
         let Some(slot) = self.boards.iter().position(is_sender) else {
             return Ok(());
@@ -128,7 +128,7 @@ impl Chassis<'_> {
             // On a starved host a call may time out. The next boot repeats it.
             _ if line.contains("not acknowledged") || line.contains("timed out waiting for a leader") => {
                 self.boards[slot] = None;
-                self.switch_on(slot)?;
+                self.power_on(slot)?;
             }
             _ => {}
         }
@@ -138,7 +138,7 @@ impl Chassis<'_> {
     /// Gives a command to the standby, or to the only board. Then waits until one board is active,
     /// and all have exactly these settings. Returns the active board.
     fn settle(&mut self, command: Option<&str>, settings: &[&str]) -> Result<usize> {
-        let (deadline, mut typed_at) = (Instant::now() + PATIENCE, None);
+        let (deadline, mut typed_at) = (Instant::now() + TEST_TIMEOUT, None);
         loop {
             let boards = Vec::from_iter((0..2).filter_map(|slot| Some((slot, self.boards[slot].as_ref()?))));
             let active = Vec::from_iter(
@@ -165,7 +165,7 @@ impl Chassis<'_> {
                 .lines
                 .1
                 .recv_timeout(deadline.saturating_duration_since(Instant::now()));
-            self.hear(line.during(format!(
+            self.handle_line(line.during(format!(
                 "waiting for one active board, and the settings {settings:?}"
             ))?)?;
         }
@@ -173,20 +173,20 @@ impl Chassis<'_> {
 }
 
 /// Plays the script, and prints the consoles. `command` makes the board of slot `A` or `B`. It runs in
-/// the empty `folder`, where the disk is `shared.img`, and its serial line `SLOT.in` and `SLOT.out`.
+/// the empty `dir`, where the disk is `shared.img`, and its serial line `SLOT.in` and `SLOT.out`.
 ///
 /// # Errors
 /// If a board stops, or does not get the expected settings.
-pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
-    let disk = File::create(folder.join("shared.img"));
+pub fn play(dir: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
+    let disk = File::create(dir.join("shared.img"));
     disk.and_then(|disk| disk.set_len(DISK_BYTES))
-        .during("making a blank disk")?;
+        .during("creating a blank disk")?;
     for (from, to) in [("A.out", "B.in"), ("B.out", "A.in")] {
-        succeed(Command::new("mkfifo").arg(folder.join(from)))?;
-        fs::hard_link(folder.join(from), folder.join(to)).during("laying a serial line")?;
+        succeed(Command::new("mkfifo").arg(dir.join(from)))?;
+        fs::hard_link(dir.join(from), dir.join(to)).during("creating a serial line")?;
     }
     let mut chassis = Chassis {
-        folder,
+        dir,
         command,
         boards: [None, None],
         lines: channel(),
@@ -196,7 +196,7 @@ pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
     let (fan, password) = ("cfg/fan=70", "cfg/password=swordfish");
 
     println!("\nBoth boards boot from a blank disk, and the standby changes a setting");
-    (0..2).try_for_each(|slot| chassis.switch_on(slot))?;
+    (0..2).try_for_each(|slot| chassis.power_on(slot))?;
     let active = chassis.settle(Some("set cfg/fan 70"), &[fan])?;
 
     println!(
@@ -210,12 +210,12 @@ pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
         "\nBoard {} boots again, and loads both settings from the new leader",
         SLOTS[active]
     );
-    chassis.switch_on(active)?;
+    chassis.power_on(active)?;
     chassis.settle(None, &[fan, password])?;
 
     println!("\nThe standby requests a factory reset");
     let has_password = || -> Result<bool> {
-        let disk = fs::read(folder.join("shared.img")).during("reading the disk")?;
+        let disk = fs::read(dir.join("shared.img")).during("reading the disk")?;
         Ok(String::from_utf8_lossy(&disk).contains("swordfish"))
     };
     ensure(has_password()?, || {

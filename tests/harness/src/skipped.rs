@@ -42,7 +42,7 @@ pub fn note(test: &str, reason: &str) {
             // One write, because tests in other threads append to the same file.
             .and_then(|mut file| file.write_all(format!("{line}\n").as_bytes()));
         if let Err(error) = written {
-            eprintln!("cannot note it in {}: {error}", path.display());
+            eprintln!("cannot record it in {}: {error}", path.display());
         }
     } else {
         // `cargo test` captures `eprintln!`, and would show only `ok`.
@@ -65,6 +65,6 @@ pub fn without_target(target: &str) -> Result<Option<String>> {
         .args(arguments)
         .output()
         .during("running rustc")?;
-    let is_there = Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir();
-    Ok((!is_there).then(|| format!("{target} is not installed (rustup target add {target})")))
+    let is_present = Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir();
+    Ok((!is_present).then(|| format!("{target} is not installed (rustup target add {target})")))
 }

@@ -8,7 +8,7 @@ use ostrakon_linux::disk::{AlignedBuffer, DeviceFile};
 
 /// A read that a client asked for.
 #[derive(Clone, Copy)]
-struct Wish {
+struct PendingRead {
     unit: usize,
     id: IoId,
     first: BlockNo,
@@ -18,25 +18,25 @@ struct Wish {
 /// The device, and the reads that clients wait for.
 pub(super) struct Device {
     file: DeviceFile,
-    wishes: Vec<Wish>,
+    pending: Vec<PendingRead>,
 }
 
 /// The response to a read: the client, the id of its request, and the bytes or an error.
-pub(super) type Answer<'a> = (usize, IoId, std::result::Result<&'a [u8], DiskError>);
+pub(super) type Response<'a> = (usize, IoId, std::result::Result<&'a [u8], DiskError>);
 
 impl Device {
     pub(super) const fn new(file: DeviceFile) -> Self {
         Self {
             file,
-            wishes: Vec::new(),
+            pending: Vec::new(),
         }
     }
 
-    /// Notes a request of a client. A plain client only reads.
-    pub(super) fn ask(&mut self, unit: usize, request: DiskRequest) -> Result<()> {
+    /// Notes a request of a client. A non-voting client only reads.
+    pub(super) fn enqueue(&mut self, unit: usize, request: DiskRequest) -> Result<()> {
         match request {
             DiskRequest::Read { id, first, count, .. } => {
-                self.wishes.push(Wish {
+                self.pending.push(PendingRead {
                     unit,
                     id,
                     first,
@@ -49,18 +49,18 @@ impl Device {
     }
 
     /// Reads each wanted range once, and hands it to every client that asked for it.
-    pub(super) fn serve(&mut self, mut answer: impl FnMut(Answer<'_>)) {
-        let mut wishes = std::mem::take(&mut self.wishes);
-        wishes.sort_by_key(|wish| (wish.first, wish.count));
-        for group in wishes.chunk_by(|one, other| (one.first, one.count) == (other.first, other.count)) {
+    pub(super) fn serve(&mut self, mut response: impl FnMut(Response<'_>)) {
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.sort_by_key(|pending_read| (pending_read.first, pending_read.count));
+        for group in pending.chunk_by(|one, other| (one.first, one.count) == (other.first, other.count)) {
             let (first, count) = (group[0].first, group[0].count as usize);
             let mut buffer = AlignedBuffer::blocks(count);
             let read = self.file.read_at(first, buffer.bytes_mut());
-            for wish in group {
+            for pending_read in group {
                 let bytes = &buffer.bytes()[..count * BLOCK_BYTES];
-                answer((
-                    wish.unit,
-                    wish.id,
+                response((
+                    pending_read.unit,
+                    pending_read.id,
                     read.map(|()| bytes).map_err(|error| error.class()),
                 ));
             }

@@ -42,7 +42,7 @@ pub(super) struct Driver {
     /// Clients with something to do now.
     touched: Vec<usize>,
     is_touched: Vec<bool>,
-    /// For the messages and disk requests of all clients. A plain client only reads the disk.
+    /// For the messages and disk requests of all clients. A non-voting client only reads the disk.
     buffer: [u8; BLOCK_BYTES],
     left: bool,
     shared: Arc<Shared>,
@@ -70,7 +70,7 @@ impl Driver {
             .collect();
         let count = units.len();
         Ok(Self {
-            poll: Poll::new().during("asking for an event queue")?,
+            poll: Poll::new().during("creating an event queue")?,
             units,
             device: Device::new(open(&options.image)?),
             due: BinaryHeap::new(),
@@ -161,20 +161,20 @@ impl Driver {
             self.drive(index)?;
         }
         let (device, units) = (&mut self.device, &mut self.units);
-        let mut answered = Vec::new();
+        let mut acknowledged = Vec::new();
         device.serve(|(unit, id, read)| {
             let outcome = read.map_or_else(DiskOutcome::Failed, DiskOutcome::Read);
             units[unit].mount.handle_disk(clock::now(), id, outcome);
-            answered.push(unit);
+            acknowledged.push(unit);
         });
-        answered.into_iter().for_each(|index| self.touch(index));
+        acknowledged.into_iter().for_each(|index| self.touch(index));
         Ok(())
     }
 
     fn drive(&mut self, index: usize) -> Result<()> {
         let unit = &mut self.units[index];
         let now = clock::now();
-        unit.tell_news(now);
+        unit.report_events(now);
         let mut port = Port {
             now,
             socket: &mut unit.socket,
@@ -186,10 +186,10 @@ impl Driver {
         };
         unit.mount.turn(&mut port);
         for request in port.requests {
-            self.device.ask(index, request)?;
+            self.device.enqueue(index, request)?;
         }
         unit.socket.flush();
-        let (again, deadline) = (unit.has_news(), unit.mount.next_deadline());
+        let (again, deadline) = (unit.has_events(), unit.mount.next_deadline());
         if again || deadline.is_some_and(|at| at <= now) {
             self.touch(index);
         } else if let Some(at) = deadline
@@ -227,7 +227,7 @@ impl Platform for Port<'_> {
     }
 
     fn tell(&mut self, event: Event) {
-        tell(self.shared, &event);
+        count_event(self.shared, &event);
     }
 
     fn net(&mut self, request: NetRequest) -> std::result::Result<(), Closed> {
@@ -256,18 +256,18 @@ impl Platform for Port<'_> {
     }
 }
 
-fn tell(shared: &Shared, event: &Event) {
+fn count_event(shared: &Shared, event: &Event) {
     match event {
         Event::Connected { server, .. } => {
             let term = server.term.0;
-            shared.tell(|news| news.welcomes.push((std::time::Instant::now(), term)));
+            shared.update(|counters| counters.welcomes.push((std::time::Instant::now(), term)));
         }
-        Event::Disconnected { .. } => shared.tell(|news| news.losses += 1),
+        Event::Disconnected { .. } => shared.update(|counters| counters.losses += 1),
         Event::Unmounted(how) => {
             let evicted = matches!(how, Unmounted::Evicted | Unmounted::Superseded);
-            shared.tell(|news| {
-                news.ended += 1;
-                news.evicted += usize::from(evicted);
+            shared.update(|counters| {
+                counters.ended += 1;
+                counters.evicted += usize::from(evicted);
             });
         }
         _ => {}

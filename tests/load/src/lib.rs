@@ -26,7 +26,7 @@ use ostrakon_harness::failure::{During, Failure, Result};
 /// State that the clients' thread shares with its owner.
 #[derive(Default)]
 struct Shared {
-    news: Mutex<News>,
+    counters: Mutex<Counters>,
     changed: Condvar,
     leave: AtomicBool,
     stop: AtomicBool,
@@ -34,7 +34,7 @@ struct Shared {
 
 /// Counts of what happened to the clients.
 #[derive(Default)]
-struct News {
+struct Counters {
     /// Time of each welcome by a server, and the server's term.
     welcomes: Vec<(Instant, u64)>,
     /// Connections lost.
@@ -46,12 +46,12 @@ struct News {
 }
 
 impl Shared {
-    fn news(&self) -> MutexGuard<'_, News> {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    fn counters(&self) -> MutexGuard<'_, Counters> {
+        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self, change: impl FnOnce(&mut News)) {
-        change(&mut self.news());
+    fn update(&self, change: impl FnOnce(&mut Counters)) {
+        change(&mut self.counters());
         self.changed.notify_all();
     }
 }
@@ -92,12 +92,12 @@ impl Load {
         let shared = Arc::new(Shared::default());
         let clients = options.clients;
         let mut driver = driver::Driver::new(&options, Arc::clone(&shared))?;
-        let told = Arc::clone(&shared);
+        let reported = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("load".to_owned())
             .spawn(move || {
                 if let Err(failure) = driver.run() {
-                    told.tell(|news| news.failed = Some(failure.to_string()));
+                    reported.update(|counters| counters.failed = Some(failure.to_string()));
                 }
             })
             .during("starting a thread for the clients")?;
@@ -112,8 +112,8 @@ impl Load {
     /// after `since`.
     pub fn wait_welcomed(&self, above: u64, since: Instant, limit: Duration) -> Result<Arrival> {
         let clients = self.clients;
-        self.wait(limit, "the welcome of all clients", |news| {
-            let mut times: Vec<Duration> = news
+        self.wait(limit, "all clients to connect", |counters| {
+            let mut times: Vec<Duration> = counters
                 .welcomes
                 .iter()
                 .filter(|&&(_, term)| term > above)
@@ -133,17 +133,17 @@ impl Load {
 
     /// Welcomes so far.
     pub fn welcomes(&self) -> usize {
-        self.shared.news().welcomes.len()
+        self.shared.counters().welcomes.len()
     }
 
     /// Connections lost so far, for any reason.
     pub fn losses(&self) -> usize {
-        self.shared.news().losses
+        self.shared.counters().losses
     }
 
     /// Clients that servers have evicted so far.
     pub fn evicted(&self) -> usize {
-        self.shared.news().evicted
+        self.shared.counters().evicted
     }
 
     /// Makes all clients leave cleanly, and waits for it. Returns how long it took.
@@ -151,38 +151,43 @@ impl Load {
         let started = Instant::now();
         self.shared.leave.store(true, Ordering::Relaxed);
         let clients = self.clients;
-        self.wait(limit, "the end of all clients", |news| {
-            (news.ended >= clients).then(|| started.elapsed())
+        self.wait(limit, "all clients to exit", |counters| {
+            (counters.ended >= clients).then(|| started.elapsed())
         })
     }
 
-    fn wait<T>(&self, limit: Duration, what: &str, mut pick: impl FnMut(&News) -> Option<T>) -> Result<T> {
+    fn wait<T>(
+        &self,
+        limit: Duration,
+        what: &str,
+        mut pick: impl FnMut(&Counters) -> Option<T>,
+    ) -> Result<T> {
         let deadline = Instant::now() + limit;
-        let mut news = self.shared.news();
+        let mut counters = self.shared.counters();
         loop {
-            if let Some(words) = &news.failed {
-                return Err(Failure::new(format!("the clients' thread failed: {words}")));
+            if let Some(message) = &counters.failed {
+                return Err(Failure::new(format!("the clients' thread failed: {message}")));
             }
-            if let Some(found) = pick(&news) {
+            if let Some(found) = pick(&counters) {
                 return Ok(found);
             }
             let Some(left) = deadline.checked_duration_since(Instant::now()) else {
                 return Err(Failure::new(format!(
-                    "waited {} s for {what}, in vain: {} welcomes, {} losses, {} ended, {} evicted of {}",
+                    "timed out after {} s waiting for {what}: {} welcomes, {} losses, {} ended, {} evicted of {}",
                     limit.as_secs(),
-                    news.welcomes.len(),
-                    news.losses,
-                    news.ended,
-                    news.evicted,
+                    counters.welcomes.len(),
+                    counters.losses,
+                    counters.ended,
+                    counters.evicted,
                     self.clients
                 )));
             };
             // Thousands of events arrive. Scanning all of them after each one would be slower than the
             // clients.
-            let nap = left.min(Duration::from_millis(5));
-            drop(news);
-            std::thread::sleep(nap);
-            news = self.shared.news();
+            let pause = left.min(Duration::from_millis(5));
+            drop(counters);
+            std::thread::sleep(pause);
+            counters = self.shared.counters();
         }
     }
 }

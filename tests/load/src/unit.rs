@@ -47,12 +47,12 @@ impl Unit {
     }
 
     /// Whether core must be polled at once.
-    pub(super) const fn has_news(&self) -> bool {
+    pub(super) const fn has_events(&self) -> bool {
         self.socket.closed || self.socket.connected
     }
 
     /// Tells core how its connection changed.
-    pub(super) fn tell_news(&mut self, now: Instant) {
+    pub(super) fn report_events(&mut self, now: Instant) {
         if std::mem::take(&mut self.socket.closed) {
             self.mount.handle_closed(now, ConnId::CLIENT);
         }
@@ -75,8 +75,8 @@ impl Unit {
                 (Ok(None), Err(_)) => return self.socket.lose(),
             }
         }
-        // Core must hear of the connection before it gets a message from it.
-        self.tell_news(clock::now());
+        // Core must learn of the connection before it gets a message from it.
+        self.report_events(clock::now());
         self.socket.flush();
         self.read(is_ending, scratch);
     }

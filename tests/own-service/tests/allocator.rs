@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ostrakon_core::Geometry;
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
 use ostrakon_harness::cargo::binary_under_test;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait;
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::durable::{CallError, Connection, Error, Problem, Spec};
@@ -22,15 +22,15 @@ const GUIDE: &str = include_str!("../../../docs/own-service.md");
 const ALLOCATOR: &str = env!("CARGO_BIN_EXE_allocator");
 const OWNER_LABEL_AT: u64 = 28 * 4_096;
 
-fn voter_command(bench: &Bench, program: &str) -> Command {
+fn voter_command(fixture: &Fixture, program: &str) -> Command {
     let mut command: Command = Command::new(program);
     let mut path: Vec<PathBuf> = vec![binary_under_test().with_file_name("")];
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap()));
     command
         .env("PATH", std::env::join_paths(path).unwrap())
-        .env("OSTRAKON_RUNTIME_DIR", bench.image().with_file_name(""))
+        .env("OSTRAKON_RUNTIME_DIR", fixture.image().with_file_name(""))
         .arg("voter")
-        .arg(bench.image())
+        .arg(fixture.image())
         .args([
             "--server-addr",
             &free_addr(),
@@ -41,20 +41,20 @@ fn voter_command(bench: &Bench, program: &str) -> Command {
     command
 }
 
-fn voter(bench: &Bench) -> Mount {
-    Mount::start(voter_command(bench, ALLOCATOR))
+fn voter(fixture: &Fixture) -> Node {
+    Node::start(voter_command(fixture, ALLOCATOR))
 }
 
-fn connect(bench: &Bench) -> Connection {
-    Connection::open(bench.image(), SPEC, PATIENCE).unwrap()
+fn connect(fixture: &Fixture) -> Connection {
+    Connection::open(fixture.image(), SPEC, TEST_TIMEOUT).unwrap()
 }
 
 fn call(client: &Connection, request: &str) -> String {
     String::from_utf8(client.call(request.as_bytes()).unwrap()).unwrap()
 }
 
-fn volume(bench: &Bench) -> Volume {
-    Volume::open(&bench.image(), Access::Read).unwrap()
+fn volume(fixture: &Fixture) -> Volume {
+    Volume::open(&fixture.image(), Access::Read).unwrap()
 }
 
 #[test]
@@ -100,10 +100,10 @@ mod slow {
 }
 
 fn kill_and_freeze(program: &str) {
-    let voter = |bench: &Bench| -> Mount { Mount::start(voter_command(bench, program)) };
-    let bench: Bench = Bench::formatted("2");
-    let mut voters: Vec<Mount> = Vec::from_iter((0..3).map(|_| voter(&bench)));
-    let clients: [Connection; 2] = [connect(&bench), connect(&bench)];
+    let voter = |fixture: &Fixture| -> Node { Node::start(voter_command(fixture, program)) };
+    let fixture: Fixture = Fixture::formatted("2");
+    let mut voters: Vec<Node> = Vec::from_iter((0..3).map(|_| voter(&fixture)));
+    let clients: [Connection; 2] = [connect(&fixture), connect(&fixture)];
     assert_eq!(call(&clients[0], "lock 3"), "token 1");
     let (ids, is_over): (Mutex<Vec<usize>>, AtomicBool) = Default::default();
     let await_progress = || {
@@ -122,11 +122,11 @@ fn kill_and_freeze(program: &str) {
         let faults = scope.spawn(|| {
             for signal in [Signal::KILL, Signal::STOP] {
                 await_progress();
-                let leader: String = volume(&bench).state().server.unwrap().rid.to_string();
+                let leader: String = volume(&fixture).state().server.unwrap().rid.to_string();
                 let index: usize = voters.iter_mut().position(|voter| voter.rid() == leader).unwrap();
                 voters[index].signal(signal);
-                assert!(!voters[index].end().success(), "a frozen leader is fenced");
-                voters[index] = voter(&bench);
+                assert!(!voters[index].wait_exit().success(), "a frozen leader is fenced");
+                voters[index] = voter(&fixture);
                 assert_eq!(call(&clients[1], "lock 3"), "busy");
             }
             await_progress();
@@ -151,37 +151,37 @@ fn kill_and_freeze(program: &str) {
 
 #[test]
 fn voter_without_the_application_hands_over() {
-    let bench: Bench = Bench::formatted("1");
-    let mut plain: Mount = bench.voter(&[]);
+    let fixture: Fixture = Fixture::formatted("1");
+    let mut plain: Node = fixture.voter(&[]);
     plain.wait("serving");
-    let impatient: Connection = Connection::open(bench.image(), SPEC, Duration::from_millis(100)).unwrap();
+    let impatient: Connection = Connection::open(fixture.image(), SPEC, Duration::from_millis(100)).unwrap();
     wait::until("the reason", || {
         impatient.call(b"") == Err(CallError::TimedOut(Some(Problem::OtherApplication)))
     });
-    let (mut first, client): (Mount, Connection) = (voter(&bench), connect(&bench));
+    let (mut first, client): (Node, Connection) = (voter(&fixture), connect(&fixture));
     assert_eq!(call(&client, "next"), "1");
     let await_status = |text: &str| {
         wait::until(text, || {
-            String::from_utf8_lossy(&bench.run(&["status", "IMAGE"]).stdout).contains(text)
+            String::from_utf8_lossy(&fixture.run(&["status", "IMAGE"]).stdout).contains(text)
         });
     };
     await_status("only votes");
-    first.expect_unchallenged_end();
+    first.expect_clean_stop();
     await_status("does not run the volume's application, allocator version 1");
     await_status("its application is not serving");
-    let _second: Mount = voter(&bench);
+    let _second: Node = voter(&fixture);
     assert_eq!(call(&client, "next"), "2");
 }
 
 #[test]
 fn state_is_replaced_only_with_force() {
-    let bench: Bench = Bench::formatted("1");
-    let mut leader: Mount = voter(&bench);
-    assert_eq!(call(&connect(&bench), "next"), "1");
-    leader.expect_unchallenged_end();
-    let refusal: String = bench.expect(3, &["grow", "IMAGE", "--store"]).1;
+    let fixture: Fixture = Fixture::formatted("1");
+    let mut leader: Node = voter(&fixture);
+    assert_eq!(call(&connect(&fixture), "next"), "1");
+    leader.expect_clean_stop();
+    let refusal: String = fixture.expect(3, &["grow", "IMAGE", "--store"]).1;
     assert!(refusal.contains("allocator version 1"), "{refusal}");
-    let other = Connection::open(bench.image(), Spec::new("allocator", 2, 0, 32), PATIENCE);
+    let other = Connection::open(fixture.image(), Spec::new("allocator", 2, 0, 32), TEST_TIMEOUT);
     assert!(
         other
             .unwrap_err()
@@ -189,44 +189,50 @@ fn state_is_replaced_only_with_force() {
             .contains("version 1; expected allocator version 2")
     );
 
-    let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
+    let image = std::fs::File::options()
+        .write(true)
+        .open(fixture.image())
+        .unwrap();
     for block in [1, 33] {
         image
             .write_all_at(
                 b"x",
-                (volume(&bench).state().geometry.reserved.0 + block) * 4_096 + 100,
+                (volume(&fixture).state().geometry.reserved.0 + block) * 4_096 + 100,
             )
             .unwrap();
     }
     image.sync_all().unwrap();
-    let mut leader: Mount = voter(&bench);
+    let mut leader: Node = voter(&fixture);
     assert_eq!(
-        connect(&bench).call(b"next"),
+        connect(&fixture).call(b"next"),
         Err(CallError::Request(Error::Unavailable(Problem::Corrupt)))
     );
     assert!(leader.wait("impaired").to_string().contains("corrupt"));
-    leader.expect_unchallenged_end();
+    leader.expect_clean_stop();
 
-    bench.expect(0, &["grow", "IMAGE", "--store", "--force"]);
-    let refusal: Output = voter_command(&bench, ALLOCATOR).output().unwrap();
+    fixture.expect(0, &["grow", "IMAGE", "--store", "--force"]);
+    let refusal: Output = voter_command(&fixture, ALLOCATOR).output().unwrap();
     assert_eq!(refusal.status.code(), Some(3), "{refusal:?}");
 }
 
-fn overwrite(bench: &Bench, at: u64, bytes: &[u8]) {
-    let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
+fn overwrite(fixture: &Fixture, at: u64, bytes: &[u8]) {
+    let image = std::fs::File::options()
+        .write(true)
+        .open(fixture.image())
+        .unwrap();
     image.write_all_at(bytes, at).unwrap();
     image.sync_all().unwrap();
 }
 
 #[test]
 fn erased_area_is_corrupt_and_keeps_its_owner() {
-    let bench: Bench = Bench::formatted("1");
-    let mut first: Mount = voter(&bench);
-    assert_eq!(call(&connect(&bench), "next"), "1");
-    first.expect_unchallenged_end();
-    let geometry: Geometry = volume(&bench).state().geometry;
+    let fixture: Fixture = Fixture::formatted("1");
+    let mut first: Node = voter(&fixture);
+    assert_eq!(call(&connect(&fixture), "next"), "1");
+    first.expect_clean_stop();
+    let geometry: Geometry = volume(&fixture).state().geometry;
     overwrite(
-        &bench,
+        &fixture,
         geometry.reserved.0 * 4_096,
         &vec![0; geometry.reserved_blocks as usize * 4_096],
     );
@@ -241,21 +247,21 @@ fn erased_area_is_corrupt_and_keeps_its_owner() {
         "true",
     ];
     for command in [&run[..], &["grow", "IMAGE", "--store"]] {
-        let (output, errors): (String, String) = bench.expect(3, command);
+        let (output, errors): (String, String) = fixture.expect(3, command);
         assert!((output + &errors).contains("allocator version 1"), "{errors}");
     }
-    let _second: Mount = voter(&bench);
+    let _second: Node = voter(&fixture);
     assert_eq!(
-        connect(&bench).call(b"next"),
+        connect(&fixture).call(b"next"),
         Err(CallError::Request(Error::Unavailable(Problem::Corrupt)))
     );
 }
 
 #[test]
 fn used_device_is_rejected_until_it_is_formatted() {
-    let bench: Bench = Bench::empty();
+    let fixture: Fixture = Fixture::empty();
     let format = |option: &str| {
-        bench.expect(
+        fixture.expect(
             0,
             &[
                 "format",
@@ -268,32 +274,32 @@ fn used_device_is_rejected_until_it_is_formatted() {
     };
     format("--size=8M");
     overwrite(
-        &bench,
-        volume(&bench).state().geometry.reserved.0 * 4_096,
+        &fixture,
+        volume(&fixture).state().geometry.reserved.0 * 4_096,
         &vec![0x5a; 4 << 20],
     );
-    assert_eq!(voter(&bench).end().code(), Some(3));
+    assert_eq!(voter(&fixture).wait_exit().code(), Some(3));
     format("--force");
-    let _leader: Mount = voter(&bench);
-    assert_eq!(call(&connect(&bench), "next"), "1");
+    let _leader: Node = voter(&fixture);
+    assert_eq!(call(&connect(&fixture), "next"), "1");
 }
 
 /// The label appears after this leader's start. So like one before 0.8.0, it reports no fault.
 #[test]
 fn status_is_down_if_leader_is_unaware_of_application() {
-    let bench: Bench = Bench::formatted("1");
-    let mut first: Mount = voter(&bench);
-    assert_eq!(call(&connect(&bench), "next"), "1");
-    first.expect_unchallenged_end();
-    let at: u64 = volume(&bench).state().geometry.reserved.0 * 4_096;
-    let area: &[u8] = &std::fs::read(bench.image()).unwrap()[at as usize..][..34 * 4_096];
-    overwrite(&bench, at, &vec![0; area.len()]);
-    overwrite(&bench, OWNER_LABEL_AT, &[0; 4_096]);
-    let mut plain: Mount = bench.voter(&[]);
+    let fixture: Fixture = Fixture::formatted("1");
+    let mut first: Node = voter(&fixture);
+    assert_eq!(call(&connect(&fixture), "next"), "1");
+    first.expect_clean_stop();
+    let at: u64 = volume(&fixture).state().geometry.reserved.0 * 4_096;
+    let area: &[u8] = &std::fs::read(fixture.image()).unwrap()[at as usize..][..34 * 4_096];
+    overwrite(&fixture, at, &vec![0; area.len()]);
+    overwrite(&fixture, OWNER_LABEL_AT, &[0; 4_096]);
+    let mut plain: Node = fixture.voter(&[]);
     plain.wait("serving");
-    overwrite(&bench, at, area);
+    overwrite(&fixture, at, area);
     wait::until("the fault", || {
-        String::from_utf8_lossy(&bench.run(&["status", "IMAGE"]).stdout)
+        String::from_utf8_lossy(&fixture.run(&["status", "IMAGE"]).stdout)
             .contains("its application is not serving")
     });
 }

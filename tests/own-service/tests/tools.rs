@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ostrakon_core::server::service::{Reply, Request};
 use ostrakon_core::{Ballot, FenceParam, Rid, Service, VoterConfig};
-use ostrakon_harness::bench::{Bench, free_addr};
+use ostrakon_harness::fixture::{Fixture, free_addr};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::host::{HeapMemory, Host, HostOptions, Order, Orders};
 use ostrakon_linux::offline::Volume;
@@ -20,35 +20,41 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 fn adding_store_overwrites_application_data_only_with_force() {
-    let bench: Bench = Bench::empty();
-    bench.expect(0, &words(FORMAT));
-    let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
+    let fixture: Fixture = Fixture::empty();
+    fixture.expect(0, &words(FORMAT));
+    let image = std::fs::File::options()
+        .write(true)
+        .open(fixture.image())
+        .unwrap();
     // Beyond the new store, which could grow into it later.
     image.write_all_at(b"state", 3_000 * 4_096 + 77).unwrap();
     image.sync_all().unwrap();
-    let before: Vec<u8> = std::fs::read(bench.image()).unwrap();
-    let message: String = bench.expect(3, &words("grow IMAGE --store --store-size 8M")).1;
+    let before: Vec<u8> = std::fs::read(fixture.image()).unwrap();
+    let message: String = fixture.expect(3, &words("grow IMAGE --store --store-size 8M")).1;
     assert!(
         message.contains("block 3000") && message.contains("--force"),
         "{message}"
     );
-    assert!(std::fs::read(bench.image()).unwrap() == before);
-    bench.expect(0, &words("grow IMAGE --store --force"));
-    bench.expect(0, &words("kv verify IMAGE"));
+    assert!(std::fs::read(fixture.image()).unwrap() == before);
+    fixture.expect(0, &words("grow IMAGE --store --force"));
+    fixture.expect(0, &words("kv verify IMAGE"));
 }
 
 #[test]
 fn single_block_of_application_is_not_mistaken_for_torn_write() {
-    let bench: Bench = Bench::empty();
-    bench.expect(0, &words(FORMAT));
-    let volume: Volume = Volume::open(&bench.image(), Access::Read).unwrap();
+    let fixture: Fixture = Fixture::empty();
+    fixture.expect(0, &words(FORMAT));
+    let volume: Volume = Volume::open(&fixture.image(), Access::Read).unwrap();
     let first: u64 = volume.state().geometry.reserved.0;
     drop(volume);
-    let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
+    let image = std::fs::File::options()
+        .write(true)
+        .open(fixture.image())
+        .unwrap();
     for block in first..first + 6 {
         image.write_all_at(b"state", block * 4_096).unwrap();
         image.sync_all().unwrap();
-        let message: String = bench.expect(3, &words("grow IMAGE --store")).1;
+        let message: String = fixture.expect(3, &words("grow IMAGE --store")).1;
         assert!(message.contains(&format!("block {block} holds")), "{message}");
         image.write_all_at(&[0; 5], block * 4_096).unwrap();
     }
@@ -73,9 +79,9 @@ impl Service for Application {
 
 #[test]
 fn admin_commands_report_unsupported_without_calling_application() {
-    let (bench, orders, (sender, started)) = (Bench::empty(), Orders::default(), mpsc::channel());
-    bench.expect(0, &words(FORMAT));
-    let volume: Volume = Volume::open(&bench.image(), Access::ReadWrite).unwrap();
+    let (fixture, orders, (sender, started)) = (Fixture::empty(), Orders::default(), mpsc::channel());
+    fixture.expect(0, &words(FORMAT));
+    let volume: Volume = Volume::open(&fixture.image(), Access::ReadWrite).unwrap();
     let addr: std::net::SocketAddr = free_addr().parse().unwrap();
     let stop: Orders = orders.clone();
     let leader = std::thread::spawn(move || {
@@ -89,7 +95,7 @@ fn admin_commands_report_unsupported_without_calling_application() {
     });
     started.recv_timeout(Duration::from_secs(60)).unwrap();
     for line in ["move IMAGE", "cleanup IMAGE", "status --service IMAGE"] {
-        let (output, errors): (String, String) = bench.expect(6, &words(line));
+        let (output, errors): (String, String) = fixture.expect(6, &words(line));
         assert!(
             format!("{output}{errors}").contains("does not support"),
             "{line}: {output}{errors}"

@@ -51,7 +51,7 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
                 .any(|options| clients_max(options).is_some_and(|count| count != "0")),
             || format!("the guides of {commit} have no command for a voter in firmware"),
         )?;
-        println!("guides of {commit}: {} commands hold", commands.len());
+        println!("guides of {commit}: {} commands work", commands.len());
     }
     Ok(())
 }
@@ -121,12 +121,12 @@ fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<(
 
 /// Starts an example on the image, and waits until it leads.
 fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnDrop> {
-    let log: PathBuf = trial.cluster.folder().join("firmware.log");
+    let log: PathBuf = trial.cluster.dir().join("firmware.log");
     let mut command: Command = Command::new(example);
     command.arg("run").arg(trial.cluster.image()).args(addr);
     command
         .stdin(Stdio::piped())
-        .stdout(File::create(&log).during("making a log")?);
+        .stdout(File::create(&log).during("creating a log")?);
     let process = KilledOnDrop(
         command
             .spawn()

@@ -20,12 +20,12 @@ const CRATES: [&str; 6] = [
 
 /// `install` gets an empty directory outside the checkout, and returns the program.
 pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
-    let folder = tempfile::tempdir().during("making a folder")?;
-    let mut trial = Trial::new(&install(folder.path())?)?;
+    let dir = tempfile::tempdir().during("creating a directory")?;
+    let mut trial = Trial::new(&install(dir.path())?)?;
     trial.run("format IMAGE --size 16M --quorum-count 1 --store")?;
     let (_, serving) = trial.elect(2)?;
     trial.run("kv put IMAGE town Delphi")?;
-    trial.cluster.kill(serving.mount)?;
+    trial.cluster.kill(serving.node)?;
     let found = [trial.run("kv get IMAGE town")?, trial.run("--version")?];
     let expected = ["Delphi".to_owned(), format!("ostrakon {VERSION}")];
     ensure(found == expected, || {
@@ -34,30 +34,27 @@ pub(crate) fn check(install: fn(&Path) -> Result<PathBuf>) -> Result<()> {
 }
 
 /// Cargo without the settings of the checkout. The installs share their builds of dependencies.
-fn cargo_in(folder: &Path, arguments: &str) -> Command {
+fn cargo_in(dir: &Path, arguments: &str) -> Command {
     let mut command = cargo(arguments);
     command
-        .current_dir(folder)
+        .current_dir(dir)
         .env("CARGO_TARGET_DIR", target_folder().join("installs"));
     command
 }
 
-pub(crate) fn from_git(folder: &Path) -> Result<PathBuf> {
+pub(crate) fn from_git(dir: &Path) -> Result<PathBuf> {
     let url = format!("file://{}", workspace().display());
-    succeed(cargo_in(folder, "install --locked --root . --git").args([&url, "ostrakon-linux"]))?;
-    Ok(folder.join("bin/ostrakon"))
+    succeed(cargo_in(dir, "install --locked --root . --git").args([&url, "ostrakon-linux"]))?;
+    Ok(dir.join("bin/ostrakon"))
 }
 
-pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
+pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
     succeed(cargo("package --locked").args(CRATES.map(|name| format!("--package={name}"))))?;
     for name in CRATES.map(|name| format!("{name}-{VERSION}")) {
         let archive = target_folder().join(format!("package/{name}.crate"));
-        succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(folder))?;
-        has_files(
-            &folder.join(&name),
-            &["README.md", "LICENSE-MIT", "LICENSE-APACHE"],
-        )?;
-        let manifest = std::fs::read_to_string(folder.join(&name).join("Cargo.toml")).during(&name)?;
+        succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(dir))?;
+        has_files(&dir.join(&name), &["README.md", "LICENSE-MIT", "LICENSE-APACHE"])?;
+        let manifest = std::fs::read_to_string(dir.join(&name).join("Cargo.toml")).during(&name)?;
         for key in ["keywords", "categories", "[package.metadata.docs.rs]"] {
             ensure(manifest.contains(key), || format!("{name} lacks {key}"))?;
         }
@@ -65,10 +62,10 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
     // The packaged crates stand in for those of the registry.
     let [core, mirror, shim]: [String; 3] =
         ["ostrakon-core", "ostrakon-mirror", "ostrakon-linux-shim"].map(|name| {
-            let path = folder.join(format!("{name}-{VERSION}"));
+            let path = dir.join(format!("{name}-{VERSION}"));
             format!("--config=patch.crates-io.{name}.path='{}'", path.display())
         });
-    let kit = folder.join(format!("ostrakon-kit-{VERSION}"));
+    let kit = dir.join(format!("ostrakon-kit-{VERSION}"));
     succeed(cargo_in(&kit, "check --all-features").arg(&core))?;
     let c_files = [
         "CMakeLists.txt",
@@ -76,20 +73,20 @@ pub(crate) fn from_crates(folder: &Path) -> Result<PathBuf> {
         "cmake/ostrakon.pc.in",
         "tools/archive.rs",
     ];
-    has_files(&folder.join(format!("ostrakon-c-{VERSION}")), &c_files)?;
+    has_files(&dir.join(format!("ostrakon-c-{VERSION}")), &c_files)?;
     let mut install = cargo_in(
-        folder,
+        dir,
         &format!("install --locked --root . --path ostrakon-linux-{VERSION}"),
     );
     succeed(install.args([core, mirror, shim]))?;
-    Ok(folder.join("bin/ostrakon"))
+    Ok(dir.join("bin/ostrakon"))
 }
 
-pub(crate) fn from_debian(folder: &Path) -> Result<PathBuf> {
+pub(crate) fn from_debian(dir: &Path) -> Result<PathBuf> {
     succeed(
         Command::new("sh")
             .arg(workspace().join("platform-linux/packaging/build-deb.sh"))
-            .arg(folder),
+            .arg(dir),
     )?;
     let package = format!(
         "ostrakon_{VERSION}_{}.deb",
@@ -98,9 +95,9 @@ pub(crate) fn from_debian(folder: &Path) -> Result<PathBuf> {
     succeed(
         Command::new("dpkg-deb")
             .args(["--extract", &package, "installed"])
-            .current_dir(folder),
+            .current_dir(dir),
     )?;
-    let usr = folder.join("installed/usr");
+    let usr = dir.join("installed/usr");
     let files = [
         "lib/systemd/system/ostrakon-run@.service",
         "share/man/man1/ostrakon.1.gz",
@@ -110,10 +107,10 @@ pub(crate) fn from_debian(folder: &Path) -> Result<PathBuf> {
     Ok(usr.join("bin/ostrakon"))
 }
 
-fn has_files(folder: &Path, names: &[&str]) -> Result<()> {
+fn has_files(dir: &Path, names: &[&str]) -> Result<()> {
     names.iter().try_for_each(|name| {
-        ensure(folder.join(name).is_file(), || {
-            format!("{} lacks {name}", folder.display())
+        ensure(dir.join(name).is_file(), || {
+            format!("{} lacks {name}", dir.display())
         })
     })
 }

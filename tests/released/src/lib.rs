@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use ostrakon_harness::cluster::event::{Kind, Record};
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId, Options};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::released;
@@ -19,9 +19,9 @@ const IMAGE: &str = "IMAGE";
 
 /// A cluster whose commands are written as lines.
 pub struct Trial {
-    /// The image and its mounts.
+    /// The image and its nodes.
     pub cluster: Cluster,
-    /// The program that the next command or mount uses.
+    /// The program that the next command or node uses.
     pub program: PathBuf,
 }
 
@@ -29,7 +29,7 @@ impl Trial {
     /// A directory without an image.
     pub fn new(program: &Path) -> Result<Self> {
         Ok(Self {
-            cluster: Cluster::unformatted(program, &scratch::folder(), "released")?,
+            cluster: Cluster::unformatted(program, &scratch::dir(), "released")?,
             program: program.to_owned(),
         })
     }
@@ -43,7 +43,7 @@ impl Trial {
 
     /// Writes a file into the directory, for its owner alone.
     pub fn write(&self, name: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<PathBuf> {
-        let path = self.cluster.folder().join(name);
+        let path = self.cluster.dir().join(name);
         fs::write(&path, content)
             .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o700)))
             .during(format!("writing {}", path.display()))?;
@@ -60,11 +60,11 @@ impl Trial {
                 word => command.arg(word),
             };
         }
-        let folder = self.cluster.folder();
+        let dir = self.cluster.dir();
         command
-            .env("OSTRAKON_RUNTIME_DIR", folder.join("runtime"))
-            .env("OSTRAKON_STATE_DIR", folder.join("state"));
-        command.current_dir(folder).stdin(Stdio::null());
+            .env("OSTRAKON_RUNTIME_DIR", dir.join("runtime"))
+            .env("OSTRAKON_STATE_DIR", dir.join("state"));
+        command.current_dir(dir).stdin(Stdio::null());
         command
     }
 
@@ -79,14 +79,14 @@ impl Trial {
     }
 
     /// Starts a command that prints events.
-    pub fn start(&mut self, mut command: Command) -> Result<MountId> {
-        let name = format!("mount{}", self.cluster.mounts().len());
+    pub fn start(&mut self, mut command: Command) -> Result<NodeId> {
+        let name = format!("mount{}", self.cluster.nodes().len());
         command.stdout(Stdio::piped());
         self.cluster.start(&name, Options::client(), command)
     }
 
     /// Starts a line of `mount` or `run` as a voter that fences by killing.
-    pub fn voter(&mut self, line: &str) -> Result<MountId> {
+    pub fn voter(&mut self, line: &str) -> Result<NodeId> {
         let mut command = self.command(&format!(
             "{line} --json --server-addr {}",
             self.cluster.free_addr()?
@@ -96,7 +96,7 @@ impl Trial {
     }
 
     /// Starts this many voters, and returns them with the event of their server.
-    pub fn elect(&mut self, count: u64) -> Result<(Vec<MountId>, Record)> {
+    pub fn elect(&mut self, count: u64) -> Result<(Vec<NodeId>, Record)> {
         let voters = (0..count)
             .map(|_| self.voter("mount IMAGE"))
             .collect::<Result<Vec<_>>>()?;
@@ -105,17 +105,17 @@ impl Trial {
     }
 
     /// Waits for the first event of this kind.
-    pub fn wait(&self, mount: MountId, kind: Kind) -> Result<Record> {
-        self.cluster.wait_event(mount, kind, Mark::START)
+    pub fn wait(&self, node: NodeId, kind: Kind) -> Result<Record> {
+        self.cluster.wait_event(node, kind, Mark::START)
     }
 
-    /// Lets these mounts leave together, and fails unless all leave cleanly.
-    pub fn leave(&mut self, mounts: &[MountId]) -> Result<()> {
-        mounts
+    /// Lets these nodes leave together, and fails unless all leave cleanly.
+    pub fn leave(&mut self, nodes: &[NodeId]) -> Result<()> {
+        nodes
             .iter()
-            .try_for_each(|&mount| self.cluster.get_mut(mount).terminate())?;
-        mounts
+            .try_for_each(|&node| self.cluster.get_mut(node).terminate())?;
+        nodes
             .iter()
-            .try_for_each(|&mount| self.cluster.wait_clean_exit(mount))
+            .try_for_each(|&node| self.cluster.wait_clean_exit(node))
     }
 }

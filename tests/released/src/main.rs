@@ -15,7 +15,7 @@ use ostrakon_harness::failure::{Result, exit};
 use ostrakon_harness::processes::succeed;
 use ostrakon_harness::released::RELEASES;
 
-/// Checks that this release works beside earlier ones, and that it installs.
+/// Checks that this release interoperates with earlier ones, and that it installs.
 ///
 /// The checks need the history of the repository. `git` and `crates` take the last commit.
 #[derive(Parser)]
@@ -27,7 +27,7 @@ struct Options {
 
 #[derive(Clone, Copy, ValueEnum, Debug)]
 enum Check {
-    /// The Rust interface of the newest release holds, and its examples compile. CI runs this one
+    /// The Rust API of the newest release is unchanged, and its examples compile. CI runs this one
     Api,
     /// The same for the releases before it, whose interfaces the newest one has kept
     OlderApi,

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use ostrakon_harness::cargo::{build_with_front, cargo, target_folder};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::fronts::wait_healthy;
+use ostrakon_harness::gateways::wait_healthy;
 use ostrakon_harness::http;
 use ostrakon_harness::processes::{output, succeed};
 use ostrakon_harness::released::{
@@ -38,17 +38,17 @@ pub(crate) fn check() -> Result<()> {
             refuses_two_copies(&old)?;
         }
         if commit != VERSION_0_1_0 {
-            seats_with_fronts(&old, &new)?;
+            seats_with_gateways(&old, &new)?;
         }
-        println!("hosts of {commit} work beside today's");
+        println!("hosts of {commit} interoperate with the current build");
     }
     first_layout(&build_commit(FIRST_LAYOUT)?, &new)
 }
 
 /// Returns the program `ostrakon` of a commit. A commit never changes, so it is built only once.
 fn build_commit(commit: &str) -> Result<PathBuf> {
-    let folder = target_folder().join("released");
-    let (built, kept) = (folder.join("build"), folder.join(format!("{commit}-programs")));
+    let dir = target_folder().join("released");
+    let (built, kept) = (dir.join("build"), dir.join(format!("{commit}-programs")));
     if !kept.exists() {
         let mut build = cargo("install --debug --locked --path platform-linux --target-dir");
         build.arg(built).arg("--root").arg(kept.with_extension("new"));
@@ -70,7 +70,7 @@ fn refuses_two_copies(old: &Path) -> Result<()> {
         ] {
             let is_unchanged = || fs::read(trial.cluster.image()).ok() == released::stored(name).ok();
             ensure(trial.run(line).is_err() && is_unchanged(), || {
-                format!("{line} takes {name}")
+                format!("{line} accepts {name}")
             })?;
         }
     }
@@ -94,7 +94,7 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
         programs[host].get().clone_into(&mut trial.program);
         let (mut command, own) = (
             trial.command(line),
-            trial.cluster.folder().join(format!("host{host}")),
+            trial.cluster.dir().join(format!("host{host}")),
         );
         command
             .env("OSTRAKON_RUNTIME_DIR", own.join("runtime"))
@@ -103,10 +103,10 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
     };
     let boot = |trial: &mut Trial, host: usize| {
         let command = on_host(trial, host, &voters[host]);
-        let mount = trial.start(command)?;
-        trial.wait(mount, Kind::Connected).map(|_| mount)
+        let node = trial.start(command)?;
+        trial.wait(node, Kind::Connected).map(|_| node)
     };
-    let mut mounts = [boot(&mut trial, 0)?, boot(&mut trial, 1)?];
+    let mut nodes = [boot(&mut trial, 0)?, boot(&mut trial, 1)?];
     let restarts: [(usize, &Path); 6] = [(0, old), (1, new), (0, new), (1, old), (0, old), (1, old)];
     for (round, (lost, next)) in (1..).zip(restarts) {
         let survivor: usize = 1 - lost;
@@ -117,7 +117,7 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
             lost,
             &format!("kv put IMAGE paired{round} value"),
         ))?;
-        trial.cluster.kill(mounts[lost])?;
+        trial.cluster.kill(nodes[lost])?;
         output(&mut on_host(
             &mut trial,
             survivor,
@@ -132,56 +132,59 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
             format!("found {found} keys, expected {}", 2 * round)
         })?;
         programs[lost].set(next);
-        mounts[lost] = boot(&mut trial, lost)?;
+        nodes[lost] = boot(&mut trial, lost)?;
     }
     Ok(())
 }
 
 /// One seat has each release. Each leads in turn, and both gateways read what both have written.
-fn seats_with_fronts(old: &Path, new: &Path) -> Result<()> {
+fn seats_with_gateways(old: &Path, new: &Path) -> Result<()> {
     let mut trial = Trial::new(old)?;
     trial.run("format IMAGE --size 16M --quorum-count 1 --store --no-fence")?;
     let voters = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
-    let fronts = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
+    let gateways = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
     let boot = |trial: &mut Trial, program: &Path, host: usize| {
         program.clone_into(&mut trial.program);
-        let (voter, front, seat) = (voters[host], fronts[host], host + 1);
+        let (voter, gateway, seat) = (voters[host], gateways[host], host + 1);
         let line = format!("etcd IMAGE --json --server-addr {voter} --seat {seat}");
-        let mount = trial.start(trial.command(&format!("{line} --listen-client-urls http://{front}")))?;
-        trial.wait(mount, Kind::Connected)?;
-        wait_healthy(front).map(|()| mount)
+        let node = trial.start(trial.command(&format!("{line} --listen-client-urls http://{gateway}")))?;
+        trial.wait(node, Kind::Connected)?;
+        wait_healthy(gateway).map(|()| node)
     };
-    let mut mounts = [boot(&mut trial, old, 0)?, boot(&mut trial, new, 1)?];
+    let mut nodes = [boot(&mut trial, old, 0)?, boot(&mut trial, new, 1)?];
     let mut puts = 0;
     for leader in [0, 1, 0] {
         for (writer, reader) in [(0, 1), (1, 0)] {
             puts += 1;
-            call(fronts[writer], "put")?;
-            has_version(fronts[reader], puts)?;
+            call(gateways[writer], "put")?;
+            has_version(gateways[reader], puts)?;
         }
         let mark = trial.cluster.log().mark();
-        trial.cluster.kill(mounts[leader])?;
-        trial
-            .cluster
-            .wait_event(mounts[1 - leader], Kind::Serving, mark)?;
-        has_version(fronts[1 - leader], puts)?;
-        mounts[leader] = boot(&mut trial, [old, new][leader], leader)?;
+        trial.cluster.kill(nodes[leader])?;
+        trial.cluster.wait_event(nodes[1 - leader], Kind::Serving, mark)?;
+        has_version(gateways[1 - leader], puts)?;
+        nodes[leader] = boot(&mut trial, [old, new][leader], leader)?;
     }
-    trial.leave(&mounts)?;
+    trial.leave(&nodes)?;
     new.clone_into(&mut trial.program);
     trial.run("upgrade IMAGE --voters-are-stopped")?;
     boot(&mut trial, new, 0)?;
-    has_version(fronts[0], puts)
+    has_version(gateways[0], puts)
 }
 
 /// A call of etcd's JSON gateway for the key `a`.
-fn call(front: SocketAddr, verb: &str) -> Result<String> {
-    let (status, body) = http::post(front, &format!("/v3/kv/{verb}"), r#"{"key":"YQ=="}"#, PATIENCE)?;
-    ensure(status == 200, || format!("{verb} at {front}: {status}, {body}")).map(|()| body)
+fn call(gateway: SocketAddr, verb: &str) -> Result<String> {
+    let (status, body) = http::post(
+        gateway,
+        &format!("/v3/kv/{verb}"),
+        r#"{"key":"YQ=="}"#,
+        TEST_TIMEOUT,
+    )?;
+    ensure(status == 200, || format!("{verb} at {gateway}: {status}, {body}")).map(|()| body)
 }
 
-fn has_version(front: SocketAddr, puts: u32) -> Result<()> {
-    let body = call(front, "range")?;
+fn has_version(gateway: SocketAddr, puts: u32) -> Result<()> {
+    let body = call(gateway, "range")?;
     ensure(body.contains(&format!(r#""version":"{puts}""#)), || {
         format!("expected {puts} puts, found {body}")
     })
@@ -191,7 +194,7 @@ fn has_version(front: SocketAddr, puts: u32) -> Result<()> {
 fn store_host_by_host(old: &Path, new: &Path, knows_format_4: bool) -> Result<()> {
     let mut trial = Trial::new(old)?;
     trial.run("format IMAGE --size 16M --quorum-count 1 --store")?;
-    let mut leader = trial.elect(1)?.1.mount;
+    let mut leader = trial.elect(1)?.1.node;
     let client = trial.start(trial.command("mount IMAGE --json"))?;
     let mut puts = 0;
     for successor in [new, old, new] {
@@ -225,7 +228,7 @@ fn refuses_newest_store(trial: &Trial) -> Result<()> {
     let before: Vec<u8> = image()?;
     for line in ["kv repair IMAGE", "grow IMAGE --store"] {
         ensure(trial.run(line).is_err() && image()? == before, || {
-            format!("{line} takes format 4")
+            format!("{line} accepts format 4")
         })?;
     }
     Ok(())
@@ -251,7 +254,7 @@ fn service_on_both(old: &Path, new: &Path) -> Result<()> {
     for (node, program) in [("old", old), ("new", new)] {
         program.clone_into(&mut trial.program);
         let host = trial.voter(&format!("run a.toml --node {node} --events /dev/stdout"))?;
-        hosts.push(trial.wait(host, Kind::Connected)?.mount);
+        hosts.push(trial.wait(host, Kind::Connected)?.node);
     }
     for (program, node) in [(old, "new"), (old, "old"), (new, "new"), (new, "old")] {
         program.clone_into(&mut trial.program);

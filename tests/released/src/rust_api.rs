@@ -7,7 +7,7 @@ use std::process::Command;
 
 use ostrakon_harness::cargo::{cargo, target_folder, workspace};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
-use ostrakon_harness::processes::{is_there, output, succeed};
+use ostrakon_harness::processes::{is_installed, output, succeed};
 use ostrakon_harness::released;
 use serde_json::Value;
 
@@ -40,7 +40,7 @@ struct Library {
 
 pub(crate) fn check(commits: &[&str]) -> Result<()> {
     let today = describe(&workspace(), "today")?;
-    let has_semver_checks = is_there("cargo-semver-checks");
+    let has_semver_checks = is_installed("cargo-semver-checks");
     if !has_semver_checks {
         println!(
             "SKIPPED the further rules of cargo-semver-checks (cargo install --locked cargo-semver-checks)"
@@ -58,7 +58,11 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
                     old.name
                 )
             })?;
-            println!("{} of {commit}: {} facts hold", old.name, old.facts.len());
+            println!(
+                "{} of {commit}: {} API facts are unchanged",
+                old.name,
+                old.facts.len()
+            );
             if has_semver_checks {
                 // No version number allows a break.
                 let mut command = cargo("semver-checks --release-type minor --baseline-rustdoc");
@@ -83,16 +87,16 @@ fn libraries(sources: &Path) -> Result<Vec<(String, Vec<String>)>> {
     Ok(found.collect())
 }
 
-fn build_folder() -> PathBuf {
+fn build_dir() -> PathBuf {
     target_folder().join("api")
 }
 
 /// All builds of this check share their dependencies. Only nightly features give rustdoc's JSON.
-fn cargo_in(folder: &Path, arguments: &str) -> Command {
+fn cargo_in(dir: &Path, arguments: &str) -> Command {
     let mut command = cargo(arguments);
     command
-        .current_dir(folder)
-        .env("CARGO_TARGET_DIR", build_folder())
+        .current_dir(dir)
+        .env("CARGO_TARGET_DIR", build_dir())
         .env("RUSTC_BOOTSTRAP", "1");
     // Cargo would merge the settings of the checkout and of the released sources within it.
     command.env("RUSTFLAGS", "--cap-lints=allow");
@@ -102,10 +106,10 @@ fn cargo_in(folder: &Path, arguments: &str) -> Command {
 /// Describes each library with all its features. `name` names the directory of the descriptions.
 fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
     let libraries = libraries(sources)?;
-    let (made, kept) = (build_folder().join("doc"), build_folder().join(name));
+    let (made, kept) = (build_dir().join("doc"), build_dir().join(name));
     // Without its output, cargo runs rustdoc again.
-    for folder in [&made, &kept].into_iter().filter(|folder| folder.exists()) {
-        fs::remove_dir_all(folder).during(format!("removing {}", folder.display()))?;
+    for dir in [&made, &kept].into_iter().filter(|dir| dir.exists()) {
+        fs::remove_dir_all(dir).during(format!("removing {}", dir.display()))?;
     }
     // Until the version is raised, cargo mistakes a release's builds for today's. All others depend on core.
     succeed(&mut cargo_in(sources, "clean --package ostrakon-core"))?;
@@ -137,7 +141,7 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
 }
 
 fn compile_examples(sources: &Path) -> Result<()> {
-    let (folder, today) = (build_folder().join("examples"), workspace());
+    let (dir, today) = (build_dir().join("examples"), workspace());
     let mut manifest = format!(
         "[workspace]\n[package]\nname = 'examples'\nedition = '2024'\n[dependencies]\n\
          ostrakon-core.path = '{0}/core'\nostrakon-linux.path = '{0}/platform-linux'\n\
@@ -150,11 +154,11 @@ fn compile_examples(sources: &Path) -> Result<()> {
             sources.join(path).display()
         );
     }
-    fs::create_dir_all(&folder)
-        .and_then(|()| fs::write(folder.join("Cargo.toml"), manifest))
-        .and_then(|()| fs::copy(today.join("Cargo.lock"), folder.join("Cargo.lock")))
+    fs::create_dir_all(&dir)
+        .and_then(|()| fs::write(dir.join("Cargo.toml"), manifest))
+        .and_then(|()| fs::copy(today.join("Cargo.lock"), dir.join("Cargo.lock")))
         .during("writing a package of the examples")?;
-    succeed(&mut cargo_in(&folder, "check --offline"))?;
+    succeed(&mut cargo_in(&dir, "check --offline"))?;
     let mut cc = Command::new("cc");
     cc.args(["-fsyntax-only", "-Werror", "-DOSTRAKON_STORE", "-I"])
         .arg(today.join("core/c/include"));

@@ -21,30 +21,32 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use ostrakon_harness::failure::{During, Result, demand, ensure};
+use ostrakon_harness::failure::{During, Result, ensure, ensure_usage};
 
 pub use table::{Fault, Program, Row, Victim};
 
 use pair::Pair;
 
 /// The deadline for reporting a fault to the operator.
-const TELL_TIME: Duration = Duration::from_secs(30);
+const REPORT_TIME: Duration = Duration::from_secs(30);
 
 /// The deadline for full recovery after a fault ends.
-const RETURN_TIME: Duration = Duration::from_secs(30);
+const RECOVERY_TIME: Duration = Duration::from_secs(30);
 
 /// Only catches hangs. The documented time limits are checked afterwards.
 const WAIT_TIME: Duration = Duration::from_secs(180);
 
-/// Takes one part of one host away at a time, and checks the promises of docs/faults.md. Needs root, nft and openssl.
+/// Fails one component of one host at a time, and checks the guarantees of docs/faults.md.
+///
+/// Needs root, nft and openssl.
 #[derive(Parser, Debug)]
 pub struct Options {
-    /// Only the rows whose names have each of these words, such as `etcd leader link`
+    /// Run only the rows whose names contain all of these words, such as `etcd leader link`
     words: Vec<String>,
-    /// Rows at once. Most of a row is waiting
+    /// Number of rows to run in parallel. A row mostly waits
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=16))]
     jobs: u8,
-    /// Try the debug build
+    /// Use the debug build
     #[arg(long)]
     pub debug: bool,
 }
@@ -55,18 +57,20 @@ pub struct Times {
     /// Until the expected host served without further interruption.
     pub served: Duration,
     /// Until the fault was reported.
-    pub told: Option<Duration>,
+    pub reported: Option<Duration>,
     /// From the end of the fault until full recovery.
-    pub returned: Duration,
+    pub recovered: Duration,
 }
 
 /// Runs the table, and prints one line for each row.
 pub fn run(binary: &Path, options: &Options) -> Result<()> {
     let mut rows = Row::all();
     rows.retain(|row| options.words.iter().all(|word| row.to_string().contains(word)));
-    demand(!rows.is_empty(), || "no row has all of these words".to_owned())?;
+    ensure_usage(!rows.is_empty(), || {
+        "no row name contains all of these words".to_owned()
+    })?;
     let (all, waiting, failed) = (rows.len(), Mutex::new(rows.into_iter()), Mutex::new(Vec::new()));
-    let next = || waiting.lock().expect("no holder panics").next();
+    let next = || waiting.lock().expect("the lock is not poisoned").next();
     let work = || {
         while let Some(row) = next() {
             let result = try_row(binary, row).and_then(|times| {
@@ -74,11 +78,11 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
                 ensure(times.served <= limit, || {
                     format!("{times:.1?}, expected service within {limit:?}")
                 })?;
-                ensure(times.told <= Some(TELL_TIME), || {
-                    format!("{times:.1?}, expected a report within {TELL_TIME:?}")
+                ensure(times.reported <= Some(REPORT_TIME), || {
+                    format!("{times:.1?}, expected a report within {REPORT_TIME:?}")
                 })?;
-                ensure(times.returned <= RETURN_TIME, || {
-                    format!("{times:.1?}, expected recovery within {RETURN_TIME:?}")
+                ensure(times.recovered <= RECOVERY_TIME, || {
+                    format!("{times:.1?}, expected recovery within {RECOVERY_TIME:?}")
                 })?;
                 Ok(times)
             });
@@ -86,16 +90,19 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
                 Ok(times) => println!("ok      {row:<46} {times:.1?}"),
                 Err(failure) => {
                     println!("FAILED  {row:<46} {failure}");
-                    failed.lock().expect("no holder panics").push(row.to_string());
+                    failed
+                        .lock()
+                        .expect("the lock is not poisoned")
+                        .push(row.to_string());
                 }
             }
         }
     };
     thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
-    let failed = failed.into_inner().expect("no holder panics");
-    println!("{} of {all} rows hold", all - failed.len());
+    let failed = failed.into_inner().expect("the lock is not poisoned");
+    println!("{} of {all} rows passed", all - failed.len());
     ensure(failed.is_empty(), || {
-        format!("these rows have failed: {}", failed.join(", "))
+        format!("failed rows: {}", failed.join(", "))
     })
 }
 
@@ -109,7 +116,7 @@ pub fn try_row(binary: &Path, row: Row) -> Result<Times> {
 }
 
 fn play(pair: &Pair, row: Row) -> Result<Times> {
-    within(WAIT_TIME, "a leader with a successor", || pair.is_whole())?;
+    within(WAIT_TIME, "a leader with a successor", || pair.is_recovered())?;
     if row.fault == Fault::LinkGoneAfterGateway {
         pair.set_link(pair::GATEWAY, false)?;
         // Both hosts notice that, and tell each other.
@@ -117,17 +124,17 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
     }
     let marks: [usize; 2] = pair.log_marks();
     pair.prepare_fault()?;
-    let (begun, is_over): (Instant, AtomicBool) = (Instant::now(), AtomicBool::new(false));
-    let (struck, judged) = thread::scope(|scope| {
-        let strike = scope.spawn(|| row.strike(pair, &|| is_over.load(Ordering::Relaxed)));
-        let judged =
-            judge_fault(pair, row, begun, marks).and_then(|times| act_on_status(pair, row).map(|()| times));
+    let (started_at, is_over): (Instant, AtomicBool) = (Instant::now(), AtomicBool::new(false));
+    let (injected, validated) = thread::scope(|scope| {
+        let inject = scope.spawn(|| row.inject(pair, &|| is_over.load(Ordering::Relaxed)));
+        let validated = check_fault(pair, row, started_at, marks)
+            .and_then(|times| act_on_status(pair, row).map(|()| times));
         is_over.store(true, Ordering::Relaxed);
-        (strike.join().expect("a fault does not panic"), judged)
+        (inject.join().expect("a fault does not panic"), validated)
     });
-    struck?;
-    let (served, told) = judged?;
-    let returned = within(WAIT_TIME, "all to be as before", || pair.is_whole())?;
+    injected?;
+    let (served, reported) = validated?;
+    let recovered = within(WAIT_TIME, "full recovery", || pair.is_recovered())?;
     pair.has_every_key()?;
     pair.drill()?;
     let mut leader: usize = pair::LEADER;
@@ -137,8 +144,8 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
     pair.fail_over(leader)?;
     Ok(Times {
         served,
-        told,
-        returned,
+        reported,
+        recovered,
     })
 }
 
@@ -151,42 +158,42 @@ fn act_on_status(pair: &Pair, row: Row) -> Result<()> {
     match pair.healthy_leader(host) {
         Ok(_) if row.has_remedy() => ensure(false, || "the verdict is healthy".to_owned()),
         // The fault may return between the verdict and the kill, and leave the other replica out of date.
-        Ok(_) if row.program == Program::Replicas && row.rhythm().is_some() => Ok(()),
+        Ok(_) if row.program == Program::Replicas && row.flap_times().is_some() => Ok(()),
         Ok(leader) => pair.fail_over(leader),
         Err(_) => pair.follow_advice(host),
     }
 }
 
 /// The first two promises, while the fault lasts.
-fn judge_fault(
+fn check_fault(
     pair: &Pair,
     row: Row,
-    begun: Instant,
+    started_at: Instant,
     marks: [usize; 2],
 ) -> Result<(Duration, Option<Duration>)> {
     thread::scope(|scope| {
-        let told = row.sign().map(|sign| {
+        let reported = row.symptom().map(|symptom| {
             scope.spawn(move || {
-                let mut told = [false; 3];
-                within(WAIT_TIME, "the operator to be told", || {
-                    pair.tells(&sign, marks, &mut told)
+                let mut reported = [false; 3];
+                within(WAIT_TIME, "the fault to be reported", || {
+                    pair.check_reported(&symptom, marks, &mut reported)
                 })
             })
         });
-        let served = pair.serves_for_good(row.server(), begun, row.serve_time());
-        let told = told.map(|told| told.join().expect("a look does not panic"));
-        Ok((served?, told.transpose()?))
+        let served = pair.serves_steadily(row.server(), started_at, row.serve_time());
+        let reported = reported.map(|reported| reported.join().expect("a check does not panic"));
+        Ok((served?, reported.transpose()?))
     })
 }
 
 /// Repeats a check until it succeeds, and returns the elapsed time.
-fn within(limit: Duration, what: &str, mut look: impl FnMut() -> Result<()>) -> Result<Duration> {
-    let begun = Instant::now();
+fn within(limit: Duration, what: &str, mut check: impl FnMut() -> Result<()>) -> Result<Duration> {
+    let started_at = Instant::now();
     loop {
-        match look() {
-            Ok(()) => return Ok(begun.elapsed()),
-            Err(why) if begun.elapsed() > limit => {
-                return Err(why).during(format!("waited {limit:?} for {what}"));
+        match check() {
+            Ok(()) => return Ok(started_at.elapsed()),
+            Err(why) if started_at.elapsed() > limit => {
+                return Err(why).during(format!("timed out after {limit:?} waiting for {what}"));
             }
             Err(_) => thread::sleep(Duration::from_millis(500)),
         }

@@ -106,7 +106,7 @@ pub struct Row {
 }
 
 /// What the operator must be told.
-pub(super) enum Sign {
+pub(super) enum Symptom {
     /// No host could take over.
     NoSuccessor,
     /// No successor, because of this component of the faulty host.
@@ -350,50 +350,56 @@ impl Row {
     }
 
     /// `None` if the hosts could tolerate one more fault.
-    pub(super) fn sign(self) -> Option<Sign> {
+    pub(super) fn symptom(self) -> Option<Symptom> {
         use Fault::*;
         let victim: usize = self.victims()[0];
         let part = match self.fault {
             DiskSlow if self.program == Program::Replicas => return None,
             DiskGone | DiskHangs | DiskWritesHang | DiskFlaps if self.program == Program::Replicas => "copy",
             PortDropped | PortRejected | PortDroppedBeforeMove => "port",
-            ClientPortDropped => return Some(Sign::Degraded(victim, "port", ":2379. Open that")),
+            ClientPortDropped => return Some(Symptom::Degraded(victim, "port", ":2379. Open that")),
             GatewayGone | GatewayHangs if victim == STANDBY => "gateway",
-            GatewayGone | GatewayHangs => return Some(Sign::Degraded(victim, "gateway", "the etcd gateway")),
+            GatewayGone | GatewayHangs => {
+                return Some(Symptom::Degraded(victim, "gateway", "the etcd gateway"));
+            }
             SwitchRestartWithThirdVoter | ServiceExits => return None,
             LinkHangsWithThirdVoter | ProcessGoneWithThirdVoter | OtherVolumeAtAddress => {
-                return Some(Sign::NoSuccessor);
+                return Some(Symptom::NoSuccessor);
             }
-            CertificateExpired => return Some(Sign::Degraded(victim, "gateway", "expired at")),
-            CertificateOfOtherHost => return Some(Sign::Degraded(victim, "setup", "is not valid for")),
-            CertificateOfOtherCa => return Some(Sign::Degraded(victim, "setup", "another CA")),
-            CertificateOfOtherKey => return Some(Sign::Degraded(victim, "setup", "does not belong")),
-            CertificateOfClientsRejected => return Some(Sign::Degraded(victim, "setup", "trusted-ca-file")),
-            WitnessBesideReplica => return Some(Sign::Degraded(victim, "setup", "share a filesystem")),
-            UndoBlocked => return Some(Sign::Degraded(victim, "setup", "the undo file")),
-            HookGone => return Some(Sign::Degraded(victim, "setup", "is not an executable")),
-            WitnessHangs | WitnessLost => return Some(Sign::Degraded(victim, "witness", "witness impaired")),
-            PutOnStandby | Maintenance => return Some(Sign::NoSuccessor),
+            CertificateExpired => return Some(Symptom::Degraded(victim, "gateway", "expired at")),
+            CertificateOfOtherHost => return Some(Symptom::Degraded(victim, "setup", "is not valid for")),
+            CertificateOfOtherCa => return Some(Symptom::Degraded(victim, "setup", "another CA")),
+            CertificateOfOtherKey => return Some(Symptom::Degraded(victim, "setup", "does not belong")),
+            CertificateOfClientsRejected => {
+                return Some(Symptom::Degraded(victim, "setup", "trusted-ca-file"));
+            }
+            WitnessBesideReplica => return Some(Symptom::Degraded(victim, "setup", "share a filesystem")),
+            UndoBlocked => return Some(Symptom::Degraded(victim, "setup", "the undo file")),
+            HookGone => return Some(Symptom::Degraded(victim, "setup", "is not an executable")),
+            WitnessHangs | WitnessLost => {
+                return Some(Symptom::Degraded(victim, "witness", "witness impaired"));
+            }
+            PutOnStandby | Maintenance => return Some(Symptom::NoSuccessor),
             DiskWritesHang if (self.program, self.victim) == (Program::Run, Victim::Leader) => return None,
-            DiskWritesHang => return Some(Sign::Unfit(self.victims()[0])),
+            DiskWritesHang => return Some(Symptom::Unfit(self.victims()[0])),
             LinkSlow | ProcessSlow => return None,
             ProcessGone | ProcessHangs | ProcessFlaps | DiskGoneOfThreeHosts | DiskWritesHangOfThreeHosts => {
-                return Some(Sign::NoSuccessor);
+                return Some(Symptom::NoSuccessor);
             }
-            RoomShort => return Some(Sign::Room("% full")),
-            RoomGone => return Some(Sign::Room("refuses puts")),
+            RoomShort => return Some(Symptom::Room("% full")),
+            RoomGone => return Some(Symptom::Room("refuses puts")),
             // The victim is fenced, and may be off before it has said anything.
             DiskGone | DiskHangs | DiskFlaps
                 if (self.program, self.victim) == (Program::Run, Victim::Leader) =>
             {
-                return Some(Sign::NoSuccessor);
+                return Some(Symptom::NoSuccessor);
             }
             LinkGone | LinkGoneAfterGateway | LinkFlaps | SecondNetworkFlaps => "link",
             LinkAndAddressGone | AddressGone | AddressFlaps => "address",
             LinkHangs => "route",
             DiskGone | DiskHangs | DiskSlow | DiskFlaps => "disk",
         };
-        Some(Sign::Impaired(self.victims()[0], part))
+        Some(Symptom::Impaired(self.victims()[0], part))
     }
 
     /// Begins or ends the fault on one host.
@@ -409,7 +415,7 @@ impl Row {
                 .and_then(|()| pair.set_link(GATEWAY, !on)),
             SecondNetworkFlaps => pair.set_second_link(host, !on),
             LinkHangs | LinkHangsWithThirdVoter => pair.set_forwarding(host, !on),
-            LinkSlow => pair.set_narrow(host, on),
+            LinkSlow => pair.set_throttled(host, on),
             AddressGone | AddressFlaps => pair.set_address(host, !on),
             DiskGone | DiskFlaps | DiskGoneOfThreeHosts => pair.set_disk(host, !on),
             DiskHangs | WitnessHangs => pair.set_stall(host, on.then_some("")),
@@ -444,13 +450,13 @@ impl Row {
             // Only following the advice ends these.
             WitnessLost | PutOnStandby | Maintenance if !on => Ok(()),
             WitnessLost => pair.erase_witness(),
-            PutOnStandby => pair.order("standby", &["--node=h1"]).map(drop),
-            Maintenance => pair.order("maintenance", &[]).map(drop),
+            PutOnStandby => pair.admin("standby", &["--node=h1"]).map(drop),
+            Maintenance => pair.admin("maintenance", &[]).map(drop),
         }
     }
 
     /// The on and off times of an intermittent fault.
-    pub(super) const fn rhythm(self) -> Option<(Duration, Duration)> {
+    pub(super) const fn flap_times(self) -> Option<(Duration, Duration)> {
         match self.fault {
             Fault::LinkFlaps | Fault::AddressFlaps => Some((ms(1_200), ms(800))),
             Fault::SecondNetworkFlaps => Some((ms(1_200), ms(300))),
@@ -462,15 +468,15 @@ impl Row {
     }
 
     /// Injects the fault until `is_over`, then clears it.
-    pub(super) fn strike(self, pair: &Pair, is_over: &dyn Fn() -> bool) -> Result<()> {
-        let (there, away) = self.rhythm().unwrap_or((Duration::MAX, Duration::ZERO));
+    pub(super) fn inject(self, pair: &Pair, is_over: &dyn Fn() -> bool) -> Result<()> {
+        let (there, away) = self.flap_times().unwrap_or((Duration::MAX, Duration::ZERO));
         while !is_over() {
             for (on, time) in [(true, there), (false, away)] {
                 self.victims()
                     .iter()
                     .try_for_each(|&host| self.set(pair, host, on))?;
-                let begun = Instant::now();
-                while begun.elapsed() < time && !is_over() {
+                let started_at = Instant::now();
+                while started_at.elapsed() < time && !is_over() {
                     sleep(ms(10));
                 }
             }

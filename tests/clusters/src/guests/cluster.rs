@@ -31,7 +31,7 @@ impl<'a> Cluster<'a> {
     pub(super) fn attach(mut lab: Lab<'a>, name: &'static str, endpoints: &[Endpoint]) -> Result<Self> {
         // The setup must survive a power cut.
         for node in Node::ALL {
-            lab.must(node, "sync")?;
+            lab.run_ok(node, "sync")?;
         }
         let writers: Vec<Writer> = endpoints.iter().copied().map(Writer::start).collect();
         let mut cluster: Self = Self { lab, name, writers };
@@ -53,33 +53,33 @@ impl<'a> Cluster<'a> {
 
     /// Waits until the cluster serves, and both hosts report that it could fail over.
     pub(super) fn wait_until_healthy(&mut self, event: &str) -> Result<()> {
-        let begun: Instant = Instant::now();
+        let started_at: Instant = Instant::now();
         self.wait_for_writes(RECOVERY_LIMIT, event)?;
         let command: String = format!("ostrakon status {} --require-successor", self.name);
         within(RECOVERY_LIMIT, &format!("a successor after {event}"), || {
             Node::HOSTS
                 .into_iter()
-                .try_for_each(|host| self.lab.must(host, &command).map(drop))
+                .try_for_each(|host| self.lab.run_ok(host, &command).map(drop))
         })?;
-        self.verify(format!("healthy {:.0?} after {event}", begun.elapsed()))
+        self.verify(format!("healthy {:.0?} after {event}", started_at.elapsed()))
     }
 
     /// Waits until the cluster serves, even if it is degraded.
     pub(super) fn wait_until_serving(&mut self, event: &str) -> Result<()> {
-        let begun: Instant = Instant::now();
+        let started_at: Instant = Instant::now();
         self.wait_for_writes(FAILOVER_LIMIT, event)?;
-        self.verify(format!("serving {:.0?} after {event}", begun.elapsed()))
+        self.verify(format!("serving {:.0?} after {event}", started_at.elapsed()))
     }
 
     /// Waits until each endpoint that has power acknowledges a new write.
     fn wait_for_writes(&mut self, limit: Duration, event: &str) -> Result<()> {
-        let begun: Instant = Instant::now();
+        let started_at: Instant = Instant::now();
         within(limit, &format!("acknowledged writes after {event}"), || {
             let is_served: bool = self.live_writers().all(|writer| {
                 writer
                     .acknowledged()
                     .last()
-                    .is_some_and(|write| write.sent_at > begun)
+                    .is_some_and(|write| write.sent_at > started_at)
             });
             ensure(is_served, || "a client is not served".to_owned())
         })

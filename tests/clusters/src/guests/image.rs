@@ -18,7 +18,7 @@ const CUSTOMIZE: &str = "mkdir -p /lib/modules; mv /usr/lib/uml/modules/* /lib/m
 systemctl disable nfs-server tgt; : >/etc/machine-id; : >/etc/resolv.conf; \
 rm -f /var/lib/dbus/machine-id /etc/hostname /etc/hosts /etc/iscsi/initiatorname.iscsi /etc/systemd/journald.conf";
 
-/// A getty would take the shell's terminal. The others cost processor time, and no scenario needs them.
+/// A getty would take the shell's terminal. The others cost CPU time, and no scenario needs them.
 const MASKED_UNITS: &[&str] = &[
     "getty.target",
     "timers.target",
@@ -135,13 +135,13 @@ impl Image {
         output(format.arg(root).arg(&self.root).arg("3G")).map(drop)
     }
 
-    /// Creates a guest's disk in `folder`, with its identity, the package and the lab's units.
-    pub(super) fn create_disk(&self, node: Node, folder: &Path) -> Result<()> {
+    /// Creates a guest's disk in `dir`, with its identity, the package and the lab's units.
+    pub(super) fn create_disk(&self, node: Node, dir: &Path) -> Result<()> {
         output(
             Command::new("cp")
                 .arg("--sparse=always")
                 .arg(&self.root)
-                .arg(node.disk(folder)),
+                .arg(node.disk(dir)),
         )?;
         let sources: PathBuf = workspace().join("tests/clusters/src/guests/guest_files");
         let mut files: Vec<(PathBuf, String)> = vec![
@@ -152,7 +152,7 @@ impl Image {
             files.push((sources.join(unit), format!("/etc/systemd/system/{unit}")));
         }
         for (path, text) in configuration(node) {
-            let source: PathBuf = folder.join(path.replace('/', "-"));
+            let source: PathBuf = dir.join(path.replace('/', "-"));
             fs::write(&source, text + "\n").during(format!("writing {}", source.display()))?;
             files.push((source, path.to_owned()));
         }
@@ -164,13 +164,13 @@ impl Image {
             .map(|unit| format!("symlink /etc/systemd/system/{unit} /dev/null\n"));
         let removals = REMOVED_GENERATORS
             .map(|name| format!("rm /lib/systemd/system-generators/systemd-{name}-generator\n"));
-        let script: PathBuf = folder.join("debugfs");
+        let script: PathBuf = dir.join("debugfs");
         fs::write(&script, writes.chain(masks).chain(removals).collect::<String>())
             .during("writing the debugfs script")?;
         let ended = Command::new("debugfs")
             .arg("-wf")
             .arg(script)
-            .arg(node.disk(folder))
+            .arg(node.disk(dir))
             .output();
         // debugfs exits with 0 even if a command fails. Its first line is its version.
         let errors: String = String::from_utf8_lossy(&ended.during("running debugfs")?.stderr).into_owned();
@@ -198,17 +198,17 @@ fn configuration(node: Node) -> [(&'static str, String); 5] {
     ]
 }
 
-fn build_package(folder: &Path, ostrakon: &Path) -> Result<PathBuf> {
+fn build_package(dir: &Path, ostrakon: &Path) -> Result<PathBuf> {
     let mut build: Command = Command::new("sh");
     build.arg(workspace().join("platform-linux/packaging/build-deb.sh"));
     // Each guest would spend seconds on decompression.
     output(
         build
-            .arg(folder)
+            .arg(dir)
             .arg(ostrakon)
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none"),
     )?;
-    let entries = fs::read_dir(folder).during("looking for the package")?.flatten();
+    let entries = fs::read_dir(dir).during("looking for the package")?.flatten();
     entries
         .map(|entry| entry.path())
         .find(|path| path.extension().is_some_and(|extension| extension == "deb"))

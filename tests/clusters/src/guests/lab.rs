@@ -41,7 +41,7 @@ impl<'a> Lab<'a> {
     /// Boots all machines, and installs the package on the hosts. The calling thread stays in their network.
     pub(super) fn start(scenario: &'a str, image: &'a Image, logs: &Path) -> Result<Self> {
         enter_private_network()?;
-        let sandbox: Sandbox = Sandbox::create(&scratch::folder(), "ostrakon-guests")?;
+        let sandbox: Sandbox = Sandbox::create(&scratch::dir(), "ostrakon-guests")?;
         fs::create_dir_all(logs).during(format!("creating {}", logs.display()))?;
         let mut lab: Self = Self {
             scenario,
@@ -50,16 +50,16 @@ impl<'a> Lab<'a> {
             transcript: File::create(logs.join("commands.log")).during("creating commands.log")?,
             started_at: Instant::now(),
             consoles: BTreeMap::new(),
-            reaper: Reaper::start(sandbox.folder())?,
+            reaper: Reaper::start(sandbox.dir())?,
             sandbox,
         };
         for node in Node::ALL {
             File::create(lab.journal_path(node)).during("creating a journal")?;
-            image.create_disk(node, lab.sandbox.folder())?;
+            image.create_disk(node, lab.sandbox.dir())?;
         }
         lab.boot(&Node::ALL)?;
         for host in Node::HOSTS {
-            lab.must(host, &format!("dpkg --install {PACKAGE}"))?;
+            lab.run_ok(host, &format!("dpkg --install {PACKAGE}"))?;
         }
         Ok(lab)
     }
@@ -75,7 +75,7 @@ impl<'a> Lab<'a> {
             // The guest polls its console, and a regular file cannot be polled.
             let (mut reader, writer) = std::io::pipe().during("creating a pipe")?;
             std::thread::spawn(move || std::io::copy(&mut reader, &mut journal));
-            let mut command: Command = node.command(&self.image.kernel, self.sandbox.folder())?;
+            let mut command: Command = node.command(&self.image.kernel, self.sandbox.dir())?;
             command.stderr(writer);
             self.consoles.insert(
                 node,
@@ -99,9 +99,9 @@ impl<'a> Lab<'a> {
     /// Returns how long the clean shutdown took.
     pub(super) fn shut_down(&mut self, node: Node) -> Result<Duration> {
         self.log(format!("{node} shuts down"));
-        let begun: Instant = Instant::now();
-        self.console(node)?.type_in("systemctl poweroff")?;
-        self.wait_until_off(node).map(|()| begun.elapsed())
+        let started_at: Instant = Instant::now();
+        self.console(node)?.send_line("systemctl poweroff")?;
+        self.wait_until_off(node).map(|()| started_at.elapsed())
     }
 
     fn wait_until_off(&mut self, node: Node) -> Result<()> {
@@ -125,11 +125,14 @@ impl<'a> Lab<'a> {
     pub(super) fn run(&mut self, node: Node, script: &str) -> Result<Outcome> {
         self.log(format!("{node}# {script}"));
         let console: &mut Console = self.console(node)?;
-        let (first, begun): (usize, Instant) = (console.said().len(), Instant::now());
+        let (first, started_at): (usize, Instant) = (console.output_lines().len(), Instant::now());
         let code: u8 = console
             .run(&format!("text=$(exec </dev/null 2>&1; set -e\n{script}\n); code=$?; printf '%s\\n' \"$text\"; (exit $code)"))
             .during(script)?;
-        let mut lines: Vec<&str> = console.said()[first..].iter().map(|line| &*line.text).collect();
+        let mut lines: Vec<&str> = console.output_lines()[first..]
+            .iter()
+            .map(|line| &*line.text)
+            .collect();
         // The last line has the exit code.
         lines.pop();
         let text: String = lines.join("\n");
@@ -137,12 +140,12 @@ impl<'a> Lab<'a> {
         Ok(Outcome {
             code,
             text,
-            took: begun.elapsed(),
+            took: started_at.elapsed(),
         })
     }
 
     /// Returns the output of a script that must succeed.
-    pub(super) fn must(&mut self, node: Node, script: &str) -> Result<String> {
+    pub(super) fn run_ok(&mut self, node: Node, script: &str) -> Result<String> {
         let Outcome { code, text, .. } = self.run(node, script)?;
         ensure(code == 0, || {
             format!("on {node}, `{script}` exited with {code}:\n{text}")
@@ -151,7 +154,7 @@ impl<'a> Lab<'a> {
     }
 
     pub(super) fn append(&mut self, node: Node, path: &str, text: &str) -> Result<()> {
-        self.must(node, &format!("cat >>{path} <<'EOF'\n{text}\nEOF"))
+        self.run_ok(node, &format!("cat >>{path} <<'EOF'\n{text}\nEOF"))
             .map(drop)
     }
 
@@ -179,14 +182,14 @@ impl<'a> Lab<'a> {
 
 /// Repeats an attempt until it succeeds, or `limit` has passed.
 pub(super) fn within<T>(limit: Duration, what: &str, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let begun: Instant = Instant::now();
+    let started_at: Instant = Instant::now();
     loop {
         match attempt() {
             // Commands in a guest are expensive, so a long wait polls less often.
-            Err(_) if begun.elapsed() < limit => {
-                std::thread::sleep(Duration::from_secs(1) + begun.elapsed() / 8)
+            Err(_) if started_at.elapsed() < limit => {
+                std::thread::sleep(Duration::from_secs(1) + started_at.elapsed() / 8)
             }
-            result => return result.during(format!("waited {limit:?} for {what}")),
+            result => return result.during(format!("timed out after {limit:?} waiting for {what}")),
         }
     }
 }

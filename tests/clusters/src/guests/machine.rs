@@ -40,12 +40,12 @@ impl Node {
         if self == Self::A { Self::B } else { Self::A }
     }
 
-    pub(super) fn disk(self, folder: &Path) -> PathBuf {
-        folder.join(format!("{self}.img"))
+    pub(super) fn disk(self, dir: &Path) -> PathBuf {
+        dir.join(format!("{self}.img"))
     }
 
-    /// The command that boots this machine from its disk in `folder`.
-    pub(super) fn command(self, kernel: &Path, folder: &Path) -> Result<Command> {
+    /// The command that boots this machine from its disk in `dir`.
+    pub(super) fn command(self, kernel: &Path, dir: &Path) -> Result<Command> {
         let mut command: Command = Command::new("taskset");
         command
             .args(["--cpu-list", &next_cpu()?.to_string()])
@@ -62,11 +62,11 @@ impl Node {
             ])
             .arg(kernel)
             .args(KERNEL_ARGUMENTS.split(' '))
-            .arg(format!("ubd0={}", self.disk(folder).display()))
-            .arg(format!("uml_dir={}", folder.display()))
+            .arg(format!("ubd0={}", self.disk(dir).display()))
+            .arg(format!("uml_dir={}", dir.display()))
             .arg(format!("eth0=tuntap,tap-{self},52:54:00:00:00:0{}", self as u8))
             // The guest's memory is a file there.
-            .env("TMPDIR", folder);
+            .env("TMPDIR", dir);
         Ok(command)
     }
 

@@ -20,7 +20,7 @@ use ostrakon_harness::cargo::{build_with_front, target_folder};
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::processes::{in_own_thread, is_there};
+use ostrakon_harness::processes::{in_own_thread, is_installed};
 
 use image::Image;
 use lab::Lab;
@@ -50,21 +50,20 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         Some(path) => path.canonicalize().during(path.display())?,
         None => build_with_front(true)?,
     };
-    let folder: PathBuf =
-        std::path::absolute(target_folder().join("guests")).during("finding target/guests")?;
-    let scratch: Sandbox = Sandbox::create(&folder, "package")?;
-    let _reaper: Reaper = Reaper::start(scratch.folder())?;
-    let image: Image = Image::prepare(&folder.join("image"), scratch.folder(), &ostrakon)?;
+    let dir: PathBuf = std::path::absolute(target_folder().join("guests")).during("finding target/guests")?;
+    let scratch: Sandbox = Sandbox::create(&dir, "package")?;
+    let _reaper: Reaper = Reaper::start(scratch.dir())?;
+    let image: Image = Image::prepare(&dir.join("image"), scratch.dir(), &ostrakon)?;
     let mut chosen: Vec<Scenario> = Scenario::value_variants().to_vec();
     chosen.retain(|scenario| options.scenarios.is_empty() || options.scenarios.contains(scenario));
 
-    let begun: Instant = Instant::now();
+    let started_at: Instant = Instant::now();
     let (next, passed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for _ in 0..options.jobs.get().min(chosen.len()) {
             scope.spawn(|| {
                 while let Some(&scenario) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if passes(scenario, &image, &manual, &folder.join("logs")) {
+                    if passes(scenario, &image, &manual, &dir.join("logs")) {
                         passed.fetch_add(1, Ordering::Relaxed);
                     }
                 }
@@ -72,7 +71,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     });
     let (passed, total): (usize, usize) = (passed.into_inner(), chosen.len());
-    println!("{passed} of {total} scenarios passed in {:.0?}", begun.elapsed());
+    println!(
+        "{passed} of {total} scenarios passed in {:.0?}",
+        started_at.elapsed()
+    );
     ensure(passed == total, || {
         format!("{} of {total} scenarios failed", total - passed)
     })
@@ -82,10 +84,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 fn passes(scenario: Scenario, image: &Image, manual: &Manual, logs: &Path) -> bool {
     let value = scenario.to_possible_value().expect("no scenario is hidden");
     let name: &str = value.get_name();
-    let (logs, begun): (PathBuf, Instant) = (logs.join(name), Instant::now());
+    let (logs, started_at): (PathBuf, Instant) = (logs.join(name), Instant::now());
     let result: Result<()> = in_own_thread(|| scenario.run(Lab::start(name, image, &logs)?, manual));
     match &result {
-        Ok(()) => println!("{name}: ok after {:.0?}", begun.elapsed()),
+        Ok(()) => println!("{name}: ok after {:.0?}", started_at.elapsed()),
         Err(failure) => println!("{name}: FAILED: {failure}\n{name}: see {}", logs.display()),
     }
     result.is_ok()
@@ -104,7 +106,7 @@ fn check_requirements() -> Result<()> {
     ]
     .into_iter()
     .try_for_each(|(program, package)| {
-        ensure(is_there(program), || {
+        ensure(is_installed(program), || {
             format!("{program} is not in PATH: apt-get install {package}")
         })
     })

@@ -97,9 +97,9 @@ fn hung_witness(cluster: &mut Cluster<'_>) -> Result<()> {
         (leader, "ostrakon kv put etcd town Delphi", COMMAND_LIMIT),
         (leader.peer(), &format!("systemctl restart {UNIT}"), STOP_LIMIT),
     ] {
-        let begun: Instant = Instant::now();
-        cluster.lab.must(host, command)?;
-        cluster.check_duration(&format!("`{command}`"), begun.elapsed(), limit)?;
+        let started_at: Instant = Instant::now();
+        cluster.lab.run_ok(host, command)?;
+        cluster.check_duration(&format!("`{command}`"), started_at.elapsed(), limit)?;
     }
     diagnose_hung_lun(cluster, leader)?;
     cluster.wait_until_serving("the restart")?;
@@ -123,7 +123,7 @@ fn hung_disk(cluster: &mut Cluster<'_>) -> Result<()> {
 /// The old voter's write could still land, so the restart must wait for it, and log why.
 fn restart_with_hung_write(lab: &mut Lab<'_>, leader: Node) -> Result<()> {
     sleep(DETECTION_TIME);
-    lab.must(leader, &format!("systemctl --no-block restart {UNIT}"))?;
+    lab.run_ok(leader, &format!("systemctl --no-block restart {UNIT}"))?;
     within(FAILOVER_LIMIT, "the reason for the slow restart", || {
         ensure(lab.journal(leader)?.contains("cannot exit until"), || {
             format!("{leader} has logged none")
@@ -162,7 +162,9 @@ fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     let standby: Node = cluster.leader()?.peer();
     Node::Nas.disconnect()?;
     sleep(DETECTION_TIME);
-    cluster.lab.must(standby, &format!("systemctl restart {UNIT}"))?;
+    cluster
+        .lab
+        .run_ok(standby, &format!("systemctl restart {UNIT}"))?;
     cluster.wait_until_serving("the standby's restart")?;
     within(RECOVERY_LIMIT, "the resync", || {
         expect_output(&mut cluster.lab, standby, STATUS, "replicas in sync")
@@ -171,7 +173,7 @@ fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     cluster.lab.cut_power(&[leader])?;
     Node::Nas.connect()?;
     // This blocks until the NFS client has reconnected.
-    cluster.lab.must(leader.peer(), "touch /mnt/nas/reconnected")?;
+    cluster.lab.run_ok(leader.peer(), "touch /mnt/nas/reconnected")?;
     cluster.wait_until_serving("the witness's return")?;
     cluster.lab.boot(&[leader])?;
     cluster.wait_until_healthy("the old leader's boot")
@@ -190,7 +192,7 @@ fn cut_each_host(cluster: &mut Cluster<'_>) -> Result<()> {
 }
 
 fn service(cluster: &mut Cluster<'_>) -> Result<()> {
-    cluster.lab.must(Node::A, "ostrakon drill app")?;
+    cluster.lab.run_ok(Node::A, "ostrakon drill app")?;
     cluster.wait_until_healthy("the drill")?;
     cut_each_host(cluster)?;
     cluster.shut_down_leader().map(drop)
@@ -206,41 +208,41 @@ fn shutdown(cluster: &mut Cluster<'_>) -> Result<()> {
     cluster.lab.boot(&[host])?;
     cluster.wait_until_healthy("the boot")?;
     cluster.check_journal_lacks(host, "ordering cycle")?;
-    cluster.lab.must(host, "mountpoint /mnt/own")?;
+    cluster.lab.run_ok(host, "mountpoint /mnt/own")?;
 
     // A quick voter can beat an unordered unmount. Delay its stop, as a running resync does.
     let leader: Node = cluster.leader()?;
     let drop_ins: String = format!("/run/systemd/system/{UNIT}.service.d");
-    cluster.lab.must(leader, &format!("mkdir -p {drop_ins}"))?;
+    cluster.lab.run_ok(leader, &format!("mkdir -p {drop_ins}"))?;
     cluster.lab.append(
         leader,
         &format!("{drop_ins}/delay.conf"),
         "[Service]\nExecStop=sleep 5",
     )?;
-    cluster.lab.must(leader, "systemctl daemon-reload")?;
+    cluster.lab.run_ok(leader, "systemctl daemon-reload")?;
     cluster.shut_down_leader().map(drop)
 }
 
 fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
     let witness: &str = manual.replicated.device;
     setups::share_by_nfs(&mut lab, manual)?;
-    lab.must(Node::Nas, "mkdir /srv/nas/root-only")?;
+    lab.run_ok(Node::Nas, "mkdir /srv/nas/root-only")?;
     let create: String = setups::create_script(&manual.replicated, "/mnt/nas/root-only/witness");
     expect_output(&mut lab, Node::A, &create, "root_squash")?;
 
     let mut cluster: Cluster<'_> = setups::start_store(lab, &manual.replicated, witness)?;
     let lab: &mut Lab<'_> = &mut cluster.lab;
-    let findings: String = lab.must(Node::A, CHECK)?;
+    let findings: String = lab.run_ok(Node::A, CHECK)?;
     ensure(!findings.contains("is not retried"), || {
         format!("check objects to the manual's mount:\n{findings}")
     })?;
-    lab.must(Node::A, "mv /etc/fstab /etc/fstab.saved")?;
+    lab.run_ok(Node::A, "mv /etc/fstab /etc/fstab.saved")?;
     lab.append(Node::A, "/etc/fstab", &replace(&manual.fstab, "bg,", "")?)?;
     expect_output(lab, Node::A, CHECK, "is not retried")?;
-    lab.must(Node::A, "mv /etc/fstab.saved /etc/fstab")?;
+    lab.run_ok(Node::A, "mv /etc/fstab.saved /etc/fstab")?;
 
     // A new directory has a new file handle, as after a rebuild of the NAS.
-    lab.must(
+    lab.run_ok(
         Node::Nas,
         &format!(
             "exportfs -ua; rm -r /srv/nas; {}; exportfs -a",
@@ -251,15 +253,15 @@ fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
         expect_output(lab, Node::A, CHECK, "remount")
     })?;
     for host in Node::HOSTS {
-        lab.must(host, "umount -l /mnt/nas; mount /mnt/nas")?;
+        lab.run_ok(host, "umount -l /mnt/nas; mount /mnt/nas")?;
     }
-    lab.must(Node::A, "ostrakon mirror witness etcd")?;
+    lab.run_ok(Node::A, "ostrakon mirror witness etcd")?;
     cluster.wait_until_healthy("the remount")
 }
 
-fn expect_output(lab: &mut Lab<'_>, host: Node, command: &str, words: &str) -> Result<()> {
+fn expect_output(lab: &mut Lab<'_>, host: Node, command: &str, expected: &str) -> Result<()> {
     let text: String = lab.run(host, command)?.text;
-    ensure(text.contains(words), || {
-        format!("expected `{words}` from `{command}`, found:\n{text}")
+    ensure(text.contains(expected), || {
+        format!("expected `{expected}` from `{command}`, found:\n{text}")
     })
 }

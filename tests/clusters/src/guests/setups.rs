@@ -49,7 +49,7 @@ pub(super) fn service<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'
             .replace("/dev/disk/by-id/DATA", data)
     };
     for host in Node::HOSTS {
-        lab.must(host, "useradd app; mkdir /srv/app")?;
+        lab.run_ok(host, "useradd app; mkdir /srv/app")?;
         lab.append(
             host,
             "/etc/ostrakon/app.toml",
@@ -61,26 +61,26 @@ pub(super) fn service<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'
             &with_address(&service.host_configuration, host)?,
         )?;
     }
-    lab.must(Node::A, &with_luns(&service.format))?;
-    lab.must(
+    lab.run_ok(Node::A, &with_luns(&service.format))?;
+    lab.run_ok(
         Node::A,
         &format!("mkfs.xfs -q {data}; mount {data} /srv/app; chown app /srv/app; umount /srv/app"),
     )?;
     for host in Node::HOSTS {
-        lab.must(host, &service.start)?;
+        lab.run_ok(host, &service.start)?;
     }
     Cluster::attach(lab, "app", &[Endpoint::App])
 }
 
 pub(super) fn share_by_nfs(lab: &mut Lab<'_>, manual: &Manual) -> Result<()> {
     lab.append(Node::Nas, "/etc/exports", &manual.exports)?;
-    lab.must(
+    lab.run_ok(
         Node::Nas,
         &format!("{}; systemctl enable --now nfs-server", manual.create_share),
     )?;
     for host in Node::HOSTS {
         lab.append(host, "/etc/fstab", &manual.fstab)?;
-        lab.must(host, "systemctl daemon-reload; systemctl start /mnt/nas")?;
+        lab.run_ok(host, "systemctl daemon-reload; systemctl start /mnt/nas")?;
     }
     Ok(())
 }
@@ -91,14 +91,14 @@ fn share_by_iscsi(lab: &mut Lab<'_>, manual: &Manual, sizes: &[&str]) -> Result<
         manual.target
     );
     for (number, size) in sizes.iter().enumerate() {
-        lab.must(Node::Nas, &format!("truncate --size {size} /srv/lun{number}"))?;
+        lab.run_ok(Node::Nas, &format!("truncate --size {size} /srv/lun{number}"))?;
         target += &format!("backing-store /srv/lun{number}\n");
     }
     lab.append(Node::Nas, "/etc/tgt/conf.d/disks.conf", &(target + "</target>"))?;
-    lab.must(Node::Nas, "systemctl enable --now tgt")?;
+    lab.run_ok(Node::Nas, "systemctl enable --now tgt")?;
     for host in Node::HOSTS {
-        lab.must(host, &manual.initiator)?;
-        lab.must(
+        lab.run_ok(host, &manual.initiator)?;
+        lab.run_ok(
             host,
             &format!(
                 "iscsiadm -m discovery -t sendtargets -p {} --login",
@@ -107,7 +107,7 @@ fn share_by_iscsi(lab: &mut Lab<'_>, manual: &Manual, sizes: &[&str]) -> Result<
         )?;
         for lun in &LUNS[..sizes.len()] {
             within(FAILOVER_LIMIT, "the LUN", || {
-                lab.must(host, &format!("test -b {lun}"))
+                lab.run_ok(host, &format!("test -b {lun}"))
             })?;
         }
     }
@@ -115,9 +115,9 @@ fn share_by_iscsi(lab: &mut Lab<'_>, manual: &Manual, sizes: &[&str]) -> Result<
 }
 
 pub(super) fn start_store<'a>(mut lab: Lab<'a>, tutorial: &Tutorial, device: &str) -> Result<Cluster<'a>> {
-    lab.must(Node::A, &create_script(tutorial, device))?;
+    lab.run_ok(Node::A, &create_script(tutorial, device))?;
     for host in Node::HOSTS {
-        lab.must(host, &start_script(tutorial, device, host)?)?;
+        lab.run_ok(host, &start_script(tutorial, device, host)?)?;
     }
     Cluster::attach(lab, "etcd", &Node::HOSTS.map(Endpoint::Gateway))
 }

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use ostrakon_harness::cluster::event::Event;
 use ostrakon_harness::cluster::log::Log;
-use ostrakon_harness::cluster::{Cluster, Fence, MountId, Options};
+use ostrakon_harness::cluster::{Cluster, Fence, NodeId, Options};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::succeed;
 use serde_json::json;
 
 use super::switch::Switch;
 use crate::monitor;
-use crate::story::{Host, Machine};
+use crate::scenario::{Host, Machine};
 
 /// Exit statuses of the machines: twice the code in platform-qemu/devices/src/exit.rs, plus one.
 pub(crate) const EXIT_LEFT: i32 = 3;
@@ -30,12 +30,12 @@ pub(super) const EXIT_NETWORK_LOST: i32 = 13;
 pub(super) const EXIT_PANIC: i32 = 15;
 pub(super) const EXIT_NOT_CONFORMING: i32 = 19;
 
-/// Half the defaults, so that frozen leaders and the records of dead mounts are removed quickly. A leader
-/// without network ends before it has evicted all mounts that it does not hear.
+/// Half the defaults, so that frozen leaders and the records of dead nodes are removed quickly. A leader
+/// without network ends before it has evicted all nodes that it does not hear.
 const TIMES: &str =
     "silence-ms=2000 recovery-ms=4000 fence-timeout-ms=10000 io-timeout-ms=2000 network-cut-ms=3000";
 
-/// The same for a Linux mount.
+/// The same for a Linux node.
 const LINUX_TIMES: [&str; 6] = [
     "--silence-ms",
     "2000",
@@ -65,7 +65,7 @@ impl Qemu {
         number: usize,
         host: &mut Host,
         name: &str,
-    ) -> Result<MountId> {
+    ) -> Result<NodeId> {
         let mut options = Options {
             server_addr: host.addr,
             ..Options::default()
@@ -75,17 +75,17 @@ impl Qemu {
                 options.fence = Some(Fence::Lease);
                 options = options.with(&["--lease-ms", "1500"]);
             } else if host.addr.is_some() {
-                let [agent, map] = self.switch.agent(cluster.folder());
+                let [agent, map] = self.switch.agent(cluster.dir());
                 options.fence = Some(Fence::Other(agent));
                 options = options.with(&["--fence-map", &map]);
             }
             let options = options.with(&LINUX_TIMES);
             let mut command = cluster.tool().mount_command(&options);
-            // Each mount is a separate host: it must not see the locks of others.
-            command.env("OSTRAKON_RUNTIME_DIR", cluster.folder().join(&host.name));
+            // Each node is a separate host: it must not see the locks of others.
+            command.env("OSTRAKON_RUNTIME_DIR", cluster.dir().join(&host.name));
             cluster.start(name, options, command)?
         } else {
-            let (ours, theirs) = UnixStream::pair().during("making a control line")?;
+            let (ours, theirs) = UnixStream::pair().during("creating a control line")?;
             let other = theirs.try_clone().during("sharing a control line")?;
             let mut command = self.command(cluster, number, host, name);
             command.stdin(OwnedFd::from(theirs)).stdout(OwnedFd::from(other));
@@ -104,13 +104,13 @@ impl Qemu {
     }
 
     /// Sends a command to a machine's QEMU monitor.
-    pub(crate) fn monitor(cluster: &Cluster, id: MountId, order: &str) -> Result<()> {
-        let path = cluster.folder().join(format!("{}.monitor", cluster.name(id)));
+    pub(crate) fn monitor(cluster: &Cluster, id: NodeId, command: &str) -> Result<()> {
+        let path = cluster.dir().join(format!("{}.monitor", cluster.name(id)));
         let stream = UnixStream::connect(&path).during(format!("connecting to {}", path.display()))?;
         stream
             .set_read_timeout(Some(Duration::from_secs(5)))
             .during("setting up a socket")?;
-        monitor::order(stream, order).during(format!("telling QEMU's monitor: {order}"))
+        monitor::send_command(stream, command).during(format!("sending to the QEMU monitor: {command}"))
     }
 
     /// The QEMU command of a machine: its board, its program and its devices.
@@ -148,10 +148,10 @@ impl Qemu {
             .args(["-device", "virtio-rng-device", "-monitor"])
             .arg(format!(
                 "unix:{}/{name}.monitor,server=on,wait=off",
-                cluster.folder().display()
+                cluster.dir().display()
             ));
         if self.serial {
-            let end = cluster.folder().join(format!("line{number}"));
+            let end = cluster.dir().join(format!("line{number}"));
             command
                 .args(["-chardev", &format!("pipe,id=line,path={}", end.display())])
                 .args(["-device", "pci-serial,chardev=line,addr=1"]);
@@ -165,11 +165,11 @@ impl Qemu {
 
 /// Makes the serial line between hosts 0 and 1. QEMU reads `PATH.in` and writes `PATH.out`. The
 /// pipes outlive a machine, as a cable does.
-pub(super) fn lay_serial_line(folder: &Path) -> Result<()> {
+pub(super) fn create_serial_line(dir: &Path) -> Result<()> {
     for (from, to) in [(0, 1), (1, 0)] {
-        let pipe = folder.join(format!("line{from}.out"));
+        let pipe = dir.join(format!("line{from}.out"));
         succeed(Command::new("mkfifo").arg(&pipe))?;
-        std::fs::hard_link(&pipe, folder.join(format!("line{to}.in"))).during("laying a serial line")?;
+        std::fs::hard_link(&pipe, dir.join(format!("line{to}.in"))).during("creating a serial line")?;
     }
     Ok(())
 }
@@ -266,7 +266,7 @@ pub(super) fn image_machine(image: &Path, watchdog: bool) -> Command {
 
 /// Reads a machine's control line until it ends. Adds its events to the log, and answers its
 /// requests for a fence.
-fn follow(mut line: &UnixStream, id: MountId, log: &Log, switch: &Switch) {
+fn follow(mut line: &UnixStream, id: NodeId, log: &Log, switch: &Switch) {
     let mut rid = String::new();
     for text in BufReader::new(line).lines().map_while(std::io::Result::ok) {
         let words: Vec<&str> = text.split(' ').collect();

@@ -14,12 +14,12 @@ use std::time::Instant;
 use clap::Parser;
 use ostrakon_harness::cargo::{build, cargo, target_folder, workspace};
 use ostrakon_harness::cluster::event::Kind;
-use ostrakon_harness::cluster::{Cluster, PATIENCE};
-use ostrakon_harness::failure::{During, Failure, Result, demand, ensure};
-use ostrakon_harness::processes::{is_there, succeed};
+use ostrakon_harness::cluster::{Cluster, TEST_TIMEOUT};
+use ostrakon_harness::failure::{During, Failure, Result, ensure, ensure_usage};
+use ostrakon_harness::processes::{is_installed, succeed};
 use ostrakon_harness::skipped::without_target;
 
-use super::story::{Fault, Machine, Story};
+use super::scenario::{Fault, Machine, Scenario};
 use guest::Qemu;
 use switch::Switch;
 
@@ -181,14 +181,14 @@ impl Bare {
             target,
             ..
         } = self;
-        if without_target(target)?.is_some() && is_there("rustup") {
+        if without_target(target)?.is_some() && is_installed("rustup") {
             // If this fails, the target is named as missing.
             let _ = succeed(Command::new("rustup").args(["target", "add", target]));
         }
         let how = format!("{qemu} is not installed (Debian: apt-get install {package})");
         Ok(without_target(target)?
             .into_iter()
-            .chain((!is_there(qemu)).then_some(how))
+            .chain((!is_installed(qemu)).then_some(how))
             .collect())
     }
 }
@@ -206,11 +206,11 @@ pub(crate) fn run(mut options: Options) -> Result<()> {
     if options.check {
         return check();
     }
-    demand(
+    ensure_usage(
         (1..=16).contains(&(options.voters + options.linux + options.boards)) && options.clients <= 32,
         || "expected 1 to 16 voters, including boards and Linux nodes, and at most 32 clients".to_owned(),
     )?;
-    demand(options.boards == 0 || options.fence == Fence::Line, || {
+    ensure_usage(options.boards == 0 || options.fence == Fence::Line, || {
         "--firmware with --fence lease: the firmware can fence only by its control line".to_owned()
     })?;
     show(options)
@@ -257,17 +257,17 @@ fn show(options: Options) -> Result<()> {
     ensure(missing.is_empty(), || missing.join("\n"))?;
     let program = |bare: Option<&Bare>| bare.map_or_else(|| Ok(PathBuf::new()), Bare::build);
     let (image, board) = (program(image)?, program(board)?);
-    let mut story = Story::new(new_volume(options, &image)?, &[]);
+    let mut scenario = Scenario::new(new_volume(options, &image)?, &[]);
     for (name, count, machine, votes) in options.hosts() {
         for number in 1..=count {
-            story.add(&format!("{name}{number}"), machine, votes)?;
+            scenario.add(&format!("{name}{number}"), machine, votes)?;
         }
     }
-    let switch = Switch::new(&story.cluster, &story.hosts)?;
+    let switch = Switch::new(&scenario.cluster, &scenario.hosts)?;
     if options.serial {
-        guest::lay_serial_line(story.cluster.folder())?;
+        guest::create_serial_line(scenario.cluster.dir())?;
     }
-    story.qemu = Some(Qemu {
+    scenario.qemu = Some(Qemu {
         image,
         board,
         lease: options.fence == Fence::Lease,
@@ -275,30 +275,30 @@ fn show(options: Options) -> Result<()> {
         switch,
     });
     if options.is_live() {
-        return table::play(&mut story);
+        return table::play(&mut scenario);
     }
     let outcome = if options.pair {
-        pair::script(&mut story, options.only_election)
+        pair::script(&mut scenario, options.only_election)
     } else {
-        script(&mut story, options)
+        script(&mut scenario, options)
     };
-    story.end(outcome)
+    scenario.end(outcome)
 }
 
 fn settings() -> Result<()> {
     let missing = SETTINGS.prepare()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
     let program = SETTINGS.build()?;
-    let folder = tempfile::tempdir_in(target_folder()).during("making a folder")?;
-    ostrakon_harness::settings::play(folder.path(), &|slot| guest::settings_board(&program, slot))
+    let dir = tempfile::tempdir_in(target_folder()).during("creating a directory")?;
+    ostrakon_harness::settings::play(dir.path(), &|slot| guest::settings_board(&program, slot))
 }
 
 fn fram() -> Result<()> {
     let missing: Vec<String> = FRAM.prepare()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
     let program: PathBuf = FRAM.build()?;
-    let folder: tempfile::TempDir = tempfile::tempdir_in(target_folder()).during("making a folder")?;
-    ostrakon_harness::settings::fram::play(folder.path(), &|slot| guest::fram_board(&program, slot))
+    let dir: tempfile::TempDir = tempfile::tempdir_in(target_folder()).during("creating a directory")?;
+    ostrakon_harness::settings::fram::play(dir.path(), &|slot| guest::fram_board(&program, slot))
 }
 
 /// Makes a cluster with a formatted disk.
@@ -310,7 +310,7 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
     let ostrakon = ostrakon.transpose()?.unwrap_or_default();
     let mut cluster = Cluster::unformatted(&ostrakon, &target_folder(), "run-qemu")?;
     if options.keep {
-        println!("Files are kept in {}", cluster.keep_folder().display());
+        println!("Files are kept in {}", cluster.keep_dir().display());
     }
     let voters = options.voters + options.linux + options.boards;
     let quorum = if voters == 2 { 1 } else { voters / 2 + 1 };
@@ -322,7 +322,7 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
         } else {
             DISK_BYTES
         };
-        std::fs::write(cluster.image(), vec![0; bytes]).during("making a disk")?;
+        std::fs::write(cluster.image(), vec![0; bytes]).during("creating a disk")?;
         boot_alone(
             image,
             &[cluster.image()],
@@ -337,110 +337,110 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
     Ok(cluster)
 }
 
-fn script(story: &mut Story, options: Options) -> Result<()> {
-    story.elect("All hosts are powered on", 0..story.hosts.len())?;
-    store::put_items(story, options.items)?;
+fn script(scenario: &mut Scenario, options: Options) -> Result<()> {
+    scenario.elect("All hosts are powered on", 0..scenario.hosts.len())?;
+    store::put_items(scenario, options.items)?;
     if !options.only_election && options.voters + options.linux + options.boards > 1 {
         let (lost, ledger) = if options.has_only_images() {
-            store::across_power_cut(story).map(|(lost, ledger)| (lost, Some(ledger)))?
+            store::across_power_cut(scenario).map(|(lost, ledger)| (lost, Some(ledger)))?
         } else {
-            (story.fail_over(Fault::Kill, true)?, None)
+            (scenario.fail_over(Fault::Kill, true)?, None)
         };
-        story.comes_back(&lost)?;
+        scenario.rejoin(&lost)?;
         if options.fence == Fence::Lease {
-            hang(story)?;
+            hang(scenario)?;
         } else {
             // To a serial line, a frozen machine and a paused one are the same.
             let faults = [Fault::Pause, Fault::Freeze];
             for &fault in &faults[..if options.serial { 1 } else { 2 }] {
-                let lost = story.fail_over(fault, true)?;
-                story.thaw(&lost)?;
-                story.comes_back(&lost)?;
+                let lost = scenario.fail_over(fault, true)?;
+                scenario.thaw(&lost)?;
+                scenario.rejoin(&lost)?;
             }
         }
-        // Linux mounts have their own tests of the rest.
+        // Linux nodes have their own tests of the rest.
         if options.fence == Fence::Line && options.linux + options.boards == 0 {
-            evict(story)?;
-            for (fault, status, words) in [
+            evict(scenario)?;
+            for (fault, status, text) in [
                 (Fault::Panic, guest::EXIT_PANIC, "panic: "),
                 (Fault::Disk, guest::EXIT_DISK_LOST, "the disk is lost"),
                 (Fault::Network, guest::EXIT_NETWORK_LOST, "the network is lost"),
             ] {
-                break_down(story, fault, status, words)?;
+                fail_component(scenario, fault, status, text)?;
             }
         }
         if let Some(ledger) = ledger {
-            story.act("The store has survived all these failovers");
-            ledger.verify_values(story)?;
+            scenario.step("The store has survived all these failovers");
+            ledger.verify_values(scenario)?;
         }
     }
-    store::verify_items(story, options.items)?;
-    story.all_leave()
+    store::verify_items(scenario, options.items)?;
+    scenario.all_leave()
 }
 
 /// One of the leader's components fails. The leader must exit and report why, unless its successor was faster
 /// and had it killed.
-fn break_down(story: &mut Story, fault: Fault, expected: i32, words: &str) -> Result<()> {
+fn fail_component(scenario: &mut Scenario, fault: Fault, expected: i32, text: &str) -> Result<()> {
     // A leader without network may be asked to stop through the disk, before anybody fences it.
-    let lost = story.fail_over(fault, fault != Fault::Network)?;
-    let status = story.cluster.get_mut(lost.mount).wait_exit(PATIENCE)?;
+    let lost = scenario.fail_over(fault, fault != Fault::Network)?;
+    let status = scenario.cluster.get_mut(lost.node).wait_exit(TEST_TIMEOUT)?;
     if let Some(code) = status.code() {
-        let said = story.cluster.get(lost.mount).stderr().contains(words);
-        ensure(code == expected && said, || {
-            format!("ended with {code}, expected {expected} and {words:?}")
+        let printed = scenario.cluster.get(lost.node).stderr().contains(text);
+        ensure(code == expected && printed, || {
+            format!("exited with {code}, expected {expected} and {text:?}")
         })?;
-        story.say(
+        scenario.print(
             Instant::now(),
-            &format!("it logged {words:?}, and exited with status {code}"),
+            &format!("it logged {text:?}, and exited with status {code}"),
         );
     }
-    story.comes_back(&lost)
+    scenario.rejoin(&lost)
 }
 
 /// The leader's main loop hangs permanently. Its watchdog resets it, and it mounts again.
-fn hang(story: &mut Story) -> Result<()> {
-    let (host, ballot) = story.leader()?;
-    if story.hosts[host].machine != Machine::Image {
+fn hang(scenario: &mut Scenario) -> Result<()> {
+    let (host, ballot) = scenario.leader()?;
+    if scenario.hosts[host].machine != Machine::Image {
         return Ok(());
     }
-    story.act("The leader's main loop hangs, until its watchdog resets it");
-    let (from, moment) = (story.cluster.log().mark(), Instant::now());
-    story.order(host, "hang")?;
-    let again = |mount| story.cluster.wait_event(mount, Kind::Started, from);
-    let reset = story.hosts[host].mount.map(again).transpose()?;
+    scenario.step("The leader's main loop hangs, until its watchdog resets it");
+    let (from, moment) = (scenario.cluster.log().mark(), Instant::now());
+    scenario.send_command(host, "hang")?;
+    let again = |node| scenario.cluster.wait_event(node, Kind::Started, from);
+    let reset = scenario.hosts[host].node.map(again).transpose()?;
     let reset = reset.ok_or_else(|| Failure::new("the leader is off"))?;
-    story.say(
+    scenario.print(
         reset.seen,
-        &format!("the watchdog has reset {}", story.hosts[host].name),
+        &format!("the watchdog has reset {}", scenario.hosts[host].name),
     );
-    let (serving, connected) = story.cluster.wait_settled(&story.everyone(), from)?;
-    story.took(
+    let (serving, connected) = scenario.cluster.wait_settled(&scenario.running_nodes(), from)?;
+    scenario.took(
         "failover after a hang, until all are connected",
         connected - moment,
     );
-    story.verify_server(&serving, Some(&ballot))?;
-    story.verify_mounted()
+    scenario.verify_server(&serving, Some(&ballot))?;
+    scenario.verify_mounted()
 }
 
 /// Pauses a client until it is evicted. When it continues, it learns of the eviction and mounts again.
-fn evict(story: &mut Story) -> Result<()> {
-    let Some(host) = story.hosts.iter().position(|host| host.addr.is_none()) else {
+fn evict(scenario: &mut Scenario) -> Result<()> {
+    let Some(host) = scenario.hosts.iter().position(|host| host.addr.is_none()) else {
         return Ok(());
     };
-    story.act("A client is paused until it is evicted");
-    let (_, leader) = story.leader()?;
-    let from = story.cluster.log().mark();
-    story.strike(host, Fault::Pause)?;
-    let mount = story.hosts[host].mount.take();
-    story.verify_mounted()?;
-    story.hosts[host].mount = mount;
-    let mount = mount.ok_or_else(|| Failure::new("the client is off"))?;
-    Qemu::monitor(&story.cluster, mount, "cont")?;
-    story.cluster.wait_event(mount, Kind::Started, from)?;
-    story.cluster.wait_connected(&[mount], from)?;
-    story.say(Instant::now(), "it resumes, and rejoins with a new node ID");
-    story.still_serves(&leader)?;
-    story.verify_mounted()
+    scenario.step("A client is paused until it is evicted");
+    let (_, leader) = scenario.leader()?;
+    let from = scenario.cluster.log().mark();
+    scenario.inject(host, Fault::Pause)?;
+    let node = scenario.hosts[host].node.take();
+    scenario.verify_mounted()?;
+    scenario.hosts[host].node = node;
+    let node = node.ok_or_else(|| Failure::new("the client is off"))?;
+    Qemu::monitor(&scenario.cluster, node, "cont")?;
+    scenario.cluster.wait_event(node, Kind::Started, from)?;
+    scenario.cluster.wait_connected(&[node], from)?;
+    scenario.print(Instant::now(), "it resumes, and rejoins with a new node ID");
+    scenario.still_serves(&leader)?;
+    scenario.verify_mounted()
 }
 
 /// Runs the script with these arguments of run-qemu.
@@ -457,7 +457,7 @@ fn check() -> Result<()> {
     }
     conformance(&IMAGE.build()?)?;
     play("")?;
-    // One image and one Linux mount, so that after each step the other kind serves.
+    // One image and one Linux node, so that after each step the other kind serves.
     play("--voters 1 --clients 1 --linux 1")?;
     play("--fence lease --clients 1")?;
     // The largest number of voters on a volume.
@@ -493,10 +493,10 @@ fn lint(bare: &Bare, verbs: &[&str]) -> Result<bool> {
 /// Core's conformance test must pass with one disk in both slots, and fail with two disks. Then the
 /// image must refuse command lines that cannot work.
 fn conformance(image: &Path) -> Result<()> {
-    let folder = target_folder().join("qemu");
-    let disks = ["one.img", "another.img"].map(|name| folder.join(name));
+    let dir = target_folder().join("qemu");
+    let disks = ["one.img", "another.img"].map(|name| dir.join(name));
     for disk in &disks {
-        std::fs::write(disk, vec![0; SMALL_DISK_BYTES]).during("making a disk")?;
+        std::fs::write(disk, vec![0; SMALL_DISK_BYTES]).during("creating a disk")?;
     }
     let [one, another] = disks.each_ref().map(PathBuf::as_path);
     let runs: [(&[&Path], &str, i32); 10] = [
@@ -515,21 +515,21 @@ fn conformance(image: &Path) -> Result<()> {
         ),
         (&[], "", guest::EXIT_NO_DEVICE),
     ];
-    for (disks, words, expected) in runs {
-        boot_alone(image, disks, words, expected)?;
+    for (disks, text, expected) in runs {
+        boot_alone(image, disks, text, expected)?;
     }
     Ok(())
 }
 
 /// Boots the image without a network and a control line. It must end with the `expected` status.
-fn boot_alone(image: &Path, disks: &[&Path], words: &str, expected: i32) -> Result<()> {
+fn boot_alone(image: &Path, disks: &[&Path], text: &str, expected: i32) -> Result<()> {
     let mut command = guest::image_machine(image, false);
     guest::attach(&mut command, disks);
     command.args(["-device", "virtio-rng-device", "-append"]);
-    let status = command.arg(format!("name=alone {words}")).status();
+    let status = command.arg(format!("name=alone {text}")).status();
     let status = status.during("running QEMU")?;
     ensure(status.code() == Some(expected), || {
         let disks = disks.len();
-        format!("{words:?} with {disks} disks: {status}, expected {expected}")
+        format!("{text:?} with {disks} disks: {status}, expected {expected}")
     })
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 
-use crate::story::{Fault, Lost, Story};
+use crate::scenario::{Fault, Lost, Scenario};
 
 /// The watch is for the keys that begin with this text. These are all keys of the script.
 const PREFIX: &str = "app/";
@@ -27,29 +27,30 @@ pub(super) struct Ledger {
 }
 
 /// Uses the store, cuts the power of the leader while it holds a lock, and checks the store again.
-pub(super) fn across_power_cut(story: &mut Story) -> Result<(Lost, Ledger)> {
-    let (leader, _) = story.leader()?;
-    let others: Vec<usize> = (0..story.hosts.len()).filter(|&host| host != leader).collect();
+pub(super) fn across_power_cut(scenario: &mut Scenario) -> Result<(Lost, Ledger)> {
+    let (leader, _) = scenario.leader()?;
+    let others: Vec<usize> = (0..scenario.hosts.len()).filter(|&host| host != leader).collect();
     let watcher = *others.last().ok_or_else(|| Failure::new("no second host"))?;
-    let mut ledger = Ledger::begin(story, leader, watcher)?;
+    let mut ledger = Ledger::begin(scenario, leader, watcher)?;
 
     // These puts wait for the next leader. Some arrive there before the watcher does.
-    let from = story.cluster.log().mark();
-    let key = |story: &Story, host: usize| format!("{PREFIX}{}", story.hosts[host].name);
-    let lost = story.fail_over_with(Fault::Kill, true, |story| {
-        let put = |&host: &usize| story.order(host, &format!("put {} meanwhile", key(story, host)));
+    let from = scenario.cluster.log().mark();
+    let key = |scenario: &Scenario, host: usize| format!("{PREFIX}{}", scenario.hosts[host].name);
+    let lost = scenario.fail_over_with(Fault::Kill, true, |scenario| {
+        let put =
+            |&host: &usize| scenario.send_command(host, &format!("put {} meanwhile", key(scenario, host)));
         others.iter().try_for_each(put)
     })?;
 
-    story.act("The store has survived the failover");
+    scenario.step("The store has survived the failover");
     for &host in &others {
-        let key = key(story, host);
-        let revision = hear(story, host, from, &format!("put {key}"))?;
+        let key = key(scenario, host);
+        let revision = wait_revision(scenario, host, from, &format!("put {key}"))?;
         ledger.note_put(&key, revision, "meanwhile");
     }
-    ledger.pass_lock_on(story, from)?;
-    ledger.verify_watch(story)?;
-    ledger.verify_values(story)?;
+    ledger.pass_lock_on(scenario, from)?;
+    ledger.verify_watch(scenario)?;
+    ledger.verify_values(scenario)?;
     Ok((lost, ledger))
 }
 
@@ -61,53 +62,58 @@ fn item(number: usize) -> (String, String) {
 }
 
 /// The last host puts this many items.
-pub(super) fn put_items(story: &mut Story, items: usize) -> Result<()> {
+pub(super) fn put_items(scenario: &mut Scenario, items: usize) -> Result<()> {
     if items > 0 {
-        story.act(&format!("A node puts {items} items into the store"));
+        scenario.step(&format!("A node puts {items} items into the store"));
     }
     for (key, value) in (0..items).map(item) {
-        ask(story, story.hosts.len() - 1, &format!("put {key} {value}"), "put")?;
+        request(
+            scenario,
+            scenario.hosts.len() - 1,
+            &format!("put {key} {value}"),
+            "put",
+        )?;
     }
     Ok(())
 }
 
 /// The first host reads each item.
-pub(super) fn verify_items(story: &mut Story, items: usize) -> Result<()> {
+pub(super) fn verify_items(scenario: &mut Scenario, items: usize) -> Result<()> {
     if items > 0 {
-        story.act(&format!("A node reads the {items} items"));
+        scenario.step(&format!("A node reads the {items} items"));
     }
     for (key, value) in (0..items).map(item) {
-        let found = get(story, 0, &key)?;
+        let found = get(scenario, 0, &key)?;
         ensure(found.ends_with(&format!(" {value}")), || {
-            format!("the store has answered {found:?}, expected the value {value}")
+            format!("the store returned {found:?}, expected the value {value}")
         })?;
     }
     Ok(())
 }
 
 impl Ledger {
-    fn begin(story: &mut Story, leader: usize, watcher: usize) -> Result<Self> {
-        story.act("The nodes use the store: put, get, watch and lock");
+    fn begin(scenario: &mut Scenario, leader: usize, watcher: usize) -> Result<Self> {
+        scenario.step("The nodes use the store: put, get, watch and lock");
         let mut ledger = Self {
             watcher,
-            watched_from: ask(story, watcher, &format!("watch {PREFIX}"), "watching")?,
+            watched_from: request(scenario, watcher, &format!("watch {PREFIX}"), "watching")?,
             changes: BTreeMap::new(),
             values: BTreeMap::new(),
         };
         let key = format!("{PREFIX}color");
-        ask(story, watcher, &format!("get {key}"), "missing")?;
+        request(scenario, watcher, &format!("get {key}"), "missing")?;
         for (host, value) in [(leader, "red"), (watcher, "green")] {
-            let revision = ask(story, host, &format!("put {key} {value}"), "put")?;
+            let revision = request(scenario, host, &format!("put {key} {value}"), "put")?;
             ledger.note_put(&key, revision, value);
         }
-        ledger.verify_values(story)?;
-        let token = ask(story, leader, &format!("lock {LOCK}"), "locked")?;
+        ledger.verify_values(scenario)?;
+        let token = request(scenario, leader, &format!("lock {LOCK}"), "locked")?;
         ledger.note_change(LOCK, token, "held");
-        ask(story, watcher, &format!("unlock {LOCK}"), "not_held")?;
-        ask(story, watcher, &format!("lock {LOCK}"), "waiting")?;
-        let [holder, waiter] = [leader, watcher].map(|host| &story.hosts[host].name);
-        let sentence = format!("{holder} holds a lock with token {token}, and {waiter} waits for it");
-        story.say(Instant::now(), &sentence);
+        request(scenario, watcher, &format!("unlock {LOCK}"), "not_held")?;
+        request(scenario, watcher, &format!("lock {LOCK}"), "waiting")?;
+        let [holder, waiter] = [leader, watcher].map(|host| &scenario.hosts[host].name);
+        let message = format!("{holder} holds a lock with token {token}, and {waiter} waits for it");
+        scenario.print(Instant::now(), &message);
         Ok(ledger)
     }
 
@@ -123,34 +129,34 @@ impl Ledger {
     }
 
     /// The watcher gets the lock of the dead leader, and gives it back.
-    fn pass_lock_on(&mut self, story: &Story, from: Mark) -> Result<()> {
-        let freed = hear(story, self.watcher, from, &format!("deleted {LOCK}"))?;
-        let token = hear(story, self.watcher, from, &format!("locked {LOCK}"))?;
+    fn pass_lock_on(&mut self, scenario: &Scenario, from: Mark) -> Result<()> {
+        let freed = wait_revision(scenario, self.watcher, from, &format!("deleted {LOCK}"))?;
+        let token = wait_revision(scenario, self.watcher, from, &format!("locked {LOCK}"))?;
         ensure(freed < token, || {
             format!("the lock was taken in revision {token}, but freed only in {freed}")
         })?;
         self.note_change(LOCK, token, "held");
-        let unlocked = ask(story, self.watcher, &format!("unlock {LOCK}"), "unlocked")?;
+        let unlocked = request(scenario, self.watcher, &format!("unlock {LOCK}"), "unlocked")?;
         for revision in [freed, unlocked] {
             self.changes
                 .insert(revision, format!("deleted {LOCK} {revision}"));
         }
-        let name = &story.hosts[self.watcher].name;
-        let sentence =
+        let name = &scenario.hosts[self.watcher].name;
+        let message =
             format!("the dead leader's lock was released, and {name} acquired it with token {token}");
-        story.say(Instant::now(), &sentence);
+        scenario.print(Instant::now(), &message);
         Ok(())
     }
 
     /// Checks that the watch has reported each revision once, in order, and as it was acknowledged.
-    fn verify_watch(&self, story: &Story) -> Result<()> {
+    fn verify_watch(&self, scenario: &Scenario) -> Result<()> {
         let (first, last) = (self.watched_from + 1, self.changes.last_key_value());
         let (&last, last_line) = last.ok_or_else(|| Failure::new("nothing has changed"))?;
-        wait_line(story, self.watcher, Mark::START, last_line)?;
-        let records = story.cluster.log().since(Mark::START);
+        wait_line(scenario, self.watcher, Mark::START, last_line)?;
+        let records = scenario.cluster.log().since(Mark::START);
         let reported: Vec<Option<&str>> = records
             .iter()
-            .filter_map(|record| line_of(story, self.watcher, record))
+            .filter_map(|record| line_of(scenario, self.watcher, record))
             .filter(|line| line.starts_with("changed ") || line.starts_with("deleted "))
             .map(Some)
             .collect();
@@ -160,57 +166,57 @@ impl Ledger {
         ensure(reported == expected, || {
             format!("the watch has reported {reported:?}, expected {expected:?}")
         })?;
-        let sentence = format!("the watch has reported revisions {first} to {last}, each once");
-        story.say(Instant::now(), &sentence);
+        let message = format!("the watch has reported revisions {first} to {last}, each once");
+        scenario.print(Instant::now(), &message);
         Ok(())
     }
 
     /// Reads each key that was put. It must have its value and its revision.
-    pub(super) fn verify_values(&self, story: &Story) -> Result<()> {
+    pub(super) fn verify_values(&self, scenario: &Scenario) -> Result<()> {
         for (key, expected) in &self.values {
-            let found = get(story, self.watcher, key)?;
+            let found = get(scenario, self.watcher, key)?;
             ensure(found == *expected, || {
-                format!("the store has answered {found:?}, expected {expected:?}")
+                format!("the store returned {found:?}, expected {expected:?}")
             })?;
         }
-        story.say(Instant::now(), "each key in the store has the last value written");
+        scenario.print(Instant::now(), "each key in the store has the last value written");
         Ok(())
     }
 }
 
 /// Reads a key that exists, and returns the line of the response.
-fn get(story: &Story, host: usize, key: &str) -> Result<String> {
-    let from = story.cluster.log().mark();
-    story.order(host, &format!("get {key}"))?;
-    wait_line(story, host, from, &format!("found {key} "))
+fn get(scenario: &Scenario, host: usize, key: &str) -> Result<String> {
+    let from = scenario.cluster.log().mark();
+    scenario.send_command(host, &format!("get {key}"))?;
+    wait_line(scenario, host, from, &format!("found {key} "))
 }
 
-/// Sends a command for a key, and waits for the `answer`. Returns the revision in the response.
-fn ask(story: &Story, host: usize, order: &str, answer: &str) -> Result<u64> {
-    let from = story.cluster.log().mark();
-    story.order(host, order)?;
-    let key = order.split(' ').nth(1).unwrap_or_default();
-    hear(story, host, from, &format!("{answer} {key}"))
+/// Sends a command for a key, and waits for the `response`. Returns the revision in the response.
+fn request(scenario: &Scenario, host: usize, command: &str, response: &str) -> Result<u64> {
+    let from = scenario.cluster.log().mark();
+    scenario.send_command(host, command)?;
+    let key = command.split(' ').nth(1).unwrap_or_default();
+    wait_revision(scenario, host, from, &format!("{response} {key}"))
 }
 
 /// Waits for a line that has these words and a revision. Returns the revision.
-fn hear(story: &Story, host: usize, from: Mark, words: &str) -> Result<u64> {
-    let line = wait_line(story, host, from, &format!("{words} "))?;
-    let revision = line[words.len()..].trim().parse();
+fn wait_revision(scenario: &Scenario, host: usize, from: Mark, prefix: &str) -> Result<u64> {
+    let line = wait_line(scenario, host, from, &format!("{prefix} "))?;
+    let revision = line[prefix.len()..].trim().parse();
     revision.during(format!("reading the revision in {line:?}"))
 }
 
 /// Waits for a line of this host's store client that has this prefix.
-fn wait_line(story: &Story, host: usize, from: Mark, beginning: &str) -> Result<String> {
-    let what = format!("{} to say {beginning:?}", story.hosts[host].name);
-    story.cluster.wait(from, PATIENCE, &what, |record| {
-        let line = line_of(story, host, record)?;
+fn wait_line(scenario: &Scenario, host: usize, from: Mark, beginning: &str) -> Result<String> {
+    let what = format!("{} to print {beginning:?}", scenario.hosts[host].name);
+    scenario.cluster.wait(from, TEST_TIMEOUT, &what, |record| {
+        let line = line_of(scenario, host, record)?;
         line.starts_with(beginning).then(|| line.to_owned())
     })
 }
 
 /// The line in this record, if it comes from this host's store client.
-fn line_of<'a>(story: &Story, host: usize, record: &'a Record) -> Option<&'a str> {
-    let fits = Some(record.mount) == story.hosts[host].mount && record.event.text("event") == Some("store");
+fn line_of<'a>(scenario: &Scenario, host: usize, record: &'a Record) -> Option<&'a str> {
+    let fits = Some(record.node) == scenario.hosts[host].node && record.event.text("event") == Some("store");
     record.event.text("message").filter(|_| fits)
 }

@@ -11,16 +11,16 @@ use std::thread;
 
 use ostrakon_harness::cluster::event::{Event, Kind};
 use ostrakon_harness::cluster::log::{Log, Mark};
-use ostrakon_harness::cluster::{Cluster, MountId};
+use ostrakon_harness::cluster::{Cluster, NodeId};
 use ostrakon_harness::failure::{During, Failure, Result};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, pidfd_send_signal, waitid,
 };
 
-use crate::story::Host;
+use crate::scenario::Host;
 
-/// The fence agent of Linux mounts. It passes each request through a pipe to this program.
+/// The fence agent of Linux nodes. It passes each request through a pipe to this program.
 const AGENT: &str = r#"while IFS='=' read -r key value; do [ "$key" != ostrakon_rid ] || rid=$value; done
 answer=$0.$$
 mkfifo "$answer" && echo "$rid $answer" >"$0.asks" && [ "$(cat "$answer")" = done ]
@@ -31,62 +31,62 @@ mkfifo "$answer" && echo "$rid $answer" >"$0.asks" && [ "$(cat "$answer")" = don
 pub(crate) struct Switch {
     log: Log,
     /// Each node's process handle. Unlike a pid, it is never reused.
-    plugs: Arc<Mutex<Vec<(MountId, OwnedFd)>>>,
+    plugs: Arc<Mutex<Vec<(NodeId, OwnedFd)>>>,
 }
 
 impl Switch {
-    /// The switch of this cluster. It answers the fence agents of Linux mounts.
+    /// The switch of this cluster. It answers the fence agents of Linux nodes.
     pub(super) fn new(cluster: &Cluster, hosts: &[Host]) -> Result<Self> {
         let switch = Self {
             log: cluster.log().clone(),
             plugs: Arc::default(),
         };
-        let [agent, asks, map] = ["agent", "agent.asks", "plugs"].map(|name| cluster.folder().join(name));
+        let [agent, requests, map] = ["agent", "agent.asks", "plugs"].map(|name| cluster.dir().join(name));
         std::fs::write(&agent, AGENT).during("writing a fence agent")?;
         // Without a map, a fence would take all machines for one host: they share an IP address.
         let voters = hosts
             .iter()
             .filter_map(|host| Some(format!("{} plug={}\n", host.addr?, host.name)));
-        std::fs::write(&map, voters.collect::<String>()).during("writing the plugs")?;
-        std::fs::set_permissions(&map, Permissions::from_mode(0o600)).during("hiding the plugs")?;
+        std::fs::write(&map, voters.collect::<String>()).during("writing the fence map")?;
+        std::fs::set_permissions(&map, Permissions::from_mode(0o600)).during("restricting the fence map")?;
         let made = Command::new("mkfifo")
-            .arg(&asks)
+            .arg(&requests)
             .status()
             .during("running mkfifo")?;
         if !made.success() {
             return Err(Failure::new("cannot make a pipe for fence agents"));
         }
         // Also opened for writing, so that there is no EOF when an agent closes the pipe.
-        let asks = File::options()
+        let requests = File::options()
             .read(true)
             .write(true)
-            .open(&asks)
+            .open(&requests)
             .during("opening the agents' pipe")?;
-        let answering = switch.clone();
+        let responder = switch.clone();
         thread::spawn(move || {
-            for line in BufReader::new(asks).lines().map_while(std::io::Result::ok) {
-                let Some((rid, answer)) = line.split_once(' ') else {
+            for line in BufReader::new(requests).lines().map_while(std::io::Result::ok) {
+                let Some((rid, response)) = line.split_once(' ') else {
                     continue;
                 };
-                let word = if answering.silence(rid) { "done" } else { "failed" };
-                let answer = answer.to_owned();
+                let word = if responder.silence(rid) { "done" } else { "failed" };
+                let response = response.to_owned();
                 // Waits for the agent to read, which may be gone.
-                thread::spawn(move || std::fs::write(answer, word));
+                thread::spawn(move || std::fs::write(response, word));
             }
         });
         Ok(switch)
     }
 
-    /// The fence agent and the map for a Linux mount.
-    pub(super) fn agent(&self, folder: &Path) -> [String; 2] {
+    /// The fence agent and the map for a Linux node.
+    pub(super) fn agent(&self, dir: &Path) -> [String; 2] {
         [
-            format!("agent:sh {}/agent", folder.display()),
-            format!("{}/plugs", folder.display()),
+            format!("agent:sh {}/agent", dir.display()),
+            format!("{}/plugs", dir.display()),
         ]
     }
 
-    /// Notes the process of a mount.
-    pub(super) fn plug_in(&self, id: MountId, pid: u32) -> Result<()> {
+    /// Notes the process of a node.
+    pub(super) fn plug_in(&self, id: NodeId, pid: u32) -> Result<()> {
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| Failure::new("a process without a pid"))?;
         let process = pidfd_open(pid, PidfdFlags::empty()).during("looking for a machine's process")?;
@@ -97,30 +97,30 @@ impl Switch {
         Ok(())
     }
 
-    /// Makes sure that no write of a mount can reach the disk any more. `false` if it is unknown.
+    /// Makes sure that no write of a node can reach the disk any more. `false` if it is unknown.
     pub(super) fn silence(&self, rid: &str) -> bool {
         let records = self.log.since(Mark::START);
         let starts = records
             .iter()
             .rev()
             .filter(|record| record.event.kind == Kind::Started);
-        let mut starts = starts.map(|record| (record.mount, record.event.rid.as_deref()));
-        let Some((mount, _)) = starts.clone().find(|(_, started)| *started == Some(rid)) else {
+        let mut starts = starts.map(|record| (record.node, record.event.rid.as_deref()));
+        let Some((node, _)) = starts.clone().find(|(_, started)| *started == Some(rid)) else {
             return false;
         };
         // After a reset, a machine is a new node.
-        if starts.find(|(id, _)| *id == mount) != Some((mount, Some(rid))) {
+        if starts.find(|(id, _)| *id == node) != Some((node, Some(rid))) {
             return true;
         }
         let plugs = self.plugs.lock().unwrap_or_else(PoisonError::into_inner);
-        let process = plugs.iter().find(|(id, _)| *id == mount);
+        let process = plugs.iter().find(|(id, _)| *id == node);
         process.is_some_and(|(_, process)| {
             // Both fail if the process is gone.
             let _ = pidfd_send_signal(process, Signal::KILL);
             let end = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             while matches!(waitid(WaitId::PidFd(process.as_fd()), end), Err(Errno::INTR)) {}
             let event = Event::parse(r#"{"event":"switched_off"}"#).expect("an event");
-            self.log.add(mount, event);
+            self.log.add(node, event);
             true
         })
     }

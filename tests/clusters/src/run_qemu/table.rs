@@ -4,15 +4,15 @@ use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cluster::MountId;
+use ostrakon_harness::cluster::NodeId;
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::output;
 
 use super::guest::Qemu;
-use crate::story::{Fault, Machine, Story};
-use crate::words;
+use crate::describe;
+use crate::scenario::{Fault, Machine, Scenario};
 
 /// Keys that choose a host, in the order of the hosts. The arrows reach all hosts.
 const CHOICES: &str = "123456789";
@@ -24,7 +24,7 @@ const LEAVE_MAX: Duration = Duration::from_secs(20);
 
 /// What the user sees and has chosen.
 struct Table<'a> {
-    story: &'a mut Story,
+    scenario: &'a mut Scenario,
     chosen: usize,
     frozen: Vec<bool>,
     /// The response to the last key.
@@ -32,16 +32,16 @@ struct Table<'a> {
 }
 
 /// Switches all hosts on, and obeys keys until the user quits. Then all hosts leave.
-pub(super) fn play(story: &mut Story) -> Result<()> {
+pub(super) fn play(scenario: &mut Scenario) -> Result<()> {
     let terminal = Terminal::take()?;
     let mut table = Table {
         chosen: 0,
-        frozen: vec![false; story.hosts.len()],
+        frozen: vec![false; scenario.hosts.len()],
         message: String::new(),
-        story,
+        scenario,
     };
-    for host in 0..table.story.hosts.len() {
-        table.story.switch_on(host)?;
+    for host in 0..table.scenario.hosts.len() {
+        table.scenario.power_on(host)?;
     }
     let mut keys = Keys::default();
     loop {
@@ -64,21 +64,21 @@ pub(super) fn play(story: &mut Story) -> Result<()> {
 }
 
 impl Table<'_> {
-    fn mount(&self, host: usize) -> Option<MountId> {
-        let mount = self.story.hosts[host].mount;
-        mount.filter(|&mount| self.story.cluster.get(mount).is_running())
+    fn node(&self, host: usize) -> Option<NodeId> {
+        let node = self.scenario.hosts[host].node;
+        node.filter(|&node| self.scenario.cluster.get(node).is_running())
     }
 
     fn press(&mut self, key: Key) {
-        let last = self.story.hosts.len() - 1;
+        let last = self.scenario.hosts.len() - 1;
         match key {
             Key::Up => self.chosen = self.chosen.saturating_sub(1),
             Key::Down => self.chosen = last.min(self.chosen + 1),
             Key::Char(key) => match CHOICES.find(key) {
                 Some(choice) => self.chosen = last.min(choice),
                 None => {
-                    let done = self.act(self.chosen, key);
-                    let name = &self.story.hosts[self.chosen].name;
+                    let done = self.apply_key(self.chosen, key);
+                    let name = &self.scenario.hosts[self.chosen].name;
                     self.message = match done {
                         Ok(what) => format!("{name} {what}"),
                         Err(failure) => failure.to_string(),
@@ -89,20 +89,20 @@ impl Table<'_> {
     }
 
     /// Does what a key says to a host. Returns what has happened to it.
-    fn act(&mut self, host: usize, key: char) -> Result<&'static str> {
-        let Some(mount) = self.mount(host) else {
+    fn apply_key(&mut self, host: usize, key: char) -> Result<&'static str> {
+        let Some(node) = self.node(host) else {
             if key != 'p' {
                 return Ok("is off. Press p to switch it on");
             }
             self.frozen[host] = false;
-            return self.story.switch_on(host).map(|_| "is switched on");
+            return self.scenario.power_on(host).map(|_| "is switched on");
         };
         Ok(match key {
             'k' | 'p' => {
-                self.story.cluster.kill(mount)?;
+                self.scenario.cluster.kill(node)?;
                 self.frozen[host] = false;
                 if key == 'p' {
-                    self.story.switch_on(host)?;
+                    self.scenario.power_on(host)?;
                     "is power-cycled"
                 } else {
                     "has lost power. Press p to switch it on"
@@ -111,20 +111,20 @@ impl Table<'_> {
             // Without the clock, a machine does not notice the pause.
             'f' | 's' => {
                 let fault = if key == 'f' { Fault::Pause } else { Fault::Freeze };
-                self.story.strike(host, fault)?;
+                self.scenario.inject(host, fault)?;
                 self.frozen[host] = true;
                 "is frozen. Press t to thaw it"
             }
             't' => {
-                self.story.cluster.get_mut(mount).thaw()?;
-                if self.story.hosts[host].machine != Machine::Linux {
-                    Qemu::monitor(&self.story.cluster, mount, "cont")?;
+                self.scenario.cluster.get_mut(node).thaw()?;
+                if self.scenario.hosts[host].machine != Machine::Linux {
+                    Qemu::monitor(&self.scenario.cluster, node, "cont")?;
                 }
                 self.frozen[host] = false;
                 "resumes"
             }
             'u' => {
-                self.story.unmount(host)?;
+                self.scenario.unmount(host)?;
                 "is asked to shut down"
             }
             _ => "is selected. The keys are listed above",
@@ -133,15 +133,15 @@ impl Table<'_> {
 
     /// Thaws all hosts and tells them to leave. Switches those off that do not.
     fn leave(&mut self) -> Result<()> {
-        for host in 0..self.story.hosts.len() {
+        for host in 0..self.scenario.hosts.len() {
             // A host can be fenced at this moment.
-            let _ = self.act(host, 't').and_then(|_| self.act(host, 'u'));
+            let _ = self.apply_key(host, 't').and_then(|_| self.apply_key(host, 'u'));
         }
         let deadline = Instant::now() + LEAVE_MAX;
-        let there = |table: &Self| (0..table.frozen.len()).find_map(|host| table.mount(host));
-        while let Some(mount) = there(self) {
+        let there = |table: &Self| (0..table.frozen.len()).find_map(|host| table.node(host));
+        while let Some(node) = there(self) {
             if Instant::now() > deadline {
-                self.story.cluster.kill(mount)?;
+                self.scenario.cluster.kill(node)?;
             }
             let (rows, columns) = size();
             show(&self.lines(rows), columns)?;
@@ -152,12 +152,12 @@ impl Table<'_> {
 
     /// The table, the keys, and as many of the last events as fit.
     fn lines(&self, rows: usize) -> Vec<String> {
-        let records = self.story.cluster.log().since(Mark::START);
+        let records = self.scenario.cluster.log().since(Mark::START);
         let mut lines = vec![format!(
             "     {:6} {:14} {:>4}   {}",
             "host", "is", "term", "its leader"
         )];
-        for (number, host) in self.story.hosts.iter().enumerate() {
+        for (number, host) in self.scenario.hosts.iter().enumerate() {
             let cursor = if number == self.chosen { '>' } else { ' ' };
             let choice = CHOICES.chars().nth(number).unwrap_or(' ');
             let [is, term, server] = self.state(number, &records);
@@ -172,46 +172,49 @@ impl Table<'_> {
             self.message.clone(),
             String::new(),
         ]);
-        let told = records.iter().rev().filter_map(|record| self.story.tell(record));
-        let mut told: Vec<String> = told.take(rows.saturating_sub(lines.len())).collect();
-        told.reverse();
-        lines.extend(told);
+        let reported = records
+            .iter()
+            .rev()
+            .filter_map(|record| self.scenario.format_event(record));
+        let mut reported: Vec<String> = reported.take(rows.saturating_sub(lines.len())).collect();
+        reported.reverse();
+        lines.extend(reported);
         lines.truncate(rows);
         lines
     }
 
     /// A host's role, its term, and the name of its leader.
     fn state(&self, number: usize, records: &[Record]) -> [String; 3] {
-        let host = &self.story.hosts[number];
-        let mut said: Vec<&Record> = records
+        let host = &self.scenario.hosts[number];
+        let mut printed: Vec<&Record> = records
             .iter()
-            .filter(|record| Some(record.mount) == host.mount)
+            .filter(|record| Some(record.node) == host.node)
             .collect();
         // A machine that has reset itself begins again.
-        let begin = said
+        let begin = printed
             .iter()
             .rposition(|record| record.event.text("event") == Some("started"));
-        said.drain(..begin.unwrap_or_default());
-        let role = words::role(&said, host.addr.is_some());
-        if self.mount(number).is_none() {
+        printed.drain(..begin.unwrap_or_default());
+        let role = describe::role(&printed, host.addr.is_some());
+        if self.node(number).is_none() {
             let is = if role == "has left" { role } else { "off" };
             return [is.to_owned(), String::new(), String::new()];
         }
         let is = if self.frozen[number] { "frozen" } else { role };
-        let term = said.iter().rev().find_map(|record| record.event.term);
+        let term = printed.iter().rev().find_map(|record| record.event.term);
         let server = match role {
-            "voter" | "client" | "serves" | "follows" => said
+            "voter" | "client" | "serves" | "follows" => printed
                 .iter()
                 .rev()
                 .find_map(|record| record.event.text("server_rid")),
             _ => None,
         };
-        let server = server.and_then(|rid| self.story.cluster.by_rid(rid));
+        let server = server.and_then(|rid| self.scenario.cluster.by_rid(rid));
         [
             is.to_owned(),
             term.map_or(String::new(), |term| term.to_string()),
             server
-                .map_or("", |mount| words::host(&self.story.cluster, mount))
+                .map_or("", |node| describe::host(&self.scenario.cluster, node))
                 .to_owned(),
         ]
     }

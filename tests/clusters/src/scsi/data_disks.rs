@@ -34,7 +34,7 @@ pub(super) fn single_path(lab: &mut Lab) -> Result<()> {
     refusals(&mut lab.guests[1])?;
     follow(&mut lab.guests[1])?;
     bar_frozen_leader(lab, &["sda", "sdb"])?;
-    lab.guests[1].type_in("kill $main")?;
+    lab.guests[1].send_line("kill $main")?;
     lead_again(lab)
 }
 
@@ -44,18 +44,18 @@ pub(super) fn multipath(lab: &mut Lab) -> Result<()> {
     let [first, second] = &mut lab.guests;
     return_with_an_old_key(first)?;
     follow(second)?;
-    second.must("for file in /sys/class/iscsi_session/*/recovery_tmo; do echo 1 >$file; done")?;
-    second.order("set_link data off")?;
-    second.must("until grep -qh offline /sys/block/sdb/device/state; do sleep 0.5; done; sleep 8")?;
+    second.run_ok("for file in /sys/class/iscsi_session/*/recovery_tmo; do echo 1 >$file; done")?;
+    second.send_command("set_link data off")?;
+    second.run_ok("until grep -qh offline /sys/block/sdb/device/state; do sleep 0.5; done; sleep 8")?;
     println!("  host 2 has lost one path to each disk");
     bar_frozen_leader(lab, &["sda", "sdb", "sdc", "sdd"])?;
 
     // This target forgets which registration belongs to a path when its session ends.
-    lab.guests[1].order("set_link data on")?;
+    lab.guests[1].send_command("set_link data on")?;
     lab.guests[1].wait("has no registration")?;
     println!("  the paths of host 2 came back without a registration, so it left");
     lab.guests[1].wait(" started ")?;
-    lab.guests[1].type_in("kill $main")?;
+    lab.guests[1].send_line("kill $main")?;
     lead_again(lab)
 }
 
@@ -67,24 +67,24 @@ pub(super) fn nvme(lab: &mut Lab) -> Result<()> {
         skipped::note("NVMe reservations", "the NVMe target of this kernel has none");
         return Ok(());
     }
-    first.must("use_nvme host")?;
-    second.must("use_nvme host")?;
+    first.run_ok("use_nvme host")?;
+    second.run_ok("use_nvme host")?;
     start(first)?;
     first.wait("Set --io-timeout-ms 22250")?;
-    first.must("limit=22250")?;
-    second.must("limit=22250")?;
+    first.run_ok("limit=22250")?;
+    second.run_ok("limit=22250")?;
     first.start(&RUN.replace(":volatile", ""))?;
     first.wait("it does not support APTPL")?;
     lead(first)?;
-    first.must("echo 9000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
+    first.run_ok("echo 9000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
     first.wait("Set --io-timeout-ms 23375")?;
-    first.must("! wait $main && echo 8000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
+    first.run_ok("! wait $main && echo 8000 >/sys/block/nvme0c0n1/queue/io_timeout")?;
     println!("  host 1 did not vote while a write could stall for too long");
     lead(first)?;
     follow(second)?;
-    second.must("echo 1 >/sys/class/nvme/nvme0/delete_controller")?;
+    second.run_ok("echo 1 >/sys/class/nvme/nvme0/delete_controller")?;
     bar_frozen_leader(lab, &["volume", "data"])?;
-    lab.guests[1].type_in("kill $main")?;
+    lab.guests[1].send_line("kill $main")?;
     lead_again(lab)
 }
 
@@ -106,20 +106,20 @@ pub(super) fn lio(lab: &mut Lab) -> Result<()> {
     lead(first)?;
     follow(second)?;
     bar_frozen_leader(lab, &["volume", "data"])?;
-    lab.guests[1].type_in("kill $main")?;
+    lab.guests[1].send_line("kill $main")?;
     lead_again(lab)
 }
 
-/// The leader's path has the key of an earlier mount, as after a power cut of LIO.
+/// The leader's path has the key of an earlier node, as after a power cut of LIO.
 pub(super) fn older_key(lab: &mut Lab) -> Result<()> {
     let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
     lead(first)?;
-    first.must(&format!("{SAVE_KEY}; kill $main; wait $main"))?;
+    first.run_ok(&format!("{SAVE_KEY}; kill $main; wait $main"))?;
     lead(first)?;
     follow(second)?;
-    second.must("kill -STOP $main")?;
-    first.must(&format!("kill -9 $main; {SET_KEY} $key"))?;
-    second.type_in("kill -CONT $main")?;
+    second.run_ok("kill -STOP $main")?;
+    first.run_ok(&format!("kill -9 $main; {SET_KEY} $key"))?;
+    second.send_line("kill -CONT $main")?;
     second.wait("DURABLE")?;
     cannot_write(first, "data")
 }
@@ -128,32 +128,32 @@ pub(super) fn older_key(lab: &mut Lab) -> Result<()> {
 pub(super) fn renamed_holder(lab: &mut Lab) -> Result<()> {
     let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
     lead(first)?;
-    first.must("kill $main; wait $main; printf '%032x\\n' 9 >/etc/machine-id")?;
-    first.must("iscsiadm -m node -T iqn.2026-01.ostrakon:lio --logout && use_lio host")?;
+    first.run_ok("kill $main; wait $main; printf '%032x\\n' 9 >/etc/machine-id")?;
+    first.run_ok("iscsiadm -m node -T iqn.2026-01.ostrakon:lio --logout && use_lio host")?;
     lead(first)?;
     follow(second)?;
-    first.must("kill -9 $main")?;
+    first.run_ok("kill -9 $main")?;
     second.wait("DURABLE")?;
     cannot_write(first, "data")
 }
 
-/// The key of a barred host returns, as after a restart of the target. The second time, the leader
+/// The key of a fenced host returns, as after a restart of the target. The second time, the leader
 /// has mounted again since its fence.
 pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
     prepare(lab, "prepare ext4")?;
     let [first, second] = &mut lab.guests;
     lead(first)?;
-    first.must(SAVE_KEY)?;
+    first.run_ok(SAVE_KEY)?;
     follow(second)?;
-    first.must("kill -9 $main")?;
+    first.run_ok("kill -9 $main")?;
     second.wait("DURABLE")?;
     let mut restore_key = |leader: &mut Guest| {
-        first.must(&format!("{SET_KEY} $key"))?;
+        first.run_ok(&format!("{SET_KEY} $key"))?;
         leader.wait("That host has been fenced again")?;
         cannot_write(first, "data")
     };
     restore_key(second)?;
-    second.must(&format!("{SET_KEY} 0"))?;
+    second.run_ok(&format!("{SET_KEY} 0"))?;
     second.wait("FOUND")?;
     restore_key(second)
 }
@@ -162,14 +162,14 @@ pub(super) fn forgotten_fence(lab: &mut Lab) -> Result<()> {
 pub(super) fn barred_voter(lab: &mut Lab) -> Result<()> {
     prepare(lab, "prepare ext4")?;
     let [first, second] = &mut lab.guests;
-    first.must("ostrakon set-quorum-count /dev/volume 2")?;
+    first.run_ok("ostrakon set-quorum-count /dev/volume 2")?;
     start(first)?;
     first.wait(" started ")?;
     start(second)?;
     let first_leads = first.wait(" connected ")?.text.contains("10.0.0.1:");
     second.wait(" connected ")?;
     let voter = if first_leads { second } else { first };
-    voter.must(&format!("{SET_KEY} 7"))?;
+    voter.run_ok(&format!("{SET_KEY} 7"))?;
     let end = voter.wait(" unmounted ")?.text;
     ensure(end.contains("forced"), || format!("expected a forced end: {end}"))?;
     voter.wait(" connected ").map(drop)
@@ -181,13 +181,13 @@ pub(super) fn open_device(lab: &mut Lab) -> Result<()> {
     prepare(lab, "prepare ext4")?;
     let guest = &mut lab.guests[0];
     lead(guest)?;
-    guest.must("exec 7</proc/$(pidof scribe)/root/dev/sdb; kill $main")?;
+    guest.run_ok("exec 7</proc/$(pidof scribe)/root/dev/sdb; kill $main")?;
     let code = guest.run("wait $main")?;
-    ensure(code == 5, || format!("the stop ended with {code}, expected 5"))?;
-    guest.must("exec 7<&-")?;
+    ensure(code == 5, || format!("the stop exited with {code}, expected 5"))?;
+    guest.run_ok("exec 7<&-")?;
     start(guest)?;
     guest.wait("left a device open")?;
-    guest.must("rm -f /run/ostrakon/*/*.open")?;
+    guest.run_ok("rm -f /run/ostrakon/*/*.open")?;
     start(guest)?;
     guest.wait(" started ").map(drop)
 }
@@ -198,28 +198,28 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     let layers = |cache| format!("[ $(cat /sys/block/[sd][dm]*/queue/write_cache | grep -c {cache}) = 8 ]");
     prepare(lab, stack)?;
     lead(&mut lab.guests[0])?;
-    lab.guests[1].order("quit")?;
+    lab.guests[1].send_command("quit")?;
     lab.boot_again(1)?;
     let [first, second] = &mut lab.guests;
-    second.must(stack)?;
-    second.must("dmsetup --noudevsync create --readonly view --table '0 8 linear /dev/dm-1 0'")?;
-    second.must(&layers("through"))?;
+    second.run_ok(stack)?;
+    second.run_ok("dmsetup --noudevsync create --readonly view --table '0 8 linear /dev/dm-1 0'")?;
+    second.run_ok(&layers("through"))?;
     follow(second)?;
-    second.must(&layers("back"))?;
-    second.must("grep 1 /sys/block/dm-3/ro")?;
+    second.run_ok(&layers("back"))?;
+    second.run_ok("grep 1 /sys/block/dm-3/ro")?;
     println!("  host 2 flushes all paths and all devices on top, and a read-only one has stayed so");
 
-    second.must("kill $main; wait $main; echo 1 >/sys/block/sdb/device/rescan")?;
-    second.must("mount -o remount,ro /sys")?;
+    second.run_ok("kill $main; wait $main; echo 1 >/sys/block/sdb/device/rescan")?;
+    second.run_ok("mount -o remount,ro /sys")?;
     start(second)?;
     second.wait("the kernel does not flush sdb")?;
-    second.must("! wait $main && mount -o remount,rw /sys")?;
+    second.run_ok("! wait $main && mount -o remount,rw /sys")?;
     println!("  host 2 did not vote when it could not scan a disk");
     follow(second)?;
-    first.must("echo write through >/sys/block/sdb/queue/write_cache")?;
+    first.run_ok("echo write through >/sys/block/sdb/queue/write_cache")?;
     first.wait("does not flush the write cache of sdb")?;
-    println!("  host 1 left when its kernel forgot a cache");
-    first.must("kill $main")?;
+    println!("  host 1 left when its kernel stopped flushing a write cache");
+    first.run_ok("kill $main")?;
     second.wait("DURABLE").map(drop)
 }
 
@@ -228,19 +228,19 @@ pub(super) fn late_cache(lab: &mut Lab) -> Result<()> {
     lab.target().set_write_cache(false)?;
     prepare(lab, "echo 1 >/sys/block/sdb/device/rescan && prepare ext4 0 true")?;
     lead(&mut lab.guests[0])?;
-    lab.guests[0].must("grep through /sys/block/dm-2/queue/write_cache")?;
+    lab.guests[0].run_ok("grep through /sys/block/dm-2/queue/write_cache")?;
     lab.target().set_write_cache(true)?;
     let leader = &mut lab.guests[0];
     leader.wait("does not flush the write cache")?;
     leader.wait("The kernel now flushes dm-2")?;
     leader.wait("DURABLE")?;
-    leader.must("! grep through /sys/block/[sd][dm]*/queue/write_cache")
+    leader.run_ok("! grep through /sys/block/[sd][dm]*/queue/write_cache")
 }
 
 /// A standby path of LIO takes reservations, but refuses MODE SENSE (10).
 pub(super) fn standby_path(lab: &mut Lab) -> Result<()> {
     let [first, second] = prepare_lio(lab, LIO_COMPANY)?;
-    second.must(
+    second.run_ok(
         "echo 2 >/sys/kernel/config/target/core/iblock_1/sdb/alua/default_tg_pt_gp/alua_access_state",
     )?;
     first.start("mount /dev/volume --fence scsi:volatile --disk /dev/data")?;
@@ -251,20 +251,20 @@ pub(super) fn standby_path(lab: &mut Lab) -> Result<()> {
 fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
     let options = ["-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"];
     output(tool("mkfs.ext4")?.args(options).arg(lab.disk("data")))?;
-    lab.guests.iter_mut().try_for_each(|guest| guest.must(command))
+    lab.guests.iter_mut().try_for_each(|guest| guest.run_ok(command))
 }
 
 /// Makes the second host the target. The WWID of the volume names this company.
 fn prepare_lio(lab: &mut Lab, company: u32) -> Result<&mut [Guest; 2]> {
     prepare(lab, "prepare ext4")?;
-    lab.guests[1].must(&format!("use_lio target {company:#x} && use_lio host"))?;
-    lab.guests[0].must("use_lio host")?;
+    lab.guests[1].run_ok(&format!("use_lio target {company:#x} && use_lio host"))?;
+    lab.guests[0].run_ok("use_lio host")?;
     Ok(&mut lab.guests)
 }
 
 fn start(guest: &mut Guest) -> Result<()> {
     guest.start(RUN)?;
-    guest.type_in("main=$!")
+    guest.send_line("main=$!")
 }
 
 fn lead(guest: &mut Guest) -> Result<()> {
@@ -285,42 +285,42 @@ fn refuses_volatile_disk(guest: &mut Guest, why: &str) -> Result<()> {
     ] {
         guest.start(command)?;
         guest.wait(why)?;
-        guest.must("wait $!; [ $? = 2 ]")?;
+        guest.run_ok("wait $!; [ $? = 2 ]")?;
     }
     ["volume", "data"]
         .iter()
-        .try_for_each(|disk| guest.must(&format!("sg_persist -n -k /dev/{disk} | grep 'NO registered'")))
+        .try_for_each(|disk| guest.run_ok(&format!("sg_persist -n -k /dev/{disk} | grep 'NO registered'")))
 }
 
-/// A disk that a barred host could zero is refused, and so is one with a thin pool. A host warns if
+/// A disk that a fenced host could zero is refused, and so is one with a thin pool. A host warns if
 /// the leader has other disks.
 fn refusals(guest: &mut Guest) -> Result<()> {
     let limit = "$(echo /sys/block/sdb/device/scsi_disk/*/max_write_same_blocks)";
-    guest.must(&format!("echo 8 >{limit}"))?;
+    guest.run_ok(&format!("echo 8 >{limit}"))?;
     start(guest)?;
     guest.wait("sdb is exported by tgt")?;
-    guest.must(&format!("echo 0 >{limit}"))?;
-    guest.must("dmsetup --noudevsync create pool_tdata --table '0 8 linear /dev/sdb 0'")?;
+    guest.run_ok(&format!("echo 0 >{limit}"))?;
+    guest.run_ok("dmsetup --noudevsync create pool_tdata --table '0 8 linear /dev/sdb 0'")?;
     start(guest)?;
     guest.wait("sdb holds dm-0")?;
-    guest.must("dmsetup --noudevsync remove pool_tdata")?;
+    guest.run_ok("dmsetup --noudevsync remove pool_tdata")?;
     guest.start("run /dev/volume --fence scsi:volatile --disk none -- true")?;
     guest.wait("uses different disks")?;
-    guest.must("kill $!; wait $!")
+    guest.run_ok("kill $!; wait $!")
 }
 
-/// A path is down while its host starts again, so it keeps the key of the earlier mount.
+/// A path is down while its host starts again, so it keeps the key of the earlier node.
 fn return_with_an_old_key(guest: &mut Guest) -> Result<()> {
     lead(guest)?;
-    guest.must("kill $main; wait $main; echo offline >/sys/block/sdb/device/state")?;
+    guest.run_ok("kill $main; wait $main; echo offline >/sys/block/sdb/device/state")?;
     lead(guest)?;
-    guest.must("kill -STOP $main $(pidof scribe); echo running >/sys/block/sdb/device/state")?;
+    guest.run_ok("kill -STOP $main $(pidof scribe); echo running >/sys/block/sdb/device/state")?;
     cannot_write(guest, "sdb")?;
-    guest.must("kill -CONT $main $(pidof scribe)")?;
+    guest.run_ok("kill -CONT $main $(pidof scribe)")?;
     guest.wait("the path sdb has no registration")?;
     guest.wait("FOUND")?;
     guest.wait("DURABLE")?;
-    println!("  a path of host 1 was down at the start; it could not write until host 1 mounted again");
+    println!("  a path of host 1 was down at the start; it could not write until host 1 rejoined");
     Ok(())
 }
 
@@ -329,30 +329,30 @@ fn bar_frozen_leader(lab: &mut Lab, paths: &[&str]) -> Result<()> {
     let data = lab.disk("data");
     let read = || std::fs::read(&data).during("reading the data disk");
     let [first, second] = &mut lab.guests;
-    first.must(&format!("{INTRUDE} && kill -STOP $main"))?;
-    first.order("stop")?;
+    first.run_ok(&format!("{INTRUDE} && kill -STOP $main"))?;
+    first.send_command("stop")?;
     second.wait("barred from the device by a reservation")?;
     second.wait("DURABLE")?;
-    second.must("kill -STOP $(pidof scribe); sleep 1; sync; sync")?;
+    second.run_ok("kill -STOP $(pidof scribe); sleep 1; sync; sync")?;
     let before = read()?;
 
-    first.order("cont")?;
+    first.send_command("cont")?;
     first.wait("scribe: ")?;
     first.run("sync")?;
     paths.iter().try_for_each(|path| cannot_write(first, path))?;
-    first.must("kill -CONT $main")?;
+    first.run_ok("kill -CONT $main")?;
     first.wait("is still in use; this host cannot register")?;
     paths.iter().try_for_each(|path| cannot_write(first, path))?;
-    println!("  host 1 was barred and went on; it did not register while its filesystem was mounted");
+    println!("  host 1 was fenced and resumed; it did not register while its filesystem was mounted");
 
-    first.must("exec 7>&-")?;
+    first.run_ok("exec 7>&-")?;
     first.wait(" connected ")?;
-    first.must("sync")?;
+    first.run_ok("sync")?;
     ensure(read()? == before, || {
-        "the barred host has changed the data disk".to_owned()
+        "the fenced host has changed the data disk".to_owned()
     })?;
-    println!("  host 1 registered again, and no write of it has reached the data disk");
-    second.must("kill -CONT $(pidof scribe)")?;
+    println!("  host 1 registered again, and none of its writes reached the data disk");
+    second.run_ok("kill -CONT $(pidof scribe)")?;
     second.wait("DURABLE").map(drop)
 }
 
@@ -361,7 +361,7 @@ fn cannot_write(guest: &mut Guest, path: &str) -> Result<()> {
     let read = format!("dd if=/dev/{path} of=/tmp/block skip=4095 iflag=direct bs=4096 count=1 status=none");
     let write = format!("dd if=/tmp/block of=/dev/{path} seek=4095 oflag=direct conv=notrunc bs=4096");
     // The first read may report an earlier write of the kernel's cache that has failed.
-    guest.must(&format!(
+    guest.run_ok(&format!(
         "({read} || {read}) && {write} 2>&1 | grep 'Invalid exchange'"
     ))
 }
@@ -372,11 +372,11 @@ fn lead_again(lab: &mut Lab) -> Result<()> {
     second.run("wait $main")?;
     first.wait("FOUND")?;
     first.wait("DURABLE")?;
-    first.must("kill $main; wait $main")?;
-    let mut said = second.said().to_vec();
-    said.extend_from_slice(first.said());
+    first.run_ok("kill $main; wait $main")?;
+    let mut printed = second.output_lines().to_vec();
+    printed.extend_from_slice(first.output_lines());
     let pairs = |word: &'static str| {
-        said.iter().filter_map(move |line| {
+        printed.iter().filter_map(move |line| {
             let mut numbers = line.text.strip_prefix(word)?.split(' ').map(str::parse::<u64>);
             Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
         })

@@ -1,4 +1,4 @@
-//! A write fails on a silent path, and then the leader leaves. If `iscsid` hangs, the write stays
+//! A write fails on an unresponsive path, and then the leader leaves. If `iscsid` hangs, the write stays
 //! in the TCP socket. With NBD it always stays there. It can also wait in the network card.
 
 use ostrakon_harness::failure::{Result, ensure};
@@ -23,8 +23,8 @@ const IN_SOCKET: &str = "connection to port";
 
 pub(super) fn iscsid_works(lab: &mut Lab) -> Result<()> {
     fail_write(lab, AGENT, PROGRAM, "true", CUT_PATH)?;
-    lab.guests[0].order("set_link data on")?;
-    lab.guests[0].must("until grep LOGGED_IN /sys/class/iscsi_session/session2/state; do sleep 1; done")?;
+    lab.guests[0].send_command("set_link data on")?;
+    lab.guests[0].run_ok("until grep LOGGED_IN /sys/class/iscsi_session/session2/state; do sleep 1; done")?;
     ensure(!hand_over(lab)?, || {
         "host 1 was fenced, expected a clean stop".to_owned()
     })?;
@@ -49,9 +49,9 @@ pub(super) fn iscsid_hook(lab: &mut Lab) -> Result<()> {
 pub(super) fn nbd(lab: &mut Lab) -> Result<()> {
     let port = lab.export_by_nbd()?;
     // Only NBD is to lose its path.
-    lab.guests[0].must("iscsiadm -m node -T iqn.2026-01.ostrakon:data --logout")?;
+    lab.guests[0].run_ok("iscsiadm -m node -T iqn.2026-01.ostrakon:data --logout")?;
     let attach = format!("nbd-client 10.0.3.2 {port} /dev/nbd0 -name data -timeout 2");
-    lab.guests[0].must(&format!("until {attach}; do sleep 1; done"))?;
+    lab.guests[0].run_ok(&format!("until {attach}; do sleep 1; done"))?;
     let writer = (
         "run",
         "--disk /dev/nbd0 -- sh -c 'write_once /dev/nbd0; exec sleep 999'",
@@ -60,8 +60,14 @@ pub(super) fn nbd(lab: &mut Lab) -> Result<()> {
     expect_fence(lab, IN_SOCKET)
 }
 
-/// The first host leads, and runs the command `harm`. Then its QEMU gets the `order`.
-fn fail_write(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str, order: &str) -> Result<()> {
+/// The first host leads, and runs the command `fault`. Then its QEMU gets the `monitor_command`.
+fn fail_write(
+    lab: &mut Lab,
+    fence: &str,
+    (command, writer): Writer,
+    fault: &str,
+    monitor_command: &str,
+) -> Result<()> {
     let [first, second] = &mut lab.guests;
     first.run("echo 1 >/sys/class/iscsi_session/session2/recovery_tmo")?;
     first.start(&format!("{command} /dev/sda {fence} {writer}"))?;
@@ -69,16 +75,16 @@ fn fail_write(lab: &mut Lab, fence: &str, (command, writer): Writer, harm: &str,
     second.start(&format!("run /dev/sda {fence} --disk /dev/sdb -- append"))?;
     second.wait("connected")?;
 
-    first.run(harm)?;
-    first.order(order)?;
-    first.type_in("touch /tmp/go")?;
+    first.run(fault)?;
+    first.send_command(monitor_command)?;
+    first.send_line("touch /tmp/go")?;
     first.wait("CANNOT WRITE").map(drop)
 }
 
 /// Returns whether the first host was off when the next program began.
 fn hand_over(lab: &mut Lab) -> Result<bool> {
     let [first, second] = &mut lab.guests;
-    first.type_in("kill $!")?;
+    first.send_line("kill $!")?;
     let begins = second.wait("BEGINS")?.at;
     second.wait("DURABLE")?;
     Ok(first.was_off_before(begins))
@@ -87,6 +93,6 @@ fn hand_over(lab: &mut Lab) -> Result<bool> {
 fn expect_fence(lab: &mut Lab, reason: &str) -> Result<()> {
     ensure(hand_over(lab)?, || "host 1 was not fenced".to_owned())?;
     lab.guests[0].wait(reason)?;
-    println!("  host 1 named the connection, and was off before the next program began");
+    println!("  host 1 reported the connection, and was off before the next program began");
     report_records(lab, "data")
 }

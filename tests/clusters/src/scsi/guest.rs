@@ -10,7 +10,7 @@ use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result};
 
 use super::target::Target;
-use crate::console::{Console, PATIENCE};
+use crate::console::{Console, TEST_TIMEOUT};
 use crate::monitor;
 
 /// What the guests boot, and what stays when a guest ends.
@@ -87,7 +87,7 @@ impl Guest {
     /// Starts `ostrakon` in the background, as a voter with the guest's address.
     pub(super) fn start(&mut self, arguments: &str) -> Result<()> {
         let (command, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
-        self.console.type_in(&format!(
+        self.console.send_line(&format!(
             "ostrakon {command} --server-addr 10.0.0.{}:7000 {rest} &",
             self.number
         ))
@@ -95,12 +95,15 @@ impl Guest {
 
     /// Sends a QEMU monitor command: `stop` freezes the machine, `cont` resumes it, `quit` switches it off,
     /// and `set_link DISK off` cuts the path to a disk.
-    pub(super) fn order(&self, order: &str) -> Result<()> {
+    pub(super) fn send_command(&self, command: &str) -> Result<()> {
         let ordered = TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|stream| {
-            stream.set_read_timeout(Some(PATIENCE))?;
-            monitor::order(stream, order)
+            stream.set_read_timeout(Some(TEST_TIMEOUT))?;
+            monitor::send_command(stream, command)
         });
-        ordered.during(format!("telling the monitor of guest {}: {order}", self.number))
+        ordered.during(format!(
+            "sending to the monitor of guest {}: {command}",
+            self.number
+        ))
     }
 }
 

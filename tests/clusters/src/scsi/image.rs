@@ -72,7 +72,7 @@ const SOURCES: [(&str, &str); 2] = [
 ];
 
 /// Directories of a guest. The last two are for open-iscsi.
-const FOLDERS: [&str; 9] = [
+const DIRS: [&str; 9] = [
     "bin",
     "dev",
     "proc",
@@ -92,12 +92,7 @@ pub(super) struct Kernel {
 
 impl Kernel {
     pub(super) fn find(root: &Path) -> std::result::Result<Self, String> {
-        let none = || {
-            format!(
-                "no boot/vmlinuz-* with the modules that belong to it in {}",
-                root.display()
-            )
-        };
+        let none = || format!("no boot/vmlinuz-* with matching modules in {}", root.display());
         let entries = fs::read_dir(root.join("boot")).map_err(|_| none())?;
         for entry in entries.flatten() {
             let name = entry.file_name();
@@ -105,8 +100,8 @@ impl Kernel {
                 continue;
             };
             let mut modules = BTreeMap::new();
-            for folder in ["lib/modules", "usr/lib/modules"] {
-                collect(&root.join(folder).join(version), &mut modules);
+            for dir in ["lib/modules", "usr/lib/modules"] {
+                collect(&root.join(dir).join(version), &mut modules);
             }
             if modules.contains_key("iscsi_tcp") {
                 return Ok(Self {
@@ -119,12 +114,12 @@ impl Kernel {
     }
 
     /// Adds a module after all modules that it needs.
-    fn add(&self, name: &str, order: &mut Vec<PathBuf>) -> Result<()> {
+    fn add(&self, name: &str, command: &mut Vec<PathBuf>) -> Result<()> {
         let Some(path) = self.modules.get(&name.replace('-', "_")) else {
             // The module is built in.
             return Ok(());
         };
-        if order.contains(path) {
+        if command.contains(path) {
             return Ok(());
         }
         let bytes = read_module(path)?;
@@ -138,16 +133,16 @@ impl Kernel {
                 .split(',')
                 .filter(|name| !name.is_empty())
             {
-                self.add(needed, order)?;
+                self.add(needed, command)?;
             }
         }
-        order.push(path.clone());
+        command.push(path.clone());
         Ok(())
     }
 }
 
-fn collect(folder: &Path, modules: &mut BTreeMap<String, PathBuf>) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn collect(dir: &Path, modules: &mut BTreeMap<String, PathBuf>) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         // Follows no links: the directory of modules links to that of the kernel's sources.
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -178,8 +173,8 @@ fn read_module(path: &Path) -> Result<Vec<u8>> {
         .output()
         .during(&action)?;
     if !ended.status.success() {
-        let complaint = String::from_utf8_lossy(&ended.stderr);
-        return Err(Failure::new(format!("{action}: {complaint}")));
+        let error = String::from_utf8_lossy(&ended.stderr);
+        return Err(Failure::new(format!("{action}: {error}")));
     }
     Ok(ended.stdout)
 }
@@ -187,48 +182,46 @@ fn read_module(path: &Path) -> Result<Vec<u8>> {
 /// Finds a program in PATH, or in the sbin directories.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
-    folders
-        .map(|folder| folder.join(program))
-        .find(|path| path.is_file())
+    let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    dirs.map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 /// A tool that makes or checks filesystems.
 pub(super) fn tool(name: &str) -> Result<Command> {
     let found = find(name).map(Command::new);
-    found.ok_or_else(|| Failure::new(format!("{name} is not there; install e2fsprogs and xfsprogs")))
+    found.ok_or_else(|| Failure::new(format!("{name} is not installed; install e2fsprogs and xfsprogs")))
 }
 
 /// Packs the archive.
-pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<PathBuf> {
-    let root = folder.join("root");
-    for name in FOLDERS {
-        fs::create_dir_all(root.join(name)).during("making the guests' folders")?;
+pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, dir: &Path) -> Result<PathBuf> {
+    let root = dir.join("root");
+    for name in DIRS {
+        fs::create_dir_all(root.join(name)).during("creating the guests' directories")?;
     }
     let found = PROGRAMS.iter().filter_map(|&name| Some((name, find(name)?)));
     let mut programs: Vec<_> = found.chain([("ostrakon", ostrakon.to_owned())]).collect();
     for (name, source) in SOURCES {
-        programs.push((name, compile(folder, name, source)?));
+        programs.push((name, compile(dir, name, source)?));
     }
     for (name, program) in programs {
         copy(&program, &root.join("bin").join(name))?;
         for library in libraries(&program)? {
             let inside = root.join(library.strip_prefix("/").unwrap_or(&library));
             if let Some(parent) = inside.parent() {
-                fs::create_dir_all(parent).during("making the guests' folders")?;
+                fs::create_dir_all(parent).during("creating the guests' directories")?;
             }
             copy(&library, &inside)?;
         }
     }
-    let mut order = Vec::new();
+    let mut command = Vec::new();
     for name in MODULES {
-        kernel.add(name, &mut order)?;
+        kernel.add(name, &mut command)?;
     }
-    copy_modules(&order, &root.join("modules"))?;
+    copy_modules(&command, &root.join("modules"))?;
     for name in OPTIONAL_MODULES {
-        let mut more = order.clone();
+        let mut more = command.clone();
         kernel.add(name, &mut more)?;
-        copy_modules(&more[order.len()..], &root.join("optional").join(name))?;
+        copy_modules(&more[command.len()..], &root.join("optional").join(name))?;
     }
     for (name, text) in SCRIPTS {
         let script = root.join(name);
@@ -238,24 +231,24 @@ pub(super) fn initrd(kernel: &Kernel, ostrakon: &Path, folder: &Path) -> Result<
     }
     let pack = "find . | busybox cpio -o -H newc >../initrd";
     output(Command::new("sh").args(["-c", pack]).current_dir(root))?;
-    Ok(folder.join("initrd"))
+    Ok(dir.join("initrd"))
 }
 
 /// Copies modules, with names that keep their order.
-fn copy_modules(modules: &[PathBuf], folder: &Path) -> Result<()> {
-    fs::create_dir_all(folder).during("making the guests' folders")?;
+fn copy_modules(modules: &[PathBuf], dir: &Path) -> Result<()> {
+    fs::create_dir_all(dir).during("creating the guests' directories")?;
     for (number, module) in modules.iter().enumerate() {
         let name = format!("{number:02}-{}.ko", module_name(module).unwrap_or_default());
-        fs::write(folder.join(&name), read_module(module)?).during(format!("writing {name}"))?;
+        fs::write(dir.join(&name), read_module(module)?).during(format!("writing {name}"))?;
     }
     Ok(())
 }
 
-fn compile(folder: &Path, name: &str, source: &str) -> Result<PathBuf> {
+fn compile(dir: &Path, name: &str, source: &str) -> Result<PathBuf> {
     let file = format!("{name}.c");
-    fs::write(folder.join(&file), source).during(format!("writing {file}"))?;
-    output(Command::new("cc").args(["-o", name, &file]).current_dir(folder))?;
-    Ok(folder.join(name))
+    fs::write(dir.join(&file), source).during(format!("writing {file}"))?;
+    output(Command::new("cc").args(["-o", name, &file]).current_dir(dir))?;
+    Ok(dir.join(name))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

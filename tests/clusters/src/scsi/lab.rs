@@ -18,7 +18,7 @@ pub(super) struct Lab {
     pub(super) guests: [Guest; 2],
     world: World,
     /// The guests' output from earlier boots.
-    said: Vec<Line>,
+    printed: Vec<Line>,
 }
 
 impl Lab {
@@ -30,21 +30,25 @@ impl Lab {
             guest.wait("READY")?;
         }
         let formatted = guests[0].run("ostrakon format /dev/sda --quorum-count 1")?;
-        ensure(formatted == 0, || format!("formatting ended with {formatted}"))?;
-        let said = Vec::new();
-        Ok(Self { guests, world, said })
+        ensure(formatted == 0, || format!("formatting exited with {formatted}"))?;
+        let printed = Vec::new();
+        Ok(Self {
+            guests,
+            world,
+            printed,
+        })
     }
 
     /// Boots a guest again that is off.
     pub(super) fn boot_again(&mut self, index: usize) -> Result<()> {
-        self.said.extend_from_slice(self.guests[index].said());
+        self.printed.extend_from_slice(self.guests[index].output_lines());
         self.guests[index] = Guest::boot(&self.world, index)?;
         self.guests[index].wait("READY").map(drop)
     }
 
     /// Boots a guest on another kind of machine.
     pub(super) fn replace_machine(&mut self, index: usize, machine: &'static str) -> Result<()> {
-        self.guests[index].order("quit")?;
+        self.guests[index].send_command("quit")?;
         self.world.machine = machine;
         self.boot_again(index)
     }
@@ -72,25 +76,25 @@ impl Lab {
 
     /// Checks the records of all programs on a disk, and returns how many were durable.
     pub(super) fn check_records(&mut self, disk: &str) -> Result<usize> {
-        let mut said = self.said.clone();
+        let mut printed = self.printed.clone();
         for guest in &mut self.guests {
-            said.extend_from_slice(guest.said());
+            printed.extend_from_slice(guest.output_lines());
         }
         // The programs are still running, so read their output first and the disk afterwards.
         let disk = std::fs::read(self.world.target.disk(disk)).during("reading a disk")?;
-        records::check(&said, &disk)
+        records::check(&printed, &disk)
     }
 }
 
 /// Starts the target with a data disk of this size, and packs what the guests boot.
 pub(super) fn world(kernel: &Kernel, ostrakon: &Path, data_bytes: u64, verbose: bool) -> Result<World> {
     let sandbox = Sandbox::create(&target_folder(), "scsi")?;
-    let reaper = Reaper::start(sandbox.folder())?;
+    let reaper = Reaper::start(sandbox.dir())?;
     let port = free_port()?;
     Ok(World {
         kernel: kernel.image.clone(),
-        initrd: image::initrd(kernel, ostrakon, sandbox.folder())?,
-        target: Target::start(sandbox.folder(), port, data_bytes, &reaper)?,
+        initrd: image::initrd(kernel, ostrakon, sandbox.dir())?,
+        target: Target::start(sandbox.dir(), port, data_bytes, &reaper)?,
         portals: [port; 2],
         machine: "-device i6300esb",
         variables: String::new(),

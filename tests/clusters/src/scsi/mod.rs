@@ -6,12 +6,12 @@ mod data_disks;
 mod failed_write;
 mod guest;
 mod image;
+mod in_flight;
 mod lab;
 mod records;
 mod refused_commit;
 mod scenarios;
 mod target;
-mod under_way;
 mod watchdog;
 mod witness;
 
@@ -35,28 +35,28 @@ use scenarios::Scenario;
 pub(crate) struct Options {
     #[command(subcommand)]
     command: Option<Command>,
-    /// The scenarios to play (default: all)
-    /// - reservation: a frozen host is barred from the disk by --fence scsi, and goes on
-    /// - twin: --fence scsi bars a running host that looks like an earlier boot of its successor
-    /// - late-claim: a mount with --fence scsi claims a volume that was in use when it started
-    /// - barred-data: a frozen host with a mounted ext4 is barred, goes on, and leads again
+    /// The scenarios to run (default: all)
+    /// - reservation: a frozen host is fenced by --fence scsi, and resumes
+    /// - twin: --fence scsi fences a running host that looks like an earlier boot of its successor
+    /// - late-claim: a node with --fence scsi claims a volume that was in use when it started
+    /// - barred-data: a frozen host with a mounted ext4 is fenced, resumes, and leads again
     /// - barred-paths: the same through multipath and a volume on top, while paths come and go
     /// - barred-nvme: the same with NVMe over TCP; needs Linux 6.13
     /// - barred-lio: the same with the target LIO, which only --fence scsi:volatile accepts
     /// - volatile-data: --fence scsi accepts the volume, and refuses a data disk of LIO
     /// - older-key: LIO has an older key of the leader's host; the fence removes it
-    /// - forgotten-fence: the key of a barred host returns; the leader bars it again, and says so
-    /// - renamed-holder: the leader holds the reservation of LIO under an earlier machine id; it is barred
+    /// - forgotten-fence: the key of a fenced host reappears; the leader fences it again, and reports that
+    /// - renamed-holder: the leader holds the reservation of LIO under an earlier machine id; it is fenced
     /// - barred-voter: a voter of the last quorum loses its key; it does not wait for other voters
     /// - hidden-cache: a host boots without a key; its kernel must still flush the write caches
-    /// - late-cache: the storage turns a write cache on; the leader mounts again, and flushes it
-    /// - standby-path: a path of LIO is in the ALUA state standby; a mount still registers
+    /// - late-cache: the storage turns a write cache on; the leader rejoins, and flushes it
+    /// - standby-path: a path of LIO is in the ALUA state standby; a node still registers
     /// - open-device: a disk stays open after its program; the host does not register again
-    /// - refused-commit: shows whether fsync on ext4 and XFS reports what a barred host has lost
+    /// - refused-commit: shows whether fsync on ext4 and XFS reports what a fenced host has lost
     /// - power-switch: a host is frozen, loses its path to the volume, or loses power
     /// - watchdog: ostrakon freezes, or writes hang; --fence lease with a watchdog device
-    /// - time-outs: --fence lease alone; the kernel's time-outs are refused, and the advice holds
-    /// - iscsid-works: a write fails on a silent path; after a new login the host stops cleanly
+    /// - time-outs: --fence lease alone; the default kernel timeouts are rejected, and the advice works
+    /// - iscsid-works: a write fails on an unresponsive path; after a new login the host stops cleanly
     /// - stalled-card: a failed write stays in the network card; the host is fenced
     /// - iscsid-hangs: a program's failed write stays in its socket; the host is fenced
     /// - iscsid-hook: a hook's failed write stays in its socket; the watchdog resets the host
@@ -64,16 +64,16 @@ pub(crate) struct Options {
     /// - aio: a write of Linux AIO outlives its program in a blocked session; the host is fenced
     /// - multipath: the same write waits in a multipath device
     /// - sg: a raw SCSI write to one path outlives its program; the host is fenced
-    /// - stale-read: an old read is under way on the successor; its program sees the new data
+    /// - stale-read: an old read is in flight on the successor; its program sees the new data
     /// - reboot: a watchdog that a reboot stops is refused; another one ends a reboot that hangs
     /// - wdctl: ostrakon is killed, and another program tries to stop the watchdog
-    /// - slow-reset: the watchdog counts its time-out twice, and a late kill of ostrakon feeds it
+    /// - slow-reset: the watchdog counts its timeout twice, and a late kill of ostrakon feeds it
     /// - clean-stop: a leader with a watchdog leaves; its host is not reset
-    /// - nfs-witness: two copies with a witness on NFS; a host, the server and the file fail in turn;
+    /// - nfs-witness: two replicas with a witness on NFS; a host, the NFS server and the file fail in turn;
     ///   needs --binary with a release build
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,
-    /// The folder with boot/vmlinuz-* and lib/modules/*
+    /// The directory with boot/vmlinuz-* and lib/modules/*
     #[arg(long, global = true, default_value = "/")]
     kernel_root: PathBuf,
     /// The program `ostrakon` to test (default: a debug build of this source)
@@ -94,7 +94,7 @@ const MISSING: &str = "\
 apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client sg3-utils gcc \
 e2fsprogs xfsprogs
 and a kernel, without installing it: apt-get download linux-image-VERSION-amd64 (what linux-image-amd64 depends on),
-dpkg-deb --extract THAT.deb FOLDER, and --kernel-root FOLDER";
+dpkg-deb --extract THAT.deb DIR, and --kernel-root DIR";
 
 pub(crate) fn run(options: Options) -> Result<()> {
     let mut chosen = options.scenarios;
@@ -114,12 +114,12 @@ pub(crate) fn run(options: Options) -> Result<()> {
         return campaign::run(&campaign, &kernel, &ostrakon, options.verbose);
     }
     for (name, play) in chosen {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let skipped_before = skipped::count();
         println!("{name}");
         play(&mut Lab::start(&kernel, &ostrakon, options.verbose)?)?;
         if skipped::count() == skipped_before {
-            println!("  ok after {} s", begun.elapsed().as_secs());
+            println!("  ok after {} s", started_at.elapsed().as_secs());
         }
     }
     Ok(())
@@ -135,7 +135,7 @@ fn missing(root: &Path) -> std::result::Result<Kernel, String> {
     let programs = ["qemu-system-x86_64", "qemu-nbd", "tgtd", "tgtadm", "cc"];
     let mut programs = programs.iter().chain(&image::PROGRAMS);
     match programs.find(|program| image::find(program).is_none()) {
-        Some(program) => Err(format!("{program} is not there")),
+        Some(program) => Err(format!("{program} is not installed")),
         None => Kernel::find(root),
     }
 }

@@ -18,8 +18,8 @@ const FSYNC: &str = "dd count=0 conv=fsync status=none 1>&";
 pub(super) fn play(lab: &mut Lab) -> Result<()> {
     // A flush would be refused, and would make `fsync` fail.
     lab.target().set_write_cache(false)?;
-    lab.guests[0].must("echo 1 >/sys/block/sdb/device/rescan && mkdir /data")?;
-    lab.guests[1].must(&format!(
+    lab.guests[0].run_ok("echo 1 >/sys/block/sdb/device/rescan && mkdir /data")?;
+    lab.guests[1].run_ok(&format!(
         "sg_persist -n -k /dev/sdb; {PERSIST} --register --param-sark=1"
     ))?;
     for (kind, options) in FILESYSTEMS {
@@ -34,25 +34,25 @@ pub(super) fn play(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// Changes a file and a directory on a barred host. Returns whether `fsync` fails for each.
+/// Changes a file and a directory on a fenced host. Returns whether `fsync` fails for each.
 fn fsync_lost_changes(lab: &mut Lab, kind: &str) -> Result<[bool; 2]> {
     let [barred, holder] = &mut lab.guests;
     let mount = format!("mount -t {kind} /dev/sdb /data");
-    barred.must(&format!(
+    barred.run_ok(&format!(
         "for module in /optional/{kind}/*; do insmod $module; done; {mount}"
     ))?;
-    barred.must("exec 6>/data/other 7>/data/file 8</data")?;
-    barred.must(&format!("{FSYNC}6 && {FSYNC}7 && {FSYNC}8"))?;
+    barred.run_ok("exec 6>/data/other 7>/data/file 8</data")?;
+    barred.run_ok(&format!("{FSYNC}6 && {FSYNC}7 && {FSYNC}8"))?;
 
-    holder.must(&format!("{PERSIST} --reserve --param-rk=1 --prout-type=5"))?;
-    barred.must("truncate -s 1 /data/file /data/other /data/new")?;
-    barred.must(&format!("! {FSYNC}6"))?;
+    holder.run_ok(&format!("{PERSIST} --reserve --param-rk=1 --prout-type=5"))?;
+    barred.run_ok("truncate -s 1 /data/file /data/other /data/new")?;
+    barred.run_ok(&format!("! {FSYNC}6"))?;
     let directory = barred.run(&format!("{FSYNC}8"))?;
     let file = barred.run(&format!("{FSYNC}7"))?;
-    barred.must("exec 6>&- 7>&- 8<&-; umount /data")?;
+    barred.run_ok("exec 6>&- 7>&- 8<&-; umount /data")?;
 
-    holder.must(&format!("{PERSIST} --release --param-rk=1 --prout-type=5"))?;
-    barred.must(&format!(
+    holder.run_ok(&format!("{PERSIST} --release --param-rk=1 --prout-type=5"))?;
+    barred.run_ok(&format!(
         "{mount} && [ ! -s /data/file -a ! -e /data/new ] && umount /data"
     ))?;
     Ok([file != 0, directory != 0])

@@ -6,7 +6,7 @@ use ostrakon_harness::failure::{Result, ensure};
 
 use super::guest::Guest;
 use super::lab::Lab;
-use super::{data_disks, failed_write, refused_commit, under_way, watchdog, witness};
+use super::{data_disks, failed_write, in_flight, refused_commit, watchdog, witness};
 use crate::console::OFF;
 
 /// A name, and the function that plays it.
@@ -32,16 +32,16 @@ pub(super) const ALL: [Scenario; 34] = [
     ("refused-commit", refused_commit::play),
     ("power-switch", power_switch),
     ("watchdog", watchdog),
-    ("time-outs", time_outs),
+    ("time-outs", timeouts),
     ("iscsid-works", failed_write::iscsid_works),
     ("stalled-card", failed_write::stalled_card),
     ("iscsid-hangs", failed_write::iscsid_hangs),
     ("iscsid-hook", failed_write::iscsid_hook),
     ("nbd", failed_write::nbd),
-    ("aio", under_way::aio),
-    ("multipath", under_way::multipath),
-    ("sg", under_way::sg),
-    ("stale-read", under_way::stale_read),
+    ("aio", in_flight::aio),
+    ("multipath", in_flight::multipath),
+    ("sg", in_flight::sg),
+    ("stale-read", in_flight::stale_read),
     ("reboot", watchdog::reboot),
     ("wdctl", watchdog::wdctl),
     ("slow-reset", watchdog::slow_reset),
@@ -69,24 +69,24 @@ fn reservation(lab: &mut Lab) -> Result<()> {
         guest.start(RESERVING_MOUNT)?;
         guest.wait("\"event\":\"connected\"")?;
     }
-    first.type_in("OSTRAKON_TERM=1 append /dev/sda &")?;
+    first.send_line("OSTRAKON_TERM=1 append /dev/sda &")?;
     first.wait("DURABLE")?;
 
-    first.order("stop")?;
+    first.send_command("stop")?;
     let report = second.wait("\"event\":\"fence_report\"")?.text;
     ensure(report.contains("barred from the device by a reservation"), || {
-        format!("the second host says of its fence: {report}")
+        format!("unexpected fence report from the second host: {report}")
     })?;
     second.wait("\"event\":\"serving\"")?;
-    second.type_in("OSTRAKON_TERM=2 append /dev/sda &")?;
+    second.send_line("OSTRAKON_TERM=2 append /dev/sda &")?;
     second.wait("DURABLE")?;
-    println!("  the first host was frozen; the second barred it, serves and writes");
+    println!("  the first host was frozen; the second fenced it, serves and writes");
 
-    first.order("cont")?;
+    first.send_command("cont")?;
     first.wait("TERM 1 CANNOT WRITE")?;
     first.wait("\"server_addr\":\"10.0.0.2:7000\"")?;
     second.wait("DURABLE")?;
-    println!("  the first host went on: the disk refused its write, and it came back as a client");
+    println!("  the first host resumed: the disk refused its write, and it came back as a client");
     report_records(lab, "volume")
 }
 
@@ -97,17 +97,17 @@ fn twin(lab: &mut Lab) -> Result<()> {
     first.start(RESERVING_MOUNT)?;
     first.wait("\"event\":\"connected\"")?;
     first.run("killall -STOP ostrakon")?;
-    first.order("set_link cable off")?;
-    first.type_in("OSTRAKON_TERM=1 append /dev/sda &")?;
+    first.send_command("set_link cable off")?;
+    first.send_line("OSTRAKON_TERM=1 append /dev/sda &")?;
     first.wait("DURABLE")?;
 
     let code = second.run("printf '%032x\\n' 1 >/etc/machine-id && ip address add 10.0.0.1/24 dev eth0")?;
-    ensure(code == 0, || format!("making the twin ended with {code}"))?;
-    second.type_in(&format!(
+    ensure(code == 0, || format!("creating the twin exited with {code}"))?;
+    second.send_line(&format!(
         "ostrakon {RESERVING_MOUNT} --server-addr 10.0.0.1:7000 &"
     ))?;
     second.wait("\"event\":\"serving\"")?;
-    second.type_in("OSTRAKON_TERM=2 append /dev/sda &")?;
+    second.send_line("OSTRAKON_TERM=2 append /dev/sda &")?;
     second.wait("DURABLE 2 10")?;
     report_records(lab, "volume")?;
     lab.guests[0].wait("TERM 1 CANNOT WRITE")?;
@@ -115,31 +115,31 @@ fn twin(lab: &mut Lab) -> Result<()> {
     Ok(())
 }
 
-/// A mount starts while the volume is claimed, and the claim ends before the mount registers. The
-/// mount must then claim the volume. Otherwise the next start would not notice its hung writes.
+/// A node starts while the volume is claimed, and the claim ends before the node registers. The
+/// node must then claim the volume. Otherwise the next start would not notice its hung writes.
 fn late_claim(lab: &mut Lab) -> Result<()> {
     const CLAIM: &str = "dmsetup --noudevsync create claim --table '0 8 linear /dev/sda 0'";
     let guest = &mut lab.guests[0];
-    guest.must(CLAIM)?;
+    guest.run_ok(CLAIM)?;
     guest.start(RESERVING_MOUNT)?;
-    // The mount makes its lock file between its first try and its registration.
-    guest.must("until set -- /run/ostrakon/*/*.lock; [ -e $1 ]; do :; done; kill -STOP $!")?;
-    guest.must("dmsetup --noudevsync remove claim")?;
-    guest.type_in("kill -CONT $!")?;
+    // The node makes its lock file between its first try and its registration.
+    guest.run_ok("until set -- /run/ostrakon/*/*.lock; [ -e $1 ]; do :; done; kill -STOP $!")?;
+    guest.run_ok("dmsetup --noudevsync remove claim")?;
+    guest.send_line("kill -CONT $!")?;
     guest.wait("\"event\":\"serving\"")?;
     ensure(guest.run(CLAIM)? != 0, || {
-        "the mount serves, but has not claimed the volume".to_owned()
+        "the node serves, but has not claimed the volume".to_owned()
     })
 }
 
 /// The successor has each failed host switched off before its own program begins.
 fn power_switch(lab: &mut Lab) -> Result<()> {
     let failures: [Failure; 3] = [
-        ("was frozen", |guest| guest.order("stop")),
+        ("was frozen", |guest| guest.send_command("stop")),
         ("lost its path to the volume", |guest| {
-            guest.order("set_link volume off")
+            guest.send_command("set_link volume off")
         }),
-        ("lost power", |guest| guest.order("quit")),
+        ("lost power", |guest| guest.send_command("quit")),
     ];
     fail_over(lab, AGENT, &failures)
 }
@@ -147,12 +147,12 @@ fn power_switch(lab: &mut Lab) -> Result<()> {
 /// The watchdog resets each failed host before the successor's program begins.
 fn watchdog(lab: &mut Lab) -> Result<()> {
     let failures: [Failure; 2] = [
-        ("had ostrakon frozen, while its program wrote on", |guest| {
-            guest.type_in("killall -STOP ostrakon")
+        ("had ostrakon frozen, while its program kept writing", |guest| {
+            guest.send_line("killall -STOP ostrakon")
         }),
         ("lost both paths, so that its writes hung", |guest| {
-            guest.order("set_link volume off")?;
-            guest.order("set_link data off")
+            guest.send_command("set_link volume off")?;
+            guest.send_command("set_link data off")
         }),
     ];
     fail_over(lab, WATCHDOG, &failures)
@@ -196,7 +196,7 @@ pub(super) fn fail_over(lab: &mut Lab, fence: &str, failures: &[Failure]) -> Res
 
 /// A lease alone is refused on the kernel's default timeouts. With the settings that the refusal names, a
 /// write to a disk without a path fails in time.
-fn time_outs(lab: &mut Lab) -> Result<()> {
+fn timeouts(lab: &mut Lab) -> Result<()> {
     let guest = &mut lab.guests[0];
     let mount = "mount /dev/sda --fence lease";
     let mut limit = String::from("4000");
@@ -206,35 +206,35 @@ fn time_outs(lab: &mut Lab) -> Result<()> {
             "ostrakon {mount} --io-timeout-ms {limit} --server-addr 10.0.0.1:7000 2>/tmp/why"
         ))?;
         ensure(refused == 1, || {
-            format!("a lease on default time-outs ended with {refused}, not 1")
+            format!("a lease on default timeouts exited with {refused}, not 1")
         })?;
         guest.run("grep '^  [ei]' /tmp/why >/tmp/advice; sh /tmp/advice; sleep 3")?;
-        guest.type_in("echo LIMIT=$(sed -n 's/^  --io-timeout-ms \\([0-9]*\\).*/\\1/p' /tmp/why)")?;
-        let told = guest.wait("LIMIT=")?.text.replace("LIMIT=", "");
-        if !told.is_empty() {
-            limit = told;
+        guest.send_line("echo LIMIT=$(sed -n 's/^  --io-timeout-ms \\([0-9]*\\).*/\\1/p' /tmp/why)")?;
+        let reported = guest.wait("LIMIT=")?.text.replace("LIMIT=", "");
+        if !reported.is_empty() {
+            limit = reported;
         }
     }
     guest.start(&format!("{mount} --io-timeout-ms {limit} --json"))?;
     guest.wait("\"event\":\"serving\"")?;
 
-    guest.order("set_link volume off")?;
-    let begun = Instant::now();
+    guest.send_command("set_link volume off")?;
+    let started_at = Instant::now();
     let code =
         guest.run("dd if=/dev/zero of=/dev/sda seek=4000 bs=4096 count=1 oflag=direct conv=notrunc")?;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     println!(
         "  a write without a path failed after {:.1} s, of {limit} ms",
         took.as_secs_f32()
     );
     let limit = Duration::from_millis(limit.parse().unwrap_or(0));
     ensure(code != 0 && took < limit, || {
-        format!("the write ended with {code} after {took:?}, expected a failure within {limit:?}")
+        format!("the write exited with {code} after {took:?}, expected a failure within {limit:?}")
     })
 }
 
 pub(super) fn report_records(lab: &mut Lab, disk: &str) -> Result<()> {
     let durable = lab.check_records(disk)?;
-    println!("  {durable} durable records are there, and no earlier program wrote later");
+    println!("  {durable} durable records are intact, and there was no late write");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::lan::signal;
@@ -20,17 +20,17 @@ pub(super) struct Target {
     /// `tgtd`, and one other server if it was started.
     children: Vec<Child>,
     pub(super) port: u16,
-    folder: PathBuf,
+    dir: PathBuf,
     socket: PathBuf,
     reaper: Reaper,
 }
 
 impl Target {
     /// Starts the target on the loopback address that guests reach as their gateway.
-    pub(super) fn start(folder: &Path, port: u16, data_bytes: u64, reaper: &Reaper) -> Result<Self> {
+    pub(super) fn start(dir: &Path, port: u16, data_bytes: u64, reaper: &Reaper) -> Result<Self> {
         // The path must be short: a socket's path has at most 108 bytes.
         let socket = std::env::temp_dir().join(format!("ostrakon-tgt-{port}"));
-        let log = File::create(folder.join("tgtd.log")).during("making tgtd.log")?;
+        let log = File::create(dir.join("tgtd.log")).during("creating tgtd.log")?;
         let child = Command::new("tgtd")
             .args(["-f", "--iscsi", &format!("portal=127.0.0.1:{port}")])
             .env("TGT_IPC_SOCKET", &socket)
@@ -43,13 +43,13 @@ impl Target {
         let target = Self {
             children: vec![child],
             port,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             socket,
             reaper: reaper.clone(),
         };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while let Err(error) = target.admin("sys --op show") {
-            if begun.elapsed() > PATIENCE {
+            if started_at.elapsed() > TEST_TIMEOUT {
                 return Err(error);
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -57,7 +57,7 @@ impl Target {
         for (number, name, bytes) in [(1, "volume", DISK_BYTES), (2, "data", data_bytes)] {
             let disk = target.disk(name);
             let made = File::create(&disk).and_then(|file| file.set_len(bytes));
-            made.during("making a disk")?;
+            made.during("creating a disk")?;
             let disk = disk.display();
             for command in [
                 format!("target --op new --tid {number} --targetname iqn.2026-01.ostrakon:{name}"),
@@ -90,7 +90,7 @@ impl Target {
 
     /// Offers an empty directory as `/nas`, by NFS 4. The server may not listen yet when this returns.
     pub(super) fn serve_nfs(&mut self, port: u16) -> Result<()> {
-        let [nas, state, config] = ["nas", "nfs", "nfs.conf"].map(|name| self.folder.join(name));
+        let [nas, state, config] = ["nas", "nfs", "nfs.conf"].map(|name| self.dir.join(name));
         let text = format!(
             "NFS_CORE_PARAM {{ Bind_addr = 127.0.0.1; NFS_Port = {port}; Protocols = 4; Enable_RQUOTA = false; }}\n\
              NFSV4 {{ Graceless = true; RecoveryRoot = {state:?}; }}\n\
@@ -122,7 +122,7 @@ impl Target {
 
     /// The file behind a disk.
     pub(super) fn disk(&self, name: &str) -> PathBuf {
-        self.folder.join(format!("{name}.img"))
+        self.dir.join(format!("{name}.img"))
     }
 
     /// Switches the write cache of the data disk. The hosts are not told.

@@ -11,21 +11,21 @@ const STOP: &str = "echo V >/dev/watchdog0";
 /// A watchdog that a reboot would stop is refused. Otherwise it ends a reboot that hangs.
 pub(super) fn reboot(lab: &mut Lab) -> Result<()> {
     let guest = &mut lab.guests[1];
-    guest.must(&load_again(""))?;
+    guest.run_ok(&load_again(""))?;
     let code = guest.run(&format!(
         "timeout 10 ostrakon mount /dev/sda {WATCHDOG} --server-addr 10.0.0.2:7000 2>/tmp/why"
     ))?;
     ensure(code == 1, || {
         format!("a watchdog that a reboot stops was not refused: exit code {code}, expected 1")
     })?;
-    guest.must("grep watchdog.stop_on_reboot=0 /tmp/why")?;
-    guest.must(&load_again("stop_on_reboot=0"))?;
+    guest.run_ok("grep watchdog.stop_on_reboot=0 /tmp/why")?;
+    guest.run_ok(&load_again("stop_on_reboot=0"))?;
     // The kernel waits for the data disk to write its cache.
-    lab.guests[0].must(NO_PINGS)?;
+    lab.guests[0].run_ok(NO_PINGS)?;
     let hangs: Failure = ("hung in a reboot", |guest| {
-        guest.order("set_link volume off")?;
-        guest.order("set_link data off")?;
-        guest.type_in("reboot -n -f")
+        guest.send_command("set_link volume off")?;
+        guest.send_command("set_link data off")?;
+        guest.send_line("reboot -n -f")
     });
     fail_over(lab, WATCHDOG, &[hangs])
 }
@@ -46,14 +46,15 @@ pub(super) fn clean_stop(lab: &mut Lab) -> Result<()> {
     first.wait("DURABLE")?;
     second.start(&run)?;
     second.wait("connected")?;
-    first.type_in("kill $!")?;
+    first.send_line("kill $!")?;
     first.wait("unmounted")?;
     second.wait("DURABLE")?;
     // Longer than twice the watchdog's timeout.
-    first.must("sleep 9; cd /sys/class/watchdog/watchdog0; grep -x inactive state && grep -x 0 nowayout")?;
+    first
+        .run_ok("sleep 9; cd /sys/class/watchdog/watchdog0; grep -x inactive state && grep -x 0 nowayout")?;
     first.start(&run)?;
     first.wait("connected")?;
-    println!("  host 1 stayed on, and mounted again");
+    println!("  host 1 was not reset, and rejoined");
     report_records(lab, "data")
 }
 
@@ -61,12 +62,12 @@ pub(super) fn clean_stop(lab: &mut Lab) -> Result<()> {
 pub(super) fn wdctl(lab: &mut Lab) -> Result<()> {
     let failures: [Failure; 2] = [
         (
-            "had ostrakon killed, and its watchdog opened again and again",
-            |guest| guest.type_in(&format!("killall -9 ostrakon; while sleep 1; do ({STOP}); done")),
+            "had ostrakon killed, and its watchdog opened repeatedly",
+            |guest| guest.send_line(&format!("killall -9 ostrakon; while sleep 1; do ({STOP}); done")),
         ),
         // A service manager kills all other processes when the first one has ended.
         ("had its whole service killed, and its watchdog opened", |guest| {
-            guest.type_in(&format!(
+            guest.send_line(&format!(
                 "kill -9 $!; sleep 1; killall -9 sleep; sleep 0.2; ({STOP})"
             ))
         }),
@@ -78,13 +79,13 @@ pub(super) fn wdctl(lab: &mut Lab) -> Result<()> {
 pub(super) fn slow_reset(lab: &mut Lab) -> Result<()> {
     lab.replace_machine(0, "-machine q35 -global ICH9-LPC.noreboot=false")?;
     let guest = &mut lab.guests[0];
-    guest.must(
+    guest.run_ok(
         "rmmod softdog; for module in /optional/lpc_ich/* /optional/iTCO_wdt/*; do insmod $module; done",
     )?;
-    guest.must("grep iTCO_wdt /sys/class/watchdog/watchdog0/identity")?;
+    guest.run_ok("grep iTCO_wdt /sys/class/watchdog/watchdog0/identity")?;
     let fence = "--fence lease --watchdog /dev/watchdog0";
     let late_kill: Failure = ("had ostrakon frozen, and killed later", |guest| {
-        guest.must("kill -STOP $!; sleep 38; kill -9 $!; sleep 1; killall -9 sleep")
+        guest.run_ok("kill -STOP $!; sleep 38; kill -9 $!; sleep 1; killall -9 sleep")
     });
     fail_over(lab, &format!("{fence} --lease-ms 24000"), &[late_kill])
 }

@@ -42,7 +42,7 @@ cat "$0" >$name && mount --bind $name /proc/sys/kernel/random/boot_id && exec "$
 /// A host whose service manager always restarts `ostrakon run`.
 pub(super) struct Host {
     pub(super) number: usize,
-    folder: PathBuf,
+    dir: PathBuf,
     reaper: Reaper,
     /// Number of boots.
     boots: u32,
@@ -51,10 +51,10 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(number: usize, folder: &Path, reaper: &Reaper) -> Self {
+    pub(super) fn new(number: usize, dir: &Path, reaper: &Reaper) -> Self {
         Self {
             number,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             reaper: reaper.clone(),
             boots: 0,
             service: None,
@@ -68,11 +68,14 @@ impl Host {
     }
 
     /// Whether the service has ended. Then it is due again after `pause`.
-    pub(super) fn has_ended(&mut self, pause: Duration) -> Result<bool> {
+    pub(super) fn has_exited(&mut self, pause: Duration) -> Result<bool> {
         let Some(service) = &mut self.service else {
             return Ok(true);
         };
-        let Some(status) = service.try_wait().during("looking for the service's end")? else {
+        let Some(status) = service
+            .try_wait()
+            .during("checking whether the service has exited")?
+        else {
             return Ok(false);
         };
         self.reaper.forget(service.id());
@@ -85,16 +88,15 @@ impl Host {
     }
 
     /// Starts the service, if it has ended and its pause is over.
-    pub(super) fn tend(&mut self, lan: &Lan, command: &Command) -> Result<()> {
+    pub(super) fn supervise(&mut self, lan: &Lan, command: &Command) -> Result<()> {
         if self.service.is_some() || Instant::now() < self.start_at {
             return Ok(());
         }
         // Only a boot removes the lock files in /run.
-        let switched_off =
-            std::fs::remove_file(self.folder.join(format!("{}.off", lan.namespace(self.number))));
+        let switched_off = std::fs::remove_file(self.dir.join(format!("{}.off", lan.namespace(self.number))));
         self.boots += u32::from(switched_off.is_ok() || self.boots == 0);
-        let boot = self.folder.join(format!("boot-{}-{}", self.number, self.boots));
-        std::fs::create_dir_all(&boot).during("making the folder of a boot")?;
+        let boot = self.dir.join(format!("boot-{}-{}", self.number, self.boots));
+        std::fs::create_dir_all(&boot).during("creating the directory of a boot")?;
         let id = format!("{:08}-0000-4000-8000-{:012}\n", self.number + 1, self.boots);
         std::fs::write(boot.join("id"), id).during("writing a boot id")?;
         let mut booted = Command::new("unshare");
@@ -115,11 +117,11 @@ impl Host {
     }
 
     fn log(&self) -> PathBuf {
-        self.folder.join(format!("host-{}.log", self.number))
+        self.dir.join(format!("host-{}.log", self.number))
     }
 
     /// The last events of this host.
-    pub(super) fn last_words(&self) -> String {
+    pub(super) fn log_tail(&self) -> String {
         let log = std::fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(40)..].join("\n")

@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{Parser, ValueEnum};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::cluster::tool::Tool;
@@ -23,7 +23,7 @@ use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::processes;
 use rustix::process::{Pid, Signal};
 
-use crate::dice::Dice;
+use crate::rng::Rng;
 use host::{Host, POWER_SWITCH};
 use witness::Witness;
 
@@ -83,7 +83,7 @@ enum Fault {
 }
 
 /// What the power switch does when it is asked. Mostly it works.
-const MOODS: [&str; 8] = [
+const AGENT_MODES: [&str; 8] = [
     "works",
     "works",
     "works",
@@ -94,36 +94,36 @@ const MOODS: [&str; 8] = [
     "answers-late",
 ];
 
-/// How predecessors are silenced.
+/// How former leaders are fenced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Method {
     /// A power switch.
     Agent,
-    /// A lease without a watchdog. The programs have no disk, and write to a folder that all see.
+    /// A lease without a watchdog. The programs have no disk, and write to a directory that all see.
     Lease,
 }
 
-/// Three hosts run a program under `ostrakon run`, and fail again and again.
+/// Three hosts run a program under `ostrakon run`, and fail repeatedly.
 ///
 /// The program mounts a filesystem on a shared disk, and writes numbered records. In each round
-/// hosts are killed, frozen, restarted and cut off, and the power switch refuses, hangs or answers
+/// hosts are killed, frozen, restarted and cut off, and the power switch refuses, hangs or responds
 /// late. After each round a program must write. No program may write after its successor began. In
-/// the end the filesystem must be undamaged, and have every acknowledged record.
+/// the end the filesystem must be consistent, and have every acknowledged record.
 ///
 /// Hosts are network namespaces, and disks are loop devices. This needs root, iproute2 and
 /// e2fsprogs.
 #[derive(Parser, Debug)]
 pub struct Options {
-    /// Time for all rounds. A round takes about three seconds
+    /// Total duration. A round takes about three seconds
     #[arg(long, default_value_t = 100)]
     seconds: u64,
     /// Seed of the faults and pauses (default: the clock). Scheduling still differs
     #[arg(long, default_value_t = clock(), hide_default_value = true)]
     seed: u64,
-    /// Faults to choose from, with commas between (default: all that the method covers)
+    /// Faults to choose from, comma-separated (default: all that the method covers)
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
-    /// How predecessors are silenced
+    /// How former leaders are fenced
     #[arg(long, default_value = "agent")]
     method: Method,
     /// Use the debug build
@@ -136,7 +136,7 @@ fn clock() -> u64 {
 }
 
 /// The hosts, what they share, and their witness.
-struct Field {
+struct Torture {
     options: Options,
     // Dropped in this order: the hosts end before their disks and networks are removed.
     hosts: Vec<Host>,
@@ -146,11 +146,11 @@ struct Field {
     tool: Tool,
     reaper: Reaper,
     sandbox: Sandbox,
-    dice: Dice,
-    /// Separate from `dice`, because the number of draws depends on the machine's speed.
-    restart_dice: Dice,
+    rng: Rng,
+    /// Separate from `rng`, because the number of draws depends on the machine's speed.
+    restart_rng: Rng,
     /// Each fault so far, and its host.
-    struck: Vec<(Fault, usize)>,
+    injected: Vec<(Fault, usize)>,
 }
 
 /// What this machine lacks for a run: root, network namespaces or loop devices. `None` if it has
@@ -158,8 +158,8 @@ struct Field {
 pub fn is_missing(parent: &Path) -> Option<String> {
     let try_all = || {
         let sandbox = Sandbox::create(parent, "torture-tried")?;
-        make_disk(&sandbox.folder().join("disk"))?;
-        LoopDevice::attach(&sandbox.folder().join("disk"), &[])?;
+        make_disk(&sandbox.dir().join("disk"))?;
+        LoopDevice::attach(&sandbox.dir().join("disk"), &[])?;
         Lan::new(1)
     };
     try_all().err().map(|why| why.to_string())
@@ -168,18 +168,18 @@ pub fn is_missing(parent: &Path) -> Option<String> {
 /// Makes a disk with a filesystem.
 fn make_disk(path: &Path) -> Result<()> {
     let made = std::fs::File::create(path).and_then(|disk| disk.set_len(DISK_BYTES));
-    made.during(format!("making {}", path.display()))?;
+    made.during(format!("creating {}", path.display()))?;
     processes::run("mkfs.ext4", &["-q", "-F", &path.to_string_lossy()]).map(drop)
 }
 
 /// Runs the rounds with this binary, in a new directory below `parent`.
 pub fn run(binary: &Path, parent: &Path, options: Options) -> Result<()> {
     println!("{options:?}");
-    let mut field = Field::new(binary, parent, options)?;
-    field.play().map_err(|error| field.failed(&error))
+    let mut torture = Torture::new(binary, parent, options)?;
+    torture.play().map_err(|error| torture.failed(&error))
 }
 
-impl Field {
+impl Torture {
     fn new(binary: &Path, parent: &Path, mut options: Options) -> Result<Self> {
         if options.faults.is_empty() {
             let covers = |fault| {
@@ -189,18 +189,18 @@ impl Field {
             options.faults.retain(|&fault| covers(fault));
         }
         let sandbox = Sandbox::create(parent, "torture")?;
-        let folder = sandbox.folder();
-        let reaper = Reaper::start(folder)?;
+        let dir = sandbox.dir();
+        let reaper = Reaper::start(dir)?;
         // Tests a copy of the binary, because a build may replace the original. `cp` and `sh` write
         // programs. If this process wrote them, a child started at that moment would inherit the
         // open file, and the kernel would refuse to run it.
-        let (copy, agent) = (folder.join("ostrakon"), folder.join("power-switch"));
+        let (copy, agent) = (dir.join("ostrakon"), dir.join("power-switch"));
         processes::run("cp", &[&binary.to_string_lossy(), &copy.to_string_lossy()])?;
         let write = r#"printf %s "$0" >"$1" && chmod 755 "$1""#;
         processes::run("sh", &["-c", write, POWER_SWITCH, &agent.to_string_lossy()])?;
         let tool = Tool::new(&copy, &sandbox);
         tool.format(2, Some(IMAGE_BYTES))?;
-        let disk = folder.join("disk");
+        let disk = dir.join("disk");
         make_disk(&disk)?;
         let disks = match options.method {
             Method::Agent => (0..HOSTS)
@@ -208,22 +208,22 @@ impl Field {
                 .collect::<Result<_>>()?,
             Method::Lease => Vec::new(),
         };
-        std::fs::create_dir(folder.join("data")).during("making a folder")?;
+        std::fs::create_dir(dir.join("data")).during("creating a directory")?;
         let lan = Lan::new(HOSTS)?;
         for host in 0..HOSTS {
             // For the power switch.
-            let path = folder.join(format!("{}.disk", lan.namespace(host)));
+            let path = dir.join(format!("{}.disk", lan.namespace(host)));
             let disk = disks.get(host).map_or("", |disk: &LoopDevice| &disk.path);
-            std::fs::write(path, disk).during("noting a host's disk")?;
+            std::fs::write(path, disk).during("recording a host's disk")?;
         }
         Ok(Self {
-            dice: Dice::new(options.seed),
-            restart_dice: Dice::new(!options.seed),
-            struck: Vec::new(),
-            hosts: (0..HOSTS).map(|host| Host::new(host, folder, &reaper)).collect(),
+            rng: Rng::new(options.seed),
+            restart_rng: Rng::new(!options.seed),
+            injected: Vec::new(),
+            hosts: (0..HOSTS).map(|host| Host::new(host, dir, &reaper)).collect(),
             disks,
             lan,
-            witness: Witness::create(folder)?,
+            witness: Witness::create(dir)?,
             tool,
             reaper,
             sandbox,
@@ -233,65 +233,65 @@ impl Field {
 
     fn play(&mut self) -> Result<()> {
         let mut waited: Vec<Duration> = Vec::new();
-        self.set_mood("works")?;
+        self.set_agent_mode("works")?;
         self.wait_written()?;
-        let begun = Instant::now();
-        while begun.elapsed().as_secs() < self.options.seconds {
-            let mood = MOODS[self.dice.index(MOODS.len())];
-            self.set_mood(mood)?;
-            for _ in 0..=self.dice.below(FAULTS_MAX) {
-                self.strike()?;
-                let pause = self.dice.below(PAUSE_ROOT).pow(2);
-                self.go_on(Duration::from_millis(pause))?;
+        let started_at = Instant::now();
+        while started_at.elapsed().as_secs() < self.options.seconds {
+            let mode = AGENT_MODES[self.rng.index(AGENT_MODES.len())];
+            self.set_agent_mode(mode)?;
+            for _ in 0..=self.rng.below(FAULTS_MAX) {
+                self.inject()?;
+                let pause = self.rng.below(PAUSE_ROOT).pow(2);
+                self.run_for(Duration::from_millis(pause))?;
             }
-            self.set_mood("works")?;
+            self.set_agent_mode("works")?;
             for host in 0..HOSTS {
-                self.lan.heal(host)?;
+                self.lan.reconnect(host)?;
                 lan::signal(&self.lan.pids(host)?, Signal::CONT)?;
             }
             waited.push(self.wait_written()?);
         }
         self.stop()?;
         waited.sort();
-        let faults: usize = self.struck.len();
+        let faults: usize = self.injected.len();
         let (rounds, programs, records) = (waited.len(), self.witness.programs(), self.witness.records());
         let at = |part: usize| waited.get(rounds.saturating_sub(1) * part / 100);
         let [median, most, all] = [50, 95, 100].map(|part| at(part).map_or(0.0, Duration::as_secs_f64));
         println!(
-            "{rounds} rounds, {faults} faults, {programs} programs one after the other, \
+            "{rounds} rounds, {faults} faults, {programs} successive programs, \
              {records} acknowledged records, none lost\n\
-             after the faults of a round a program wrote within {median:.2} s (median), \
-             {most:.2} s (95 %), {all:.2} s (longest)"
+             recovery time after a round: {median:.2} s (median), \
+             {most:.2} s (p95), {all:.2} s (longest)"
         );
         Ok(())
     }
 
-    fn set_mood(&self, mood: &str) -> Result<()> {
+    fn set_agent_mode(&self, mode: &str) -> Result<()> {
         // Renamed, because an agent may read the file at this moment.
         let (new, path) = (
-            self.sandbox.folder().join("mood.new"),
-            self.sandbox.folder().join("mood"),
+            self.sandbox.dir().join("mood.new"),
+            self.sandbox.dir().join("mood"),
         );
-        let set = std::fs::write(&new, mood).and_then(|()| std::fs::rename(new, path));
-        set.during("telling the power switch how to behave")
+        let set = std::fs::write(&new, mode).and_then(|()| std::fs::rename(new, path));
+        set.during("setting the power switch's mode")
     }
 
     /// One fault, mostly of the leader.
-    fn strike(&mut self) -> Result<()> {
-        let host = match self.dice.below(4) {
-            0 => self.dice.index(HOSTS),
+    fn inject(&mut self) -> Result<()> {
+        let host = match self.rng.below(4) {
+            0 => self.rng.index(HOSTS),
             _ => self.witness.leader(),
         };
         let service = self.hosts[host].service().map(Pid::from_child);
         let service = Vec::from_iter(service);
-        let fault: Fault = self.options.faults[self.dice.index(self.options.faults.len())];
-        self.struck.push((fault, host));
+        let fault: Fault = self.options.faults[self.rng.index(self.options.faults.len())];
+        self.injected.push((fault, host));
         match fault {
             Fault::Kill => lan::signal(&service, Signal::KILL),
             Fault::Restart => lan::signal(&service, Signal::TERM),
             Fault::Freeze => lan::signal(&service, Signal::STOP),
             Fault::FreezeAll => lan::signal(&self.lan.pids(host)?, Signal::STOP),
-            Fault::Sever => self.lan.sever(host),
+            Fault::Sever => self.lan.disconnect(host),
             Fault::PowerOff => self.power_off(host),
             Fault::KillAny => self.signal_any(host, Signal::KILL),
             Fault::FreezeAny => self.signal_any(host, Signal::STOP),
@@ -300,13 +300,13 @@ impl Field {
 
     fn signal_any(&mut self, host: usize, signal: Signal) -> Result<()> {
         let pids = self.lan.pids(host)?;
-        let any = self.dice.index(pids.len().max(1));
+        let any = self.rng.index(pids.len().max(1));
         lan::signal(pids.get(any..=any).unwrap_or_default(), signal)
     }
 
     fn power_off(&self, host: usize) -> Result<()> {
         let script = r#"echo "plug=$1" | "$0" works"#;
-        let switch = self.sandbox.folder().join("power-switch");
+        let switch = self.sandbox.dir().join("power-switch");
         processes::run(
             "sh",
             &["-c", script, &switch.to_string_lossy(), &self.lan.namespace(host)],
@@ -315,31 +315,31 @@ impl Field {
     }
 
     /// Lets the hosts run for this long.
-    fn go_on(&mut self, time: Duration) -> Result<()> {
-        let begun = Instant::now();
-        while begun.elapsed() < time {
-            self.tend()?;
+    fn run_for(&mut self, time: Duration) -> Result<()> {
+        let started_at = Instant::now();
+        while started_at.elapsed() < time {
+            self.supervise()?;
         }
         Ok(())
     }
 
     /// Restarts exited services, and validates what was written.
-    fn tend(&mut self) -> Result<()> {
+    fn supervise(&mut self) -> Result<()> {
         for host in 0..HOSTS {
-            let pause = Duration::from_millis(self.restart_dice.below(RESTART_MS_MAX));
-            if self.hosts[host].has_ended(pause)? {
+            let pause = Duration::from_millis(self.restart_rng.below(RESTART_MS_MAX));
+            if self.hosts[host].has_exited(pause)? {
                 let command = self.command(host);
-                self.hosts[host].tend(&self.lan, &command)?;
+                self.hosts[host].supervise(&self.lan, &command)?;
             }
         }
         std::thread::sleep(Duration::from_millis(1));
-        self.witness.judge()
+        self.witness.validate()
     }
 
     fn command(&self, host: usize) -> Command {
-        let folder = self.sandbox.folder();
+        let dir = self.sandbox.dir();
         let (addr, plug) = (self.lan.addr(host).to_string(), self.lan.namespace(host));
-        let agent = format!("agent:{}", folder.join("power-switch").display());
+        let agent = format!("agent:{}", dir.join("power-switch").display());
         let fence: &[&str] = match self.options.method {
             Method::Agent => &[
                 "--fence",
@@ -359,21 +359,21 @@ impl Field {
             .args(["--", "sh", "-c", STARTS[host], "sh", "sh", "-c", witness::SCRIPT])
             .env("W", self.witness.path())
             .env("HOST", host.to_string())
-            .env("FOLDER", folder.join("data"))
+            .env("FOLDER", dir.join("data"))
             .env("DISK", self.disks.get(host).map_or("", |disk| &disk.path));
         command
     }
 
     /// Waits until a program writes. Returns how long that took.
     fn wait_written(&mut self) -> Result<Duration> {
-        let (begun, before) = (Instant::now(), self.witness.records());
+        let (started_at, before) = (Instant::now(), self.witness.records());
         while self.witness.records() == before {
-            self.tend()?;
-            ensure(begun.elapsed() < RECOVERY_MAX, || {
-                "NO SERVER: all faults are over, and no program writes".to_owned()
+            self.supervise()?;
+            ensure(started_at.elapsed() < RECOVERY_MAX, || {
+                "NO LEADER: all faults are over, and no program writes".to_owned()
             })?;
         }
-        Ok(begun.elapsed())
+        Ok(started_at.elapsed())
     }
 
     /// Stops all services, and checks what they leave.
@@ -381,20 +381,18 @@ impl Field {
         for host in &self.hosts {
             lan::signal(&Vec::from_iter(host.service().map(Pid::from_child)), Signal::TERM)?;
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         for host in &mut self.hosts {
-            while !host.has_ended(Duration::ZERO)? {
-                ensure(begun.elapsed() < PATIENCE, || {
-                    format!("host {} was told to stop, and does not end", host.number)
+            while !host.has_exited(Duration::ZERO)? {
+                ensure(started_at.elapsed() < TEST_TIMEOUT, || {
+                    format!("host {} does not exit after the stop signal", host.number)
                 })?;
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
-        self.witness.judge()?;
+        self.witness.validate()?;
         let log = match self.disks.first() {
-            None => {
-                std::fs::read_to_string(self.sandbox.folder().join("data/log")).during("reading the log")?
-            }
+            None => std::fs::read_to_string(self.sandbox.dir().join("data/log")).during("reading the log")?,
             Some(disk) => {
                 disk.check_ext4().during("DAMAGED FILESYSTEM")?;
                 processes::run("debugfs", &["-R", "cat /log", &disk.path])?
@@ -405,16 +403,16 @@ impl Field {
 
     fn failed(&mut self, error: &Failure) -> Failure {
         self.sandbox.keep();
-        self.reaper.keep_folder();
-        let folder = self.sandbox.folder().display();
-        let mut text = format!("{error}\nseed {}, all logs are in {folder}\n", self.options.seed);
+        self.reaper.keep_dir();
+        let dir = self.sandbox.dir().display();
+        let mut text = format!("{error}\nseed {}, all logs are in {dir}\n", self.options.seed);
         let errors: String = self.witness.program_errors();
         text += &format!(
             "faults and hosts: {:?}\nthe programs' errors: {errors:?}\n",
-            self.struck
+            self.injected
         );
         for host in &self.hosts {
-            text += &format!("host {}:\n{}\n", host.number, host.last_words());
+            text += &format!("host {}:\n{}\n", host.number, host.log_tail());
         }
         Failure::new(text)
     }

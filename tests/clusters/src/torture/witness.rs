@@ -45,9 +45,9 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    pub(super) fn create(folder: &Path) -> Result<Self> {
-        let path = folder.join("witness");
-        std::fs::write(&path, "").during("making the witness")?;
+    pub(super) fn create(dir: &Path) -> Result<Self> {
+        let path = dir.join("witness");
+        std::fs::write(&path, "").during("creating the witness")?;
         let file = File::open(&path).during("opening the witness")?;
         Ok(Self {
             path,
@@ -85,32 +85,32 @@ impl Witness {
     }
 
     /// Validates the new lines.
-    pub(super) fn judge(&mut self) -> Result<()> {
+    pub(super) fn validate(&mut self) -> Result<()> {
         self.file
             .read_to_string(&mut self.rest)
             .during("reading the witness")?;
         let whole = self.rest.rfind('\n').map_or(0, |end| end + 1);
         let lines = self.rest[..whole].to_owned();
         self.rest.drain(..whole);
-        lines.lines().try_for_each(|line| self.judge_line(line))
+        lines.lines().try_for_each(|line| self.validate_line(line))
     }
 
-    fn judge_line(&mut self, line: &str) -> Result<()> {
-        let told = |what: &str| format!("{what}: {line:?} stands after {:?}", self.last);
+    fn validate_line(&mut self, line: &str) -> Result<()> {
+        let reported = |what: &str| format!("{what}: {line:?} follows {:?}", self.last);
         if let Some((term, host)) = line.split_once(" begins on ") {
             let (Ok(term), Ok(host)) = (term.parse(), host.parse()) else {
-                return Err(Failure::new(told("NOT A TERM AND A HOST")));
+                return Err(Failure::new(reported("NOT A TERM AND A HOST")));
             };
             // Under a lease that ran short, a leader ends its program, and starts it again later.
             let again = (term, host) == (self.last.0, self.leader);
-            ensure(again || term > self.last.0, || told("TWO PROGRAMS"))?;
+            ensure(again || term > self.last.0, || reported("TWO PROGRAMS"))?;
             self.programs += 1;
             (self.last.0, self.leader) = (term, host);
             return Ok(());
         }
-        let record = parse(line).ok_or_else(|| Failure::new(told("NOT A RECORD")))?;
-        ensure(record.0 == self.last.0, || told("TWO WRITERS"))?;
-        ensure(record.1 > self.last.1, || told("LOST WRITE"))?;
+        let record = parse(line).ok_or_else(|| Failure::new(reported("NOT A RECORD")))?;
+        ensure(record.0 == self.last.0, || reported("TWO WRITERS"))?;
+        ensure(record.1 > self.last.1, || reported("LOST WRITE"))?;
         self.acknowledged.insert(record);
         self.last = record;
         Ok(())
@@ -141,25 +141,25 @@ mod tests {
     use super::*;
 
     /// Writes these lines piece by piece, and validates after each piece.
-    fn judged(lines: &[&str]) -> Result<Witness> {
+    fn validated(lines: &[&str]) -> Result<Witness> {
         let text = lines.join("\n") + "\n";
         let name = format!("ostrakon-witness-{}-{}", std::process::id(), text.len());
-        let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&folder).expect("a folder");
-        let mut witness = Witness::create(&folder).expect("a file");
+        let dir = std::env::temp_dir().join(name);
+        std::fs::create_dir_all(&dir).expect("a directory");
+        let mut witness = Witness::create(&dir).expect("a file");
         let mut file = File::options()
             .append(true)
             .open(witness.path())
             .expect("the file");
         let result = text.as_bytes().chunks(3).try_for_each(|piece| {
             file.write_all(piece).expect("written");
-            witness.judge()
+            witness.validate()
         });
-        std::fs::remove_dir_all(folder).expect("removed");
+        std::fs::remove_dir_all(dir).expect("removed");
         result.map(|()| witness)
     }
 
-    const FINE: [&str; 7] = [
+    const VALID: [&str; 7] = [
         "1 begins on 0",
         "1 1 .",
         "1 2 .",
@@ -182,17 +182,17 @@ mod tests {
             for name in cut grep sed sync tail; do eval "$name() { child $name \"\$@\"; }"; done
             head() { exit; }"#;
         let sandbox: Sandbox = Sandbox::create(&std::env::temp_dir(), "witness")?;
-        let mut witness: Witness = Witness::create(sandbox.folder())?;
+        let mut witness: Witness = Witness::create(sandbox.dir())?;
         std::fs::write(witness.path(), "3 begins on 0\n3 29 .\n").during("writing the witness")?;
-        std::fs::write(sandbox.folder().join("log"), "3 28 .\n3 29 .\n3 3").during("writing the log")?;
+        std::fs::write(sandbox.dir().join("log"), "3 28 .\n3 29 .\n3 3").during("writing the log")?;
         Command::new("sh")
             .args(["-c", &format!("{KILLER}{SCRIPT}")])
             .envs([("OSTRAKON_TERM", "4"), ("HOST", "1"), ("DISK", "")])
-            .envs([("W", witness.path()), ("FOLDER", sandbox.folder())])
+            .envs([("W", witness.path()), ("FOLDER", sandbox.dir())])
             .env("VICTIM", victim.to_string())
             .status()
             .during("running the program")?;
-        witness.judge().map(|()| witness)
+        witness.validate().map(|()| witness)
     }
 
     #[test]
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn accepts_sequential_writers() {
-        let witness = judged(&FINE).expect("fine");
+        let witness = validated(&VALID).expect("fine");
         assert_eq!(
             (witness.programs(), witness.records(), witness.leader()),
             (4, 3, 1)
@@ -227,7 +227,7 @@ mod tests {
             ("7 4 .", "LOST WRITE"),
             ("7 5", "NOT A RECORD"),
         ] {
-            let error = judged(&[&FINE[..], &[line]].concat()).err().expect(line);
+            let error = validated(&[&VALID[..], &[line]].concat()).err().expect(line);
             assert!(error.to_string().contains(word), "{error}");
         }
     }

@@ -10,7 +10,7 @@ use ostrakon_core::format::ids::{BootId, HostId, Rid};
 use ostrakon_core::format::wire::{Command, Greeting, Message, RequestId, Status, frame_length};
 use ostrakon_core::format::{SuperBlock, VERSION};
 use ostrakon_core::session::handshake::{Entropy, Heard, Initiator, KeyPair, Secret};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::entropy;
@@ -43,10 +43,10 @@ impl Target {
 
     /// A connection on which nothing was sent.
     pub(crate) fn connect(&self) -> Result<TcpStream> {
-        let stream = TcpStream::connect_timeout(&self.port, PATIENCE)
+        let stream = TcpStream::connect_timeout(&self.port, TEST_TIMEOUT)
             .map_err(|error| Failure::new(error.to_string()))?;
         stream
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(TEST_TIMEOUT))
             .map_err(|error| Failure::new(error.to_string()))?;
         Ok(stream)
     }
@@ -71,13 +71,13 @@ impl Target {
 
 /// Everything that the server has sent until it closed the connection.
 pub(crate) fn until_closed(stream: &mut TcpStream) -> Result<Vec<u8>> {
-    let mut heard = Vec::new();
-    match stream.read_to_end(&mut heard) {
+    let mut received = Vec::new();
+    match stream.read_to_end(&mut received) {
         Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-            Err(Failure::new(format!("still open after {PATIENCE:?}")))
+            Err(Failure::new(format!("still open after {TEST_TIMEOUT:?}")))
         }
         // A reset also counts as closed.
-        Ok(_) | Err(_) => Ok(heard),
+        Ok(_) | Err(_) => Ok(received),
     }
 }
 
@@ -86,11 +86,11 @@ pub(crate) struct Insider {
     pub(crate) stream: TcpStream,
     line: Initiator,
     /// Everything that it has sent, as encrypted bytes.
-    pub(crate) said: Vec<Vec<u8>>,
+    pub(crate) sent: Vec<Vec<u8>>,
 }
 
 impl Insider {
-    /// Connects as a plain client.
+    /// Connects as a non-voting client.
     pub(crate) fn greet(target: &Target) -> Result<Self> {
         Self::greet_as(target, |_| {})
     }
@@ -99,19 +99,21 @@ impl Insider {
     pub(crate) fn greet_as(target: &Target, claims: impl FnOnce(&mut Greeting)) -> Result<Self> {
         let (insider, status) = Self::claim(target, claims)?;
         ensure(status == Status::Ok, || {
-            format!("expected a welcome, heard {status:?}")
+            format!("expected a welcome, received {status:?}")
         })?;
         Ok(insider)
     }
 
-    /// The same, and also returns the server's answer.
+    /// The same, and also returns the server's response.
     pub(crate) fn claim(target: &Target, claims: impl FnOnce(&mut Greeting)) -> Result<(Self, Status)> {
-        let mut insider = Self::knock(target, Offer::OURS)?;
-        insider.say(Command::GREETING, false, 0, &greeting(target, claims))?;
-        let mut welcome = insider.hear()?;
-        let heard = insider.line.take(&target.secret(), &identity(), &mut welcome);
-        let Ok((Heard::Frame(frame), _)) = heard else {
-            return Err(Failure::new(format!("expected an answer, heard {heard:?}")));
+        let mut insider = Self::handshake(target, Offer::OURS)?;
+        insider.send(Command::GREETING, false, 0, &greeting(target, claims))?;
+        let mut welcome = insider.receive()?;
+        let received = insider.line.take(&target.secret(), &identity(), &mut welcome);
+        let Ok((Heard::Frame(frame), _)) = received else {
+            return Err(Failure::new(format!(
+                "expected a response, received {received:?}"
+            )));
         };
         let answer = Message::decode(frame).map_err(|error| Failure::new(error.to_string()))?;
         let status = answer.status;
@@ -120,7 +122,7 @@ impl Insider {
 
     /// Connects with this offer, and also returns the server's offer. Both sides have proven that
     /// they know the key.
-    pub(crate) fn knock(target: &Target, offer: Offer) -> Result<Self> {
+    pub(crate) fn handshake(target: &Target, offer: Offer) -> Result<Self> {
         let broken = |error: std::io::Error| Failure::new(format!("greeting: {error}"));
         let mut stream = target.connect()?;
         let mut challenge = [0; CHALLENGE_BYTES];
@@ -129,14 +131,14 @@ impl Insider {
         stream.write_all(&hello).map_err(broken)?;
         let mut reply = [0; REPLY_BYTES];
         stream.read_exact(&mut reply).map_err(broken)?;
-        let heard = line.take(&target.secret(), &identity(), &mut reply);
-        ensure(matches!(heard, Ok((Heard::Reply(Offer::OURS), _))), || {
-            format!("expected a reply, heard {heard:?}")
+        let received = line.take(&target.secret(), &identity(), &mut reply);
+        ensure(matches!(received, Ok((Heard::Reply(Offer::OURS), _))), || {
+            format!("expected a reply, received {received:?}")
         })?;
         Ok(Self {
             stream,
             line,
-            said: vec![hello],
+            sent: vec![hello],
         })
     }
 
@@ -157,21 +159,21 @@ impl Insider {
         bytes
     }
 
-    pub(crate) fn say(&mut self, command: Command, answer: bool, id: u64, body: &[u8]) -> Result<()> {
+    pub(crate) fn send(&mut self, command: Command, answer: bool, id: u64, body: &[u8]) -> Result<()> {
         let bytes = self.sealed(command, answer, id, body);
-        self.say_raw(&bytes)?;
-        self.said.push(bytes);
+        self.send_raw(&bytes)?;
+        self.sent.push(bytes);
         Ok(())
     }
 
-    pub(crate) fn say_raw(&mut self, bytes: &[u8]) -> Result<()> {
+    pub(crate) fn send_raw(&mut self, bytes: &[u8]) -> Result<()> {
         self.stream
             .write_all(bytes)
             .map_err(|error| Failure::new(format!("an insider that speaks: {error}")))
     }
 
     /// Reads one complete frame.
-    fn hear(&mut self) -> Result<Vec<u8>> {
+    fn receive(&mut self) -> Result<Vec<u8>> {
         let mut frame = Vec::new();
         while frame_length(&frame).ok().flatten().is_none() {
             let mut byte = [0];

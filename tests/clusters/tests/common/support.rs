@@ -5,22 +5,22 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, TEST_TIMEOUT};
 use ostrakon_harness::failure::{Failure, Result};
 use ostrakon_harness::scratch;
 
 /// A directory for clusters that need a real disk.
-pub(crate) fn folder() -> &'static Path {
+pub(crate) fn dir() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
 }
 
 /// A new volume that nobody has mounted.
 pub(crate) fn volume(name: &str, quorum_count: u16) -> Result<Cluster> {
-    Cluster::format(binary(), &scratch::folder(), name, quorum_count)
+    Cluster::format(binary(), &scratch::dir(), name, quorum_count)
 }
 
 /// A new volume with voters. All are connected to one of them.
-pub(crate) fn voters(name: &str, count: usize, quorum_count: u16) -> Result<(Cluster, Vec<MountId>)> {
+pub(crate) fn voters(name: &str, count: usize, quorum_count: u16) -> Result<(Cluster, Vec<NodeId>)> {
     let mut cluster = volume(name, quorum_count)?;
     let ids = (0..count)
         .map(|number| cluster.voter(&format!("voter{number}")))
@@ -29,10 +29,10 @@ pub(crate) fn voters(name: &str, count: usize, quorum_count: u16) -> Result<(Clu
     Ok((cluster, ids))
 }
 
-/// The mount that the device names as server.
-pub(crate) fn leader(cluster: &Cluster) -> Result<MountId> {
+/// The node that the device names as leader.
+pub(crate) fn leader(cluster: &Cluster) -> Result<NodeId> {
     // For a moment there is no server, when one yields to another.
-    let status = cluster.wait_status(PATIENCE, "a server", |status| status.server_addr.is_some())?;
+    let status = cluster.wait_status(TEST_TIMEOUT, "a server", |status| status.server_addr.is_some())?;
     let found = status
         .server
         .as_ref()
@@ -40,15 +40,15 @@ pub(crate) fn leader(cluster: &Cluster) -> Result<MountId> {
     found.ok_or_else(|| cluster.failed(&format!("expected a server of ours; the device shows {status:?}")))
 }
 
-/// All of these mounts except one.
-pub(crate) fn without(ids: &[MountId], gone: MountId) -> Vec<MountId> {
+/// All of these nodes except one.
+pub(crate) fn without(ids: &[NodeId], gone: NodeId) -> Vec<NodeId> {
     ids.iter().copied().filter(|&id| id != gone).collect()
 }
 
 /// Random numbers. Their seed is printed, so that a failing test shows it.
-pub(crate) struct Dice(u64);
+pub(crate) struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// A new seed each time, or that of `OSTRAKON_SEED`.
     pub(crate) fn new() -> Result<Self> {
         let seed = match std::env::var("OSTRAKON_SEED") {
@@ -64,7 +64,7 @@ impl Dice {
     }
 
     /// Any number (xorshift64*).
-    pub(crate) fn roll(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
         self.0 ^= self.0 >> 27;
@@ -73,11 +73,11 @@ impl Dice {
 
     /// A number below `limit`.
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        self.roll() % limit
+        self.next_u64() % limit
     }
 
     /// Random bytes.
     pub(crate) fn bytes(&mut self, count: usize) -> Vec<u8> {
-        (0..count).map(|_| self.roll().to_le_bytes()[7]).collect()
+        (0..count).map(|_| self.next_u64().to_le_bytes()[7]).collect()
     }
 }

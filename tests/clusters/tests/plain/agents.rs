@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum;
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
@@ -17,41 +17,41 @@ use serde_json::{Value, json};
 
 /// A voter that has another runtime directory than its neighbour. So it sees no locks of the other,
 /// and must ask an agent.
-fn voter(bench: &Bench, runtime: &str, options: &[&str]) -> Mount {
+fn voter(fixture: &Fixture, runtime: &str, options: &[&str]) -> Node {
     let addr = free_addr();
     let own = ["mount", "IMAGE", "--json", "--server-addr", &addr];
-    let mut command = bench.command(&[&own, options].concat());
-    let folder = bench.image().with_file_name(runtime);
-    fs::create_dir_all(&folder).unwrap();
-    command.env("OSTRAKON_RUNTIME_DIR", folder);
-    Mount::start(command)
+    let mut command = fixture.command(&[&own, options].concat());
+    let dir = fixture.image().with_file_name(runtime);
+    fs::create_dir_all(&dir).unwrap();
+    command.env("OSTRAKON_RUNTIME_DIR", dir);
+    Node::start(command)
 }
 
 /// Kills a first leader. The second voter, which has these options, must fence it.
-fn second_after_crash(bench: &Bench, options: &[&str]) -> (Mount, Value) {
+fn second_after_crash(fixture: &Fixture, options: &[&str]) -> (Node, Value) {
     let mut first = voter(
-        bench,
+        fixture,
         "one",
         &["--fence", "agent:true", "--fence-param", "node-1"],
     );
     let serving = first.wait("serving");
-    let mut second = voter(bench, "two", options);
+    let mut second = voter(fixture, "two", options);
     second.wait("connected");
     first.signal(Signal::KILL);
-    first.end();
+    first.wait_exit();
     (second, serving)
 }
 
 /// A map that only this user can read.
-fn write_map(bench: &Bench, text: &str) -> PathBuf {
-    let path = bench.image().with_file_name("map");
+fn write_map(fixture: &Fixture, text: &str) -> PathBuf {
+    let path = fixture.image().with_file_name("map");
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     path
 }
 
-fn script(bench: &Bench, body: &str) -> (PathBuf, String) {
-    let path = bench.image().with_file_name("agent");
+fn script(fixture: &Fixture, body: &str) -> (PathBuf, String) {
+    let path = fixture.image().with_file_name("agent");
     fs::write(
         &path,
         format!("#!/bin/sh\ncd {}\n{body}\n", path.parent().unwrap().display()),
@@ -64,18 +64,18 @@ fn script(bench: &Bench, body: &str) -> (PathBuf, String) {
 
 #[test]
 fn script_finds_the_victim_and_the_map_in_its_environment() {
-    let bench = Bench::formatted("1");
-    let (_, line) = script(&bench, "env | grep OSTRAKON_ | sort >told");
-    let map = write_map(&bench, "10.9.9.9 plug=8\nparam:node-1 plug=3 login-name=x\n");
+    let fixture = Fixture::formatted("1");
+    let (_, line) = script(&fixture, "env | grep OSTRAKON_ | sort >told");
+    let map = write_map(&fixture, "10.9.9.9 plug=8\nparam:node-1 plug=3 login-name=x\n");
     let options = [
         "--fence",
         &format!("script:{line}"),
         "--fence-map",
         map.to_str().unwrap(),
     ];
-    let (mut second, serving) = second_after_crash(&bench, &options);
+    let (mut second, serving) = second_after_crash(&fixture, &options);
     assert_eq!(second.wait("fenced")["victim_rid"], serving["rid"]);
-    let told = fs::read_to_string(map.with_file_name("told")).unwrap();
+    let reported = fs::read_to_string(map.with_file_name("told")).unwrap();
     let addr = serving["server_addr"].as_str().unwrap();
     let (ip, _port) = addr.rsplit_once(':').unwrap();
     for (key, value) in [
@@ -88,18 +88,18 @@ fn script_finds_the_victim_and_the_map_in_its_environment() {
         ("MAP_LOGIN_NAME", "x"),
     ] {
         assert!(
-            told.contains(&format!("OSTRAKON_{key}={value}\n")),
-            "{key}: {told}"
+            reported.contains(&format!("OSTRAKON_{key}={value}\n")),
+            "{key}: {reported}"
         );
     }
 }
 
 /// The second host fences the first, and has hooks. Returns it, and when its fence began.
-fn settling(bench: &Bench) -> (Mount, u64) {
+fn settling(fixture: &Fixture) -> (Node, u64) {
     let fence = ["--fence", "agent:true", "--fence-param", "node-2"];
     let hooks = ["--on-elected", "true", "--on-deposed", "true", "--disk=none"];
     let options = [&fence[..], &hooks, &["--io-timeout-ms", "1000"]].concat();
-    let (mut second, _) = second_after_crash(bench, &options);
+    let (mut second, _) = second_after_crash(fixture, &options);
     // The event `fenced` is dated after the wait has begun.
     let fenced = second.wait("fencing")["at_ms"].as_u64().unwrap();
     second.wait("fenced");
@@ -109,9 +109,12 @@ fn settling(bench: &Bench) -> (Mount, u64) {
 
 #[test]
 fn failed_fence_blocks_successor_until_confirmed() {
-    let bench = Bench::formatted("1");
-    let (path, line) = script(&bench, "test -e mended || { echo no power switch >&2; exit 1; }");
-    let (mut second, first) = second_after_crash(&bench, &["--fence", &format!("script:{line}")]);
+    let fixture = Fixture::formatted("1");
+    let (path, line) = script(
+        &fixture,
+        "test -e mended || { echo no power switch >&2; exit 1; }",
+    );
+    let (mut second, first) = second_after_crash(&fixture, &["--fence", &format!("script:{line}")]);
     second.wait("fence_failed");
     let report = second.wait("fence_report");
     assert!(
@@ -121,10 +124,10 @@ fn failed_fence_blocks_successor_until_confirmed() {
             .contains("no power switch"),
         "{report}"
     );
-    assert_eq!(bench.status()["server"]["term"], json!(1), "nobody serves");
+    assert_eq!(fixture.status()["server"]["term"], json!(1), "nobody serves");
     let victim = format!("{}  term 1, at", first["rid"].as_str().unwrap());
     let entry = || {
-        let (text, _) = bench.expect(0, &["status", "IMAGE"]);
+        let (text, _) = fixture.expect(0, &["status", "IMAGE"]);
         text.lines()
             .find(|line| line.contains(&victim) && !line.contains("write"))
             .map(str::to_owned)
@@ -142,10 +145,10 @@ fn failed_fence_blocks_successor_until_confirmed() {
 
 #[test]
 fn unmapped_victim_is_fenced_only_after_map_is_fixed() {
-    let bench = Bench::formatted("1");
-    let map = write_map(&bench, "10.9.9.9 plug=8\n");
+    let fixture = Fixture::formatted("1");
+    let map = write_map(&fixture, "10.9.9.9 plug=8\n");
     let options = ["--fence", "agent:true", "--fence-map", map.to_str().unwrap()];
-    let (mut second, _) = second_after_crash(&bench, &options);
+    let (mut second, _) = second_after_crash(&fixture, &options);
     let report = second.wait("fence_report");
     assert!(
         report["failures"][0]
@@ -160,31 +163,31 @@ fn unmapped_victim_is_fenced_only_after_map_is_fixed() {
 
 #[test]
 fn warns_at_startup_if_host_is_missing_from_map() {
-    let bench = Bench::formatted("1");
-    let map = write_map(&bench, "* username=fence\n10.9.9.9 plug=8\n");
+    let fixture = Fixture::formatted("1");
+    let map = write_map(&fixture, "* username=fence\n10.9.9.9 plug=8\n");
     let options = ["--fence", "agent:true", "--fence-map", map.to_str().unwrap()];
-    let told = voter(&bench, "one", &options).wait("not_in_map");
-    let line = told["message"].as_str().unwrap();
+    let reported = voter(&fixture, "one", &options).wait("not_in_map");
+    let line = reported["message"].as_str().unwrap();
     assert!(line.contains("add the line \"127."), "{line}");
 }
 
 /// A wrong address or plug in the map must be found before it switches off the wrong host.
 #[test]
 fn warns_at_startup_if_agent_reports_host_off() {
-    let bench = Bench::formatted("1");
-    let (agent, _) = script(&bench, "cat >asked; exit 2");
+    let fixture = Fixture::formatted("1");
+    let (agent, _) = script(&fixture, "cat >asked; exit 2");
     let named = agent.with_file_name("fence_test");
     fs::rename(agent, &named).unwrap();
-    let map = write_map(&bench, "* ip=10.1.0.9 action=reboot\n");
+    let map = write_map(&fixture, "* ip=10.1.0.9 action=reboot\n");
     let fence = format!("agent:{}", named.display());
     let options = ["--fence", &fence, "--fence-map", map.to_str().unwrap()];
-    let told = voter(&bench, "one", &options).wait("not_fenceable");
+    let reported = voter(&fixture, "one", &options).wait("not_fenceable");
     assert!(
-        told["message"]
+        reported["message"]
             .as_str()
             .unwrap()
             .contains("reports that this host is off"),
-        "{told}"
+        "{reported}"
     );
     let asked = fs::read_to_string(named.with_file_name("asked")).unwrap();
     let actions: Vec<_> = asked.lines().filter(|line| line.starts_with("action=")).collect();
@@ -194,11 +197,11 @@ fn warns_at_startup_if_agent_reports_host_off() {
 
 #[test]
 fn reports_agent_missing_at_fence_time() {
-    let bench = Bench::formatted("1");
-    let (path, line) = script(&bench, "exit 0");
-    let mut first = voter(&bench, "one", &["--fence", "agent:true"]);
+    let fixture = Fixture::formatted("1");
+    let (path, line) = script(&fixture, "exit 0");
+    let mut first = voter(&fixture, "one", &["--fence", "agent:true"]);
     first.wait("serving");
-    let mut second = voter(&bench, "two", &["--fence", &format!("agent:{line}")]);
+    let mut second = voter(&fixture, "two", &["--fence", &format!("agent:{line}")]);
     second.wait("connected");
     fs::remove_file(path).unwrap();
     first.signal(Signal::KILL);
@@ -211,10 +214,10 @@ fn reports_agent_missing_at_fence_time() {
 
 #[test]
 fn deposed_leader_stops_after_false_fence_confirmation() {
-    let bench = Bench::formatted("1");
-    let mut first = voter(&bench, "one", &["--fence", "agent:true"]);
+    let fixture = Fixture::formatted("1");
+    let mut first = voter(&fixture, "one", &["--fence", "agent:true"]);
     first.wait("serving");
-    let mut second = voter(&bench, "two", &["--fence", "agent:true"]);
+    let mut second = voter(&fixture, "two", &["--fence", "agent:true"]);
     second.wait("connected");
     first.signal(Signal::STOP);
     let serving = second.wait("serving");
@@ -222,7 +225,7 @@ fn deposed_leader_stops_after_false_fence_confirmation() {
     // The old leader may have written meanwhile. The table of failures warns of that.
     first.wait("superseded");
     first.wait("stopped_serving");
-    assert_eq!(bench.status()["server"]["term"], serving["term"]);
+    assert_eq!(fixture.status()["server"]["term"], serving["term"]);
 }
 
 #[test]
@@ -230,17 +233,17 @@ fn distribution_fence_agent_works_unmodified() {
     if !Path::new("/usr/sbin/fence_dummy").exists() {
         return skipped::note(
             "an agent of the distribution",
-            "/usr/sbin/fence_dummy is not there; the package fence-agents brings it",
+            "/usr/sbin/fence_dummy is not installed; the package fence-agents provides it",
         );
     }
-    let bench = Bench::formatted("1");
-    let state = bench.image().with_file_name("state");
+    let fixture = Fixture::formatted("1");
+    let state = fixture.image().with_file_name("state");
     fs::write(&state, "on").unwrap();
     let agent = format!(
         "agent:/usr/sbin/fence_dummy,type=file,status_file={}",
         state.display()
     );
-    let (mut second, _) = second_after_crash(&bench, &["--fence", &agent]);
+    let (mut second, _) = second_after_crash(&fixture, &["--fence", &agent]);
     let report = second.wait("fence_report");
     assert_eq!(report["done"], json!(true), "{report}");
     second.wait("serving");
@@ -249,13 +252,13 @@ fn distribution_fence_agent_works_unmodified() {
 
 #[test]
 fn operator_can_fence_by_hand() {
-    let bench = Bench::formatted("1");
-    let (mut second, serving) = second_after_crash(&bench, &["--fence", "agent:false"]);
+    let fixture = Fixture::formatted("1");
+    let (mut second, serving) = second_after_crash(&fixture, &["--fence", "agent:false"]);
     second.wait("fence_failed");
     let rid = serving["rid"].as_str().unwrap();
     let by_hand = |code: i32, more: &[&str]| {
-        let mut command = bench.command(&[&["fence", "IMAGE", rid], more].concat());
-        command.env("OSTRAKON_RUNTIME_DIR", bench.image().with_file_name("two"));
+        let mut command = fixture.command(&[&["fence", "IMAGE", rid], more].concat());
+        command.env("OSTRAKON_RUNTIME_DIR", fixture.image().with_file_name("two"));
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{output:?}");
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
@@ -267,14 +270,14 @@ fn operator_can_fence_by_hand() {
         "{refused}"
     );
     assert_eq!(
-        bench.status()["server"]["term"],
+        fixture.status()["server"]["term"],
         json!(1),
         "a refusal confirms nothing"
     );
-    let said = by_hand(0, &["--confirmed"]);
+    let printed = by_hand(0, &["--confirmed"]);
     assert!(
-        said.contains("confirmed by the operator") && said.contains(rid),
-        "{said}"
+        printed.contains("confirmed by the operator") && printed.contains(rid),
+        "{printed}"
     );
     let mut report = second.wait("fence_report");
     while report["done"] != json!(true) {
@@ -305,8 +308,8 @@ fn with_boot_id_in(file: &Path, command: &Command) -> Command {
 }
 
 /// A voter at this address. Its agent writes a note, and confirms everything.
-fn traced_voter(bench: &Bench, addr: &str, more: &[&str]) -> Command {
-    let (_, line) = script(bench, "cat >>asked");
+fn traced_voter(fixture: &Fixture, addr: &str, more: &[&str]) -> Command {
+    let (_, line) = script(fixture, "cat >>asked");
     let agent = format!("agent:{line}");
     let own = [
         "mount",
@@ -317,21 +320,21 @@ fn traced_voter(bench: &Bench, addr: &str, more: &[&str]) -> Command {
         "--fence",
         &agent,
     ];
-    bench.command(&[&own, more].concat())
+    fixture.command(&[&own, more].concat())
 }
 
 #[test]
 fn restarted_leader_does_not_power_off_its_own_host() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let addr = free_addr();
     let options = ["--io-timeout-ms", "1500"];
     for _ in 0..2 {
-        let mut leader = Mount::start(traced_voter(&bench, &addr, &options));
+        let mut leader = Node::start(traced_voter(&fixture, &addr, &options));
         leader.wait("serving");
         leader.signal(Signal::KILL);
-        leader.end();
+        leader.wait_exit();
     }
-    let mut last = Mount::start(traced_voter(&bench, &addr, &options));
+    let mut last = Node::start(traced_voter(&fixture, &addr, &options));
     let report = last.wait("fence_report");
     assert_eq!(
         report["how"],
@@ -340,14 +343,14 @@ fn restarted_leader_does_not_power_off_its_own_host() {
     );
     last.wait("serving");
     assert!(
-        !bench.image().with_file_name("asked").exists(),
+        !fixture.image().with_file_name("asked").exists(),
         "an agent was asked"
     );
 }
 
 #[test]
 fn idle_earlier_boot_is_fenced_without_agent() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let addr = free_addr();
     let options = ["--io-timeout-ms", "1500"];
     let mut tried = on_another_boot(&Command::new("true"));
@@ -357,19 +360,22 @@ fn idle_earlier_boot_is_fenced_without_agent() {
             "no mount namespace, which takes root",
         );
     }
-    let mut first = Mount::start(on_another_boot(&traced_voter(&bench, &addr, &options)));
+    let mut first = Node::start(on_another_boot(&traced_voter(&fixture, &addr, &options)));
     first.wait("serving");
     first.signal(Signal::KILL);
-    first.end();
-    let mut second = Mount::start(traced_voter(&bench, &addr, &options));
-    let begun = second.wait("fencing")["at_ms"].as_u64().unwrap();
+    first.wait_exit();
+    let mut second = Node::start(traced_voter(&fixture, &addr, &options));
+    let started_at = second.wait("fencing")["at_ms"].as_u64().unwrap();
     let report = second.wait("fence_report");
     let how = report["how"].as_str().unwrap_or_default();
     assert!(how.starts_with("an earlier boot of this host"), "{report}");
-    assert!(report["at_ms"].as_u64().unwrap() > begun + 2_600, "1.2 s, and W");
+    assert!(
+        report["at_ms"].as_u64().unwrap() > started_at + 2_600,
+        "1.2 s, and W"
+    );
     second.wait("serving");
     assert!(
-        !bench.image().with_file_name("asked").exists(),
+        !fixture.image().with_file_name("asked").exists(),
         "an agent was asked"
     );
 }
@@ -377,24 +383,24 @@ fn idle_earlier_boot_is_fenced_without_agent() {
 /// The kernel may still have a write of the container's last start.
 #[test]
 fn container_boot_id_change_is_not_a_reboot() {
-    let (bench, addr) = (Bench::formatted("1"), free_addr());
-    let contained = |command: &Command| with_boot_id_in(&bench.image().with_file_name("id"), command);
+    let (fixture, addr) = (Fixture::formatted("1"), free_addr());
+    let contained = |command: &Command| with_boot_id_in(&fixture.image().with_file_name("id"), command);
     let tried = contained(&Command::new("true")).status();
     if !tried.is_ok_and(|status| status.success()) {
         return skipped::note("a container's boot id", "no mount namespace, which takes root");
     }
-    let mut first = Mount::start(contained(&traced_voter(&bench, &addr, &[])));
+    let mut first = Node::start(contained(&traced_voter(&fixture, &addr, &[])));
     first.wait("serving");
     first.signal(Signal::KILL);
-    first.end();
-    let mut second = Mount::start(traced_voter(&bench, &addr, &[]));
+    first.wait_exit();
+    let mut second = Node::start(traced_voter(&fixture, &addr, &[]));
     let report = second.wait("fence_report");
     assert_eq!(report["done"], json!(false), "{report}");
 }
 
 #[test]
 fn rejects_forbidden_fence_param() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let publish = |param: &str| {
         let own = [
             "mount",
@@ -406,7 +412,7 @@ fn rejects_forbidden_fence_param() {
             "--fence-param",
             param,
         ];
-        bench.expect(2, &own).1
+        fixture.expect(2, &own).1
     };
     for param in ["ip=10.0.1.1", "plug=1,ssl_insecure=1", "debug=/x", "a b", "a\nb"] {
         let error = publish(param);
@@ -416,8 +422,8 @@ fn rejects_forbidden_fence_param() {
 
 #[test]
 fn rejects_world_readable_fence_map() {
-    let bench = Bench::formatted("1");
-    let map = write_map(&bench, "* passwd=x");
+    let fixture = Fixture::formatted("1");
+    let map = write_map(&fixture, "* passwd=x");
     fs::set_permissions(&map, fs::Permissions::from_mode(0o644)).unwrap();
     let own = [
         "mount",
@@ -428,16 +434,16 @@ fn rejects_world_readable_fence_map() {
         "agent:true",
         "--fence-map",
     ];
-    let (_, error) = bench.expect(1, &[&own[..], &[map.to_str().unwrap()]].concat());
+    let (_, error) = fixture.expect(1, &[&own[..], &[map.to_str().unwrap()]].concat());
     assert!(error.contains("chmod 600"), "{error}");
 }
 
 #[test]
 fn porting_guide_script_kills_only_intended_process() {
-    let bench = Bench::empty();
+    let fixture = Fixture::empty();
     let guide = include_str!("../../../../docs/firmware/c.md");
     let (_, rest) = guide.split_once("#!/bin/sh\n").unwrap();
-    let (_, end) = script(&bench, rest.split_once("```").unwrap().0);
+    let (_, end) = script(&fixture, rest.split_once("```").unwrap().0);
     let mut victim = Command::new("sleep").arg("60").spawn().unwrap();
     let stat = fs::read_to_string(format!("/proc/{}/stat", victim.id())).unwrap();
     let start: u64 = stat.split(' ').nth(21).unwrap().parse().unwrap();
@@ -463,17 +469,17 @@ fn porting_guide_script_kills_only_intended_process() {
 /// A host that can write to the device says more of itself than its plug.
 #[test]
 fn victim_can_supply_only_plug_to_agent() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let mut first = voter(
-        &bench,
+        &fixture,
         "one",
         &["--fence", "agent:true", "--fence-param", "node-1"],
     );
     first.wait("serving");
     first.signal(Signal::KILL);
-    first.end();
+    first.wait_exit();
     let hostile = b"port=7,ip=6.6.6.6,debug=/x\nssl=0,\x1b[2J";
-    let mut image = fs::read(bench.image()).unwrap();
+    let mut image = fs::read(fixture.image()).unwrap();
     for block in image.chunks_exact_mut(BLOCK_BYTES) {
         while let Some(at) = block.windows(6).position(|text| text == b"node-1") {
             block[at..at + hostile.len()].copy_from_slice(hostile);
@@ -481,16 +487,16 @@ fn victim_can_supply_only_plug_to_agent() {
             block[..4].copy_from_slice(&crc.to_le_bytes());
         }
     }
-    fs::write(bench.image(), image).unwrap();
-    let (shown, _) = bench.expect(0, &["dump", "IMAGE", "quorum"]);
+    fs::write(fixture.image(), image).unwrap();
+    let (shown, _) = fixture.expect(0, &["dump", "IMAGE", "quorum"]);
     assert!(shown.contains("6.6.6.6") && !shown.contains('\x1b'), "{shown}");
-    let (path, agent) = script(&bench, "cat >>told");
-    let mut second = voter(&bench, "two", &["--fence", &format!("agent:{agent}")]);
+    let (path, agent) = script(&fixture, "cat >>told");
+    let mut second = voter(&fixture, "two", &["--fence", &format!("agent:{agent}")]);
     second.wait("serving");
-    let told = fs::read_to_string(path.with_file_name("told")).unwrap();
-    assert!(told.lines().any(|line| line == "port=7"), "{told}");
+    let reported = fs::read_to_string(path.with_file_name("told")).unwrap();
+    assert!(reported.lines().any(|line| line == "port=7"), "{reported}");
     let others = ["ip=", "debug=", "ssl=", "6.6.6.6"];
-    assert!(!others.iter().any(|word| told.contains(word)), "{told}");
+    assert!(!others.iter().any(|word| reported.contains(word)), "{reported}");
 }
 
 /// In these tests, a step must end within a second.
@@ -500,7 +506,7 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn slow_agent_is_killed_and_next_is_tried() {
-        let bench = Bench::formatted("1");
+        let fixture = Fixture::formatted("1");
         let options = [
             "--fence",
             "agent:sleep 100",
@@ -509,7 +515,7 @@ mod timed {
             "--fence-timeout-ms",
             "1000",
         ];
-        let (mut second, _) = second_after_crash(&bench, &options);
+        let (mut second, _) = second_after_crash(&fixture, &options);
         let report = second.wait("fence_report");
         assert_eq!(report["how"], json!("confirmed by true"));
         second.wait("fenced");
@@ -519,22 +525,22 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn earlier_boot_that_still_writes_is_not_considered_fenced() {
-        let bench = Bench::formatted("1");
+        let fixture = Fixture::formatted("1");
         let addr = free_addr();
         let mut tried = on_another_boot(&Command::new("true"));
         if !tried.status().is_ok_and(|status| status.success()) {
             return skipped::note("a copy of this machine", "no mount namespace, which takes root");
         }
-        // The copy goes on acting as leader while its second command runs.
+        // The copy keeps acting as leader while its second command runs.
         let acts = ["--on-elected", "true", "--on-deposed", "exec sleep 60"];
-        let mut copy = Mount::start(on_another_boot(&traced_voter(&bench, &addr, &acts)));
+        let mut copy = Node::start(on_another_boot(&traced_voter(&fixture, &addr, &acts)));
         copy.wait("hook");
         copy.signal(Signal::STOP);
         // The frozen copy still holds its port. On another machine it would be no problem.
         let (ip, _) = addr.rsplit_once(':').unwrap();
         let beside = free_addr();
         let (_, port) = beside.rsplit_once(':').unwrap();
-        let mut second = Mount::start(traced_voter(&bench, &format!("{ip}:{port}"), &[]));
+        let mut second = Node::start(traced_voter(&fixture, &format!("{ip}:{port}"), &[]));
         second.wait("fencing");
         // The copy writes once when it wakes. By then the fencer must have read its last write before that.
         std::thread::sleep(Duration::from_secs(1));
@@ -553,10 +559,10 @@ mod timed {
         for _ in 0..2 {
             assert_eq!(second.wait("fence_report")["done"], json!(false));
         }
-        bench.expect(0, &["fence", "IMAGE", &copy.rid(), "--confirmed"]);
+        fixture.expect(0, &["fence", "IMAGE", &copy.rid(), "--confirmed"]);
         second.wait("serving");
         assert!(
-            !bench.image().with_file_name("asked").exists(),
+            !fixture.image().with_file_name("asked").exists(),
             "an agent was asked"
         );
     }
@@ -565,17 +571,17 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn clean_stop_waits_for_fenced_leaders_late_writes() {
-        let (mut second, fenced) = settling(&Bench::formatted("1"));
+        let (mut second, fenced) = settling(&Fixture::formatted("1"));
         second.signal(Signal::TERM);
         let stopped = second.wait("stopped_serving")["at_ms"].as_u64().unwrap();
         assert!(stopped >= fenced + 1000, "stopped after {} ms", stopped - fenced);
-        assert_eq!(second.end().code(), Some(0));
+        assert_eq!(second.wait_exit().code(), Some(0));
     }
 
     #[test]
     #[ignore = "needs an idle machine"]
     fn hooks_wait_for_fenced_leaders_late_writes() {
-        let (mut second, fenced) = settling(&Bench::formatted("1"));
+        let (mut second, fenced) = settling(&Fixture::formatted("1"));
         let started = second.wait("hook")["at_ms"].as_u64().unwrap();
         assert!(started >= fenced + 1000, "started after {} ms", started - fenced);
     }

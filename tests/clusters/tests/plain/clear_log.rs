@@ -8,7 +8,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, LOG_ENTRIES_MAX};
 use ostrakon_core::format::ids::{BootId, HostId, Term};
 use ostrakon_core::format::{LogEntry, QuorumHead, encode_quorum};
 use ostrakon_core::{Ballot, BlockNo, FenceParam, Rid};
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::offline::{Volume, checksum};
 use rustix::process::Signal;
@@ -17,7 +17,7 @@ use serde_json::json;
 /// The term of the last dead leader.
 const TERM: u64 = 100;
 
-fn voter_with_a_lease(bench: &Bench) -> Mount {
+fn voter_with_a_lease(fixture: &Fixture) -> Node {
     let addr = free_addr();
     let own = [
         "mount",
@@ -28,12 +28,12 @@ fn voter_with_a_lease(bench: &Bench) -> Mount {
         "--fence",
         "lease",
     ];
-    Mount::start(bench.command(&own))
+    Node::start(fixture.command(&own))
 }
 
 /// Writes a full log to one block of the region.
-fn fill_log(bench: &Bench, index: u64, quiet_ms: u32) {
-    let state = *Volume::open(&bench.image(), Access::Read).unwrap().state();
+fn fill_log(fixture: &Fixture, index: u64, quiet_ms: u32) {
+    let state = *Volume::open(&fixture.image(), Access::Read).unwrap().state();
     let entry = |n: u64| LogEntry {
         ballot: Ballot {
             term: Term(TERM - n),
@@ -67,70 +67,70 @@ fn fill_log(bench: &Bench, index: u64, quiet_ms: u32) {
         cycle: ostrakon_core::platform::time::Duration(1_000),
     };
     encode_quorum(&head, &log, at, state.volume, checksum, &mut block);
-    let image = File::options().write(true).open(bench.image()).unwrap();
+    let image = File::options().write(true).open(fixture.image()).unwrap();
     image.write_all_at(&block, at.0 * BLOCK_BYTES as u64).unwrap();
     image.sync_all().unwrap();
 }
 
 #[test]
 fn clear_log_keeps_terms_and_keys() {
-    let bench = Bench::empty();
+    let fixture = Fixture::empty();
     let format = "format IMAGE --size 8M --clients-max 100 --quorum-count 1 --store";
-    bench.expect(0, &Vec::from_iter(format.split(' ')));
-    let mut voter = voter_with_a_lease(&bench);
-    bench.expect(0, &["kv", "put", "IMAGE", "town", "Athens"]);
+    fixture.expect(0, &Vec::from_iter(format.split(' ')));
+    let mut voter = voter_with_a_lease(&fixture);
+    fixture.expect(0, &["kv", "put", "IMAGE", "town", "Athens"]);
     voter.signal(Signal::TERM);
-    voter.end();
-    fill_log(&bench, 0, 200);
-    fill_log(&bench, 1, 200);
-    voter = voter_with_a_lease(&bench);
+    voter.wait_exit();
+    fill_log(&fixture, 0, 200);
+    fill_log(&fixture, 1, 200);
+    voter = voter_with_a_lease(&fixture);
     assert_eq!(voter.wait("error")["kind"], json!("log_almost_full"));
-    bench.expect(3, &["clear-log", "IMAGE"]);
+    fixture.expect(3, &["clear-log", "IMAGE"]);
     voter.signal(Signal::KILL);
-    voter.end();
+    voter.wait_exit();
 
-    let (said, _) = bench.expect(0, &["clear-log", "IMAGE"]);
+    let (printed, _) = fixture.expect(0, &["clear-log", "IMAGE"]);
     assert!(
-        said.contains("waiting 0.") && said.contains("removed 35"),
-        "{said}"
+        printed.contains("waiting 0.") && printed.contains("removed 35"),
+        "{printed}"
     );
     assert!(
-        bench
+        fixture
             .expect(0, &["clear-log", "IMAGE"])
             .0
             .contains("nothing to do")
     );
-    voter = voter_with_a_lease(&bench);
+    voter = voter_with_a_lease(&fixture);
     assert_eq!(voter.wait("silenced")["how"], json!("lease_ran_out"));
     assert!(
-        bench
+        fixture
             .expect(0, &["kv", "get", "IMAGE", "town"])
             .0
             .contains("Athens")
     );
-    let state = *Volume::open(&bench.image(), Access::Read).unwrap().state();
+    let state = *Volume::open(&fixture.image(), Access::Read).unwrap().state();
     assert!(state.server.unwrap().term > Term(TERM));
 }
 
 #[test]
 fn clear_log_refuses_leader_without_lease() {
-    let bench = Bench::formatted("1");
-    fill_log(&bench, 0, 0);
-    let before = std::fs::read(bench.image()).unwrap();
-    let (_, error) = bench.expect(3, &["clear-log", "IMAGE"]);
+    let fixture = Fixture::formatted("1");
+    fill_log(&fixture, 0, 0);
+    let before = std::fs::read(fixture.image()).unwrap();
+    let (_, error) = fixture.expect(3, &["clear-log", "IMAGE"]);
     assert!(error.contains("has no lease"), "{error}");
-    assert!(std::fs::read(bench.image()).unwrap() == before);
+    assert!(std::fs::read(fixture.image()).unwrap() == before);
 }
 
 #[test]
 fn clear_log_aborts_on_concurrent_write() {
-    let bench = Bench::formatted("1");
-    fill_log(&bench, 0, 3_000);
-    let mut command = bench.command(&["clear-log", "IMAGE"]);
+    let fixture = Fixture::formatted("1");
+    fill_log(&fixture, 0, 3_000);
+    let mut command = fixture.command(&["clear-log", "IMAGE"]);
     let mut child = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.next().unwrap().unwrap().contains("waiting"));
-    fill_log(&bench, 1, 3_000);
+    fill_log(&fixture, 1, 3_000);
     assert_eq!(child.wait().unwrap().code(), Some(3));
-    assert_eq!(bench.status()["log"].as_array().unwrap().len(), LOG_ENTRIES_MAX);
+    assert_eq!(fixture.status()["log"].as_array().unwrap().len(), LOG_ENTRIES_MAX);
 }

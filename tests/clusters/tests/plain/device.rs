@@ -1,4 +1,4 @@
-//! Tests of the checks of device and port when a mount starts. The disk is described by a temporary
+//! Tests of the checks of device and port when a node starts. The disk is described by a temporary
 //! copy of sysfs.
 
 use std::fs;
@@ -7,13 +7,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use serde_json::json;
 
 /// A SCSI disk with the kernel's default settings: six tries of 30 s for a write, and 10 s for its
 /// abort.
-fn scsi_disk(bench: &Bench) -> PathBuf {
-    let disk = bench.image().with_file_name("sda");
+fn scsi_disk(fixture: &Fixture) -> PathBuf {
+    let disk = fixture.image().with_file_name("sda");
     for (file, text) in [
         ("ro", "0"),
         ("queue/write_cache", "write back"),
@@ -30,8 +30,8 @@ fn scsi_disk(bench: &Bench) -> PathBuf {
 
 #[test]
 fn rejects_lease_until_disk_timeouts_are_lowered() {
-    let bench = Bench::formatted("1");
-    let disk = scsi_disk(&bench);
+    let fixture = Fixture::formatted("1");
+    let disk = scsi_disk(&fixture);
     let (addr, sysfs) = (free_addr(), disk.to_str().unwrap());
     let voter = [
         "mount",
@@ -43,7 +43,7 @@ fn rejects_lease_until_disk_timeouts_are_lowered() {
         sysfs,
     ];
     let lease = [&voter[..], &["--fence", "lease"]].concat();
-    let (_, error) = bench.expect(1, &lease);
+    let (_, error) = fixture.expect(1, &lease);
     assert!(
         error.contains("sda: the kernel may keep a write in flight for 190 s"),
         "{error}"
@@ -57,32 +57,32 @@ fn rejects_lease_until_disk_timeouts_are_lowered() {
 
     // If the agent fails, the next leader relies on the lease.
     let both = [&lease[..], &["--fence", "agent:true"]].concat();
-    assert_eq!(Mount::start(bench.command(&both)).end().code(), Some(1));
+    assert_eq!(Node::start(fixture.command(&both)).wait_exit().code(), Some(1));
 
     // A fence covers this disk, and the operator gets an event.
     let agent = [&voter[..], &["--fence", "agent:true"]].concat();
-    let mut host = Mount::start(bench.command(&agent));
-    let told = host.wait("slow_disk");
+    let mut host = Node::start(fixture.command(&agent));
+    let reported = host.wait("slow_disk");
     assert_eq!(
-        (&told["disk"], &told["write_ms"]),
+        (&reported["disk"], &reported["write_ms"]),
         (&json!("sda"), &json!(190_000))
     );
     assert_eq!(host.wait("volatile_cache")["disk"], json!("sda"));
-    host.expect_unchallenged_end();
+    host.expect_clean_stop();
 
     for command in commands {
         let (value, file) = command.split_once(" >").unwrap();
         fs::write(file, value).unwrap();
     }
-    let mut host = Mount::start(bench.command(&lease));
+    let mut host = Node::start(fixture.command(&lease));
     host.wait("serving");
-    host.expect_unchallenged_end();
+    host.expect_clean_stop();
     assert!(host.all().iter().all(|event| event["event"] != "slow_disk"));
 }
 
 #[test]
 fn lease_rejects_unbounded_driver_and_warns_on_unknown_one() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let addr = format!("--server-addr={}", free_addr());
     let on = |disk| {
         [
@@ -95,30 +95,30 @@ fn lease_rejects_unbounded_driver_and_warns_on_unknown_one() {
             disk,
         ]
     };
-    let (_, error) = bench.expect(1, &on("/nonexistent/rbd0"));
+    let (_, error) = fixture.expect(1, &on("/nonexistent/rbd0"));
     assert!(
         error.contains("driver rbd") && error.contains("No setting"),
         "{error}"
     );
-    let mut host = Mount::start(bench.command(&on("/nonexistent/nbd0")));
+    let mut host = Node::start(fixture.command(&on("/nonexistent/nbd0")));
     assert_eq!(host.wait("slow_disk")["disk"], json!("nbd0"));
 }
 
 #[test]
-fn voter_on_read_only_device_or_taken_port_is_rejected_at_its_start() {
-    let bench = Bench::formatted("1");
-    let disk = scsi_disk(&bench);
+fn voter_rejects_read_only_device_or_busy_port_at_startup() {
+    let fixture = Fixture::formatted("1");
+    let disk = scsi_disk(&fixture);
     fs::write(disk.join("ro"), "1").unwrap();
     let addr = free_addr();
     let voter = ["mount", "IMAGE", "--server-addr", &addr, "--fence", "agent:true"];
     let read_only = [&voter[..], &["--pretend-sysfs", disk.to_str().unwrap()]].concat();
-    let (_, error) = bench.expect(3, &read_only);
+    let (_, error) = fixture.expect(3, &read_only);
     assert!(
         error.contains("read-only") && error.contains("--setrw"),
         "{error}"
     );
     let _taken = TcpListener::bind(&addr).unwrap();
-    let (_, error) = bench.expect(3, &voter);
+    let (_, error) = fixture.expect(3, &voter);
     assert!(error.contains(&addr) && error.contains("ss -tanp"), "{error}");
     // An address of TEST-NET-1 (RFC 5737), which no host has.
     let foreign = [
@@ -129,7 +129,7 @@ fn voter_on_read_only_device_or_taken_port_is_rejected_at_its_start() {
         "--fence",
         "agent:true",
     ];
-    let (_, error) = bench.expect(1, &foreign);
+    let (_, error) = fixture.expect(1, &foreign);
     assert!(error.contains("no such address"), "{error}");
 }
 
@@ -149,14 +149,14 @@ fn voter_is_rejected_on_layer_that_may_hide_writes_of_other_hosts() {
             fs::exists("/dev/loop0").unwrap(),
         ),
     ] {
-        let bench = Bench::formatted("1");
-        let top = bench.image().with_file_name("dm-0");
+        let fixture = Fixture::formatted("1");
+        let top = fixture.image().with_file_name("dm-0");
         let path = top.join("slaves/layer").join(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
-        let mut host = bench.voter(&["--pretend-sysfs", top.to_str().unwrap()]);
+        let mut host = fixture.voter(&["--pretend-sysfs", top.to_str().unwrap()]);
         match refused {
-            true => assert_eq!(host.end().code(), Some(3), "{text}"),
+            true => assert_eq!(host.wait_exit().code(), Some(3), "{text}"),
             false => drop(host.wait("serving")),
         }
     }
@@ -164,7 +164,7 @@ fn voter_is_rejected_on_layer_that_may_hide_writes_of_other_hosts() {
 
 #[test]
 fn check_and_mount_reject_same_configurations() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let (taken, free) = (taken.local_addr().unwrap().to_string(), free_addr());
     for (code, addr, more) in [
@@ -174,18 +174,18 @@ fn check_and_mount_reject_same_configurations() {
         (3, &taken, "--fence lease --watchdog /nonexistent"),
     ] {
         let line = |command| format!("{command} IMAGE --json --server-addr {addr} {more}");
-        let run = |command| bench.expect(code, &Vec::from_iter(line(command).split(' '))).0;
+        let run = |command| fixture.expect(code, &Vec::from_iter(line(command).split(' '))).0;
         assert_eq!(run("mount"), "");
         let report: serde_json::Value = run("check").parse().unwrap();
         assert_eq!(report["would_start"], false, "{report}");
     }
-    assert_eq!(bench.json(&["check", "IMAGE", "--json"])["ok"], true);
+    assert_eq!(fixture.json(&["check", "IMAGE", "--json"])["ok"], true);
 }
 
 #[test]
 fn check_requires_running_leader_in_fence_map() {
-    let bench = Bench::formatted("1");
-    let (addr, map) = (free_addr(), bench.image().with_file_name("map"));
+    let fixture = Fixture::formatted("1");
+    let (addr, map) = (free_addr(), fixture.image().with_file_name("map"));
     let voter = [
         "IMAGE",
         "--json",
@@ -194,9 +194,9 @@ fn check_requires_running_leader_in_fence_map() {
         "--fence",
         "script:false",
     ];
-    let mut leader = Mount::start(bench.command(&[&["mount"][..], &voter].concat()));
+    let mut leader = Node::start(fixture.command(&[&["mount"][..], &voter].concat()));
     leader.wait("serving");
-    bench.expect(0, &[&["check"][..], &voter].concat());
+    fixture.expect(0, &[&["check"][..], &voter].concat());
     let other = [
         "check",
         "IMAGE",
@@ -208,15 +208,15 @@ fn check_requires_running_leader_in_fence_map() {
     for (code, line) in [(1, String::new()), (0, format!("{addr} plug=1"))] {
         fs::write(&map, format!("127.0.0.77 plug=2\n127.0.0.78 plug=3\n{line}")).unwrap();
         fs::set_permissions(&map, PermissionsExt::from_mode(0o600)).unwrap();
-        let (_, why) = bench.expect(code, &other);
+        let (_, why) = fixture.expect(code, &other);
         assert_eq!(why.contains("cannot fence the leader"), code == 1, "{why}");
     }
 }
 
 #[test]
 fn check_queries_resource_agent() {
-    let bench = Bench::formatted("1");
-    let (root, addr) = (bench.image().with_file_name("ocf"), free_addr());
+    let fixture = Fixture::formatted("1");
+    let (root, addr) = (fixture.image().with_file_name("ocf"), free_addr());
     let agent = root.join("resource.d/test/agent");
     // A file that this process has written may be busy in the child of another test.
     let make = r#"printf '#!/bin/sh\necho "$SAYS"; exit $CODE' | install -D /dev/stdin "$0""#;
@@ -228,12 +228,15 @@ fn check_queries_resource_agent() {
             .unwrap()
             .success()
     );
-    let check = |says: &str, code: &str| {
+    let check = |expect_output: &str, code: &str| {
         let line = format!(
             "check IMAGE --server-addr={addr} --fence=script:false --ocf=test:agent --stop-timeout-ms=9000"
         );
-        let mut command = bench.command(&Vec::from_iter(line.split(' ')));
-        command.env("OCF_ROOT", &root).env("SAYS", says).env("CODE", code);
+        let mut command = fixture.command(&Vec::from_iter(line.split(' ')));
+        command
+            .env("OCF_ROOT", &root)
+            .env("SAYS", expect_output)
+            .env("CODE", code);
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     };
     let advice = |time| {

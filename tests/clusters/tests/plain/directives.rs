@@ -4,31 +4,31 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 
-fn host(bench: &Bench, state: &Path) -> Mount {
-    let mut run = bench.command(&["run", "IMAGE", "--json", "--server-addr", &free_addr()]);
+fn host(fixture: &Fixture, state: &Path) -> Node {
+    let mut run = fixture.command(&["run", "IMAGE", "--json", "--server-addr", &free_addr()]);
     run.args(["--fence", "agent:false", "--disk", "none", "--node", "a"])
         .args(["--events", "/dev/stdout", "--", "sleep", "300"])
         .env("OSTRAKON_STATE_DIR", state);
-    let mut host = Mount::start(run);
+    let mut host = Node::start(run);
     host.wait("program_started");
     host
 }
 
-fn maintenance(bench: &Bench, on: bool) -> Output {
-    let mut command = bench.command(&["maintenance", "IMAGE"]);
+fn maintenance(fixture: &Fixture, on: bool) -> Output {
+    let mut command = fixture.command(&["maintenance", "IMAGE"]);
     command.args((!on).then_some("--off")).output().unwrap()
 }
 
 #[test]
 fn maintenance_is_persisted_before_command_returns() {
-    let (bench, state) = (Bench::formatted("1"), tempfile::tempdir().unwrap());
-    let mut host = host(&bench, state.path());
-    let volume = host.so_far()[0]["volume"].as_str().unwrap().to_owned();
+    let (fixture, state) = (Fixture::formatted("1"), tempfile::tempdir().unwrap());
+    let mut host = host(&fixture, state.path());
+    let volume = host.events_so_far()[0]["volume"].as_str().unwrap().to_owned();
     let file = state.path().join(format!("ostrakon/{volume}.a/directives"));
     for on in [true, false, true] {
-        assert!(maintenance(&bench, on).status.success());
+        assert!(maintenance(&fixture, on).status.success());
         let saved = fs::read_to_string(&file).unwrap_or_default();
         assert!(saved.contains(&format!("\"maintenance\":{on}")), "{saved}");
     }
@@ -36,17 +36,17 @@ fn maintenance_is_persisted_before_command_returns() {
 
 #[test]
 fn unsaved_directive_takes_effect_but_command_fails() {
-    let bench = Bench::formatted("1");
-    let state = bench.image().with_file_name("state");
-    fs::write(&state, "not a folder").unwrap();
-    let mut host = host(&bench, &state);
-    let output = maintenance(&bench, true);
-    let said = String::from_utf8_lossy(&output.stderr);
+    let fixture = Fixture::formatted("1");
+    let state = fixture.image().with_file_name("state");
+    fs::write(&state, "not a directory").unwrap();
+    let mut host = host(&fixture, &state);
+    let output = maintenance(&fixture, true);
+    let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(1) && said.contains("a cannot save"),
-        "{said}"
+        output.status.code() == Some(1) && printed.contains("a cannot save"),
+        "{printed}"
     );
     host.wait("maintenance");
     fs::remove_file(&state).unwrap();
-    assert!(maintenance(&bench, true).status.success());
+    assert!(maintenance(&fixture, true).status.success());
 }

@@ -1,34 +1,34 @@
-//! Tests of the lease and its watchdog with a real mount.
+//! Tests of the lease and its watchdog with a real node.
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use rustix::process::Signal;
 use serde_json::json;
 
 const LEASE: &[&str] = &["--fence", "lease", "--lease-ms", "600", "--io-timeout-ms", "500"];
 
-fn voter(bench: &Bench, options: &[&str]) -> Mount {
+fn voter(fixture: &Fixture, options: &[&str]) -> Node {
     let addr = free_addr();
     let own = ["mount", "IMAGE", "--json", "--server-addr", &addr];
-    Mount::start(bench.command(&[&own, LEASE, options].concat()))
+    Node::start(fixture.command(&[&own, LEASE, options].concat()))
 }
 
 #[test]
 fn reports_fence_coverage_at_startup() {
-    let bench = Bench::formatted("1");
-    let told = voter(&bench, &[]).wait("silencing");
-    assert_eq!(told["method"], json!("lease"));
-    let not = told["does_not_survive"].as_array().unwrap();
-    assert!(not.contains(&json!("a frozen host")), "{told}");
-    let told = bench.voter(&[]).wait("silencing");
-    assert_eq!(told["method"], json!("kill agent"));
-    let not = told["does_not_survive"].as_array().unwrap();
+    let fixture = Fixture::formatted("1");
+    let reported = voter(&fixture, &[]).wait("silencing");
+    assert_eq!(reported["method"], json!("lease"));
+    let not = reported["does_not_survive"].as_array().unwrap();
+    assert!(not.contains(&json!("a frozen host")), "{reported}");
+    let reported = fixture.voter(&[]).wait("silencing");
+    assert_eq!(reported["method"], json!("kill agent"));
+    let not = reported["does_not_survive"].as_array().unwrap();
     assert!(
         not.contains(&json!("a frozen host")),
-        "it reaches its own host only: {told}"
+        "it reaches its own host only: {reported}"
     );
     let addr = free_addr();
     let agent = [
@@ -40,31 +40,31 @@ fn reports_fence_coverage_at_startup() {
         "--fence",
         "agent:true",
     ];
-    let told = Mount::start(bench.command(&agent)).wait("silencing");
+    let reported = Node::start(fixture.command(&agent)).wait("silencing");
     let not = [
         "a second start of a virtual machine whose first instance is silent but not off",
         "an agent that confirms wrongly",
     ];
-    assert_eq!(told["does_not_survive"], json!(not));
-    let mut client = bench.client(&[]);
+    assert_eq!(reported["does_not_survive"], json!(not));
+    let mut client = fixture.client(&[]);
     client.wait("started");
     client.signal(Signal::TERM);
-    client.end();
+    client.wait_exit();
     assert!(client.all().iter().all(|event| event["event"] != "silencing"));
 }
 
 #[test]
 fn rejects_invalid_or_slow_watchdog() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let addr = free_addr();
     let own = ["mount", "IMAGE", "--server-addr", &addr];
-    let refused = |options: &[&str]| bench.expect(1, &[&own, LEASE, options].concat()).1;
+    let refused = |options: &[&str]| fixture.expect(1, &[&own, LEASE, options].concat()).1;
     let error = refused(&["--watchdog", "/dev/null", "--watchdog-pretend-ms", "601"]);
     assert!(error.contains("--lease-ms 601 or more"), "{error}");
     let error = refused(&["--watchdog", "/dev/null"]);
     assert!(error.contains("not a watchdog"), "{error}");
     let agent = ["--fence", "agent:true", "--watchdog", "/dev/null"];
-    let (_, error) = bench.expect(2, &[&own, &agent[..]].concat());
+    let (_, error) = fixture.expect(2, &[&own, &agent[..]].concat());
     assert!(error.contains("only with lease"), "{error}");
 }
 
@@ -75,39 +75,39 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn watchdog_is_fed_during_lease_and_disarmed_on_clean_exit() {
-        let bench = Bench::formatted("1");
-        let path = bench.image().with_file_name("watchdog");
+        let fixture = Fixture::formatted("1");
+        let path = fixture.image().with_file_name("watchdog");
         let fed = || fs::read(&path).unwrap();
         for kill in [false, true] {
             fs::write(&path, "").unwrap();
             let device = path.to_str().unwrap().to_owned();
-            let mut host = voter(&bench, &["--watchdog", &device, "--watchdog-pretend-ms", "400"]);
+            let mut host = voter(&fixture, &["--watchdog", &device, "--watchdog-pretend-ms", "400"]);
             assert_eq!(host.wait("silencing")["method"], json!("lease + watchdog"));
             host.wait("serving");
-            let status = bench.status();
+            let status = fixture.status();
             assert_eq!(
                 status["log"][0]["quiet_ms"],
                 json!(600 + 3 * 400 + 500),
                 "others wait for it too"
             );
-            let (begun, before) = (Instant::now(), fed().len());
+            let (started_at, before) = (Instant::now(), fed().len());
             while fed().len() < before + 8 {
-                assert!(begun.elapsed() < Duration::from_secs(20), "it is hardly fed");
+                assert!(started_at.elapsed() < Duration::from_secs(20), "it is hardly fed");
                 std::thread::sleep(Duration::from_millis(5));
             }
             // The watchdog is fed four times within its timeout, if no feeding is late.
             assert!(
-                begun.elapsed() >= Duration::from_millis(600),
+                started_at.elapsed() >= Duration::from_millis(600),
                 "it is fed too often"
             );
-            // A frozen mount does not feed the watchdog.
+            // A frozen node does not feed the watchdog.
             host.freeze();
             let before = fed().len();
             std::thread::sleep(Duration::from_millis(300));
             assert_eq!(fed().len(), before);
             host.signal(Signal::CONT);
             host.signal(if kill { Signal::KILL } else { Signal::TERM });
-            host.end();
+            host.wait_exit();
             assert_eq!(fed().ends_with(b"V"), !kill, "{:?}", fed());
         }
         // The killed leader may have left something that runs. So its successor on this host must let the
@@ -120,7 +120,7 @@ mod timed {
             "400",
         ];
         let host = [&["mount", "IMAGE", "--server-addr", &addr], LEASE, &guarded].concat();
-        let (_, error) = bench.expect(1, &host);
+        let (_, error) = fixture.expect(1, &host);
         assert!(error.contains("has to reset this host"), "{error}");
         assert_eq!(fed(), before);
     }
@@ -129,8 +129,8 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn watchdog_stays_open_after_crash_but_not_clean_stop() {
-        let bench = Bench::formatted("1");
-        let path = bench.image().with_file_name("watchdog");
+        let fixture = Fixture::formatted("1");
+        let path = fixture.image().with_file_name("watchdog");
         fs::write(&path, "").unwrap();
         let is_open = || {
             let processes = fs::read_dir("/proc").unwrap().flatten();
@@ -145,10 +145,10 @@ mod timed {
                 "--watchdog-pretend-ms",
                 "600",
             ];
-            let mut host = voter(&bench, &options);
+            let mut host = voter(&fixture, &options);
             host.wait("connected");
             host.signal(signal);
-            host.end();
+            host.wait_exit();
             if signal == Signal::KILL {
                 std::thread::sleep(Duration::from_millis(100));
             }
@@ -159,9 +159,9 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn hung_write_aborts_leader_and_leaves_watchdog_armed() {
-        let bench = Bench::formatted("1");
-        let watchdog = bench.image().with_file_name("watchdog");
-        let stall = bench.image().with_file_name("stall");
+        let fixture = Fixture::formatted("1");
+        let watchdog = fixture.image().with_file_name("watchdog");
+        let stall = fixture.image().with_file_name("stall");
         fs::write(&watchdog, "").unwrap();
         let (device, file) = (watchdog.to_str().unwrap(), stall.to_str().unwrap());
         let addr = free_addr();
@@ -183,12 +183,12 @@ mod timed {
             file,
         ];
         let guarded = ["--watchdog", device, "--watchdog-pretend-ms", "1000"];
-        let mut host = Mount::start(bench.command(&[&host[..], &times, &guarded].concat()));
+        let mut host = Node::start(fixture.command(&[&host[..], &times, &guarded].concat()));
         host.wait("serving");
         // Reads still work, so the lease continues. The record of a client needs a write.
         fs::write(&stall, "writes").unwrap();
-        let _client = bench.client(&[]);
-        assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));
+        let _client = fixture.client(&[]);
+        assert_eq!(host.wait_exit().signal(), Some(Signal::ABORT.as_raw()));
         let fed = fs::read(&watchdog).unwrap();
         assert!(!fed.is_empty() && !fed.contains(&b'V'), "it still runs: {fed:?}");
     }

@@ -1,6 +1,6 @@
 //! A voter that cannot allocate memory at takeover reports that, and recovers without a restart.
 
-use ostrakon_harness::bench::{Bench, Mount};
+use ostrakon_harness::fixture::{Fixture, Node};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::Value;
 
@@ -8,25 +8,25 @@ use serde_json::Value;
 const SPARE_BYTES: u64 = 20 << 20;
 
 /// Returns a voter whose address space is limited, after its leader has been told to leave.
-fn take_over_without_memory(clients_max: &str) -> (Bench, Mount, Mount) {
-    let bench: Bench = Bench::empty();
+fn take_over_without_memory(clients_max: &str) -> (Fixture, Node, Node) {
+    let fixture: Fixture = Fixture::empty();
     let format: String =
         format!("format IMAGE --size 256M --clients-max {clients_max} --quorum-count 1 --store");
-    bench.expect(0, &Vec::from_iter(format.split(' ')));
-    let mut leader: Mount = bench.voter(&[]);
+    fixture.expect(0, &Vec::from_iter(format.split(' ')));
+    let mut leader: Node = fixture.voter(&[]);
     leader.wait("store_ready");
-    bench.expect(0, &["kv", "put", "IMAGE", "key", "value"]);
-    let mut standby: Mount = bench.voter(&[]);
+    fixture.expect(0, &["kv", "put", "IMAGE", "key", "value"]);
+    let mut standby: Node = fixture.voter(&[]);
     standby.wait("connected");
     let statm: String =
         std::fs::read_to_string(format!("/proc/{}/statm", standby.pid().as_raw_nonzero())).unwrap();
     let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
     limit_memory(&standby, Some(pages * 4096 + SPARE_BYTES));
     leader.signal(Signal::TERM);
-    (bench, leader, standby)
+    (fixture, leader, standby)
 }
 
-fn limit_memory(mount: &Mount, current: Option<u64>) {
+fn limit_memory(mount: &Node, current: Option<u64>) {
     let limit: Rlimit = Rlimit {
         current,
         ..getrlimit(Resource::As)
@@ -34,11 +34,11 @@ fn limit_memory(mount: &Mount, current: Option<u64>) {
     prlimit(Some(mount.pid()), Resource::As, limit).unwrap();
 }
 
-fn expect_recovery(bench: &Bench, voter: &mut Mount) {
+fn expect_recovery(fixture: &Fixture, voter: &mut Node) {
     limit_memory(voter, getrlimit(Resource::As).current);
     voter.wait("store_ready");
     assert!(
-        bench
+        fixture
             .expect(0, &["kv", "get", "IMAGE", "key"])
             .0
             .contains("value")
@@ -47,10 +47,10 @@ fn expect_recovery(bench: &Bench, voter: &mut Mount) {
 
 #[test]
 fn leader_reports_its_store_as_impaired_until_it_gets_memory() {
-    let (bench, _leader, mut voter) = take_over_without_memory("100");
+    let (fixture, _leader, mut voter) = take_over_without_memory("100");
     while voter.wait("impaired")["part"] != "store" {}
     assert_eq!(voter.wait("store_off")["why"], "no_memory");
-    while !bench
+    while !fixture
         .run(&["status", "IMAGE"])
         .stdout
         .windows(22)
@@ -58,16 +58,16 @@ fn leader_reports_its_store_as_impaired_until_it_gets_memory() {
     {
         voter.wait("store_off");
     }
-    expect_recovery(&bench, &mut voter);
+    expect_recovery(&fixture, &mut voter);
     let is_restored = |event: &Value| event["event"] == "restored" && event["part"] == "store";
-    while !voter.so_far().iter().any(is_restored) {
+    while !voter.events_so_far().iter().any(is_restored) {
         voter.wait("restored");
     }
 }
 
 #[test]
 fn voter_recovers_from_client_table_allocation_failure() {
-    let (bench, _leader, mut voter) = take_over_without_memory("300000");
+    let (fixture, _leader, mut voter) = take_over_without_memory("300000");
     while voter.wait("error")["kind"] != "table_too_large" {}
-    expect_recovery(&bench, &mut voter);
+    expect_recovery(&fixture, &mut voter);
 }

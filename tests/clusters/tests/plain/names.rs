@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use ostrakon_harness::bench::namespace::within;
-use ostrakon_harness::bench::{Bench, free_addr};
+use ostrakon_harness::fixture::namespace::within;
+use ostrakon_harness::fixture::{Fixture, free_addr};
 use ostrakon_harness::skipped;
 
 const WITHOUT_VOLUME: [&str; 4] = ["fence-kill", "generate", "order-unit", "rescue-journal"];
@@ -35,7 +35,7 @@ fn leaves(command: &clap::Command) -> Vec<String> {
 }
 
 /// What a command requires after its volume.
-fn further_arguments(command: &str) -> &'static str {
+fn extra_arguments(command: &str) -> &'static str {
     match command {
         "format" => "--quorum-count 1",
         "run" => "--fence agent:false --disk none -- true",
@@ -53,9 +53,9 @@ fn further_arguments(command: &str) -> &'static str {
 }
 
 #[test]
-fn every_command_looks_for_the_configured_device() {
-    let bench: Bench = Bench::empty();
-    let [file, absent]: [PathBuf; 2] = ["a.toml", "absent"].map(|name| bench.image().with_file_name(name));
+fn every_command_resolves_config_name_to_device() {
+    let fixture: Fixture = Fixture::empty();
+    let [file, absent]: [PathBuf; 2] = ["a.toml", "absent"].map(|name| fixture.image().with_file_name(name));
     let mut failures: Vec<String> = Vec::new();
     for command in leaves(&ostrakon_linux::cli::command()) {
         if WITHOUT_VOLUME.contains(&&*command) {
@@ -72,9 +72,8 @@ fn every_command_looks_for_the_configured_device() {
                 .then(|| format!("copy = {:?}", absent.join("replica"))),
         );
         configure(&file, &keys);
-        let mut line: Command = bench.command(&Vec::from_iter(command.split(' ')));
-        line.arg(&file)
-            .args(further_arguments(&command).split_whitespace());
+        let mut line: Command = fixture.command(&Vec::from_iter(command.split(' ')));
+        line.arg(&file).args(extra_arguments(&command).split_whitespace());
         let output: Output = within(&["timeout", "--kill-after=1", "60"], &line)
             .output()
             .unwrap();
@@ -89,12 +88,12 @@ fn every_command_looks_for_the_configured_device() {
 #[test]
 fn local_file_argument_never_touches_configured_volume() {
     const SCRIPT: &str = r#"cd "$0" && mount -t overlay -o "lowerdir=$0/etc:/etc" none /etc && exec "$@""#;
-    let bench: Bench = Bench::empty();
-    let directory: PathBuf = bench.image().parent().unwrap().to_owned();
+    let fixture: Fixture = Fixture::empty();
+    let directory: PathBuf = fixture.image().parent().unwrap().to_owned();
     let [witness, replica]: [PathBuf; 2] = ["witness", "replica"].map(|name| directory.join(name));
     configure(
         &directory.join("etc/ostrakon/disk.toml"),
-        &format!("device = {:?}", bench.image()),
+        &format!("device = {:?}", fixture.image()),
     );
     configure(
         &directory.join("etc/ostrakon/pair.conf"),
@@ -109,49 +108,49 @@ fn local_file_argument_never_touches_configured_volume() {
             SCRIPT,
             directory.to_str().unwrap(),
         ];
-        within(&outer, &bench.command(&Vec::from_iter(line.split(' '))))
+        within(&outer, &fixture.command(&Vec::from_iter(line.split(' '))))
             .stdout(Stdio::piped())
             .output()
     };
     if !run("--version").is_ok_and(|output| output.status.success()) {
         return skipped::note("names in /etc/ostrakon", "it takes root, unshare and overlayfs");
     }
-    let says = |code: i32, line: &str, expected: &str| {
+    let expect_output = |code: i32, line: &str, expected: &str| {
         let output: Output = run(line).unwrap();
         assert!(
             output.status.code() == Some(code) && text_of(&output).contains(expected),
             "{line}: {output:?}"
         );
     };
-    says(
+    expect_output(
         0,
         "format /etc/ostrakon/disk.toml --size 8M --quorum-count 1",
         "image",
     );
-    says(
+    expect_output(
         0,
         "set-quorum-count disk 2",
         "image: quorum count changed from 1 to 2",
     );
-    says(0, "mirror create pair --size 8M", "store with room");
+    expect_output(0, "mirror create pair --size 8M", "store with room");
     for line in ["mirror witness pair", "mirror witness pair --copy replica"] {
         fs::remove_file(&witness).unwrap();
-        says(0, line, "is the new witness");
+        expect_output(0, line, "is the new witness");
         assert!(witness.exists() && !directory.join("pair").exists());
     }
     fs::create_dir(directory.join("pair")).unwrap();
-    says(0, "kv verify pair", "the store is whole");
+    expect_output(0, "kv verify pair", "the store is whole");
     fs::remove_dir(directory.join("pair")).unwrap();
 
     let contents =
-        || -> [Vec<u8>; 3] { [&bench.image(), &witness, &replica].map(|path| fs::read(path).unwrap()) };
+        || -> [Vec<u8>; 3] { [&fixture.image(), &witness, &replica].map(|path| fs::read(path).unwrap()) };
     let before: [Vec<u8>; 3] = contents();
     for line in [
         "format disk --quorum-count 1 --force",
         "mirror create pair --force",
         "mirror witness pair --copy replica --force",
     ] {
-        says(2, line, "could be a file or a configuration");
+        expect_output(2, line, "could be a file or a configuration");
     }
     for line in [
         "format disk --size 8M --quorum-count 1 --force",
@@ -159,14 +158,14 @@ fn local_file_argument_never_touches_configured_volume() {
         "set-quorum-count disk 3",
         "mirror create pair --copy other --size 8M --force",
     ] {
-        says(0, line, "is interpreted as a file");
+        expect_output(0, line, "is interpreted as a file");
     }
-    says(
+    expect_output(
         0,
         "mirror witness pair --copy replica --force",
         "pair is the new witness",
     );
-    says(0, "format new.conf --size 8M --quorum-count 1", "new.conf");
-    says(0, "set-quorum-count new.conf 2", " to 2");
+    expect_output(0, "format new.conf --size 8M --quorum-count 1", "new.conf");
+    expect_output(0, "set-quorum-count new.conf 2", " to 2");
     assert!(before == contents());
 }

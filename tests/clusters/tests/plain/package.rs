@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
 use ostrakon_harness::cargo::{binary_under_test, workspace};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 
@@ -39,15 +39,15 @@ const FILES: [&str; 25] = [
     "-rw-r--r-- ./usr/share/zsh/vendor-completions/_ostrakon",
 ];
 
-fn said_by(command: &mut Command) -> String {
+fn output_of(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// The commands that `--help` names below this one, as in `kv-get`. Each must have a man page.
-fn subcommands(bench: &Bench, above: &[&str]) -> Vec<String> {
-    let help = bench.expect(0, &[above, &["--help"]].concat()).0;
+fn subcommands(fixture: &Fixture, above: &[&str]) -> Vec<String> {
+    let help = fixture.expect(0, &[above, &["--help"]].concat()).0;
     help.split("\n\n")
         .filter_map(|section| section.split_once(":\n"))
         .filter(|(heading, _)| heading.to_lowercase().ends_with("commands"))
@@ -55,23 +55,23 @@ fn subcommands(bench: &Bench, above: &[&str]) -> Vec<String> {
         .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
         .filter(|name| !name.is_empty() && *name != "help")
         .map(|name| [above, &[name]].concat())
-        .flat_map(|path| subcommands(bench, &path).into_iter().chain([path.join("-")]))
+        .flat_map(|path| subcommands(fixture, &path).into_iter().chain([path.join("-")]))
         .collect()
 }
 
-fn package(folder: &Path) -> PathBuf {
+fn package(dir: &Path) -> PathBuf {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../platform-linux/packaging/build-deb.sh");
     let program = binary_under_test().to_str().unwrap();
     // To compress a build with debug information takes a minute.
     let mut build = Command::new("sh");
-    said_by(
+    output_of(
         build
             .arg(script)
-            .arg(folder)
+            .arg(dir)
             .arg(program)
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none"),
     );
-    let built = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let built = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let mut packages: Vec<_> = built
         .filter(|path| path.extension().is_some_and(|ext| ext == "deb"))
         .collect();
@@ -97,10 +97,10 @@ const UNITS: [(&str, &str); 3] = [
 
 #[test]
 fn units_do_not_restart_on_usage_error() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     for (verb, unit) in UNITS {
         let wrong = [verb, "IMAGE", "--server-addr", "nowhere"];
-        let (_, error) = bench.expect(2, &wrong);
+        let (_, error) = fixture.expect(2, &wrong);
         assert!(error.contains("nowhere"), "{error}");
         for line in ["Type=notify", "RestartPreventExitStatus=2"] {
             assert!(unit.lines().any(|found| found == line), "{verb}: {line}");
@@ -115,17 +115,17 @@ const EXPOSURE_MAX: &str = "--threshold=39";
 #[test]
 fn unit_meets_systemd_exposure_limit() {
     if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        return skipped::note("the bounds of the unit", "systemd-analyze is not there");
+        return skipped::note("the bounds of the unit", "systemd-analyze is not installed");
     }
-    let bench = Bench::empty();
-    let folder = bench.image().with_file_name("root");
-    bench.expect(0, &["generate", folder.to_str().unwrap()]);
+    let fixture = Fixture::empty();
+    let dir = fixture.image().with_file_name("root");
+    fixture.expect(0, &["generate", dir.to_str().unwrap()]);
     for name in ["ostrakon", "ostrakon-etcd"] {
-        let unit = folder.join(format!("usr/lib/systemd/system/{name}@x.service"));
+        let unit = dir.join(format!("usr/lib/systemd/system/{name}@x.service"));
         fs::rename(unit.with_file_name(format!("{name}@.service")), &unit).unwrap();
-        let mut judge = Command::new("systemd-analyze");
-        judge.args(["security", "--no-pager", "--offline=true", EXPOSURE_MAX]);
-        said_by(judge.arg(&unit));
+        let mut validate = Command::new("systemd-analyze");
+        validate.args(["security", "--no-pager", "--offline=true", EXPOSURE_MAX]);
+        output_of(validate.arg(&unit));
     }
 }
 
@@ -145,10 +145,10 @@ fn unit_can_bind_privileged_port() {
         .replace("CAP_", "+")
         .replace(' ', ",")
         .to_lowercase();
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let ip = free_addr().parse::<SocketAddr>().unwrap().ip();
     let addr = SocketAddr::new(ip, 340).to_string();
-    let mount = bench.command(&[
+    let mount = fixture.command(&[
         "mount",
         "IMAGE",
         "--json",
@@ -161,7 +161,7 @@ fn unit_can_bind_privileged_port() {
     bounded
         .args(["--bounding-set", &format!("-all,{granted}")])
         .wrap(&mount);
-    let mut mount = Mount::start(bounded);
+    let mut mount = Node::start(bounded);
     mount.wait("serving");
 }
 
@@ -212,13 +212,13 @@ mod slow {
     fn debian_package_has_expected_contents() {
         for tool in ["dpkg-deb", "strip", "objdump", "gzip"] {
             if Command::new(tool).arg("--version").output().is_err() {
-                return skipped::note("the Debian package", &format!("{tool} is not there"));
+                return skipped::note("the Debian package", &format!("{tool} is not installed"));
             }
         }
-        let bench = Bench::empty();
-        let folder = bench.image().with_file_name("debian");
-        let package = package(&folder);
-        let listed = said_by(Command::new("dpkg-deb").arg("--contents").arg(&package));
+        let fixture = Fixture::empty();
+        let dir = fixture.image().with_file_name("debian");
+        let package = package(&dir);
+        let listed = output_of(Command::new("dpkg-deb").arg("--contents").arg(&package));
         let mut found: Vec<String> = listed
             .lines()
             .map(|line| {
@@ -228,7 +228,7 @@ mod slow {
             })
             .filter(|entry| !entry.starts_with("drwxr-xr-x "))
             .collect();
-        let pages = subcommands(&bench, &[]);
+        let pages = subcommands(&fixture, &[]);
         assert!(pages.len() > 5, "{pages:?}");
         let pages = pages
             .iter()
@@ -236,7 +236,7 @@ mod slow {
         let mut expected: Vec<String> = FILES.map(str::to_owned).into_iter().chain(pages).collect();
         let mut manual = Command::new("find");
         manual.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-        let manual = said_by(manual.args(["docs", "-name", "*.md", "-o", "-name", "*.svg"]));
+        let manual = output_of(manual.args(["docs", "-name", "*.md", "-o", "-name", "*.svg"]));
         assert!(manual.contains("docs/firmware/porting.md"), "{manual}");
         let installed_as = |page| format!("-rw-r--r-- ./usr/share/doc/ostrakon/{page}");
         expected.extend(manual.lines().map(installed_as));
@@ -244,15 +244,15 @@ mod slow {
         expected.sort();
         assert_eq!(found, expected);
 
-        let installed = folder.join("installed");
-        said_by(
+        let installed = dir.join("installed");
+        output_of(
             Command::new("dpkg-deb")
                 .arg("--extract")
                 .arg(&package)
                 .arg(&installed),
         );
         let notices = installed.join("usr/share/doc/ostrakon/THIRD-PARTY.gz");
-        let notices = said_by(
+        let notices = output_of(
             Command::new("gzip")
                 .args(["--decompress", "--stdout"])
                 .arg(notices),
@@ -264,12 +264,12 @@ mod slow {
         ] {
             assert!(notices.contains(words), "{words}");
         }
-        let version = said_by(Command::new(installed.join("usr/bin/ostrakon")).arg("--version"));
-        let field = |name: &str| said_by(Command::new("dpkg-deb").arg("--field").arg(&package).arg(name));
+        let version = output_of(Command::new(installed.join("usr/bin/ostrakon")).arg("--version"));
+        let field = |name: &str| output_of(Command::new("dpkg-deb").arg("--field").arg(&package).arg(name));
         assert_eq!(version, format!("ostrakon {}", field("Version")));
         let needs = field("Depends");
         assert!(needs.starts_with("libc6 (>= 2."), "{needs}");
-        let script = said_by(Command::new("dpkg-deb").arg("--info").arg(&package).arg("prerm"));
+        let script = output_of(Command::new("dpkg-deb").arg("--info").arg(&package).arg("prerm"));
         assert!(
             script.contains("systemctl stop 'ostrakon@*.service' 'ostrakon-run@*.service'"),
             "{script}"

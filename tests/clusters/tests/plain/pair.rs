@@ -11,7 +11,7 @@ use ostrakon_harness::wait::until;
 use rustix::process::Signal;
 use serde_json::json;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 
 /// Kills the process whose number is in the file of the plug.
 const AGENT: &str = r#"#!/bin/sh
@@ -22,10 +22,10 @@ exit 0
 "#;
 
 /// The hosts a and b share only the image.
-struct Pair(Bench);
+struct Pair(Fixture);
 
 /// On a slow machine, the leader first reports that it has none.
-fn await_successors(leader: &mut Mount) -> serde_json::Value {
+fn await_successors(leader: &mut Node) -> serde_json::Value {
     let mut events = (0..2).map(|_| leader.wait("successors")["nodes"].clone());
     events.find(|nodes| *nodes != json!([])).unwrap()
 }
@@ -33,22 +33,21 @@ fn await_successors(leader: &mut Mount) -> serde_json::Value {
 impl Pair {
     /// Each host gets one more line in its file.
     fn new(lines: [&str; 2]) -> Self {
-        let (pair, mut map) = (Self(Bench::formatted("1")), String::new());
+        let (pair, mut map) = (Self(Fixture::formatted("1")), String::new());
         pair.write("agent", AGENT);
-        let folder = pair.path("").display().to_string();
+        let dir = pair.path("").display().to_string();
         for (node, line) in ["a", "b"].into_iter().zip(lines) {
             let addr = free_addr();
             map += &format!("{} plug={node}\n", addr.split(':').next().unwrap());
             fs::create_dir(pair.path(node)).unwrap();
             let common = format!(
-                "device = {:?}\nfence = 'agent:{folder}agent'\nfence-map = '{folder}map'\ndisk = ['none']\n\
+                "device = {:?}\nfence = 'agent:{dir}agent'\nfence-map = '{dir}map'\ndisk = ['none']\n\
                  json = true\nevents = '/dev/stdout'\n[program]\nexec = ['sleep', '300']\n",
                 pair.0.image()
             );
             pair.write(&format!("{node}/s.toml"), &common);
-            let own = format!(
-                "node = '{node}'\nserver-addr = '{addr}'\nmetrics-file = '{folder}{node}.prom'\n{line}"
-            );
+            let own =
+                format!("node = '{node}'\nserver-addr = '{addr}'\nmetrics-file = '{dir}{node}.prom'\n{line}");
             pair.write(&format!("{node}/s.host.toml"), &own);
         }
         pair.write("map", &map);
@@ -69,18 +68,18 @@ impl Pair {
     }
 
     fn command(&self, node: &str, verb: &str) -> Command {
-        let (mut command, folder) = (self.0.command(&[verb]), self.path(node));
+        let (mut command, dir) = (self.0.command(&[verb]), self.path(node));
         command
-            .arg(folder.join("s.toml"))
-            .env("OSTRAKON_RUNTIME_DIR", &folder)
-            .env("OSTRAKON_STATE_DIR", &folder);
+            .arg(dir.join("s.toml"))
+            .env("OSTRAKON_RUNTIME_DIR", &dir)
+            .env("OSTRAKON_STATE_DIR", &dir);
         command
     }
 
     /// Host a leads.
-    fn start(&self) -> [Mount; 2] {
+    fn start(&self) -> [Node; 2] {
         [("a", "program_started"), ("b", "connected")].map(|(node, event)| {
-            let mut host = Mount::start(self.command(node, "run"));
+            let mut host = Node::start(self.command(node, "run"));
             host.wait(event);
             host
         })
@@ -88,16 +87,16 @@ impl Pair {
 
     /// Runs a command on a host, and expects this exit code and these words.
     #[track_caller]
-    fn expect(&self, node: &str, arguments: &[&str], code: i32, words: &str) {
+    fn expect(&self, node: &str, arguments: &[&str], code: i32, expected: &str) {
         let output = self
             .command(node, arguments[0])
             .args(&arguments[1..])
             .output()
             .unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(
-            output.status.code() == Some(code) && said.contains(words),
-            "{}: {said}",
+            output.status.code() == Some(code) && printed.contains(expected),
+            "{}: {printed}",
             output.status
         );
     }
@@ -119,17 +118,17 @@ fn successor_honors_victims_longer_io_timeout_after_restart() {
     assert_eq!(b.wait("io_timeout")["longest_ms"], 4_000);
     await_successors(&mut a);
     pair.expect("a", &["status"], 0, "same io-timeout, but a has 4s, b has 1s");
-    let folders = || {
+    let dirs = || {
         fs::read_dir(pair.path("b/ostrakon"))
             .into_iter()
             .flatten()
             .flatten()
     };
     until("the hosts to agree", || {
-        folders().any(|folder| folder.path().join("io-timeout-ms").exists())
+        dirs().any(|dir| dir.path().join("io-timeout-ms").exists())
     });
     drop([b, a]);
-    let mut b = Mount::start(pair.command("b", "run"));
+    let mut b = Node::start(pair.command("b", "run"));
     let [fencing, started] =
         ["fencing", "program_started"].map(|event| b.wait(event)["at_ms"].as_u64().unwrap());
     // The fence event is emitted shortly after the fence begins.
@@ -174,7 +173,7 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
     let [mut a, mut b] = pair.start();
     assert_eq!(await_successors(&mut a), json!(["b"]));
     pair.await_gauge("ostrakon_service_healthy", " 1");
-    for (map, event, count, code, words) in [
+    for (map, event, count, code, expected) in [
         (
             map.lines().nth(1).unwrap(),
             "unfit",
@@ -188,8 +187,8 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
         pair.expect("a", &["cleanup"], 0, "");
         b.wait(event);
         pair.await_gauge("ostrakon_successors", count);
-        pair.expect("a", &["status", "--require-successor"], code, words);
-        pair.expect("a", &["status"], 0, words);
+        pair.expect("a", &["status", "--require-successor"], code, expected);
+        pair.expect("a", &["status"], 0, expected);
         pair.expect(
             "a",
             &["status"],
@@ -207,7 +206,7 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
 #[test]
 fn warning_degrades_health_but_allows_takeover() {
     let pair: Pair = Pair::new(["", "on-connected = '/no/such'"]);
-    let [mut a, _b]: [Mount; 2] = pair.start();
+    let [mut a, _b]: [Node; 2] = pair.start();
     await_successors(&mut a);
     until("the finding", || {
         String::from_utf8_lossy(&pair.command("a", "status").output().unwrap().stdout)
@@ -275,14 +274,14 @@ fn drill_visits_each_host_and_fences_only_with_consent() {
         0,
         "a has stopped responding",
     );
-    assert_eq!(a.end().code(), None);
+    assert_eq!(a.wait_exit().code(), None);
 }
 
 #[test]
 fn drill_fails_if_the_service_exits_after_its_start() {
     let pair: Pair = Pair::new(["", ""]);
     pair.write("b/s.toml", &pair.read("b/s.toml").replace("'300'", "'1'"));
-    let [mut a, _b]: [Mount; 2] = pair.start();
+    let [mut a, _b]: [Node; 2] = pair.start();
     await_successors(&mut a);
     pair.expect("a", &["drill"], 1, "the drill has failed on b");
 }
@@ -290,9 +289,9 @@ fn drill_fails_if_the_service_exits_after_its_start() {
 #[test]
 fn leader_without_the_service_hands_over() {
     let pair: Pair = Pair::new(["", ""]);
-    let mut plain: Mount = pair.0.voter(&[]);
+    let mut plain: Node = pair.0.voter(&[]);
     plain.wait("serving");
-    let mut a: Mount = Mount::start(pair.command("a", "run"));
+    let mut a: Node = Node::start(pair.command("a", "run"));
     plain.wait("handing_over");
     a.wait("program_started");
 }
@@ -324,7 +323,7 @@ fn full_stderr_does_not_prevent_clean_stop() {
     stderr.write_all(&vec![0; bytes]).unwrap();
     let mut run = pair.command("a", "run");
     run.stderr(stderr).current_dir(pair.path("a"));
-    let mut a = Mount::start(run);
+    let mut a = Node::start(run);
     until("the hosts to agree", || pair.path("a/traps").exists());
     a.signal(Signal::TERM);
     assert_eq!(a.wait("program_gone")["in_time"], true);
@@ -339,12 +338,12 @@ mod slow {
     fn alert_rules_use_real_metrics_and_pass_their_tests() {
         let packaging = concat!(env!("CARGO_MANIFEST_DIR"), "/../../platform-linux/packaging");
         let pair = Pair::new(["", ""]);
-        let _a = Mount::start(pair.command("a", "run"));
+        let _a = Node::start(pair.command("a", "run"));
         pair.await_gauge("ostrakon_service_ready", " 1");
         let rules = fs::read_to_string(format!("{packaging}/alerts.yml")).unwrap();
-        let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let expected = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         let is_ours = |word: &&str| word.starts_with("ostrakon_") && !crate::mirror::GAUGES.contains(word);
-        for metric in words.filter(is_ours) {
+        for metric in expected.filter(is_ours) {
             assert!(
                 pair.read("a.prom").contains(&format!("# TYPE {metric} ")),
                 "{metric}"

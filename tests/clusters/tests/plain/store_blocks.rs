@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ostrakon_harness::bench::{Bench, Mount};
+use ostrakon_harness::fixture::{Fixture, Node};
 use ostrakon_linux::kv::Connection;
 use ostrakon_linux::offline::checksum;
 use rustix::process::Signal;
@@ -13,25 +13,25 @@ use serde_json::json;
 
 /// Blocks of the store, as in `docs/internals/store.md`.
 const LABELS: [u64; 3] = [0, 1, 21];
-const MARKERS: u64 = 2;
+const EPOCH_RECORDS: u64 = 2;
 const FIRST_ROOT: u64 = 6;
 const FIRST_MAP: u64 = 22;
 
-fn formatted() -> Bench {
-    let bench = Bench::empty();
+fn formatted() -> Fixture {
+    let fixture = Fixture::empty();
     let format = "format IMAGE --size 8M --clients-max 100 --quorum-count 1 --store";
-    bench.expect(0, &Vec::from_iter(format.split(' ')));
-    bench
+    fixture.expect(0, &Vec::from_iter(format.split(' ')));
+    fixture
 }
 
 /// Changes a block of the store, and returns its number in the volume.
-fn change(bench: &Bench, at: u64, change: impl FnOnce(&mut [u8; 4096])) -> u64 {
-    let first = bench.json(&["dump", "IMAGE", "store", "--json"])["store"][0]["block"].as_u64();
+fn change(fixture: &Fixture, at: u64, change: impl FnOnce(&mut [u8; 4096])) -> u64 {
+    let first = fixture.json(&["dump", "IMAGE", "store", "--json"])["store"][0]["block"].as_u64();
     let (number, mut block) = (first.unwrap() + at, [0; 4096]);
     let image = File::options()
         .read(true)
         .write(true)
-        .open(bench.image())
+        .open(fixture.image())
         .unwrap();
     image.read_exact_at(&mut block, number * 4096).unwrap();
     change(&mut block);
@@ -40,25 +40,25 @@ fn change(bench: &Bench, at: u64, change: impl FnOnce(&mut [u8; 4096])) -> u64 {
     number
 }
 
-fn damage(bench: &Bench, at: u64) -> u64 {
-    change(bench, at, |block| block[2000] ^= 1)
+fn damage(fixture: &Fixture, at: u64) -> u64 {
+    change(fixture, at, |block| block[2000] ^= 1)
 }
 
 #[test]
 fn status_and_dump_show_the_store() {
-    assert_eq!(Bench::formatted("1").status()["store"], json!(null));
-    let bench = formatted();
-    let mut leader = bench.voter(&[]);
+    assert_eq!(Fixture::formatted("1").status()["store"], json!(null));
+    let fixture = formatted();
+    let mut leader = fixture.voter(&[]);
     // So much data causes a checkpoint at once.
     for _ in 0..4 {
-        bench.expect(0, &["kv", "put", "IMAGE", "k", &"v".repeat(100_000)]);
+        fixture.expect(0, &["kv", "put", "IMAGE", "k", &"v".repeat(100_000)]);
     }
     leader.signal(Signal::KILL);
-    leader = bench.voter(&[]);
+    leader = fixture.voter(&[]);
     leader.wait("store_ready");
     let (status, usage) = (
-        bench.status(),
-        bench.expect(0, &["kv", "usage", "IMAGE", "--json"]).0,
+        fixture.status(),
+        fixture.expect(0, &["kv", "usage", "IMAGE", "--json"]).0,
     );
     let (label, root) = (&status["store"]["label"], &status["store"]["root"]);
     assert!(
@@ -73,15 +73,15 @@ fn status_and_dump_show_the_store() {
     assert!(root["used_bytes"].as_u64() > Some(100_000), "{status}");
     assert_eq!((&root["generation"], &status["damaged"]), (&json!(2), &json!([])));
     assert!(
-        bench
+        fixture
             .expect(0, &["status", "IMAGE"])
             .0
             .contains(", generation 2\n")
     );
 
-    let block = damage(&bench, LABELS[0]);
-    assert_eq!(bench.status()["damaged"][0]["block"], block);
-    let dump = bench.expect(0, &["dump", "IMAGE"]).0;
+    let block = damage(&fixture, LABELS[0]);
+    assert_eq!(fixture.status()["damaged"][0]["block"], block);
+    let dump = fixture.expect(0, &["dump", "IMAGE"]).0;
     for part in [
         &format!("block {block}: INVALID: checksum"),
         "label=(",
@@ -104,32 +104,32 @@ fn leader_reports_why_store_is_disabled() {
         let sum = checksum(&block[4..]);
         block[..4].copy_from_slice(&sum.to_le_bytes());
     });
-    for (bench, why) in [(unlabelled, "no_label"), (mirrored, "mirror")] {
-        let mut leader = bench.voter(&[]);
+    for (fixture, why) in [(unlabelled, "no_label"), (mirrored, "mirror")] {
+        let mut leader = fixture.voter(&[]);
         assert_eq!(leader.wait("store_off")["why"], why);
-        bench.expect(4, &["kv", "get", "IMAGE", "k"]);
+        fixture.expect(4, &["kv", "get", "IMAGE", "k"]);
     }
 }
 
 #[test]
 fn stuck_store_reports_block_and_serves_old_revisions() {
-    let bench = formatted();
-    let block = damage(&bench, FIRST_MAP);
-    let mut leader = bench.voter(&[]);
+    let fixture = formatted();
+    let block = damage(&fixture, FIRST_MAP);
+    let mut leader = fixture.voter(&[]);
     let stuck = leader.wait("store_stuck");
     assert_eq!((&stuck["block"], &stuck["revision"]), (&json!(block), &json!(1)));
-    let said = bench.expect(1, &["kv", "put", "IMAGE", "k", "v"]).1;
-    assert!(said.contains(&format!("block {block} ")), "{said}");
-    bench.expect(0, &["kv", "export", "IMAGE", "--revision", "1"]);
+    let printed = fixture.expect(1, &["kv", "put", "IMAGE", "k", "v"]).1;
+    assert!(printed.contains(&format!("block {block} ")), "{printed}");
+    fixture.expect(0, &["kv", "export", "IMAGE", "--revision", "1"]);
 }
 
 #[test]
 fn corrupt_epoch_record_starts_new_generation() {
-    let bench = formatted();
-    let mut leader = bench.voter(&[]);
+    let fixture = formatted();
+    let mut leader = fixture.voter(&[]);
     assert_eq!(leader.wait("store_ready")["generation"], 1);
-    damage(&bench, MARKERS + 2);
-    assert_eq!(bench.expect(0, &["kv", "put", "IMAGE", "k", "v"]).0, "2\n");
+    damage(&fixture, EPOCH_RECORDS + 2);
+    assert_eq!(fixture.expect(0, &["kv", "put", "IMAGE", "k", "v"]).0, "2\n");
     leader.wait("store_superseded");
     assert_eq!(leader.wait("store_ready")["generation"], 2);
 }
@@ -137,57 +137,63 @@ fn corrupt_epoch_record_starts_new_generation() {
 const SHORT_LIMIT: [&str; 2] = ["--io-timeout-ms", "1000"];
 
 /// Also returns the path of its stall file.
-fn voter_that_can_stall(bench: &Bench) -> (Mount, PathBuf) {
-    let stall = bench.image().with_file_name("stall");
+fn voter_that_can_stall(fixture: &Fixture) -> (Node, PathBuf) {
+    let stall = fixture.image().with_file_name("stall");
     let options = [SHORT_LIMIT, ["--io-stall-file", stall.to_str().unwrap()]];
-    (bench.voter(options.as_flattened()), stall)
+    (fixture.voter(options.as_flattened()), stall)
 }
 
 /// The write could land after a later epoch has reused the same block set (turn).
 #[test]
 fn leader_with_hung_store_write_is_fenced() {
-    let bench = formatted();
-    let (mut leader, stall) = voter_that_can_stall(&bench);
+    let fixture = formatted();
+    let (mut leader, stall) = voter_that_can_stall(&fixture);
     leader.wait("store_ready");
-    let mut next = bench.voter(&SHORT_LIMIT);
+    let mut next = fixture.voter(&SHORT_LIMIT);
     next.wait("connected");
-    let connection = Connection::open(&bench.image(), Duration::from_secs(40)).unwrap();
+    let connection = Connection::open(&fixture.image(), Duration::from_secs(40)).unwrap();
     connection.put(b"early", b"1").unwrap();
     fs::write(&stall, "one write").unwrap();
     connection.put(b"late", b"2").unwrap();
     next.wait("store_ready");
-    let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
-    assert!(fenced, "{:?}", next.so_far());
+    let fenced = next
+        .events_so_far()
+        .iter()
+        .any(|event| event["event"] == "fenced");
+    assert!(fenced, "{:?}", next.events_so_far());
 }
 
 /// Two such writes of two leaders could replace both copies of a block.
 #[test]
 fn leader_with_hung_client_table_write_is_fenced() {
-    let bench = formatted();
-    let (mut leader, stall) = voter_that_can_stall(&bench);
+    let fixture = formatted();
+    let (mut leader, stall) = voter_that_can_stall(&fixture);
     leader.wait("store_ready");
     // The first write of a new client's record hangs. Its other copy is written.
     fs::write(&stall, "one write").unwrap();
-    let mut next = bench.voter(&SHORT_LIMIT);
+    let mut next = fixture.voter(&SHORT_LIMIT);
     next.wait("connected");
     leader.signal(Signal::TERM);
     next.wait("serving");
-    let fenced = next.so_far().iter().any(|event| event["event"] == "fenced");
-    assert!(fenced, "{:?}", next.so_far());
+    let fenced = next
+        .events_so_far()
+        .iter()
+        .any(|event| event["event"] == "fenced");
+    assert!(fenced, "{:?}", next.events_so_far());
 }
 
 /// With `--fence scsi`, the lock keeps the host from registering beside that write.
 #[test]
 fn exit_with_hung_write_keeps_lock_file() {
-    let bench = formatted();
-    bench.expect(0, &["set-quorum-count", "IMAGE", "2"]);
-    fs::write(bench.image().with_file_name("stall"), "one write").unwrap();
-    let (mut voter, _) = voter_that_can_stall(&bench);
+    let fixture = formatted();
+    fixture.expect(0, &["set-quorum-count", "IMAGE", "2"]);
+    fs::write(fixture.image().with_file_name("stall"), "one write").unwrap();
+    let (mut voter, _) = voter_that_can_stall(&fixture);
     let rid = voter.rid();
     voter.wait("disk_error");
     voter.signal(Signal::TERM);
     assert_eq!(voter.wait("unmounted")["how"], "never_mounted");
-    voter.end();
-    let mut volumes = fs::read_dir(bench.image().with_file_name("ostrakon")).unwrap();
+    voter.wait_exit();
+    let mut volumes = fs::read_dir(fixture.image().with_file_name("ostrakon")).unwrap();
     assert!(volumes.any(|volume| volume.unwrap().path().join(format!("{rid}.lock")).exists()));
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use ostrakon_core::format::ids::{Ballot, Rid, Term};
 use ostrakon_core::platform::event::Unmounted;
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 use ostrakon_tests::sim::check::TableCopy;
 use ostrakon_tests::sim::host::ProcId;
 use ostrakon_tests::sim::machine::Rules;
@@ -19,25 +19,25 @@ use serde_json::Value;
 /// Number of worlds, and of status checks of each while faults happen.
 const FIRST_SEED: u64 = 600;
 const SEEDS: u64 = 40;
-const LOOKS: u64 = 4;
+const CHECKS: u64 = 4;
 
 #[test]
 fn status_matches_simulated_cluster_state() {
-    let bench = Bench::empty();
+    let fixture = Fixture::empty();
     let mut seen = Seen::default();
     for seed in FIRST_SEED..FIRST_SEED + SEEDS {
         let mut world = random_world(Rules::Ours, seed, Listen::Nobody);
         world.begin_chaos();
-        for look in 1..=LOOKS {
-            let (after, before) = (look - 1, look);
-            world.run_until(world.options.chaos_ms * 1_000 * after / LOOKS);
-            let end = world.options.chaos_ms * 1_000 * before / LOOKS;
+        for check in 1..=CHECKS {
+            let (after, before) = (check - 1, check);
+            world.run_until(world.options.chaos_ms * 1_000 * after / CHECKS);
+            let end = world.options.chaos_ms * 1_000 * before / CHECKS;
             while world.now < end && !is_between_two_copies(&world) && world.step() {}
-            Look::at(&world, &bench, seed).holds(&mut seen);
+            StatusCheck::at(&world, &fixture, seed).holds(&mut seen);
         }
         world.end_well();
         assert_eq!(world.wrong, None, "seed {seed}");
-        Look::at(&world, &bench, seed).holds(&mut seen);
+        StatusCheck::at(&world, &fixture, seed).holds(&mut seen);
     }
     // Without this, the test would show nothing.
     assert!(
@@ -55,24 +55,24 @@ const CUT_WITHIN: u64 = 30_000_000;
 
 #[test]
 fn status_matches_simulated_state_after_power_cut() {
-    let bench = Bench::empty();
+    let fixture = Fixture::empty();
     let (mut seen, mut cuts) = (Seen::default(), 0);
     let kinds = [Cut::Lost, Cut::Whole, Cut::Torn, Cut::Mixed];
     for (seed, &cut) in (1_000..1_000 + CUT_SEEDS).zip(kinds.iter().cycle()) {
         let mut world = random_world(Rules::Ours, seed, Listen::Nobody);
         world.begin_chaos();
-        // Late enough for most worlds to have a server. Faults go on for this long.
+        // Late enough for most worlds to have a server. Faults continue for this long.
         let write = 100 + seed * 53 % 400;
         if !world.run_until_cut(CutAt { write, cut }, CUT_WITHIN) {
             continue;
         }
         cuts += 1;
-        let look = Look::at(&world, &bench, seed);
-        look.holds(&mut seen);
-        look.knows_every_record();
+        let check = StatusCheck::at(&world, &fixture, seed);
+        check.holds(&mut seen);
+        check.check_records();
         world.end_well();
         assert_eq!(world.wrong, None, "seed {seed}, {cut:?} at write {write}");
-        Look::at(&world, &bench, seed).holds(&mut seen);
+        StatusCheck::at(&world, &fixture, seed).holds(&mut seen);
     }
     assert!(cuts > CUT_SEEDS / 2 && seen.sealed > 4, "{cuts} cuts, {seen:?}");
     println!("{cuts} cuts, {seen:?}");
@@ -100,30 +100,30 @@ struct Seen {
 }
 
 /// The output of the command at one moment of a world.
-struct Look<'a> {
+struct StatusCheck<'a> {
     world: &'a World,
     status: Value,
     place: String,
 }
 
-impl<'a> Look<'a> {
-    fn at(world: &'a World, bench: &Bench, seed: u64) -> Self {
-        let image: PathBuf = bench.image();
+impl<'a> StatusCheck<'a> {
+    fn at(world: &'a World, fixture: &Fixture, seed: u64) -> Self {
+        let image: PathBuf = fixture.image();
         std::fs::write(&image, world.image()).unwrap();
         Self {
             world,
-            status: bench.status(),
+            status: fixture.status(),
             place: format!("seed {seed} at {} us", world.now),
         }
     }
 
     fn holds(&self, seen: &mut Seen) {
-        self.says_who_serves(seen);
-        self.says_who_is_mounted(seen);
-        self.knows_every_sealed_leader(seen);
-        self.knows_the_voters();
-        self.knows_who_was_fenced(seen);
-        self.finds_the_damage(seen);
+        self.check_leader(seen);
+        self.check_members(seen);
+        self.check_sealed_leaders(seen);
+        self.check_voters();
+        self.check_fenced(seen);
+        self.check_corruption(seen);
     }
 
     fn is(&self, holds: bool, what: &str) {
@@ -140,7 +140,7 @@ impl<'a> Look<'a> {
         found.unwrap_or_else(|| panic!("{}: {rid} never lived", self.place))
     }
 
-    fn says_who_serves(&self, seen: &mut Seen) {
+    fn check_leader(&self, seen: &mut Seen) {
         let (world, server) = (self.world, &self.status["server"]);
         let named = (!server.is_null()).then(|| Ballot {
             term: Term(server["term"].as_u64().unwrap()),
@@ -178,7 +178,7 @@ impl<'a> Look<'a> {
         );
     }
 
-    fn says_who_is_mounted(&self, seen: &mut Seen) {
+    fn check_members(&self, seen: &mut Seen) {
         let world = self.world;
         let said: BTreeMap<Rid, bool> = items(&self.status["clients"])
             .map(|client| (rid_of(&client["rid"]), client["evicted"] == Value::Bool(true)))
@@ -207,7 +207,7 @@ impl<'a> Look<'a> {
 
     /// On a device that nobody writes to, the command must name exactly the mounts with a valid
     /// record.
-    fn knows_every_record(&self) {
+    fn check_records(&self) {
         let said: BTreeSet<Rid> = items(&self.status["clients"])
             .filter(|client| client["evicted"] != Value::Bool(true))
             .map(|client| rid_of(&client["rid"]))
@@ -220,7 +220,7 @@ impl<'a> Look<'a> {
 
     /// A sealed leader that was neither silenced nor stopped must be in the log, so that every
     /// reader can fence it.
-    fn knows_every_sealed_leader(&self, seen: &mut Seen) {
+    fn check_sealed_leaders(&self, seen: &mut Seen) {
         let check = &self.world.check;
         // The log was lost with the region.
         if check.region.iter().all(|view| !view.valid) {
@@ -242,7 +242,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn knows_the_voters(&self) {
+    fn check_voters(&self) {
         for voter in items(&self.status["voters_seen"]) {
             let proc = &self.world.procs[self.process(&voter["rid"])];
             self.is(proc.voter, &format!("{} is no voter", proc.name));
@@ -250,7 +250,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn knows_who_was_fenced(&self, seen: &mut Seen) {
+    fn check_fenced(&self, seen: &mut Seen) {
         for entry in items(&self.status["log"]).filter(|entry| entry["fenced"] == true) {
             let victim = &self.world.procs[self.process(&entry["rid"])];
             self.is(victim.fenced, &format!("{} was never fenced", victim.name));
@@ -258,7 +258,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    fn finds_the_damage(&self, seen: &mut Seen) {
+    fn check_corruption(&self, seen: &mut Seen) {
         if !self.world.is_disk_quiet() {
             return;
         }

@@ -7,18 +7,18 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait::until;
 use rustix::process::Signal;
 
 /// A volume with seats, and the addresses of two hosts.
-struct Seats(Bench, [String; 2]);
+struct Seats(Fixture, [String; 2]);
 
 impl Seats {
     fn new() -> Self {
-        let bench = Bench::empty();
-        bench.expect(
+        let fixture = Fixture::empty();
+        fixture.expect(
             0,
             &[
                 "format",
@@ -29,7 +29,7 @@ impl Seats {
                 "--no-fence",
             ],
         );
-        Self(bench, [free_addr(), free_addr()])
+        Self(fixture, [free_addr(), free_addr()])
     }
 
     fn path(&self, name: &str) -> String {
@@ -45,10 +45,10 @@ impl Seats {
         command
     }
 
-    fn start(&self, seat: usize, device: &str) -> Mount {
+    fn start(&self, seat: usize, device: &str) -> Node {
         let mut command = self.command("mount", seat, device);
         command.arg("--json");
-        Mount::start(command)
+        Node::start(command)
     }
 
     fn trust_disk(&self, device: &str) -> Option<i32> {
@@ -58,7 +58,7 @@ impl Seats {
     }
 
     /// Serves another volume at the first address. Unless it `is_known`, it runs as if on another host.
-    fn other_volume(&self, name: &str, is_known: bool) -> Mount {
+    fn other_volume(&self, name: &str, is_known: bool) -> Node {
         let image: String = self.path(name);
         let format: &str = "format --size=8M --quorum-count=1 --store --no-fence";
         self.0
@@ -67,13 +67,13 @@ impl Seats {
         command
             .arg("--json")
             .envs((!is_known).then(|| ("OSTRAKON_RUNTIME_DIR", self.path("elsewhere"))));
-        let mut other: Mount = Mount::start(command);
+        let mut other: Node = Node::start(command);
         other.wait("store_ready");
         other
     }
 
     /// Starts a standby of another volume, which makes that volume known on this host.
-    fn join(&self, name: &str) -> Mount {
+    fn join(&self, name: &str) -> Node {
         let arguments: [&str; 6] = [
             "mount",
             &self.path(name),
@@ -84,7 +84,7 @@ impl Seats {
         ];
         let mut command: Command = self.0.command(&arguments);
         command.env("OSTRAKON_STATE_DIR", self.path("state"));
-        Mount::start(command)
+        Node::start(command)
     }
 
     fn await_clone_record(&self) {
@@ -97,7 +97,7 @@ impl Seats {
         });
     }
 
-    fn leader(&self) -> Mount {
+    fn leader(&self) -> Node {
         let mut leader = self.start(1, "IMAGE");
         leader.wait("store_ready");
         leader
@@ -117,9 +117,9 @@ impl Seats {
     }
 
     #[track_caller]
-    fn says(&self, code: i32, arguments: &[&str], words: &str) {
+    fn expect_output(&self, code: i32, arguments: &[&str], expected: &str) {
         let (out, error) = self.0.expect(code, arguments);
-        assert!(out.contains(words) || error.contains(words), "{out}{error}");
+        assert!(out.contains(expected) || error.contains(expected), "{out}{error}");
     }
 }
 
@@ -130,10 +130,10 @@ fn status_move_and_drill_accept_unit_config_file() {
         seats.unit_file("--listen-client-urls http://127.0.0.1:2379"),
         seats.leader(),
     );
-    seats.says(0, &["status", &unit], ": degraded\n");
-    seats.says(0, &["status", &unit], "no other host can take over");
-    seats.says(6, &["status", &unit, "--require-successor"], "No host is known");
-    seats.says(3, &["move", &unit], "sees no other host");
+    seats.expect_output(0, &["status", &unit], ": degraded\n");
+    seats.expect_output(0, &["status", &unit], "no other host can take over");
+    seats.expect_output(6, &["status", &unit, "--require-successor"], "No host is known");
+    seats.expect_output(3, &["move", &unit], "sees no other host");
     let mut second = seats.start(2, "IMAGE");
     first.wait("successors");
     until("a successor", || {
@@ -143,36 +143,36 @@ fn status_move_and_drill_accept_unit_config_file() {
             .status
             .success()
     });
-    seats.says(0, &["status", &unit], ": healthy\n");
-    seats.says(0, &["status", "IMAGE", "--offline"], ": unknown\n");
-    seats.says(3, &["move", &unit, "nobody"], "sees no host nobody");
-    seats.says(2, &["standby", &unit], "runs no service");
-    seats.says(
+    seats.expect_output(0, &["status", &unit], ": healthy\n");
+    seats.expect_output(0, &["status", "IMAGE", "--offline"], ": unknown\n");
+    seats.expect_output(3, &["move", &unit, "nobody"], "sees no host nobody");
+    seats.expect_output(2, &["standby", &unit], "runs no service");
+    seats.expect_output(
         0,
         &["move", &unit, &seats.1[1]],
         &format!("{}  leader", seats.1[1]),
     );
     assert_eq!(first.wait("stopped_serving")["clean"], true);
     second.wait("serving");
-    seats.says(0, &["drill", &unit], "was read back there");
+    seats.expect_output(0, &["drill", &unit], "was read back there");
     first.wait("serving");
     second.wait("serving");
-    seats.says(7, &["kv", "get", "IMAGE", "/ostrakon/", "--prefix"], "");
+    seats.expect_output(7, &["kv", "get", "IMAGE", "/ostrakon/", "--prefix"], "");
 }
 
 #[test]
 fn mismatched_settings_degrade_health_but_allow_move() {
     let seats: Seats = Seats::new();
-    let start = |seat: usize, options: &[&str]| -> Mount {
+    let start = |seat: usize, options: &[&str]| -> Node {
         let mut command: Command = seats.command("etcd", seat, "IMAGE");
         command
             .args(["--json", "--listen-client-urls=http://127.0.0.1:0"])
             .args(options);
-        Mount::start(command)
+        Node::start(command)
     };
-    let mut first: Mount = start(1, &[]);
+    let mut first: Node = start(1, &[]);
     first.wait("store_ready");
-    let _second: Mount = start(2, &["--max-txn-ops=9", "--silence-ms=2000"]);
+    let _second: Node = start(2, &["--max-txn-ops=9", "--silence-ms=2000"]);
     let mut status: serde_json::Value = serde_json::Value::Null;
     until("the standby's report", || {
         status = seats.0.json(&["status", "IMAGE", "--json"])["leader"].take();
@@ -185,20 +185,20 @@ fn mismatched_settings_degrade_health_but_allow_move() {
     );
     assert_eq!(status["hosts"][1]["release"], env!("CARGO_PKG_VERSION"));
     assert_eq!(status["store_format"], 4);
-    seats.says(0, &["move", "IMAGE"], "; store format 4");
+    seats.expect_output(0, &["move", "IMAGE"], "; store format 4");
 }
 
 #[test]
 fn status_distinguishes_frozen_from_live_leader() {
     let seats = Seats::new();
     let leader = seats.leader();
-    until("an answer", || {
+    until("a response", || {
         seats.0.json(&["status", "IMAGE", "--json"])["leader"]["works"] == true
     });
     leader.signal(Signal::STOP);
-    seats.says(0, &["status", "IMAGE"], "last leader, not responding");
-    seats.says(0, &["status", "IMAGE"], ": down\n");
-    seats.says(6, &["status", &seats.unit_file("")], "does not respond");
+    seats.expect_output(0, &["status", "IMAGE"], "last leader, not responding");
+    seats.expect_output(0, &["status", "IMAGE"], ": down\n");
+    seats.expect_output(6, &["status", &seats.unit_file("")], "does not respond");
     assert!(
         seats
             .0
@@ -212,18 +212,18 @@ fn status_distinguishes_frozen_from_live_leader() {
 fn check_accepts_gateway_options() {
     let seats = Seats::new();
     let url = format!("--listen-client-urls=http://{}", free_addr());
-    seats.says(0, &["check", &seats.unit_file(&url)], "the gateway can listen");
+    seats.expect_output(0, &["check", &seats.unit_file(&url)], "the gateway can listen");
     let tls = format!(
         "{} --cert-file /no/such.pem --key-file /no/such.key",
         url.replace("http:", "https:")
     );
-    seats.says(1, &["check", &seats.unit_file(&tls)], "/no/such");
-    seats.says(
+    seats.expect_output(1, &["check", &seats.unit_file(&tls)], "/no/such");
+    seats.expect_output(
         2,
         &["check", "IMAGE", "--listen-client-urls", "http://10.0.0.1:2379"],
         "--allow-plain-http",
     );
-    seats.says(
+    seats.expect_output(
         2,
         &["check", &seats.unit_file("--must-reach 127.0.0.1")],
         "would always answer",
@@ -243,25 +243,30 @@ fn voter_with_copied_disk_does_not_lead_even_after_its_restart() {
         let status = seats.0.json(&["status", "IMAGE", "--json"]);
         status["leader"]["hosts"].to_string().contains("shared_disk")
     });
-    let folders = || {
+    let dirs = || {
         fs::read_dir(seats.path("state/ostrakon"))
             .into_iter()
             .flatten()
             .flatten()
     };
     until("a note", || {
-        folders().any(|folder| folder.path().join("copied-disk").exists())
+        dirs().any(|dir| dir.path().join("copied-disk").exists())
     });
     drop(clone);
     leader.signal(Signal::KILL);
-    leader.end();
+    leader.wait_exit();
     let mut clone = seats.start(2, &copy);
     clone.wait("waiting");
-    assert!(clone.so_far().iter().all(|event| event["event"] != "elected"));
+    assert!(
+        clone
+            .events_so_far()
+            .iter()
+            .all(|event| event["event"] != "elected")
+    );
     assert_eq!(seats.trust_disk(&copy), Some(3), "a proven clone");
     drop(clone);
-    let (_leader, mut mended) = (seats.leader(), seats.start(2, "IMAGE"));
-    assert_eq!(mended.wait("restored")["part"], "shared_disk");
+    let (_leader, mut repaired) = (seats.leader(), seats.start(2, "IMAGE"));
+    assert_eq!(repaired.wait("restored")["part"], "shared_disk");
 }
 
 #[test]
@@ -270,7 +275,7 @@ fn disk_clone_from_earlier_term_is_detected() {
         let seats = Seats::new();
         let (mut leader, copy) = (seats.leader(), seats.path("copy"));
         fs::copy(seats.0.image(), &copy).unwrap();
-        leader.expect_unchallenged_end();
+        leader.expect_clean_stop();
         if is_copied_while_off {
             fs::copy(seats.0.image(), &copy).unwrap();
         }
@@ -287,9 +292,9 @@ fn disk_clone_from_earlier_term_is_detected() {
 fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
     for is_on_this_host in [true, false] {
         let seats: Seats = Seats::new();
-        seats.leader().expect_unchallenged_end();
-        let _other: Mount = seats.other_volume("other", false);
-        let mut voter: Mount = seats.start(2, "IMAGE");
+        seats.leader().expect_clean_stop();
+        let _other: Node = seats.other_volume("other", false);
+        let mut voter: Node = seats.start(2, "IMAGE");
         assert_eq!(voter.wait("impaired")["part"], "shared_disk");
         seats.await_clone_record();
         let mut status: Command = seats.0.command(&["status", "IMAGE"]);
@@ -297,8 +302,13 @@ fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
         until("the advice", || {
             String::from_utf8_lossy(&status.output().unwrap().stdout).contains("run `ostrakon trust-disk /")
         });
-        assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
-        let _standby: Option<Mount> = if is_on_this_host {
+        assert!(
+            voter
+                .events_so_far()
+                .iter()
+                .all(|event| event["event"] != "elected")
+        );
+        let _standby: Option<Node> = if is_on_this_host {
             Some(seats.join("other"))
         } else {
             assert_eq!(seats.trust_disk("IMAGE"), Some(0));
@@ -309,41 +319,44 @@ fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
 }
 
 #[test]
-fn unidentified_leader_blocks_again_after_a_record_was_cleared() {
+fn unidentified_leader_blocks_election_again_after_clone_record_is_cleared() {
     let seats: Seats = Seats::new();
-    seats.leader().expect_unchallenged_end();
+    seats.leader().expect_clean_stop();
     // The voter must not win in between.
     seats
         .0
         .expect(0, &["set-quorum-count", "IMAGE", "2", "--voters-are-stopped"]);
-    let (mut other, mut voter): (Mount, Mount) =
-        (seats.other_volume("other", false), seats.start(2, "IMAGE"));
+    let (mut other, mut voter): (Node, Node) = (seats.other_volume("other", false), seats.start(2, "IMAGE"));
     voter.wait("impaired");
-    let standby: Mount = seats.join("other");
+    let standby: Node = seats.join("other");
     assert_eq!(voter.wait("restored")["part"], "shared_disk");
     drop(standby);
     other.signal(Signal::KILL);
-    other.end();
-    let _unknown: Mount = seats.other_volume("unknown", false);
+    other.wait_exit();
+    let _unknown: Node = seats.other_volume("unknown", false);
     assert_eq!(voter.wait("impaired")["part"], "shared_disk");
 }
 
 /// The recorded leader may have been this volume's own, so its successor at that address proves nothing.
 #[test]
-fn later_volume_at_the_same_address_does_not_clear_the_record() {
+fn later_volume_at_same_address_does_not_clear_clone_record() {
     let seats: Seats = Seats::new();
-    seats.leader().expect_unchallenged_end();
-    let (mut first, mut voter): (Mount, Mount) =
-        (seats.other_volume("first", false), seats.start(2, "IMAGE"));
+    seats.leader().expect_clean_stop();
+    let (mut first, mut voter): (Node, Node) = (seats.other_volume("first", false), seats.start(2, "IMAGE"));
     voter.wait("impaired");
     seats.await_clone_record();
     voter.signal(Signal::KILL);
-    voter.end();
-    first.expect_unchallenged_end();
-    let (_later, mut voter): (Mount, Mount) = (seats.other_volume("later", true), seats.start(2, "IMAGE"));
+    voter.wait_exit();
+    first.expect_clean_stop();
+    let (_later, mut voter): (Node, Node) = (seats.other_volume("later", true), seats.start(2, "IMAGE"));
     assert_eq!(voter.wait("impaired")["part"], "shared_disk");
     std::thread::sleep(std::time::Duration::from_secs(5));
-    assert!(voter.so_far().iter().all(|event| event["event"] != "elected"));
+    assert!(
+        voter
+            .events_so_far()
+            .iter()
+            .all(|event| event["event"] != "elected")
+    );
     assert_eq!(seats.trust_disk("IMAGE"), Some(0));
     voter.wait("store_ready");
 }
@@ -355,7 +368,7 @@ fn status_reports_full_client_table_instead_of_dead_leader() {
     seats.0.expect(0, &Vec::from_iter(format.split(' ')));
     let (_leader, mut standby) = (seats.leader(), seats.start(2, "IMAGE"));
     standby.wait("connected");
-    seats.says(0, &["status", "IMAGE"], "client table is full");
+    seats.expect_output(0, &["status", "IMAGE"], "client table is full");
 }
 
 #[test]
@@ -363,7 +376,7 @@ fn priority_prefixes_are_written_only_to_journal() {
     let seats = Seats::new();
     for (is_journal, start) in [(true, "<3>ostrakon: "), (false, "ostrakon: ")] {
         let (journal, stream) = UnixStream::pair().unwrap();
-        journal.set_read_timeout(Some(PATIENCE)).unwrap();
+        journal.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         let is = rustix::fs::fstat(if is_journal { &stream } else { &journal }).unwrap();
         let named = format!("{}:{}", is.st_dev, is.st_ino);
         let output = || OwnedFd::from(stream.try_clone().unwrap());

@@ -1,49 +1,52 @@
-//! A mount that waits must report the reason, and what would help.
+//! A node that waits must report the reason, and what would help.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixDatagram;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 /// The next report of a wait. It must have this reason.
-fn expect(mount: &mut Mount, what: &str, words: &str) -> Value {
-    let told = mount.wait("waiting");
-    assert_eq!(told["for"], json!(what), "{told}");
-    assert!(told["message"].as_str().unwrap().contains(words), "{told}");
-    told
+fn expect(node: &mut Node, what: &str, words: &str) -> Value {
+    let reported = node.wait("waiting");
+    assert_eq!(reported["for"], json!(what), "{reported}");
+    assert!(
+        reported["message"].as_str().unwrap().contains(words),
+        "{reported}"
+    );
+    reported
 }
 
 #[test]
 fn client_and_voter_report_what_they_wait_for() {
-    let bench = Bench::formatted("2");
-    let (mut voter, mut leader) = (bench.voter(&[]), bench.voter(&[]));
+    let fixture = Fixture::formatted("2");
+    let (mut voter, mut leader) = (fixture.voter(&[]), fixture.voter(&[]));
     leader.wait("connected");
     if voter.wait("connected")["server_rid"] == json!(voter.rid()) {
         std::mem::swap(&mut voter, &mut leader);
     }
     leader.signal(Signal::KILL);
     voter.signal(Signal::TERM);
-    let empty = Bench::formatted("2");
+    let empty = Fixture::formatted("2");
     let manager = empty.image().with_file_name("notify");
-    let heard = UnixDatagram::bind(&manager).unwrap();
+    let notifications = UnixDatagram::bind(&manager).unwrap();
     let mut command = empty.command(&["mount", "IMAGE", "--json"]);
     command.env("NOTIFY_SOCKET", &manager);
-    let mut client = Mount::start(command);
+    let mut client = Node::start(command);
     // The service is ready without a server.
     let mut bytes = [0; 500];
-    let length = heard.recv(&mut bytes).unwrap();
+    let length = notifications.recv(&mut bytes).unwrap();
     assert!(bytes[..length].starts_with(b"READY=1\nSTATUS=started"));
     expect(&mut client, "voter", "--server-addr");
-    let length = heard.recv(&mut bytes).unwrap();
+    let length = notifications.recv(&mut bytes).unwrap();
     assert!(bytes[..length].starts_with(b"STATUS=waiting there is no leader"));
-    let told = expect(&mut voter, "votes", "A second signal forces an immediate exit");
-    assert_eq!((&told["votes"], &told["needed"]), (&json!(1), &json!(2)));
+    let reported = expect(&mut voter, "votes", "A second signal forces an immediate exit");
+    assert_eq!((&reported["votes"], &reported["needed"]), (&json!(1), &json!(2)));
     let again = expect(&mut client, "voter", "--server-addr");
     assert!(again["seconds"].as_u64() >= Some(20), "{again}");
 }
@@ -51,27 +54,27 @@ fn client_and_voter_report_what_they_wait_for() {
 /// A host must finish booting while the other hosts are off.
 #[test]
 fn voter_is_ready_without_a_quorum() {
-    let bench = Bench::formatted("2");
-    let manager = bench.image().with_file_name("notify");
-    let heard = UnixDatagram::bind(&manager).unwrap();
-    heard.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut command = bench.command(&["mount", "IMAGE", "--json", "--fence", "agent:false"]);
+    let fixture = Fixture::formatted("2");
+    let manager = fixture.image().with_file_name("notify");
+    let notifications = UnixDatagram::bind(&manager).unwrap();
+    notifications.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    let mut command = fixture.command(&["mount", "IMAGE", "--json", "--fence", "agent:false"]);
     command.args(["--server-addr", &free_addr()]);
     command.env("NOTIFY_SOCKET", &manager);
-    let _voter = Mount::start(command);
+    let _voter = Node::start(command);
     let mut bytes = [0; 500];
-    let length = heard.recv(&mut bytes).unwrap();
+    let length = notifications.recv(&mut bytes).unwrap();
     assert!(bytes[..length].starts_with(b"READY=1\n"));
 }
 
 #[test]
 fn lost_superblock_is_not_reported_as_network_failure() {
-    let bench = Bench::formatted("1");
-    let mut leader = bench.voter(&[]);
+    let fixture = Fixture::formatted("1");
+    let mut leader = fixture.voter(&[]);
     leader.wait("connected");
-    let mut voter = bench.voter(&[]);
+    let mut voter = fixture.voter(&[]);
     voter.wait("connected");
-    let image = File::options().write(true).open(bench.image()).unwrap();
+    let image = File::options().write(true).open(fixture.image()).unwrap();
     for copy in [16, 32] {
         image.write_all_at(&[0; 4096], copy * 4096).unwrap();
     }
@@ -81,9 +84,9 @@ fn lost_superblock_is_not_reported_as_network_failure() {
 
 #[test]
 fn exiting_node_reports_failing_fence_and_lost_device() {
-    let bench = Bench::formatted("1");
-    let stall = bench.image().with_file_name("stall");
-    let voter = |more: &[&str]| bench.voter_with_agent("false", more);
+    let fixture = Fixture::formatted("1");
+    let stall = fixture.image().with_file_name("stall");
+    let voter = |more: &[&str]| fixture.voter_with_agent("false", more);
     let mut first = voter(&[]);
     first.wait("serving");
     let slow = [
@@ -117,7 +120,7 @@ fn outvoted_voter_reports_unreachable_leader() {
         Ok(lan) => lan,
         Err(failure) => return skipped::note("a voter that is outvoted", &failure.to_string()),
     };
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let [mut leader, mut cut_off] = [0, 1].map(|host| {
         let addr = lan.addr(host).to_string();
         let own = [
@@ -129,17 +132,17 @@ fn outvoted_voter_reports_unreachable_leader() {
             "--fence",
             "agent:false",
         ];
-        let mut mount = Mount::start(lan.within(host, &bench.command(&own)));
-        mount.wait("connected");
-        mount
+        let mut node = Node::start(lan.within(host, &fixture.command(&own)));
+        node.wait("connected");
+        node
     });
-    lan.sever(1).unwrap();
+    lan.disconnect(1).unwrap();
     cut_off.wait("disconnected");
-    let told = expect(
+    let reported = expect(
         &mut cut_off,
         "server",
         "If it is still running, check the network. If not, wait",
     );
-    assert_eq!(told["server_rid"], json!(leader.rid()));
-    assert_eq!(told["server_addr"], json!(lan.addr(0).to_string()));
+    assert_eq!(reported["server_rid"], json!(leader.rid()));
+    assert_eq!(reported["server_addr"], json!(lan.addr(0).to_string()));
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use ostrakon_harness::bench::{Bench, free_addr};
+use ostrakon_harness::fixture::{Fixture, free_addr};
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::skipped;
 use rustix::fs::OFlags;
@@ -19,14 +19,14 @@ const DEVICE_BYTES: u64 = 16 << 20;
 /// A loop device and its file. Both are removed at the end of the test.
 struct Loop {
     device: PathBuf,
-    bench: Bench,
+    fixture: Fixture,
 }
 
 impl Loop {
     /// `None` if there can be no loop device. The reason is noted.
     fn attach(test: &str) -> Option<Self> {
-        let bench = Bench::on_disk();
-        let file = bench.image().with_file_name("beneath");
+        let fixture = Fixture::on_disk();
+        let file = fixture.image().with_file_name("beneath");
         File::create(&file).unwrap().set_len(DEVICE_BYTES).unwrap();
         let attached = Command::new("losetup")
             .args(["--find", "--show"])
@@ -35,9 +35,9 @@ impl Loop {
         let why = match attached {
             Ok(output) if output.status.success() => {
                 let device = String::from_utf8(output.stdout).unwrap().trim().into();
-                let this = Self { device, bench };
-                // The bench's `IMAGE` is a link to the device.
-                std::os::unix::fs::symlink(&this.device, this.bench.image()).unwrap();
+                let this = Self { device, fixture };
+                // The fixture's `IMAGE` is a link to the device.
+                std::os::unix::fs::symlink(&this.device, this.fixture.image()).unwrap();
                 return Some(this);
             }
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
@@ -62,28 +62,28 @@ fn block_device_is_formatted_mounted_and_taken_over() {
     let Some(device) = Loop::attach("a volume on a block device") else {
         return;
     };
-    let bench = &device.bench;
-    bench.expect(0, &FORMAT);
-    let (_, error) = bench.expect(3, &FORMAT);
+    let fixture = &device.fixture;
+    fixture.expect(0, &FORMAT);
+    let (_, error) = fixture.expect(3, &FORMAT);
     assert!(error.contains("ostrakon volume"), "{error}");
 
-    let (mut first, mut second) = (bench.voter(&[]), bench.voter(&[]));
+    let (mut first, mut second) = (fixture.voter(&[]), fixture.voter(&[]));
     let server = second.wait("connected")["server_rid"].clone();
     first.wait("connected");
-    let (_, error) = bench.expect(3, &FORMAT);
+    let (_, error) = fixture.expect(3, &FORMAT);
     assert!(error.contains("in use"), "{error}");
     if json!(first.rid()) != server {
         std::mem::swap(&mut first, &mut second);
     }
     first.signal(Signal::KILL);
-    first.end();
+    first.wait_exit();
     let serving = second.wait("serving");
-    let status = bench.status();
+    let status = fixture.status();
     assert_eq!(status["server"]["rid"], json!(second.rid()));
     assert_eq!(status["server"]["term"], serving["term"]);
     second.signal(Signal::TERM);
-    assert_eq!(second.end().code(), Some(0));
-    bench.expect(0, &["set-quorum-count", "IMAGE", "2"]);
+    assert_eq!(second.wait_exit().code(), Some(0));
+    fixture.expect(0, &["set-quorum-count", "IMAGE", "2"]);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn service_on_a_block_device_must_name_its_disks() {
     let Some(device) = Loop::attach("a service without named disks") else {
         return;
     };
-    device.bench.expect(0, &FORMAT);
+    device.fixture.expect(0, &FORMAT);
     for (code, command, options) in [
         (2, "run", "--fence agent:false --on-exit leave -- true"),
         (2, "check", "--fence agent:false -- true"),
@@ -109,7 +109,7 @@ fn service_on_a_block_device_must_name_its_disks() {
         (0, "check", "--fence lease -- true"),
     ] {
         let line = format!("{command} IMAGE --server-addr {} {options}", free_addr());
-        let (_, error) = device.bench.expect(code, &Vec::from_iter(line.split(' ')));
+        let (_, error) = device.fixture.expect(code, &Vec::from_iter(line.split(' ')));
         assert_eq!(
             error.contains("no disks configured"),
             code == 2,
@@ -125,16 +125,16 @@ fn format_refuses_block_device_in_use() {
     let Some(device) = Loop::attach("a block device in use") else {
         return;
     };
-    let bench = &device.bench;
+    let fixture = &device.fixture;
     let holder = File::options()
         .read(true)
         .custom_flags(OFlags::EXCL.bits().cast_signed())
         .open(&device.device)
         .unwrap();
-    let (_, error) = bench.expect(3, &FORMAT);
+    let (_, error) = fixture.expect(3, &FORMAT);
     assert!(error.contains("in use"), "{error}");
     drop(holder);
-    bench.expect(0, &FORMAT);
+    fixture.expect(0, &FORMAT);
 }
 
 #[test]
@@ -143,15 +143,15 @@ fn node_opens_block_device_exclusively_or_warns() {
     let Some(device) = Loop::attach("the claim of a mount") else {
         return;
     };
-    let bench = &device.bench;
-    bench.expect(0, &FORMAT);
+    let fixture = &device.fixture;
+    fixture.expect(0, &FORMAT);
     // As `mkfs` and others do, before they write.
     let claim = || {
         let mut options = File::options();
         options.read(true).custom_flags(OFlags::EXCL.bits().cast_signed());
         options.open(&device.device)
     };
-    let (mut first, mut second) = (bench.voter(&[]), bench.voter(&[]));
+    let (mut first, mut second) = (fixture.voter(&[]), fixture.voter(&[]));
     first.wait("connected");
     second.wait("connected");
     assert!(claim().is_err(), "others can claim the device");
@@ -159,20 +159,20 @@ fn node_opens_block_device_exclusively_or_warns() {
         mount.signal(Signal::TERM);
     }
     for mount in [&mut first, &mut second] {
-        assert_eq!(mount.end().code(), Some(0));
+        assert_eq!(mount.wait_exit().code(), Some(0));
         assert!(mount.all().iter().all(|event| event["event"] != "device_in_use"));
     }
     let _other = claim().unwrap();
-    let mut third = bench.voter(&[]);
+    let mut third = fixture.voter(&[]);
     third.wait("device_in_use");
-    third.expect_unchallenged_end();
+    third.expect_clean_stop();
 }
 
 #[test]
 #[ignore = "needs root"]
 fn rejects_voter_on_read_only_block_device() {
-    let bench = Bench::on_disk().with_image("1");
-    let Ok(disk) = LoopDevice::attach(&bench.image(), &["--read-only"]) else {
+    let fixture = Fixture::on_disk().with_image("1");
+    let Ok(disk) = LoopDevice::attach(&fixture.image(), &["--read-only"]) else {
         return skipped::note("a read-only block device", "no loop devices");
     };
     let addr = free_addr();
@@ -184,6 +184,6 @@ fn rejects_voter_on_read_only_block_device() {
         "--fence",
         "agent:true",
     ];
-    let (_, error) = bench.expect(3, &voter);
+    let (_, error) = fixture.expect(3, &voter);
     assert!(error.contains("--setrw"), "{error}");
 }

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
 use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
@@ -21,28 +21,28 @@ const WRITES: u64 = 300;
 
 /// Counts up in the database until the connection breaks. Returns the last acknowledged number.
 fn count_until_it_breaks(database: SocketAddr, at_least: u64, kill: impl FnOnce()) -> u64 {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let stream = loop {
         match TcpStream::connect(database) {
             Ok(stream) => break stream,
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
         assert!(
-            begun.elapsed() < Duration::from_secs(30),
+            started_at.elapsed() < Duration::from_secs(30),
             "the database does not come back"
         );
     };
-    let mut answers = BufReader::new(stream.try_clone().unwrap());
+    let mut responses = BufReader::new(stream.try_clone().unwrap());
     let (mut stream, mut kill) = (stream, Some(kill));
     let (mut acknowledged, mut count) = (0, 0);
     loop {
-        let mut answer = String::new();
+        let mut response = String::new();
         let sent = stream.write_all(b"INCR counter\r\n");
-        if sent.is_err() || answers.read_line(&mut answer).unwrap_or(0) == 0 {
+        if sent.is_err() || responses.read_line(&mut response).unwrap_or(0) == 0 {
             break;
         }
-        let Some(number) = answer.strip_prefix(':') else {
-            assert!(answer.starts_with("-LOADING"), "{answer}");
+        let Some(number) = response.strip_prefix(':') else {
+            assert!(response.starts_with("-LOADING"), "{response}");
             continue;
         };
         acknowledged = number.trim().parse().unwrap();
@@ -68,7 +68,7 @@ fn has_redis(test: &str) -> bool {
     if !has {
         skipped::note(
             test,
-            "/usr/bin/redis-server is not there; the package redis-server brings it",
+            "/usr/bin/redis-server is not installed; the package redis-server provides it",
         );
     }
     has
@@ -76,8 +76,8 @@ fn has_redis(test: &str) -> bool {
 
 /// A host that runs Redis on data that all hosts share. `wrap` may start the process in another
 /// place.
-fn host(bench: &Bench, addr: &str, port: u16, bind: &str, wrap: impl Fn(Command) -> Command) -> Mount {
-    let data = bench.image().with_file_name("data");
+fn host(fixture: &Fixture, addr: &str, port: u16, bind: &str, wrap: impl Fn(Command) -> Command) -> Node {
+    let data = fixture.image().with_file_name("data");
     fs::create_dir_all(&data).unwrap();
     let (port, dir) = (port.to_string(), data.to_str().unwrap());
     let own = [
@@ -102,9 +102,9 @@ fn host(bench: &Bench, addr: &str, port: u16, bind: &str, wrap: impl Fn(Command)
         dir,
     ];
     let durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
-    let mut command = wrap(bench.command(&[&own[..], &program, &durable].concat()));
+    let mut command = wrap(fixture.command(&[&own[..], &program, &durable].concat()));
     command.stdin(Stdio::null()).stdout(Stdio::null());
-    Mount::start_run(command)
+    Node::start_run(command)
 }
 
 #[test]
@@ -113,11 +113,11 @@ fn redis_moves_to_other_host_and_loses_no_acknowledged_write() {
     if !has_redis("redis moves to the other host") {
         return;
     }
-    let bench = Bench::on_disk().with_image("1");
+    let fixture = Fixture::on_disk().with_image("1");
     // Redis listens on 127.0.0.1 by default.
     let database = SocketAddr::from(([127, 0, 0, 1], free_addr().parse::<SocketAddr>().unwrap().port()));
     let host = || {
-        host(&bench, &free_addr(), database.port(), "127.0.0.1", |command| {
+        host(&fixture, &free_addr(), database.port(), "127.0.0.1", |command| {
             command
         })
     };
@@ -128,7 +128,7 @@ fn redis_moves_to_other_host_and_loses_no_acknowledged_write() {
         let mut next = host();
         next.wait("connected");
         acknowledged = count_until_it_breaks(database, acknowledged, || leader.signal(Signal::KILL));
-        leader.end();
+        leader.wait_exit();
         next.wait("program_started");
         leader = next;
     }
@@ -149,10 +149,10 @@ fn redis_fails_over_after_whole_host_is_killed() {
         Ok(lan) => lan,
         Err(error) => return skipped::note(TEST, &format!("no hosts of their own: {error}")),
     };
-    let bench = Bench::on_disk().with_image("1");
+    let fixture = Fixture::on_disk().with_image("1");
     let host = |index: usize| {
         let addr = lan.addr(index).to_string();
-        host(&bench, &addr, 6379, "0.0.0.0", |command| {
+        host(&fixture, &addr, 6379, "0.0.0.0", |command| {
             lan.within(index, &command)
         })
     };
@@ -170,7 +170,7 @@ fn redis_fails_over_after_whole_host_is_killed() {
             count_until_it_breaks(database(leads), acknowledged, || lan.kill(leads).unwrap())
         };
         acknowledged = std::thread::scope(|scope| scope.spawn(writes).join().unwrap());
-        leader.end();
+        leader.wait_exit();
         next.wait("program_started");
         leader = next;
     }
@@ -196,16 +196,16 @@ fn manual_commands_work_as_written() {
     match unshared("ip netns add one").output() {
         Ok(tried) if tried.status.success() => {}
         tried => {
-            let said = tried.map(|output| String::from_utf8_lossy(&output.stderr).trim().to_owned());
-            return skipped::note(TEST, &format!("no namespaces, which take root: {said:?}"));
+            let printed = tried.map(|output| String::from_utf8_lossy(&output.stderr).trim().to_owned());
+            return skipped::note(TEST, &format!("no namespaces, which take root: {printed:?}"));
         }
     }
     let manual = include_str!("../../../../docs/services.md");
     let mut blocks = manual.split("```").skip(1).step_by(2);
     let typed = blocks.find(|block| block.contains("ip netns add one")).unwrap();
-    let bench = Bench::on_disk();
-    let folder = bench.image().parent().unwrap().to_owned();
-    fs::write(folder.join("typed"), typed).unwrap();
+    let fixture = Fixture::on_disk();
+    let dir = fixture.image().parent().unwrap().to_owned();
+    fs::write(dir.join("typed"), typed).unwrap();
     // If a line fails or hangs, everything that it started is ended.
     let script = "trap 'for host in one two; do ip netns pids $host | xargs --no-run-if-empty kill -9; done 2>/dev/null' EXIT
         set -e; . ./typed";
@@ -215,9 +215,9 @@ fn manual_commands_work_as_written() {
         .arg("120")
         .arg(unshared.get_program())
         .args(unshared.get_args())
-        .current_dir(&folder)
+        .current_dir(&dir)
         .env("PATH", path_with_ostrakon())
-        .env("OSTRAKON_RUNTIME_DIR", &folder)
+        .env("OSTRAKON_RUNTIME_DIR", &dir)
         .stdin(Stdio::null())
         .output()
         .unwrap();
@@ -226,17 +226,17 @@ fn manual_commands_work_as_written() {
         String::from_utf8_lossy(&ended.stderr),
     );
     assert!(ended.status.success(), "{out}\n{err}");
-    for told in ["\nOK\n", "\nDelphi\n", " since term 2, at 10.0.0.2:7000"] {
-        assert!(out.contains(told), "{told:?} is not in\n{out}\n{err}");
+    for reported in ["\nOK\n", "\nDelphi\n", " since term 2, at 10.0.0.2:7000"] {
+        assert!(out.contains(reported), "{reported:?} is not in\n{out}\n{err}");
     }
-    for told in [": confirmed by ostrakon fence-kill", "farewell"] {
-        assert!(err.contains(told), "{told:?} is not in\n{err}");
+    for reported in [": confirmed by ostrakon fence-kill", "farewell"] {
+        assert!(err.contains(reported), "{reported:?} is not in\n{err}");
     }
 }
 
 fn path_with_ostrakon() -> std::ffi::OsString {
     let own = binary_under_test();
     let others = std::env::var_os("PATH").unwrap_or_default();
-    let folders = [own.parent().unwrap().to_owned()];
-    std::env::join_paths(folders.into_iter().chain(std::env::split_paths(&others))).unwrap()
+    let dirs = [own.parent().unwrap().to_owned()];
+    std::env::join_paths(dirs.into_iter().chain(std::env::split_paths(&others))).unwrap()
 }

@@ -29,13 +29,13 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
         Ok(_) => rows.push((Program::Run, Victim::Standby, Fault::PortRejected)),
         Err(why) => skipped::note("blocked ports", &format!("no nftables: {why}")),
     }
-    match ostrakon_harness::processes::is_there("openssl") {
+    match ostrakon_harness::processes::is_installed("openssl") {
         true => rows.push((Program::Etcd, Victim::Standby, Fault::CertificateExpired)),
         false => skipped::note("etcd with TLS", "openssl is missing"),
     }
     // Voters run at real-time priority, so all rows at once would stall each other and the other suites.
-    const ROWS_AT_ONCE: usize = 4;
-    for batch in rows.chunks(ROWS_AT_ONCE) {
+    const PARALLEL_ROWS: usize = 4;
+    for batch in rows.chunks(PARALLEL_ROWS) {
         std::thread::scope(|scope| {
             for &(program, victim, fault) in batch {
                 let row: Row = Row {

@@ -39,7 +39,7 @@ impl Lun {
         let server: Child = Command::new("setsid")
             .args(["unshare", "--mount", "sh", "-ec", SERVER])
             .arg(hosts.path(0, Device::Witness))
-            .current_dir(hosts.cluster.folder())
+            .current_dir(hosts.cluster.dir())
             .stdin(Stdio::piped())
             .spawn()
             .unwrap();
@@ -51,7 +51,7 @@ impl Lun {
     fn hang(&mut self) {
         std::io::Write::write_all(self.server.stdin.as_mut().unwrap(), b"\n").unwrap();
         until("a frozen device", || {
-            self.hosts.cluster.folder().join("frozen").exists()
+            self.hosts.cluster.dir().join("frozen").exists()
         });
     }
 
@@ -130,7 +130,7 @@ fn commands_and_a_voter_exit_while_the_witness_hangs() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn a_hung_shared_disk_is_named_by_status_and_by_a_voter_that_cannot_exit() -> Result<()> {
+fn status_and_blocked_voter_report_hung_shared_disk() -> Result<()> {
     let Some(mut lun) = Lun::new()? else {
         return Ok(());
     };

@@ -6,23 +6,23 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use ostrakon_harness::bench::Mount;
-use ostrakon_harness::bench::namespace::within;
-use ostrakon_harness::bench::stage::{AGENT, Stage, command, write_out};
+use ostrakon_harness::fixture::Node;
+use ostrakon_harness::fixture::disk_rig::{AGENT, DiskRig, command, write_and_flush};
+use ostrakon_harness::fixture::namespace::within;
 use rustix::process::Signal;
 
-fn is_empty(folder: &str) -> bool {
-    fs::read_dir(folder).unwrap().next().is_none()
+fn is_empty(dir: &str) -> bool {
+    fs::read_dir(dir).unwrap().next().is_none()
 }
 
 #[test]
 #[ignore = "needs root"]
 fn relative_path_follows_mount_over_working_directory() {
-    let Some(stage) = Stage::new("a mount over the working directory") else {
+    let Some(rig) = DiskRig::new("a mount over the working directory") else {
         return;
     };
-    let folder = stage.path("folder0");
-    let filesystem = format!("--filesystem={}={folder}", stage.disks[0]);
+    let dir = rig.path("folder0");
+    let filesystem = format!("--filesystem={}={dir}", rig.disks[0]);
     let hooks = [
         "--on-elected",
         "mount $DISK $FOLDER",
@@ -32,14 +32,14 @@ fn relative_path_follows_mount_over_working_directory() {
     for (name, mounts) in [("own", &[&*filesystem][..]), ("hook", &hooks)] {
         let script = format!("echo >{name}; echo {name} >>$W; exec sleep 300");
         // In the host's namespace, another test could copy the hook's mount and keep the disk busy.
-        let run = stage.command(0, &[AGENT, mounts].concat(), &script);
+        let run = rig.command(0, &[AGENT, mounts].concat(), &script);
         let mut run = within(&["unshare", "--mount"], &run);
-        run.current_dir(&folder);
-        let mut host = Mount::start_run(run);
-        stage.wait_for(name);
+        run.current_dir(&dir);
+        let mut host = Node::start_run(run);
+        rig.wait_for(name);
         host.signal(Signal::TERM);
-        assert_eq!(host.end().code(), Some(0));
-        assert!(is_empty(&folder), "{name}: the program wrote to the local disk");
+        assert_eq!(host.wait_exit().code(), Some(0));
+        assert!(is_empty(&dir), "{name}: the program wrote to the local disk");
     }
 }
 
@@ -50,39 +50,40 @@ fn service_mounts_two_subvolumes_of_one_btrfs() {
     if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
         return ostrakon_harness::skipped::note(test, "no btrfs here");
     }
-    let Some(stage) = Stage::new(test) else { return };
-    let (disk, folders) = (
-        &stage.disks[0],
-        ["folder0", "folder1"].map(|name| stage.path(name)),
-    );
+    let Some(rig) = DiskRig::new(test) else { return };
+    let (disk, dirs) = (&rig.disks[0], ["folder0", "folder1"].map(|name| rig.path(name)));
     let make = "mkfs.btrfs -qf --mixed $0 && mount $0 $1 && btrfs subvolume create $1/a && btrfs subvolume create $1/b";
-    command("unshare", &["--mount", "sh", "-c", make, disk, &folders[0]]).unwrap();
+    command("unshare", &["--mount", "sh", "-c", make, disk, &dirs[0]]).unwrap();
     let [a, b] =
-        [(0, "a"), (1, "b")].map(|(at, name)| format!("--filesystem={disk}={},subvol={name}", folders[at]));
-    let mut host = stage.host(0, &[AGENT, &[&a, &b]].concat(), "echo runs >>$W; exec sleep 300");
-    stage.wait_for("runs");
+        [(0, "a"), (1, "b")].map(|(at, name)| format!("--filesystem={disk}={},subvol={name}", dirs[at]));
+    let mut host = rig.host(0, &[AGENT, &[&a, &b]].concat(), "echo runs >>$W; exec sleep 300");
+    rig.wait_for("runs");
     host.signal(Signal::TERM);
-    assert_eq!(host.end().code(), Some(0));
+    assert_eq!(host.wait_exit().code(), Some(0));
 }
 
 /// The writes of the unmount may have failed, and may still land. Only SCSI disks count errors.
 #[test]
 #[ignore = "needs root"]
 fn disk_loss_during_stop_waits_for_late_writes() {
-    let Some(stage) = Stage::new("a disk that is lost at the stop") else {
+    let Some(rig) = DiskRig::new("a disk that is lost at the stop") else {
         return;
     };
-    let link = stage.path("link");
-    std::os::unix::fs::symlink(&stage.disks[0], &link).unwrap();
+    let link = rig.path("link");
+    std::os::unix::fs::symlink(&rig.disks[0], &link).unwrap();
     let options = [AGENT, &["--io-timeout-ms=3000", "--disk", &link]].concat();
-    let mut host = stage.host(0, &options, "echo runs >>$W; exec sleep 300");
-    stage.wait_for("runs");
+    let mut host = rig.host(0, &options, "echo runs >>$W; exec sleep 300");
+    rig.wait_for("runs");
     fs::remove_file(&link).unwrap();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     host.signal(Signal::TERM);
     host.wait("program_ended");
     host.wait("program_gone");
-    assert!(begun.elapsed().as_millis() >= 2_900, "{:?}", begun.elapsed());
+    assert!(
+        started_at.elapsed().as_millis() >= 2_900,
+        "{:?}",
+        started_at.elapsed()
+    );
 }
 
 /// A virtual machine or a container opens a raw disk without claiming it. It stays if the command
@@ -92,19 +93,19 @@ fn disk_loss_during_stop_waits_for_late_writes() {
 fn open_writer_on_data_disk_prevents_clean_stop() {
     let hook = ["--on-deposed", "true"];
     for (more, writes, code) in [(&[][..], true, 5), (&hook, true, 5), (&hook, false, 0)] {
-        let Some(stage) = Stage::new("a writer outside the service") else {
+        let Some(rig) = DiskRig::new("a writer outside the service") else {
             return;
         };
-        let options = [AGENT, &["--disk", &stage.disks[0]], more].concat();
-        let mut host = stage.host(0, &options, "echo runs >>$W; exec sleep 300");
-        stage.wait_for("runs");
+        let options = [AGENT, &["--disk", &rig.disks[0]], more].concat();
+        let mut host = rig.host(0, &options, "echo runs >>$W; exec sleep 300");
+        rig.wait_for("runs");
         let _open = fs::File::options()
             .read(true)
             .write(writes)
-            .open(&stage.disks[0])
+            .open(&rig.disks[0])
             .unwrap();
         host.signal(Signal::TERM);
-        assert_eq!(host.end().code(), Some(code), "{more:?}, writes: {writes}");
+        assert_eq!(host.wait_exit().code(), Some(code), "{more:?}, writes: {writes}");
     }
 }
 
@@ -116,13 +117,13 @@ const FAIL_UNMOUNT: &str = "mount $0 $1 && echo durable >$1/file && sync $1/file
     printf '%s\\n' 'feature -needs_recovery' 'ssv state 3' 'ssv last_error_func ext4_put_super' | debugfs -w $2 &&
     dd if=$2 of=$0 bs=1M conv=fsync";
 
-fn after_failed_unmount(test: &str) -> Option<Stage> {
-    Stage::new(test).inspect(fail_unmount)
+fn after_failed_unmount(test: &str) -> Option<DiskRig> {
+    DiskRig::new(test).inspect(fail_unmount)
 }
 
-fn fail_unmount(stage: &Stage) {
-    let (disk, folder, copy) = (&stage.disks[0], stage.path("folder0"), stage.path("copy"));
-    let script = ["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &folder, &copy];
+fn fail_unmount(rig: &DiskRig) {
+    let (disk, dir, copy) = (&rig.disks[0], rig.path("folder0"), rig.path("copy"));
+    let script = ["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &dir, &copy];
     command("unshare", &script).unwrap();
 }
 
@@ -130,14 +131,14 @@ fn fail_unmount(stage: &Stage) {
 #[test]
 #[ignore = "needs root"]
 fn operator_mount_loses_nothing_after_journal_rescue() {
-    let Some(stage) = Stage::new("a rescue by hand") else {
+    let Some(rig) = DiskRig::new("a rescue by hand") else {
         return;
     };
-    let (disk, folder) = (&stage.disks[1], stage.path("folder1"));
+    let (disk, dir) = (&rig.disks[1], rig.path("folder1"));
     let _held = hold_first_page(disk);
-    fail_unmount(&stage);
-    stage.bench.expect(0, &["rescue-journal", disk]);
-    let read = ["--mount", "sh", "-c", "mount $0 $1 && cat $1/file", disk, &folder];
+    fail_unmount(&rig);
+    rig.fixture.expect(0, &["rescue-journal", disk]);
+    let read = ["--mount", "sh", "-c", "mount $0 $1 && cat $1/file", disk, &dir];
     assert_eq!(command("unshare", &read).as_deref(), Ok("durable"));
 }
 
@@ -146,17 +147,17 @@ fn operator_mount_loses_nothing_after_journal_rescue() {
 #[ignore = "needs root"]
 fn rescue_journal_fails_while_cache_keeps_old_superblock() {
     for cached_before_mkfs in [false, true] {
-        let Some(stage) = Stage::new("an old super block") else {
+        let Some(rig) = DiskRig::new("an old super block") else {
             return;
         };
         if cached_before_mkfs {
-            command("wipefs", &["--all", "--force", &stage.disks[0]]).unwrap();
+            command("wipefs", &["--all", "--force", &rig.disks[0]]).unwrap();
         }
-        let held = hold_first_page(&stage.disks[1]);
-        command("mkfs.ext4", &["-q", "-F", &stage.path("beneath")]).unwrap();
-        command("blockdev", &["--flushbufs", &stage.disks[0]]).unwrap();
-        fail_unmount(&stage);
-        let rescue = stage.bench.command(&["rescue-journal", &stage.disks[1]]);
+        let held = hold_first_page(&rig.disks[1]);
+        command("mkfs.ext4", &["-q", "-F", &rig.path("beneath")]).unwrap();
+        command("blockdev", &["--flushbufs", &rig.disks[0]]).unwrap();
+        fail_unmount(&rig);
+        let rescue = rig.fixture.command(&["rescue-journal", &rig.disks[1]]);
         let mut rescue = within(&["setpriv", "--bounding-set=-sys_admin"], &rescue);
         let refusal = rescue.output().unwrap();
         assert_eq!(refusal.status.code(), Some(1));
@@ -169,12 +170,12 @@ fn rescue_journal_fails_while_cache_keeps_old_superblock() {
 #[test]
 #[ignore = "needs root"]
 fn rescue_journal_refuses_the_disk_below_a_partition() {
-    let Some(stage) = Stage::new("a rescue of the wrong layer") else {
+    let Some(rig) = DiskRig::new("a rescue of the wrong layer") else {
         return;
     };
-    let disk = &stage.disks[0];
+    let disk = &rig.disks[0];
     command("addpart", &[disk, "1", "2048", "2048"]).unwrap();
-    let refusal = stage.bench.command(&["rescue-journal", disk]).output();
+    let refusal = rig.fixture.command(&["rescue-journal", disk]).output();
     // A partition outlives its loop device. Another test may have it open for a moment.
     let remove = "until delpart $0 1; do sleep 0.1; done";
     command("timeout", &["30", "sh", "-c", remove, disk]).unwrap();
@@ -184,49 +185,49 @@ fn rescue_journal_refuses_the_disk_below_a_partition() {
 #[test]
 #[ignore = "needs root"]
 fn rescue_journal_refuses_an_inactive_physical_volume() {
-    let Some(stage) = Stage::new("a rescue of a physical volume") else {
+    let Some(rig) = DiskRig::new("a rescue of a physical volume") else {
         return;
     };
     for (label, exit) in [("unknown", 0), ("LABELONE", 1)] {
-        write_out(&stage.disks[0], &format!("{:512}{label:2048}", ""));
-        stage.bench.expect(exit, &["rescue-journal", &stage.disks[0]]);
+        write_and_flush(&rig.disks[0], &format!("{:512}{label:2048}", ""));
+        rig.fixture.expect(exit, &["rescue-journal", &rig.disks[0]]);
     }
 }
 
 #[test]
 #[ignore = "needs root"]
 fn rescue_journal_refuses_directory_and_disk_that_is_in_use() {
-    let Some(stage) = Stage::new("a refused rescue") else {
+    let Some(rig) = DiskRig::new("a refused rescue") else {
         return;
     };
-    let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
-    stage.bench.expect(2, &["rescue-journal", &folder]);
-    let filesystem = format!("--filesystem={disk}={folder}");
-    let _host = stage.host(
+    let (disk, dir) = (&rig.disks[0], rig.path("folder0"));
+    rig.fixture.expect(2, &["rescue-journal", &dir]);
+    let filesystem = format!("--filesystem={disk}={dir}");
+    let _host = rig.host(
         0,
         &[AGENT, &[&filesystem]].concat(),
         "echo runs >>$W; exec sleep 300",
     );
-    stage.wait_for("runs");
-    let (_, error) = stage.bench.expect(3, &["rescue-journal", disk]);
+    rig.wait_for("runs");
+    let (_, error) = rig.fixture.expect(3, &["rescue-journal", disk]);
     assert!(error.contains("the disk must be unused"), "{error}");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
-    let Some(stage) = after_failed_unmount("a failed unmount") else {
+    let Some(rig) = after_failed_unmount("a failed unmount") else {
         return;
     };
-    let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
-    let filesystem = format!("--filesystem={disk}={folder}");
+    let (disk, dir) = (&rig.disks[0], rig.path("folder0"));
+    let filesystem = format!("--filesystem={disk}={dir}");
     // The second start finds the same error in the superblock, and a journal that is really empty.
     for start in 1..=2 {
         let script = format!("echo {start} $(cat $FOLDER/file) >>$W; exec sleep 300");
-        let mut host = stage.host(0, &[AGENT, &[&filesystem]].concat(), &script);
-        stage.wait_for(&format!("{start} durable"));
+        let mut host = rig.host(0, &[AGENT, &[&filesystem]].concat(), &script);
+        rig.wait_for(&format!("{start} durable"));
         host.signal(Signal::TERM);
-        host.end();
+        host.wait_exit();
     }
 }
 
@@ -239,12 +240,12 @@ fn rescue_saves_unflagged_journal_and_skips_empty_one() {
         "-t ext3",
         "-t ext4 -b 1024 -g 1024 -O ^flex_bg,^resize_inode -J size=16",
     ] {
-        let Some(stage) = Stage::new("a failed thaw") else {
+        let Some(rig) = DiskRig::new("a failed thaw") else {
             return;
         };
-        let (disk, folder) = (&stage.disks[0], stage.path("folder0"));
+        let (disk, dir) = (&rig.disks[0], rig.path("folder0"));
         command("sh", &["-c", "mke2fs -qF $1 $0", disk, format]).unwrap();
-        stage.bench.expect(0, &["rescue-journal", disk]);
+        rig.fixture.expect(0, &["rescue-journal", disk]);
         assert!(
             !command("dumpe2fs", &["-h", disk])
                 .unwrap()
@@ -252,10 +253,10 @@ fn rescue_saves_unflagged_journal_and_skips_empty_one() {
             "{format}"
         );
 
-        fail_unmount(&stage);
+        fail_unmount(&rig);
         command("debugfs", &["-w", "-R", "ssv last_error_func none", disk]).unwrap();
-        stage.bench.expect(0, &["rescue-journal", disk]);
-        let read = ["--mount", "sh", "-c", "mount $0 $1 && cat $1/file", disk, &folder];
+        rig.fixture.expect(0, &["rescue-journal", disk]);
+        let read = ["--mount", "sh", "-c", "mount $0 $1 && cat $1/file", disk, &dir];
         assert_eq!(command("unshare", &read).as_deref(), Ok("durable"), "{format}");
     }
 }
@@ -273,20 +274,20 @@ rm $0"#;
 #[test]
 #[ignore = "needs root"]
 fn journal_is_not_discarded_if_write_that_saves_it_fails() {
-    let Some(stage) = after_failed_unmount("a failed rescue of a journal") else {
+    let Some(rig) = after_failed_unmount("a failed rescue of a journal") else {
         return;
     };
-    let (disk, folder, tools) = (&stage.disks[0], stage.path("folder0"), stage.path("tools"));
+    let (disk, dir, tools) = (&rig.disks[0], rig.path("folder0"), rig.path("tools"));
     let _monitor = File::open(disk).unwrap();
     let make = r#"mkdir $0 && echo "$1" >$0/debugfs && chmod +x $0/debugfs"#;
     command("sh", &["-c", make, &tools, FAIL_DEBUGFS_ONCE]).unwrap();
-    let filesystem = format!("--filesystem={disk}={folder}");
+    let filesystem = format!("--filesystem={disk}={dir}");
     let script = "cat $FOLDER/file >>$W; echo read >>$W; exec sleep 300";
-    let mut run = stage.command(0, &[AGENT, &[&filesystem]].concat(), script);
+    let mut run = rig.command(0, &[AGENT, &[&filesystem]].concat(), script);
     run.env("PATH", format!("{tools}:{}", std::env::var("PATH").unwrap()));
-    let mut host = Mount::start_run(run);
-    stage.wait_for("read");
-    assert_eq!(stage.said(), ["durable", "read"]);
+    let mut host = Node::start_run(run);
+    rig.wait_for("read");
+    assert_eq!(rig.output_lines(), ["durable", "read"]);
     let failure = host.wait("program_failed").to_string();
     assert!(failure.contains("cannot save the journal"), "{failure}");
 }
@@ -295,14 +296,14 @@ fn journal_is_not_discarded_if_write_that_saves_it_fails() {
 #[test]
 #[ignore = "needs root"]
 fn volatile_cache_of_a_data_disk_is_reported() {
-    let Some(stage) = Stage::new("the cache of a data disk") else {
+    let Some(rig) = DiskRig::new("the cache of a data disk") else {
         return;
     };
-    let options = [AGENT, &["--disk", &stage.disks[0]]].concat();
-    let mut host = stage.host(0, &options, "sleep 300");
+    let options = [AGENT, &["--disk", &rig.disks[0]]].concat();
+    let mut host = rig.host(0, &options, "sleep 300");
     assert_eq!(
         host.wait("volatile_cache")["disk"].as_str(),
-        stage.disks[0].strip_prefix("/dev/")
+        rig.disks[0].strip_prefix("/dev/")
     );
 }
 
@@ -310,15 +311,15 @@ fn volatile_cache_of_a_data_disk_is_reported() {
 #[test]
 #[ignore = "needs root"]
 fn program_does_not_read_stale_page_pinned_by_pipe() {
-    let Some(stage) = Stage::new("an old page in a pipe") else {
+    let Some(rig) = DiskRig::new("an old page in a pipe") else {
         return;
     };
-    write_out(&stage.disks[1], "old\n");
-    let _held = hold_page_and_write_elsewhere(&stage);
-    let options = [AGENT, &["--disk", &stage.disks[1]]].concat();
-    let _host = stage.host(1, &options, "head -n 1 $DISK >>$W; echo read >>$W; sleep 300");
-    stage.wait_for("read");
-    assert_eq!(stage.said(), ["new", "read"]);
+    write_and_flush(&rig.disks[1], "old\n");
+    let _held = hold_page_and_write_elsewhere(&rig);
+    let options = [AGENT, &["--disk", &rig.disks[1]]].concat();
+    let _host = rig.host(1, &options, "head -n 1 $DISK >>$W; echo read >>$W; sleep 300");
+    rig.wait_for("read");
+    assert_eq!(rig.output_lines(), ["new", "read"]);
 }
 
 /// An operator's unmount does not reach a copy of the mount in another namespace.
@@ -328,7 +329,7 @@ fn nothing_starts_while_another_namespace_has_named_disk_mounted() {
     let starts = "echo starts >>$W";
     let hooks = ["--on-elected", starts, "--on-deposed", starts];
     for (options, event) in [(&[][..], "program_failed"), (&hooks, "hook")] {
-        let Some(stage) = Stage::new("a mount in another namespace") else {
+        let Some(rig) = DiskRig::new("a mount in another namespace") else {
             return;
         };
         let mut other = Command::new("unshare");
@@ -338,16 +339,20 @@ fn nothing_starts_while_another_namespace_has_named_disk_mounted() {
             "-c",
             "mount $0 $1 && echo mounted >>$2 && read -r end",
         ]);
-        other.args([&stage.disks[1], &stage.path("folder1"), &stage.path("witness")]);
+        other.args([&rig.disks[1], &rig.path("folder1"), &rig.path("witness")]);
         let mut other = other.stdin(Stdio::piped()).spawn().unwrap();
-        stage.wait_for("mounted");
-        let options = [AGENT, &["--disk", &stage.disks[1]], options].concat();
-        let mut host = stage.host(1, &options, starts);
+        rig.wait_for("mounted");
+        let options = [AGENT, &["--disk", &rig.disks[1]], options].concat();
+        let mut host = rig.host(1, &options, starts);
         let refusal = host.wait(event).to_string();
-        assert_eq!(host.end().code(), Some(5), "the next leader must fence this host");
+        assert_eq!(
+            host.wait_exit().code(),
+            Some(5),
+            "the next leader must fence this host"
+        );
         other.wait().unwrap();
         assert!(refusal.contains("the disk must be unused"), "{refusal}");
-        assert_eq!(stage.said(), ["mounted"]);
+        assert_eq!(rig.output_lines(), ["mounted"]);
     }
 }
 
@@ -361,27 +366,23 @@ fn cache_is_not_purged_after_the_hook_or_the_first_run() {
         format!("if grep -q go $W; then head -n 1 $DISK >>$W; echo read >>$W; sleep 300; fi; {waits}");
     let hooks = ["--on-elected", waits, "--on-deposed", "true"];
     for options in [&hooks[..], &["--on-exit", "restart"]] {
-        let Some(stage) = Stage::new("no second purge") else {
+        let Some(rig) = DiskRig::new("no second purge") else {
             return;
         };
-        write_out(&stage.disks[1], "old\n");
-        let _host = stage.host(
-            1,
-            &[AGENT, &["--disk", &stage.disks[1]], options].concat(),
-            &script,
-        );
-        stage.wait_for("waits");
-        let _held = hold_page_and_write_elsewhere(&stage);
-        fs::write(stage.path("witness"), "go\n").unwrap();
-        stage.wait_for("read");
-        assert_eq!(stage.said(), ["go", "old", "read"]);
+        write_and_flush(&rig.disks[1], "old\n");
+        let _host = rig.host(1, &[AGENT, &["--disk", &rig.disks[1]], options].concat(), &script);
+        rig.wait_for("waits");
+        let _held = hold_page_and_write_elsewhere(&rig);
+        fs::write(rig.path("witness"), "go\n").unwrap();
+        rig.wait_for("read");
+        assert_eq!(rig.output_lines(), ["go", "old", "read"]);
     }
 }
 
 /// Puts the first page of the second host's disk into a pipe. The first host then overwrites it.
-fn hold_page_and_write_elsewhere(stage: &Stage) -> impl Sized + use<> {
-    let held = hold_first_page(&stage.disks[1]);
-    write_out(&stage.disks[0], "new\n");
+fn hold_page_and_write_elsewhere(rig: &DiskRig) -> impl Sized + use<> {
+    let held = hold_first_page(&rig.disks[1]);
+    write_and_flush(&rig.disks[0], "new\n");
     held
 }
 

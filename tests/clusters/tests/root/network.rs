@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
 
-use ostrakon_harness::bench::{Bench, Mount};
+use ostrakon_harness::fixture::{Fixture, Node};
 use ostrakon_harness::skipped;
 
 /// Network namespaces of this test. They are removed at its end.
@@ -41,10 +41,10 @@ impl Hosts {
         Ok(hosts)
     }
 
-    fn mount(&self, bench: &Bench, host: usize) -> Mount {
+    fn mount(&self, fixture: &Fixture, host: usize) -> Node {
         let addr = format!("10.0.0.{}:340", host + 1);
-        let agent = format!("script:{}", bench.image().with_file_name("agent").display());
-        let mount = bench.command(&[
+        let agent = format!("script:{}", fixture.image().with_file_name("agent").display());
+        let mount = fixture.command(&[
             "mount",
             "IMAGE",
             "--json",
@@ -53,7 +53,7 @@ impl Hosts {
             "--fence",
             &agent,
         ]);
-        let runtime = bench.image().with_file_name(host.to_string());
+        let runtime = fixture.image().with_file_name(host.to_string());
         fs::create_dir_all(&runtime).unwrap();
         let mut within = Command::new("ip");
         within
@@ -61,7 +61,7 @@ impl Hosts {
             .arg(mount.get_program())
             .args(mount.get_args());
         within.env("OSTRAKON_RUNTIME_DIR", runtime);
-        Mount::start(within)
+        Node::start(within)
     }
 }
 
@@ -76,12 +76,12 @@ impl Drop for Hosts {
 fn ip(arguments: &str) -> Result<(), String> {
     let ended = Command::new("ip").args(arguments.split(' ')).output();
     let ended = ended.map_err(|error| error.to_string())?;
-    let said = String::from_utf8_lossy(&ended.stderr);
+    let printed = String::from_utf8_lossy(&ended.stderr);
     ended
         .status
         .success()
         .then_some(())
-        .ok_or(format!("ip {arguments}: {said}"))
+        .ok_or(format!("ip {arguments}: {printed}"))
 }
 
 /// The voter sees a reset, and for a while also that the leader's port refuses, as if its process had
@@ -93,13 +93,13 @@ fn forged_resets_and_refusals_lead_to_no_election_and_no_fence() {
         Ok(hosts) => hosts,
         Err(why) => return skipped::note("forged refusals", &format!("no network namespaces: {why}")),
     };
-    let bench = Bench::on_disk().with_image("1");
-    let agent = bench.image().with_file_name("agent");
+    let fixture = Fixture::on_disk().with_image("1");
+    let agent = fixture.image().with_file_name("agent");
     fs::write(&agent, "#!/bin/sh\nexit 0\n").unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut leader = hosts.mount(&bench, 0);
+    let mut leader = hosts.mount(&fixture, 0);
     leader.wait("connected");
-    let mut voter = hosts.mount(&bench, 1);
+    let mut voter = hosts.mount(&fixture, 1);
     let term = voter.wait("connected")["term"].clone();
     for lasts in [Duration::ZERO, Duration::from_secs(8)] {
         let forged = |what| {

@@ -17,11 +17,11 @@ const FAULTS: [Fault; 4] = [
     (|site, host| site.lan.kill(host), Site::start),
     (Site::freeze, Site::start),
     (
-        |site, host| site.lan.sever(host),
-        |site, host| site.lan.heal(host),
+        |site, host| site.lan.disconnect(host),
+        |site, host| site.lan.reconnect(host),
     ),
     (
-        |site, host| site.order(host, "move", &[NODES[1 - host]]).map(drop),
+        |site, host| site.admin(host, "move", &[NODES[1 - host]]).map(drop),
         |_, _| Ok(()),
     ),
 ];

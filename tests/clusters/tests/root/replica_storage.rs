@@ -3,12 +3,12 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use ostrakon_harness::bench::namespace::{Namespace, within};
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{MountId, Options, PATIENCE};
+use ostrakon_harness::cluster::{NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::Result;
+use ostrakon_harness::fixture::namespace::{Namespace, within};
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::processes::output;
@@ -48,8 +48,8 @@ impl Pair {
     }
 
     fn enter(&self, command: &Command) -> Command {
-        let folder = self.hosts.cluster.folder().to_str().unwrap();
-        let mut command = self.namespace.enter(&within(&["env", "-C", folder], command));
+        let dir = self.hosts.cluster.dir().to_str().unwrap();
+        let mut command = self.namespace.enter(&within(&["env", "-C", dir], command));
         command.stdout(Stdio::piped());
         command
     }
@@ -59,7 +59,7 @@ impl Pair {
     }
 
     #[track_caller]
-    fn says(&self, code: i32, line: &str, expected: &str) {
+    fn expect_output(&self, code: i32, line: &str, expected: &str) {
         let command = within(&["timeout", "--signal=KILL", "120"], &self.hosts.command(1, line));
         // Not a pipe, which a process that is stuck in the kernel would keep open.
         let log = tempfile::NamedTempFile::new().unwrap();
@@ -70,30 +70,30 @@ impl Pair {
             .stderr(stderr)
             .status()
             .unwrap();
-        let said = fs::read_to_string(&log).unwrap();
+        let printed = fs::read_to_string(&log).unwrap();
         assert!(
-            status.code() == Some(code) && said.contains(expected),
-            "{line}: {status}: {said}"
+            status.code() == Some(code) && printed.contains(expected),
+            "{line}: {status}: {printed}"
         );
     }
 
-    fn start(&mut self) -> Result<MountId> {
+    fn start(&mut self) -> Result<NodeId> {
         let command = self.enter(&self.hosts.command(1, "mount WITNESS VOTER --json"));
         self.hosts.cluster.start("host1", Options::default(), command)
     }
 
     /// Waits for an event that contains all these texts.
-    fn will_log(&self, voter: MountId, texts: &[&str]) -> Result<()> {
+    fn await_log(&self, voter: NodeId, texts: &[&str]) -> Result<()> {
         self.hosts
             .cluster
-            .wait(Mark::START, PATIENCE, &texts.join(" "), |record: &Record| {
+            .wait(Mark::START, TEST_TIMEOUT, &texts.join(" "), |record: &Record| {
                 let event = record.event.object.to_string();
-                (record.mount == voter && texts.iter().all(|text| event.contains(text))).then_some(())
+                (record.node == voter && texts.iter().all(|text| event.contains(text))).then_some(())
             })
     }
 
-    fn will_sync(&self, voter: MountId) -> Result<()> {
-        self.will_log(voter, &["\"count\":2"])
+    fn await_sync(&self, voter: NodeId) -> Result<()> {
+        self.await_log(voter, &["\"count\":2"])
     }
 }
 
@@ -105,21 +105,21 @@ fn replica_requires_mounted_disk_and_adopts_new_one() -> Result<()> {
     };
     pair.sh("mount -t tmpfs old data")?;
     let voter = pair.start()?;
-    pair.will_sync(voter)?;
+    pair.await_sync(voter)?;
     pair.sh("umount --lazy data")?;
-    pair.will_log(voter, &["impaired", "is not mounted"])?;
+    pair.await_log(voter, &["impaired", "is not mounted"])?;
     pair.hosts.cluster.kill(voter)?;
     // A reboot clears the runtime directory.
     pair.sh("rm -r run1")?;
-    pair.says(1, "check WITNESS VOTER", "is not mounted");
+    pair.expect_output(1, "check WITNESS VOTER", "is not mounted");
     let voter = pair.start()?;
-    pair.will_log(voter, &["impaired", "is not mounted"])?;
+    pair.await_log(voter, &["impaired", "is not mounted"])?;
     assert_eq!(pair.sh("ls data; mount -t tmpfs new data")?, "");
-    pair.will_sync(voter)?;
+    pair.await_sync(voter)?;
     // The other remedy gives up the separate filesystem.
     pair.hosts.cluster.kill(voter)?;
     pair.sh("umount --lazy data; rm state1/ostrakon-mounts/*")?;
-    pair.start().and_then(|voter| pair.will_sync(voter))
+    pair.start().and_then(|voter| pair.await_sync(voter))
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn fstab_protects_a_mount_point_that_was_never_used() -> Result<()> {
         (3, "mirror create other --copy COPY --size 16M"),
         (3, "mirror witness data/witness --copy copy0"),
     ] {
-        pair.says(code, line, "line 1 of /etc/fstab");
+        pair.expect_output(code, line, "line 1 of /etc/fstab");
     }
     assert_eq!(pair.sh("ls data")?, "");
     Ok(())
@@ -145,17 +145,17 @@ fn small_and_volatile_storage_is_reported_and_never_filled() -> Result<()> {
         return Ok(());
     };
     pair.sh("mount -t tmpfs -o size=8M small data; truncate -s 8M disk")?;
-    let disk = LoopDevice::attach(&pair.hosts.cluster.folder().join("disk"), &[])?;
+    let disk = LoopDevice::attach(&pair.hosts.cluster.dir().join("disk"), &[])?;
     pair.sh(&format!("ln -s {} data/replica", disk.path))?;
-    pair.says(1, "check WITNESS VOTER", "is too small");
+    pair.expect_output(1, "check WITNESS VOTER", "is too small");
     pair.sh("rm data/replica")?;
-    pair.says(1, "check WITNESS VOTER", "does not fit");
-    pair.says(3, "mirror create other --copy COPY --size 16M", "does not fit");
+    pair.expect_output(1, "check WITNESS VOTER", "does not fit");
+    pair.expect_output(3, "mirror create other --copy COPY --size 16M", "does not fit");
     let voter = pair.start()?;
-    pair.will_log(voter, &["impaired", "does not fit"])?;
+    pair.await_log(voter, &["impaired", "does not fit"])?;
     assert_eq!(pair.sh("ls data; mount -o remount,size=64M data")?, "");
-    pair.will_sync(voter)?;
-    pair.says(1, "check WITNESS VOTER", "replica is in memory (tmpfs)");
+    pair.await_sync(voter)?;
+    pair.expect_output(1, "check WITNESS VOTER", "replica is in memory (tmpfs)");
     Ok(())
 }
 
@@ -169,12 +169,12 @@ fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
         skipped::note("btrfs", &why.to_string());
         return Ok(());
     }
-    pair.says(0, "mirror create other --copy data/first --size 16M", "volume");
+    pair.expect_output(0, "mirror create other --copy data/first --size 16M", "volume");
     pair.sh("truncate -s 16M data/replica")?;
     // The check of a blank file is CPU-bound, and can outlast the default timeout on a busy machine.
-    pair.says(1, "check WITNESS VOTER --io-timeout-ms 60000", "copy-on-write");
+    pair.expect_output(1, "check WITNESS VOTER --io-timeout-ms 60000", "copy-on-write");
     pair.sh("rm data/replica")?;
-    pair.start().and_then(|voter| pair.will_sync(voter))?;
+    pair.start().and_then(|voter| pair.await_sync(voter))?;
     assert_eq!(
         pair.sh("lsattr -l data/first data/replica | grep -c No_COW")?,
         "2"
@@ -186,7 +186,7 @@ fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
             format!("mirror create {attribute} --copy {directory}/replica --size 16M"),
             format!("format {directory}/volume --size 4M --quorum-count 1"),
         ] {
-            pair.says(0, &command, "volume");
+            pair.expect_output(0, &command, "volume");
         }
         assert_eq!(pair.sh(&format!("lsattr -l {directory} | grep -c No_COW"))?, "2");
     }
@@ -195,12 +195,12 @@ fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn a_bind_mount_does_not_separate_the_replica_from_the_witness() -> Result<()> {
+fn detects_witness_on_replica_filesystem_behind_bind_mount() -> Result<()> {
     let Some(pair) = Pair::new()? else {
         return Ok(());
     };
     pair.sh("mount --bind data data")?;
-    pair.says(0, "mirror create other --copy COPY --size 16M", "volume");
+    pair.expect_output(0, "mirror create other --copy COPY --size 16M", "volume");
     // Loopback would make it a trial. The address exists only in a private network namespace.
     const VOTER: &str = r#"ip link set lo up; ip address add 10.0.0.1/32 dev lo
         "$0" mount other --copy data/replica --seat 1 --server-addr 10.0.0.1:340 >/dev/null &
@@ -220,7 +220,7 @@ fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
         return Ok(());
     };
     let voter = pair.start()?;
-    pair.will_sync(voter)?;
+    pair.await_sync(voter)?;
     pair.hosts.cluster.kill(voter)?;
     // This filesystem has no server, so every call blocks until the descriptor is closed.
     let server = fs::File::options()
@@ -232,7 +232,7 @@ fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
     mount.args("-i -t fuse -o fd=0,rootmode=40000,user_id=0,group_id=0 hung nas".split(' '));
     pair.sh("mkdir nas; rm -r run1; touch backup")?;
     let witness = pair.hosts.path(1, Device::Witness);
-    let target = pair.hosts.cluster.folder().join("nas/witness");
+    let target = pair.hosts.cluster.dir().join("nas/witness");
     fs::rename(&witness, &target).unwrap();
     std::os::unix::fs::symlink(target, witness).unwrap();
     assert!(
@@ -243,11 +243,11 @@ fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
             .success()
     );
 
-    pair.says(1, "check WITNESS VOTER", "the store needs both hosts");
+    pair.expect_output(1, "check WITNESS VOTER", "the store needs both hosts");
     let voter = pair.start()?;
-    pair.will_log(voter, &["the store needs both hosts"])?;
-    pair.will_sync(voter)?;
-    pair.will_log(voter, &["impaired", "witness"])?;
+    pair.await_log(voter, &["the store needs both hosts"])?;
+    pair.await_sync(voter)?;
+    pair.await_log(voter, &["impaired", "witness"])?;
     for (code, line, expected) in [
         (0, "kv put WITNESS town Athens", ""),
         (0, "kv export WITNESS --output backup", ""),
@@ -257,12 +257,12 @@ fn hung_witness_blocks_neither_a_start_nor_a_command() -> Result<()> {
         (1, "grow WITNESS --voters-are-stopped", "no response within"),
         (1, "mirror witness WITNESS --copy COPY", "no response within"),
     ] {
-        pair.says(code, line, expected);
+        pair.expect_output(code, line, expected);
     }
     pair.sh("grep Athens backup")?;
     pair.hosts.cluster.kill(voter)?;
     pair.hosts.kill(0)?;
-    pair.says(
+    pair.expect_output(
         0,
         "mirror promote WITNESS --copy COPY --accept-loss",
         "Start its voter",

@@ -4,27 +4,27 @@
 use std::fs::File;
 use std::io::Write;
 
-use ostrakon_harness::bench::stage::{AGENT, Stage};
+use ostrakon_harness::fixture::disk_rig::{AGENT, DiskRig};
 use rustix::process::Signal;
 use serde_json::json;
 
 #[test]
 #[ignore = "needs root"]
 fn reports_disk_with_slow_writeback() {
-    let Some(stage) = Stage::new("a disk that takes too long") else {
+    let Some(rig) = DiskRig::new("a disk that takes too long") else {
         return;
     };
-    let mut host = stage.host(0, AGENT, "sleep 300");
+    let mut host = rig.host(0, AGENT, "sleep 300");
     host.wait("program_started");
-    if !stage.throttle(0, true) {
+    if !rig.throttle(0, true) {
         return;
     }
     // The disk needs 15 s for this.
-    let mut disk = File::options().write(true).open(&stage.disks[0]).unwrap();
+    let mut disk = File::options().write(true).open(&rig.disks[0]).unwrap();
     disk.write_all(&vec![0; 60_000_000]).unwrap();
     host.signal(Signal::TERM);
-    let left = format!("the kernel's cache of {} is not flushed yet", stage.disks[0]);
+    let left = format!("the kernel's cache of {} is not flushed yet", rig.disks[0]);
     assert_eq!(host.wait("program_gone")["left"], json!(left));
-    stage.throttle(0, false);
-    assert_eq!(host.end().code(), Some(5));
+    rig.throttle(0, false);
+    assert_eq!(host.wait_exit().code(), Some(5));
 }

@@ -4,9 +4,9 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::bench::Mount;
-use ostrakon_harness::bench::stage::{Stage, command};
 use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::fixture::Node;
+use ostrakon_harness::fixture::disk_rig::{DiskRig, command};
 use ostrakon_harness::processes::{Wrapper, children};
 use ostrakon_harness::skipped;
 
@@ -54,7 +54,7 @@ pub(crate) struct Systemd {
 }
 
 impl Systemd {
-    fn boot(stage: &Stage) -> Result<Self, String> {
+    fn boot(rig: &DiskRig) -> Result<Self, String> {
         let root = command(
             "findmnt",
             &[
@@ -66,24 +66,18 @@ impl Systemd {
                 "TARGET",
             ],
         )?;
-        let group = format!("{root}/ostrakon-{}", stage.disks[0].replace('/', "-"));
+        let group = format!("{root}/ostrakon-{}", rig.disks[0].replace('/', "-"));
         fs::create_dir_all(&group).map_err(|error| format!("{group}: {error}"))?;
         let mut sh = Command::new("sh");
-        sh.args([
-            "-c",
-            OUTER,
-            &group,
-            INNER,
-            &stage.disks[0],
-            &stage.path("folder0"),
-        ]);
+        sh.args(["-c", OUTER, &group, INNER, &rig.disks[0], &rig.path("folder0")]);
         let unshare = sh
             .stdout(Stdio::null())
             .spawn()
             .map_err(|error| error.to_string())?;
-        let (mut systemd, begun) = (Self { unshare, group }, Instant::now());
-        while !systemd.does("systemctl is-system-running") {
-            if systemd.unshare.try_wait().is_ok_and(|ended| ended.is_some()) || begun.elapsed().as_secs() > 20
+        let (mut systemd, started_at) = (Self { unshare, group }, Instant::now());
+        while !systemd.succeeds("systemctl is-system-running") {
+            if systemd.unshare.try_wait().is_ok_and(|ended| ended.is_some())
+                || started_at.elapsed().as_secs() > 20
             {
                 return Err("it does not start".to_owned());
             }
@@ -101,20 +95,20 @@ impl Systemd {
     }
 
     /// Runs a unit under ostrakon.
-    fn run(&self, stage: &Stage, more: &[&str]) -> Mount {
+    fn run(&self, rig: &DiskRig, more: &[&str]) -> Node {
         let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300";
-        let inner = stage
-            .bench
+        let inner = rig
+            .fixture
             .command(&[&Vec::from_iter(options.split(' ')), more].concat());
         let mut outer = self.inside().unwrap();
         // Commands write to the same stream as the events.
         let only_events = r#"exec 3>&2; exec "$@" 2> >(exec grep --line-buffered '^{' >&3)"#;
         outer.args(["bash", "-c", only_events, "bash"]);
         outer.wrap(&inner);
-        Mount::start_run(outer)
+        Node::start_run(outer)
     }
 
-    pub(crate) fn does(&self, line: &str) -> bool {
+    pub(crate) fn succeeds(&self, line: &str) -> bool {
         let run = |mut inside: Command| inside.args(["sh", "-c", line]).output();
         self.inside()
             .is_some_and(|inside| run(inside).is_ok_and(|output| output.status.success()))
@@ -140,17 +134,17 @@ impl Drop for Systemd {
     }
 }
 
-pub(crate) fn booted() -> Option<(Stage, Systemd)> {
-    let stage = Stage::new("a systemd unit")?;
-    let systemd = Systemd::boot(&stage)
+pub(crate) fn booted() -> Option<(DiskRig, Systemd)> {
+    let rig = DiskRig::new("a systemd unit")?;
+    let systemd = Systemd::boot(&rig)
         .inspect_err(|why| skipped::note("a systemd unit", &format!("no systemd of its own: {why}")));
-    Some((stage, systemd.ok()?))
+    Some((rig, systemd.ok()?))
 }
 
 #[test]
 #[ignore = "needs root"]
-fn unit_whose_stop_does_not_end_its_writers_is_rejected() {
-    let Some((_stage, systemd)) = booted() else { return };
+fn rejects_unit_whose_stop_leaves_writers_running() {
+    let Some((_rig, systemd)) = booted() else { return };
     for (unit, words) in [
         ("basic.target", "expected a service"),
         ("wrapper", "part.service"),
@@ -161,7 +155,10 @@ fn unit_whose_stop_does_not_end_its_writers_is_rejected() {
             "{} check IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit={unit}",
             binary_under_test().display()
         );
-        assert!(systemd.does(&format!("{check} 2>&1 | grep '{words}'")), "{unit}");
+        assert!(
+            systemd.succeeds(&format!("{check} 2>&1 | grep '{words}'")),
+            "{unit}"
+        );
     }
 }
 
@@ -169,9 +166,9 @@ fn unit_whose_stop_does_not_end_its_writers_is_rejected() {
 #[test]
 #[ignore = "needs root"]
 fn unit_that_already_runs_is_rejected() {
-    let Some((_stage, systemd)) = booted() else { return };
-    assert!(systemd.does("systemctl start part"));
-    assert!(systemd.does(&format!(
+    let Some((_rig, systemd)) = booted() else { return };
+    assert!(systemd.succeeds("systemctl start part"));
+    assert!(systemd.succeeds(&format!(
         "{} run IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit=part 2>&1 | grep 'systemctl stop part'",
         binary_under_test().display()
     )));
@@ -190,31 +187,28 @@ fn failed_stop_command_or_leftover_process_prevents_clean_stop() {
         ),
         ("--unit=crashes", CRASH_AND_RELOAD),
     ] {
-        let Some((stage, systemd)) = booted() else { return };
-        let mut host = systemd.run(&stage, &[unit]);
+        let Some((rig, systemd)) = booted() else { return };
+        let mut host = systemd.run(&rig, &[unit]);
         host.wait("program_ready");
-        assert!(systemd.does(end));
-        assert_eq!(host.end().code(), Some(5), "{unit}");
+        assert!(systemd.succeeds(end));
+        assert_eq!(host.wait_exit().code(), Some(5), "{unit}");
     }
 }
 
 #[test]
 #[ignore = "needs root"]
 fn disk_left_in_use_by_unit_prevents_clean_stop_across_restart() {
-    let Some((stage, systemd)) = booted() else { return };
-    let (options, folder) = (
-        ["--unit=mounts", "--disk", &stage.disks[0]],
-        stage.path("folder0"),
-    );
-    let mut host = systemd.run(&stage, &options);
+    let Some((rig, systemd)) = booted() else { return };
+    let (options, dir) = (["--unit=mounts", "--disk", &rig.disks[0]], rig.path("folder0"));
+    let mut host = systemd.run(&rig, &options);
     host.wait("program_ready");
     // No mount table shows the filesystem any more.
-    assert!(systemd.does(&format!(
-        "cd {folder}; sleep 999 >/dev/null 2>&1 & cd /; umount --lazy {folder}"
+    assert!(systemd.succeeds(&format!(
+        "cd {dir}; sleep 999 >/dev/null 2>&1 & cd /; umount --lazy {dir}"
     )));
-    assert!(systemd.does("pkill -o -x ostrakon"));
-    assert_eq!(host.end().code(), Some(5));
-    let mut again = systemd.run(&stage, &options);
+    assert!(systemd.succeeds("pkill -o -x ostrakon"));
+    assert_eq!(host.wait_exit().code(), Some(5));
+    let mut again = systemd.run(&rig, &options);
     let report = again.wait("fence_report").to_string();
     assert!(report.contains("is still in use"), "{report}");
 }
@@ -222,12 +216,12 @@ fn disk_left_in_use_by_unit_prevents_clean_stop_across_restart() {
 #[test]
 #[ignore = "needs root"]
 fn unit_stops_when_its_filesystem_is_unmounted() {
-    let Some((stage, systemd)) = booted() else { return };
-    let folder = stage.path("folder0");
-    let filesystem = format!("--filesystem={}={folder}", stage.disks[0]);
-    let mut host = systemd.run(&stage, &["--unit=part", &filesystem, "--on-exit=restart"]);
+    let Some((rig, systemd)) = booted() else { return };
+    let dir = rig.path("folder0");
+    let filesystem = format!("--filesystem={}={dir}", rig.disks[0]);
+    let mut host = systemd.run(&rig, &["--unit=part", &filesystem, "--on-exit=restart"]);
     host.wait("program_ready");
-    assert!(systemd.does(&format!("! umount {folder} && umount --lazy {folder}")));
+    assert!(systemd.succeeds(&format!("! umount {dir} && umount --lazy {dir}")));
     // The second failure is the next start. A check may also report that the unit is gone.
     for _ in 0..2 {
         while !host
@@ -235,46 +229,46 @@ fn unit_stops_when_its_filesystem_is_unmounted() {
             .to_string()
             .contains("no longer mounted")
         {}
-        assert!(systemd.does("! systemctl is-active part"));
+        assert!(systemd.succeeds("! systemctl is-active part"));
     }
-    assert!(systemd.does("pkill -o -x ostrakon"));
-    host.end();
+    assert!(systemd.succeeds("pkill -o -x ostrakon"));
+    host.wait_exit();
 }
 
 #[test]
 #[ignore = "needs root"]
 fn unit_stops_with_leadership_even_after_kill() {
-    let Some((stage, systemd)) = booted() else { return };
+    let Some((rig, systemd)) = booted() else { return };
     let start = || {
-        let filesystem = format!("--filesystem={}={}", stage.disks[0], stage.path("folder0"));
-        let mut host = systemd.run(&stage, &["--unit=demo", "--check-interval-ms=50", &filesystem]);
+        let filesystem = format!("--filesystem={}={}", rig.disks[0], rig.path("folder0"));
+        let mut host = systemd.run(&rig, &["--unit=demo", "--check-interval-ms=50", &filesystem]);
         host.wait("program_ready");
-        assert!(systemd.does("systemctl is-active demo"));
+        assert!(systemd.succeeds("systemctl is-active demo"));
         host
     };
     let sandboxed = format!(
         "unshare --mount {} check IMAGE --server-addr=127.0.0.1:340 --fence=agent:false --unit=demo --filesystem={}={}",
         binary_under_test().display(),
-        stage.disks[0],
-        stage.path("folder0")
+        rig.disks[0],
+        rig.path("folder0")
     );
-    assert!(systemd.does(&format!("{sandboxed} 2>&1 | grep 'mount namespace of its own'")));
+    assert!(systemd.succeeds(&format!("{sandboxed} 2>&1 | grep 'mount namespace of its own'")));
     let mut killed = start();
-    assert!(systemd.does("pkill -KILL -x ostrakon"));
-    killed.end();
+    assert!(systemd.succeeds("pkill -KILL -x ostrakon"));
+    killed.wait_exit();
 
     let mut host = start();
-    assert!(systemd.does("systemctl stop demo"));
+    assert!(systemd.succeeds("systemctl stop demo"));
     assert!(host.wait("service_failed").to_string().contains("does not run"));
     host.wait("program_ready");
-    if systemd.does("command -v fuser") {
-        assert!(systemd.does(&format!(
+    if systemd.succeeds("command -v fuser") {
+        assert!(systemd.succeeds(&format!(
             "cd {}; sleep 999 >/dev/null 2>&1 &",
-            stage.path("folder0")
+            rig.path("folder0")
         )));
     }
-    assert!(systemd.does("pkill -x ostrakon"));
-    assert_eq!(host.end().code(), Some(0));
-    assert!(systemd.does("! systemctl is-active demo"));
-    assert!(systemd.does(&format!("! mountpoint {}", stage.path("folder0"))));
+    assert!(systemd.succeeds("pkill -x ostrakon"));
+    assert_eq!(host.wait_exit().code(), Some(0));
+    assert!(systemd.succeeds("! systemctl is-active demo"));
+    assert!(systemd.succeeds(&format!("! mountpoint {}", rig.path("folder0"))));
 }

@@ -41,7 +41,7 @@ fn run(systemd: &Systemd, script: &str, arguments: [&str; 2]) -> Output {
 #[test]
 #[ignore = "needs root"]
 fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
-    let Some((_stage, systemd)) = booted() else { return };
+    let Some((_rig, systemd)) = booted() else { return };
     let unit = workspace().join("platform-linux/packaging/ostrakon@.service");
     let installed: Output = run(
         &systemd,
@@ -135,7 +135,7 @@ fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
         let checked: Output = run(&systemd, CHECK, [&drop_in, &format!("{directory}/a.prom")]);
         let report: String = String::from_utf8_lossy(&checked.stdout).into_owned();
         assert_eq!(
-            systemd.does("systemctl start ostrakon@a"),
+            systemd.succeeds("systemctl start ostrakon@a"),
             starts,
             "{drop_in}\n{report}"
         );

@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 use ostrakon_harness::skipped;
 use ostrakon_load::{Load, LoadOptions, fits};
 use rustix::process::Signal;
 
 /// More connections than can wait for the listener and for their handshake. So the queue is always
 /// full.
-const STRANGERS: usize = 4_500;
+const OUTSIDERS: usize = 4_500;
 
 /// Clients that are connected before the flood.
 const CLIENTS: usize = 40;
 
 /// Longest time for a client to get in. Each client leaves the queue and starts again much earlier.
 /// If the queue were too slow for that, no client would ever get in.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Unauthenticated connections. Each reconnects when the server closes it.
 struct Flood {
@@ -37,7 +37,7 @@ impl Flood {
         Self {
             port,
             poll: Poll::new().expect("an epoll"),
-            streams: (0..STRANGERS).map(|_| None).collect(),
+            streams: (0..OUTSIDERS).map(|_| None).collect(),
         }
     }
 
@@ -45,7 +45,7 @@ impl Flood {
     fn run(mut self, over: &AtomicBool, opened: &AtomicUsize) {
         let mut events = Events::with_capacity(1024);
         while !over.load(Ordering::Relaxed) {
-            for index in 0..STRANGERS {
+            for index in 0..OUTSIDERS {
                 if self.streams[index].is_none() && self.open(index) {
                     opened.fetch_add(1, Ordering::Relaxed);
                 }
@@ -55,7 +55,7 @@ impl Flood {
                 return;
             }
             for event in &events {
-                self.hear(event.token().0);
+                self.receive(event.token().0);
             }
         }
     }
@@ -72,9 +72,9 @@ impl Flood {
         true
     }
 
-    /// The stranger does not answer the challenge, and waits until the server closes the
+    /// The peer does not answer the challenge, and waits until the server closes the
     /// connection.
-    fn hear(&mut self, index: usize) {
+    fn receive(&mut self, index: usize) {
         let Some(stream) = &mut self.streams[index] else {
             return;
         };
@@ -94,21 +94,21 @@ impl Flood {
 }
 
 /// Ends the flood, also after a failure of the test.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-fn clients(bench: &Bench, clients: usize) -> Load {
-    clients_from(bench, clients, Vec::new())
+fn clients(fixture: &Fixture, clients: usize) -> Load {
+    clients_from(fixture, clients, Vec::new())
 }
 
-fn clients_from(bench: &Bench, clients: usize, sources: Vec<Ipv4Addr>) -> Load {
+fn clients_from(fixture: &Fixture, clients: usize, sources: Vec<Ipv4Addr>) -> Load {
     let options = LoadOptions {
-        image: bench.image(),
+        image: fixture.image(),
         clients,
         sources,
     };
@@ -116,67 +116,67 @@ fn clients_from(bench: &Bench, clients: usize, sources: Vec<Ipv4Addr>) -> Load {
 }
 
 /// Starts a flood at this port, and calls `then` when the queue is full.
-fn amid_a_flood(port: SocketAddr, then: impl FnOnce()) {
+fn during_flood(port: SocketAddr, then: impl FnOnce()) {
     let (over, opened) = (AtomicBool::new(false), AtomicUsize::new(0));
     thread::scope(|scope| {
-        let _ends = Over(&over);
+        let _ends = StopOnDrop(&over);
         scope.spawn(|| Flood::new(port).run(&over, &opened));
-        // From now on the server closes strangers' connections, and they connect again.
+        // From now on the server closes these connections, and they connect again.
         let since = Instant::now();
-        while opened.load(Ordering::Relaxed) < STRANGERS + 300 {
-            assert!(since.elapsed() < PATIENCE, "no flood: {opened:?} connections");
+        while opened.load(Ordering::Relaxed) < OUTSIDERS + 300 {
+            assert!(since.elapsed() < TEST_TIMEOUT, "no flood: {opened:?} connections");
             thread::sleep(Duration::from_millis(10));
         }
         then();
-        println!("{opened:?} strangers");
+        println!("{opened:?} unauthenticated connections");
     });
 }
 
 /// The server is paused until its clients time out. When it resumes, they must reconnect despite the flood.
-fn come_back_through_a_flood(sources: Vec<Ipv4Addr>) -> Option<Duration> {
+fn reconnect_during_flood(sources: Vec<Ipv4Addr>) -> Option<Duration> {
     const CLIENTS: usize = 7;
-    if let Err(why) = fits(STRANGERS + CLIENTS) {
+    if let Err(why) = fits(OUTSIDERS + CLIENTS) {
         skipped::note("a flood while clients are away", &why);
         return None;
     }
-    let bench = Bench::formatted("1");
-    let mut voter = bench.voter(&["--silence-ms", "1000", "--recovery-ms", "3000"]);
+    let fixture = Fixture::formatted("1");
+    let mut voter = fixture.voter(&["--silence-ms", "1000", "--recovery-ms", "3000"]);
     let port = voter.wait("serving")["server_addr"]
         .as_str()
         .unwrap()
         .parse()
         .unwrap();
-    let crowd = clients_from(&bench, CLIENTS, sources);
-    crowd
-        .wait_welcomed(0, Instant::now(), PATIENCE)
+    let existing = clients_from(&fixture, CLIENTS, sources);
+    existing
+        .wait_welcomed(0, Instant::now(), TEST_TIMEOUT)
         .expect("nobody else is there");
     let mut took = None;
-    amid_a_flood(port, || {
+    during_flood(port, || {
         voter.signal(Signal::STOP);
         thread::sleep(Duration::from_secs(5));
         voter.signal(Signal::CONT);
         let since = Instant::now();
-        while crowd.welcomes() < 2 * CLIENTS {
-            assert_eq!(crowd.evicted(), 0, "after {:?}", since.elapsed());
+        while existing.welcomes() < 2 * CLIENTS {
+            assert_eq!(existing.evicted(), 0, "after {:?}", since.elapsed());
             assert!(
-                since.elapsed() < PATIENCE,
+                since.elapsed() < TEST_TIMEOUT,
                 "{} of {CLIENTS} are back",
-                crowd.welcomes() - CLIENTS
+                existing.welcomes() - CLIENTS
             );
             thread::sleep(Duration::from_millis(10));
         }
         took = Some(since.elapsed());
     });
     println!("back after {took:?}");
-    crowd.leave(PATIENCE).expect("they are served");
-    voter.expect_unchallenged_end();
+    existing.leave(TEST_TIMEOUT).expect("they are served");
+    voter.expect_clean_stop();
     took
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn clients_reconnect_quickly_during_flood_from_other_address() {
-    if let Some(took) = come_back_through_a_flood(vec![Ipv4Addr::new(127, 0, 9, 9)]) {
+    if let Some(took) = reconnect_during_flood(vec![Ipv4Addr::new(127, 0, 9, 9)]) {
         // The flood fills only its own queue. The rest of this time is for a busy machine.
         assert!(took < Duration::from_secs(6), "{took:?}");
     }
@@ -185,36 +185,36 @@ fn clients_reconnect_quickly_during_flood_from_other_address() {
 #[test]
 #[ignore = "needs an idle machine"]
 fn flood_from_clients_own_address_causes_no_eviction() {
-    come_back_through_a_flood(Vec::new());
+    reconnect_during_flood(Vec::new());
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn client_connects_despite_thousands_of_unauthenticated_peers() {
-    if let Err(why) = fits(STRANGERS + CLIENTS) {
-        skipped::note("a flood of strangers", &why);
+    if let Err(why) = fits(OUTSIDERS + CLIENTS) {
+        skipped::note("a connection flood", &why);
         return;
     }
     // For a hundred clients.
-    let bench = Bench::formatted("1");
-    let mut voter = bench.voter(&[]);
+    let fixture = Fixture::formatted("1");
+    let mut voter = fixture.voter(&[]);
     let port = voter.wait("serving")["server_addr"]
         .as_str()
         .unwrap()
         .parse()
         .unwrap();
-    let crowd = clients(&bench, CLIENTS);
-    crowd
-        .wait_welcomed(0, Instant::now(), PATIENCE)
+    let existing = clients(&fixture, CLIENTS);
+    existing
+        .wait_welcomed(0, Instant::now(), TEST_TIMEOUT)
         .expect("nobody else is there");
 
-    amid_a_flood(port, || {
-        let late = clients(&bench, 1);
-        let arrival = late.wait_welcomed(0, Instant::now(), PATIENCE);
+    during_flood(port, || {
+        let late = clients(&fixture, 1);
+        let arrival = late.wait_welcomed(0, Instant::now(), TEST_TIMEOUT);
         println!("in after {:?}", arrival.expect("it gets in").all);
-        late.leave(PATIENCE).expect("it is served");
+        late.leave(TEST_TIMEOUT).expect("it is served");
     });
-    assert_eq!(crowd.losses(), 0, "those who were there heard nothing of it");
-    crowd.leave(PATIENCE).expect("they are served");
-    voter.expect_unchallenged_end();
+    assert_eq!(existing.losses(), 0, "connected clients are not disturbed");
+    existing.leave(TEST_TIMEOUT).expect("they are served");
+    voter.expect_clean_stop();
 }

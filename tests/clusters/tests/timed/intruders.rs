@@ -14,22 +14,22 @@ use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 
 use crate::common::insider::{Insider, Target, until_closed};
-use crate::common::support::{Dice, voters};
+use crate::common::support::{Rng, voters};
 
 /// How long the port is attacked. This is longer than the server tolerates an unauthenticated peer, and
 /// longer than a peer may be silent.
 const ATTACK: Duration = Duration::from_secs(6);
 
 /// Longest wait for a response of the server on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connections that one attacker keeps open.
 const HELD_OPEN: usize = 100;
 
 /// An attacker. It works until it is told to stop, and counts the connections that it has opened.
-type Attacker = fn(&Target, &AtomicBool, Dice) -> u32;
+type Attacker = fn(&Target, &AtomicBool, Rng) -> u32;
 
-fn nobody_is_disturbed(name: &str, attackers: &[Attacker]) -> Result<()> {
+fn tolerates_attack(name: &str, attackers: &[Attacker]) -> Result<()> {
     let (mut cluster, ids) = voters(name, 3, 2)?;
     let client = cluster.client("client")?;
     cluster.wait_connected(&[client], Mark::START)?;
@@ -40,16 +40,13 @@ fn nobody_is_disturbed(name: &str, attackers: &[Attacker]) -> Result<()> {
     let target = Target::read(port, cluster.image())?;
     let from = cluster.log().mark();
     let over = AtomicBool::new(false);
-    let dice = attackers
-        .iter()
-        .map(|_| Dice::new())
-        .collect::<Result<Vec<_>>>()?;
+    let rng = attackers.iter().map(|_| Rng::new()).collect::<Result<Vec<_>>>()?;
     let (opened, late) = thread::scope(|scope| {
         let stop = &over;
         let threads: Vec<_> = attackers
             .iter()
-            .zip(dice)
-            .map(|(attack, dice)| scope.spawn(move || attack(&target, stop, dice)))
+            .zip(rng)
+            .map(|(attack, rng)| scope.spawn(move || attack(&target, stop, rng)))
             .collect();
         thread::sleep(ATTACK);
         // Another client must be able to mount during the attack.
@@ -81,7 +78,7 @@ fn nobody_is_disturbed(name: &str, attackers: &[Attacker]) -> Result<()> {
 }
 
 /// Opens connections and sends nothing. Keeps as many open as it may.
-fn silence(target: &Target, over: &AtomicBool, _dice: Dice) -> u32 {
+fn silence(target: &Target, over: &AtomicBool, _rng: Rng) -> u32 {
     let (mut held, mut opened) = (Vec::new(), 0);
     while !over.load(Ordering::Relaxed) {
         if let Ok(stream) = TcpStream::connect_timeout(&target.port, Duration::from_secs(1)) {
@@ -97,13 +94,13 @@ fn silence(target: &Target, over: &AtomicBool, _dice: Dice) -> u32 {
 }
 
 /// Sends random bytes.
-fn garbage(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
+fn garbage(target: &Target, over: &AtomicBool, mut rng: Rng) -> u32 {
     let mut opened = 0;
     while !over.load(Ordering::Relaxed) {
         if let Ok(mut stream) = TcpStream::connect_timeout(&target.port, Duration::from_secs(1)) {
             opened += 1;
-            let length = 1 + dice.below(8_192);
-            let bytes = dice.bytes(usize::try_from(length).unwrap_or(1));
+            let length = 1 + rng.below(8_192);
+            let bytes = rng.bytes(usize::try_from(length).unwrap_or(1));
             // The server may close the connection at any time.
             let _ = stream.write_all(&bytes);
         }
@@ -112,7 +109,7 @@ fn garbage(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
 }
 
 /// Opens and closes connections as fast as it can.
-fn flood(target: &Target, over: &AtomicBool, _dice: Dice) -> u32 {
+fn flood(target: &Target, over: &AtomicBool, _rng: Rng) -> u32 {
     let mut opened = 0;
     while !over.load(Ordering::Relaxed) {
         opened += u32::from(TcpStream::connect_timeout(&target.port, Duration::from_secs(1)).is_ok());
@@ -121,7 +118,7 @@ fn flood(target: &Target, over: &AtomicBool, _dice: Dice) -> u32 {
 }
 
 /// Sends only a part of a valid hello, as fast as it can and on many connections.
-fn half_open(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
+fn half_open(target: &Target, over: &AtomicBool, mut rng: Rng) -> u32 {
     let (mut held, mut opened) = (Vec::new(), 0);
     while !over.load(Ordering::Relaxed) {
         let Ok(mut stream) = target.connect() else {
@@ -131,7 +128,7 @@ fn half_open(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
         if stream.read_exact(&mut challenge).is_ok()
             && let Ok((_, hello)) = target.hello(&mut challenge)
         {
-            let part = dice.below(hello.len() as u64) as usize;
+            let part = rng.below(hello.len() as u64) as usize;
             let _ = stream.write_all(&hello[..part]);
             opened += 1;
             held.push(stream);
@@ -144,7 +141,7 @@ fn half_open(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
 }
 
 /// Sends a valid hello, but only one byte now and then.
-fn slow_bytes(target: &Target, over: &AtomicBool, _dice: Dice) -> u32 {
+fn slow_bytes(target: &Target, over: &AtomicBool, _rng: Rng) -> u32 {
     let mut opened = 0;
     while !over.load(Ordering::Relaxed) {
         let Ok(mut stream) = target.connect() else {
@@ -169,35 +166,35 @@ fn slow_bytes(target: &Target, over: &AtomicBool, _dice: Dice) -> u32 {
 }
 
 /// Repeats what another client sent in its session: all of it or a part, in any order, and changed.
-fn replay(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
+fn replay(target: &Target, over: &AtomicBool, mut rng: Rng) -> u32 {
     let Ok(mut insider) = Insider::greet(target) else {
         return 0;
     };
-    let pinged = insider.say(Command::PING, false, 0, &[]);
-    let asked = insider.say(Command::SERVICE, false, 1, &[1]);
+    let pinged = insider.send(Command::PING, false, 0, &[]);
+    let asked = insider.send(Command::SERVICE, false, 1, &[1]);
     assert!(pinged.and(asked).is_ok(), "there is a session to record");
-    let said = std::mem::take(&mut insider.said);
+    let sent = std::mem::take(&mut insider.sent);
     let mut opened = 0;
     while !over.load(Ordering::Relaxed) {
         let Ok(mut stream) = target.connect() else {
             continue;
         };
-        let mut words = match dice.below(3) {
-            0 => said.concat(),
-            1 => said[dice.below(said.len() as u64) as usize].clone(),
-            _ => said.iter().rev().flatten().copied().collect(),
+        let mut words = match rng.below(3) {
+            0 => sent.concat(),
+            1 => sent[rng.below(sent.len() as u64) as usize].clone(),
+            _ => sent.iter().rev().flatten().copied().collect(),
         };
-        if dice.below(2) == 0 {
-            let at = dice.below(words.len() as u64) as usize;
-            words[at] ^= 1 << dice.below(8);
+        if rng.below(2) == 0 {
+            let at = rng.below(words.len() as u64) as usize;
+            words[at] ^= 1 << rng.below(8);
         }
         // The server may close the connection at any time.
         let _ = stream.write_all(&words);
-        let heard = until_closed(&mut stream).expect("it is shown the door");
+        let received = until_closed(&mut stream).expect("the server closes the connection");
         assert!(
-            heard.len() <= CHALLENGE_BYTES,
-            "{} bytes to a stranger",
-            heard.len()
+            received.len() <= CHALLENGE_BYTES,
+            "{} bytes to an unauthenticated peer",
+            received.len()
         );
         opened += 1;
     }
@@ -205,7 +202,7 @@ fn replay(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
 }
 
 /// Greets, and then does things that no real client does.
-fn misbehave(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
+fn misbehave(target: &Target, over: &AtomicBool, mut rng: Rng) -> u32 {
     let mut opened = 0;
     let mut kinds = 0..;
     while !over.load(Ordering::Relaxed) {
@@ -219,19 +216,19 @@ fn misbehave(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
             1 => insider.sealed(Command::SERVICE, false, u64::MAX, &[1]),
             2 => insider.sealed(Command::SERVICE, true, 1, &[]),
             3 => vec![0xff; 2_000],
-            4 => insider.said[1].clone(),
+            4 => insider.sent[1].clone(),
             5 => {
                 let _left_out = insider.sealed(Command::PING, false, 0, &[]);
                 insider.sealed(Command::PING, false, 0, &[])
             }
             _ => {
                 let mut changed = insider.sealed(Command::PING, false, 0, &[]);
-                let at = 2 + dice.below(changed.len() as u64 - 2) as usize;
-                changed[at] ^= 1 << dice.below(8);
+                let at = 2 + rng.below(changed.len() as u64 - 2) as usize;
+                changed[at] ^= 1 << rng.below(8);
                 changed
             }
         };
-        let _ = insider.say_raw(&words);
+        let _ = insider.send_raw(&words);
         let closed = until_closed(&mut insider.stream);
         assert!(closed.is_ok(), "misbehaviour {kind}: {closed:?}");
         // Each of them is mounted until it is evicted. There are slots for a few thousand.
@@ -240,7 +237,7 @@ fn misbehave(target: &Target, over: &AtomicBool, mut dice: Dice) -> u32 {
     opened
 }
 
-/// `Insider::knock` fails if it does not get this build's offer. So both sides can show that they
+/// `Insider::handshake` fails if it does not get this build's offer. So both sides can show that they
 /// differ.
 #[test]
 #[ignore = "needs an idle machine"]
@@ -257,23 +254,25 @@ fn version_mismatch_is_rejected_and_reported_to_both_sides() -> Result<()> {
         newest: 0,
         ..Offer::OURS
     };
-    let demanding = Offer {
+    let incompatible = Offer {
         needed: 1 << 15,
         ..Offer::OURS
     };
-    for offer in [older, demanding] {
-        let mut peer = Insider::knock(&target, offer)?;
+    for offer in [older, incompatible] {
+        let mut peer = Insider::handshake(&target, offer)?;
         let after = until_closed(&mut peer.stream)?;
-        ensure(after.is_empty(), || format!("{offer}: it heard {after:?}"))?;
+        ensure(after.is_empty(), || format!("{offer}: it received {after:?}"))?;
         let shown = offer.to_string();
         cluster.wait(
             from,
-            PATIENCE,
+            TEST_TIMEOUT,
             "the server to show what the peer speaks",
             |record| {
-                let told = record.event.object.to_string();
-                (record.event.kind == Kind::Error && told.contains("peer_speaks") && told.contains(&shown))
-                    .then_some(())
+                let reported = record.event.object.to_string();
+                (record.event.kind == Kind::Error
+                    && reported.contains("peer_speaks")
+                    && reported.contains(&shown))
+                .then_some(())
             },
         )?;
     }
@@ -287,7 +286,7 @@ fn version_mismatch_is_rejected_and_reported_to_both_sides() -> Result<()> {
     })
 }
 
-/// A peer with the key greets with the rid of each real mount, to stay and to leave.
+/// A peer with the key greets with the rid of each real node, to stay and to leave.
 #[test]
 #[ignore = "needs an idle machine"]
 fn nodes_cannot_be_impersonated() -> Result<()> {
@@ -311,10 +310,15 @@ fn nodes_cannot_be_impersonated() -> Result<()> {
                 format!("{victim:?}, leaves: {leaves}: {status:?}")
             })?;
         }
-        cluster.wait(from, PATIENCE, "the server to tell of the impostor", |record| {
-            let told = record.event.object.to_string();
-            (told.contains("impostor") && told.contains(&victim.rid)).then_some(())
-        })?;
+        cluster.wait(
+            from,
+            TEST_TIMEOUT,
+            "the server to report the impostor",
+            |record| {
+                let reported = record.event.object.to_string();
+                (reported.contains("impostor") && reported.contains(&victim.rid)).then_some(())
+            },
+        )?;
     }
     cluster.expect_undisturbed(from)?;
     let after = cluster.status()?.clients;
@@ -324,35 +328,35 @@ fn nodes_cannot_be_impersonated() -> Result<()> {
 #[test]
 #[ignore = "needs an idle machine"]
 fn tolerates_half_open_and_slow_connections() -> Result<()> {
-    nobody_is_disturbed("half-open", &[half_open, slow_bytes])
+    tolerates_attack("half-open", &[half_open, slow_bytes])
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn tolerates_replayed_sessions() -> Result<()> {
-    nobody_is_disturbed("replay", &[replay, replay])
+    tolerates_attack("replay", &[replay, replay])
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn tolerates_misbehaving_authenticated_peers() -> Result<()> {
-    nobody_is_disturbed("insiders", &[misbehave])
+    tolerates_attack("insiders", &[misbehave])
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn tolerates_idle_connections() -> Result<()> {
-    nobody_is_disturbed("silence", &[silence])
+    tolerates_attack("silence", &[silence])
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn tolerates_garbage_input() -> Result<()> {
-    nobody_is_disturbed("garbage", &[garbage])
+    tolerates_attack("garbage", &[garbage])
 }
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn tolerates_connection_flood() -> Result<()> {
-    nobody_is_disturbed("flood", &[flood, silence])
+    tolerates_attack("flood", &[flood, silence])
 }

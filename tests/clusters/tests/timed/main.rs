@@ -5,7 +5,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-mod death;
+mod crash_detection;
 mod flood;
 mod idle;
 mod intruders;

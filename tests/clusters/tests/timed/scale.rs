@@ -35,7 +35,7 @@ const ATTACK: Duration = Duration::from_secs(8);
 const INSIDERS: usize = 200;
 
 /// Longest duration of the test, so that it cannot hang.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TEST_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Opens thousands of connections. On half of them it sends only the beginning of a valid hello.
 /// Opens them again when the server closes them.
@@ -80,9 +80,9 @@ fn misbehave(target: &Target, over: &AtomicBool) -> usize {
             0 => insider.sealed(Command::SERVICE, false, 0, &[1]),
             1 => insider.sealed(Command::SERVICE, true, 1, &[]),
             2 => vec![0xff; 2_000],
-            _ => insider.said[1].clone(),
+            _ => insider.sent[1].clone(),
         };
-        let _ = insider.say_raw(&words);
+        let _ = insider.send_raw(&words);
         let closed = until_closed(&mut insider.stream);
         assert!(closed.is_ok(), "misbehaviour {number}: {closed:?}");
     }
@@ -103,8 +103,8 @@ fn attack(cluster: &Cluster, port: SocketAddr, load: &Load) -> Result<()> {
             sources: Vec::new(),
         })
         .and_then(|late| {
-            late.wait_welcomed(0, Instant::now(), PATIENCE)?;
-            late.leave(PATIENCE)
+            late.wait_welcomed(0, Instant::now(), TEST_TIMEOUT)?;
+            late.leave(TEST_TIMEOUT)
         });
         over.store(true, Ordering::Relaxed);
         let counts = (half_open.join(), misbehaved.join());
@@ -153,7 +153,7 @@ fn thousand_clients_survive_flood_and_failover() -> Result<()> {
         clients: CLIENTS,
         sources: sources(v4(cluster.ip())?, 4),
     })?;
-    load.wait_welcomed(0, Instant::now(), PATIENCE)?;
+    load.wait_welcomed(0, Instant::now(), TEST_TIMEOUT)?;
     let blocks = (cluster.get(leader).storage_bytes()?.1 - written) / 4096;
     // If each client were written alone, there would be two blocks for each.
     ensure(blocks < CLIENTS as u64, || {
@@ -171,13 +171,13 @@ fn thousand_clients_survive_flood_and_failover() -> Result<()> {
 
     let killed = cluster.log().mark();
     cluster.kill(leader)?;
-    load.wait_welcomed(server.term, Instant::now(), PATIENCE)?;
+    load.wait_welcomed(server.term, Instant::now(), TEST_TIMEOUT)?;
     voters_come_first(&cluster, killed)?;
     ensure(load.evicted() == 0, || {
         format!("{} clients were thrown out", load.evicted())
     })?;
-    load.leave(PATIENCE)?;
-    let status = cluster.wait_status(PATIENCE, "that all clients have left", |status| {
+    load.leave(TEST_TIMEOUT)?;
+    let status = cluster.wait_status(TEST_TIMEOUT, "that all clients have left", |status| {
         status.clients.len() == 3
     })?;
     ensure(status.voters() == 3, || {
@@ -190,7 +190,7 @@ fn thousand_clients_survive_flood_and_failover() -> Result<()> {
 /// voters could then elect another leader, and all clients would have to connect again.
 fn voters_come_first(cluster: &Cluster, killed: Mark) -> Result<()> {
     let mut connected = 0;
-    cluster.wait(killed, PATIENCE, "the voters to be connected", |record| {
+    cluster.wait(killed, TEST_TIMEOUT, "the voters to be connected", |record| {
         connected += usize::from(record.event.kind == Kind::Connected);
         (connected == 3).then_some(())
     })?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::mount::Options;
+use ostrakon_harness::cluster::node::Options;
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_load::{Load, LoadOptions, sources};
 
@@ -21,15 +21,15 @@ const STALL: Duration = Duration::from_secs(8);
 const IO_TIMEOUT_MS: &str = "30000";
 
 /// Longest duration of the test, so that it cannot hang.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
 #[ignore = "needs an idle machine"]
 fn hung_disk_does_not_block_networking() -> Result<()> {
     let binary = binary_under_test();
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let mut cluster = Cluster::format(binary, folder, "stalled-disk", 1)?;
-    let stall = cluster.folder().join("stall");
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let mut cluster = Cluster::format(binary, dir, "stalled-disk", 1)?;
+    let stall = cluster.dir().join("stall");
     let stall_file = stall
         .to_str()
         .ok_or_else(|| Failure::new("a path in UTF-8"))?
@@ -41,21 +41,21 @@ fn hung_disk_does_not_block_networking() -> Result<()> {
     let other = cluster.voter("other")?;
     cluster.wait_connected(&[other], Mark::START)?;
     let sources = sources(v4(cluster.ip())?, 2);
-    let crowd = |clients| {
+    let start_clients = |clients| {
         Load::start(LoadOptions {
             image: cluster.image().to_owned(),
             clients,
             sources: sources.clone(),
         })
     };
-    let mounted = crowd(CLIENTS)?;
-    mounted.wait_welcomed(0, Instant::now(), PATIENCE)?;
+    let mounted = start_clients(CLIENTS)?;
+    mounted.wait_welcomed(0, Instant::now(), TEST_TIMEOUT)?;
 
     let from = cluster.log().mark();
     std::fs::write(&stall, "").map_err(|error| Failure::new(error.to_string()))?;
     let began = Instant::now();
     // The new client's record keeps the disk busy from now on. A loop that waits for the disk would stall.
-    let newcomer = crowd(1)?;
+    let newcomer = start_clients(1)?;
     std::thread::sleep(STALL);
     let (lost, welcomes) = (mounted.losses(), newcomer.welcomes());
     ensure(lost == 0, || {
@@ -66,9 +66,9 @@ fn hung_disk_does_not_block_networking() -> Result<()> {
         "a record was durable on a disk that hangs".to_owned()
     })?;
     std::fs::remove_file(&stall).map_err(|error| Failure::new(error.to_string()))?;
-    newcomer.wait_welcomed(0, began, PATIENCE)?;
+    newcomer.wait_welcomed(0, began, TEST_TIMEOUT)?;
     ensure(mounted.losses() == 0, || {
-        "clients lost their connection when the disk went on".to_owned()
+        "clients lost their connection when the disk resumed".to_owned()
     })?;
     cluster.expect_undisturbed(from)
 }

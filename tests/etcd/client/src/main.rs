@@ -36,7 +36,7 @@ async fn count(url: &str) -> Result<(), Error> {
         assert!(client.txn(txn).await?.succeeded(), "at version {version}");
         version += 1;
 
-        let answer = watch.message().await?.expect("the watch goes on");
+        let answer = watch.message().await?.expect("the watch stays open");
         let versions = answer
             .events()
             .iter()

@@ -4,9 +4,9 @@
 //! its second half watches. etcd reads previous values late, so a compaction could take them from
 //! an open watch.
 
-mod answer;
 mod duplicates;
 mod random;
+mod response;
 mod stop;
 mod streams;
 mod users;
@@ -19,15 +19,15 @@ use std::process::{Command, Stdio};
 
 use ostrakon_harness::cluster::{Cluster, Options};
 use ostrakon_harness::failure::{Failure, Result, ensure};
-use ostrakon_harness::fronts::{Fronts, Role, wait_healthy};
+use ostrakon_harness::gateways::{Gateways, Role, wait_healthy};
 use ostrakon_harness::scratch;
 
 use crate::client::{Client, Error, Watcher};
-use crate::messages::{Compact, Delete, Event, Filter, Op, Put, RangeAnswer, Revoke, Watch, WatchAnswer};
+use crate::messages::{Compact, Delete, Event, Filter, Op, Put, RangeResponse, Revoke, Watch, WatchResponse};
 use crate::requests::{UNBOUNDED, bytes, delete, get_all, put_together};
-use answer::{ask, brief};
 pub use random::Mix;
 use random::{LARGE_OPS, LEASES, Random, Request};
+use response::{brief, call};
 
 /// Random requests in each half of a round.
 const HALF_REQUESTS: usize = 50;
@@ -39,19 +39,19 @@ const QUICK_HASHES: [&str; 2] = ["--bcrypt-cost", "4"];
 
 /// What a run has compared.
 #[derive(Default, Debug)]
-pub struct Tally {
+pub struct Stats {
     /// Requests that both servers have answered.
-    pub answers: usize,
+    pub responses: usize,
     /// Requests that both have refused, by the text of the error.
     pub refusals: BTreeMap<String, usize>,
     /// Events of watches.
     pub events: usize,
 }
 
-impl Tally {
-    fn count<T>(&mut self, answer: &std::result::Result<T, Error>) -> Result<()> {
-        match answer {
-            Ok(_) => self.answers += 1,
+impl Stats {
+    fn count<T>(&mut self, response: &std::result::Result<T, Error>) -> Result<()> {
+        match response {
+            Ok(_) => self.responses += 1,
             Err(Error::Status(_, text)) => *self.refusals.entry(text.clone()).or_default() += 1,
             Err(broken) => return Err(broken.clone().into()),
         }
@@ -60,38 +60,42 @@ impl Tally {
 }
 
 /// Runs these seeds. The failure has the first difference of each seed, the shortest one first.
-pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Tally> {
-    let (mut tally, mut failures) = (Tally::default(), Vec::new());
+pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Stats> {
+    let (mut stats, mut failures) = (Stats::default(), Vec::new());
     let mut servers = Servers::start(binary, mix)?;
     for seed in seeds {
         let etcd = Client::connect(servers.etcd)?;
-        let (front, mut random) = (Client::connect(servers.fronts.addr(0))?, Random::new(seed, mix));
+        let (gateway, mut random) = (Client::connect(servers.gateways.addr(0))?, Random::new(seed, mix));
         let played = match mix {
             Mix::Streams => {
                 // An idle connection would delay the stop.
-                drop(front);
-                streams::play([servers.etcd, servers.fronts.addr(0)], &mut random, &mut tally)
-                    .and_then(|()| stop::play(&mut servers, &mut random, &mut tally))
+                drop(gateway);
+                streams::play([servers.etcd, servers.gateways.addr(0)], &mut random, &mut stats)
+                    .and_then(|()| stop::play(&mut servers, &mut random, &mut stats))
             }
             Mix::Users => {
-                let clients = [etcd, front, Client::connect(servers.fronts.addr(1))?];
-                users::play(clients, random, &mut tally)
+                let clients = [etcd, gateway, Client::connect(servers.gateways.addr(1))?];
+                users::play(clients, random, &mut stats)
             }
             Mix::All | Mix::Nested | Mix::Large => {
-                let (clients, keys) = ([etcd, front], RangeAnswer::default());
+                let (clients, keys) = ([etcd, gateway], RangeResponse::default());
                 Round {
                     clients,
                     random,
                     keys,
                     compacted: 0,
-                    tally: &mut tally,
+                    stats: &mut stats,
                 }
                 .play()
             }
         };
         if let Err(failure) = played {
             let name = format!("{mix:?}").to_lowercase();
-            let stderr = servers.fronts.cluster.get(servers.fronts.mount(0)).stderr_tail(3);
+            let stderr = servers
+                .gateways
+                .cluster
+                .get(servers.gateways.node(0))
+                .stderr_tail(3);
             failures.push(format!(
                 "{failure}\n{stderr}replay: cargo xtask etcd compare --mix {name} --seed {seed} --seeds 1"
             ));
@@ -103,28 +107,28 @@ pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Tally
         }
     }
     failures.sort_by_key(String::len);
-    ensure(failures.is_empty(), || failures.join("\n\n")).map(|()| tally)
+    ensure(failures.is_empty(), || failures.join("\n\n")).map(|()| stats)
 }
 
 struct Servers {
-    fronts: Fronts,
+    gateways: Gateways,
     etcd: SocketAddr,
 }
 
 impl Servers {
     fn start(binary: &Path, mix: Mix) -> Result<Self> {
-        let mut fronts = Fronts::start(binary, &scratch::folder(), "64M", &[])?;
+        let mut gateways = Gateways::start(binary, &scratch::dir(), "64M", &[])?;
         let large: String = format!("--max-txn-ops={LARGE_OPS}");
         let options: Vec<&str> = QUICK_HASHES
             .into_iter()
             .chain((mix == Mix::Large).then_some(&*large))
             .collect();
-        fronts.add(Role::Both, &options)?;
+        gateways.add(Role::Both, &options)?;
         if mix == Mix::Users {
-            fronts.add(Role::Front, &QUICK_HASHES)?;
+            gateways.add(Role::Gateway, &QUICK_HASHES)?;
         }
-        let etcd = start_etcd(&mut fronts.cluster, &options)?;
-        Ok(Self { fronts, etcd })
+        let etcd = start_etcd(&mut gateways.cluster, &options)?;
+        Ok(Self { gateways, etcd })
     }
 }
 
@@ -154,7 +158,7 @@ fn start_etcd(cluster: &mut Cluster, options: &[&str]) -> Result<SocketAddr> {
         .args(["--heartbeat-interval", "10", "--election-timeout", "100"])
         .args(options)
         .arg("--data-dir")
-        .arg(cluster.folder().join("etcd"))
+        .arg(cluster.dir().join("etcd"))
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     cluster.start("etcd", Options::default(), command)?;
@@ -167,9 +171,9 @@ struct Round<'a> {
     clients: [Client; 2],
     random: Random,
     /// All keys after the last request.
-    keys: RangeAnswer,
+    keys: RangeResponse,
     compacted: i64,
-    tally: &'a mut Tally,
+    stats: &'a mut Stats,
 }
 
 impl Round<'_> {
@@ -208,18 +212,18 @@ impl Round<'_> {
     }
 
     fn send(&mut self, request: &Request) -> Result<()> {
-        let answers = self.clients.each_ref().map(|client| ask(client, request));
-        equal(request, &answers).map_err(|failure| {
+        let responses = self.clients.each_ref().map(|client| call(client, request));
+        equal(request, &responses).map_err(|failure| {
             let (keys, compacted) = (brief(&self.keys), self.compacted);
             Failure::new(format!(
                 "{failure}\n  before: {keys}, compacted in this round at {compacted}"
             ))
         })?;
-        self.tally.count(&answers[0])?;
-        if let (Request::Compact(compact), Ok(_)) = (request, &answers[0]) {
+        self.stats.count(&responses[0])?;
+        if let (Request::Compact(compact), Ok(_)) = (request, &responses[0]) {
             self.compacted = compact.revision;
         }
-        // An equal answer may hide a different effect.
+        // An equal response may hide a different effect.
         let after = self.clients.each_ref().map(|client| client.call(&get_all()));
         equal(&("all keys after", request), &after)?;
         let [after, _] = after;
@@ -245,13 +249,13 @@ impl Round<'_> {
             return Ok(Some((watch, watchers)));
         }
         // etcd leaves the revision out of this header.
-        let without_header = |answer| WatchAnswer {
+        let without_header = |response| WatchResponse {
             header: Default::default(),
-            ..answer
+            ..response
         };
         let ends = watchers
             .each_mut()
-            .map(|watcher| watcher.answer().map(without_header));
+            .map(|watcher| watcher.response().map(without_header));
         equal(&watch, &ends).map(|()| None)
     }
 
@@ -262,7 +266,7 @@ impl Round<'_> {
         for index in 0..theirs.len().max(ours.len()) {
             equal(watch, &[theirs.get(index), ours.get(index)])?;
         }
-        self.tally.events += theirs.len();
+        self.stats.events += theirs.len();
         Ok(())
     }
 }
@@ -279,6 +283,6 @@ fn events_through(mut watcher: Watcher, revision: i64) -> Result<Vec<Event>> {
 fn equal<T: PartialEq + Debug>(request: &impl Debug, [theirs, ours]: &[T; 2]) -> Result<()> {
     ensure(theirs == ours, || {
         let (request, theirs, ours) = (brief(request), brief(theirs), brief(ours));
-        format!("the answers differ\n  request: {request}\n  etcd:   {theirs}\n  front:  {ours}")
+        format!("the responses differ\n  request: {request}\n  etcd:    {theirs}\n  gateway: {ours}")
     })
 }

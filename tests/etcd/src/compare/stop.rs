@@ -7,18 +7,18 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use ostrakon_harness::cluster::MountId;
+use ostrakon_harness::cluster::NodeId;
 use ostrakon_harness::failure::{During, Result};
-use ostrakon_harness::fronts::Fronts;
+use ostrakon_harness::gateways::Gateways;
 
 use super::random::Random;
-use super::{Servers, Tally, equal};
+use super::{Servers, Stats, equal};
 use crate::client::{Client, Error, Stream};
-use crate::messages::{Delete, PutAnswer};
+use crate::messages::{Delete, PutResponse};
 use crate::requests::{delete, get, put};
 
 /// Restarts the host. Begins and ends without keys.
-pub(super) fn play(servers: &mut Servers, random: &mut Random, tally: &mut Tally) -> Result<()> {
+pub(super) fn play(servers: &mut Servers, random: &mut Random, stats: &mut Stats) -> Result<()> {
     let (puts, delay): (usize, Duration) = (
         random.pick(&[1, 8, 60]),
         Duration::from_millis(random.pick(&[5, 50, 200])),
@@ -27,31 +27,31 @@ pub(super) fn play(servers: &mut Servers, random: &mut Random, tally: &mut Tally
     let expected = |_| -> Outcome { Ok(Some(etcd.call(&put("a", "late"))?.header.revision)) };
     let outcomes: [Vec<Outcome>; 2] = [
         (0..puts).map(expected).collect(),
-        stop(&mut servers.fronts, puts, delay)?,
+        stop(&mut servers.gateways, puts, delay)?,
     ];
     equal(
         &format_args!("{puts} puts that arrive {delay:?} after SIGTERM"),
         &outcomes,
     )?;
-    servers.fronts.revive(0)?;
+    servers.gateways.restart_after_fault(0)?;
     let deletion: Delete = Delete {
         prev_kv: true,
         ..delete("a")
     };
     equal(
         &deletion,
-        &[etcd, Client::connect(servers.fronts.addr(0))?].map(|client| client.call(&deletion)),
+        &[etcd, Client::connect(servers.gateways.addr(0))?].map(|client| client.call(&deletion)),
     )?;
-    outcomes[0].iter().try_for_each(|outcome| tally.count(outcome))
+    outcomes[0].iter().try_for_each(|outcome| stats.count(outcome))
 }
 
 /// The revision of a put.
 type Outcome = std::result::Result<Option<i64>, Error>;
 
-fn stop(fronts: &mut Fronts, puts: usize, delay: Duration) -> Result<Vec<Outcome>> {
+fn stop(gateways: &mut Gateways, puts: usize, delay: Duration) -> Result<Vec<Outcome>> {
     let gate: Arc<Mutex<()>> = Arc::default();
     let client: Client =
-        Client::connect(relay(fronts.addr(0), Arc::clone(&gate)).during("starting a relay")?)?;
+        Client::connect(relay(gateways.addr(0), Arc::clone(&gate)).during("starting a relay")?)?;
     client.call(&get("a"))?;
     let closed: MutexGuard<'_, ()> = gate.lock().expect("the relay does not panic");
     let mut calls: Vec<Stream> = Vec::new();
@@ -61,12 +61,12 @@ fn stop(fronts: &mut Fronts, puts: usize, delay: Duration) -> Result<Vec<Outcome
         calls.push(call);
     }
     client.flush();
-    let process: MountId = fronts.mount(0);
-    fronts.cluster.get_mut(process).terminate()?;
+    let process: NodeId = gateways.node(0);
+    gateways.cluster.get_mut(process).terminate()?;
     std::thread::sleep(delay);
     drop(closed);
     let outcome =
-        |mut call: Stream| -> Outcome { Ok(call.receive()?.map(|put: PutAnswer| put.header.revision)) };
+        |mut call: Stream| -> Outcome { Ok(call.receive()?.map(|put: PutResponse| put.header.revision)) };
     let mut outcomes: Vec<Outcome> = calls.into_iter().map(outcome).collect();
     outcomes.sort_by_key(|outcome| outcome.clone().ok());
     Ok(outcomes)

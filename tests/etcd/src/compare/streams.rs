@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use ostrakon_harness::failure::{Failure, Result, ensure};
 
-use super::answer::ask;
 use super::random::{LEASES, Random, Request};
-use super::{Tally, equal};
+use super::response::call;
+use super::{Stats, equal};
 use crate::client::{Client, Error, Stream};
 use crate::messages::{
-    Cancel, Delete, Event, Filter, Grant, KeepAlive, LeaseAnswer, Op, Put, Revoke, Watch, WatchAnswer,
-    WatchOp, WatchRequest,
+    Cancel, Delete, Event, Filter, Grant, KeepAlive, LeaseResponse, Op, Put, Revoke, Watch, WatchOp,
+    WatchRequest, WatchResponse,
 };
 use crate::requests::{UNBOUNDED, bytes, delete, get_all, put, put_together, watch};
 
@@ -34,16 +34,16 @@ struct Round<'a> {
     writers: [Client; 2],
     readers: [Client; 2],
     random: &'a mut Random,
-    tally: &'a mut Tally,
+    stats: &'a mut Stats,
 }
 
 /// The round begins and ends without keys and leases.
-pub(super) fn play(addrs: [SocketAddr; 2], random: &mut Random, tally: &mut Tally) -> Result<()> {
+pub(super) fn play(addrs: [SocketAddr; 2], random: &mut Random, stats: &mut Stats) -> Result<()> {
     let mut round: Round<'_> = Round {
         writers: both(addrs.map(Client::connect))?,
         readers: both(addrs.map(|addr| Client::with_window(addr, WINDOW_BYTES)))?,
         random,
-        tally,
+        stats,
     };
     round.watches()?;
     round.keep_alives()
@@ -63,9 +63,9 @@ struct Watches {
 
 impl Watches {
     /// Reads one response. Returns it, unless it has events.
-    fn read(&mut self) -> Result<Option<WatchAnswer>> {
-        let response: Option<WatchAnswer> = self.stream.receive()?;
-        let response: WatchAnswer = response.ok_or_else(|| Failure::new("the watch stream has ended"))?;
+    fn read(&mut self) -> Result<Option<WatchResponse>> {
+        let response: Option<WatchResponse> = self.stream.receive()?;
+        let response: WatchResponse = response.ok_or_else(|| Failure::new("the watch stream has ended"))?;
         let id: i64 = response.watch_id;
         if response.canceled {
             self.events.remove(&id);
@@ -83,7 +83,7 @@ impl Watches {
         Ok(Some(response))
     }
 
-    fn response(&mut self) -> Result<WatchAnswer> {
+    fn response(&mut self) -> Result<WatchResponse> {
         loop {
             if let Some(response) = self.read()? {
                 return Ok(response);
@@ -96,7 +96,7 @@ impl Watches {
             .last()
             .is_none_or(|event| event.kv.mod_revision < revision)
         {
-            let response: Option<WatchAnswer> = self.read()?;
+            let response: Option<WatchResponse> = self.read()?;
             ensure(response.is_none(), || {
                 format!("expected events, found {response:?}")
             })?;
@@ -107,10 +107,10 @@ impl Watches {
 
 impl Round<'_> {
     fn send(&mut self, request: &Request) -> Result<()> {
-        let responses = self.writers.each_ref().map(|client| ask(client, request));
+        let responses = self.writers.each_ref().map(|client| call(client, request));
         equal(request, &responses)?;
         self.random.now = self.writers[0].call(&get_all())?.header.revision;
-        self.tally.count(&responses[0])
+        self.stats.count(&responses[0])
     }
 
     fn open(&self, method: &str) -> Result<[Stream; 2]> {
@@ -137,12 +137,12 @@ impl Round<'_> {
                     .try_for_each(|op| stream.send(&WatchRequest { op: Some(op.clone()) }, false))?;
             }
             for op in batch {
-                let responses: [WatchAnswer; 2] = both(streams.each_mut().map(Watches::response))?;
+                let responses: [WatchResponse; 2] = both(streams.each_mut().map(Watches::response))?;
                 equal(&op, &responses)?;
-                let [response, _]: [WatchAnswer; 2] = responses;
+                let [response, _]: [WatchResponse; 2] = responses;
                 match op {
                     WatchOp::Create(_) if response.canceled => {
-                        *self.tally.refusals.entry(response.cancel_reason).or_default() += 1;
+                        *self.stats.refusals.entry(response.cancel_reason).or_default() += 1;
                     }
                     WatchOp::Create(watch) => drop(open.insert(response.watch_id, watch)),
                     _ => drop(open.remove(&response.watch_id)),
@@ -167,7 +167,7 @@ impl Round<'_> {
             for index in 0..theirs.len().max(ours.len()) {
                 equal(&watch, &[theirs.get(index), ours.get(index)])?;
             }
-            self.tally.events += theirs.len();
+            self.stats.events += theirs.len();
         }
         Ok(())
     }
@@ -223,7 +223,7 @@ impl Round<'_> {
         }
         for id in ids {
             equal(&KeepAlive { id }, &both(streams.each_mut().map(renewal))?)?;
-            self.tally.answers += 1;
+            self.stats.responses += 1;
         }
         let codes: [Option<u32>; 2] = streams.each_mut().map(|stream| match renewal(stream) {
             Err(Error::Status(code, _)) => Some(code),
@@ -250,8 +250,8 @@ impl Round<'_> {
 }
 
 /// The TTL is reduced to whether the lease exists, because it depends on the clock.
-fn renewal(stream: &mut Stream) -> std::result::Result<Option<LeaseAnswer>, Error> {
-    Ok(stream.receive()?.map(|response: LeaseAnswer| LeaseAnswer {
+fn renewal(stream: &mut Stream) -> std::result::Result<Option<LeaseResponse>, Error> {
+    Ok(stream.receive()?.map(|response: LeaseResponse| LeaseResponse {
         ttl: response.ttl.signum(),
         ..response
     }))

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use ostrakon_harness::failure::Result;
 use prost::Message;
 
-use super::answer::ask;
 use super::random::{LEASES, Random, Request};
-use super::{Tally, equal};
+use super::response::call;
+use super::{Stats, equal};
 use crate::client::{Client, Error};
 use crate::messages::{Delete, Header, Op, Revoke, Txn};
 use crate::requests::{UNBOUNDED, bytes, delete, get_all};
@@ -79,16 +79,16 @@ struct Round<'a> {
     random: Random,
     /// The tokens from etcd and from a gateway.
     tokens: BTreeMap<&'static str, [String; 2]>,
-    tally: &'a mut Tally,
+    stats: &'a mut Stats,
 }
 
 /// The round begins and ends without users, keys and leases.
-pub(super) fn play(clients: [Client; 3], random: Random, tally: &mut Tally) -> Result<()> {
+pub(super) fn play(clients: [Client; 3], random: Random, stats: &mut Stats) -> Result<()> {
     let mut round = Round {
         clients,
         random,
         tokens: BTreeMap::new(),
-        tally,
+        stats,
     };
     for (method, second) in [
         ("AuthEnable", ""),
@@ -150,9 +150,9 @@ impl Round<'_> {
         request: &impl Debug,
         call: impl Fn(&Client) -> std::result::Result<T, Error>,
     ) -> Result<bool> {
-        let answers = self.both(user, call);
-        equal(&(user, request), &answers)?;
-        self.tally.count(&answers[0]).map(|()| answers[0].is_ok())
+        let responses = self.both(user, call);
+        equal(&(user, request), &responses)?;
+        self.stats.count(&responses[0]).map(|()| responses[0].is_ok())
     }
 
     fn manage(&mut self, user: &str, method: &str, request: &Fields) -> Result<bool> {
@@ -162,7 +162,7 @@ impl Round<'_> {
     }
 
     fn send(&mut self, user: &str, request: &Request) -> Result<()> {
-        self.compare(user, request, |client| ask(client, request))?;
+        self.compare(user, request, |client| call(client, request))?;
         let after = self.both(ROOT, |client| client.call(&get_all()));
         equal(&("all keys after", user, request), &after)?;
         let [after, _] = after;
@@ -176,11 +176,11 @@ impl Round<'_> {
             client.call_method::<Items>("Auth/Authenticate", &login)
         }) {
             [Ok(theirs), Ok(ours)] => {
-                let token = |answer: Items| String::from_utf8_lossy(&answer.items.concat()).into_owned();
+                let token = |response: Items| String::from_utf8_lossy(&response.items.concat()).into_owned();
                 self.tokens.insert(user, [token(theirs), token(ours)]);
                 Ok(())
             }
-            answers => equal(&login, &answers).and_then(|()| self.tally.count(&answers[0])),
+            responses => equal(&login, &responses).and_then(|()| self.stats.count(&responses[0])),
         }
     }
 

@@ -14,7 +14,7 @@ pub(super) enum Rule {
     /// The log has each revision once, and each change follows from the state before it.
     Log,
     /// Each response is the one that a plain map gives at its revision.
-    Answer,
+    Response,
     /// Each revision comes from one request, and each request makes at most one.
     Once,
     /// A request that begins after the response to another one does not take effect before it.
@@ -34,26 +34,26 @@ pub(super) fn check(history: &History) -> Result<(), Violation> {
     let timeline = Timeline::replay(history)?;
     let mut authors: BTreeMap<i64, &Operation> = BTreeMap::new();
     for operation in &history.operations {
-        let Some(answer) = &operation.answer else {
+        let Some(response) = &operation.response else {
             continue;
         };
-        let read_at = answer.revision - i64::from(answer.wrote);
+        let read_at = response.revision - i64::from(response.wrote);
         let outcome = timeline
             .state(read_at)
             .map(|state| apply(operation.action, state, read_at + 1));
-        let logged = if answer.wrote {
-            timeline.changes(answer.revision)
+        let logged = if response.wrote {
+            timeline.changes(response.revision)
         } else {
             &[]
         };
         let is_right = |(found, changes): &Outcome| {
-            *found == answer.found && changes == logged && changes.is_empty() != answer.wrote
+            *found == response.found && changes == logged && changes.is_empty() != response.wrote
         };
-        require(outcome.as_ref().is_some_and(is_right), Rule::Answer, || {
+        require(outcome.as_ref().is_some_and(is_right), Rule::Response, || {
             format!("{operation:?}: expected {outcome:?}, and the log has {logged:?}")
         })?;
-        if answer.wrote {
-            let other = authors.insert(answer.revision, operation);
+        if response.wrote {
+            let other = authors.insert(response.revision, operation);
             require(other.is_none(), Rule::Once, || {
                 format!("{operation:?} and {other:?}")
             })?;
@@ -61,8 +61,8 @@ pub(super) fn check(history: &History) -> Result<(), Violation> {
     }
     let clock = Clock::of(history);
     for operation in &history.operations {
-        if let Some(answer) = &operation.answer {
-            clock.allows(operation, answer.revision - i64::from(answer.wrote))?;
+        if let Some(response) = &operation.response {
+            clock.allows(operation, response.revision - i64::from(response.wrote))?;
         }
     }
     explain_rest(history, &timeline, &clock, &authors)?;
@@ -153,16 +153,16 @@ impl<'a> Timeline<'a> {
     }
 }
 
-/// The times of all responses in order, each with the highest revision that was answered until then.
+/// The times of all responses in order, each with the highest revision that was returned until then.
 struct Clock(Vec<(Duration, i64)>);
 
 impl Clock {
     fn of(history: &History) -> Self {
-        let answers = history
+        let responses = history
             .operations
             .iter()
-            .filter_map(|operation| operation.answer.as_ref());
-        let mut times = Vec::from_iter(answers.map(|answer| (answer.ended, answer.revision)));
+            .filter_map(|operation| operation.response.as_ref());
+        let mut times = Vec::from_iter(responses.map(|response| (response.ended, response.revision)));
         times.sort_unstable();
         let mut highest = history.first;
         for (_, revision) in &mut times {
@@ -174,10 +174,10 @@ impl Clock {
 
     /// Fails if a client knew a later revision than `read_at` before the operation began.
     fn allows(&self, operation: &Operation, read_at: i64) -> Result<(), Violation> {
-        let earlier = &self.0[..self.0.partition_point(|&(ended, _)| ended < operation.begun)];
+        let earlier = &self.0[..self.0.partition_point(|&(ended, _)| ended < operation.started)];
         let known = earlier.last().filter(|&&(_, revision)| revision > read_at);
         require(known.is_none(), Rule::RealTime, || {
-            format!("{operation:?} saw revision {read_at}, after the answer {known:?}")
+            format!("{operation:?} saw revision {read_at}, after the response {known:?}")
         })
     }
 }
@@ -193,7 +193,7 @@ fn explain_rest(
     for operation in history
         .operations
         .iter()
-        .filter(|operation| operation.answer.is_none())
+        .filter(|operation| operation.response.is_none())
     {
         failed
             .entry(operation.action.value())
@@ -203,7 +203,7 @@ fn explain_rest(
     // Deletions of one key look alike. The earliest one fits wherever a later one does.
     failed
         .values_mut()
-        .for_each(|operations| operations.sort_by_key(|operation| operation.begun));
+        .for_each(|operations| operations.sort_by_key(|operation| operation.started));
     for (revision, pair) in (history.first + 1..).zip(timeline.revisions.windows(2)) {
         let (before, changes) = (&pair[0].1, pair[1].0);
         if authors.contains_key(&revision) {
@@ -225,23 +225,23 @@ fn explain_rest(
 }
 
 fn check_watch(watched: &Watched, log: &[Change]) -> Result<(), Violation> {
-    let Watched { key, from, answers } = watched;
+    let Watched { key, from, responses } = watched;
     let later = &log[log.partition_point(|change| change.revision < *from)..];
     let mut expected = later
         .iter()
         .filter(|change| key.is_none_or(|key| key == change.key))
         .peekable();
-    for answer in answers {
-        for found in answer {
+    for response in responses {
+        for found in response {
             let next = expected.next();
             require(next == Some(found), Rule::Watch, || {
                 format!("the watch of {key:?} from {from} has {found:?}, expected {next:?}")
             })?;
         }
-        let revision = answer.last().map(|change| change.revision);
+        let revision = response.last().map(|change| change.revision);
         let rest = expected.peek().filter(|next| Some(next.revision) == revision);
         require(rest.is_none(), Rule::Watch, || {
-            format!("an answer to the watch of {key:?} from {from} ends before {rest:?}")
+            format!("a response to the watch of {key:?} from {from} ends before {rest:?}")
         })?;
     }
     Ok(())

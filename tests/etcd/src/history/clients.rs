@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
-use super::record::{Action, Answer, KEYS, Operation, Watched, change, entry};
+use super::record::{Action, KEYS, Operation, Response, Watched, change, entry};
 use crate::client::{Client, Error};
-use crate::messages::{Delete, KeyValue, OpAnswer, Put, Range};
+use crate::messages::{Delete, KeyValue, OpResponse, Put, Range};
 use crate::requests::{delete, get, get_all, put, put_together, update, watch, watch_all};
 
 /// The longest pause between two requests of a client. It bounds the size of a history.
@@ -23,12 +23,12 @@ const LATE_REVISIONS_MAX: i64 = 500;
 const LATE_REVISIONS_AHEAD: i64 = 20;
 
 /// One gateway.
-pub(super) struct Front {
+pub(super) struct Gateway {
     pub(super) addr: SocketAddr,
     /// Incremented at each fault and each recovery of its host, so it is odd while the host is down.
-    pub(super) life: AtomicU64,
+    pub(super) incarnation: AtomicU64,
     /// The requests that it has answered.
-    pub(super) answers: AtomicU64,
+    pub(super) responses: AtomicU64,
 }
 
 /// What all threads share.
@@ -47,22 +47,25 @@ pub(super) struct Shared {
 
 impl Shared {
     /// Runs `work` on one connection after the other, until it succeeds or has a reason to fail.
-    fn reconnecting(&self, front: &Front, mut work: impl FnMut(&Client) -> Result<(), Error>) {
+    fn reconnecting(&self, gateway: &Gateway, mut work: impl FnMut(&Client) -> Result<(), Error>) {
         loop {
-            let life = front.life.load(SeqCst);
-            let Err(error) = Client::connect(front.addr).and_then(|client| work(&client)) else {
+            let incarnation = gateway.incarnation.load(SeqCst);
+            let Err(error) = Client::connect(gateway.addr).and_then(|client| work(&client)) else {
                 return;
             };
-            let has_survived = life.is_multiple_of(2) && life == front.life.load(SeqCst);
+            let has_survived =
+                incarnation.is_multiple_of(2) && incarnation == gateway.incarnation.load(SeqCst);
             if has_survived {
-                let error = format!("{} after {:?}: {error:?}", front.addr, self.started.elapsed());
+                let error = format!("{} after {:?}: {error:?}", gateway.addr, self.started.elapsed());
                 self.errors
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .push(error);
             }
             // After the last failover, only an error from before it deserves another connection.
-            if self.stops.load(SeqCst) && (has_survived || !front.life.load(SeqCst).is_multiple_of(2)) {
+            if self.stops.load(SeqCst)
+                && (has_survived || !gateway.incarnation.load(SeqCst).is_multiple_of(2))
+            {
                 return;
             }
             std::thread::sleep(RECONNECT_PAUSE);
@@ -70,9 +73,9 @@ impl Shared {
     }
 
     /// Sends random requests until the run stops.
-    pub(super) fn work(&self, front: &Front, mut rng: Rng) -> Vec<Operation> {
+    pub(super) fn work(&self, gateway: &Gateway, mut rng: Rng) -> Vec<Operation> {
         let (mut operations, mut modified) = (Vec::new(), [0; KEYS]);
-        self.reconnecting(front, |client| {
+        self.reconnecting(gateway, |client| {
             while !self.stops.load(SeqCst) {
                 let (key, value) = (rng.usize(..KEYS), self.values.fetch_add(1, SeqCst));
                 let action = match rng.u32(..10) {
@@ -93,7 +96,7 @@ impl Shared {
                 for (key, entry) in self.perform(client, action, &mut operations)?.found {
                     modified[key % KEYS] = entry.modified;
                 }
-                front.answers.fetch_add(1, SeqCst);
+                gateway.responses.fetch_add(1, SeqCst);
                 std::thread::sleep(Duration::from_micros(rng.u64(..PAUSE_MAX_US)));
             }
             Ok(())
@@ -107,60 +110,60 @@ impl Shared {
         client: &Client,
         action: Action,
         operations: &mut Vec<Operation>,
-    ) -> Result<Answer, Error> {
-        let begun = self.started.elapsed();
+    ) -> Result<Response, Error> {
+        let started = self.started.elapsed();
         let outcome = send(client, action).and_then(|(revision, wrote, found)| {
             self.newest.fetch_max(revision, SeqCst);
-            Ok(Answer {
+            Ok(Response {
                 ended: self.started.elapsed(),
                 revision,
                 wrote,
                 found: found.iter().map(entry).collect::<Result<_, _>>()?,
             })
         });
-        let answer = outcome.clone().ok();
+        let response = outcome.clone().ok();
         operations.push(Operation {
             action,
-            begun,
-            answer,
+            started,
+            response,
         });
         outcome
     }
 
     /// Watches all keys through the whole run. After the end of its gateway, the watch resumes.
-    pub(super) fn watch_all(&self, front: &Front) -> Watched {
-        self.watch(front, None, self.first + 1, i64::MAX)
+    pub(super) fn watch_all(&self, gateway: &Gateway) -> Watched {
+        self.watch(gateway, None, self.first + 1, i64::MAX)
     }
 
     /// Begins one watch after the other at an old revision, and follows it into the present.
-    pub(super) fn watch_late(&self, front: &Front, mut rng: Rng) -> Vec<Watched> {
+    pub(super) fn watch_late(&self, gateway: &Gateway, mut rng: Rng) -> Vec<Watched> {
         let mut watches = Vec::new();
         while !self.stops.load(SeqCst) {
             let (key, newest) = (rng.bool().then(|| rng.usize(..KEYS)), self.newest.load(SeqCst));
             let from = (newest - rng.i64(0..LATE_REVISIONS_MAX)).max(self.first + 1);
-            watches.push(self.watch(front, key, from, newest + LATE_REVISIONS_AHEAD));
+            watches.push(self.watch(gateway, key, from, newest + LATE_REVISIONS_AHEAD));
         }
         watches
     }
 
     /// Reads until the revision `through`, or until the last writes of the run.
-    fn watch(&self, front: &Front, key: Option<usize>, from: i64, through: i64) -> Watched {
-        let (mut answers, mut next) = (Vec::new(), from);
-        self.reconnecting(front, |client| {
+    fn watch(&self, gateway: &Gateway, key: Option<usize>, from: i64, through: i64) -> Watched {
+        let (mut responses, mut next) = (Vec::new(), from);
+        self.reconnecting(gateway, |client| {
             let request = key.map_or_else(|| watch_all(next), |key| watch(&key.to_string(), next));
             let (mut watcher, _) = client.watch(request)?;
-            while next <= through && !self.has_ended(key, next) {
+            while next <= through && !self.is_complete(key, next) {
                 let changes: Vec<_> = watcher.events()?.iter().map(change).collect::<Result<_, _>>()?;
                 next = changes.last().map_or(next, |change| change.revision + 1);
-                answers.push(changes);
+                responses.push(changes);
             }
             Ok(())
         });
-        Watched { key, from, answers }
+        Watched { key, from, responses }
     }
 
     /// Whether a watch has all its events. The last revisions are a put of each key, in order.
-    fn has_ended(&self, key: Option<usize>, next: i64) -> bool {
+    fn is_complete(&self, key: Option<usize>, next: i64) -> bool {
         let later_keys = key.map_or(0, |key| KEYS - 1 - key);
         next > self.last.load(SeqCst) - later_keys as i64
     }
@@ -172,32 +175,32 @@ fn send(client: &Client, action: Action) -> Result<(i64, bool, Vec<KeyValue>), E
     let read = |range: Range| {
         client
             .call(&range)
-            .map(|answer| (answer.header.revision, false, answer.kvs))
+            .map(|response| (response.header.revision, false, response.kvs))
     };
     let txn = match action {
         Action::Get { key } => return read(get(&key.to_string())),
         Action::List => return read(get_all()),
         Action::Put { key, value } => {
-            let answer = client.call(&Put {
+            let response = client.call(&Put {
                 prev_kv: true,
                 ..write(key, value)
             })?;
-            return Ok((answer.header.revision, true, Vec::from_iter(answer.prev_kv)));
+            return Ok((response.header.revision, true, Vec::from_iter(response.prev_kv)));
         }
         Action::Delete { key } => {
-            let answer = client.call(&Delete {
+            let response = client.call(&Delete {
                 prev_kv: true,
                 ..delete(&key.to_string())
             })?;
-            return Ok((answer.header.revision, answer.deleted > 0, answer.prev_kvs));
+            return Ok((response.header.revision, response.deleted > 0, response.prev_kvs));
         }
         Action::PutTwo { key, value } => put_together([write(key, value), write(key + 1, value)]),
         Action::Update { key, modified, value } => update(&key.to_string(), modified, &value.to_string()),
     };
-    let answer = client.call(&txn)?;
-    let found = answer.steps.into_iter().flat_map(|step| match step.op {
-        Some(OpAnswer::Range(range)) => range.kvs,
+    let response = client.call(&txn)?;
+    let found = response.steps.into_iter().flat_map(|step| match step.op {
+        Some(OpResponse::Range(range)) => range.kvs,
         _ => Vec::new(),
     });
-    Ok((answer.header.revision, answer.succeeded, found.collect()))
+    Ok((response.header.revision, response.succeeded, found.collect()))
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::{Fault, Fronts};
+use ostrakon_harness::gateways::{Fault, Gateways};
 
-use super::Blow;
-use super::clients::Front;
+use super::Injection;
+use super::clients::Gateway;
 
 /// The most leaders during one freeze.
 const LEADERS_MAX: usize = 10;
@@ -21,7 +21,7 @@ pub enum Faults {
     /// The volume has none, and each frozen leader is thawed.
     Unfenced(Vec<Freeze>),
     /// The store has two replicas and a witness. This needs root.
-    Mirrored(Vec<Blow>),
+    Mirrored(Vec<Injection>),
 }
 
 /// A leader is frozen, and thawed later.
@@ -51,19 +51,19 @@ impl Freeze {
     }
 
     /// The frozen host's gateway keeps running, so its clients use the later leaders too.
-    pub(super) fn play(self, hosts: &mut Fronts, fronts: &[Front]) -> Result<()> {
+    pub(super) fn play(self, hosts: &mut Gateways, gateways: &[Gateway]) -> Result<()> {
         let (frozen, mut mark) = (hosts.leader()?, hosts.cluster.log().mark());
         let other = 1 - frozen;
-        hosts.strike(frozen, Fault::Freeze)?;
+        hosts.inject(frozen, Fault::Freeze)?;
         for number in 1..=self.leaders {
             hosts.wait_serving(other, mark)?;
             if number < self.leaders {
                 std::thread::sleep(self.then / LEADERS_MAX as u32);
                 mark = hosts.cluster.log().mark();
-                fronts[other].life.fetch_add(1, SeqCst);
-                hosts.strike(other, Fault::Kill)?;
-                hosts.revive(other)?;
-                fronts[other].life.fetch_add(1, SeqCst);
+                gateways[other].incarnation.fetch_add(1, SeqCst);
+                hosts.inject(other, Fault::Kill)?;
+                hosts.restart_after_fault(other)?;
+                gateways[other].incarnation.fetch_add(1, SeqCst);
             }
         }
         std::thread::sleep(self.then);

@@ -4,9 +4,9 @@
 
 mod check;
 mod clients;
-mod copies;
 mod faults;
 mod record;
+mod replicas;
 #[cfg(test)]
 mod tests;
 
@@ -20,22 +20,22 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ostrakon_harness::failure::{Failure, Result, ensure};
-use ostrakon_harness::fronts::{Fronts, Role};
+use ostrakon_harness::gateways::{Gateways, Role};
 use ostrakon_harness::processes::in_own_thread;
 use ostrakon_harness::wait::retry;
 
 use crate::client::Client;
 use crate::requests::get_all;
-use clients::{Front, Shared};
-pub use copies::{Blow, Harm, Part};
+use clients::{Gateway, Shared};
 pub use faults::{Faults, Freeze};
 use record::{Action, History, KEYS, Operation};
+pub use replicas::{Effect, Injection, Target};
 
-const ROLES: [Role; 3] = [Role::Both, Role::Both, Role::Front];
+const ROLES: [Role; 3] = [Role::Both, Role::Both, Role::Gateway];
 const SURVIVOR: usize = 2;
 
 /// Each gateway gives this many responses between two failovers, and up to as many more.
-const ANSWERS_BETWEEN: u64 = 30;
+const RESPONSES_BETWEEN: u64 = 30;
 
 /// A seat that was killed leads only after this time. The default would make a run slow.
 const SHORT_WRITES: [&str; 2] = ["--io-timeout-ms", "600"];
@@ -55,9 +55,9 @@ pub struct Plan {
 
 /// What a run has checked.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub struct Stats {
     /// Requests with a response.
-    pub answered: usize,
+    pub acknowledged: usize,
     /// Requests without one.
     pub failed: usize,
     /// Requests, watches and connections that failed on a gateway whose host had no fault.
@@ -70,13 +70,13 @@ pub struct Tally {
     pub longest_wait: Duration,
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} requests answered, {} failed, {} errors on surviving fronts, {} watches with {} events, \
+            "{} requests completed, {} failed, {} errors on surviving gateways, {} watches with {} events, \
              longest wait {:.0?}",
-            self.answered,
+            self.acknowledged,
             self.failed,
             self.failed_on_survivors,
             self.watches,
@@ -89,34 +89,34 @@ impl fmt::Display for Tally {
 /// Executes a plan, with the devices below `parent`.
 ///
 /// Fails if the history breaks a rule, or if a surviving gateway gave an error. Without a fence, such errors
-/// are only counted: a late write may evict a healthy mount.
-pub fn run(binary: &Path, parent: &Path, plan: &Plan) -> Result<Tally> {
+/// are only counted: a late write may evict a healthy node.
+pub fn run(binary: &Path, parent: &Path, plan: &Plan) -> Result<Stats> {
     let mut hosts = match &plan.faults {
-        Faults::Fenced(_) => Fronts::start(binary, parent, "256M", &ROLES)?,
-        Faults::Unfenced(_) => Fronts::start_with_seats(binary, parent, "256M", &ROLES, &SHORT_WRITES)?,
-        Faults::Mirrored(blows) => return copies::run(binary, parent, plan, blows),
+        Faults::Fenced(_) => Gateways::start(binary, parent, "256M", &ROLES)?,
+        Faults::Unfenced(_) => Gateways::start_with_seats(binary, parent, "256M", &ROLES, &SHORT_WRITES)?,
+        Faults::Mirrored(injections) => return replicas::run(binary, parent, plan, injections),
     };
     let addrs = [0, 1, 2].map(|host| hosts.addr(host));
-    let outcome = play(plan, addrs, &|_| Ok(()), |fronts, rng| {
-        strike_leaders(&mut hosts, fronts, &plan.faults, rng)
+    let outcome = play(plan, addrs, &|_| Ok(()), |gateways, rng| {
+        inject_leader_faults(&mut hosts, gateways, &plan.faults, rng)
     });
-    hosts.explain(outcome)
+    hosts.with_logs(outcome)
 }
 
 /// Moves the calling thread to a host.
 type Enter<'a> = &'a (dyn Fn(usize) -> Result<()> + Sync);
 
-/// Records clients of these gateways while `strike` runs, and checks their history.
+/// Records clients of these gateways while `inject` runs, and checks their history.
 fn play(
     plan: &Plan,
     addrs: [SocketAddr; 3],
     enter: Enter<'_>,
-    strike: impl FnOnce(&[Front], &mut Rng) -> Result<()>,
-) -> Result<Tally> {
-    let fronts = addrs.map(|addr| Front {
+    inject: impl FnOnce(&[Gateway], &mut Rng) -> Result<()>,
+) -> Result<Stats> {
+    let gateways = addrs.map(|addr| Gateway {
         addr,
-        life: AtomicU64::new(0),
-        answers: AtomicU64::new(0),
+        incarnation: AtomicU64::new(0),
+        responses: AtomicU64::new(0),
     });
     let read = || -> Result<i64> {
         enter(SURVIVOR)?;
@@ -135,60 +135,60 @@ fn play(
         values: AtomicU64::new(0),
         errors: Mutex::default(),
     };
-    let (history, played) = record(&fronts, &shared, plan, enter, strike);
+    let (history, played) = record(&gateways, &shared, plan, enter, inject);
     let errors = shared.errors.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let tally = tally(&history, errors.len());
-    let mut complaints = Vec::from_iter(played.err().map(|failure| failure.to_string()));
+    let stats = stats(&history, errors.len());
+    let mut error_lines = Vec::from_iter(played.err().map(|failure| failure.to_string()));
     for error in errors.into_iter().take(10) {
         match plan.faults {
-            Faults::Fenced(_) => complaints.push(error),
+            Faults::Fenced(_) => error_lines.push(error),
             Faults::Unfenced(_) | Faults::Mirrored(_) => eprintln!("{error}"),
         }
     }
     if let Err((rule, evidence)) = check::check(&history) {
-        complaints.push(format!("the history breaks the rule {rule:?}: {evidence}"));
+        error_lines.push(format!("the history breaks the rule {rule:?}: {evidence}"));
     }
-    ensure(complaints.is_empty(), || {
-        format!("seed {}: {tally}\n{}", plan.seed, complaints.join("\n"))
+    ensure(error_lines.is_empty(), || {
+        format!("seed {}: {stats}\n{}", plan.seed, error_lines.join("\n"))
     })?;
-    Ok(tally)
+    Ok(stats)
 }
 
 /// Runs the clients during the faults. Also returns whether the plan completed.
 fn record(
-    fronts: &[Front; 3],
+    gateways: &[Gateway; 3],
     shared: &Shared,
     plan: &Plan,
     enter: Enter<'_>,
-    strike: impl FnOnce(&[Front], &mut Rng) -> Result<()>,
+    inject: impl FnOnce(&[Gateway], &mut Rng) -> Result<()>,
 ) -> (History, Result<()>) {
     let mut rng = Rng::with_seed(plan.seed);
-    let front = |host: usize| {
+    let gateway = |host: usize| {
         enter(host).expect("a thread has entered a host before");
-        &fronts[host]
+        &gateways[host]
     };
     thread::scope(|scope| {
-        let log = scope.spawn(|| shared.watch_all(front(SURVIVOR)));
+        let log = scope.spawn(|| shared.watch_all(gateway(SURVIVOR)));
         let (mut workers, mut watchers) = (Vec::new(), Vec::new());
-        for host in 0..fronts.len() {
-            watchers.push(scope.spawn(move || vec![shared.watch_all(front(host))]));
+        for host in 0..gateways.len() {
+            watchers.push(scope.spawn(move || vec![shared.watch_all(gateway(host))]));
             for _ in 0..plan.workers {
                 let rng = rng.fork();
-                workers.push(scope.spawn(move || shared.work(front(host), rng)));
+                workers.push(scope.spawn(move || shared.work(gateway(host), rng)));
             }
             for _ in 0..plan.late_watchers {
                 let rng = rng.fork();
-                watchers.push(scope.spawn(move || shared.watch_late(front(host), rng)));
+                watchers.push(scope.spawn(move || shared.watch_late(gateway(host), rng)));
             }
         }
-        let played = strike(fronts, &mut rng);
+        let played = inject(gateways, &mut rng);
         shared.stops.store(true, SeqCst);
         let mut operations = Vec::from_iter(workers.into_iter().flat_map(join));
-        let ended = in_own_thread(|| write_last(shared, front(SURVIVOR), &mut operations));
+        let ended = in_own_thread(|| write_last(shared, gateway(SURVIVOR), &mut operations));
         let history = History {
             first: shared.first,
             operations,
-            log: join(log).answers.concat(),
+            log: join(log).responses.concat(),
             watches: watchers.into_iter().flat_map(join).collect(),
         };
         (history, played.and(ended))
@@ -202,43 +202,52 @@ fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
 }
 
 /// Waits until each of these gateways has served more requests.
-fn wait_for_answers(fronts: &[Front], rng: &mut Rng) -> Result<()> {
-    let more = ANSWERS_BETWEEN + rng.u64(..ANSWERS_BETWEEN);
-    let goals = Vec::from_iter(fronts.iter().map(|front| front.answers.load(SeqCst) + more));
-    fronts.iter().zip(goals).try_for_each(|(front, goal)| {
+fn wait_for_responses(gateways: &[Gateway], rng: &mut Rng) -> Result<()> {
+    let more = RESPONSES_BETWEEN + rng.u64(..RESPONSES_BETWEEN);
+    let goals = Vec::from_iter(
+        gateways
+            .iter()
+            .map(|gateway| gateway.responses.load(SeqCst) + more),
+    );
+    gateways.iter().zip(goals).try_for_each(|(gateway, goal)| {
         retry("answers", || {
-            ensure(front.answers.load(SeqCst) >= goal, || {
-                format!("{} gives too few", front.addr)
+            ensure(gateway.responses.load(SeqCst) >= goal, || {
+                format!("{} has served too few", gateway.addr)
             })
         })
     })
 }
 
-fn strike_leaders(hosts: &mut Fronts, fronts: &[Front], faults: &Faults, rng: &mut Rng) -> Result<()> {
+fn inject_leader_faults(
+    hosts: &mut Gateways,
+    gateways: &[Gateway],
+    faults: &Faults,
+    rng: &mut Rng,
+) -> Result<()> {
     let (faults, freezes) = match faults {
         Faults::Fenced(faults) => (&faults[..], &[][..]),
         Faults::Unfenced(freezes) => (&[][..], &freezes[..]),
         Faults::Mirrored(_) => (&[][..], &[][..]),
     };
     for (number, freeze) in (1..).zip(freezes) {
-        wait_for_answers(fronts, rng)?;
-        let outcome = freeze.play(hosts, fronts);
+        wait_for_responses(gateways, rng)?;
+        let outcome = freeze.play(hosts, gateways);
         outcome.map_err(|failure| Failure::new(format!("freeze {number} ({freeze:?}): {failure}")))?;
     }
     for (number, &fault) in (1..).zip(faults) {
-        wait_for_answers(fronts, rng)?;
-        let life = &fronts[hosts.leader()?].life;
-        life.fetch_add(1, SeqCst);
+        wait_for_responses(gateways, rng)?;
+        let incarnation = &gateways[hosts.leader()?].incarnation;
+        incarnation.fetch_add(1, SeqCst);
         let outcome = hosts.fail_over(fault);
-        outcome.map_err(|failure| Failure::new(format!("fail-over {number} ({fault:?}): {failure}")))?;
-        life.fetch_add(1, SeqCst);
+        outcome.map_err(|failure| Failure::new(format!("failover {number} ({fault:?}): {failure}")))?;
+        incarnation.fetch_add(1, SeqCst);
     }
-    wait_for_answers(fronts, rng)
+    wait_for_responses(gateways, rng)
 }
 
 /// Puts each key once more, so that each watch gets an event that it knows as its last.
-fn write_last(shared: &Shared, front: &Front, operations: &mut Vec<Operation>) -> Result<()> {
-    let client = Client::connect(front.addr)?;
+fn write_last(shared: &Shared, gateway: &Gateway, operations: &mut Vec<Operation>) -> Result<()> {
+    let client = Client::connect(gateway.addr)?;
     let now = shared.perform(&client, Action::List, operations)?.revision;
     shared.last.store(now + KEYS as i64, SeqCst);
     for key in 0..KEYS {
@@ -248,18 +257,18 @@ fn write_last(shared: &Shared, front: &Front, operations: &mut Vec<Operation>) -
     Ok(())
 }
 
-fn tally(history: &History, failed_on_survivors: usize) -> Tally {
-    let wait = |operation: &Operation| Some(operation.answer.as_ref()?.ended - operation.begun);
+fn stats(history: &History, failed_on_survivors: usize) -> Stats {
+    let wait = |operation: &Operation| Some(operation.response.as_ref()?.ended - operation.started);
     let waits = Vec::from_iter(history.operations.iter().filter_map(wait));
-    Tally {
-        answered: waits.len(),
+    Stats {
+        acknowledged: waits.len(),
         failed: history.operations.len() - waits.len(),
         failed_on_survivors,
         watches: history.watches.len(),
         events: history
             .watches
             .iter()
-            .flat_map(|watched| &watched.answers)
+            .flat_map(|watched| &watched.responses)
             .map(Vec::len)
             .sum(),
         longest_wait: waits.into_iter().max().unwrap_or_default(),

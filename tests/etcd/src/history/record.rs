@@ -56,7 +56,7 @@ pub(super) enum Action {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) ended: Duration,
     pub(super) revision: i64,
     /// Whether the response says that the request has changed something.
@@ -69,9 +69,9 @@ pub(super) struct Answer {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Operation {
     pub(super) action: Action,
-    pub(super) begun: Duration,
+    pub(super) started: Duration,
     /// `None` if the request has failed. It may then take effect once, at any later time.
-    pub(super) answer: Option<Answer>,
+    pub(super) response: Option<Response>,
 }
 
 /// One watch, from its start until its client stopped reading.
@@ -81,7 +81,7 @@ pub(super) struct Watched {
     pub(super) key: Option<usize>,
     pub(super) from: i64,
     /// The events, as the responses grouped them.
-    pub(super) answers: Vec<Vec<Change>>,
+    pub(super) responses: Vec<Vec<Change>>,
 }
 
 /// A run on a store that was empty at the revision `first`.

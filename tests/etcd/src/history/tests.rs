@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::check::{Rule, apply, check};
-use super::record::{Action, Answer, Change, History, KEYS, Operation, State, Watched};
+use super::record::{Action, Change, History, KEYS, Operation, Response, State, Watched};
 
 const PUT: Action = Action::Put { key: 0, value: 1 };
 const PUT_AGAIN: Action = Action::Put { key: 0, value: 2 };
@@ -22,15 +22,15 @@ const fn update(modified: i64, value: u64) -> Action {
 /// These requests one after the other from revision 1 on, and a watch of all keys.
 fn serial(actions: &[Action]) -> History {
     let (mut state, mut revision): (State, i64) = ([None; KEYS], 1);
-    let (mut operations, mut answers) = (Vec::new(), Vec::new());
+    let (mut operations, mut responses) = (Vec::new(), Vec::new());
     for (second, &action) in (0..).step_by(2).zip(actions) {
         let (found, changes) = apply(action, &state, revision + 1);
         let wrote = !changes.is_empty();
         revision += i64::from(wrote);
         changes.iter().for_each(|change| state[change.key] = change.after);
-        answers.extend(wrote.then_some(changes));
-        let (begun, ended) = (Duration::from_secs(second), Duration::from_secs(second + 1));
-        let answer = Some(Answer {
+        responses.extend(wrote.then_some(changes));
+        let (started, ended) = (Duration::from_secs(second), Duration::from_secs(second + 1));
+        let response = Some(Response {
             ended,
             revision,
             wrote,
@@ -38,37 +38,37 @@ fn serial(actions: &[Action]) -> History {
         });
         operations.push(Operation {
             action,
-            begun,
-            answer,
+            started,
+            response,
         });
     }
     History {
         first: 1,
         operations,
-        log: answers.concat(),
+        log: responses.concat(),
         watches: vec![Watched {
             key: None,
             from: 2,
-            answers,
+            responses,
         }],
     }
 }
 
 /// The rule that the history of these requests breaks after an anomaly is injected.
-fn broken(actions: &[Action], spoil: impl FnOnce(&mut History)) -> Option<Rule> {
+fn broken(actions: &[Action], corrupt: impl FnOnce(&mut History)) -> Option<Rule> {
     let mut history = serial(actions);
-    spoil(&mut history);
+    corrupt(&mut history);
     check(&history).err().map(|(rule, _)| rule)
 }
 
-fn answer(history: &mut History, index: usize) -> &mut Answer {
-    history.operations[index].answer.as_mut().unwrap()
+fn response(history: &mut History, index: usize) -> &mut Response {
+    history.operations[index].response.as_mut().unwrap()
 }
 
 fn begin_last(history: &mut History, index: usize) {
-    history.operations[index].begun = Duration::from_secs(100);
-    if let Some(answer) = &mut history.operations[index].answer {
-        answer.ended = Duration::from_secs(101);
+    history.operations[index].started = Duration::from_secs(100);
+    if let Some(response) = &mut history.operations[index].response {
+        response.ended = Duration::from_secs(101);
     }
 }
 
@@ -88,7 +88,7 @@ fn correct_history_passes_with_any_response_lost() {
     assert_eq!(broken(&actions, |_| ()), None);
     for index in 0..actions.len() {
         assert_eq!(
-            broken(&actions, |history| history.operations[index].answer = None),
+            broken(&actions, |history| history.operations[index].response = None),
             None
         );
     }
@@ -98,7 +98,7 @@ fn correct_history_passes_with_any_response_lost() {
 fn checker_allows_old_value_only_during_write() {
     let during = |history: &mut History| {
         begin_last(history, 1);
-        answer(history, 2).ended = Duration::from_secs(102);
+        response(history, 2).ended = Duration::from_secs(102);
     };
     assert_eq!(broken(&[PUT, GET, PUT_AGAIN], during), None);
     let after = |history: &mut History| begin_last(history, 1);
@@ -115,52 +115,52 @@ fn checker_rejects_misordered_writes() {
 
 #[test]
 fn checker_rejects_value_read_before_its_write_began() {
-    let spoil = |history: &mut History| {
-        history.operations[0].answer = None;
+    let corrupt = |history: &mut History| {
+        history.operations[0].response = None;
         begin_last(history, 0);
     };
-    assert_eq!(broken(&[PUT, GET], spoil), Some(Rule::RealTime));
+    assert_eq!(broken(&[PUT, GET], corrupt), Some(Rule::RealTime));
 }
 
 #[test]
 fn checker_rejects_old_value_with_new_revision() {
-    let spoil = |history: &mut History| answer(history, 3).found = answer(history, 1).found.clone();
-    assert_eq!(broken(&[PUT, GET, PUT_AGAIN, GET], spoil), Some(Rule::Answer));
+    let corrupt = |history: &mut History| response(history, 3).found = response(history, 1).found.clone();
+    assert_eq!(broken(&[PUT, GET, PUT_AGAIN, GET], corrupt), Some(Rule::Response));
 }
 
 #[test]
 fn checker_rejects_lost_write_and_partial_transaction() {
     for last in [PUT_AGAIN, PUT_TWO, DELETE] {
-        let spoil = |history: &mut History| history.log.truncate(history.log.len() - 1);
-        assert_eq!(broken(&[PUT, last], spoil), Some(Rule::Answer));
+        let corrupt = |history: &mut History| history.log.truncate(history.log.len() - 1);
+        assert_eq!(broken(&[PUT, last], corrupt), Some(Rule::Response));
     }
 }
 
 #[test]
 fn checker_rejects_update_that_ignores_its_condition() {
-    let spoil = |history: &mut History| history.operations[2].action = update(2, 8);
+    let corrupt = |history: &mut History| history.operations[2].action = update(2, 8);
     assert_eq!(
-        broken(&[PUT, update(2, 7), update(3, 8)], spoil),
-        Some(Rule::Answer)
+        broken(&[PUT, update(2, 7), update(3, 8)], corrupt),
+        Some(Rule::Response)
     );
 }
 
 #[test]
 fn checker_rejects_duplicate_write() {
-    for is_answered in [true, false] {
-        let spoil = |history: &mut History| {
+    for is_acknowledged in [true, false] {
+        let corrupt = |history: &mut History| {
             history.operations.remove(0);
-            history.operations[1].begun = Duration::ZERO;
-            history.operations[1].answer.take_if(|_| !is_answered);
+            history.operations[1].started = Duration::ZERO;
+            history.operations[1].response.take_if(|_| !is_acknowledged);
         };
-        assert_eq!(broken(&[PUT, PUT_AGAIN, PUT], spoil), Some(Rule::Once));
+        assert_eq!(broken(&[PUT, PUT_AGAIN, PUT], corrupt), Some(Rule::Once));
     }
 }
 
 #[test]
 fn checker_rejects_duplicate_delete() {
-    let spoil = |history: &mut History| history.operations.push(history.operations[1].clone());
-    assert_eq!(broken(&[PUT, DELETE], spoil), Some(Rule::Once));
+    let corrupt = |history: &mut History| history.operations.push(history.operations[1].clone());
+    assert_eq!(broken(&[PUT, DELETE], corrupt), Some(Rule::Once));
 }
 
 #[test]
@@ -178,19 +178,19 @@ fn checker_rejects_log_gap_or_wrong_previous_value() {
 
 #[test]
 fn checker_rejects_inconsistent_watch_stream() {
-    let spoilers: [fn(&mut Vec<Vec<Change>>); 5] = [
-        |answers| _ = answers.remove(0),
-        |answers| _ = answers.remove(1),
-        |answers| answers.insert(1, answers[0].clone()),
-        |answers| answers.swap(0, 1),
-        |answers| {
-            let half = answers[2].split_off(1);
-            answers.push(half);
+    let corruptions: [fn(&mut Vec<Vec<Change>>); 5] = [
+        |responses| _ = responses.remove(0),
+        |responses| _ = responses.remove(1),
+        |responses| responses.insert(1, responses[0].clone()),
+        |responses| responses.swap(0, 1),
+        |responses| {
+            let half = responses[2].split_off(1);
+            responses.push(half);
         },
     ];
-    for spoil in spoilers {
+    for corrupt in corruptions {
         let rule = broken(&[PUT, PUT_AGAIN, PUT_TWO], |history| {
-            spoil(&mut history.watches[0].answers)
+            corrupt(&mut history.watches[0].responses)
         });
         assert_eq!(rule, Some(Rule::Watch));
     }

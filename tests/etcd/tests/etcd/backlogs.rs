@@ -4,14 +4,14 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use ostrakon_etcd_tests::client::{Client, Stream};
-use ostrakon_etcd_tests::messages::{Grant, KeepAlive, LeaseAnswer, WatchAnswer, WatchOp, WatchRequest};
+use ostrakon_etcd_tests::messages::{Grant, KeepAlive, LeaseResponse, WatchOp, WatchRequest, WatchResponse};
 use ostrakon_etcd_tests::requests::{put, watch};
 use ostrakon_harness::failure::{During, Result};
-use ostrakon_harness::fronts::{Fault, Role};
+use ostrakon_harness::gateways::{Fault, Role};
 
 use crate::reports::on;
 
-const HOSTS: [Role; 3] = [Role::Voter, Role::Voter, Role::Front];
+const HOSTS: [Role; 3] = [Role::Voter, Role::Voter, Role::Gateway];
 
 /// The encoded length of a keep-alive or a status request between gateway and leader.
 const CONTROL_BYTES: u64 = 9;
@@ -37,24 +37,24 @@ fn keepalive_backlog_is_coalesced_and_survives_failover() -> Result<()> {
     // These ids take 15 bytes per keep-alive, so the backlog exceeds a stream's window of 1 MiB.
     const UNKNOWN_ID: i64 = 1 << 60;
     const KEEP_ALIVES: i64 = 72_000;
-    on(&HOSTS, |fronts| {
-        let client: Client = Client::connect(fronts.addr(2))?;
+    on(&HOSTS, |gateways| {
+        let client: Client = Client::connect(gateways.addr(2))?;
         for id in UNKNOWN_ID + 1..=UNKNOWN_ID + LEASES {
             client.call(&Grant { id, ttl: 600 })?;
         }
         let (mut stream, before): (Stream, u64) = (
             client.open("Lease/LeaseKeepAlive")?,
-            store_requests(fronts.addr(2))?,
+            store_requests(gateways.addr(2))?,
         );
-        fronts.strike(fronts.leader()?, Fault::Freeze)?;
+        gateways.inject(gateways.leader()?, Fault::Freeze)?;
         let ids = || (0..KEEP_ALIVES).map(|number| UNKNOWN_ID + number % (LEASES + 1));
         ids().try_for_each(|id| stream.send(&KeepAlive { id }, false))?;
         client.call(&put("shares", "the connection"))?;
         for id in ids() {
-            let answer: LeaseAnswer = stream.receive()?.unwrap();
-            assert_eq!((answer.id, answer.ttl > 0), (id, id != UNKNOWN_ID));
+            let response: LeaseResponse = stream.receive()?.unwrap();
+            assert_eq!((response.id, response.ttl > 0), (id, id != UNKNOWN_ID));
         }
-        let renewals: u64 = store_requests(fronts.addr(2))? - before;
+        let renewals: u64 = store_requests(gateways.addr(2))? - before;
         assert!(
             (LEASES..KEEP_ALIVES / 3).contains(&(renewals as i64)),
             "{renewals}"
@@ -66,27 +66,27 @@ fn keepalive_backlog_is_coalesced_and_survives_failover() -> Result<()> {
 #[test]
 fn pipelined_watch_creations_survive_failover_and_share_store_requests() -> Result<()> {
     const WATCHES: i64 = 20_000;
-    on(&HOSTS, |fronts| {
-        let client: Client = Client::connect(fronts.addr(2))?;
+    on(&HOSTS, |gateways| {
+        let client: Client = Client::connect(gateways.addr(2))?;
         let (mut stream, before): (Stream, u64) =
-            (client.open("Watch/Watch")?, store_requests(fronts.addr(2))?);
-        fronts.strike(fronts.leader()?, Fault::Freeze)?;
+            (client.open("Watch/Watch")?, store_requests(gateways.addr(2))?);
+        gateways.inject(gateways.leader()?, Fault::Freeze)?;
         for id in 0..WATCHES {
             let op: Option<WatchOp> = Some(WatchOp::Create(watch(&id.to_string(), 0)));
             stream.send(&WatchRequest { op }, false)?;
         }
         for id in 0..WATCHES {
-            let answer: WatchAnswer = stream.receive()?.unwrap();
+            let response: WatchResponse = stream.receive()?.unwrap();
             assert_eq!(
-                (answer.watch_id, answer.created, answer.canceled),
+                (response.watch_id, response.created, response.canceled),
                 (id, true, false)
             );
         }
-        let requests: u64 = store_requests(fronts.addr(2))? - before;
+        let requests: u64 = store_requests(gateways.addr(2))? - before;
         assert!((1..WATCHES / 10).contains(&(requests as i64)), "{requests}");
         client.call(&put("12345", ""))?;
-        let answer: WatchAnswer = stream.receive()?.unwrap();
-        assert_eq!((answer.watch_id, answer.events.len()), (12_345, 1));
+        let response: WatchResponse = stream.receive()?.unwrap();
+        assert_eq!((response.watch_id, response.events.len()), (12_345, 1));
         Ok(())
     })
 }

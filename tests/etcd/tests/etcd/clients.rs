@@ -9,7 +9,7 @@ use ostrakon_etcd_tests::requests::{get, put};
 use ostrakon_harness::cargo::{build_etcd_client, without_protoc};
 use ostrakon_harness::cluster::Options;
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::gateways::{Fault, Gateways, Role};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::skipped;
 use ostrakon_harness::wait::retry;
@@ -29,10 +29,10 @@ fn etcdctl(url: &str, arguments: &str) -> Command {
 }
 
 /// Starts a command. Returns the file of its output.
-fn start(fronts: &mut Fronts, name: &str, mut command: Command) -> Result<PathBuf> {
-    let file = fronts.cluster.folder().join(name);
+fn start(gateways: &mut Gateways, name: &str, mut command: Command) -> Result<PathBuf> {
+    let file = gateways.cluster.dir().join(name);
     command.stdout(File::create(&file).during(name)?);
-    fronts.cluster.start(name, Options::default(), command)?;
+    gateways.cluster.start(name, Options::default(), command)?;
     Ok(file)
 }
 
@@ -48,42 +48,42 @@ fn etcdctl_works_across_failovers() -> Result<()> {
     if !has("etcdctl", "version", "etcd-client") {
         return Ok(());
     }
-    on(&[Role::Both, Role::Both], |fronts| {
+    on(&[Role::Both, Role::Both], |gateways| {
         for fault in [Fault::Kill, Fault::Freeze] {
-            let (leader, key) = (fronts.leader()?, format!("{fault:?}"));
-            let url = fronts.url(1 - leader);
-            let says = |arguments: &str| output(&mut etcdctl(&url, arguments));
-            let granted = says("lease grant 600")?;
+            let (leader, key) = (gateways.leader()?, format!("{fault:?}"));
+            let url = gateways.url(1 - leader);
+            let expect_output = |arguments: &str| output(&mut etcdctl(&url, arguments));
+            let granted = expect_output("lease grant 600")?;
             let lease = granted.split(' ').nth(1).unwrap_or_default();
-            says(&format!("put {key} before --lease {lease}"))?;
+            expect_output(&format!("put {key} before --lease {lease}"))?;
             let watch = start(
-                fronts,
+                gateways,
                 &format!("watch{key}"),
                 etcdctl(&url, &format!("watch {key} --rev 1")),
             )?;
             let lock = start(
-                fronts,
+                gateways,
                 &format!("lock{key}"),
                 etcdctl(&url, &format!("lock lock{key}")),
             )?;
             wait_for(&watch, |text| text.contains("before"))?;
             wait_for(&lock, |text| text.starts_with("lock"))?;
             let list_holders = format!("get lock{key} --prefix --keys-only");
-            let holder = says(&list_holders)?;
+            let holder = expect_output(&list_holders)?;
 
-            fronts.strike(leader, fault)?;
-            let replaced = says(&format!("put {key} during --ignore-lease --prev-kv"))?;
+            gateways.inject(leader, fault)?;
+            let replaced = expect_output(&format!("put {key} during --ignore-lease --prev-kv"))?;
             assert_eq!(replaced, format!("OK\n{key}\nbefore"));
-            assert_eq!(says(&format!("get {key} --print-value-only"))?, "during");
-            assert!(says(&format!("lease keep-alive --once {lease}"))?.ends_with("TTL(600)"));
+            assert_eq!(expect_output(&format!("get {key} --print-value-only"))?, "during");
+            assert!(expect_output(&format!("lease keep-alive --once {lease}"))?.ends_with("TTL(600)"));
             assert!(
-                holder.starts_with("lock") && says(&list_holders)? == holder,
+                holder.starts_with("lock") && expect_output(&list_holders)? == holder,
                 "{holder}"
             );
-            says(&format!("lease revoke {lease}"))?;
+            expect_output(&format!("lease revoke {lease}"))?;
             let events = format!("PUT\n{key}\nbefore\nPUT\n{key}\nduring\nDELETE\n{key}\n\n");
             wait_for(&watch, |text| text == events)?;
-            fronts.revive(leader)?;
+            gateways.restart_after_fault(leader)?;
         }
         Ok(())
     })
@@ -98,18 +98,20 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn etcd_client_crate_works_across_failovers() -> Result<()> {
         if let Some(reason) = without_protoc() {
-            skipped::note("the etcd front", reason);
+            skipped::note("the etcd gateway", reason);
             return Ok(());
         }
         let program = build_etcd_client()?;
-        on(&[Role::Voter, Role::Voter, Role::Front], |fronts| {
+        on(&[Role::Voter, Role::Voter, Role::Gateway], |gateways| {
             let mut command = Command::new(&program);
             command
-                .arg(fronts.url(2))
+                .arg(gateways.url(2))
                 .stdin(Stdio::null())
                 .stdout(Stdio::null());
-            let program = fronts.cluster.start("etcd-client", Options::default(), command)?;
-            let client = Client::connect(fronts.addr(2))?;
+            let program = gateways
+                .cluster
+                .start("etcd-client", Options::default(), command)?;
+            let client = Client::connect(gateways.addr(2))?;
             let count = || -> Result<i64> {
                 Ok(client
                     .call(&get("counter"))?
@@ -125,11 +127,11 @@ mod timed {
             };
             for fault in [Fault::Kill, Fault::Freeze] {
                 wait_for_progress()?;
-                fronts.fail_over(fault)?;
+                gateways.fail_over(fault)?;
             }
             wait_for_progress()?;
             client.call(&put("stop", ""))?;
-            fronts.cluster.wait_clean_exit(program)
+            gateways.cluster.wait_clean_exit(program)
         })
     }
 }

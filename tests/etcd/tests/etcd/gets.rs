@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::requests::{get, put};
 use ostrakon_harness::failure::{Result, ensure};
-use ostrakon_harness::fronts::Role;
+use ostrakon_harness::gateways::Role;
 
 use crate::reports::on;
 
@@ -15,18 +15,18 @@ const PUTS: usize = 150;
 /// The puts go through another gateway, so the readers' gateway learns of them only from the leader.
 #[test]
 fn concurrent_gets_see_acknowledged_puts() -> Result<()> {
-    on(&[Role::Both, Role::Front], |fronts| {
-        let (writer, readers_addr) = (Client::connect(fronts.addr(0))?, fronts.addr(1));
-        let (answered, is_over) = (AtomicI64::new(0), AtomicBool::new(false));
+    on(&[Role::Both, Role::Gateway], |gateways| {
+        let (writer, readers_addr) = (Client::connect(gateways.addr(0))?, gateways.addr(1));
+        let (acknowledged, is_over) = (AtomicI64::new(0), AtomicBool::new(false));
         let read = || -> Result<()> {
             let (client, mut is_last) = (Client::connect(readers_addr)?, false);
             while !is_last {
                 is_last = is_over.load(Ordering::SeqCst);
-                let expected = answered.load(Ordering::SeqCst);
-                let answer = client.call(&get("shared"))?;
-                let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
-                ensure(found >= expected && found <= answer.header.revision, || {
-                    format!("found {answer:?} after the put of revision {expected}")
+                let expected = acknowledged.load(Ordering::SeqCst);
+                let response = client.call(&get("shared"))?;
+                let found = response.kvs.first().map_or(0, |kv| kv.mod_revision);
+                ensure(found >= expected && found <= response.header.revision, || {
+                    format!("found {response:?} after the put of revision {expected}")
                 })?;
             }
             Ok(())
@@ -34,7 +34,7 @@ fn concurrent_gets_see_acknowledged_puts() -> Result<()> {
         std::thread::scope(|scope| {
             let readers = [(); READERS].map(|()| scope.spawn(read));
             let written = (0..PUTS).try_for_each(|_| -> Result<()> {
-                answered.store(
+                acknowledged.store(
                     writer.call(&put("shared", "value"))?.header.revision,
                     Ordering::SeqCst,
                 );

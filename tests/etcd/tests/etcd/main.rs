@@ -9,11 +9,11 @@ mod snapshots;
 
 use std::time::Duration;
 
-use ostrakon_etcd_tests::compare::{self, Mix, Tally};
-use ostrakon_etcd_tests::history::{self, Blow, Faults, Freeze, Harm, Part, Plan};
+use ostrakon_etcd_tests::compare::{self, Mix, Stats};
+use ostrakon_etcd_tests::history::{self, Effect, Faults, Freeze, Injection, Plan, Target};
 use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::gateways::Fault;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::{processes, scratch, skipped};
 
@@ -21,24 +21,24 @@ use ostrakon_harness::{processes, scratch, skipped};
 fn has(program: &str, argument: &str, package: &str) -> bool {
     let has = processes::run(program, &[argument]).is_ok();
     if !has {
-        let reason = format!("{program} is not there; the package {package} brings it");
-        skipped::note("the etcd front", &reason);
+        let reason = format!("{program} is not installed; the package {package} provides it");
+        skipped::note("the etcd gateway", &reason);
     }
     has
 }
 
 /// Compares a few fixed seeds. `None` if etcd is missing.
-fn compare_with_etcd(mix: Mix) -> Result<Option<Tally>> {
+fn compare_with_etcd(mix: Mix) -> Result<Option<Stats>> {
     let has_etcd = has("etcd", "--version", "etcd-server");
     has_etcd.then(|| compare::run(binary(), 0..4, mix)).transpose()
 }
 
 #[test]
 fn random_requests_and_watches_match_etcd() -> Result<()> {
-    if let Some(tally) = compare_with_etcd(Mix::All)? {
+    if let Some(stats) = compare_with_etcd(Mix::All)? {
         assert!(
-            tally.answers > 250 && tally.events > 50 && tally.refusals.len() > 4,
-            "{tally:?}"
+            stats.responses > 250 && stats.events > 50 && stats.refusals.len() > 4,
+            "{stats:?}"
         );
     }
     Ok(())
@@ -46,11 +46,11 @@ fn random_requests_and_watches_match_etcd() -> Result<()> {
 
 #[test]
 fn auth_responses_match_etcd_on_both_gateways() -> Result<()> {
-    if let Some(tally) = compare_with_etcd(Mix::Users)? {
-        let denied = tally.refusals.get("etcdserver: permission denied");
+    if let Some(stats) = compare_with_etcd(Mix::Users)? {
+        let denied = stats.refusals.get("etcdserver: permission denied");
         assert!(
-            tally.answers > 300 && denied > Some(&50) && tally.refusals.len() > 12,
-            "{tally:?}"
+            stats.responses > 300 && denied > Some(&50) && stats.refusals.len() > 12,
+            "{stats:?}"
         );
     }
     Ok(())
@@ -64,8 +64,8 @@ fn clients_are_linearizable_through_killed_and_frozen_leaders() -> Result<()> {
         workers: 3,
         late_watchers: 0,
     };
-    let tally = history::run(binary(), &scratch::folder(), &plan)?;
-    assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+    let stats = history::run(binary(), &scratch::dir(), &plan)?;
+    assert!(stats.acknowledged > 400 && stats.events > 100, "{stats}");
     Ok(())
 }
 
@@ -76,10 +76,10 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn batches_slow_readers_and_clean_stops_match_etcd() -> Result<()> {
-        if let Some(tally) = compare_with_etcd(Mix::Streams)? {
+        if let Some(stats) = compare_with_etcd(Mix::Streams)? {
             assert!(
-                tally.events > 200 && tally.refusals.contains_key("mvcc: watcher range is empty"),
-                "{tally:?}"
+                stats.events > 200 && stats.refusals.contains_key("mvcc: watcher range is empty"),
+                "{stats:?}"
             );
         }
         Ok(())
@@ -98,8 +98,8 @@ mod timed {
             workers: 3,
             late_watchers: 0,
         };
-        let tally = history::run(binary(), &scratch::folder(), &plan)?;
-        assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+        let stats = history::run(binary(), &scratch::dir(), &plan)?;
+        assert!(stats.acknowledged > 400 && stats.events > 100, "{stats}");
         Ok(())
     }
 
@@ -107,24 +107,24 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn clients_are_linearizable_through_mirror_faults() -> Result<()> {
         if let Err(why) = Lan::new(0) {
-            skipped::note("two copies in network namespaces", &why.to_string());
+            skipped::note("two replicas in network namespaces", &why.to_string());
             return Ok(());
         }
-        let blows = [
-            Blow(Part::Leader, Harm::Wipe),
-            Blow(Part::Witness, Harm::Wipe),
-            Blow(Part::LeadersCopy, Harm::Wipe),
-            Blow(Part::Leader, Harm::Cut),
-            Blow(Part::Leader, Harm::Freeze),
+        let injections = [
+            Injection(Target::Leader, Effect::Wipe),
+            Injection(Target::Witness, Effect::Wipe),
+            Injection(Target::LeaderReplica, Effect::Wipe),
+            Injection(Target::Leader, Effect::Cut),
+            Injection(Target::Leader, Effect::Freeze),
         ];
         let plan = Plan {
             seed: 1,
-            faults: Faults::Mirrored(blows.into()),
+            faults: Faults::Mirrored(injections.into()),
             workers: 1,
             late_watchers: 0,
         };
-        let tally = history::run(binary(), &scratch::folder(), &plan)?;
-        assert!(tally.answered > 400 && tally.events > 100, "{tally}");
+        let stats = history::run(binary(), &scratch::dir(), &plan)?;
+        assert!(stats.acknowledged > 400 && stats.events > 100, "{stats}");
         Ok(())
     }
 }
@@ -135,13 +135,13 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn long_keys_and_large_transactions_match_etcd() -> Result<()> {
-        if let Some(tally) = compare_with_etcd(Mix::Large)? {
-            let too_many = tally
+        if let Some(stats) = compare_with_etcd(Mix::Large)? {
+            let too_many = stats
                 .refusals
                 .get("etcdserver: too many operations in txn request");
             assert!(
-                tally.answers > 250 && tally.events > 1_000 && too_many.is_some(),
-                "{tally:?}"
+                stats.responses > 250 && stats.events > 1_000 && too_many.is_some(),
+                "{stats:?}"
             );
         }
         Ok(())

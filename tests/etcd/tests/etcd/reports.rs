@@ -7,9 +7,9 @@ use ostrakon_etcd_tests::compare::Mix;
 use ostrakon_etcd_tests::history::{self, Plan};
 use ostrakon_etcd_tests::messages::{EventKind, Grant, KeepAlive, Put, Range, Revoke, Watch};
 use ostrakon_etcd_tests::requests::{get, get_all, put, put_together, update, watch, watch_all};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::failure::{During, Result, ensure};
-use ostrakon_harness::fronts::{Fault, Fronts, Role, is_healthy};
+use ostrakon_harness::gateways::{Fault, Gateways, Role, is_healthy};
 use ostrakon_harness::http;
 use ostrakon_harness::processes::output;
 use ostrakon_harness::scratch;
@@ -20,25 +20,25 @@ use crate::{binary, compare_with_etcd};
 const HOUR: Grant = Grant { ttl: 3600, id: 0 };
 
 /// Runs a test on a new volume. A failure has the last output of the hosts.
-pub(crate) fn on(roles: &[Role], test: impl FnOnce(&mut Fronts) -> Result<()>) -> Result<()> {
-    let mut fronts = Fronts::start(binary(), &scratch::folder(), "64M", roles)?;
-    let outcome = test(&mut fronts);
-    fronts.explain(outcome)
+pub(crate) fn on(roles: &[Role], test: impl FnOnce(&mut Gateways) -> Result<()>) -> Result<()> {
+    let mut gateways = Gateways::start(binary(), &scratch::dir(), "64M", roles)?;
+    let outcome = test(&mut gateways);
+    gateways.with_logs(outcome)
 }
 
 /// <https://github.com/k3s-io/k3s/issues/5969>. `cargo xtask etcd kubernetes` does this with kubectl.
 #[test]
 fn either_host_can_crash_without_client_errors_on_other() -> Result<()> {
-    on(&[Role::Both, Role::Both], |fronts| {
+    on(&[Role::Both, Role::Both], |gateways| {
         let mut modified = 0;
-        for strikes_leader in [true, false] {
-            let leader = fronts.leader()?;
-            let victim = if strikes_leader { leader } else { 1 - leader };
-            let client = Client::connect(fronts.addr(1 - victim))?;
+        for targets_leader in [true, false] {
+            let leader = gateways.leader()?;
+            let victim = if targets_leader { leader } else { 1 - leader };
+            let client = Client::connect(gateways.addr(1 - victim))?;
             let (mut watcher, _) = client.watch(watch("pod", 0))?;
             for step in 0..4 {
                 if step == 1 {
-                    fronts.strike(victim, Fault::Kill)?;
+                    gateways.inject(victim, Fault::Kill)?;
                 }
                 let updated = client.call(&update("pod", modified, "running"))?;
                 assert!(updated.succeeded, "{updated:?}");
@@ -47,7 +47,7 @@ fn either_host_can_crash_without_client_errors_on_other() -> Result<()> {
                 assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv)), listed);
                 assert_eq!(listed[0].mod_revision, modified);
             }
-            fronts.revive(victim)?;
+            gateways.restart_after_fault(victim)?;
         }
         Ok(())
     })
@@ -56,8 +56,11 @@ fn either_host_can_crash_without_client_errors_on_other() -> Result<()> {
 /// <https://github.com/openshift/enhancements/pull/1675>
 #[test]
 fn single_host_has_all_acknowledged_writes_after_both_crash() -> Result<()> {
-    on(&[Role::Both, Role::Both], |fronts| {
-        let clients = [Client::connect(fronts.addr(0))?, Client::connect(fronts.addr(1))?];
+    on(&[Role::Both, Role::Both], |gateways| {
+        let clients = [
+            Client::connect(gateways.addr(0))?,
+            Client::connect(gateways.addr(1))?,
+        ];
         let mut written = Vec::new();
         for number in 0..40 {
             let request = put(&format!("key{number:02}"), &number.to_string());
@@ -65,13 +68,13 @@ fn single_host_has_all_acknowledged_writes_after_both_crash() -> Result<()> {
             written.push((request.key, request.value, revision));
         }
         // The follower dies first, so that it has never led.
-        let leader = fronts.leader()?;
+        let leader = gateways.leader()?;
         for host in [1 - leader, leader] {
-            fronts.strike(host, Fault::Kill)?;
+            gateways.inject(host, Fault::Kill)?;
         }
-        fronts.wait_down(leader)?;
-        fronts.revive(1 - leader)?;
-        let client = Client::connect(fronts.addr(1 - leader))?;
+        gateways.wait_down(leader)?;
+        gateways.restart_after_fault(1 - leader)?;
+        let client = Client::connect(gateways.addr(1 - leader))?;
         let found = client.call(&get_all())?.kvs.into_iter();
         assert_eq!(
             Vec::from_iter(found.map(|kv| (kv.key, kv.value, kv.mod_revision))),
@@ -85,9 +88,9 @@ fn single_host_has_all_acknowledged_writes_after_both_crash() -> Result<()> {
 /// <https://github.com/k3s-io/kine/pull/568>
 #[test]
 fn idle_watch_reports_progress() -> Result<()> {
-    on(&[], |fronts| {
-        let host = fronts.add(Role::Both, &["--watch-progress-notify-interval", "1s"])?;
-        let client = Client::connect(fronts.addr(host))?;
+    on(&[], |gateways| {
+        let host = gateways.add(Role::Both, &["--watch-progress-notify-interval", "1s"])?;
+        let client = Client::connect(gateways.addr(host))?;
         for is_periodic in [true, false] {
             let (mut watcher, created) = client.watch(Watch {
                 progress_notify: is_periodic,
@@ -97,16 +100,16 @@ fn idle_watch_reports_progress() -> Result<()> {
             assert!(reported > 0, "{created:?}");
             retry("a report of progress", || {
                 if !is_periodic {
-                    watcher.ask_progress()?;
+                    watcher.request_progress()?;
                 }
-                let answer = watcher.answer()?;
-                assert!(answer.events.is_empty() && !answer.canceled, "{answer:?}");
+                let response = watcher.response()?;
+                assert!(response.events.is_empty() && !response.canceled, "{response:?}");
                 assert!(
-                    (reported..=written.header.revision).contains(&answer.header.revision),
-                    "{answer:?}"
+                    (reported..=written.header.revision).contains(&response.header.revision),
+                    "{response:?}"
                 );
-                reported = answer.header.revision;
-                ensure(reported == written.header.revision, || format!("{answer:?}"))
+                reported = response.header.revision;
+                ensure(reported == written.header.revision, || format!("{response:?}"))
             })?;
         }
         Ok(())
@@ -116,18 +119,18 @@ fn idle_watch_reports_progress() -> Result<()> {
 /// <https://github.com/xline-kv/Xline/issues/471> and <https://github.com/xline-kv/Xline/issues/410>
 #[test]
 fn nested_transactions_match_etcd() -> Result<()> {
-    if let Some(tally) = compare_with_etcd(Mix::Nested)? {
-        let has_duplicates = tally.refusals.keys().any(|text| text.contains("duplicate key"));
-        assert!(tally.answers > 200 && has_duplicates, "{tally:?}");
+    if let Some(stats) = compare_with_etcd(Mix::Nested)? {
+        let has_duplicates = stats.refusals.keys().any(|text| text.contains("duplicate key"));
+        assert!(stats.responses > 200 && has_duplicates, "{stats:?}");
     }
     Ok(())
 }
 
 /// <https://github.com/kubernetes/kubernetes/issues/110210>
 #[test]
-fn lease_end_with_1000_keys_is_one_watch_response() -> Result<()> {
-    on(&[Role::Both], |fronts| {
-        let client = Client::connect(fronts.addr(0))?;
+fn deletion_of_1000_leased_keys_is_one_watch_response() -> Result<()> {
+    on(&[Role::Both], |gateways| {
+        let client = Client::connect(gateways.addr(0))?;
         let lease = client.call(&HOUR)?.id;
         let keys = Vec::from_iter((0..1000).map(|number| format!("event{number:04}")));
         for some in keys.chunks(100) {
@@ -161,16 +164,16 @@ fn lease_end_with_1000_keys_is_one_watch_response() -> Result<()> {
 /// <https://github.com/etcd-io/etcd/issues/16028>
 #[test]
 fn restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
-    let kv = |fronts: &Fronts, verb: &str| {
-        let mut command = fronts.cluster.tool().command(&["kv", verb]);
-        command.arg(fronts.cluster.image());
+    let kv = |gateways: &Gateways, verb: &str| {
+        let mut command = gateways.cluster.tool().command(&["kv", verb]);
+        command.arg(gateways.cluster.image());
         command
     };
     on(&[Role::Both], |old| {
         let client = Client::connect(old.addr(0))?;
         let lease = client.call(&HOUR)?.id;
         client.call(&put("town", "Delphi"))?;
-        let file = old.cluster.folder().join("export");
+        let file = old.cluster.dir().join("export");
         std::fs::write(&file, output(&mut kv(old, "export"))? + "\n").during("saving the export")?;
         // The clients of the old store know a revision that the export lacks.
         let known = client.call(&put("town", "Athens"))?.header.revision;
@@ -184,7 +187,7 @@ fn restored_store_refuses_old_watches_and_old_leases() -> Result<()> {
                 "{found:?}"
             );
 
-            let end = client.watch(watch("town", known + 1))?.0.answer()?;
+            let end = client.watch(watch("town", known + 1))?.0.response()?;
             assert!(
                 end.canceled && end.compact_revision > known && end.events.is_empty(),
                 "{end:?}"
@@ -219,16 +222,16 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn watches_end_when_all_voters_have_stopped() -> Result<()> {
         const NO_LEADER: &str = "etcdserver: no leader";
-        on(&[Role::Voter], |fronts| {
-            let front = fronts.add(Role::Front, &["--no-leader-timeout", "2s"])?;
-            let addr = fronts.addr(front);
+        on(&[Role::Voter], |gateways| {
+            let gateway = gateways.add(Role::Gateway, &["--no-leader-timeout", "2s"])?;
+            let addr = gateways.addr(gateway);
             let (mut needy, _) = Client::connect(addr)?.needing_leader().watch(watch("key", 0))?;
             let (mut patient, _) = Client::connect(addr)?.watch(watch("key", 0))?;
             let mut json = http::send(
                 addr,
                 "POST /v3/watch",
                 r#"{"create_request":{"key":"a2V5"}}"#,
-                PATIENCE,
+                TEST_TIMEOUT,
             )?;
             let mut text = Vec::new();
             while !text.ends_with(b"\"created\"") {
@@ -237,9 +240,9 @@ mod timed {
                 text.extend(byte);
             }
 
-            fronts.strike(0, Fault::Kill)?;
+            gateways.inject(0, Fault::Kill)?;
             assert_eq!(
-                needy.answer(),
+                needy.response(),
                 Err(Error::Status(UNAVAILABLE, NO_LEADER.to_owned()))
             );
             let mut rest = String::new();
@@ -249,7 +252,7 @@ mod timed {
             assert!(!is_healthy(addr)?);
 
             // A stream without `hasleader` waits, as in etcd.
-            fronts.revive(0)?;
+            gateways.restart_after_fault(0)?;
             let revision = Client::connect(addr)?.call(&put("key", ""))?.header.revision;
             assert_eq!(patient.events()?[0].kv.mod_revision, revision);
             Ok(())
@@ -270,8 +273,8 @@ mod slow {
             workers: 1,
             late_watchers: 3,
         };
-        let tally = history::run(binary(), &scratch::folder(), &plan)?;
-        assert!(tally.watches > 12 && tally.events > 100, "{tally}");
+        let stats = history::run(binary(), &scratch::dir(), &plan)?;
+        assert!(stats.watches > 12 && stats.events > 100, "{stats}");
         Ok(())
     }
 }

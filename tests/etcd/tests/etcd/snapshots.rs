@@ -7,9 +7,9 @@ use std::process::{Output, Stdio};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ostrakon_etcd_tests::real::{Etcd, offline_tool, script};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::{Fronts, Role};
+use ostrakon_harness::gateways::{Gateways, Role};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::{http, scratch};
 use serde_json::{Value, json};
@@ -33,26 +33,26 @@ const ADD_USERS: &str = "
     etcdctl role add towns; etcdctl role grant-permission towns read town
     etcdctl user add ann:word; etcdctl user grant-role ann towns; etcdctl auth enable";
 
-fn front() -> Result<Option<Fronts>> {
+fn gateway() -> Result<Option<Gateways>> {
     let has_tools = has("etcd", "--version", "etcd-server") && has("etcdctl", "version", "etcd-client");
     has_tools
-        .then(|| Fronts::start(binary(), &scratch::folder(), "32M", &[Role::Both]))
+        .then(|| Gateways::start(binary(), &scratch::dir(), "32M", &[Role::Both]))
         .transpose()
 }
 
 /// The response to a range of all keys, and the leases with their times.
-fn content(fronts: &Fronts, server: SocketAddr) -> Result<(Value, String)> {
-    let keys = script(&fronts.cluster, server, "etcdctl get '' --prefix -w json")?;
+fn content(gateways: &Gateways, server: SocketAddr) -> Result<(Value, String)> {
+    let keys = script(&gateways.cluster, server, "etcdctl get '' --prefix -w json")?;
     let leases = "for id in $(etcdctl lease list | tail -n +2 | sort); do etcdctl lease timetolive $id | cut -d, -f1; done";
-    Ok((keys.parse().unwrap(), script(&fronts.cluster, server, leases)?))
+    Ok((keys.parse().unwrap(), script(&gateways.cluster, server, leases)?))
 }
 
-fn import(fronts: &Fronts, options: &[&str], input: &[u8]) -> Output {
-    let mut command = fronts.cluster.tool().command(&["kv", "import"]);
+fn import(gateways: &Gateways, options: &[&str], input: &[u8]) -> Output {
+    let mut command = gateways.cluster.tool().command(&["kv", "import"]);
     command
-        .arg(fronts.cluster.image())
+        .arg(gateways.cluster.image())
         .args(options)
-        .current_dir(fronts.cluster.folder());
+        .current_dir(gateways.cluster.dir());
     let child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -64,43 +64,45 @@ fn import(fronts: &Fronts, options: &[&str], input: &[u8]) -> Output {
     child.wait_with_output().unwrap()
 }
 
-fn save(fronts: &Fronts, server: SocketAddr, options: &str) -> Result<Vec<u8>> {
+fn save(gateways: &Gateways, server: SocketAddr, options: &str) -> Result<Vec<u8>> {
     script(
-        &fronts.cluster,
+        &gateways.cluster,
         server,
         &format!("etcdctl {options} snapshot save snap.db"),
     )?;
-    Ok(fs::read(fronts.cluster.folder().join("snap.db")).unwrap())
+    Ok(fs::read(gateways.cluster.dir().join("snap.db")).unwrap())
 }
 
-fn restore(fronts: &mut Fronts) -> Result<Etcd> {
-    let file = fronts.cluster.folder().join("snap.db");
-    Etcd::start(&mut fronts.cluster, "restored", Some(&file))
+fn restore(gateways: &mut Gateways) -> Result<Etcd> {
+    let file = gateways.cluster.dir().join("snap.db");
+    Etcd::start(&mut gateways.cluster, "restored", Some(&file))
 }
 
 #[test]
 fn etcd_verifies_and_restores_gateway_snapshot() -> Result<()> {
-    let Some(mut fronts) = front()? else { return Ok(()) };
-    script(&fronts.cluster, fronts.addr(0), FILL)?;
-    let (keys, leases) = content(&fronts, fronts.addr(0))?;
-    save(&fronts, fronts.addr(0), "")?;
+    let Some(mut gateways) = gateway()? else {
+        return Ok(());
+    };
+    script(&gateways.cluster, gateways.addr(0), FILL)?;
+    let (keys, leases) = content(&gateways, gateways.addr(0))?;
+    save(&gateways, gateways.addr(0), "")?;
     let mut status = offline_tool();
     status.args(["snapshot", "status", "snap.db", "-w", "json"]);
-    let status: Value = output(status.current_dir(fronts.cluster.folder()))?
+    let status: Value = output(status.current_dir(gateways.cluster.dir()))?
         .parse()
         .unwrap();
     let revision = &keys["header"]["revision"];
     assert_eq!(&status["revision"], revision);
 
-    let etcd = restore(&mut fronts)?;
-    let (restored, restored_leases) = content(&fronts, etcd.addr)?;
+    let etcd = restore(&mut gateways)?;
+    let (restored, restored_leases) = content(&gateways, etcd.addr)?;
     assert_eq!(
         (&restored["count"], &restored["header"]["revision"]),
         (&248.into(), revision)
     );
     assert!(restored["kvs"] == keys["kvs"]);
     assert_eq!((restored_leases.lines().count(), &restored_leases), (3, &leases));
-    let run = |line: &str| script(&fronts.cluster, etcd.addr, line);
+    let run = |line: &str| script(&gateways.cluster, etcd.addr, line);
     assert!(run("etcdctl get town --rev 2 2>&1 || true")?.contains("compacted"));
     // The compaction deletes nearly all pages of the snapshot.
     let next = revision.as_u64().unwrap() + 2;
@@ -114,7 +116,7 @@ fn etcd_verifies_and_restores_gateway_snapshot() -> Result<()> {
 #[test]
 fn import_keeps_lock_order_with_many_leases() -> Result<()> {
     const LEASES: usize = 80;
-    let (Some(old), Some(new)) = (front()?, front()?) else {
+    let (Some(old), Some(new)) = (gateway()?, gateway()?) else {
         return Ok(());
     };
     for id in (1..=LEASES).rev() {
@@ -128,7 +130,7 @@ fn import_keeps_lock_order_with_many_leases() -> Result<()> {
             ("/v3/kv/put", json!({ "key": key, "value": value, "lease": id })),
         ] {
             assert_eq!(
-                http::post(old.addr(0), path, &body.to_string(), PATIENCE)
+                http::post(old.addr(0), path, &body.to_string(), TEST_TIMEOUT)
                     .unwrap()
                     .0,
                 200
@@ -155,12 +157,14 @@ fn import_keeps_lock_order_with_many_leases() -> Result<()> {
 
 #[test]
 fn empty_snapshot_restores_to_empty_etcd() -> Result<()> {
-    let Some(mut fronts) = front()? else { return Ok(()) };
-    let snapshot = save(&fronts, fronts.addr(0), "")?;
-    let etcd = restore(&mut fronts)?;
-    assert_eq!(content(&fronts, etcd.addr)?.0["header"]["revision"], 1);
+    let Some(mut gateways) = gateway()? else {
+        return Ok(());
+    };
+    let snapshot = save(&gateways, gateways.addr(0), "")?;
+    let etcd = restore(&mut gateways)?;
+    assert_eq!(content(&gateways, etcd.addr)?.0["header"]["revision"], 1);
     assert!(
-        import(&fronts, &[], &snapshot)
+        import(&gateways, &[], &snapshot)
             .stdout
             .starts_with(b"keys imported: 0;")
     );
@@ -169,44 +173,49 @@ fn empty_snapshot_restores_to_empty_etcd() -> Result<()> {
 
 #[test]
 fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
-    let Some(mut fronts) = front()? else { return Ok(()) };
-    let etcd = Etcd::start(&mut fronts.cluster, "etcd", None)?;
+    let Some(mut gateways) = gateway()? else {
+        return Ok(());
+    };
+    let etcd = Etcd::start(&mut gateways.cluster, "etcd", None)?;
     let too_long = "key=$(seq -f %05000g 1); etcdctl put $key v; etcdctl del $key";
-    script(&fronts.cluster, etcd.addr, &format!("{too_long}; {FILL}"))?;
-    let ((keys, leases), snapshot) = (content(&fronts, etcd.addr)?, save(&fronts, etcd.addr, "")?);
+    script(&gateways.cluster, etcd.addr, &format!("{too_long}; {FILL}"))?;
+    let ((keys, leases), snapshot) = (content(&gateways, etcd.addr)?, save(&gateways, etcd.addr, "")?);
 
-    let (length, untouched) = (snapshot.len(), content(&fronts, fronts.addr(0))?);
+    let (length, untouched) = (snapshot.len(), content(&gateways, gateways.addr(0))?);
     let flipped = |at: usize| [&snapshot[..at], &[!snapshot[at]], &snapshot[at + 1..]].concat();
     let cut = |bytes: usize| (snapshot[..bytes].to_vec(), "truncated");
     let cuts = [30, 4100, length / 2, length - 4096, length - 32, length - 1].map(cut);
     let flips = [40, 4140, length / 2, length - 1].map(|at| (flipped(at), "corrupt"));
     for (bytes, word) in cuts.into_iter().chain(flips) {
-        fs::write(fronts.cluster.folder().join("bad.db"), &bytes).unwrap();
-        for refused in [import(&fronts, &["bad.db"], b""), import(&fronts, &[], &bytes)] {
-            let said = String::from_utf8_lossy(&refused.stderr);
+        fs::write(gateways.cluster.dir().join("bad.db"), &bytes).unwrap();
+        for refused in [
+            import(&gateways, &["bad.db"], b""),
+            import(&gateways, &[], &bytes),
+        ] {
+            let printed = String::from_utf8_lossy(&refused.stderr);
             assert!(
-                refused.status.code() == Some(1) && said.contains(word),
-                "{word}: {said}"
+                refused.status.code() == Some(1) && printed.contains(word),
+                "{word}: {printed}"
             );
         }
     }
-    assert_eq!(content(&fronts, fronts.addr(0))?, untouched);
+    assert_eq!(content(&gateways, gateways.addr(0))?, untouched);
 
-    let imported = import(&fronts, &["snap.db"], b"");
+    let imported = import(&gateways, &["snap.db"], b"");
     assert!(
         imported.stdout.starts_with(b"keys imported: 248;"),
         "{imported:?}"
     );
     let again = import(
-        &fronts,
+        &gateways,
         &["--force", "--skip-hash-check"],
         &snapshot[..length - 32],
     );
     assert!(again.status.success(), "{again:?}");
-    let (copy, copied_leases) = content(&fronts, fronts.addr(0))?;
-    let fields = |answer: &Value, name: &str| {
+    let (copy, copied_leases) = content(&gateways, gateways.addr(0))?;
+    let fields = |response: &Value, name: &str| {
         Vec::from_iter(
-            answer["kvs"]
+            response["kvs"]
                 .as_array()
                 .unwrap()
                 .iter()
@@ -219,7 +228,7 @@ fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
     assert_eq!(copied_leases, leases);
     let queue = "etcdctl get lock/ --prefix --keys-only --sort-by CREATE";
     assert_eq!(
-        script(&fronts.cluster, fronts.addr(0), queue)?,
+        script(&gateways.cluster, gateways.addr(0), queue)?,
         "lock/z\n\nlock/a"
     );
     Ok(())
@@ -227,11 +236,11 @@ fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
 
 #[test]
 fn users_round_trip_through_snapshot_and_export() -> Result<()> {
-    let (Some(mut first), Some(mut second)) = (front()?, front()?) else {
+    let (Some(mut first), Some(mut second)) = (gateway()?, gateway()?) else {
         return Ok(());
     };
-    let check = |fronts: &Fronts, server| {
-        let run = |line| script(&fronts.cluster, server, &format!("etcdctl {line} 2>&1 || true"));
+    let check = |gateways: &Gateways, server| {
+        let run = |line| script(&gateways.cluster, server, &format!("etcdctl {line} 2>&1 || true"));
         assert!(run("get town")?.contains("user name is empty"));
         assert!(run("--user ann:wrong get town")?.contains("invalid user ID or password"));
         assert!(run("--user ann:word put town Athens")?.contains("permission denied"));

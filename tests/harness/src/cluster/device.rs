@@ -13,14 +13,14 @@ use crate::failure::{During, Failure, Result};
 pub struct Ballot {
     /// Term.
     pub term: u64,
-    /// Rid of the mount.
+    /// Rid of the node.
     pub rid: String,
 }
 
 /// A record of the client table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// Rid of the mount.
+    /// Rid of the node.
     pub rid: String,
     /// Whether it votes.
     pub voter: bool,

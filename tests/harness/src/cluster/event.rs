@@ -1,11 +1,11 @@
-//! One line that a mount printed with `--json`.
+//! One line that a node printed with `--json`.
 
 use std::net::SocketAddr;
 use std::time::Instant;
 
 use serde_json::Value;
 
-use super::MountId;
+use super::NodeId;
 use crate::failure::{During, Failure, Result};
 
 /// Kind of an event, named as in the JSON lines.
@@ -19,9 +19,9 @@ pub enum Kind {
     Disconnected,
     /// The node won the election.
     Elected,
-    /// The mount's ballot is sealed.
+    /// The node's ballot is sealed.
     Sealed,
-    /// The mount listens, and its address is published.
+    /// The node listens, and its address is published.
     Serving,
     /// A newer leader takes over.
     Superseded,
@@ -29,13 +29,13 @@ pub enum Kind {
     Fencing,
     /// The fence was confirmed.
     Fenced,
-    /// The mount stopped serving.
+    /// The node stopped serving.
     StoppedServing,
-    /// The mount begins to leave.
+    /// The node begins to leave.
     Unmounting,
-    /// The mount has left.
+    /// The node has left.
     Unmounted,
-    /// A server evicted the mount.
+    /// A server evicted the node.
     Evicted,
     /// An error.
     Error,
@@ -70,7 +70,7 @@ impl Kind {
 pub struct Event {
     /// Kind of the event.
     pub kind: Kind,
-    /// The mount's rid, 16 hex digits.
+    /// The node's rid, 16 hex digits.
     pub rid: Option<String>,
     /// Term in the event.
     pub term: Option<u64>,
@@ -106,11 +106,11 @@ impl Event {
     }
 }
 
-/// An event, its mount, and when its line arrived.
+/// An event, its node, and when its line arrived.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// The mount that printed it.
-    pub mount: MountId,
+    /// The node that printed it.
+    pub node: NodeId,
     /// When its line arrived.
     pub seen: Instant,
     /// The event.

@@ -1,10 +1,10 @@
-//! The events of all mounts in the order in which they arrived.
+//! The events of all nodes in the order in which they arrived.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::event::{Event, Record};
-use super::mount::MountId;
+use super::node::NodeId;
 
 /// A position in the log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -15,7 +15,7 @@ impl Mark {
     pub const START: Self = Self(0);
 }
 
-/// The log. The threads that read the mounts' output share it.
+/// The log. The threads that read the nodes' output share it.
 #[derive(Clone)]
 pub struct Log {
     started: Instant,
@@ -32,9 +32,9 @@ impl Log {
     }
 
     /// Adds an event that arrived now.
-    pub fn add(&self, mount: MountId, event: Event) {
+    pub fn add(&self, node: NodeId, event: Event) {
         let seen = Instant::now();
-        self.records().push(Record { mount, seen, event });
+        self.records().push(Record { node, seen, event });
         self.inner.1.notify_all();
     }
 
@@ -85,7 +85,7 @@ impl Log {
         let records = self.records();
         let first = records.len().saturating_sub(count);
         let line = |record: &Record| {
-            let name = names.get(record.mount.0).copied().unwrap_or("?");
+            let name = names.get(record.node.0).copied().unwrap_or("?");
             let at = record.seen.duration_since(self.started).as_secs_f32();
             format!("  {at:8.3} s  {name}: {}\n", record.event.object)
         };

@@ -7,7 +7,7 @@
 pub mod device;
 pub mod event;
 pub mod log;
-pub mod mount;
+pub mod node;
 pub mod reaper;
 pub mod sandbox;
 pub mod tool;
@@ -21,20 +21,20 @@ use crate::failure::{Failure, Result, ensure};
 use device::{Dump, Status};
 use event::{Kind, Record};
 use log::{Log, Mark};
-pub use mount::{Fence, Mount, MountId, Options};
+pub use node::{Fence, Node, NodeId, Options};
 use reaper::Reaper;
 use sandbox::Sandbox;
 use tool::Tool;
 
 /// Timeout for operations that should take milliseconds. The machine may be busy with other tests, or
 /// emulated.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Bytes of a volume's image unless the test asks for another size.
 pub const IMAGE_BYTES: u64 = 64 << 20;
 
 /// Polling interval for the device.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polling interval for the log, for conditions that span several events.
 const LOG_INTERVAL: Duration = Duration::from_millis(2);
@@ -42,7 +42,7 @@ const LOG_INTERVAL: Duration = Duration::from_millis(2);
 /// A formatted image and its nodes.
 pub struct Cluster {
     // Drop order matters: the nodes must exit before the reaper's pipe closes.
-    mounts: Vec<Mount>,
+    nodes: Vec<Node>,
     log: Log,
     tool: Tool,
     reaper: Reaper,
@@ -60,10 +60,10 @@ impl Cluster {
     /// Makes the directory and starts the reaper, but makes no image yet.
     pub fn unformatted(binary: &Path, parent: &Path, name: &str) -> Result<Self> {
         let sandbox = Sandbox::create(parent, name)?;
-        let reaper = Reaper::start(sandbox.folder())?;
+        let reaper = Reaper::start(sandbox.dir())?;
         let tool = Tool::new(binary, &sandbox);
         Ok(Self {
-            mounts: Vec::new(),
+            nodes: Vec::new(),
             log: Log::start(),
             tool,
             reaper,
@@ -82,8 +82,8 @@ impl Cluster {
     }
 
     /// The directory of this cluster. It is removed with the cluster.
-    pub fn folder(&self) -> &Path {
-        self.sandbox.folder()
+    pub fn dir(&self) -> &Path {
+        self.sandbox.dir()
     }
 
     /// Ends this cluster's processes if its owner dies.
@@ -91,43 +91,43 @@ impl Cluster {
         &self.reaper
     }
 
-    /// Events of all mounts, in the order in which they arrived.
+    /// Events of all nodes, in the order in which they arrived.
     pub fn log(&self) -> &Log {
         &self.log
     }
 
     /// Keeps the directory after the end of the cluster.
-    pub fn keep_folder(&mut self) -> PathBuf {
+    pub fn keep_dir(&mut self) -> PathBuf {
         self.sandbox.keep();
-        self.reaper.keep_folder();
-        self.sandbox.folder().to_path_buf()
+        self.reaper.keep_dir();
+        self.sandbox.dir().to_path_buf()
     }
 
-    /// Starts a mount.
-    pub fn mount(&mut self, name: &str, options: Options) -> Result<MountId> {
+    /// Starts a node.
+    pub fn mount(&mut self, name: &str, options: Options) -> Result<NodeId> {
         let command = self.tool.mount_command(&options);
         self.start(name, options, command)
     }
 
-    /// Starts a mount by any command. If its stdout is a pipe, its events are read from there.
+    /// Starts a node by any command. If its stdout is a pipe, its events are read from there.
     /// Otherwise the caller adds them to the log.
-    pub fn start(&mut self, name: &str, options: Options, command: Command) -> Result<MountId> {
-        let id = MountId(self.mounts.len());
-        let stderr = self.folder().join(format!("{name}.stderr"));
-        let mount = Mount::start(id, name, options, command, stderr, &self.log, &self.reaper)?;
-        self.mounts.push(mount);
+    pub fn start(&mut self, name: &str, options: Options, command: Command) -> Result<NodeId> {
+        let id = NodeId(self.nodes.len());
+        let stderr = self.dir().join(format!("{name}.stderr"));
+        let node = Node::start(id, name, options, command, stderr, &self.log, &self.reaper)?;
+        self.nodes.push(node);
         Ok(id)
     }
 
     /// Starts a voter that fences by killing, on a free address of this cluster's own loopback
     /// network.
-    pub fn voter(&mut self, name: &str) -> Result<MountId> {
+    pub fn voter(&mut self, name: &str) -> Result<NodeId> {
         let addr = self.free_addr()?;
         self.mount(name, Options::voter(addr))
     }
 
-    /// Starts a plain client.
-    pub fn client(&mut self, name: &str) -> Result<MountId> {
+    /// Starts a non-voting client.
+    pub fn client(&mut self, name: &str) -> Result<NodeId> {
         self.mount(name, Options::client())
     }
 
@@ -141,31 +141,31 @@ impl Cluster {
         self.sandbox.ip()
     }
 
-    /// A mount by its number.
-    pub fn get(&self, id: MountId) -> &Mount {
-        &self.mounts[id.0]
+    /// A node by its number.
+    pub fn get(&self, id: NodeId) -> &Node {
+        &self.nodes[id.0]
     }
 
-    /// A mount by its number, to send signals or to wait for its end.
-    pub fn get_mut(&mut self, id: MountId) -> &mut Mount {
-        &mut self.mounts[id.0]
+    /// A node by its number, to send signals or to wait for its end.
+    pub fn get_mut(&mut self, id: NodeId) -> &mut Node {
+        &mut self.nodes[id.0]
     }
 
-    /// All mounts, also those that have ended.
-    pub fn mounts(&self) -> &[Mount] {
-        &self.mounts
+    /// All nodes, also those that have ended.
+    pub fn nodes(&self) -> &[Node] {
+        &self.nodes
     }
 
-    /// The name a mount was started with.
-    pub fn name(&self, id: MountId) -> &str {
+    /// The name a node was started with.
+    pub fn name(&self, id: NodeId) -> &str {
         self.get(id).name()
     }
 
     /// The node's rid, from its last event. A bare-metal machine gets a new one at each reset.
-    pub fn rid(&self, id: MountId) -> Result<String> {
-        let rid = |record: &Record| (record.mount == id).then(|| record.event.rid.clone()).flatten();
-        let what = format!("{} to tell its rid", self.name(id));
-        let first = self.wait(Mark::START, PATIENCE, &what, rid)?;
+    pub fn rid(&self, id: NodeId) -> Result<String> {
+        let rid = |record: &Record| (record.node == id).then(|| record.event.rid.clone()).flatten();
+        let what = format!("{} to report its rid", self.name(id));
+        let first = self.wait(Mark::START, TEST_TIMEOUT, &what, rid)?;
         Ok(self
             .log
             .since(Mark::START)
@@ -175,15 +175,15 @@ impl Cluster {
             .unwrap_or(first))
     }
 
-    /// The mount with this rid.
-    pub fn by_rid(&self, rid: &str) -> Option<MountId> {
+    /// The node with this rid.
+    pub fn by_rid(&self, rid: &str) -> Option<NodeId> {
         self.log.find(Mark::START, |record| {
-            (record.event.rid.as_deref() == Some(rid)).then_some(record.mount)
+            (record.event.rid.as_deref() == Some(rid)).then_some(record.node)
         })
     }
 
     /// Waits until `pick` returns something for a record after `from`. On failure the error holds
-    /// the last output of every mount.
+    /// the last output of every node.
     pub fn wait<T>(
         &self,
         from: Mark,
@@ -191,26 +191,29 @@ impl Cluster {
         what: &str,
         pick: impl FnMut(&Record) -> Option<T>,
     ) -> Result<T> {
-        self.log
-            .wait(from, limit, pick)
-            .ok_or_else(|| self.failed(&format!("waited {} s for {what}, in vain", limit.as_secs_f32())))
+        self.log.wait(from, limit, pick).ok_or_else(|| {
+            self.failed(&format!(
+                "timed out after {} s waiting for {what}",
+                limit.as_secs_f32()
+            ))
+        })
     }
 
-    /// Waits for an event of one mount.
-    pub fn wait_event(&self, id: MountId, kind: Kind, from: Mark) -> Result<Record> {
+    /// Waits for an event of one node.
+    pub fn wait_event(&self, id: NodeId, kind: Kind, from: Mark) -> Result<Record> {
         self.wait(
             from,
-            PATIENCE,
+            TEST_TIMEOUT,
             &format!("{} to be {kind:?}", self.name(id)),
-            |record| (record.mount == id && record.event.kind == kind).then(|| record.clone()),
+            |record| (record.node == id && record.event.kind == kind).then(|| record.clone()),
         )
     }
 
-    /// Waits until each of these mounts has connected after `from`, and all are connected to the
+    /// Waits until each of these nodes has connected after `from`, and all are connected to the
     /// newest server. The first server may have yielded to another. Returns the newest server's
     /// `serving` event, and when the last mount connected.
-    pub fn wait_settled(&self, ids: &[MountId], from: Mark) -> Result<(Record, Instant)> {
-        let deadline = Instant::now() + PATIENCE;
+    pub fn wait_settled(&self, ids: &[NodeId], from: Mark) -> Result<(Record, Instant)> {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             if let Some(found) = settled(&self.log.since(Mark::START), &self.log.since(from), ids) {
                 return Ok(found);
@@ -218,8 +221,8 @@ impl Cluster {
             if Instant::now() > deadline {
                 let names: Vec<&str> = ids.iter().map(|&id| self.name(id)).collect();
                 return Err(self.failed(&format!(
-                    "waited {} s for {} to be connected to one server, in vain",
-                    PATIENCE.as_secs_f32(),
+                    "timed out after {} s waiting for {} to be connected to one leader",
+                    TEST_TIMEOUT.as_secs_f32(),
                     names.join(", ")
                 )));
             }
@@ -228,7 +231,7 @@ impl Cluster {
     }
 
     /// Like [`wait_settled`](Self::wait_settled), but returns only the time at which the last node connected.
-    pub fn wait_connected(&self, ids: &[MountId], from: Mark) -> Result<Instant> {
+    pub fn wait_connected(&self, ids: &[NodeId], from: Mark) -> Result<Instant> {
         self.wait_settled(ids, from).map(|(_, connected)| connected)
     }
 
@@ -260,26 +263,26 @@ impl Cluster {
                     "waited for the device to show {what}; it shows {status:?}"
                 )));
             }
-            std::thread::sleep(LOOK_INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Waits until a mount ends, and fails unless its exit is clean.
-    pub fn wait_clean_exit(&mut self, id: MountId) -> Result<()> {
+    /// Waits until a node ends, and fails unless its exit is clean.
+    pub fn wait_clean_exit(&mut self, id: NodeId) -> Result<()> {
         let name = self.name(id).to_owned();
-        let status = self.get_mut(id).wait_exit(PATIENCE);
+        let status = self.get_mut(id).wait_exit(TEST_TIMEOUT);
         match status {
             Ok(status) => ensure(status.success(), || {
-                self.failed(&format!("{name} ended with {status}")).to_string()
+                self.failed(&format!("{name} exited with {status}")).to_string()
             }),
             Err(error) => Err(self.failed(&error.to_string())),
         }
     }
 
     /// Kills a node and reaps its process.
-    pub fn kill(&mut self, id: MountId) -> Result<()> {
+    pub fn kill(&mut self, id: NodeId) -> Result<()> {
         self.get_mut(id).kill()?;
-        self.get_mut(id).wait_exit(PATIENCE).map(drop)
+        self.get_mut(id).wait_exit(TEST_TIMEOUT).map(drop)
     }
 
     /// Fails if anybody was elected, lost its server or stopped serving after `from`.
@@ -293,25 +296,25 @@ impl Cluster {
         })
     }
 
-    /// The last events of all mounts, a line each.
+    /// The last events of all nodes, a line each.
     pub fn tail(&self, count: usize) -> String {
-        let names: Vec<&str> = self.mounts.iter().map(Mount::name).collect();
+        let names: Vec<&str> = self.nodes.iter().map(Node::name).collect();
         self.log.tail(&names, count)
     }
 
     /// An error with this message and the recent output of every node.
-    pub fn failed(&self, sentence: &str) -> Failure {
-        let mut text = format!("{sentence}\n{}", self.tail(60));
-        for mount in &self.mounts {
-            text.push_str(&mount.stderr_tail(12));
+    pub fn failed(&self, message: &str) -> Failure {
+        let mut text = format!("{message}\n{}", self.tail(60));
+        for node in &self.nodes {
+            text.push_str(&node.stderr_tail(12));
         }
         Failure::new(text)
     }
 }
 
-/// The newest server of `all`, if the last event of each of these mounts in `since` connects it to
+/// The newest server of `all`, if the last event of each of these nodes in `since` connects it to
 /// that server. Also returns when the last of them connected.
-fn settled(all: &[Record], since: &[Record], ids: &[MountId]) -> Option<(Record, Instant)> {
+fn settled(all: &[Record], since: &[Record], ids: &[NodeId]) -> Option<(Record, Instant)> {
     let servers = all.iter().filter(|record| record.event.kind == Kind::Serving);
     let server = servers.max_by_key(|record| (record.event.term, record.event.rid.clone()))?;
     let mut last = server.seen;
@@ -320,7 +323,7 @@ fn settled(all: &[Record], since: &[Record], ids: &[MountId]) -> Option<(Record,
         let state = since
             .iter()
             .rev()
-            .find(|record| record.mount == id && kinds.contains(&record.event.kind))?;
+            .find(|record| record.node == id && kinds.contains(&record.event.kind))?;
         let to_server = state.event.text("server_rid") == server.event.rid.as_deref();
         if state.event.kind != Kind::Connected || !to_server {
             return None;
@@ -334,9 +337,9 @@ fn settled(all: &[Record], since: &[Record], ids: &[MountId]) -> Option<(Record,
 mod tests {
     use super::*;
 
-    fn record(mount: usize, line: &str) -> Record {
+    fn record(node: usize, line: &str) -> Record {
         Record {
-            mount: MountId(mount),
+            node: NodeId(node),
             seen: Instant::now(),
             event: event::Event::parse(line).expect("an event"),
         }
@@ -344,24 +347,24 @@ mod tests {
 
     #[test]
     fn cluster_is_settled_when_all_are_connected_to_newest_server() {
-        let serving = |mount, term, rid| {
+        let serving = |node, term, rid| {
             record(
-                mount,
+                node,
                 &format!(r#"{{"event":"serving","rid":"{rid}","at_ms":1,"term":{term}}}"#),
             )
         };
-        let connection = |mount, event: &str, rid| {
+        let connection = |node, event: &str, rid| {
             record(
-                mount,
-                &format!(r#"{{"event":"{event}","rid":"r{mount}","at_ms":1,"term":1,"server_rid":"{rid}"}}"#),
+                node,
+                &format!(r#"{{"event":"{event}","rid":"r{node}","at_ms":1,"term":1,"server_rid":"{rid}"}}"#),
             )
         };
-        let ids = [MountId(0), MountId(1)];
+        let ids = [NodeId(0), NodeId(1)];
         let mut log = vec![serving(0, 1, "r0"), connection(0, "connected", "r0")];
         assert!(settled(&log, &log, &ids).is_none(), "one has not connected");
         log.push(connection(1, "connected", "r0"));
         let (server, _) = settled(&log, &log, &ids).expect("both have");
-        assert_eq!(server.mount, MountId(0));
+        assert_eq!(server.node, NodeId(0));
         assert!(
             settled(&log, &log[3..], &ids).is_none(),
             "they had before the mark"

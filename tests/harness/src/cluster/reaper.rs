@@ -1,6 +1,6 @@
-//! Ends the mounts and removes the directory of a cluster whose owner died.
+//! Ends the nodes and removes the directory of a cluster whose owner died.
 //!
-//! No destructor runs after Ctrl-C or SIGKILL. So a small shell reads the pids of the mounts from a
+//! No destructor runs after Ctrl-C or SIGKILL. So a small shell reads the pids of the nodes from a
 //! pipe. It runs in its own process group, which Ctrl-C does not reach. The kernel closes the pipe
 //! when the owner dies. The shell then kills the pids that are left, and no others.
 
@@ -37,58 +37,60 @@ pub struct Reaper(Arc<Mutex<Shell>>);
 struct Shell {
     child: Child,
     /// `None` once the pipe is closed. That tells the shell to kill what is left.
-    orders: Option<ChildStdin>,
+    commands: Option<ChildStdin>,
 }
 
 impl Reaper {
     /// Starts the shell.
-    pub fn start(folder: &Path) -> Result<Self> {
+    pub fn start(dir: &Path) -> Result<Self> {
         let mut child = Command::new("sh")
             .arg("-c")
             .arg(SCRIPT)
             .arg("ostrakon-reaper")
-            .arg(folder)
+            .arg(dir)
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .during("starting sh, which ends the mounts if this process dies")?;
-        let orders = child.stdin.take();
-        Ok(Self(Arc::new(Mutex::new(Shell { child, orders }))))
+            .during("starting sh, which kills the nodes if this process dies")?;
+        let commands = child.stdin.take();
+        Ok(Self(Arc::new(Mutex::new(Shell { child, commands }))))
     }
 
     /// Registers a process that must not outlive its owner.
     pub fn watch(&self, pid: u32) -> Result<()> {
-        self.order(&format!("+ {pid}\n"))
+        self.send(&format!("+ {pid}\n"))
     }
 
     /// Registers the leader of a process group that must not outlive its owner.
     pub fn watch_group(&self, leader: u32) -> Result<()> {
-        self.order(&format!("+ -{leader}\n"))
+        self.send(&format!("+ -{leader}\n"))
     }
 
     /// Forgets a process group. Call this *before* its leader is reaped, like [`forget`](Self::forget).
     pub fn forget_group(&self, leader: u32) {
         // If the shell is gone, nothing needs to be forgotten.
-        let _ = self.order(&format!("- -{leader}\n"));
+        let _ = self.send(&format!("- -{leader}\n"));
     }
 
     /// Forgets a process. Call this *before* it is reaped: after that its pid may belong to another process.
     pub fn forget(&self, pid: u32) {
         // If the shell is gone, nothing needs to be forgotten.
-        let _ = self.order(&format!("- {pid}\n"));
+        let _ = self.send(&format!("- {pid}\n"));
     }
 
     /// Makes the shell keep the directory.
-    pub fn keep_folder(&self) {
-        let _ = self.order("keep\n");
+    pub fn keep_dir(&self) {
+        let _ = self.send("keep\n");
     }
 
-    fn order(&self, line: &str) -> Result<()> {
+    fn send(&self, line: &str) -> Result<()> {
         let mut shell = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match shell.orders.as_mut() {
-            Some(orders) => orders.write_all(line.as_bytes()).during("writing to the reaper"),
+        match shell.commands.as_mut() {
+            Some(commands) => commands
+                .write_all(line.as_bytes())
+                .during("writing to the reaper"),
             None => Err(Failure::new("the reaper has ended")),
         }
     }
@@ -96,7 +98,7 @@ impl Reaper {
 
 impl Drop for Shell {
     fn drop(&mut self) {
-        drop(self.orders.take());
+        drop(self.commands.take());
         let _ = self.child.wait();
     }
 }
@@ -111,16 +113,16 @@ mod tests {
         Command::new("sleep").arg("600").spawn().expect("sleep starts")
     }
 
-    fn folder(name: &str) -> std::path::PathBuf {
-        let folder = std::env::temp_dir().join(format!("ostrakon-reaper-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).expect("a folder");
-        folder
+    fn dir(name: &str) -> std::path::PathBuf {
+        let dir = std::env::temp_dir().join(format!("ostrakon-reaper-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a directory");
+        dir
     }
 
     #[test]
     fn reaper_kills_watched_processes_on_drop() {
-        let folder = folder("ends");
-        let reaper = Reaper::start(&folder).expect("sh starts");
+        let dir = dir("ends");
+        let reaper = Reaper::start(&dir).expect("sh starts");
         let (mut watched, mut forgotten) = (sleeper(), sleeper());
         for child in [&watched, &forgotten] {
             reaper.watch(child.id()).expect("noted");
@@ -133,15 +135,15 @@ mod tests {
             forgotten.try_wait().expect("looked at").is_none(),
             "the forgotten one lives"
         );
-        assert!(!folder.exists(), "the folder is gone");
+        assert!(!dir.exists(), "the directory is gone");
         forgotten.kill().expect("killed");
         forgotten.wait().expect("collected");
     }
 
     #[test]
     fn reaper_kills_group_after_its_leader_exits() {
-        let folder = folder("group");
-        let reaper = Reaper::start(&folder).expect("sh starts");
+        let dir = dir("group");
+        let reaper = Reaper::start(&dir).expect("sh starts");
         let mut leader = Command::new("sh")
             .args(["-c", "sleep 600 & echo $!"])
             .process_group(0)
@@ -153,19 +155,19 @@ mod tests {
         // Do not wait for EOF: `sleep` inherits the pipe.
         let output = leader.stdout.take().expect("piped");
         std::io::BufRead::read_line(&mut std::io::BufReader::new(output), &mut orphan).expect("a pid");
-        assert!(lives(orphan.trim()));
+        assert!(is_alive(orphan.trim()));
         drop(reaper);
         leader.wait().expect("collected");
         // The child has lost its parent. It was killed, but the kernel may need a moment to end it.
         let started = std::time::Instant::now();
-        while lives(orphan.trim()) {
+        while is_alive(orphan.trim()) {
             assert!(started.elapsed().as_secs() < 60, "{orphan} lives");
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
     }
 
     /// Whether a process lives. A zombie does not.
-    fn lives(pid: &str) -> bool {
+    fn is_alive(pid: &str) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let state = stat.rsplit(") ").next().unwrap_or_default();
         !state.is_empty() && !state.starts_with(['Z', 'X'])
@@ -173,11 +175,11 @@ mod tests {
 
     #[test]
     fn reaper_can_keep_directory() {
-        let folder = folder("kept");
-        let reaper = Reaper::start(&folder).expect("sh starts");
-        reaper.keep_folder();
+        let dir = dir("kept");
+        let reaper = Reaper::start(&dir).expect("sh starts");
+        reaper.keep_dir();
         drop(reaper);
-        assert!(folder.exists());
-        std::fs::remove_dir(&folder).expect("removed");
+        assert!(dir.exists());
+        std::fs::remove_dir(&dir).expect("removed");
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use rustix::net::Shutdown;
 
 use crate::failure::{During, Result};
-use crate::processes::pass_on_default_signals;
+use crate::processes::reset_child_signals;
 
 /// Number of clusters that this process has started.
 static CLUSTERS: AtomicU32 = AtomicU32::new(0);
@@ -19,7 +19,7 @@ const PORTS: std::ops::Range<u16> = 10_000..32_000;
 /// A directory that is removed when this value is dropped, and an address of 127.0.0.0/8 that no other
 /// cluster uses.
 pub struct Sandbox {
-    folder: PathBuf,
+    dir: PathBuf,
     ip: Ipv4Addr,
     next_port: AtomicU16,
     keep: bool,
@@ -29,15 +29,15 @@ impl Sandbox {
     /// Makes the directory. Its name contains the pid, which identifies directories left behind by a power
     /// cut.
     pub fn create(parent: &Path, name: &str) -> Result<Self> {
-        pass_on_default_signals();
+        reset_child_signals();
         let pid = process::id();
         let number = CLUSTERS.fetch_add(1, Ordering::Relaxed);
-        let folder = parent.join(format!("{name}-{pid}-{number}"));
-        std::fs::create_dir_all(folder.join("run")).during(format!("making {}", folder.display()))?;
+        let dir = parent.join(format!("{name}-{pid}-{number}"));
+        std::fs::create_dir_all(dir.join("run")).during(format!("creating {}", dir.display()))?;
         // A free port alone is not enough: another process could take it before we listen there.
         let (high, low) = (u8_of(pid / 250), u8_of(pid % 250));
         Ok(Self {
-            folder,
+            dir,
             ip: Ipv4Addr::new(127, 1 + high % 250, 1 + low, u8_of(2 + number % 250)),
             next_port: AtomicU16::new(PORTS.start),
             keep: false,
@@ -45,13 +45,13 @@ impl Sandbox {
     }
 
     /// The directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Where mounts keep their lock files.
     pub fn runtime_dir(&self) -> PathBuf {
-        self.folder.join("run")
+        self.dir.join("run")
     }
 
     /// The cluster's own address.
@@ -95,10 +95,10 @@ impl Drop for Sandbox {
             return;
         }
         // The reaper may have removed the directory before.
-        if let Err(error) = std::fs::remove_dir_all(&self.folder)
+        if let Err(error) = std::fs::remove_dir_all(&self.dir)
             && error.kind() != ErrorKind::NotFound
         {
-            eprintln!("cannot remove {}: {error}", self.folder.display());
+            eprintln!("cannot remove {}: {error}", self.dir.display());
         }
     }
 }

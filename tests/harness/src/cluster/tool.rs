@@ -8,12 +8,12 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 
 use super::device::{Dump, Status};
-use super::mount::{Fence, Options};
+use super::node::{Fence, Options};
 use super::sandbox::Sandbox;
 use crate::failure::{During, Result};
 use crate::processes::output;
 
-/// Environment variable for the directory of the mounts' lock files.
+/// Environment variable for the directory of the nodes' lock files.
 const RUNTIME_VARIABLE: &str = "OSTRAKON_RUNTIME_DIR";
 
 /// The binary, and the image that it works on.
@@ -29,7 +29,7 @@ impl Tool {
     pub fn new(binary: &Path, sandbox: &Sandbox) -> Self {
         Self {
             binary: binary.to_path_buf(),
-            image: sandbox.folder().join("volume.img"),
+            image: sandbox.dir().join("volume.img"),
             runtime_dir: sandbox.runtime_dir(),
         }
     }
@@ -106,7 +106,7 @@ impl Tool {
 
     fn json(&self, verb: &str, arguments: &[&str]) -> Result<Value> {
         let text = self.succeed(verb, arguments)?;
-        serde_json::from_str(&text).during(format!("reading the answer of {verb}: {text:?}"))
+        serde_json::from_str(&text).during(format!("reading the response of {verb}: {text:?}"))
     }
 
     /// `ostrakon mount` with these options.
@@ -114,7 +114,7 @@ impl Tool {
         self.mounting("mount", options)
     }
 
-    /// `ostrakon etcd` with the options of a mount. Its gateway listens at `clients`.
+    /// `ostrakon etcd` with the options of a node. Its gateway listens at `clients`.
     pub fn etcd_command(&self, options: &Options, clients: SocketAddr) -> Command {
         let mut command = self.mounting("etcd", options);
         command.args(["--listen-client-urls", &format!("http://{clients}")]);

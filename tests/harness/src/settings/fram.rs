@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use super::{Board, Chassis, Line, PATIENCE, SLOTS};
+use super::{Board, Chassis, Line, SLOTS, TEST_TIMEOUT};
 use crate::failure::{During, Result, ensure};
 
 const CHIP_BYTES: usize = 32 << 10;
@@ -36,7 +36,7 @@ impl Backplane<'_> {
 
     fn reset(&mut self, slot: usize) -> Result<()> {
         match self.chassis.boards[slot].take().map(drop) {
-            Some(()) => self.chassis.switch_on(slot),
+            Some(()) => self.chassis.power_on(slot),
             None => Ok(()),
         }
     }
@@ -50,13 +50,13 @@ impl Backplane<'_> {
                 self.hung = Some(id);
                 Ok(())
             }
-            _ => self.chassis.hear((id, line)),
+            _ => self.chassis.handle_line((id, line)),
         }
     }
 
     /// Gives `command` to the active board, and runs until `is_done` holds.
     fn run_until(&mut self, command: Option<&str>, is_done: impl Fn(&Self) -> bool) -> Result<()> {
-        let (deadline, mut types_at): (Instant, Instant) = (Instant::now() + PATIENCE, Instant::now());
+        let (deadline, mut types_at): (Instant, Instant) = (Instant::now() + TEST_TIMEOUT, Instant::now());
         while !is_done(self) {
             ensure(Instant::now() < deadline, || "this step has timed out".to_owned())?;
             if let (&[slot], Some(command)) = (&self.slots(|board| board.is_active)[..], command)
@@ -86,19 +86,19 @@ impl Backplane<'_> {
 }
 
 /// Plays the script, and prints the consoles. `command` makes the board of slot `A` or `B`. It runs in the
-/// empty `folder`, where the chip is `shared.img`, and the bus arbiter's lines are the bytes of `bus.img`.
+/// empty `dir`, where the chip is `shared.img`, and the bus arbiter's lines are the bytes of `bus.img`.
 ///
 /// # Errors
 /// If two boards are active, or a board does not get the expected setting.
 ///
 /// # Panics
 /// If `bus.img` cannot be written.
-pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
+pub fn play(dir: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
     let mut chip: Vec<u8> = INVENTORY.to_vec();
     chip.resize(CHIP_BYTES, 0);
-    fs::write(folder.join("shared.img"), chip).during("making a blank chip")?;
-    let bus: File = File::create(folder.join("bus.img")).during("making the bus")?;
-    bus.set_len(4).during("making the bus")?;
+    fs::write(dir.join("shared.img"), chip).during("creating a blank chip")?;
+    let bus: File = File::create(dir.join("bus.img")).during("creating the bus")?;
+    bus.set_len(4).during("creating the bus")?;
     let release_bus = |slot: usize| {
         bus.write_all_at(&[0; 2], 2 * slot as u64)
             .expect("a writable bus.img")
@@ -108,7 +108,7 @@ pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
         command(name)
     };
     let chassis: Chassis<'_> = Chassis {
-        folder,
+        dir,
         command: &boot,
         boards: [None, None],
         lines: channel(),
@@ -118,7 +118,7 @@ pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
     let mut plane: Backplane<'_> = Backplane { chassis, hung: None };
 
     println!("\nBoth boards boot from a blank chip, and the active one saves a setting");
-    (0..2).try_for_each(|slot| plane.chassis.switch_on(slot))?;
+    (0..2).try_for_each(|slot| plane.chassis.power_on(slot))?;
     let active: usize = plane.settle(Some("set fan 70"), "fan=70")?;
 
     println!("\nThe active board {} loses its power", SLOTS[active]);
@@ -127,7 +127,7 @@ pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
     plane.settle(None, "fan=70")?;
 
     println!("\nIt boots again and loads the setting, which the new leader then changes");
-    plane.chassis.switch_on(active)?;
+    plane.chassis.power_on(active)?;
     plane.settle(None, "fan=70")?;
     plane.settle(Some("set fan 40"), "fan=40")?;
 
@@ -140,7 +140,7 @@ pub fn play(folder: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
     })?;
     plane.settle(None, "fan=40")?;
 
-    let chip: Vec<u8> = fs::read(folder.join("shared.img")).during("reading the chip")?;
+    let chip: Vec<u8> = fs::read(dir.join("shared.img")).during("reading the chip")?;
     ensure(chip.starts_with(INVENTORY) && chip.len() == CHIP_BYTES, || {
         "a board wrote outside its area".to_owned()
     })?;

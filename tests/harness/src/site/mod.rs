@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Options, PATIENCE};
+use crate::cluster::{Cluster, Options, TEST_TIMEOUT};
 use crate::failure::{During, Failure, Result};
 use crate::lan::{self, Lan};
 use crate::loop_device::LoopDevice;
@@ -47,10 +47,10 @@ impl Site {
     /// Makes the hosts, and an empty filesystem. This needs root.
     pub fn new(binary: &Path, parent: &Path, name: &str) -> Result<Self> {
         let (lan, cluster) = (Lan::new(3)?, Cluster::format(binary, parent, name, 1)?);
-        let data = cluster.folder().join("data");
+        let data = cluster.dir().join("data");
         File::create(&data)
             .and_then(|file| file.set_len(DISK_BYTES))
-            .during("making the disk")?;
+            .during("creating the disk")?;
         output(
             Command::new("mkfs.ext4")
                 .args(["-q", "-E", "lazy_journal_init"])
@@ -69,12 +69,12 @@ impl Site {
     }
 
     /// The directory of this site. It is removed at the end.
-    pub fn folder(&self) -> &Path {
-        self.cluster.folder()
+    pub fn dir(&self) -> &Path {
+        self.cluster.dir()
     }
 
     fn file(&self, host: usize) -> PathBuf {
-        self.folder().join(format!("{}/{}.toml", NODES[host], self.name))
+        self.dir().join(format!("{}/{}.toml", NODES[host], self.name))
     }
 
     /// Gives both hosts this service file. Only the directory of the devices and the network are changed.
@@ -83,19 +83,19 @@ impl Site {
         let write = |path: &Path, text: &str| {
             fs::write(path, text).and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o600)))
         };
-        let map = self.folder().join("fences");
+        let map = self.dir().join("fences");
         write(&map, "10.77.0.1 plug=a\n10.77.0.2 plug=b\n").during("writing the fence map")?;
         for (host, node) in NODES.iter().enumerate() {
-            let folder = self.folder().join(node);
+            let dir = self.dir().join(node);
             let own = format!(
                 "node = {node:?}\nserver-addr = \"{}\"\nfence = [\"agent:ostrakon fence-kill\"]\nfence-map = {map:?}\n",
                 self.lan.addr(host)
             );
-            let service = local(service).replace("/dev/disk/by-id", &folder.to_string_lossy());
+            let service = local(service).replace("/dev/disk/by-id", &dir.to_string_lossy());
             let install = || {
-                fs::create_dir(&folder)?;
-                symlink(self.cluster.image(), folder.join("VOTES"))?;
-                symlink(&self.disks[host].path, folder.join("DATA"))?;
+                fs::create_dir(&dir)?;
+                symlink(self.cluster.image(), dir.join("VOTES"))?;
+                symlink(&self.disks[host].path, dir.join("DATA"))?;
                 write(&self.file(host), &service)?;
                 write(&self.file(host).with_extension("host.toml"), &own)
             };
@@ -123,7 +123,7 @@ impl Site {
             .args(more)
             .envs(
                 ["OSTRAKON_RUNTIME_DIR", "OSTRAKON_STATE_DIR", "OCF_ROOT", "SITE"]
-                    .map(|name| (name, self.folder())),
+                    .map(|name| (name, self.dir())),
             )
             .env("NODE", NODES[host])
             .env("DISK", &self.disks[host].path);
@@ -148,27 +148,27 @@ impl Site {
     }
 
     /// Runs a command of the operator on a host.
-    pub fn ask(&self, host: usize, verb: &str, more: &[&str]) -> Result<Output> {
+    pub fn try_admin(&self, host: usize, verb: &str, more: &[&str]) -> Result<Output> {
         self.command(host, verb, more)
             .output()
             .during(format!("running ostrakon {verb}"))
     }
 
     /// Runs a command of the operator, which must succeed.
-    pub fn order(&self, host: usize, verb: &str, more: &[&str]) -> Result<String> {
+    pub fn admin(&self, host: usize, verb: &str, more: &[&str]) -> Result<String> {
         output(&mut self.command(host, verb, more)).map_err(|error| self.failed(&error.to_string()))
     }
 
     /// Waits until this host sees a status as expected, and returns it.
     pub fn await_status(&self, host: usize, expected: impl Fn(&Value) -> bool) -> Result<Value> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let status =
-                serde_json::from_slice(&self.ask(host, "status", &["--json"])?.stdout).unwrap_or_default();
+            let status = serde_json::from_slice(&self.try_admin(host, "status", &["--json"])?.stdout)
+                .unwrap_or_default();
             if expected(&status) {
                 return Ok(status);
             }
-            if begun.elapsed() > PATIENCE {
+            if started_at.elapsed() > TEST_TIMEOUT {
                 return Err(self.failed(&format!("the status stays {status}")));
             }
             std::thread::sleep(Duration::from_millis(30));
@@ -193,8 +193,8 @@ impl Site {
 
     /// The newest `ostrakon run` of a host.
     pub fn ostrakon(&self, host: usize) -> Option<Pid> {
-        let mut mounts = self.cluster.mounts().iter();
-        Pid::from_raw(mounts.rfind(|mount| mount.name() == NODES[host])?.pid() as i32)
+        let mut nodes = self.cluster.nodes().iter();
+        Pid::from_raw(nodes.rfind(|node| node.name() == NODES[host])?.pid() as i32)
     }
 
     /// Kills only `ostrakon run` of a host. Its other processes exit by themselves.
@@ -222,11 +222,11 @@ impl Site {
 
     /// Everything that this host has logged.
     pub fn log(&self, host: usize) -> String {
-        fs::read_to_string(self.folder().join(format!("{}.stderr", NODES[host]))).unwrap_or_default()
+        fs::read_to_string(self.dir().join(format!("{}.stderr", NODES[host]))).unwrap_or_default()
     }
 
     /// An error with this message and the tail of both logs.
-    pub fn failed(&self, sentence: &str) -> Failure {
+    pub fn failed(&self, message: &str) -> Failure {
         let tail = |host| {
             let log = self.log(host);
             let lines = Vec::from_iter(log.lines());
@@ -236,17 +236,17 @@ impl Site {
                 lines[lines.len().saturating_sub(40)..].join("\n")
             )
         };
-        Failure::new(format!("{sentence}\n{}\n{}", tail(0), tail(1)))
+        Failure::new(format!("{message}\n{}\n{}", tail(0), tail(1)))
     }
 
     /// Kills all hosts, and checks the filesystem.
     pub fn check_filesystem(&self) -> Result<()> {
         (0..2).rev().try_for_each(|host| self.freeze(host))?;
         (0..2).try_for_each(|host| self.lan.kill(host))?;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         // The kernel unmounts after the last process has ended.
         for disk in &self.disks {
-            while disk.is_in_use() && begun.elapsed() < PATIENCE {
+            while disk.is_in_use() && started_at.elapsed() < TEST_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(10));
             }
         }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::{ADDRESS, CLIENT, Site};
-use crate::cluster::PATIENCE;
+use crate::cluster::TEST_TIMEOUT;
 use crate::failure::{Failure, Result};
 use crate::processes::output;
 
@@ -17,7 +17,7 @@ use crate::processes::output;
 const CONNECT_TIME: Duration = Duration::from_millis(10);
 
 /// A request that takes longer has failed.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
+const RESPONSE_TIME: Duration = Duration::from_secs(2);
 
 /// A service that stores numbers.
 pub struct Recipe {
@@ -106,7 +106,7 @@ impl Recipe {
 
     /// The numbers that the service has.
     pub fn numbers(&self, site: &Site) -> Result<BTreeSet<u32>> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             match site.as_client(self.read)? {
                 Ok(words) => {
@@ -115,7 +115,7 @@ impl Recipe {
                         .filter_map(|word| word.parse().ok())
                         .collect());
                 }
-                Err(error) if begun.elapsed() > PATIENCE => {
+                Err(error) if started_at.elapsed() > TEST_TIMEOUT => {
                     return Err(site.failed(&format!("reading: {error}")));
                 }
                 Err(_) => std::thread::sleep(CONNECT_TIME),
@@ -146,8 +146,8 @@ impl Writer {
         let client = || {
             lan.enter(CLIENT)?;
             let (mut last, mut longest) = (None, Duration::ZERO);
-            let begun = Instant::now();
-            while last.unwrap_or(begun).elapsed() < PATIENCE {
+            let started_at = Instant::now();
+            while last.unwrap_or(started_at).elapsed() < TEST_TIMEOUT {
                 let is_last = is_over.load(Ordering::SeqCst);
                 self.next += 1;
                 if write(self.next).is_ok() {
@@ -167,7 +167,9 @@ impl Writer {
         };
         std::thread::scope(|scope| {
             let client = scope.spawn(client);
-            let done = has_written.recv_timeout(PATIENCE).map_or(Ok(()), |()| fault());
+            let done = has_written
+                .recv_timeout(TEST_TIMEOUT)
+                .map_or(Ok(()), |()| fault());
             is_over.store(true, Ordering::SeqCst);
             let longest = client
                 .join()
@@ -180,20 +182,20 @@ impl Writer {
 /// Connects to the service.
 pub fn connect(port: u16) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&(ADDRESS, port).into(), CONNECT_TIME)?;
-    stream.set_read_timeout(Some(ANSWER_TIME))?;
+    stream.set_read_timeout(Some(RESPONSE_TIME))?;
     Ok(stream)
 }
 
 /// Sends a request, and reads until EOF.
 fn exchange(port: u16, request: &[u8], success: &str) -> io::Result<String> {
-    let (mut stream, mut answer) = (connect(port)?, Vec::new());
+    let (mut stream, mut response) = (connect(port)?, Vec::new());
     stream.write_all(request)?;
-    stream.read_to_end(&mut answer)?;
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    if answer.contains(success) {
-        Ok(answer)
+    stream.read_to_end(&mut response)?;
+    let response = String::from_utf8_lossy(&response).into_owned();
+    if response.contains(success) {
+        Ok(response)
     } else {
-        Err(io::Error::other(answer))
+        Err(io::Error::other(response))
     }
 }
 
@@ -210,8 +212,8 @@ fn query(statement: &str) -> io::Result<String> {
         &message(b""),
     ]
     .concat();
-    let answer = exchange(5432, &request, &format!("{} ", statement[..6].to_uppercase()))?;
-    Ok(answer.rsplit("concat").next().unwrap_or_default().to_owned())
+    let response = exchange(5432, &request, &format!("{} ", statement[..6].to_uppercase()))?;
+    Ok(response.rsplit("concat").next().unwrap_or_default().to_owned())
 }
 
 /// Calls etcd's gateway for JSON.

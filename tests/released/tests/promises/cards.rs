@@ -37,7 +37,7 @@ fn run_block(trial: &Trial, text: &str, card: &[u8]) -> Vec<u8> {
             .get_envs()
             .filter_map(|(name, value)| Some((name, value?))),
     );
-    output(shell.current_dir(trial.cluster.folder())).unwrap();
+    output(shell.current_dir(trial.cluster.dir())).unwrap();
     fs::read(trial.cluster.image()).unwrap()
 }
 

@@ -4,14 +4,14 @@ use std::fs;
 use std::process::Command;
 
 use ostrakon_harness::cargo::binary_under_test;
-use ostrakon_harness::cluster::MountId;
+use ostrakon_harness::cluster::NodeId;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::released::stored;
 use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
 use serde_json::Value;
 
-fn start(trial: &mut Trial, seat: u8) -> Result<MountId> {
+fn start(trial: &mut Trial, seat: u8) -> Result<NodeId> {
     trial.write(
         format!("copy{seat}"),
         stored(&format!("c0e7558b/copy{seat}.img"))?,
@@ -44,7 +44,7 @@ fn abandoned_replica_is_overwritten_and_the_pair_migrates() -> Result<()> {
     })?;
     let expected: String = String::from_utf8(stored("c0e7558b/keys.jsonl")?).unwrap();
     assert_eq!(trial.run("kv get IMAGE '' --prefix --json")?, expected.trim());
-    let replica: Vec<u8> = fs::read(trial.cluster.folder().join("copy1")).unwrap();
+    let replica: Vec<u8> = fs::read(trial.cluster.dir().join("copy1")).unwrap();
     assert!(!replica.windows(9).any(|bytes| bytes == b"abandoned"));
     Ok(())
 }

@@ -3,10 +3,10 @@
 use std::fs;
 
 use ostrakon_harness::cargo::binary_under_test;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::fronts::wait_healthy;
+use ostrakon_harness::gateways::wait_healthy;
 use ostrakon_harness::http;
 use ostrakon_harness::released::stored;
 use ostrakon_released::Trial;
@@ -283,17 +283,17 @@ fn either_replica_opens_with_its_witness() {
 
 /// Starts an etcd gateway with these options, and checks the users of the stores of 0.5.0.
 fn assert_users(trial: &mut Trial, options: &str) {
-    let front = trial.cluster.free_addr().unwrap();
-    let line = format!("etcd IMAGE --json --listen-client-urls http://{front} {options}");
+    let gateway = trial.cluster.free_addr().unwrap();
+    let line = format!("etcd IMAGE --json --listen-client-urls http://{gateway} {options}");
     trial.start(trial.command(&line)).unwrap();
-    wait_healthy(front).unwrap();
+    wait_healthy(gateway).unwrap();
     for (name, password, code) in [
         ("root", "delphi", 200),
         ("ann", "athens", 200),
         ("ann", "delphi", 400),
     ] {
         let request = json!({ "name": name, "password": password }).to_string();
-        let (found, body) = http::post(front, "/v3/auth/authenticate", &request, PATIENCE).unwrap();
+        let (found, body) = http::post(gateway, "/v3/auth/authenticate", &request, TEST_TIMEOUT).unwrap();
         assert_eq!(found, code, "{name}: {body}");
     }
 }
@@ -383,7 +383,7 @@ fn stale_replica_of_0_5_0_is_not_mistaken_for_current() {
     trial.start(trial.command(&voter)).unwrap();
     let obstacle = trial
         .cluster
-        .wait(Mark::START, PATIENCE, "an obstacle", |record| {
+        .wait(Mark::START, TEST_TIMEOUT, "an obstacle", |record| {
             record
                 .event
                 .text("obstacle")?

@@ -15,7 +15,7 @@ impl Pair {
     fn openssl(&self, line: &str) -> Result<()> {
         processes::output(
             Command::new("openssl")
-                .current_dir(&self.site.folder)
+                .current_dir(&self.site.dir)
                 .args(line.split(' ')),
         )
         .map(drop)
@@ -42,7 +42,7 @@ impl Pair {
         let ip: IpAddr = self.site.lan.addr(owner(Fault::CertificateOfOtherHost)).ip();
         fs::write(self.site.file("names", host), format!("subjectAltName=IP:{ip}")).during("the names")?;
         fs::copy(
-            self.site.folder.join(ca(Fault::CertificateOfClientsRejected)),
+            self.site.dir.join(ca(Fault::CertificateOfClientsRejected)),
             self.site.file("ca", host),
         )
         .during("the client CA")?;

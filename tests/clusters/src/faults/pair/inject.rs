@@ -13,14 +13,16 @@ use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::{lan, processes};
 use rustix::process::{Pid, Signal};
 
-use super::{CLIENT_PORT, FRONT, Fault, IMAGE_SECTORS, LEADER, Pair, WAIT_TIME, WITNESS_BYTES, within};
+use super::{
+    CLIENT_PORT, ETCD_GATEWAY, Fault, IMAGE_SECTORS, LEADER, Pair, WAIT_TIME, WITNESS_BYTES, within,
+};
 
 impl Pair {
     pub(in crate::faults) fn set_link(&self, host: usize, up: bool) -> Result<()> {
         if up {
-            self.site.lan.heal(host)
+            self.site.lan.reconnect(host)
         } else {
-            self.site.lan.sever(host)
+            self.site.lan.disconnect(host)
         }
     }
 
@@ -36,9 +38,9 @@ impl Pair {
         )
     }
 
-    pub(in crate::faults) fn set_address(&self, host: usize, is_there: bool) -> Result<()> {
+    pub(in crate::faults) fn set_address(&self, host: usize, is_installed: bool) -> Result<()> {
         let (verb, ip) = (
-            if is_there { "add" } else { "delete" },
+            if is_installed { "add" } else { "delete" },
             self.site.lan.addr(host).ip(),
         );
         self.ip(host, &format!("address {verb} {ip}/24 dev eth0"))
@@ -52,8 +54,8 @@ impl Pair {
         }
     }
 
-    pub(in crate::faults) fn set_narrow(&self, host: usize, is_narrow: bool) -> Result<()> {
-        let line = match is_narrow {
+    pub(in crate::faults) fn set_throttled(&self, host: usize, is_throttled: bool) -> Result<()> {
+        let line = match is_throttled {
             true => "qdisc add dev eth0 root tbf rate 64kbit burst 1600 latency 400ms",
             false => "qdisc delete dev eth0 root",
         };
@@ -66,8 +68,8 @@ impl Pair {
         .map(drop)
     }
 
-    pub(in crate::faults) fn set_disk(&self, host: usize, is_there: bool) -> Result<()> {
-        let sectors = if is_there { IMAGE_SECTORS } else { "1" };
+    pub(in crate::faults) fn set_disk(&self, host: usize, is_installed: bool) -> Result<()> {
+        let sectors = if is_installed { IMAGE_SECTORS } else { "1" };
         processes::run("resizepart", &[&self.loops[host].path, "1", sectors]).map(drop)
     }
 
@@ -117,17 +119,18 @@ impl Pair {
             if !may_run {
                 self.signal_gateway(host, Signal::KILL)?;
                 std::thread::sleep(Duration::from_millis(30));
-                taken = Some(self.on_host(host, || TcpListener::bind(FRONT).during("taking the port"))?);
+                taken =
+                    Some(self.on_host(host, || TcpListener::bind(ETCD_GATEWAY).during("taking the port"))?);
             }
-            *self.taken_port.lock().expect("no holder panics") = taken;
+            *self.taken_port.lock().expect("the lock is not poisoned") = taken;
             Ok(())
         })
         .map(drop)
     }
 
-    pub(in crate::faults) fn set_hook(&self, host: usize, is_there: bool) -> Result<()> {
+    pub(in crate::faults) fn set_hook(&self, host: usize, is_installed: bool) -> Result<()> {
         let hook: PathBuf = self.site.file("hook", host);
-        if is_there {
+        if is_installed {
             symlink("/bin/true", hook)
         } else {
             fs::remove_file(hook)

@@ -18,14 +18,14 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use ostrakon_harness::bench::namespace;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::fixture::namespace;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::{http, processes};
 use serde_json::{Value, json};
 
-use super::table::{Fault, Program, Row, Sign};
+use super::table::{Fault, Program, Row, Symptom};
 use super::{WAIT_TIME, within};
 
 /// The hosts, by their roles before the fault.
@@ -36,7 +36,7 @@ pub(super) const GATEWAY: usize = 2;
 const IMAGE_SECTORS: &str = "16384";
 const WITNESS_BYTES: usize = 8 << 20;
 const CLIENT_PORT: u16 = 2379;
-const FRONT: &str = "127.0.0.1:2379";
+const ETCD_GATEWAY: &str = "127.0.0.1:2379";
 
 /// The fence agent. It kills every process in the namespace of its victim.
 const POWER_SWITCH: &str = r#"#!/bin/sh
@@ -60,13 +60,13 @@ const SLOW_REQUEST_TIME: Duration = Duration::from_secs(12);
 struct Site {
     lan: Lan,
     binary: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     row: Row,
     /// The device of each host.
     devices: [String; 3],
     replicas: [String; 3],
     is_on: [AtomicBool; 3],
-    has_ended: AtomicBool,
+    has_exited: AtomicBool,
 }
 
 pub(super) struct Pair {
@@ -92,7 +92,7 @@ fn is_healthy(status: &Output) -> bool {
 
 impl Site {
     fn file(&self, name: &str, host: usize) -> PathBuf {
-        self.folder.join(format!("{name}.{host}"))
+        self.dir.join(format!("{name}.{host}"))
     }
 
     /// `ostrakon` on a host.
@@ -110,7 +110,7 @@ impl Site {
                     "sh",
                     "-c",
                     script,
-                    &self.folder.to_string_lossy(),
+                    &self.dir.to_string_lossy(),
                 ],
                 &command,
             );
@@ -170,7 +170,7 @@ impl Site {
                 "--allow-plain-http".to_owned(),
             ]),
             Program::Run => command.args([
-                format!("--fence=script:{}", self.folder.join("switch").display()),
+                format!("--fence=script:{}", self.dir.join("switch").display()),
                 format!("--fence-param={}", self.lan.namespace(host)),
             ]),
         };
@@ -206,7 +206,7 @@ impl Site {
     /// Restarts each voter 5 s after it exits, as the packaged units do.
     fn manage(&self) {
         let mut voters: [(Option<Child>, Instant); 3] = [(); 3].map(|()| (None, Instant::now()));
-        while !self.has_ended.load(Ordering::Relaxed) {
+        while !self.has_exited.load(Ordering::Relaxed) {
             for (host, (voter, due)) in voters.iter_mut().enumerate() {
                 if voter
                     .take_if(|voter| !matches!(voter.try_wait(), Ok(None)))
@@ -233,16 +233,15 @@ impl Pair {
     /// Returns when the first host serves, and the second one is started.
     pub(super) fn start(binary: &Path, row: Row) -> Result<Self> {
         // /tmp may be in memory, where a replica is never healthy.
-        let folder =
-            Path::new("/var/tmp").join(format!("ostrakon-faults-{}-{}", std::process::id(), unique()));
+        let dir = Path::new("/var/tmp").join(format!("ostrakon-faults-{}-{}", std::process::id(), unique()));
         for host in 0..row.voters() {
-            fs::create_dir_all(folder.join(format!("run.{host}"))).during("making a folder")?;
+            fs::create_dir_all(dir.join(format!("run.{host}"))).during("creating a directory")?;
         }
-        fs::write(folder.join("switch"), POWER_SWITCH).during("writing the fence agent")?;
-        fs::set_permissions(folder.join("switch"), fs::Permissions::from_mode(0o755))
+        fs::write(dir.join("switch"), POWER_SWITCH).during("writing the fence agent")?;
+        fs::set_permissions(dir.join("switch"), fs::Permissions::from_mode(0o755))
             .during("the fence agent")?;
-        fs::create_dir(folder.join("shared")).during("making a folder")?;
-        let (image, mut format) = (folder.join("shared/volume.img"), Command::new(binary));
+        fs::create_dir(dir.join("shared")).during("creating a directory")?;
+        let (image, mut format) = (dir.join("shared/volume.img"), Command::new(binary));
         format.arg("format").arg(&image).args([
             "--size=8M",
             &format!("--quorum-count={}", row.voters() - 1),
@@ -252,7 +251,7 @@ impl Pair {
         if !is_replicated {
             processes::output(format.args((row.program == Program::Etcd).then_some("--no-fence")))?;
         }
-        let mut replicas: [String; 3] = [0, 1, 2].map(|host| format!("{}/replica.{host}", folder.display()));
+        let mut replicas: [String; 3] = [0, 1, 2].map(|host| format!("{}/replica.{host}", dir.display()));
         let (mut devices, mut loops) = ([(); 3].map(|()| image.display().to_string()), Vec::new());
         // A partition can be shrunk while it is open.
         let disks: &mut [String; 3] = if is_replicated {
@@ -267,7 +266,7 @@ impl Pair {
             )
         }) {
             if is_replicated {
-                fs::write(&*device, vec![0; 8 << 20]).during("making a replica's disk")?;
+                fs::write(&*device, vec![0; 8 << 20]).during("creating a replica's disk")?;
             }
             let disk = LoopDevice::attach(Path::new(device), &["--partscan", "--direct-io=on"])?;
             processes::run("addpart", &[&disk.path, "1", "0", IMAGE_SECTORS])?;
@@ -279,19 +278,19 @@ impl Pair {
         }
         let mut witness: Option<LoopDevice> = None;
         if is_replicated {
-            let file: PathBuf = folder.join("shared/witness.img");
-            fs::write(&file, vec![0; WITNESS_BYTES]).during("making the witness")?;
+            let file: PathBuf = dir.join("shared/witness.img");
+            fs::write(&file, vec![0; WITNESS_BYTES]).during("creating the witness")?;
             witness = Some(LoopDevice::attach(&file, &["--direct-io=on"])?);
         }
         let site = Arc::new(Site {
             lan: Lan::new(3)?,
             binary: binary.to_owned(),
-            folder,
+            dir,
             row,
             devices,
             replicas,
             is_on: Default::default(),
-            has_ended: AtomicBool::new(false),
+            has_exited: AtomicBool::new(false),
         });
         let managed = Arc::clone(&site);
         let pair = Self {
@@ -314,7 +313,7 @@ impl Pair {
             pair.link_witness(false)?;
             let mut words: Vec<&str> = vec!["--copy", &pair.site.replicas[LEADER]];
             words.extend(pair.loops.is_empty().then_some("--size=8M"));
-            pair.order("mirror create", &words)?;
+            pair.admin("mirror create", &words)?;
         }
         pair.set_hook(LEADER, true)?;
         pair.set_hook(STANDBY, true)?;
@@ -322,7 +321,7 @@ impl Pair {
         pair.set_power(GATEWAY, row.voters() > 2)?;
         let leads = || {
             if row.voters() > 2 {
-                pair.order("move", &["h0"])?;
+                pair.admin("move", &["h0"])?;
             }
             pair.serves(LEADER)
         };
@@ -335,7 +334,7 @@ impl Pair {
         self.keeps_logs.store(true, Ordering::Relaxed);
         Failure::new(format!(
             "{failure}\n(the logs are in {})",
-            self.site.folder.display()
+            self.site.dir.display()
         ))
     }
 
@@ -348,17 +347,17 @@ impl Pair {
         .map(drop)
     }
 
-    fn ask(&self, host: usize, verb: &str, words: &[&str]) -> Result<Output> {
+    fn try_admin(&self, host: usize, verb: &str, words: &[&str]) -> Result<Output> {
         self.site.command(host, verb).args(words).output().during(verb)
     }
 
-    pub(super) fn order(&self, verb: &str, words: &[&str]) -> Result<String> {
+    pub(super) fn admin(&self, verb: &str, words: &[&str]) -> Result<String> {
         processes::output(self.site.command(LEADER, verb).args(words))
     }
 
     /// A number from `ostrakon kv usage`.
     fn usage(&self, name: &str) -> Result<u64> {
-        let text = self.order("kv usage", &["--json"])?;
+        let text = self.admin("kv usage", &["--json"])?;
         let number = text
             .lines()
             .find_map(|line| serde_json::from_str::<Value>(line).ok()?[name].as_u64());
@@ -366,13 +365,14 @@ impl Pair {
     }
 
     /// Fills the store beyond the warning, or until it refuses a put.
-    fn fill(&self, wholly: bool) -> Result<()> {
+    fn fill(&self, completely: bool) -> Result<()> {
         let value = "x".repeat(120_000);
         for number in 0..100 {
-            let is_enough = !wholly && self.usage("used_bytes")? * 100 >= self.usage("used_bytes_max")? * 81;
+            let is_enough =
+                !completely && self.usage("used_bytes")? * 100 >= self.usage("used_bytes_max")? * 81;
             if is_enough
                 || !self
-                    .ask(LEADER, "kv put", &[&format!("fill/{number}"), &value])?
+                    .try_admin(LEADER, "kv put", &[&format!("fill/{number}"), &value])?
                     .status
                     .success()
             {
@@ -383,24 +383,29 @@ impl Pair {
     }
 
     pub(super) fn empty(&self) -> Result<()> {
-        self.order("kv del", &["fill/", "--prefix"])?;
-        self.order("kv compact", &[&self.usage("revision")?.to_string()])
+        self.admin("kv del", &["fill/", "--prefix"])?;
+        self.admin("kv compact", &[&self.usage("revision")?.to_string()])
             .map(drop)
     }
 
-    fn call_front(&self, host: usize, call: &str, body: &Value) -> Result<Value> {
+    fn call_gateway(&self, host: usize, call: &str, body: &Value) -> Result<Value> {
         let limit = if self.site.row.fault == Fault::DiskSlow {
             SLOW_REQUEST_TIME
         } else {
             REQUEST_TIME
         };
         self.on_host(host, || {
-            let (addr, mut answer) = (FRONT.parse().during("the front's address")?, String::new());
+            let (addr, mut response) = (
+                ETCD_GATEWAY.parse().during("the gateway's address")?,
+                String::new(),
+            );
             let mut stream = http::send(addr, &format!("POST /v3/{call}"), &body.to_string(), limit)?;
-            stream.read_to_string(&mut answer).during("the front's answer")?;
+            stream
+                .read_to_string(&mut response)
+                .during("the gateway's response")?;
             let body: Value =
-                serde_json::from_str(answer.split("\r\n\r\n").last().unwrap_or("")).during(&answer)?;
-            ensure(body["header"].is_object(), || answer.clone()).map(|()| body)
+                serde_json::from_str(response.split("\r\n\r\n").last().unwrap_or("")).during(&response)?;
+            ensure(body["header"].is_object(), || response.clone()).map(|()| body)
         })
     }
 
@@ -415,11 +420,11 @@ impl Pair {
         let key = BASE64_STANDARD.encode(format!("key/{}", unique()));
         match (self.site.row.program, self.site.row.fault) {
             (Program::Etcd | Program::Replicas, Fault::RoomGone) => self
-                .call_front(host, "kv/range", &json!({ "key": key }))
+                .call_gateway(host, "kv/range", &json!({ "key": key }))
                 .map(drop),
             (Program::Etcd | Program::Replicas, _) => {
-                self.call_front(host, "kv/put", &json!({ "key": key }))?;
-                self.confirmed.lock().expect("no holder panics").push(key);
+                self.call_gateway(host, "kv/put", &json!({ "key": key }))?;
+                self.confirmed.lock().expect("the lock is not poisoned").push(key);
                 Ok(())
             }
             (Program::Run, _) => {
@@ -436,10 +441,10 @@ impl Pair {
     }
 
     /// The time from `begun` until this host, or any, has begun to serve without a further gap.
-    pub(super) fn serves_for_good(
+    pub(super) fn serves_steadily(
         &self,
         host: Option<usize>,
-        begun: Instant,
+        started_at: Instant,
         stated: Duration,
     ) -> Result<Duration> {
         let mut since = None;
@@ -450,12 +455,12 @@ impl Pair {
             };
             match served {
                 Ok(()) => {
-                    let since = *since.get_or_insert(begun.elapsed());
-                    if begun.elapsed() >= since.max(stated) + STEADY_TIME {
+                    let since = *since.get_or_insert(started_at.elapsed());
+                    if started_at.elapsed() >= since.max(stated) + STEADY_TIME {
                         return Ok(since);
                     }
                 }
-                Err(why) if begun.elapsed() > stated + WAIT_TIME => {
+                Err(why) if started_at.elapsed() > stated + WAIT_TIME => {
                     return Err(why).during("no steady service");
                 }
                 Err(_) => since = None,
@@ -478,8 +483,13 @@ impl Pair {
         self.text("metrics", host).lines().any(has)
     }
 
-    /// Whether the log, the metrics and `status` have each shown the warning, now or as `told` says.
-    pub(super) fn tells(&self, sign: &Sign, marks: [usize; 2], told: &mut [bool; 3]) -> Result<()> {
+    /// Whether the log, the metrics and `status` have each shown the warning, now or as `reported` says.
+    pub(super) fn check_reported(
+        &self,
+        symptom: &Symptom,
+        marks: [usize; 2],
+        reported: &mut [bool; 3],
+    ) -> Result<()> {
         let logs = |host: usize, words: &str| self.text("log", host)[marks[host]..].contains(words);
         let witness = self.site.row.server().unwrap_or(STANDBY);
         let lacks_successor =
@@ -487,48 +497,50 @@ impl Pair {
         let is_alone = [LEADER, STANDBY]
             .into_iter()
             .any(|host| logs(host, r#""nodes":[]"#) && lacks_successor(host));
-        let (log, metrics) = match *sign {
-            Sign::NoSuccessor => (is_alone, is_alone),
-            Sign::Unfit(host) => (
+        let (log, metrics) = match *symptom {
+            Symptom::NoSuccessor => (is_alone, is_alone),
+            Symptom::Unfit(host) => (
                 logs(host, "cannot be written"),
                 self.has_gauge(host, "ostrakon_unfit{", 1),
             ),
-            Sign::Impaired(host, part) | Sign::Degraded(host, part, _) => (
+            Symptom::Impaired(host, part) | Symptom::Degraded(host, part, _) => (
                 logs(host, &format!(r#""part":"{part}","message""#)),
                 self.has_gauge(host, &format!(r#"part="{part}""#), 1),
             ),
-            Sign::Room(words) => (logs(LEADER, words), self.has_gauge(LEADER, r#"part="room""#, 1)),
+            Symptom::Room(words) => (logs(LEADER, words), self.has_gauge(LEADER, r#"part="room""#, 1)),
         };
         // `status` is the expensive part, so it waits for a first sign.
-        ensure(log || metrics || told.contains(&true), || {
-            "no sign in the log or the metrics".to_owned()
+        ensure(log || metrics || reported.contains(&true), || {
+            "no warning in the log or the metrics".to_owned()
         })?;
-        let status = self.ask(witness, "status", &["--require-successor"])?;
+        let status = self.try_admin(witness, "status", &["--require-successor"])?;
         let text = String::from_utf8_lossy(&status.stdout);
-        let shows = match sign {
-            Sign::Room(words) | Sign::Degraded(_, _, words) => text.contains(words),
+        let shows = match symptom {
+            Symptom::Room(words) | Symptom::Degraded(_, _, words) => text.contains(words),
             // A leader with a slow disk may continue, and have a successor.
-            Sign::Impaired(_, "disk") if text.contains("the shared disk") => true,
-            Sign::NoSuccessor | Sign::Unfit(_) | Sign::Impaired(..) => status.status.code() == Some(6),
+            Symptom::Impaired(_, "disk") if text.contains("the shared disk") => true,
+            Symptom::NoSuccessor | Symptom::Unfit(_) | Symptom::Impaired(..) => {
+                status.status.code() == Some(6)
+            }
         };
         let shows = shows && !is_healthy(&status);
-        *told = [told[0] || log, told[1] || metrics, told[2] || shows];
-        ensure(*told == [true; 3], || {
-            format!("log, metrics, status: {told:?}; status says: {text}")
+        *reported = [reported[0] || log, reported[1] || metrics, reported[2] || shows];
+        ensure(*reported == [true; 3], || {
+            format!("log, metrics, status: {reported:?}; status says: {text}")
         })
     }
 
     /// Whether a host leads, each other one could take over, and nothing is impaired.
-    pub(super) fn is_whole(&self) -> Result<()> {
+    pub(super) fn is_recovered(&self) -> Result<()> {
         let successors: u8 = self.site.row.voters() as u8 - 1 - u8::from(self.site.row.has_plain_voter());
         for host in [LEADER, STANDBY] {
-            let is_well = !self.has_gauge(host, "ostrakon_impaired{", 1)
+            let host_is_healthy = !self.has_gauge(host, "ostrakon_impaired{", 1)
                 && self.has_gauge(host, "_successors{", successors);
-            ensure(is_well, || {
+            ensure(host_is_healthy, || {
                 format!("host {host} is impaired, or knows of no successor")
             })?;
         }
-        let status = self.ask(LEADER, "status", &["--require-successor"])?;
+        let status = self.try_admin(LEADER, "status", &["--require-successor"])?;
         ensure(status.status.success() && is_healthy(&status), || {
             format!("status says: {}", String::from_utf8_lossy(&status.stdout))
         })
@@ -536,38 +548,41 @@ impl Pair {
 
     /// Reads all keys through each gateway.
     pub(super) fn has_every_key(&self) -> Result<()> {
-        let confirmed = self.confirmed.lock().expect("no holder panics").clone();
+        let confirmed = self.confirmed.lock().expect("the lock is not poisoned").clone();
         let range =
             json!({ "key": BASE64_STANDARD.encode("key/"), "range_end": BASE64_STANDARD.encode("key0") });
         for host in [LEADER, STANDBY]
             .into_iter()
             .filter(|_| self.site.row.program != Program::Run)
         {
-            let mut answer = Value::Null;
-            within(WAIT_TIME, "each front", || {
-                self.call_front(host, "kv/range", &range).map(|all| answer = all)
+            let mut response = Value::Null;
+            within(WAIT_TIME, "each gateway", || {
+                self.call_gateway(host, "kv/range", &range)
+                    .map(|all| response = all)
             })?;
-            let found = answer["kvs"].as_array().cloned().unwrap_or_default();
+            let found = response["kvs"].as_array().cloned().unwrap_or_default();
             let lost = confirmed
                 .iter()
                 .find(|key| found.iter().all(|entry| entry["key"] != **key));
-            ensure(lost.is_none(), || format!("the confirmed key {lost:?} is lost"))?;
+            ensure(lost.is_none(), || {
+                format!("the acknowledged key {lost:?} is lost")
+            })?;
         }
         Ok(())
     }
 
     pub(super) fn drill(&self) -> Result<()> {
-        self.order("drill", &["--wait-ms", &WAIT_TIME.as_millis().to_string()])
+        self.admin("drill", &["--wait-ms", &WAIT_TIME.as_millis().to_string()])
             .map(drop)
     }
 }
 
 impl Drop for Pair {
     fn drop(&mut self) {
-        self.site.has_ended.store(true, Ordering::Relaxed);
+        self.site.has_exited.store(true, Ordering::Relaxed);
         let _ = self.manager.take().map(JoinHandle::join);
         if !self.keeps_logs.load(Ordering::Relaxed) {
-            let _ = fs::remove_dir_all(&self.site.folder);
+            let _ = fs::remove_dir_all(&self.site.dir);
         }
     }
 }

@@ -36,9 +36,9 @@ impl Pair {
     }
 
     fn drill_broken_service(&self) -> Result<()> {
-        let flag: PathBuf = self.site.folder.join(format!("work.{STANDBY}.broken"));
+        let flag: PathBuf = self.site.dir.join(format!("work.{STANDBY}.broken"));
         fs::write(&flag, "").during("breaking the service")?;
-        let drill: Output = self.ask(LEADER, "drill", &[])?;
+        let drill: Output = self.try_admin(LEADER, "drill", &[])?;
         ensure(
             !drill.status.success() && printed(&drill).contains("failed on h1."),
             || printed(&drill),
@@ -75,7 +75,7 @@ impl Pair {
         within(WAIT_TIME, "a clone record", || {
             ensure(self.has_gauge(STANDBY, r#"part="shared_disk""#, 1), String::new)
         })?;
-        let status: String = printed(&self.ask(STANDBY, "status", &[])?);
+        let status: String = printed(&self.try_admin(STANDBY, "status", &[])?);
         let is_explained: bool = status.contains("outdated clone") && status.contains("another volume");
         ensure(is_explained && self.serves(STANDBY).is_err(), || status.clone())?;
         for line in remedies(&status, true) {

@@ -19,8 +19,8 @@ const DIAGNOSTICS: [&str; 3] = ["status", "check", "dump"];
 pub(super) fn remedies(text: &str, is_lost: bool) -> Vec<String> {
     text.lines()
         .flat_map(|line| line.trim_start_matches([' ', '-', '>']).split(". "))
-        .filter(|sentence| is_lost || !sentence.starts_with("If "))
-        .flat_map(|sentence| sentence.split("`ostrakon ").skip(1))
+        .filter(|message| is_lost || !message.starts_with("If "))
+        .flat_map(|message| message.split("`ostrakon ").skip(1))
         .filter_map(|rest| Some(rest.split_once('`')?.0.to_owned()))
         .filter(|line| !DIAGNOSTICS.iter().any(|verb| line.starts_with(verb)))
         .collect()
@@ -33,8 +33,8 @@ pub(super) fn printed(output: &Output) -> String {
 impl Pair {
     /// The leader, if `status` on this host calls the cluster healthy.
     pub(in crate::faults) fn healthy_leader(&self, host: usize) -> Result<usize> {
-        let status: Value =
-            serde_json::from_slice(&self.ask(host, "status", &["--json"])?.stdout).during("the status")?;
+        let status: Value = serde_json::from_slice(&self.try_admin(host, "status", &["--json"])?.stdout)
+            .during("the status")?;
         (0..self.site.row.voters())
             .find(|&it| {
                 status["verdict"] == "healthy" && status["server_addr"] == self.site.lan.addr(it).to_string()
@@ -81,12 +81,12 @@ impl Pair {
 
     /// The commands that `status` and `check` advise on this host, and `move` if it must refuse.
     fn advice(&self, host: usize, with_refusal: bool) -> Result<Vec<String>> {
-        let mut text: String = printed(&self.ask(host, "status", &[])?);
+        let mut text: String = printed(&self.try_admin(host, "status", &[])?);
         text += &printed(&self.site.voter(host, "check").output().during("check")?);
         // That list is the same for every cluster, and no remedy for a fault.
         text.truncate(text.find("Only you can confirm:").unwrap_or(text.len()));
         for verb in ["move", "drill"].into_iter().filter(|_| with_refusal) {
-            let output: Output = self.ask(host, verb, &[])?;
+            let output: Output = self.try_admin(host, verb, &[])?;
             ensure(output.status.code() == Some(REFUSED), || {
                 format!("expected {verb} to refuse: {}", printed(&output))
             })?;
@@ -121,7 +121,7 @@ impl Pair {
 
     /// Moves to the standby from its own host, where the command cannot see a firewall.
     pub(in crate::faults) fn fail_to_move(&self) -> Result<()> {
-        let output: Output = self.ask(STANDBY, "move", &[])?;
+        let output: Output = self.try_admin(STANDBY, "move", &[])?;
         let text: String = printed(&output);
         // On a slow machine, a probe may come first.
         let is_explained: bool = text.contains("has handed back") || text.contains("cannot connect to");

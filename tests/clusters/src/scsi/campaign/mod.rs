@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ostrakon_clusters::dice::Dice;
+use ostrakon_clusters::rng::Rng;
 use ostrakon_harness::failure::Result;
 
 use super::image::Kernel;
@@ -18,14 +18,14 @@ use round::Round;
 /// After this time a round begins no more faults.
 const ROUND: Duration = Duration::from_secs(6 * 60);
 
-/// Causes random faults while the leader's program writes to ext4 or XFS.
+/// Injects random faults while the leader's program writes to ext4 or XFS.
 ///
 /// Each round has its own seed, which chooses the fence, the filesystem, the paths and the faults.
 /// The timing differs from run to run. The campaign fails if the target sees a write of an earlier
-/// leader, if a durable record is lost, if the filesystem is damaged, or if no leader comes back.
+/// leader, if a durable record is lost, if the filesystem is corrupt, or if no leader is elected.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// How long to cause faults
+    /// How long to inject faults
     #[arg(long, default_value_t = 12)]
     minutes: u64,
     /// The seed of the first round. Each further round has the next one
@@ -53,14 +53,14 @@ pub(super) fn run(options: &Options, kernel: &Kernel, ostrakon: &Path, verbose: 
     let end = Instant::now() + Duration::from_secs(60 * options.minutes);
     let mut seed = options.seed;
     while let Some(left) = end.checked_duration_since(Instant::now()) {
-        let (begun, mut dice, mut counts) = (Instant::now(), Dice::new(seed), Counts::default());
-        let setup = Setup::choose(&mut dice, options.fence);
+        let (started_at, mut rng, mut counts) = (Instant::now(), Rng::new(seed), Counts::default());
+        let setup = Setup::choose(&mut rng, options.fence);
         println!("seed {seed}: {setup:?}");
         let round = Round::start(kernel, ostrakon, verbose, &setup, &mut counts)?;
-        let played = round.play(&mut dice, left.min(ROUND));
+        let played = round.play(&mut rng, left.min(ROUND));
         println!(
             "  {} s, longest recovery {} s, {:?}",
-            begun.elapsed().as_secs(),
+            started_at.elapsed().as_secs(),
             counts.longest_recovery.as_secs(),
             counts.by_name
         );

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use ostrakon_clusters::dice::Dice;
+use ostrakon_clusters::rng::Rng;
 
 use super::super::scenarios::WATCHDOG;
 use super::proxy::Disk;
 
 const AGENT: &str = "--fence agent:fence_moody --fence-map /etc/fences";
 
-pub(super) fn pick<T: Copy>(dice: &mut Dice, choices: &[T]) -> T {
-    choices[dice.index(choices.len())]
+pub(super) fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.index(choices.len())]
 }
 
 /// A time up to one of these limits in milliseconds. So short times are frequent.
-pub(super) fn time(dice: &mut Dice, limits: &[u64]) -> Duration {
-    let limit = pick(dice, limits);
-    Duration::from_millis(dice.below(limit))
+pub(super) fn time(rng: &mut Rng, limits: &[u64]) -> Duration {
+    let limit = pick(rng, limits);
+    Duration::from_millis(rng.below(limit))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
@@ -27,7 +27,7 @@ pub(super) enum Fence {
     Watchdog,
     /// The agent, the lease and the watchdog
     Both,
-    /// An agent that only says "off". The only fault is then a long pause of the leader, and the
+    /// An agent that falsely reports "off". The only fault is then a long pause of the leader, and the
     /// campaign must fail
     Liar,
 }
@@ -49,7 +49,7 @@ pub(super) struct Setup {
     /// The features of the multipath devices. Without any, each disk has one path.
     multipath: &'static str,
     /// Whether iSCSI gives up a silent path after 4 s, and not after 130 s.
-    pub(super) hasty: bool,
+    pub(super) short_timeouts: bool,
     /// Whether the filesystem is on a linear device on top of the disk.
     linear: bool,
     /// The option that names the data disk.
@@ -60,9 +60,9 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    pub(super) fn choose(dice: &mut Dice, fence: Option<Fence>) -> Self {
+    pub(super) fn choose(rng: &mut Rng, fence: Option<Fence>) -> Self {
         let any = pick(
-            dice,
+            rng,
             &[
                 Fence::Agent,
                 Fence::Agent,
@@ -80,13 +80,13 @@ impl Setup {
         };
         Self {
             fence,
-            filesystem: pick(dice, &["ext4", "xfs"]),
-            multipath: pick(dice, &["", features]),
-            hasty: pick(dice, &[true, true, false]),
-            linear: pick(dice, &[false, false, true]),
-            named: pick(dice, &["--disk /dev/lun", "--disk /dev/data"]),
+            filesystem: pick(rng, &["ext4", "xfs"]),
+            multipath: pick(rng, &["", features]),
+            short_timeouts: pick(rng, &[true, true, false]),
+            linear: pick(rng, &[false, false, true]),
+            named: pick(rng, &["--disk /dev/lun", "--disk /dev/data"]),
             mounter: pick(
-                dice,
+                rng,
                 &[
                     Mounter::Program,
                     Mounter::Hook,
@@ -94,8 +94,8 @@ impl Setup {
                     Mounter::Ostrakon,
                 ],
             ),
-            on_exit: pick(dice, &["resign", "resign", "restart", "leave"]),
-            restart_seconds: pick(dice, &[0, 1, 5]),
+            on_exit: pick(rng, &["resign", "resign", "restart", "leave"]),
+            restart_seconds: pick(rng, &[0, 1, 5]),
         }
     }
 
@@ -141,22 +141,22 @@ impl Setup {
         )
     }
 
-    pub(super) fn fault(&self, dice: &mut Dice) -> Fault {
-        let disk = pick(dice, &[Disk::Volume, Disk::Data]);
-        let whom = pick(
-            dice,
+    pub(super) fn fault(&self, rng: &mut Rng) -> Fault {
+        let disk = pick(rng, &[Disk::Volume, Disk::Data]);
+        let target = pick(
+            rng,
             &[
                 "main", "main", "main", "all", "scribe", "1", "2", "3", "4", "steward",
             ],
         );
-        let mood = pick(dice, &["exit 1", "sleep 5", "sleep 40"]);
-        let fault = match dice.below(34) {
-            0..3 => Fault::Terminate(pick(dice, &["main", "main", "main", whom])),
-            3..6 => Fault::Kill(whom),
-            6..8 => Fault::Stop(whom),
+        let mode = pick(rng, &["exit 1", "sleep 5", "sleep 40"]);
+        let fault = match rng.below(34) {
+            0..3 => Fault::Terminate(pick(rng, &["main", "main", "main", target])),
+            3..6 => Fault::Kill(target),
+            6..8 => Fault::Stop(target),
             8 => Fault::Pause,
             9..13 => Fault::Cut(pick(
-                dice,
+                rng,
                 &[
                     &["volume"][..],
                     &["data"],
@@ -167,21 +167,21 @@ impl Setup {
             13 | 14 => Fault::Cut(&["cable"]),
             15 => Fault::Reset(disk),
             // Less than --io-timeout-ms, with margin for a busy machine.
-            16..19 => Fault::Slow(disk, dice.below(3200)),
+            16..19 => Fault::Slow(disk, rng.below(3200)),
             19 => Fault::Mute(disk),
             20 => Fault::HangIscsid,
-            21 => pick(dice, &[Fault::PowerOff, Fault::Reboot]),
+            21 => pick(rng, &[Fault::PowerOff, Fault::Reboot]),
             22..25 => Fault::Intrude,
             25 => Fault::Peek,
             26..29 => Fault::Move,
             29 | 30 => Fault::Standby,
             31 => Fault::Maintenance,
-            _ => Fault::Mood(mood),
+            _ => Fault::AgentMode(mode),
         };
         match (fault, self.fence) {
             // A watchdog pauses with its virtual machine.
-            (Fault::Pause, Fence::Watchdog | Fence::Both) | (Fault::Mood(_), Fence::Watchdog) => {
-                self.fault(dice)
+            (Fault::Pause, Fence::Watchdog | Fence::Both) | (Fault::AgentMode(_), Fence::Watchdog) => {
+                self.fault(rng)
             }
             _ => fault,
         }
@@ -214,7 +214,7 @@ pub(super) enum Fault {
     PowerOff,
     Reboot,
     /// The fence agent of this host first runs this command.
-    Mood(&'static str),
+    AgentMode(&'static str),
 }
 
 impl Fault {

@@ -172,14 +172,14 @@ fn forward(
         .connections
         .push(guest.try_clone()?);
 
-    let (answers, mut back, shared) = (target.clone(), guest.try_clone()?, state.clone());
+    let (responses, mut back, shared) = (target.clone(), guest.try_clone()?, state.clone());
     spawn(move || {
         let mut buffer = vec![0; 1 << 16];
-        while let Ok(length @ 1..) = (&*answers).read(&mut buffer) {
+        while let Ok(length @ 1..) = (&*responses).read(&mut buffer) {
             while lock(&shared).routes[host][disk].mute {
                 sleep(Duration::from_millis(20));
             }
-            // The target must go on even if the guest is gone.
+            // The target must continue even if the guest is gone.
             let _ = back.write_all(&buffer[..length]);
         }
         back.shutdown(Shutdown::Both)

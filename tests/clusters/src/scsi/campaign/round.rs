@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ostrakon_clusters::dice::Dice;
+use ostrakon_clusters::rng::Rng;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::output;
 
@@ -23,7 +23,7 @@ use crate::console::OFF;
 const FILESYSTEM_MIB: u64 = 304;
 
 /// Longest time without a working program when all faults are over. It includes a boot.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TEST_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Events of ostrakon at which faults are aimed.
 const STEPS: [&str; 7] = [
@@ -63,7 +63,7 @@ pub(super) struct Round<'a> {
     world: World,
     setup: &'a Setup,
     counts: &'a mut Counts,
-    begun: Instant,
+    started_at: Instant,
     log: File,
     /// Number of durable records of each term, and when the last one was reported.
     durable: BTreeMap<usize, (usize, Instant)>,
@@ -84,7 +84,7 @@ impl<'a> Round<'a> {
         let mut world = lab::world(kernel, ostrakon, (FILESYSTEM_MIB + 1) << 20, verbose)?;
         let proxy = Proxy::start(world.target.port)?;
         world.portals = proxy.ports;
-        world.variables = if setup.hasty { "HASTY=1" } else { "" }.to_owned();
+        world.variables = if setup.short_timeouts { "HASTY=1" } else { "" }.to_owned();
 
         let data = world.target.disk("data");
         match setup.filesystem {
@@ -106,30 +106,30 @@ impl<'a> Round<'a> {
                 .arg(world.target.disk("volume")),
         )?;
 
-        let log = File::create(world.sandbox.folder().join("log")).during("making the log")?;
-        let begun = Instant::now();
+        let log = File::create(world.sandbox.dir().join("log")).during("creating the log")?;
+        let started_at = Instant::now();
         Ok(Self {
             hosts: [boot(&world, 0)?, boot(&world, 1)?],
             proxy,
             world,
             setup,
             counts,
-            begun,
+            started_at,
             log,
             durable: BTreeMap::new(),
-            leader: (0, begun),
+            leader: (0, started_at),
             steps: 0,
         })
     }
 
     /// Plays the round. If it fails, its directory stays, with the log and the disks.
-    pub(super) fn play(mut self, dice: &mut Dice, length: Duration) -> Result<()> {
+    pub(super) fn play(mut self, rng: &mut Rng, length: Duration) -> Result<()> {
         let mut played = self.recover(true);
-        while played.is_ok() && self.begun.elapsed() < length {
+        while played.is_ok() && self.started_at.elapsed() < length {
             played = if self.setup.has_liar() {
                 self.pause_leader()
             } else {
-                self.episode(dice)
+                self.episode(rng)
             };
         }
         let played = played.and_then(|()| self.check_filesystem());
@@ -137,7 +137,7 @@ impl<'a> Round<'a> {
         let writers = std::mem::take(&mut self.proxy.state().writers);
         self.counts.add("writes", writers.writes);
         self.counts.add("terms", writers.terms);
-        self.counts.add("changes of host", writers.host_changes);
+        self.counts.add("host changes", writers.host_changes);
         self.counts.add(
             "durable records",
             self.durable.values().map(|(count, _)| count).sum(),
@@ -145,22 +145,22 @@ impl<'a> Round<'a> {
         played.map_err(|failure| {
             self.note(Instant::now(), &format!("FAILED: {failure}"));
             self.world.sandbox.keep();
-            self.world.reaper.keep_folder();
+            self.world.reaper.keep_dir();
             Failure::new(format!(
                 "{failure}; see {}",
-                self.world.sandbox.folder().join("log").display()
+                self.world.sandbox.dir().join("log").display()
             ))
         })
     }
 
     /// Causes up to four faults that overlap, ends them, and waits for a leader.
-    fn episode(&mut self, dice: &mut Dice) -> Result<()> {
+    fn episode(&mut self, rng: &mut Rng) -> Result<()> {
         let (mut faults, steps) = (Vec::new(), self.steps);
-        for _ in 0..pick(dice, &[1, 2, 2, 3, 3, 4]) {
-            let fault = self.setup.fault(dice);
-            let is_leader = (dice.below(4) > 0) != matches!(fault, Fault::Mood(_) | Fault::Peek);
+        for _ in 0..pick(rng, &[1, 2, 2, 3, 3, 4]) {
+            let fault = self.setup.fault(rng);
+            let is_leader = (rng.below(4) > 0) != matches!(fault, Fault::AgentMode(_) | Fault::Peek);
             let host = self.leader.0 ^ usize::from(!is_leader);
-            let hosts = if fault.may_hit_both() && dice.below(4) == 0 {
+            let hosts = if fault.may_hit_both() && rng.below(4) == 0 {
                 2
             } else {
                 1
@@ -174,31 +174,31 @@ impl<'a> Round<'a> {
                 self.set(host, fault, true);
                 faults.push((host, fault));
             }
-            if dice.below(2) == 0 {
+            if rng.below(2) == 0 {
                 // The next fault hits a step of a stop or of a failover.
-                let steps = self.steps + 1 + dice.index(4);
-                self.pass_until(Duration::from_secs(6), |round| round.steps >= steps)?;
+                let steps = self.steps + 1 + rng.index(4);
+                self.run_until(Duration::from_secs(6), |round| round.steps >= steps)?;
             } else {
-                self.pass(time(dice, &[100, 1500, 6000]))?;
+                self.run_for(time(rng, &[100, 1500, 6000]))?;
             }
         }
-        if dice.below(2) == 0 {
+        if rng.below(2) == 0 {
             // A write that waits for its path does harm only after the next program has begun.
             let terms = self.durable.len();
-            self.pass_until(Duration::from_secs(7), |round| round.durable.len() > terms)?;
+            self.run_until(Duration::from_secs(7), |round| round.durable.len() > terms)?;
             let is_over =
                 |round: &Self| round.durable.len() > terms || (round.works() && round.steps == steps);
-            self.pass_until(Duration::from_secs(25), is_over)?;
+            self.run_until(Duration::from_secs(25), is_over)?;
         } else {
-            self.pass(time(dice, &[500, 5000, 20_000]))?;
+            self.run_for(time(rng, &[500, 5000, 20_000]))?;
         }
         while !faults.is_empty() {
-            let (host, fault) = faults.swap_remove(dice.index(faults.len()));
+            let (host, fault) = faults.swap_remove(rng.index(faults.len()));
             self.set(host, fault, false);
-            self.pass(time(dice, &[100, 2000]))?;
+            self.run_for(time(rng, &[100, 2000]))?;
         }
         // Some episodes begin in the middle of a failover.
-        match dice.below(8) {
+        match rng.below(8) {
             0 | 1 => Ok(()),
             choice => self.recover(choice > 2),
         }
@@ -210,9 +210,9 @@ impl<'a> Round<'a> {
         let host = self.leader.0;
         self.counts.add("Pause", 1);
         self.set(host, Fault::Pause, true);
-        self.pass_until(PATIENCE, |round| round.leader.0 != host)?;
+        self.run_until(TEST_TIMEOUT, |round| round.leader.0 != host)?;
         self.set(host, Fault::Pause, false);
-        self.pass(Duration::from_secs(10))?;
+        self.run_for(Duration::from_secs(10))?;
         self.recover(true)
     }
 
@@ -240,48 +240,48 @@ impl<'a> Round<'a> {
         let guest = &mut self.hosts[host].guest;
         // This fails if the host has just been switched off.
         let _ = match (fault, begins) {
-            (Fault::Terminate(whom), true) => guest.type_in(&format!("service signal TERM {whom}")),
-            (Fault::Kill(whom), true) => guest.type_in(&format!("service signal KILL {whom}")),
-            (Fault::Stop(whom), true) => guest.type_in(&format!("service signal STOP {whom}")),
-            (Fault::Stop(_), false) => guest.type_in("service signal CONT all"),
-            (Fault::Pause, _) => guest.order(if begins { "stop" } else { "cont" }),
+            (Fault::Terminate(target), true) => guest.send_line(&format!("service signal TERM {target}")),
+            (Fault::Kill(target), true) => guest.send_line(&format!("service signal KILL {target}")),
+            (Fault::Stop(target), true) => guest.send_line(&format!("service signal STOP {target}")),
+            (Fault::Stop(_), false) => guest.send_line("service signal CONT all"),
+            (Fault::Pause, _) => guest.send_command(if begins { "stop" } else { "cont" }),
             (Fault::Cut(links), _) => {
                 let state = if begins { "off" } else { "on" };
                 links
                     .iter()
-                    .try_for_each(|link| guest.order(&format!("set_link {link} {state}")))
+                    .try_for_each(|link| guest.send_command(&format!("set_link {link} {state}")))
             }
-            (Fault::HangIscsid, true) => guest.type_in("killall -STOP iscsid"),
-            (Fault::HangIscsid, false) => guest.type_in("killall -CONT iscsid"),
-            (Fault::Intrude, true) => guest.type_in(INTRUDE),
-            (Fault::Intrude, false) => guest.type_in("touch /tmp/leave"),
-            (Fault::Peek, true) => guest.type_in(PEEK),
-            (Fault::Move, true) => guest.type_in(&steer("move")),
-            (Fault::Standby, true) => guest.type_in(&steer("standby --node host$HOST")),
-            (Fault::Maintenance, true) => guest.type_in(&steer("maintenance")),
-            (Fault::Standby, false) => guest.type_in(&steer(NO_STANDBY)),
-            (Fault::Maintenance, false) => guest.type_in(&steer(NO_MAINTENANCE)),
-            (Fault::PowerOff, true) => guest.order("quit"),
-            (Fault::Reboot, true) => guest.type_in("reboot -f &"),
-            (Fault::Mood(mood), true) => guest.type_in(&format!("echo {mood} >/tmp/mood")),
-            (Fault::Mood(_), false) => guest.type_in(": >/tmp/mood"),
+            (Fault::HangIscsid, true) => guest.send_line("killall -STOP iscsid"),
+            (Fault::HangIscsid, false) => guest.send_line("killall -CONT iscsid"),
+            (Fault::Intrude, true) => guest.send_line(INTRUDE),
+            (Fault::Intrude, false) => guest.send_line("touch /tmp/leave"),
+            (Fault::Peek, true) => guest.send_line(PEEK),
+            (Fault::Move, true) => guest.send_line(&admin_command("move")),
+            (Fault::Standby, true) => guest.send_line(&admin_command("standby --node host$HOST")),
+            (Fault::Maintenance, true) => guest.send_line(&admin_command("maintenance")),
+            (Fault::Standby, false) => guest.send_line(&admin_command(NO_STANDBY)),
+            (Fault::Maintenance, false) => guest.send_line(&admin_command(NO_MAINTENANCE)),
+            (Fault::PowerOff, true) => guest.send_command("quit"),
+            (Fault::Reboot, true) => guest.send_line("reboot -f &"),
+            (Fault::AgentMode(mode), true) => guest.send_line(&format!("echo {mode} >/tmp/mood")),
+            (Fault::AgentMode(_), false) => guest.send_line(": >/tmp/mood"),
             _ => Ok(()),
         };
     }
 
     /// Waits until a program makes records durable, and if asked until both hosts are up.
     fn recover(&mut self, both: bool) -> Result<()> {
-        let begun = Instant::now();
-        let mut reminded = begun;
+        let started_at = Instant::now();
+        let mut retried_at = started_at;
         loop {
-            self.pass(Duration::from_millis(200))?;
-            let works = self.leader.1 > begun + Duration::from_secs(1) && self.works();
+            self.run_for(Duration::from_millis(200))?;
+            let works = self.leader.1 > started_at + Duration::from_secs(1) && self.works();
             let is_up = self.hosts.iter().all(|host| host.power == Power::Up);
             if works && (is_up || !both) {
-                self.counts.longest_recovery = self.counts.longest_recovery.max(begun.elapsed());
+                self.counts.longest_recovery = self.counts.longest_recovery.max(started_at.elapsed());
                 return Ok(());
             }
-            if !works && is_up && reminded.elapsed() > Duration::from_secs(45) {
+            if !works && is_up && retried_at.elapsed() > Duration::from_secs(45) {
                 let lasting = [Fault::Standby, Fault::Maintenance];
                 // The command that ended one of these may have found no server.
                 for (host, fault) in [0, 1]
@@ -290,15 +290,15 @@ impl<'a> Round<'a> {
                 {
                     self.set(host, fault, false);
                 }
-                reminded = Instant::now();
+                retried_at = Instant::now();
             }
-            ensure(begun.elapsed() < PATIENCE, || {
+            ensure(started_at.elapsed() < TEST_TIMEOUT, || {
                 let what = if works {
                     "a host does not boot"
                 } else {
-                    "no program works"
+                    "no program is writing"
                 };
-                format!("{what}, {} s after the last fault", PATIENCE.as_secs())
+                format!("{what}, {} s after the last fault", TEST_TIMEOUT.as_secs())
             })?;
         }
     }
@@ -308,16 +308,16 @@ impl<'a> Round<'a> {
         self.leader.1.elapsed() < Duration::from_secs(2)
     }
 
-    fn pass(&mut self, time: Duration) -> Result<()> {
-        self.pass_until(time, |_| false)
+    fn run_for(&mut self, time: Duration) -> Result<()> {
+        self.run_until(time, |_| false)
     }
 
     /// Lets at most this time pass, and checks what happens meanwhile.
-    fn pass_until(&mut self, time: Duration, is_done: impl Fn(&Self) -> bool) -> Result<()> {
+    fn run_until(&mut self, time: Duration, is_done: impl Fn(&Self) -> bool) -> Result<()> {
         let end = Instant::now() + time;
         loop {
-            self.tend(0)?;
-            self.tend(1)?;
+            self.supervise(0)?;
+            self.supervise(1)?;
             if let Some(violation) = &self.proxy.state().writers.violation {
                 return Err(Failure::new(violation));
             }
@@ -329,9 +329,9 @@ impl<'a> Round<'a> {
     }
 
     /// Reads a host's output, and boots it when it is off.
-    fn tend(&mut self, index: usize) -> Result<()> {
+    fn supervise(&mut self, index: usize) -> Result<()> {
         let host = &mut self.hosts[index];
-        let lines = host.guest.said()[host.read..].to_vec();
+        let lines = host.guest.output_lines()[host.read..].to_vec();
         host.read += lines.len();
         for line in lines {
             self.note(line.at, &format!("host {}: {}", index + 1, line.text));
@@ -342,11 +342,11 @@ impl<'a> Round<'a> {
                     let (prepare, service) = (self.setup.prepare(), self.setup.service(index));
                     let _ = host
                         .guest
-                        .type_in(&format!("{prepare} || reboot -f; {service} echo PREPARED"));
+                        .send_line(&format!("{prepare} || reboot -f; {service} echo PREPARED"));
                 }
                 "PREPARED" => host.power = Power::Up,
                 OFF => host.power = Power::Off(line.at + Duration::from_secs(1)),
-                text => self.hear(index, text, line.at)?,
+                text => self.check_line(index, text, line.at)?,
             }
         }
         if matches!(self.hosts[index].power, Power::Off(until) if until < Instant::now()) {
@@ -361,7 +361,7 @@ impl<'a> Round<'a> {
     }
 
     /// Checks a line of the program `scribe`. The dot shows that the line is complete.
-    fn hear(&mut self, host: usize, text: &str, at: Instant) -> Result<()> {
+    fn check_line(&mut self, host: usize, text: &str, at: Instant) -> Result<()> {
         let [word, term, number, "."] = text.split(' ').collect::<Vec<_>>()[..] else {
             return Ok(());
         };
@@ -390,20 +390,20 @@ impl<'a> Round<'a> {
         self.recover(false)?;
         for host in &self.hosts {
             // This fails if the host is off already.
-            let _ = host.guest.order("quit");
+            let _ = host.guest.send_command("quit");
         }
         let last = self.durable.keys().max().copied().unwrap_or(1);
         let mut guest = Guest::boot(&self.world, self.leader.0)?;
         guest.wait("READY")?;
         let filesystem = self.setup.filesystem;
-        guest.must(&format!(
+        guest.run_ok(&format!(
             "prepare {filesystem} && mount -t {filesystem} /dev/data /data"
         ))?;
-        guest.type_in(&format!("OSTRAKON_TERM={} scribe write &", last + 1))?;
+        guest.send_line(&format!("OSTRAKON_TERM={} scribe write &", last + 1))?;
         guest.wait("DURABLE")?;
-        guest.must("kill $!; wait $!; umount /data")?;
-        for line in guest.said() {
-            self.hear(self.leader.0, &line.text, line.at)?;
+        guest.run_ok("kill $!; wait $!; umount /data")?;
+        for line in guest.output_lines() {
+            self.check_line(self.leader.0, &line.text, line.at)?;
         }
         let (checker, option) = if filesystem == "xfs" {
             ("xfs_repair", "-n")
@@ -414,14 +414,14 @@ impl<'a> Round<'a> {
     }
 
     fn note(&self, at: Instant, text: &str) {
-        let seconds = at.saturating_duration_since(self.begun).as_secs_f32();
+        let seconds = at.saturating_duration_since(self.started_at).as_secs_f32();
         // The checks do not depend on the log.
         let _ = (&self.log).write_all(format!("{seconds:8.2} {text}\n").as_bytes());
     }
 }
 
 /// The line that runs an operator's command in the background.
-fn steer(command: &str) -> String {
+fn admin_command(command: &str) -> String {
     format!("ostrakon {command} /dev/volume --wait-ms 8000 >/dev/null &")
 }
 

@@ -7,8 +7,8 @@ mod replicas;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::failure::{Failure, ensure};
+use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::wait::retry;
 
 /// Keeps the polling from slowing other tests down.

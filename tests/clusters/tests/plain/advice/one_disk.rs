@@ -4,33 +4,33 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_linux::kv::Connection;
 use rustix::process::Signal;
 
 use super::{Shell, advised};
 
-/// A bench without an image, its shell, and the quoted path of the image.
-fn empty() -> (Bench, Shell, String) {
-    let bench: Bench = Bench::empty();
-    let mut command: Command = bench.command(&[]);
-    command.env("OSTRAKON_STATE_DIR", bench.image().with_file_name("state"));
-    let image: String = format!("{:?}", bench.image());
-    (bench, Shell(command), image)
+/// A fixture without an image, its shell, and the quoted path of the image.
+fn empty() -> (Fixture, Shell, String) {
+    let fixture: Fixture = Fixture::empty();
+    let mut command: Command = fixture.command(&[]);
+    command.env("OSTRAKON_STATE_DIR", fixture.image().with_file_name("state"));
+    let image: String = format!("{:?}", fixture.image());
+    (fixture, Shell(command), image)
 }
 
-fn seated(bench: &Bench, options: &str) -> Mount {
-    let mut command: Command = bench.command(&["mount", "IMAGE", "--json"]);
+fn seated(fixture: &Fixture, options: &str) -> Node {
+    let mut command: Command = fixture.command(&["mount", "IMAGE", "--json"]);
     command.args(options.split(' '));
-    let mut voter: Mount = Mount::start(command);
+    let mut voter: Node = Node::start(command);
     voter.wait("store_ready");
     voter
 }
 
 #[test]
 fn suggested_commands_work_on_fenceless_volume() {
-    let (bench, shell, image): (Bench, Shell, String) = empty();
+    let (fixture, shell, image): (Fixture, Shell, String) = empty();
     let [old, new]: [String; 2] = [(); 2].map(|()| {
         format!(
             "--seat 1 --io-timeout-ms 1500 --recovery-ms 1000 --server-addr {}",
@@ -38,10 +38,10 @@ fn suggested_commands_work_on_fenceless_volume() {
         )
     });
     shell.follow(&format!("check {image} {old}"), "format");
-    let mut voter: Mount = seated(&bench, &old);
+    let mut voter: Node = seated(&fixture, &old);
     shell.run(&format!("kv put {image} town Athens"));
     voter.signal(Signal::KILL);
-    voter.end();
+    voter.wait_exit();
     let text: String = shell.attempt(&format!("grow {image} --voters-are-stopped")).1;
     assert!(
         text.contains("start the voters") && !text.contains("fence"),
@@ -51,16 +51,16 @@ fn suggested_commands_work_on_fenceless_volume() {
         "kv repair {image} --voters-are-stopped --io-timeout-ms 50"
     ));
     shell.follow(&format!("check {image} {new}"), "seat");
-    seated(&bench, &new).expect_unchallenged_end();
+    seated(&fixture, &new).expect_clean_stop();
 
     let label: u64 =
-        ostrakon_linux::offline::Volume::open(&bench.image(), ostrakon_linux::disk::Access::Read)
+        ostrakon_linux::offline::Volume::open(&fixture.image(), ostrakon_linux::disk::Access::Read)
             .unwrap()
             .state()
             .geometry
             .reserved
             .0;
-    let file: fs::File = fs::File::options().write(true).open(bench.image()).unwrap();
+    let file: fs::File = fs::File::options().write(true).open(fixture.image()).unwrap();
     file.write_all_at(&[0xAA; 4096], label * 4096).unwrap();
     file.sync_all().unwrap();
     shell.follow(&format!("kv verify {image}"), "kv repair");
@@ -74,22 +74,22 @@ fn suggested_commands_work_on_fenceless_volume() {
 
 #[test]
 fn suggested_commands_add_and_grow_store() {
-    let (bench, shell, image): (Bench, Shell, String) = empty();
+    let (fixture, shell, image): (Fixture, Shell, String) = empty();
     shell.run(&format!(
         "format {image} --size 8M --clients-max 100 --quorum-count 1"
     ));
     shell.run(&shell.advice(&format!("kv put {image} a b"), "grow"));
-    let mut leader: Mount = bench.voter(&[]);
+    let mut leader: Node = fixture.voter(&[]);
     leader.wait("store_ready");
-    let store: Connection = Connection::open(&bench.image(), PATIENCE).unwrap();
+    let store: Connection = Connection::open(&fixture.image(), TEST_TIMEOUT).unwrap();
     let fits = |key: u8| -> bool { store.put(&[b'k', key], &[b'x'; 100_000]).is_ok() };
     assert!(!(0..100).all(fits));
     shell.follow(&format!("status {image}"), "grow");
     assert!(fits(100));
 
-    let poor: String = shell.run(&format!("grow {image} --size 20M"));
-    assert!(poor.contains("added only"), "{poor}");
-    let better: String = shell.run(&advised(&poor, "grow").unwrap());
+    let small_step: String = shell.run(&format!("grow {image} --size 20M"));
+    assert!(small_step.contains("added only"), "{small_step}");
+    let better: String = shell.run(&advised(&small_step, "grow").unwrap());
     assert!(
         !better.contains("added only") && !better.contains("unchanged"),
         "{better}"
@@ -98,12 +98,12 @@ fn suggested_commands_add_and_grow_store() {
 
 #[test]
 fn suggested_commands_end_standby_and_maintenance() {
-    let (bench, shell, image): (Bench, Shell, String) = empty();
+    let (fixture, shell, image): (Fixture, Shell, String) = empty();
     shell.run(&format!("format {image} --size 8M --quorum-count 1"));
-    let mut run: Command = bench.command(&["run", "IMAGE", "--json", "--server-addr", &free_addr()]);
+    let mut run: Command = fixture.command(&["run", "IMAGE", "--json", "--server-addr", &free_addr()]);
     run.args("--fence agent:false --disk none --node a --events /dev/stdout -- sleep 300".split(' '))
-        .env("OSTRAKON_STATE_DIR", bench.image().with_file_name("state"));
-    let mut host: Mount = Mount::start(run);
+        .env("OSTRAKON_STATE_DIR", fixture.image().with_file_name("state"));
+    let mut host: Node = Node::start(run);
     host.wait("program_started");
     let status: String = format!("status {image} --service");
     for (command, options) in [("standby", "--node a"), ("maintenance", "")] {

@@ -15,7 +15,7 @@ const WITNESS: &str = "mirror witness";
 
 /// A host's shell, its `status` line with a configuration, and its `check` line with paths.
 fn operator(hosts: &Mirrored, host: usize) -> (Shell, String, String) {
-    let file: PathBuf = hosts.cluster.folder().join(format!("my db{host}.toml"));
+    let file: PathBuf = hosts.cluster.dir().join(format!("my db{host}.toml"));
     let [witness, replica]: [PathBuf; 2] =
         [Device::Witness, Device::Copy].map(|device| hosts.path(host, device));
     fs::write(
@@ -33,7 +33,7 @@ fn operator(hosts: &Mirrored, host: usize) -> (Shell, String, String) {
 /// Replaces the lost host, and requires that it can take over with the data.
 fn replace_and_fail_over(hosts: &mut Mirrored, lost: usize) -> Result<()> {
     hosts.boot(lost)?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     hosts.kill(1 - lost)?;
     assert_eq!(hosts.run(lost, "kv get WITNESS town")?, "Athens");
     Ok(())
@@ -47,7 +47,7 @@ fn suggests_promotion_after_losing_peer_and_witness() -> Result<()> {
     (0..2).try_for_each(|host| hosts.kill(host))?;
     hosts.delete(lost, Device::Witness)?;
     hosts.delete(lost, Device::Copy)?;
-    fs::remove_dir_all(hosts.cluster.folder().join(format!("run{}", 1 - lost))).unwrap();
+    fs::remove_dir_all(hosts.cluster.dir().join(format!("run{}", 1 - lost))).unwrap();
     let text: String = shell.attempt(&check).1;
     assert!(
         advised(&text, PROMOTE).is_some() && advised(&text, WITNESS).is_none(),
@@ -99,7 +99,7 @@ mod slow {
         let (shell, status, check): (Shell, String, String) = operator(&hosts, leader);
         hosts.delete(leader, Device::Witness)?;
         shell.follow(&status, WITNESS);
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         fs::write(hosts.path(leader, Device::Witness), vec![0xAA; 4 << 20]).unwrap();
         shell.advice(&check, WITNESS);
         let renew: String = shell.advice(&status, WITNESS);
@@ -110,7 +110,7 @@ mod slow {
         );
         shell.run(&format!("{renew} --force"));
         shell.await_end(&check, WITNESS);
-        hosts.wait_for_two_copies().map(drop)
+        hosts.wait_until_in_sync().map(drop)
     }
 
     #[test]
@@ -147,7 +147,7 @@ mod slow {
             "{text}"
         );
         // A stall of the machine may have begun a resync meanwhile.
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         hosts.stop(1)?;
         hosts.run(0, "kv put WITNESS town Athens")?;
         hosts.stop(0)?;

@@ -1,18 +1,18 @@
-//! Tests of the events that every mount reports.
+//! Tests of the events that every node reports.
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId};
+use ostrakon_harness::cluster::{Cluster, NodeId};
 use ostrakon_harness::failure::{Result, ensure};
 
 use crate::common::support::{leader, voters, without};
 
-/// Kinds of a mount's events, in order.
-fn kinds(cluster: &Cluster, id: MountId) -> Vec<Kind> {
+/// Kinds of a node's events, in order.
+fn kinds(cluster: &Cluster, id: NodeId) -> Vec<Kind> {
     let records = cluster.log().since(Mark::START);
     records
         .into_iter()
-        .filter(|record| record.mount == id)
+        .filter(|record| record.node == id)
         .map(|record| record.event.kind)
         .collect()
 }
@@ -34,9 +34,9 @@ fn events_cover_node_lifecycle() -> Result<()> {
         cluster.wait_event(id, Kind::Unmounted, Mark::START)?;
     }
     let follower = [Kind::Started, Kind::Connected, Kind::Unmounting, Kind::Unmounted];
-    let said = kinds(&cluster, other);
-    ensure(in_order(&said, &follower), || {
-        format!("expected {follower:?} of a follower; it said {said:?}")
+    let printed = kinds(&cluster, other);
+    ensure(in_order(&printed, &follower), || {
+        format!("expected {follower:?} of a follower; it printed {printed:?}")
     })?;
     let led = [
         Kind::Started,
@@ -47,9 +47,9 @@ fn events_cover_node_lifecycle() -> Result<()> {
         Kind::StoppedServing,
         Kind::Unmounted,
     ];
-    let said = kinds(&cluster, server);
-    ensure(in_order(&said, &led), || {
-        format!("expected {led:?} of a leader; it said {said:?}")
+    let printed = kinds(&cluster, server);
+    ensure(in_order(&printed, &led), || {
+        format!("expected {led:?} of a leader; it printed {printed:?}")
     })?;
     for record in cluster.log().since(Mark::START) {
         let complete = record.event.rid.as_ref().is_some_and(|rid| rid.len() == 16)

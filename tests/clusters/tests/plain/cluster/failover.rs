@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Fence, Options, PATIENCE};
+use ostrakon_harness::cluster::{Fence, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{Result, ensure};
 
 use super::watch::Watch;
-use crate::common::support::{Dice, leader, volume, voters, without};
+use crate::common::support::{Rng, leader, volume, voters, without};
 
 #[test]
 fn elections_complete_with_40_ms_disk_latency() -> Result<()> {
@@ -27,7 +27,7 @@ fn elections_complete_with_40_ms_disk_latency() -> Result<()> {
     let killed = Instant::now();
     cluster.kill(old)?;
     let connected = cluster.wait_connected(&without(&ids, old), from)?;
-    println!("fail-over: {:?}", connected.duration_since(killed));
+    println!("failover: {:?}", connected.duration_since(killed));
     Ok(())
 }
 
@@ -48,9 +48,9 @@ fn lease_replaces_fence_after_leader_kill() -> Result<()> {
     let killed = Instant::now();
     cluster.kill(old)?;
     let connected = cluster.wait_connected(&without(&ids, old), from)?;
-    println!("fail-over with a lease: {:?}", connected.duration_since(killed));
+    println!("failover with a lease: {:?}", connected.duration_since(killed));
     let fencing = cluster.log().find(from, |record| {
-        (record.event.kind == Kind::Fencing).then_some(record.mount)
+        (record.event.kind == Kind::Fencing).then_some(record.node)
     });
     ensure(fencing.is_none(), || {
         "somebody without a fence asked for one".to_owned()
@@ -65,10 +65,10 @@ fn rejects_voter_without_fence_method() -> Result<()> {
         ..Options::voter(cluster.free_addr()?)
     };
     let id = cluster.mount("unarmed", options)?;
-    let status = cluster.get_mut(id).wait_exit(PATIENCE)?;
-    let said = cluster.get(id).stderr();
-    ensure(!status.success() && said.contains("--fence"), || {
-        format!("expected a refusal that names --fence; it ended with {status} and said {said:?}")
+    let status = cluster.get_mut(id).wait_exit(TEST_TIMEOUT)?;
+    let printed = cluster.get(id).stderr();
+    ensure(!status.success() && printed.contains("--fence"), || {
+        format!("expected a refusal that names --fence; it exited with {status} and printed {printed:?}")
     })
 }
 
@@ -77,7 +77,7 @@ mod timed {
     use super::*;
 
     /// Much more than a failover with a fast fence takes. The real time is printed.
-    const GENEROUS: Duration = Duration::from_secs(5);
+    const FAILOVER_LIMIT: Duration = Duration::from_secs(5);
 
     #[test]
     #[ignore = "needs an idle machine"]
@@ -96,8 +96,8 @@ mod timed {
             let served = cluster.wait_connected(&[client], from)?;
             let took = served.duration_since(killed);
             println!("round {round}: the client was served again after {took:?}");
-            ensure(took < GENEROUS, || {
-                format!("took {took:?}, at most {GENEROUS:?} expected")
+            ensure(took < FAILOVER_LIMIT, || {
+                format!("took {took:?}, at most {FAILOVER_LIMIT:?} expected")
             })?;
             let status = cluster.status()?;
             let named =
@@ -120,34 +120,34 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn thawed_leader_never_causes_split_brain() -> Result<()> {
-        let mut dice = Dice::new()?;
+        let mut rng = Rng::new()?;
         let mut cluster = volume("thaw", 2)?;
-        let doors = (0..3).map(|_| cluster.free_addr()).collect::<Result<Vec<_>>>()?;
-        let voter = |door| Options::voter(door).with(&["--silence-ms", "1000"]);
+        let ports = (0..3).map(|_| cluster.free_addr()).collect::<Result<Vec<_>>>()?;
+        let voter = |port| Options::voter(port).with(&["--silence-ms", "1000"]);
         let mut ids = Vec::new();
-        for &door in &doors {
-            ids.push(cluster.mount(&format!("thaw{}", ids.len()), voter(door))?);
+        for &port in &ports {
+            ids.push(cluster.mount(&format!("thaw{}", ids.len()), voter(port))?);
         }
         cluster.wait_connected(&ids, Mark::START)?;
-        let watch = Watch::start(cluster.tool(), doors.clone());
+        let watch = Watch::start(cluster.tool(), ports.clone());
         let mut fenced = 0;
         for round in 0..4 {
             let old = leader(&cluster)?;
             let from = cluster.log().mark();
             cluster.get_mut(old).freeze()?;
-            thread::sleep(Duration::from_millis(dice.below(3_000) + 2_000 * round));
+            thread::sleep(Duration::from_millis(rng.below(3_000) + 2_000 * round));
             // The process was not reaped yet. So its pid still belongs to it, even if it was fenced.
             cluster.get_mut(old).thaw()?;
-            watch.await_looks(3);
+            watch.await_polls(3);
             thread::sleep(Duration::from_secs(1));
             if !cluster.get(old).is_running() {
                 fenced += 1;
                 ids = without(&ids, old);
-                let door = cluster.get(old).options().server_addr.unwrap_or(doors[0]);
-                ids.push(cluster.mount(&format!("thaw-again{round}"), voter(door))?);
+                let port = cluster.get(old).options().server_addr.unwrap_or(ports[0]);
+                ids.push(cluster.mount(&format!("thaw-again{round}"), voter(port))?);
                 cluster.wait_connected(&ids, from)?;
             }
-            cluster.wait_status(PATIENCE, "a server", |status| status.server_addr.is_some())?;
+            cluster.wait_status(TEST_TIMEOUT, "a server", |status| status.server_addr.is_some())?;
         }
         watch.finish()?;
         ensure(fenced > 0, || {

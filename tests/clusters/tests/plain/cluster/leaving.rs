@@ -1,11 +1,11 @@
-//! Tests in which mounts leave, must wait, or are not waited for.
+//! Tests in which nodes leave, must wait, or are not waited for.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, TEST_TIMEOUT};
 use ostrakon_harness::failure::{Result, ensure};
 
 use crate::common::support::{leader, volume, voters, without};
@@ -19,7 +19,7 @@ fn at_rest(cluster: &Cluster) -> Result<()> {
     )
 }
 
-fn all_leave(cluster: &mut Cluster, ids: &[MountId]) -> Result<()> {
+fn all_leave(cluster: &mut Cluster, ids: &[NodeId]) -> Result<()> {
     let started = Instant::now();
     for &id in ids {
         cluster.get_mut(id).terminate()?;
@@ -82,7 +82,7 @@ fn clean_leader_exit_needs_no_fence() -> Result<()> {
     let connected = cluster.wait_connected(&without(&ids, old), from)?;
     println!("handed over after {:?}", connected.duration_since(started));
     let fencing = cluster.log().find(from, |record| {
-        (record.event.kind == Kind::Fencing).then_some(record.mount)
+        (record.event.kind == Kind::Fencing).then_some(record.node)
     });
     ensure(fencing.is_none(), || {
         "a leader that stopped cleanly was fenced".to_owned()
@@ -111,7 +111,7 @@ fn second_signal_forces_exit() -> Result<()> {
         "a voter left that was needed".to_owned()
     })?;
     cluster.get_mut(last).terminate()?;
-    let status = cluster.get_mut(last).wait_exit(PATIENCE)?;
+    let status = cluster.get_mut(last).wait_exit(TEST_TIMEOUT)?;
     ensure(!status.success(), || {
         "a forced unmount leaves its record behind; that is no success".to_owned()
     })

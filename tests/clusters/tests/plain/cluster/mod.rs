@@ -3,12 +3,12 @@
 //!
 //! Times are printed. Their limits are generous, because other tests run on the same machine.
 
-mod damage;
+mod corruption;
 mod events;
 mod failover;
-mod false_server;
-mod false_voters;
+mod impostor_leader;
+mod impostor_voters;
 mod leaving;
-mod one_server;
 mod port;
+mod single_leader;
 mod watch;

@@ -1,5 +1,5 @@
 //! Tests of a voter's port while another voter serves. `../device.rs` covers a
-//! port that is in use when a mount starts.
+//! port that is in use when a node starts.
 
 use std::io::ErrorKind;
 use std::net::{TcpListener, TcpStream};
@@ -20,13 +20,13 @@ fn standby_reserves_its_server_port() -> Result<()> {
     let second = cluster.mount("second", Options::voter(addr))?;
     cluster.wait_connected(&[second], Mark::START)?;
     let kind = |error: std::io::Error| error.kind();
-    let squatter = TcpListener::bind(addr).map_err(kind);
-    ensure(matches!(squatter, Err(ErrorKind::AddrInUse)), || {
-        format!("expected that nobody can listen there: {squatter:?}")
+    let bind_result = TcpListener::bind(addr).map_err(kind);
+    ensure(matches!(bind_result, Err(ErrorKind::AddrInUse)), || {
+        format!("expected that nobody can listen there: {bind_result:?}")
     })?;
-    let knocker = TcpStream::connect(addr).map_err(kind);
-    ensure(matches!(knocker, Err(ErrorKind::ConnectionRefused)), || {
-        format!("expected that nobody listens there: {knocker:?}")
+    let peer = TcpStream::connect(addr).map_err(kind);
+    ensure(matches!(peer, Err(ErrorKind::ConnectionRefused)), || {
+        format!("expected that nobody listens there: {peer:?}")
     })?;
     let from = cluster.log().mark();
     cluster.kill(first)?;

@@ -2,7 +2,7 @@
 //!
 //! It does not rely on the nodes' events. It reads the superblock, and connects to the port of every voter. A
 //! server listens from before its address is published until it has stopped or was fenced. So if two ports
-//! are open at once, there are two servers.
+//! are open at once, there are two leaders.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use ostrakon_harness::wait;
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Longest wait for a connection. On the loopback network, a port opens or refuses at once.
-const KNOCK: Duration = Duration::from_millis(200);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Result of a watch.
 #[derive(Default, Debug)]
@@ -31,44 +31,44 @@ pub(crate) struct Seen {
 /// A watch that runs until it is told to finish.
 pub(crate) struct Watch {
     over: Arc<AtomicBool>,
-    looks: Arc<AtomicU32>,
+    polls: Arc<AtomicU32>,
     thread: JoinHandle<Result<Seen>>,
 }
 
 impl Watch {
     /// Starts to watch a device and the ports of its voters.
-    pub(crate) fn start(tool: &Tool, doors: Vec<SocketAddr>) -> Self {
-        let (over, looks) = (Arc::default(), Arc::default());
-        let (tool, stop, count) = (tool.clone(), Arc::clone(&over), Arc::clone(&looks));
-        let thread = thread::spawn(move || watch(&tool, &doors, &stop, &count));
-        Self { over, looks, thread }
+    pub(crate) fn start(tool: &Tool, ports: Vec<SocketAddr>) -> Self {
+        let (over, polls) = (Arc::default(), Arc::default());
+        let (tool, stop, count) = (tool.clone(), Arc::clone(&over), Arc::clone(&polls));
+        let thread = thread::spawn(move || watch(&tool, &ports, &stop, &count));
+        Self { over, polls, thread }
     }
 
     /// Waits for this many more polls. On a busy machine, a test could outrun its watch.
-    pub(crate) fn await_looks(&self, count: u32) {
-        let wanted = self.looks.load(Ordering::Relaxed) + count;
-        wait::until("the watch to look", || {
-            self.looks.load(Ordering::Relaxed) >= wanted || self.thread.is_finished()
+    pub(crate) fn await_polls(&self, count: u32) {
+        let wanted = self.polls.load(Ordering::Relaxed) + count;
+        wait::until("the monitor to poll", || {
+            self.polls.load(Ordering::Relaxed) >= wanted || self.thread.is_finished()
         });
     }
 
-    /// Ends the watch and returns its result. Fails if there were two servers, or if a state regressed.
+    /// Ends the watch and returns its result. Fails if there were two leaders, or if a state regressed.
     pub(crate) fn finish(self) -> Result<Seen> {
         self.over.store(true, Ordering::Relaxed);
         let seen = self
             .thread
             .join()
             .map_err(|_| Failure::new("the watch panicked"))??;
-        let looks = self.looks.load(Ordering::Relaxed);
-        ensure(looks > 10, || {
-            format!("the watch looked only {looks} times: {seen:?}")
+        let polls = self.polls.load(Ordering::Relaxed);
+        ensure(polls > 10, || {
+            format!("the watch looked only {polls} times: {seen:?}")
         })?;
-        println!("{looks} looks, servers {:?}", seen.servers);
+        println!("{polls} polls, leaders {:?}", seen.servers);
         Ok(seen)
     }
 }
 
-fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool, looks: &AtomicU32) -> Result<Seen> {
+fn watch(tool: &Tool, ports: &[SocketAddr], over: &AtomicBool, polls: &AtomicU32) -> Result<Seen> {
     let mut seen = Seen::default();
     let mut before: Option<Status> = None;
     loop {
@@ -76,15 +76,15 @@ fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool, looks: &AtomicU32
         let last = over.load(Ordering::Relaxed);
         let now = tool.status()?;
         if let Some(before) = &before {
-            nothing_went_back(before, &now)?;
+            check_no_rollback(before, &now)?;
         }
         if let Some(server) = &now.server
             && seen.servers.last() != Some(server)
         {
             seen.servers.push(server.clone());
         }
-        one_door_at_most(doors)?;
-        looks.fetch_add(1, Ordering::Relaxed);
+        check_one_listener(ports)?;
+        polls.fetch_add(1, Ordering::Relaxed);
         before = Some(now);
         if last {
             return Ok(seen);
@@ -93,7 +93,7 @@ fn watch(tool: &Tool, doors: &[SocketAddr], over: &AtomicBool, looks: &AtomicU32
     }
 }
 
-fn nothing_went_back(before: &Status, now: &Status) -> Result<()> {
+fn check_no_rollback(before: &Status, now: &Status) -> Result<()> {
     let holds = before.seq <= now.seq
         && before.silent_up_to <= now.silent_up_to
         && before.unmount_barrier <= now.unmount_barrier
@@ -108,33 +108,33 @@ fn nothing_went_back(before: &Status, now: &Status) -> Result<()> {
 }
 
 /// Tries the first of two open ports again after the second. Otherwise a handover in between would look like
-/// two servers.
-fn one_door_at_most(doors: &[SocketAddr]) -> Result<()> {
-    let open: Vec<SocketAddr> = doors.iter().copied().filter(opens).collect();
+/// two leaders.
+fn check_one_listener(ports: &[SocketAddr]) -> Result<()> {
+    let open: Vec<SocketAddr> = ports.iter().copied().filter(opens).collect();
     let again = open.len() > 1 && opens(&open[0]);
     ensure(!again, || format!("servers listen at {open:?} at once"))
 }
 
-fn opens(door: &SocketAddr) -> bool {
-    TcpStream::connect_timeout(door, KNOCK).is_ok()
+fn opens(port: &SocketAddr) -> bool {
+    TcpStream::connect_timeout(port, CONNECT_TIMEOUT).is_ok()
 }
 
 #[test]
 fn detects_two_listening_leaders() -> Result<()> {
     use ostrakon_harness::failure::During;
 
-    let open = |_| std::net::TcpListener::bind("127.0.0.1:0").during("opening a door");
-    let doors = (0..2).map(open).collect::<Result<Vec<_>>>()?;
-    let addrs = doors
+    let open = |_| std::net::TcpListener::bind("127.0.0.1:0").during("opening a port");
+    let ports = (0..2).map(open).collect::<Result<Vec<_>>>()?;
+    let addrs = ports
         .iter()
-        .map(|door| door.local_addr().during("asking for its address"));
+        .map(|port| port.local_addr().during("asking for its address"));
     let addrs = addrs.collect::<Result<Vec<_>>>()?;
-    ensure(one_door_at_most(&addrs).is_err(), || {
+    ensure(check_one_listener(&addrs).is_err(), || {
         "two open doors went unnoticed".to_owned()
     })?;
-    drop(doors);
+    drop(ports);
     // A child of another test has copies of the sockets until it starts its program.
-    ostrakon_harness::wait::retry("the doors to close", || one_door_at_most(&addrs))
+    ostrakon_harness::wait::retry("the doors to close", || check_one_listener(&addrs))
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn detects_superblock_rollback() -> Result<()> {
         change(&mut now);
         now
     };
-    nothing_went_back(&before, &worse(|_| {}))?;
+    check_no_rollback(&before, &worse(|_| {}))?;
     let changes: [fn(&mut Status); 5] = [
         |now| now.seq = 4,
         |now| now.silent_up_to.term = 1,
@@ -172,7 +172,7 @@ fn detects_superblock_rollback() -> Result<()> {
         |now| (now.seq, now.server_addr) = (5, Some(SocketAddr::from(([127, 0, 0, 1], 1)))),
     ];
     for (number, change) in changes.into_iter().enumerate() {
-        let noticed = nothing_went_back(&before, &worse(change)).is_err();
+        let noticed = check_no_rollback(&before, &worse(change)).is_err();
         ensure(noticed, || format!("change {number} went unnoticed"))?;
     }
     Ok(())

@@ -2,16 +2,16 @@
 
 use std::fs;
 
-use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::cluster::Options;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
+use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::mirrored::{Device, Mirrored};
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 
-use super::{bare, has_town, paired, says};
+use super::{bare, expect_output, has_town, paired};
 
 const STOPPED: &str = "WITNESS --copy COPY --voters-are-stopped";
 
@@ -39,15 +39,15 @@ fn with_leader(hosts: &mut Mirrored, volume: &str, line: &str) -> Result<String>
 }
 
 /// Starts both hosts, changes the key, and leaves host 0 with the only up-to-date replica.
-fn use_both_copies(hosts: &mut Mirrored) -> Result<()> {
+fn use_both_replicas(hosts: &mut Mirrored) -> Result<()> {
     (0..2).try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     has_town(hosts, 1, "Athens")?;
-    says(hosts, 0, 3, &format!("mirror undo {STOPPED}"), "is still running")?;
+    expect_output(hosts, 0, 3, &format!("mirror undo {STOPPED}"), "is still running")?;
     hosts.stop(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
     hosts.stop(0)?;
-    says(
+    expect_output(
         hosts,
         1,
         3,
@@ -61,8 +61,8 @@ fn converts_shared_volume_to_witness_and_back() -> Result<()> {
     let mut hosts = bare()?;
     hosts.run(0, "format WITNESS --size 16M --quorum-count 1 --store --no-fence")?;
     with_leader(&mut hosts, "WITNESS", "kv put WITNESS town Athens")?;
-    says(&hosts, 0, 2, "mount WITNESS VOTER", "ostrakon mirror convert")?;
-    says(
+    expect_output(&hosts, 0, 2, "mount WITNESS VOTER", "ostrakon mirror convert")?;
+    expect_output(
         &hosts,
         0,
         3,
@@ -72,7 +72,7 @@ fn converts_shared_volume_to_witness_and_back() -> Result<()> {
     hosts.run(0, &format!("mirror convert {STOPPED}"))?;
     let [copy, witness] = contents(&hosts);
     assert!(has_text(&copy, "Athens") && !has_text(&witness, "Athens") && witness.len() <= 4 << 20);
-    use_both_copies(&mut hosts)?;
+    use_both_replicas(&mut hosts)?;
     hosts.run(0, &format!("mirror undo {STOPPED} --onto-witness"))?;
     assert_eq!(
         with_leader(&mut hosts, "WITNESS", "kv get WITNESS town")?,
@@ -87,20 +87,20 @@ fn converts_volume_to_replica_grows_and_converts_back() -> Result<()> {
     hosts.run(0, "format COPY --size 16M --quorum-count 1 --store --no-fence")?;
     with_leader(&mut hosts, "COPY", "kv put COPY town Athens")?;
     hosts.run(0, &format!("mirror convert {STOPPED}"))?;
-    use_both_copies(&mut hosts)?;
+    use_both_replicas(&mut hosts)?;
     hosts.run(0, &format!("mirror undo {STOPPED}"))?;
     let copy = fs::File::options().write(true).open(hosts.path(0, Device::Copy));
     copy.and_then(|copy| copy.set_len(24 << 20)).unwrap();
     hosts.run(0, "grow COPY --voters-are-stopped")?;
     hosts.run(0, &format!("mirror convert {STOPPED}"))?;
-    says(
+    expect_output(
         &hosts,
         1,
         3,
         "mount WITNESS VOTER",
         "different runs of `mirror convert`",
     )?;
-    says(
+    expect_output(
         &hosts,
         1,
         3,
@@ -109,7 +109,7 @@ fn converts_volume_to_replica_grows_and_converts_back() -> Result<()> {
     )?;
     hosts.delete(1, Device::Copy)?;
     (0..2).try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     hosts.kill(0)?;
     has_town(&hosts, 1, "Delphi")
 }
@@ -126,7 +126,7 @@ fn refuses_commands_that_modify_only_one_mirror_device() -> Result<()> {
             "rekey DEVICE",
             "set-quorum-count DEVICE 2 --voters-are-stopped",
         ] {
-            says(&hosts, 0, 3, &line.replace("DEVICE", device), "replicated volume")?;
+            expect_output(&hosts, 0, 3, &line.replace("DEVICE", device), "replicated volume")?;
         }
     }
     for (code, line, expected) in [
@@ -169,9 +169,9 @@ fn refuses_commands_that_modify_only_one_mirror_device() -> Result<()> {
             "with --copy FILE",
         ),
     ] {
-        says(&hosts, 0, code, line, expected)?;
+        expect_output(&hosts, 0, code, line, expected)?;
     }
-    assert!(before == contents(&hosts) && !hosts.cluster.folder().join("other").exists());
+    assert!(before == contents(&hosts) && !hosts.cluster.dir().join("other").exists());
     Ok(())
 }
 
@@ -181,10 +181,10 @@ fn rejects_foreign_file_and_other_seats_replica() -> Result<()> {
     (0..2).try_for_each(|host| hosts.stop(host))?;
     let [first, second] = [0, 1].map(|host| hosts.path(host, Device::Copy));
     fs::write(&second, "a letter").unwrap();
-    says(&hosts, 1, 3, "mount WITNESS VOTER", "not empty")?;
+    expect_output(&hosts, 1, 3, "mount WITNESS VOTER", "not empty")?;
     assert_eq!(fs::read(&second).unwrap(), b"a letter");
     fs::copy(first, second).unwrap();
-    says(&hosts, 1, 3, "mount WITNESS VOTER", "is the replica of seat 1")
+    expect_output(&hosts, 1, 3, "mount WITNESS VOTER", "is the replica of seat 1")
 }
 
 mod slow {
@@ -193,7 +193,7 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn interrupted_conversion_completes_on_rerun() -> Result<()> {
-        if !is_there("strace") {
+        if !is_installed("strace") {
             skipped::note("system calls", "strace is missing");
             return Ok(());
         }
@@ -210,7 +210,7 @@ mod slow {
                 for path in [&copy, &witness].into_iter().filter(|path| path.exists()) {
                     fs::remove_file(path).unwrap();
                 }
-                fs::copy(hosts.cluster.folder().join("first"), volume).unwrap();
+                fs::copy(hosts.cluster.dir().join("first"), volume).unwrap();
                 let kill = format!("inject=fdatasync:signal=KILL:when={sync}");
                 let strace = [
                     "strace",
@@ -231,8 +231,8 @@ mod slow {
                     break;
                 }
                 hosts.run(0, &convert)?;
-                says(&hosts, 0, 0, "status WITNESS --offline", "this is a witness")?;
-                says(&hosts, 0, 0, "kv export COPY --salvage", "Athens")?;
+                expect_output(&hosts, 0, 0, "status WITNESS --offline", "this is a witness")?;
+                expect_output(&hosts, 0, 0, "kv export COPY --salvage", "Athens")?;
             }
         }
         Ok(())

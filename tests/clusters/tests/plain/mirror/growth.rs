@@ -5,7 +5,7 @@ use std::fs;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
 
-use super::{has_town, paired, says};
+use super::{expect_output, has_town, paired};
 
 fn replica_mib(hosts: &Mirrored) -> [u64; 2] {
     [0, 1].map(|host| {
@@ -24,11 +24,11 @@ fn growth_requires_both_replicas() -> Result<()> {
         .open(hosts.path(leader, Device::Copy));
     replica.and_then(|replica| replica.set_len(32 << 20)).unwrap();
     let before: [u64; 2] = replica_mib(&hosts);
-    says(&hosts, leader, 3, "grow WITNESS", "Enlarge or rescan it on")?;
-    says(&hosts, leader, 3, "grow COPY", "Specify the witness")?;
+    expect_output(&hosts, leader, 3, "grow WITNESS", "Enlarge or rescan it on")?;
+    expect_output(&hosts, leader, 3, "grow COPY", "Specify the witness")?;
     hosts.stop(1 - leader)?;
     has_town(&hosts, leader, "Athens")?;
-    says(
+    expect_output(
         &hosts,
         leader,
         3,
@@ -43,7 +43,7 @@ fn growth_requires_both_replicas() -> Result<()> {
 fn replicas_grow_without_their_witness() -> Result<()> {
     let (hosts, leader) = paired()?;
     hosts.delete(leader, Device::Witness)?;
-    says(&hosts, leader, 0, "grow WITNESS --size 32M", "store with room")?;
+    expect_output(&hosts, leader, 0, "grow WITNESS --size 32M", "store with room")?;
     assert_eq!(replica_mib(&hosts), [32; 2]);
     has_town(&hosts, leader, "Athens")
 }
@@ -53,18 +53,18 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn both_replicas_grow_and_so_does_replacement_of_lost_one() -> Result<()> {
+    fn growth_applies_to_both_replicas_and_their_replacement() -> Result<()> {
         let (mut hosts, leader) = paired()?;
         let config = format!("device = {:?}\n", hosts.path(0, Device::Witness));
-        fs::write(hosts.cluster.folder().join("db.toml"), config).unwrap();
-        says(
+        fs::write(hosts.cluster.dir().join("db.toml"), config).unwrap();
+        expect_output(
             &hosts,
             1 - leader,
             0,
             "grow WITNESS --size 32M",
             "store with room",
         )?;
-        says(
+        expect_output(
             &hosts,
             0,
             0,
@@ -72,17 +72,17 @@ mod slow {
             "up to 1228800 bytes",
         )?;
         assert_eq!(replica_mib(&hosts), [56; 2]);
-        says(&hosts, 0, 0, "status WITNESS --json", "1228800")?;
+        expect_output(&hosts, 0, 0, "status WITNESS --json", "1228800")?;
         hosts.run(0, "kv put WITNESS town Delphi")?;
-        let leader: usize = hosts.wait_for_two_copies()?;
+        let leader: usize = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Delphi")?;
         hosts.delete(leader, Device::Copy)?;
         hosts.start(leader)?;
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         assert_eq!(replica_mib(&hosts), [56; 2]);
         hosts.kill(1 - leader)?;
         has_town(&hosts, leader, "Delphi")?;
-        says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+        expect_output(&hosts, leader, 0, "kv verify COPY", "the store is whole")
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
 
-use super::{has_town, kill_both, paired, says, will_say};
+use super::{await_output, expect_output, has_town, kill_both, paired};
 
 const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
 const PROMOTE_WITHOUT_WITNESS: &str = "mirror promote absent --copy COPY --accept-loss";
@@ -15,7 +15,7 @@ const PROMOTE_WITHOUT_WITNESS: &str = "mirror promote absent --copy COPY --accep
 fn keep(hosts: &mut Mirrored, kept: usize) -> Result<()> {
     for host in 0..2 {
         for seat in 1..=2 {
-            will_say(
+            await_output(
                 hosts,
                 host,
                 0,
@@ -24,7 +24,7 @@ fn keep(hosts: &mut Mirrored, kept: usize) -> Result<()> {
             )?;
         }
     }
-    will_say(
+    await_output(
         hosts,
         kept,
         0,
@@ -32,11 +32,11 @@ fn keep(hosts: &mut Mirrored, kept: usize) -> Result<()> {
         "run on this host: `ostrakon mirror promote /",
     )?;
     kill_both(hosts)?;
-    says(hosts, kept, 0, PROMOTE, "will be overwritten")?;
+    expect_output(hosts, kept, 0, PROMOTE, "will be overwritten")?;
     [kept, 1 - kept]
         .into_iter()
         .try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies().map(drop)
+    hosts.wait_until_in_sync().map(drop)
 }
 
 mod slow {
@@ -44,13 +44,13 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn promoted_replica_does_not_overwrite_one_that_has_served_since() -> Result<()> {
+    fn promoted_replica_does_not_overwrite_peer_with_later_writes() -> Result<()> {
         let (mut hosts, _) = paired()?;
         hosts.stop(1)?;
-        says(&hosts, 1, 3, PROMOTE, "still run")?;
+        expect_output(&hosts, 1, 3, PROMOTE, "still run")?;
         hosts.run(0, "kv put WITNESS town Delphi")?;
         hosts.kill(0)?;
-        says(
+        expect_output(
             &hosts,
             1,
             0,
@@ -74,12 +74,12 @@ mod slow {
         let replica: PathBuf = hosts.path(1, Device::Copy);
         fs::rename(&replica, replica.with_extension("removed")).unwrap();
         (0..2).try_for_each(|host| hosts.boot(host))?;
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         hosts.stop(1)?;
         hosts.run(0, "kv put WITNESS town Delphi")?;
         fs::rename(replica.with_extension("removed"), &replica).unwrap();
         hosts.boot(1)?;
-        will_say(
+        await_output(
             &hosts,
             0,
             0,
@@ -90,7 +90,7 @@ mod slow {
         hosts.stop(1)?;
         hosts.delete(1, Device::Copy)?;
         hosts.boot(1)?;
-        let leader: usize = hosts.wait_for_two_copies()?;
+        let leader: usize = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Delphi")
     }

@@ -11,7 +11,7 @@ use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::wait::retry;
 use serde_json::Value;
 
-use super::{has_town, kill_both, paired, says, will_say};
+use super::{await_output, expect_output, has_town, kill_both, paired};
 
 const BLOCK_BYTES: usize = 4096;
 
@@ -22,7 +22,7 @@ fn revision(hosts: &Mirrored, host: usize) -> Result<u64> {
 }
 
 /// Starts a host whose replica is out of date, and checks that it says so and does not serve.
-fn start_in_vain(hosts: &mut Mirrored, host: usize) -> Result<()> {
+fn start_stale_replica(hosts: &mut Mirrored, host: usize) -> Result<()> {
     let mark = hosts.cluster.log().mark();
     hosts.start(host)?;
     let waits = |copies: &Value| {
@@ -48,21 +48,21 @@ fn restored_replica_waits_for_current_replica() -> Result<()> {
     [restored, current]
         .into_iter()
         .try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     hosts.run(current, "kv put WITNESS town Delphi")?;
     [restored, current]
         .into_iter()
         .try_for_each(|host| hosts.stop(host))?;
     fs::write(&path, snapshot).unwrap();
-    start_in_vain(&mut hosts, restored)?;
-    says(
+    start_stale_replica(&mut hosts, restored)?;
+    expect_output(
         &hosts,
         restored,
         3,
         "mirror convert WITNESS --copy COPY --voters-are-stopped",
         "is an out-of-date replica",
     )?;
-    says(
+    expect_output(
         &hosts,
         restored,
         10,
@@ -70,7 +70,7 @@ fn restored_replica_waits_for_current_replica() -> Result<()> {
         "this replica is out of date",
     )?;
     hosts.boot(current)?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     has_town(&hosts, restored, "Delphi")
 }
 
@@ -82,7 +82,7 @@ fn hosts_start_without_witness_and_adopt_replacement() -> Result<()> {
     hosts.start(0)?;
     hosts.boot(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
-    says(
+    expect_output(
         &hosts,
         1,
         2,
@@ -90,7 +90,7 @@ fn hosts_start_without_witness_and_adopt_replacement() -> Result<()> {
         "Specify this host's replica",
     )?;
     hosts.run(1, "mirror witness WITNESS --copy COPY")?;
-    let leader = hosts.wait_for_two_copies()?;
+    let leader = hosts.wait_until_in_sync()?;
     hosts.kill(leader)?;
     has_town(&hosts, 1 - leader, "Delphi")
 }
@@ -117,7 +117,7 @@ fn witness_that_is_mounted_after_start_allows_failover() -> Result<()> {
         "{paired:?}"
     );
     fs::rename(&unmounted, &witness).unwrap();
-    let leader: usize = hosts.wait_for_two_copies()?;
+    let leader: usize = hosts.wait_until_in_sync()?;
     hosts.kill(leader)?;
     has_town(&hosts, 1 - leader, "Delphi")
 }
@@ -136,13 +136,13 @@ fn blocks_with(hosts: &Mirrored, host: usize, text: &str) -> Vec<usize> {
 #[test]
 fn resync_repairs_corrupt_blocks_of_either_replica() -> Result<()> {
     let (mut hosts, _) = paired()?;
-    for (damaged, text) in [(0, "Olympia"), (1, "Corinth")] {
+    for (corrupt, text) in [(0, "Olympia"), (1, "Corinth")] {
         hosts.run(0, &format!("kv put WITNESS town {text}"))?;
         kill_both(&mut hosts)?;
-        let (blocks, mark) = (blocks_with(&hosts, damaged, text), hosts.cluster.log().mark());
+        let (blocks, mark) = (blocks_with(&hosts, corrupt, text), hosts.cluster.log().mark());
         let file = File::options()
             .write(true)
-            .open(hosts.path(damaged, Device::Copy))
+            .open(hosts.path(corrupt, Device::Copy))
             .unwrap();
         // One of the log's two blocks, so the store opens whichever host leads.
         file.write_all_at(&[0xAA; BLOCK_BYTES], (blocks[0] * BLOCK_BYTES) as u64)
@@ -151,7 +151,7 @@ fn resync_repairs_corrupt_blocks_of_either_replica() -> Result<()> {
         hosts.boot(0)?;
         hosts.boot(1)?;
         hosts.wait_for(0, mark, "copies", |copies| copies["count"] == 2)?;
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         has_town(&hosts, 1, text)?;
         for host in 0..2 {
             let bytes = fs::read(hosts.path(host, Device::Copy)).unwrap();
@@ -168,13 +168,13 @@ fn with_long_value() -> Result<(Mirrored, usize, String)> {
     hosts.run(0, &format!("kv put WITNESS long {long}"))?;
     for _ in 0..2 {
         hosts.run(0, "move WITNESS")?;
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
     }
-    let leader = hosts.wait_for_two_copies()?;
+    let leader = hosts.wait_until_in_sync()?;
     Ok((hosts, leader, long))
 }
 
-fn damage_long_value(hosts: &Mirrored, host: usize) {
+fn corrupt_long_value(hosts: &Mirrored, host: usize) {
     let file = File::options()
         .write(true)
         .open(hosts.path(host, Device::Copy))
@@ -194,14 +194,14 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn corrupt_leader_page_is_repaired_on_read() -> Result<()> {
         let (mut hosts, leader, long) = with_long_value()?;
-        damage_long_value(&hosts, leader);
+        corrupt_long_value(&hosts, leader);
         assert!(hosts.run(leader, "kv get WITNESS long")? == long);
         hosts.wait_for(leader, Mark::START, "copies", |copies| {
             copies["healed_blocks"].as_u64() > Some(0)
         })?;
         hosts.stop(1 - leader)?;
         hosts.stop(leader)?;
-        says(&hosts, leader, 0, "kv verify COPY", "the store is whole")
+        expect_output(&hosts, leader, 0, "kv verify COPY", "the store is whole")
     }
 }
 
@@ -215,7 +215,7 @@ mod slow {
         let old = 1 - current;
         hosts.kill(old)?;
         hosts.run(current, "kv put WITNESS town Delphi")?;
-        will_say(
+        await_output(
             &hosts,
             current,
             0,
@@ -228,15 +228,15 @@ mod slow {
             "mount WITNESS --copy typo --seat {} --server-addr 127.0.0.1:1",
             current + 1
         );
-        says(
+        expect_output(
             &hosts,
             current,
             3,
             &mistyped,
             "has the only up-to-date replica, but typo is missing",
         )?;
-        start_in_vain(&mut hosts, old)?;
-        says(
+        start_stale_replica(&mut hosts, old)?;
+        expect_output(
             &hosts,
             old,
             0,
@@ -244,7 +244,7 @@ mod slow {
             &format!("Only seat {}", current + 1),
         )?;
         let promote = "mirror promote WITNESS --copy COPY";
-        says(
+        expect_output(
             &hosts,
             old,
             3,
@@ -252,10 +252,10 @@ mod slow {
             "in use on this host",
         )?;
         hosts.kill(old)?;
-        says(&hosts, old, 3, promote, "with --accept-loss")?;
+        expect_output(&hosts, old, 3, promote, "with --accept-loss")?;
         hosts.run(old, &format!("{promote} --accept-loss"))?;
         // The lost replica returns first, still marked as standalone.
-        start_in_vain(&mut hosts, current)?;
+        start_stale_replica(&mut hosts, current)?;
         hosts.kill(current)?;
         hosts.boot(old)?;
         has_town(&hosts, old, "Athens")?;
@@ -266,7 +266,7 @@ mod slow {
         hosts.kill(old)?;
         hosts.run(current, &format!("{promote} --accept-loss"))?;
         [current, old].into_iter().try_for_each(|host| hosts.boot(host))?;
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         let healed = hosts.cluster.log().find(Mark::START, |record| {
             record.event.object["healed_blocks"]
                 .as_u64()
@@ -283,13 +283,13 @@ mod slow {
     fn corruption_is_reported_while_degraded_and_repaired_later() -> Result<()> {
         let (mut hosts, leader, long) = with_long_value()?;
         hosts.kill(1 - leader)?;
-        damage_long_value(&hosts, leader);
+        corrupt_long_value(&hosts, leader);
         assert!(hosts.run(leader, "kv get WITNESS long").is_err());
-        will_say(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
-        says(&hosts, leader, 1, "check WITNESS", "of the store is corrupt")?;
-        says(&hosts, leader, 1, "kv verify COPY", "Keep both hosts running")?;
+        await_output(&hosts, leader, 0, "status WITNESS", "start it before any repair")?;
+        expect_output(&hosts, leader, 1, "check WITNESS", "of the store is corrupt")?;
+        expect_output(&hosts, leader, 1, "kv verify COPY", "Keep both hosts running")?;
         hosts.start(1 - leader)?;
-        hosts.wait_for_two_copies()?;
-        will_say(&hosts, leader, 0, "kv get WITNESS long", &long)
+        hosts.wait_until_in_sync()?;
+        await_output(&hosts, leader, 0, "kv get WITNESS long", &long)
     }
 }

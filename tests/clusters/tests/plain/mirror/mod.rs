@@ -22,9 +22,9 @@ mod signals;
 
 use std::process::Stdio;
 
-use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::mirrored::Mirrored;
 use ostrakon_harness::scratch;
 use ostrakon_harness::wait::retry;
@@ -39,7 +39,7 @@ pub(crate) const GAUGES: [&str; 3] = [
 /// Hosts without devices. A short W lets a host lead again soon after its crash. The long silence
 /// keeps a busy machine from causing a failover: a killed host closes its connections.
 fn bare() -> Result<Mirrored> {
-    let mut hosts = Mirrored::below(binary_under_test(), &scratch::folder(), None)?;
+    let mut hosts = Mirrored::below(binary_under_test(), &scratch::dir(), None)?;
     "--io-timeout-ms 1500 --silence-ms 8000".clone_into(&mut hosts.options);
     Ok(hosts)
 }
@@ -49,7 +49,7 @@ pub(crate) fn paired() -> Result<(Mirrored, usize)> {
     let mut hosts = bare()?;
     hosts.create("16M")?;
     hosts.run(0, "kv put WITNESS town Athens")?;
-    let leader = hosts.wait_for_two_copies()?;
+    let leader = hosts.wait_until_in_sync()?;
     Ok((hosts, leader))
 }
 
@@ -58,15 +58,15 @@ fn attempt(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str)
     let mut command = within(&["timeout", "--kill-after=1", "60"], &hosts.command(host, line));
     let output = command
         .stdout(Stdio::piped())
-        .current_dir(hosts.cluster.folder())
+        .current_dir(hosts.cluster.dir())
         .output()
         .expect("the program runs");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure(
-        output.status.code() == Some(code) && said.contains(expected),
+        output.status.code() == Some(code) && printed.contains(expected),
         || {
             format!(
-                "{line}: expected {code} and {expected:?}, found {}: {said}",
+                "{line}: expected {code} and {expected:?}, found {}: {printed}",
                 output.status
             )
         },
@@ -74,13 +74,13 @@ fn attempt(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str)
 }
 
 /// Checks the exit code of a line, and that its output has the expected text.
-fn says(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
-    hosts.explain(attempt(hosts, host, code, line, expected))
+fn expect_output(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
+    hosts.with_logs(attempt(hosts, host, code, line, expected))
 }
 
 /// The same, but waits for the state.
-fn will_say(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
-    hosts.explain(retry(expected, || attempt(hosts, host, code, line, expected)))
+fn await_output(hosts: &Mirrored, host: usize, code: i32, line: &str, expected: &str) -> Result<()> {
+    hosts.with_logs(retry(expected, || attempt(hosts, host, code, line, expected)))
 }
 
 /// Kills both hosts as a power cut would: neither sees the other die and takes over.
@@ -90,5 +90,5 @@ fn kill_both(hosts: &mut Mirrored) -> Result<()> {
 }
 
 fn has_town(hosts: &Mirrored, host: usize, town: &str) -> Result<()> {
-    says(hosts, host, 0, "kv get WITNESS town", town)
+    expect_output(hosts, host, 0, "kv get WITNESS town", town)
 }

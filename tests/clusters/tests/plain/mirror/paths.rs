@@ -3,18 +3,18 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use ostrakon_harness::bench::namespace::within;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
+use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::mirrored::{Device, Mirrored};
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 
-use super::{bare, has_town, paired, says};
+use super::{bare, expect_output, has_town, paired};
 
 /// A command under strace, which logs to the file `trace`.
 fn traced(hosts: &Mirrored, options: &[&str], line: &str) -> Option<Command> {
-    if !is_there("strace") {
+    if !is_installed("strace") {
         skipped::note("system calls", "strace is missing");
         return None;
     }
@@ -22,7 +22,7 @@ fn traced(hosts: &Mirrored, options: &[&str], line: &str) -> Option<Command> {
         &[&["strace", "-o", "trace"], options].concat(),
         &hosts.command(0, line),
     );
-    command.current_dir(hosts.cluster.folder()).stdout(Stdio::piped());
+    command.current_dir(hosts.cluster.dir()).stdout(Stdio::piped());
     Some(command)
 }
 
@@ -31,7 +31,7 @@ fn traced(hosts: &Mirrored, options: &[&str], line: &str) -> Option<Command> {
 fn main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
     let (hosts, _) = paired()?;
     let witness = hosts.path(0, Device::Witness);
-    fs::write(hosts.cluster.folder().join("backup"), "").unwrap();
+    fs::write(hosts.cluster.dir().join("backup"), "").unwrap();
     for line in [
         "status WITNESS",
         "check WITNESS",
@@ -48,14 +48,14 @@ fn main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
             return Ok(());
         };
         command.output().unwrap();
-        let trace = fs::read_to_string(hosts.cluster.folder().join("trace")).unwrap();
+        let trace = fs::read_to_string(hosts.cluster.dir().join("trace")).unwrap();
         assert!(trace.starts_with("+++ exited"), "{line}: {trace}");
     }
     Ok(())
 }
 
 #[test]
-fn each_diagnosis_gives_up_on_a_hung_volume_and_names_it() -> Result<()> {
+fn diagnostic_commands_time_out_and_report_hung_volume() -> Result<()> {
     let hosts: Mirrored = bare()?;
     hosts.run(0, "format WITNESS --quorum-count 1 --store --no-fence --size 16M")?;
     let volume: String = hosts.path(0, Device::Witness).display().to_string();
@@ -66,10 +66,12 @@ fn each_diagnosis_gives_up_on_a_hung_volume_and_names_it() -> Result<()> {
     });
     for (verb, child) in children.into_iter().flatten() {
         let output = child.wait_with_output().unwrap();
-        let said: String = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let printed: String = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(
-            output.status.code() == Some(1) && said.contains(&volume) && said.contains("The device hangs"),
-            "{verb}: {said}"
+            output.status.code() == Some(1)
+                && printed.contains(&volume)
+                && printed.contains("The device hangs"),
+            "{verb}: {printed}"
         );
     }
     Ok(())
@@ -91,10 +93,10 @@ fn replica_that_cannot_be_locked_is_rejected() -> Result<()> {
             return Ok(());
         };
         let output = command.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         assert!(
-            !output.status.success() && said.contains("cannot be locked"),
-            "{line}: {said}"
+            !output.status.success() && printed.contains("cannot be locked"),
+            "{line}: {printed}"
         );
     }
     Ok(())
@@ -110,15 +112,15 @@ mod slow {
         hosts.run(0, "mirror create WITNESS --copy COPY --size 128M")?;
         hosts.boot(0)?;
         hosts.run(0, "kv put WITNESS town Athens")?;
-        says(&hosts, 0, 3, "move WITNESS", "no other host")?;
+        expect_output(&hosts, 0, 3, "move WITNESS", "no other host")?;
         let status = hosts.status(0)?;
         let stay = format!("move WITNESS {}", status["server_addr"].as_str().unwrap());
-        says(&hosts, 0, 1, &stay, "already the leader, but")?;
+        expect_output(&hosts, 0, 1, &stay, "already the leader, but")?;
         hosts.start(1)?;
         hosts.wait_for(0, Mark::START, "copies", |copies| {
             copies["swept_percent"].is_u64() || copies["count"] == 2
         })?;
-        says(&hosts, 0, 0, "move WITNESS", "replicas in sync")?;
+        expect_output(&hosts, 0, 0, "move WITNESS", "replicas in sync")?;
         hosts.kill(1)?;
         has_town(&hosts, 0, "Athens")
     }
@@ -134,7 +136,7 @@ mod slow {
             for (from, to) in [(&one, &spare), (&two, &one), (&spare, &two)] {
                 fs::rename(from, to).unwrap();
             }
-            says(
+            expect_output(
                 &hosts,
                 0,
                 3,
@@ -150,9 +152,9 @@ mod slow {
                 hosts.seats[first],
                 hosts.cluster.free_addr()?
             );
-            says(&hosts, 1 - first, 3, &duplicate, "already has this seat")?;
+            expect_output(&hosts, 1 - first, 3, &duplicate, "already has this seat")?;
             hosts.boot(1 - first)?;
-            hosts.wait_for_two_copies()?;
+            hosts.wait_until_in_sync()?;
             has_town(&hosts, first, "Athens")?;
         }
         Ok(())

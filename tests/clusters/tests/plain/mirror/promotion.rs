@@ -8,7 +8,7 @@ use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::wait::retry;
 use serde_json::Value;
 
-use super::{has_town, paired, says, will_say};
+use super::{await_output, expect_output, has_town, paired};
 
 const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
 
@@ -24,7 +24,7 @@ fn wait_for_split_brain(hosts: &Mirrored) -> Result<()> {
         let status: Value = hosts.status(0)?;
         ensure(status["mirror"]["split_brain"] == true, || status.to_string())
     })?;
-    will_say(hosts, 0, 0, "status WITNESS", "split brain")
+    await_output(hosts, 0, 0, "status WITNESS", "split brain")
 }
 
 mod slow {
@@ -44,8 +44,8 @@ mod slow {
         let witness: PathBuf = hosts.path(0, Device::Witness);
         fs::remove_file(witness).unwrap();
         hosts.run(0, "mirror witness WITNESS --copy COPY")?;
-        says(&hosts, 0, 0, PROMOTE, "was promoted earlier")?;
-        says(&hosts, 0, 3, PROMOTE, "already the only up-to-date replica")?;
+        expect_output(&hosts, 0, 0, PROMOTE, "was promoted earlier")?;
+        expect_output(&hosts, 0, 3, PROMOTE, "already the only up-to-date replica")?;
         serve(&mut hosts, 0, "Thebes")?;
         (0..2).try_for_each(|host| hosts.start(host))?;
         wait_for_split_brain(&hosts)?;
@@ -53,14 +53,14 @@ mod slow {
 
         hosts.run(0, PROMOTE)?;
         (0..2).try_for_each(|host| hosts.boot(host))?;
-        let leader: usize = hosts.wait_for_two_copies()?;
+        let leader: usize = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Thebes")
     }
 
     #[test]
     #[ignore = "slow"]
-    fn promotions_that_no_witness_recorded_do_not_overwrite_later_one() -> Result<()> {
+    fn unwitnessed_promotions_do_not_override_later_promotion() -> Result<()> {
         let (mut hosts, _) = paired()?;
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;
         (0..2).try_for_each(|host| hosts.kill(host))?;
@@ -77,7 +77,7 @@ mod slow {
 
         hosts.run(1, PROMOTE)?;
         (0..2).rev().try_for_each(|host| hosts.boot(host))?;
-        let leader: usize = hosts.wait_for_two_copies()?;
+        let leader: usize = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Thebes")
     }

@@ -7,7 +7,7 @@ use ostrakon_harness::wait::until;
 use ostrakon_linux::disk::Access;
 use ostrakon_linux::offline::Volume;
 
-use super::{has_town, paired, says};
+use super::{expect_output, has_town, paired};
 
 const REKEY: &str = "rekey WITNESS --copy COPY --voters-are-stopped";
 
@@ -27,10 +27,10 @@ fn interrupted_rekey_still_reaches_all_devices() -> Result<()> {
     let [old, ..] = keys();
     hosts.stop(first)?;
     hosts.run(last, "kv put WITNESS town Delphi")?;
-    says(&hosts, first, 3, REKEY, "is still running")?;
+    expect_output(&hosts, first, 3, REKEY, "is still running")?;
     hosts.stop(last)?;
-    says(&hosts, first, 3, REKEY, "Run this command on the other host")?;
-    says(
+    expect_output(&hosts, first, 3, REKEY, "Run this command on the other host")?;
+    expect_output(
         &hosts,
         last,
         3,
@@ -54,7 +54,7 @@ fn interrupted_rekey_still_reaches_all_devices() -> Result<()> {
     hosts.wait_for(first, Mark::START, "impaired", |event| event["part"] == "witness")?;
     fs::rename(&hidden, &witness).unwrap();
     hosts.start(last)?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     until("the new key on all devices", || keys() == [third; 3]);
     has_town(&hosts, first, "Delphi")
 }

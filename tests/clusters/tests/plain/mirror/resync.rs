@@ -13,7 +13,7 @@ use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_mirror::blocks::{Codec, CopyLabel, LABELS, Label, UndoId, identify};
 use ostrakon_mirror::rules::Standing;
 
-use super::{has_town, paired, says, will_say};
+use super::{await_output, expect_output, has_town, paired};
 
 const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
 
@@ -62,7 +62,7 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
     hosts.delete(1, Device::Copy)?;
     let undo: PathBuf = overwrite_with_undo(&hosts, 0);
     hosts.run(0, "kv verify COPY")?;
-    says(&hosts, 0, 10, "kv export COPY --salvage", "Athens")?;
+    expect_output(&hosts, 0, 10, "kv export COPY --salvage", "Athens")?;
 
     let hidden: PathBuf = undo.with_extension("hidden");
     fs::rename(&undo, &hidden).unwrap();
@@ -72,14 +72,14 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
         (1, "check WITNESS VOTER"),
         (0, "status WITNESS"),
     ] {
-        says(&hosts, 0, code, line, "its undo file is unusable")?;
+        expect_output(&hosts, 0, code, line, "its undo file is unusable")?;
     }
     fs::rename(&hidden, &undo).unwrap();
 
     hosts.run(0, PROMOTE)?;
     assert!(!undo.exists());
     (0..2).try_for_each(|host| hosts.boot(host))?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     has_town(&hosts, 1, "Athens")
 }
 
@@ -90,10 +90,10 @@ fn resync_does_not_overwrite_foreign_file_at_undo_path() -> Result<()> {
     let foreign: PathBuf = hosts.path(1, Device::Copy).with_extension("undo");
     fs::write(&foreign, "notes").unwrap();
     hosts.boot(1)?;
-    hosts.wait_for_two_copies()?;
+    hosts.wait_until_in_sync()?;
     assert_eq!(fs::read(&foreign).unwrap(), b"notes");
-    let said: Vec<u8> = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
-    assert!(String::from_utf8(said).unwrap().contains("the undo file"));
+    let printed: Vec<u8> = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
+    assert!(String::from_utf8(printed).unwrap().contains("the undo file"));
     Ok(())
 }
 
@@ -130,7 +130,7 @@ mod timed {
         }
         hosts.boot(1)?;
         hosts.start(0)?;
-        will_say(&hosts, 0, 0, "status COPY", "split brain")?;
+        await_output(&hosts, 0, 0, "status COPY", "split brain")?;
         (0..2).try_for_each(|host| hosts.kill(host))?;
         let mark = hosts.cluster.log().mark();
         hosts.start(0)?;
@@ -142,7 +142,7 @@ mod timed {
         hosts.kill(0)?;
         hosts.run(0, PROMOTE)?;
         (0..2).try_for_each(|host| hosts.boot(host))?;
-        hosts.wait_for_two_copies()?;
+        hosts.wait_until_in_sync()?;
         has_town(&hosts, 1, "Delphi")
     }
 }

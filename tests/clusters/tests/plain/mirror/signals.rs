@@ -3,21 +3,21 @@
 use std::fs;
 
 use ostrakon_harness::cargo::binary_under_test;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::wait::retry;
 
-use super::{GAUGES, bare, has_town, paired, says, will_say};
+use super::{GAUGES, await_output, bare, expect_output, has_town, paired};
 
-fn will_have_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
+fn await_gauge(hosts: &Mirrored, name: &str, value: u8) -> Result<()> {
     retry(name, || {
-        let text = fs::read_to_string(hosts.cluster.folder().join("metrics")).unwrap_or_default();
-        let is_it =
+        let text = fs::read_to_string(hosts.cluster.dir().join("metrics")).unwrap_or_default();
+        let is_match =
             |line: &str| line.starts_with(&format!("{name}{{")) && line.ends_with(&format!("}} {value}"));
-        ensure(text.lines().any(is_it), || text.clone())
+        ensure(text.lines().any(is_match), || text.clone())
     })
 }
 
@@ -31,41 +31,41 @@ fn all_monitoring_outputs_report_replica_count() -> Result<()> {
     hosts.options += " --metrics-file metrics";
     hosts.boot(0)?;
     hosts.options = plain;
-    will_say(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
-    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the store is degraded")?;
-    says(
+    await_output(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
+    await_output(&hosts, 0, 1, "check WITNESS VOTER", "the store is degraded")?;
+    expect_output(
         &hosts,
         0,
         3,
         "drill WITNESS --wait-ms 1000",
         "the store is degraded",
     )?;
-    will_have_gauge(&hosts, "ostrakon_copies", 1)?;
+    await_gauge(&hosts, "ostrakon_copies", 1)?;
 
     hosts.can_stall = true;
     hosts.boot(1)?;
-    hosts.wait_for_two_copies()?;
-    says(&hosts, 1, 0, "status WITNESS", "replicas in sync")?;
-    says(&hosts, 1, 0, "check WITNESS VOTER", "both replicas are in sync")?;
-    says(&hosts, 1, 0, "drill WITNESS", "Both replicas are in sync again")?;
+    hosts.wait_until_in_sync()?;
+    expect_output(&hosts, 1, 0, "status WITNESS", "replicas in sync")?;
+    expect_output(&hosts, 1, 0, "check WITNESS VOTER", "both replicas are in sync")?;
+    expect_output(&hosts, 1, 0, "drill WITNESS", "Both replicas are in sync again")?;
     for (gauge, value) in GAUGES.into_iter().zip([2, 100, 0]) {
-        will_have_gauge(&hosts, gauge, value)?;
+        await_gauge(&hosts, gauge, value)?;
     }
 
     hosts.stall(1, Device::Copy)?;
-    will_say(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
-    will_say(&hosts, 0, 1, "check WITNESS VOTER", "the replica")?;
-    will_have_gauge(&hosts, "ostrakon_copies", 1)?;
+    await_output(&hosts, 0, 0, "status WITNESS", "DEGRADED")?;
+    await_output(&hosts, 0, 1, "check WITNESS VOTER", "the replica")?;
+    await_gauge(&hosts, "ostrakon_copies", 1)?;
     hosts.release(1, Device::Copy)?;
-    hosts.wait_for_two_copies().map(drop)
+    hosts.wait_until_in_sync().map(drop)
 }
 
 #[test]
 fn lost_witness_is_reported_with_remedy() -> Result<()> {
     let (hosts, leader) = paired()?;
     hosts.delete(leader, Device::Witness)?;
-    will_say(&hosts, leader, 0, "status WITNESS", "no other host can take over")?;
-    will_say(
+    await_output(&hosts, leader, 0, "status WITNESS", "no other host can take over")?;
+    await_output(
         &hosts,
         leader,
         1,
@@ -79,8 +79,8 @@ fn lost_witness_is_reported_with_remedy() -> Result<()> {
         command
             .arg(witness.file_name().unwrap())
             .current_dir(witness.parent().unwrap());
-        let said = String::from_utf8(command.output().unwrap().stderr).unwrap();
-        assert!(!said.contains("no such configuration file"), "{said}");
+        let printed = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert!(!printed.contains("no such configuration file"), "{printed}");
     }
     has_town(&hosts, leader, "Athens")
 }
@@ -89,19 +89,18 @@ fn lost_witness_is_reported_with_remedy() -> Result<()> {
 fn detects_cloned_witness() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.stop(1)?;
-    let (witness, clone) = (
-        hosts.path(0, Device::Witness),
-        hosts.cluster.folder().join("clone"),
-    );
+    let (witness, clone) = (hosts.path(0, Device::Witness), hosts.cluster.dir().join("clone"));
     fs::copy(witness, clone).unwrap();
     let mut command = hosts.command(1, "mount clone VOTER --json");
     command.stdout(std::process::Stdio::piped());
     let mount = hosts.cluster.start("clone", Default::default(), command)?;
-    let is_told = |record: &Record| {
+    let is_reported = |record: &Record| {
         let why = record.event.object.to_string();
-        (record.mount == mount && why.contains("does not show the writes of the other host")).then_some(())
+        (record.node == mount && why.contains("does not show the writes of the other host")).then_some(())
     };
-    hosts.cluster.wait(Mark::START, PATIENCE, "a warning", is_told)?;
-    will_say(&hosts, 0, 0, "status WITNESS", "no other host can take over")?;
+    hosts
+        .cluster
+        .wait(Mark::START, TEST_TIMEOUT, "a warning", is_reported)?;
+    await_output(&hosts, 0, 0, "status WITNESS", "no other host can take over")?;
     has_town(&hosts, 0, "Athens")
 }

@@ -8,9 +8,9 @@ use super::*;
 
 #[test]
 fn program_inherits_no_secrets_or_descriptors() {
-    let stage = Stage::new();
-    let mut command = stage
-        .bench
+    let rig = DiskRig::new();
+    let mut command = rig
+        .fixture
         .command(&["run", "IMAGE", "--disk=none", "--server-addr", &free_addr()]);
     command
         .args(["--fence", "agent:ostrakon fence-kill", "--on-exit", "leave", "--"])
@@ -23,15 +23,18 @@ fn program_inherits_no_secrets_or_descriptors() {
         .env("NOTIFY_SOCKET", "/secret")
         .env("PGDATA", "/data");
     let output = command.output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
     assert!(
-        said.contains("PGDATA=/data") && !said.contains("secret"),
-        "{said}"
+        printed.contains("PGDATA=/data") && !printed.contains("secret"),
+        "{printed}"
     );
-    assert!(!said.contains(".lock") && !said.contains("socket:"), "{said}");
-    assert!(!said.contains("OSTRAKON_RUNTIME_DIR"), "{said}");
+    assert!(
+        !printed.contains(".lock") && !printed.contains("socket:"),
+        "{printed}"
+    );
+    assert!(!printed.contains("OSTRAKON_RUNTIME_DIR"), "{printed}");
     // Otherwise it could type into a terminal from which root has started ostrakon.
-    let session = said
+    let session = printed
         .lines()
         .find_map(|line| line.strip_prefix("session "))
         .unwrap();
@@ -42,11 +45,11 @@ fn program_inherits_no_secrets_or_descriptors() {
 #[test]
 fn process_holding_volume_key_does_not_dump_core() {
     use std::os::unix::process::ExitStatusExt;
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let aborts = |command: &str| {
         let line = ["-c", &format!("ulimit -c unlimited; {command}")].map(str::to_owned);
         let mut shell = std::process::Command::new("sh");
-        shell.args(line).current_dir(bench.image().parent().unwrap());
+        shell.args(line).current_dir(fixture.image().parent().unwrap());
         shell
     };
     let control = aborts("kill -ABRT $$").status().unwrap();
@@ -54,28 +57,28 @@ fn process_holding_volume_key_does_not_dump_core() {
         ostrakon_harness::skipped::note("core dumps", "this machine makes none");
         return;
     }
-    let mount = bench.command(&["mount", "IMAGE", "--json"]);
+    let mount = fixture.command(&["mount", "IMAGE", "--json"]);
     let mut command = aborts("exec \"$@\"");
     command.arg("sh").wrap(&mount);
-    let mut mount = Mount::start(command);
+    let mut mount = Node::start(command);
     mount.wait("started");
     mount.signal(Signal::ABORT);
-    assert!(!mount.end().core_dumped());
+    assert!(!mount.wait_exit().core_dumped());
 }
 
-/// A stage whose files belong to this user. `None` if the tests cannot become another user.
-fn stage_of(user: u32) -> Option<Stage> {
+/// A rig whose files belong to this user. `None` if the tests cannot become another user.
+fn rig_owned_by(user: u32) -> Option<DiskRig> {
     if !rustix::process::geteuid().is_root() {
         skipped::note("a user without rights", "only root can become another user");
         return None;
     }
-    let stage = Stage::new();
-    let folder = stage.bench.image().parent().unwrap().to_owned();
-    let files = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
-    for path in files.chain([folder]) {
+    let rig = DiskRig::new();
+    let dir = rig.fixture.image().parent().unwrap().to_owned();
+    let files = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
+    for path in files.chain([dir]) {
         std::os::unix::fs::chown(path, Some(user), Some(user)).unwrap();
     }
-    Some(stage)
+    Some(rig)
 }
 
 /// Each limit refuses another thread or process of the start.
@@ -85,8 +88,8 @@ fn task_limits_cause_no_panic_or_missing_agent_input() {
     let user = 40_000 + std::process::id() % 10_000;
     let (mut inputs, mut successes) = (Vec::new(), 0);
     for limit in 1..=20 {
-        let Some(stage) = stage_of(user) else { return };
-        let agent = stage.witness().with_file_name("fence_test");
+        let Some(rig) = rig_owned_by(user) else { return };
+        let agent = rig.witness().with_file_name("fence_test");
         let script = "#!/bin/sh\nif read -r line; then echo some; else echo none; fi >>${0%/*}/witness\n";
         fs::write(&agent, script).unwrap();
         fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
@@ -95,20 +98,20 @@ fn task_limits_cause_no_panic_or_missing_agent_input() {
         let output = std::process::Command::new("timeout")
             .args(["--signal=KILL", "40", "setpriv", &format!("--reuid={user}")])
             .args(["prlimit", &format!("--nproc={limit}")])
-            .wrap(&stage.command(&options, "true"))
+            .wrap(&rig.command(&options, "true"))
             .output()
             .unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(!said.contains("panicked"), "{limit} tasks: {said}");
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert!(!printed.contains("panicked"), "{limit} tasks: {printed}");
         assert!(
             matches!(output.status.code(), Some(0..=5)),
-            "a hang with {limit} tasks: {said}"
+            "a hang with {limit} tasks: {printed}"
         );
         if output.status.success() {
-            assert!(said.contains("program_ended"), "{limit} tasks: {said}");
+            assert!(printed.contains("program_ended"), "{limit} tasks: {printed}");
             successes += 1;
         }
-        inputs.extend(stage.lines());
+        inputs.extend(rig.lines());
     }
     assert!(successes > 0, "every limit was too low");
     inputs.dedup();
@@ -117,28 +120,28 @@ fn task_limits_cause_no_panic_or_missing_agent_input() {
 
 #[test]
 fn runs_without_namespaces_and_warns_if_unprivileged() {
-    let Some(stage) = stage_of(65534) else { return };
+    let Some(rig) = rig_owned_by(65534) else { return };
     let child = "sh -c 'while :; do sleep 0.1; done' $W.child";
-    let host = stage.command(AGENT, &format!("(setsid {child} &); {WITNESS}"));
+    let host = rig.command(AGENT, &format!("(setsid {child} &); {WITNESS}"));
     let mut command = std::process::Command::new("setpriv");
     command
         .args(["--reuid", "65534", "--regid", "65534", "--clear-groups"])
         .wrap(&host);
-    let mut host = Mount::start_run(command);
+    let mut host = Node::start_run(command);
     assert_eq!(host.wait("program_limited")["limit"], json!("no_namespaces"));
-    let word = format!("{}.child", stage.witness().display());
+    let word = format!("{}.child", rig.witness().display());
     until("a child", || running(&word) == 1);
-    stage.wait_for_lines(20);
+    rig.wait_for_lines(20);
     host.signal(Signal::KILL);
-    host.end();
+    host.wait_exit();
     until("the end of all", || running(&word) == 0);
 }
 
 /// A user has mounted something whose name is not UTF-8. A container runtime has mounted a disk as a file.
 #[test]
 fn unusual_mounts_do_not_weaken_isolation() {
-    let stage = Stage::new();
-    let file = stage.witness().with_file_name("disk");
+    let rig = DiskRig::new();
+    let file = rig.witness().with_file_name("disk");
     fs::write(&file, [0; 1 << 16]).unwrap();
     let losetup = |arguments: &[&str]| std::process::Command::new("losetup").args(arguments).output();
     let disk = match losetup(&["--find", "--show", file.to_str().unwrap()]) {
@@ -146,19 +149,19 @@ fn unusual_mounts_do_not_weaken_isolation() {
         _ => return ostrakon_harness::skipped::note("strange mounts", "there is no loop device"),
     };
     let script = format!("(: <{disk}) && echo opened >>$W; echo on >>$W; sleep 60");
-    let host = stage.command(LEASE, &script);
+    let host = rig.command(LEASE, &script);
     let mounts = format!(
         "mount --bind {disk} {disk} && cd {} && mkdir \"$(printf 'x\\377')\" && \
          mount -t tmpfs none \"$(printf 'x\\377')\" && exec \"$@\"",
-        stage.witness().parent().unwrap().display()
+        rig.witness().parent().unwrap().display()
     );
     let mut command = std::process::Command::new("unshare");
     command.args(["--mount", "sh", "-c", &mounts, "sh"]).wrap(&host);
-    let mut host = Mount::start_run(command);
+    let mut host = Node::start_run(command);
     assert_eq!(host.wait("program_limited")["limit"], json!("no_block_devices"));
-    until("the program", || stage.lines().contains(&"on".to_owned()));
+    until("the program", || rig.lines().contains(&"on".to_owned()));
     losetup(&["--detach", &disk]).unwrap();
-    assert_eq!(stage.lines(), ["on"]);
+    assert_eq!(rig.lines(), ["on"]);
     let arguments = fs::read(format!("/proc/{}/cmdline", host.pid())).unwrap();
     assert!(arguments.is_empty(), "whoever reads them holds up the leader");
 }

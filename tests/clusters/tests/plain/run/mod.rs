@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::bench::{Bench, Mount, NO_DISK, free_addr};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
+use ostrakon_harness::fixture::{Fixture, NO_DISK, Node, free_addr};
 use ostrakon_harness::skipped;
 use ostrakon_harness::wait::until;
 use rustix::process::{Pid, Signal};
@@ -30,26 +30,26 @@ const LEASE: &[&str] = &[
 const WITNESS: &str = "i=0; while :; do i=$((i+1)); echo $OSTRAKON_TERM $i >>$W; sleep 0.002; done";
 
 /// Ignores SIGTERM, and writes a note as soon as it does.
-const DEAF: &str = "trap '' TERM; echo ready >>$W; while :; do sleep 0.01; done";
+const IGNORE_SIGTERM: &str = "trap '' TERM; echo ready >>$W; while :; do sleep 0.01; done";
 
-struct Stage {
-    bench: Bench,
+struct DiskRig {
+    fixture: Fixture,
 }
 
-impl Stage {
+impl DiskRig {
     fn new() -> Self {
-        let bench = Bench::formatted("1");
-        fs::write(bench.image().with_file_name("witness"), "").unwrap();
-        Self { bench }
+        let fixture = Fixture::formatted("1");
+        fs::write(fixture.image().with_file_name("witness"), "").unwrap();
+        Self { fixture }
     }
 
     fn witness(&self) -> PathBuf {
-        self.bench.image().with_file_name("witness")
+        self.fixture.image().with_file_name("witness")
     }
 
     /// A host that runs this script. `$W` is the file that the program writes to.
-    fn host(&self, options: &[&str], script: &str) -> Mount {
-        Mount::start_run(self.command(options, script))
+    fn host(&self, options: &[&str], script: &str) -> Node {
+        Node::start_run(self.command(options, script))
     }
 
     fn command(&self, options: &[&str], script: &str) -> std::process::Command {
@@ -61,7 +61,7 @@ impl Stage {
         let program = ["--", "sh", "-c", &script];
         let names_disks = options.iter().any(|word| word.starts_with("--disk"));
         let disks = if names_disks { &[] } else { NO_DISK };
-        let mut command = self.bench.command(&[&own, disks, options, &program].concat());
+        let mut command = self.fixture.command(&[&own, disks, options, &program].concat());
         command.env("W", self.witness()).stdout(Stdio::null());
         command
     }
@@ -117,44 +117,44 @@ fn running(word: &str) -> usize {
 
 #[test]
 fn program_moves_to_another_host_when_its_host_is_killed() {
-    let stage = Stage::new();
-    let mut first = stage.host(AGENT, WITNESS);
+    let rig = DiskRig::new();
+    let mut first = rig.host(AGENT, WITNESS);
     let started = first.wait("program_started");
-    let mut second = stage.host(AGENT, WITNESS);
+    let mut second = rig.host(AGENT, WITNESS);
     second.wait("connected");
-    stage.wait_for_lines(20);
+    rig.wait_for_lines(20);
     first.signal(Signal::KILL);
     let moved = second.wait("program_started");
     assert!(moved["term"].as_u64() > started["term"].as_u64());
     assert!(!is_alive(pid_of(&started)));
-    stage.wait_for_lines(20);
-    assert_eq!(json!(stage.check_witness()), moved["term"]);
+    rig.wait_for_lines(20);
+    assert_eq!(json!(rig.check_witness()), moved["term"]);
 }
 
 #[test]
-fn nothing_that_the_program_started_outlives_a_killed_host() {
-    let stage = Stage::new();
+fn program_descendants_die_with_killed_host() {
+    let rig = DiskRig::new();
     // One child has its own session, and another has lost its parent. Neither is in the program's
     // process group.
     let child = "sh -c 'while :; do sleep 0.1; done' $W.child";
-    let mut host = stage.host(AGENT, &format!("setsid {child} & (setsid {child} &); sleep 302"));
+    let mut host = rig.host(AGENT, &format!("setsid {child} & (setsid {child} &); sleep 302"));
     host.wait("program_started");
-    let word = format!("{}.child", stage.witness().display());
+    let word = format!("{}.child", rig.witness().display());
     until("two children", || running(&word) == 2);
     host.signal(Signal::KILL);
-    host.end();
+    host.wait_exit();
     until("the end of all", || running(&word) == 0);
 }
 
 #[test]
 fn frozen_host_is_fenced_even_with_frozen_supervisor() {
     for supervisor_too in [false, true] {
-        let stage = Stage::new();
-        let mut first = stage.host(AGENT, WITNESS);
+        let rig = DiskRig::new();
+        let mut first = rig.host(AGENT, WITNESS);
         let started = first.wait("program_started");
-        let mut second = stage.host(AGENT, WITNESS);
+        let mut second = rig.host(AGENT, WITNESS);
         second.wait("connected");
-        stage.wait_for_lines(20);
+        rig.wait_for_lines(20);
         let supervisor = Pid::from_raw(pid_of(&started) as i32).unwrap();
         first.signal(Signal::STOP);
         if supervisor_too {
@@ -163,19 +163,19 @@ fn frozen_host_is_fenced_even_with_frozen_supervisor() {
         second.wait("program_started");
         assert!(!is_alive(pid_of(&started)), "it was fenced");
         first.signal(Signal::CONT);
-        first.end();
-        stage.wait_for_lines(20);
-        stage.check_witness();
+        first.wait_exit();
+        rig.wait_for_lines(20);
+        rig.check_witness();
     }
 }
 
 /// Only the supervisor ends the program, also when the lease runs out.
 #[test]
 fn stopped_supervisor_still_ends_its_program() {
-    let stage = Stage::new();
-    let mut host = stage.host(LEASE, WITNESS);
+    let rig = DiskRig::new();
+    let mut host = rig.host(LEASE, WITNESS);
     let supervisor = Pid::from_raw(pid_of(&host.wait("program_started")) as i32).unwrap();
-    stage.wait_for_lines(20);
+    rig.wait_for_lines(20);
     rustix::process::kill_process(supervisor, Signal::STOP).unwrap();
     host.signal(Signal::TERM);
     host.wait("program_gone");
@@ -183,23 +183,23 @@ fn stopped_supervisor_still_ends_its_program() {
 
 #[test]
 fn unread_events_do_not_block_exit() {
-    let stage = Stage::new();
+    let rig = DiskRig::new();
     let addr = free_addr();
     let own = ["run", "IMAGE", "--disk=none", "--server-addr", &addr];
     let program = ["--", "sh", "-c", "echo ready >>$W; yes >&2"];
-    let mut command = stage.bench.command(&[&own, AGENT, &program].concat());
+    let mut command = rig.fixture.command(&[&own, AGENT, &program].concat());
     command
-        .env("W", stage.witness())
+        .env("W", rig.witness())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
     let mut host = command.spawn().unwrap();
-    until("the program", || stage.lines() == ["ready"]);
+    until("the program", || rig.lines() == ["ready"]);
     // Until the pipe is full.
     std::thread::sleep(Duration::from_millis(200));
     rustix::process::kill_process(Pid::from_child(&host), Signal::TERM).unwrap();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     while host.try_wait().unwrap().is_none() {
-        if begun.elapsed() > PATIENCE {
+        if started_at.elapsed() > TEST_TIMEOUT {
             host.kill().unwrap();
             panic!("it does not end");
         }
@@ -209,79 +209,79 @@ fn unread_events_do_not_block_exit() {
 
 #[test]
 fn shutdown_signals_program_and_waits() {
-    let stage = Stage::new();
-    let mut host = stage.host(
+    let rig = DiskRig::new();
+    let mut host = rig.host(
         AGENT,
         "trap 'until [ -e $W.go ]; do sleep 0.01; done; echo bye >>$W; exit 4' TERM; echo ready >>$W; \
          while :; do sleep 0.01; done",
     );
     let started = host.wait("program_started");
-    until("the program's trap", || stage.lines() == ["ready"]);
+    until("the program's trap", || rig.lines() == ["ready"]);
     host.signal(Signal::TERM);
     host.wait("program_stopping");
     std::thread::sleep(Duration::from_millis(400));
-    let status = stage.bench.status();
+    let status = rig.fixture.status();
     assert_eq!(
         status["server"]["live"],
         json!(true),
         "nobody may take it for stopped"
     );
     assert!(is_alive(pid_of(&started)));
-    fs::write(stage.bench.image().with_file_name("witness.go"), "").unwrap();
+    fs::write(rig.fixture.image().with_file_name("witness.go"), "").unwrap();
     assert_eq!(host.wait("program_ended")["code"], json!(4));
     host.wait("stopped_serving");
-    assert_eq!(host.end().code(), Some(0));
-    assert_eq!(stage.lines(), ["ready", "bye"]);
-    assert_eq!(stage.bench.status()["server"]["live"], json!(false));
+    assert_eq!(host.wait_exit().code(), Some(0));
+    assert_eq!(rig.lines(), ["ready", "bye"]);
+    assert_eq!(rig.fixture.status()["server"]["live"], json!(false));
 }
 
 #[test]
-fn program_that_does_not_end_is_killed() {
-    let stage = Stage::new();
+fn program_that_ignores_sigterm_is_killed() {
+    let rig = DiskRig::new();
     let options = [AGENT, &["--stop-timeout-ms", "300"]].concat();
-    let mut host = stage.host(&options, DEAF);
+    let mut host = rig.host(&options, IGNORE_SIGTERM);
     host.wait("program_started");
-    until("the program's trap", || stage.lines() == ["ready"]);
-    let begun = Instant::now();
+    until("the program's trap", || rig.lines() == ["ready"]);
+    let started_at = Instant::now();
     host.signal(Signal::TERM);
     let asked = host.wait("program_stopping");
     let ended = host.wait("program_ended");
     assert_eq!(ended["signal"], json!(9));
     assert!(
-        begun.elapsed() >= Duration::from_millis(250),
+        started_at.elapsed() >= Duration::from_millis(250),
         "it was not given its time: {asked} {ended}"
     );
     assert_eq!(host.wait("program_gone")["in_time"], json!(false));
-    assert_eq!(host.end().code(), Some(5), "no clean stop");
-    assert_eq!(stage.bench.status()["server"]["live"], json!(true));
+    assert_eq!(host.wait_exit().code(), Some(5), "no clean stop");
+    assert_eq!(rig.fixture.status()["server"]["live"], json!(true));
 }
 
 #[test]
 fn leave_policy_propagates_exit_code() {
-    let stage = Stage::new();
+    let rig = DiskRig::new();
     for (script, code) in [("exit 7", 7), ("kill -9 $$", 137), ("exit 0", 0)] {
-        let mut host = stage.host(&[AGENT, &["--on-exit", "leave"]].concat(), script);
-        assert_eq!(host.end().code(), Some(code), "{script}");
-        assert_eq!(stage.bench.status()["server"]["live"], json!(false));
+        let mut host = rig.host(&[AGENT, &["--on-exit", "leave"]].concat(), script);
+        assert_eq!(host.wait_exit().code(), Some(code), "{script}");
+        assert_eq!(rig.fixture.status()["server"]["live"], json!(false));
     }
 }
 
 #[test]
 fn exited_program_fails_over_or_restarts() {
-    let stage = Stage::new();
-    let mut first = stage.host(AGENT, "until [ -e $W.go ]; do sleep 0.01; done; exit 1");
+    let rig = DiskRig::new();
+    let mut first = rig.host(AGENT, "until [ -e $W.go ]; do sleep 0.01; done; exit 1");
     first.wait("program_started");
-    let mut second = stage.host(AGENT, WITNESS);
+    let mut second = rig.host(AGENT, WITNESS);
     second.wait("connected");
-    fs::write(stage.witness().with_file_name("witness.go"), "").unwrap();
+    fs::write(rig.witness().with_file_name("witness.go"), "").unwrap();
     assert_eq!(first.wait("program_ended")["code"], json!(1));
     first.wait("stopped_serving");
     let taken = second.wait("program_started");
     first.wait("connected");
     assert!(taken["term"].as_u64() > Some(1));
 
-    let stage = Stage::new();
-    let mut host = stage.host(&[AGENT, &["--on-exit", "restart"]].concat(), "exit 1");
+    let rig = DiskRig::new();
+    let mut host = rig.host(&[AGENT, &["--on-exit", "restart"]].concat(), "exit 1");
     let first = host.wait("program_started");
     let again = host.wait("program_started");
     assert_eq!(first["term"], again["term"]);
@@ -291,60 +291,60 @@ fn exited_program_fails_over_or_restarts() {
 /// The host is already leaving because its program has exited. A single signal must not force it.
 #[test]
 fn first_signal_during_shutdown_does_not_force_exit() {
-    let stage = Stage::new();
-    let mut host = stage.host(&[AGENT, &["--on-exit", "leave"]].concat(), "exit 7");
+    let rig = DiskRig::new();
+    let mut host = rig.host(&[AGENT, &["--on-exit", "leave"]].concat(), "exit 7");
     host.wait("program_ended");
     std::thread::sleep(Duration::from_millis(200));
     host.signal(Signal::TERM);
-    assert_eq!(host.end().code(), Some(7));
+    assert_eq!(host.wait_exit().code(), Some(7));
 }
 
 /// A program may fail because the disk failed a write. That write may still land.
 #[test]
 fn waits_for_late_writes_of_failed_program() {
-    let stage = Stage::new();
+    let rig = DiskRig::new();
     let script = "trap 'exit 1' TERM; echo on >>$W; until rm $W.fail; do sleep 0.01; done; exit 1";
     let options = [AGENT, &["--io-timeout-ms", "6000", "--on-exit", "restart"]].concat();
-    let mut host = stage.host(&options, script);
+    let mut host = rig.host(&options, script);
     let started = host.wait("program_started");
     // The event `program_ended` may be dated well after the wait has begun.
-    let waits = |host: &mut Mount, begun: Instant| {
+    let waits = |host: &mut Node, started_at: Instant| {
         host.wait("program_ended");
         host.wait("program_gone");
-        assert!(begun.elapsed() >= Duration::from_millis(5_900));
+        assert!(started_at.elapsed() >= Duration::from_millis(5_900));
     };
-    until("the first run", || stage.lines().len() == 1);
-    let begun = Instant::now();
-    fs::write(stage.witness().with_file_name("witness.fail"), "").unwrap();
-    waits(&mut host, begun);
+    until("the first run", || rig.lines().len() == 1);
+    let started_at = Instant::now();
+    fs::write(rig.witness().with_file_name("witness.fail"), "").unwrap();
+    waits(&mut host, started_at);
     assert_eq!(host.wait("program_started")["term"], started["term"]);
-    until("the second run", || stage.lines().len() == 2);
-    let begun = Instant::now();
+    until("the second run", || rig.lines().len() == 2);
+    let started_at = Instant::now();
     host.signal(Signal::TERM);
-    waits(&mut host, begun);
-    assert_eq!(host.end().code(), Some(0));
+    waits(&mut host, started_at);
+    assert_eq!(host.wait_exit().code(), Some(0));
 }
 
 #[test]
 fn signals_are_forwarded_to_program() {
-    let stage = Stage::new();
-    let mut host = stage.host(
+    let rig = DiskRig::new();
+    let mut host = rig.host(
         AGENT,
         "trap 'echo hup >>$W' HUP; trap 'echo usr1 >>$W' USR1; echo on >>$W; while :; do sleep 0.01; done",
     );
     host.wait("program_started");
-    until("the program", || stage.lines() == ["on"]);
+    until("the program", || rig.lines() == ["on"]);
     host.signal(Signal::HUP);
-    until("one signal", || stage.lines() == ["on", "hup"]);
+    until("one signal", || rig.lines() == ["on", "hup"]);
     host.signal(Signal::USR1);
-    until("the other", || stage.lines() == ["on", "hup", "usr1"]);
+    until("the other", || rig.lines() == ["on", "hup", "usr1"]);
 }
 
 #[test]
 fn program_gets_environment_and_output_is_forwarded() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let addr = free_addr();
-    let (out, err) = bench.expect(
+    let (out, err) = fixture.expect(
         5,
         &[
             "run", "IMAGE", "--disk=none", "--server-addr", &addr, "--fence", "lease", "--lease-ms", "600000",
@@ -352,18 +352,18 @@ fn program_gets_environment_and_output_is_forwarded() {
             "echo $OSTRAKON_TERM $OSTRAKON_SERVER_ADDR $OSTRAKON_DEVICE; echo $OSTRAKON_RID $OSTRAKON_VOLUME >&2; cat; exit 5",
         ],
     );
-    assert_eq!(out, format!("1 {addr} {}\n", bench.image().display()));
-    let volume = bench.status()["volume"].as_str().unwrap().to_owned();
-    let said = err
+    assert_eq!(out, format!("1 {addr} {}\n", fixture.image().display()));
+    let volume = fixture.status()["volume"].as_str().unwrap().to_owned();
+    let printed = err
         .lines()
         .find(|line| line.ends_with(&volume) && line.len() == 16 + 1 + 32);
-    assert!(said.is_some(), "{err}");
+    assert!(printed.is_some(), "{err}");
 }
 
 /// With exit code 2, a service is not started again. So what depends on the host has another code.
 #[test]
 fn rejects_invalid_run_options() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let addr = free_addr();
     for (code, options, word) in [
         (2, &["run", "IMAGE", "--", "true"][..], "needs --server-addr"),
@@ -411,14 +411,14 @@ fn rejects_invalid_run_options() {
             "PROGRAM",
         ),
     ] {
-        let (_, error) = bench.expect(code, options);
+        let (_, error) = fixture.expect(code, options);
         assert!(error.contains(word), "{options:?}: {error}");
     }
 }
 
 #[test]
 fn rejects_filesystem_invisible_to_programs_daemon() {
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     for (program, code) in [
         ("/bin/docker run", 2),
         ("podman --remote run", 2),
@@ -427,36 +427,36 @@ fn rejects_filesystem_invisible_to_programs_daemon() {
         let line = format!(
             "check IMAGE --server-addr=127.0.0.1:7 --fence=agent:false --filesystem=/dev/missing=/mnt -- {program}"
         );
-        let (_, error) = bench.expect(code, &Vec::from_iter(line.split(' ')));
+        let (_, error) = fixture.expect(code, &Vec::from_iter(line.split(' ')));
         assert_eq!(error.contains("its daemon"), code == 2, "{program}: {error}");
     }
 }
 
 #[test]
 fn second_signal_kills_the_program_and_leaves_immediately() {
-    let stage = Stage::new();
+    let rig = DiskRig::new();
     // Nobody should wait for this long.
     let options = [AGENT, &["--stop-timeout-ms", "86400000"]].concat();
-    let mut host = stage.host(&options, DEAF);
+    let mut host = rig.host(&options, IGNORE_SIGTERM);
     let started = host.wait("program_started");
-    until("the program's trap", || stage.lines() == ["ready"]);
+    until("the program's trap", || rig.lines() == ["ready"]);
     host.signal(Signal::TERM);
     host.wait("program_stopping");
     host.signal(Signal::TERM);
-    assert_eq!(host.end().code(), Some(5), "its ballot is still live");
+    assert_eq!(host.wait_exit().code(), Some(5), "its ballot is still live");
     assert!(!is_alive(pid_of(&started)), "nothing outlives it");
 }
 
 #[test]
 fn program_gets_configured_stop_signal() {
-    let stage = Stage::new();
+    let rig = DiskRig::new();
     let options = [AGENT, &["--stop-signal", "INT"]].concat();
     let script = "trap '' TERM; trap 'exit 0' INT; echo ready >>$W; while :; do sleep 0.01; done";
-    let mut host = stage.host(&options, script);
-    until("the program", || stage.lines() == ["ready"]);
+    let mut host = rig.host(&options, script);
+    until("the program", || rig.lines() == ["ready"]);
     host.signal(Signal::TERM);
     assert_eq!(host.wait("program_gone")["in_time"], json!(true));
-    assert_eq!(host.end().code(), Some(0));
+    assert_eq!(host.wait_exit().code(), Some(0));
 }
 
 /// These tests need short leases, or stall the kernel for all processes.
@@ -468,12 +468,12 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn under_lease_supervisor_ends_program_of_frozen_host_in_time() {
-        let stage = Stage::new();
-        let mut first = stage.host(SHORT_LEASE, WITNESS);
+        let rig = DiskRig::new();
+        let mut first = rig.host(SHORT_LEASE, WITNESS);
         let started = first.wait("program_started");
-        let mut second = stage.host(SHORT_LEASE, WITNESS);
+        let mut second = rig.host(SHORT_LEASE, WITNESS);
         second.wait("connected");
-        stage.wait_for_lines(20);
+        rig.wait_for_lines(20);
         // However many processes the program starts, one thread of the supervisor runs before them.
         let threads = fs::read_dir(format!("/proc/{}/task", pid_of(&started)))
             .unwrap()
@@ -491,12 +491,12 @@ mod timed {
             "its lease was waited out, and it still runs"
         );
         first.signal(Signal::CONT);
-        stage.wait_for_lines(20);
-        stage.check_witness();
+        rig.wait_for_lines(20);
+        rig.check_witness();
     }
 
     /// Fills the mount tables of two namespaces, as any user can.
-    const HOARD: &str = "for n in 1 2; do unshare --user --map-root-user --mount sh -c '
+    const FILL_MOUNT_TABLES: &str = "for n in 1 2; do unshare --user --map-root-user --mount sh -c '
         mount -t tmpfs none /mnt && i=0
         while mkdir /mnt/$i && mount --rbind /mnt /mnt/$i; do i=$((i+1)); done
         touch $W.$0 && exec sleep 300' $n & done
@@ -517,8 +517,8 @@ mod timed {
         // Longer than in other tests: the kernel stalls other processes while it fills the tables.
         let lease = ["--fence", "lease", "--lease-ms", "2000", "--io-timeout-ms", "500"];
         for watchdog in [false, true] {
-            let stage = Stage::new();
-            let file = stage.bench.image().with_file_name("watchdog");
+            let rig = DiskRig::new();
+            let file = rig.fixture.image().with_file_name("watchdog");
             fs::write(&file, "").unwrap();
             let file = [
                 "--watchdog",
@@ -527,14 +527,14 @@ mod timed {
                 "500",
             ];
             let options = [&lease[..], if watchdog { &file } else { &[] }].concat();
-            let mut host = stage.host(&options, &format!("{HOARD} {WITNESS}"));
+            let mut host = rig.host(&options, &format!("{FILL_MOUNT_TABLES} {WITNESS}"));
             host.wait("program_started");
-            stage.wait_for_lines(20);
+            rig.wait_for_lines(20);
             host.signal(Signal::STOP);
             std::thread::sleep(Duration::from_secs(2));
-            let written = stage.lines().len();
+            let written = rig.lines().len();
             std::thread::sleep(Duration::from_millis(200));
-            assert_eq!(stage.lines().len(), written, "the lease is over");
+            assert_eq!(rig.lines().len(), written, "the lease is over");
             host.signal(Signal::CONT);
         }
     }
@@ -542,16 +542,16 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn graceful_stop_may_take_longer_than_lease() {
-        let stage = Stage::new();
+        let rig = DiskRig::new();
         let options = ["--fence", "lease", "--lease-ms", "1500", "--io-timeout-ms", "500"];
         let slow = "trap 'sleep 4; exit 0' TERM; echo ready >>$W; while :; do sleep 0.01; done";
-        let mut host = stage.host(&options, slow);
+        let mut host = rig.host(&options, slow);
         host.wait("program_started");
-        until("the program's trap", || stage.lines() == ["ready"]);
+        until("the program's trap", || rig.lines() == ["ready"]);
         host.signal(Signal::TERM);
         assert_eq!(host.wait("program_gone")["in_time"], json!(true));
-        assert_eq!(host.end().code(), Some(0));
-        assert_eq!(stage.bench.status()["server"]["live"], json!(false));
+        assert_eq!(host.wait_exit().code(), Some(0));
+        assert_eq!(rig.fixture.status()["server"]["live"], json!(false));
     }
 
     /// The disk responds so late that the program is told to stop. The next renewal then restores the lease.
@@ -562,11 +562,11 @@ mod timed {
             "trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.01; done",
             "exec sleep 1000",
         ] {
-            let stage = Stage::new();
-            let stall = stage.witness().with_file_name("stall");
+            let rig = DiskRig::new();
+            let stall = rig.witness().with_file_name("stall");
             let stall_file = ["--io-stall-file", stall.to_str().unwrap()];
             let options = [&["--fence", "lease", "--on-exit", "leave"], &stall_file[..]].concat();
-            let mut host = stage.host(&options, script);
+            let mut host = rig.host(&options, script);
             let term = host.wait("program_started")["term"].clone();
             std::thread::sleep(Duration::from_secs(1));
             fs::write(&stall, "").unwrap();
@@ -577,7 +577,7 @@ mod timed {
             assert!(at_ms(&host.wait("program_gone")) - at_ms(&ended) < 3_500);
             assert_eq!(host.wait("program_started")["term"], term);
             host.signal(Signal::TERM);
-            assert_eq!(host.end().code(), Some(0));
+            assert_eq!(host.wait_exit().code(), Some(0));
         }
     }
 }

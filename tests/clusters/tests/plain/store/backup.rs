@@ -9,21 +9,21 @@ use ostrakon_harness::wait::until;
 use ostrakon_linux::kv::Keys;
 
 use super::linux::syncs_of;
-use super::upkeep::lines;
+use super::maintenance::lines;
 use super::{Running, Site, words};
 
 #[test]
 fn export_syncs_file_and_directory() {
     let site = Site::of_size("4M");
-    site.says(0, "kv put IMAGE town Delphi");
-    let file = site.bench.image().with_file_name("backup");
+    site.stdout(0, "kv put IMAGE town Delphi");
+    let file = site.fixture.image().with_file_name("backup");
     let redirected = (words("kv export IMAGE"), File::create(&file).unwrap().into());
     let named = (
         vec!["kv", "export", "IMAGE", "--output", file.to_str().unwrap()],
         Stdio::null(),
     );
     for (arguments, stdout) in [redirected, named] {
-        let Some(synced) = syncs_of(&site.bench, &arguments, stdout) else {
+        let Some(synced) = syncs_of(&site.fixture, &arguments, stdout) else {
             return;
         };
         assert!(
@@ -37,15 +37,15 @@ fn export_syncs_file_and_directory() {
 #[test]
 fn failed_export_leaves_the_older_backup() {
     let site = Site::of_size("4M");
-    let file = site.bench.image().with_file_name("backup");
+    let file = site.fixture.image().with_file_name("backup");
     fs::write(&file, "older").unwrap();
-    site.says(
+    site.stdout(
         3,
         &format!("kv export IMAGE --revision 99 --output {}", file.display()),
     );
     assert_eq!(fs::read_to_string(&file).unwrap(), "older");
-    site.complains(1, "kv export IMAGE --output IMAGE", "the volume itself");
-    site.complains(1, "kv export IMAGE --output /dev/null", "a regular file");
+    site.expect_error(1, "kv export IMAGE --output IMAGE", "the volume itself");
+    site.expect_error(1, "kv export IMAGE --output /dev/null", "a regular file");
 }
 
 #[test]
@@ -56,18 +56,18 @@ fn forced_import_overwrites_changed_key_among_unchanged_ones() {
             .status
             .success()
     );
-    site.says(0, "kv put IMAGE k000002 changed");
+    site.stdout(0, "kv put IMAGE k000002 changed");
     assert!(
         site.feed("kv import IMAGE --force", lines(5, 1).as_bytes())
             .status
             .success()
     );
-    assert_eq!(site.says(0, "kv get IMAGE k000002"), "2");
+    assert_eq!(site.stdout(0, "kv get IMAGE k000002"), "2");
 }
 
 #[test]
 fn repeated_restore_never_reuses_revisions() {
-    let export = Site::of_size("4M").says(0, "kv export IMAGE");
+    let export = Site::of_size("4M").stdout(0, "kv export IMAGE");
     let numbers = |site: &Site| {
         let store = site.connect();
         [store.put(b"k", b"").unwrap(), store.grant(60_000).unwrap().id.0]
@@ -75,7 +75,7 @@ fn repeated_restore_never_reuses_revisions() {
     let restore = || {
         let site = Site::of_size("4M");
         // This store's revision is ahead of the export's.
-        site.says(0, "kv put IMAGE other 1");
+        site.stdout(0, "kv put IMAGE other 1");
         let imported = site.feed("kv import IMAGE --force", export.as_bytes());
         assert!(imported.status.success(), "{imported:?}");
         site
@@ -92,10 +92,10 @@ fn repeated_restore_never_reuses_revisions() {
 
 #[test]
 fn compressed_input_suggests_zcat() {
-    let said = Site::of_size("4M")
+    let printed = Site::of_size("4M")
         .feed("kv import IMAGE", b"\x1f\x8b\x08\0")
         .stderr;
-    assert!(String::from_utf8(said).unwrap().contains("zcat"));
+    assert!(String::from_utf8(printed).unwrap().contains("zcat"));
 }
 
 #[test]
@@ -111,10 +111,10 @@ fn backup_of_a_full_store_is_restored_to_the_same_size() {
         };
         let keys: usize = (0..1000).take_while(fits).count();
         assert!(store.status().unwrap().is_full);
-        let imported = new.feed("kv import IMAGE", old.says(0, "kv export IMAGE").as_bytes());
+        let imported = new.feed("kv import IMAGE", old.stdout(0, "kv export IMAGE").as_bytes());
         assert!(imported.status.success(), "{imported:?}");
         assert_eq!(
-            new.says(0, "kv get IMAGE 0 --prefix --count"),
+            new.stdout(0, "kv get IMAGE 0 --prefix --count"),
             format!("{keys}\n")
         );
     }
@@ -129,14 +129,14 @@ fn backup_above_the_quota_is_restored_with_a_warning() {
             .status
             .success()
     );
-    let imported = new.feed("kv import IMAGE", old.says(0, "kv export IMAGE").as_bytes());
+    let imported = new.feed("kv import IMAGE", old.stdout(0, "kv export IMAGE").as_bytes());
     let warns: bool = String::from_utf8_lossy(&imported.stderr).contains("will refuse puts");
     assert!(imported.status.success() && warns, "{imported:?}");
     assert_eq!(
-        new.says(0, "kv get IMAGE k --prefix --count"),
+        new.stdout(0, "kv get IMAGE k --prefix --count"),
         format!("{keys}\n")
     );
-    new.complains(3, "kv put IMAGE other 1", "full");
+    new.expect_error(3, "kv put IMAGE other 1", "full");
 }
 
 #[test]
@@ -178,10 +178,10 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn import_that_fills_the_store_is_finished_after_a_kill() {
+    fn killed_import_completes_on_rerun_in_nearly_full_store() {
         for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
             let site = Site::of_size("4M");
-            let (store, file) = (site.connect(), site.bench.image().with_file_name("keys"));
+            let (store, file) = (site.connect(), site.fixture.image().with_file_name("keys"));
             let share = if has_other_key { 90 } else { 98 };
             let (room, mut packing) = (
                 store.usage().unwrap().used_bytes_max * share / 100,
@@ -194,7 +194,7 @@ mod slow {
             let keys = (0..).take_while(still_fits).count();
             fs::write(&file, lines(keys, value_bytes)).unwrap();
             let import = format!("kv import IMAGE {}", file.display());
-            let first = Running::start(&mut site.bench.command(&words(&import)));
+            let first = Running::start(&mut site.fixture.command(&words(&import)));
             let halfway = format!("k{:06}", keys / 2);
             until("half of the keys", || {
                 store.get(halfway.as_bytes()).unwrap().is_some()
@@ -206,9 +206,9 @@ mod slow {
             if has_other_key {
                 store.put(b"other", b"").unwrap();
             }
-            site.complains(3, &import, "completes an interrupted import");
-            site.says(0, &format!("{import} --force"));
-            let export = site.says(0, "kv export IMAGE");
+            site.expect_error(3, &import, "completes an interrupted import");
+            site.stdout(0, &format!("{import} --force"));
+            let export = site.stdout(0, "kv export IMAGE");
             let imported = export.lines().filter(|line| line.starts_with("{\"key\":\"k"));
             assert!(imported.eq(lines(keys, value_bytes).lines().rev()));
             assert_eq!(store.get(b"k000000").unwrap().unwrap().version, 1);
@@ -222,7 +222,7 @@ mod slow {
             Site::new(),
             format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),
         );
-        let mut import = site.bench.command(&words("kv import IMAGE"));
+        let mut import = site.fixture.command(&words("kv import IMAGE"));
         let mut import = import
             .stdin(Stdio::piped())
             .stderr(Stdio::piped())
@@ -233,13 +233,13 @@ mod slow {
             .take_while(|_| input.write_all(line.as_bytes()).is_ok())
             .count();
         drop(input);
-        let said = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
+        let printed = String::from_utf8(import.wait_with_output().unwrap().stderr).unwrap();
         assert!(
-            taken < 70_000 && said.contains("may be endless"),
-            "{taken}: {said}"
+            taken < 70_000 && printed.contains("may be endless"),
+            "{taken}: {printed}"
         );
-        let file = site.bench.image().with_file_name("keys");
+        let file = site.fixture.image().with_file_name("keys");
         fs::write(&file, line.repeat(taken)).unwrap();
-        site.says(0, &format!("kv import IMAGE {}", file.display()));
+        site.stdout(0, &format!("kv import IMAGE {}", file.display()));
     }
 }

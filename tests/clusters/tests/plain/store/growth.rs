@@ -2,31 +2,31 @@
 
 use std::fs::{self, File};
 
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 use ostrakon_linux::kv::Op;
 
 use super::{Site, words};
 
 fn image_mib(site: &Site) -> u64 {
-    fs::metadata(site.bench.image()).unwrap().len() >> 20
+    fs::metadata(site.fixture.image()).unwrap().len() >> 20
 }
 
 #[test]
 fn store_grows_twice_under_load_and_fails_over() {
     let site = Site::of_size("8M");
-    let (mut standby, store) = (site.bench.voter(&[]), site.connect());
+    let (mut standby, store) = (site.fixture.voter(&[]), site.connect());
     standby.wait("connected");
     let long: Vec<u8> = vec![b'x'; 600_000];
     assert!(!site.feed("kv put IMAGE long", &long).status.success());
     File::options()
         .write(true)
-        .open(site.bench.image())
+        .open(site.fixture.image())
         .unwrap()
         .set_len(16 << 20)
         .unwrap();
     let mut puts: u64 = 0;
     for line in ["grow IMAGE", "grow IMAGE --size 40M"] {
-        let mut command = super::Running::start(&mut site.bench.command(&words(line)));
+        let mut command = super::Running::start(&mut site.fixture.command(&words(line)));
         while command.0.try_wait().unwrap().is_none() {
             store.put(b"count", b"").unwrap();
             puts += 1;
@@ -34,12 +34,12 @@ fn store_grows_twice_under_load_and_fails_over() {
         assert!(command.0.wait().unwrap().success(), "{line}");
     }
     assert!(site.feed("kv put IMAGE long", &long).status.success());
-    assert!(site.says(0, "grow IMAGE").contains("unchanged"));
+    assert!(site.stdout(0, "grow IMAGE").contains("unchanged"));
     site.leader.signal(super::Signal::KILL);
     standby.wait("store_ready");
     assert_eq!(store.get(b"count").unwrap().unwrap().version, puts);
     assert_eq!(store.get(b"long").unwrap().unwrap().value, long);
-    assert!(site.says(0, "kv verify IMAGE").contains("the store is whole"));
+    assert!(site.stdout(0, "kv verify IMAGE").contains("the store is whole"));
     assert_eq!(image_mib(&site), 40);
 }
 
@@ -54,19 +54,19 @@ fn rejected_growth_changes_nothing_and_gives_advice() {
             "can only be lowered offline",
         ),
     ] {
-        site.complains(3, &format!("grow IMAGE {options}"), expected);
+        site.expect_error(3, &format!("grow IMAGE {options}"), expected);
     }
     assert_eq!(image_mib(&site), 8);
 
-    let bench = Bench::empty();
-    bench.expect(
+    let fixture = Fixture::empty();
+    fixture.expect(
         0,
         &words("format IMAGE --size 8M --quorum-count 1 --store --store-for-firmware"),
     );
-    let mut leader = bench.voter(&[]);
+    let mut leader = fixture.voter(&[]);
     leader.wait("store_ready");
     assert!(
-        bench
+        fixture
             .expect(3, &words("grow IMAGE --size 16M"))
             .1
             .contains("Stop all nodes")
@@ -87,34 +87,34 @@ fn offline_growth_rewrites_few_inner_pages() {
     let keys: usize = 32 * (0..2000).take_while(fits).count();
     assert!(store.status().unwrap().is_full);
     store.close();
-    site.leader.expect_unchallenged_end();
-    let before: Vec<u8> = fs::read(site.bench.image()).unwrap();
-    site.says(0, "grow IMAGE --size 16M");
-    let after: Vec<u8> = fs::read(site.bench.image()).unwrap();
+    site.leader.expect_clean_stop();
+    let before: Vec<u8> = fs::read(site.fixture.image()).unwrap();
+    site.stdout(0, "grow IMAGE --size 16M");
+    let after: Vec<u8> = fs::read(site.fixture.image()).unwrap();
     let changed: usize = before
         .chunks(4096)
         .zip(after.chunks(4096))
         .filter(|(old, new)| old != new)
         .count();
     assert!(changed < 60, "{changed}");
-    site.says(0, "kv verify IMAGE");
-    site.leader = site.bench.voter(&[]);
+    site.stdout(0, "kv verify IMAGE");
+    site.leader = site.fixture.voter(&[]);
     assert_eq!(
-        site.says(0, "kv get IMAGE 0 --prefix --count"),
+        site.stdout(0, "kv get IMAGE 0 --prefix --count"),
         format!("{keys}\n")
     );
 }
 
 #[test]
 fn growth_preserves_custom_request_limit() {
-    use ostrakon_harness::bench::Bench;
-    let bench: Bench = Bench::formatted("1");
-    std::fs::remove_file(bench.image()).unwrap();
+    use ostrakon_harness::fixture::Fixture;
+    let fixture: Fixture = Fixture::formatted("1");
+    std::fs::remove_file(fixture.image()).unwrap();
     for line in [
         "format IMAGE --size 16M --quorum-count 1 --store --store-request-max 65549",
         "grow IMAGE --size 48M",
     ] {
-        let (out, err): (String, String) = bench.expect(0, &Vec::from_iter(line.split(' ')));
+        let (out, err): (String, String) = fixture.expect(0, &Vec::from_iter(line.split(' ')));
         let text: String = out + &err;
         assert!(text.contains("up to 65550 bytes"), "{text}");
     }

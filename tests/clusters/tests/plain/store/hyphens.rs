@@ -15,7 +15,7 @@ fn hyphenated_key_or_value_is_never_silently_an_option() {
         "--timeout-ms=60000",
         "--",
     ] {
-        site.says(0, &format!("kv put IMAGE -- key {word}"));
+        site.stdout(0, &format!("kv put IMAGE -- key {word}"));
         for line in [
             "kv put IMAGE key WORD",
             "kv put IMAGE WORD key",
@@ -24,12 +24,12 @@ fn hyphenated_key_or_value_is_never_silently_an_option() {
             "kv get IMAGE WORD",
             "lock IMAGE WORD -- true",
         ] {
-            site.says(2, &line.replace("WORD", word));
+            site.stdout(2, &line.replace("WORD", word));
         }
-        assert_eq!(site.says(0, "kv get IMAGE key"), word);
+        assert_eq!(site.stdout(0, "kv get IMAGE key"), word);
     }
-    assert!(site.says(0, "kv put --help").contains("Usage"));
+    assert!(site.stdout(0, "kv put --help").contains("Usage"));
     assert!(site.feed("kv put IMAGE key --json", b"piped").status.success());
-    assert_eq!(site.says(0, "kv get IMAGE key"), "piped");
+    assert_eq!(site.stdout(0, "kv get IMAGE key"), "piped");
     assert!(!site.feed("kv put IMAGE key --json", b"").stderr.is_empty());
 }

@@ -6,24 +6,24 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 use ostrakon_linux::kv::{Op, Request};
 
 use super::{Running, Site, words};
 
 /// The command under strace, which writes to the file `trace`. `None` without strace.
-fn traced(bench: &Bench, options: &str, arguments: &[&str]) -> Option<Command> {
-    if !is_there("strace") {
+fn traced(fixture: &Fixture, options: &str, arguments: &[&str]) -> Option<Command> {
+    if !is_installed("strace") {
         skipped::note("system calls", "strace is missing");
         return None;
     }
-    let (command, mut strace) = (bench.command(arguments), Command::new("strace"));
+    let (command, mut strace) = (fixture.command(arguments), Command::new("strace"));
     // With -D, the command is the child of this test.
     strace
         .args(["-D", "-f", "-qq", "-o"])
-        .arg(bench.image().with_file_name("trace"));
+        .arg(fixture.image().with_file_name("trace"));
     strace
         .args(words(options))
         .arg(command.get_program())
@@ -37,12 +37,12 @@ fn traced(bench: &Bench, options: &str, arguments: &[&str]) -> Option<Command> {
 }
 
 /// The files and directories that a command syncs, in their order.
-pub(super) fn syncs_of(bench: &Bench, arguments: &[&str], stdout: Stdio) -> Option<Vec<PathBuf>> {
-    let mut command = traced(bench, "-y -e trace=fsync", arguments)?;
+pub(super) fn syncs_of(fixture: &Fixture, arguments: &[&str], stdout: Stdio) -> Option<Vec<PathBuf>> {
+    let mut command = traced(fixture, "-y -e trace=fsync", arguments)?;
     // strace keeps stderr open until it has written everything.
     let output = command.stdout(stdout).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    let trace = fs::read_to_string(bench.image().with_file_name("trace")).unwrap();
+    let trace = fs::read_to_string(fixture.image().with_file_name("trace")).unwrap();
     let path = |line: &str| Some(line.split_once('<')?.1.split_once('>')?.0.into());
     Some(
         trace
@@ -55,14 +55,16 @@ pub(super) fn syncs_of(bench: &Bench, arguments: &[&str], stdout: Stdio) -> Opti
 
 #[test]
 fn format_syncs_the_directory_of_a_new_image() {
-    let bench = Bench::empty();
+    let fixture = Fixture::empty();
     if let Some(synced) = syncs_of(
-        &bench,
+        &fixture,
         &words("format IMAGE --size 4M --quorum-count 1"),
         Stdio::null(),
     ) {
         assert!(
-            synced.iter().any(|path| Some(&**path) == bench.image().parent()),
+            synced
+                .iter()
+                .any(|path| Some(&**path) == fixture.image().parent()),
             "{synced:?}"
         );
     }
@@ -70,38 +72,38 @@ fn format_syncs_the_directory_of_a_new_image() {
 
 #[test]
 fn format_does_not_wait_for_a_wipefs_that_hangs() {
-    let bench = Bench::empty();
-    let wipefs = bench.image().with_file_name("wipefs");
+    let fixture = Fixture::empty();
+    let wipefs = fixture.image().with_file_name("wipefs");
     fs::write(&wipefs, "#!/bin/sh\necho >\"$0.ran\"; exec /bin/sleep 100\n").unwrap();
     fs::set_permissions(&wipefs, fs::Permissions::from_mode(0o755)).unwrap();
-    fs::write(bench.image(), vec![1; 4 << 20]).unwrap();
-    let mut format = bench.command(&words("format IMAGE --quorum-count 1"));
+    fs::write(fixture.image(), vec![1; 4 << 20]).unwrap();
+    let mut format = fixture.command(&words("format IMAGE --quorum-count 1"));
     let mut format = Running::start(format.env("PATH", wipefs.parent().unwrap()));
-    assert_eq!(format.end(), Some(3));
+    assert_eq!(format.wait_exit(), Some(3));
     assert!(wipefs.with_extension("ran").exists());
 }
 
 #[test]
 fn store_works_and_warns_once_without_io_uring() {
-    let bench = Bench::empty();
-    bench.expect(
+    let fixture = Fixture::empty();
+    fixture.expect(
         0,
         &words("format IMAGE --size 8M --quorum-count 1 --store --no-fence"),
     );
     let mount = format!("mount IMAGE --json --seat 1 --server-addr {}", free_addr());
     let refuse = "-e trace=io_uring_setup -e inject=io_uring_setup:error=EPERM";
-    let Some(command) = traced(&bench, refuse, &words(&mount)) else {
+    let Some(command) = traced(&fixture, refuse, &words(&mount)) else {
         return;
     };
-    let mut voter = Mount::start(command);
-    bench.expect(0, &words("kv put IMAGE town Delphi"));
-    let told = voter.wait("io_uring_refused");
+    let mut voter = Node::start(command);
+    fixture.expect(0, &words("kv put IMAGE town Delphi"));
+    let reported = voter.wait("io_uring_refused");
     assert!(
-        told["message"].as_str().unwrap().contains("not permitted"),
-        "{told}"
+        reported["message"].as_str().unwrap().contains("not permitted"),
+        "{reported}"
     );
-    bench.expect(0, &words("kv put IMAGE town Athens"));
-    let events = voter.so_far().iter();
+    fixture.expect(0, &words("kv put IMAGE town Athens"));
+    let events = voter.events_so_far().iter();
     assert_eq!(
         events
             .filter(|event| event["event"] == "io_uring_refused")
@@ -118,13 +120,13 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn timeouts_apply_while_leader_is_unresponsive() {
         let mut site = Site::of_size("4M");
-        site.leader.expect_unchallenged_end();
-        let stall = site.bench.image().with_file_name("stall");
+        site.leader.expect_clean_stop();
+        let stall = site.fixture.image().with_file_name("stall");
         let options = format!("--io-timeout-ms 300000 --io-stall-file {}", stall.display());
-        site.leader = site.bench.voter(&words(&options));
-        site.says(0, "kv put IMAGE held 1");
+        site.leader = site.fixture.voter(&words(&options));
+        site.stdout(0, "kv put IMAGE held 1");
         let start = |line: &str| {
-            let mut command = site.bench.command(&words(line));
+            let mut command = site.fixture.command(&words(line));
             Running::start(command.stdout(Stdio::null()))
         };
         let mut quiet = [
@@ -134,7 +136,7 @@ mod timed {
         .map(start);
         let mut keeper = start(&format!(
             "kv lease keep-alive IMAGE {} --until-ended --timeout-ms 3000",
-            site.says(0, "kv lease grant IMAGE 6s").trim()
+            site.stdout(0, "kv lease grant IMAGE 6s").trim()
         ));
         std::thread::sleep(Duration::from_secs(4));
         assert!(
@@ -149,7 +151,7 @@ mod timed {
         fs::write(&stall, "writes").unwrap();
         let _hung = store.send(&Request::of(&[Op::put(b"second", b"")]));
         for command in quiet.iter_mut().chain([&mut keeper]) {
-            assert_eq!(command.end(), Some(8));
+            assert_eq!(command.wait_exit(), Some(8));
         }
         assert!(store.server().is_some());
     }

@@ -69,14 +69,14 @@ fn names(line: &Value, key: &str) -> bool {
 fn long_keys_export_in_order_and_reimport() {
     let (mut old, new) = (Site::of_size("8M"), Site::of_size("8M"));
     fill(&old.connect(), LeaseId::NONE);
-    assert!(exported(&old.says(0, "kv export IMAGE")) == content());
-    old.leader.expect_unchallenged_end();
-    old.says(0, "kv verify IMAGE");
-    let export: String = old.says(0, "kv export IMAGE --salvage");
+    assert!(exported(&old.stdout(0, "kv export IMAGE")) == content());
+    old.leader.expect_clean_stop();
+    old.stdout(0, "kv verify IMAGE");
+    let export: String = old.stdout(0, "kv export IMAGE --salvage");
     assert!(exported(&export) == content());
     let imported = new.feed("kv import IMAGE", export.as_bytes());
     assert!(imported.status.success(), "{imported:?}");
-    assert!(exported(&new.says(0, "kv export IMAGE")) == content());
+    assert!(exported(&new.stdout(0, "kv export IMAGE")) == content());
 }
 
 #[test]
@@ -86,8 +86,8 @@ fn repair_reports_long_keys_lost_with_corrupt_leaf() {
     let lease: LeaseId = store.grant(3_600_000).unwrap().id;
     fill(&store, lease);
     store.close();
-    site.leader.expect_unchallenged_end();
-    let whole: Vec<u8> = fs::read(site.bench.image()).unwrap();
+    site.leader.expect_clean_stop();
+    let whole: Vec<u8> = fs::read(site.fixture.image()).unwrap();
     // A row begins with the lengths of its key and value.
     let marks: [(&str, &[u8]); 5] = [
         ("a shared top branch", b"\x52\x02\0\0\x02sss"),
@@ -105,19 +105,19 @@ fn repair_reports_long_keys_lost_with_corrupt_leaf() {
             .chunks_mut(4096)
             .filter(is_hit)
             .for_each(|block| block[100] ^= 1);
-        fs::write(site.bench.image(), bytes).unwrap();
-        let report = Vec::from_iter(objects(&site.says(10, "kv repair IMAGE --json")));
-        site.says(0, "kv verify IMAGE");
-        site.leader = site.bench.voter(&[]);
+        fs::write(site.fixture.image(), bytes).unwrap();
+        let report = Vec::from_iter(objects(&site.stdout(10, "kv repair IMAGE --json")));
+        site.stdout(0, "kv verify IMAGE");
+        site.leader = site.fixture.voter(&[]);
         let store: Connection = site.connect();
-        let is_there = |(key, value): &(String, String)| {
+        let is_present = |(key, value): &(String, String)| {
             store
                 .get(key.as_bytes())
                 .unwrap()
                 .inspect(|entry| assert!(entry.value == value.as_bytes()))
                 .is_some()
         };
-        let (kept, lost): (Content, Content) = content().into_iter().partition(is_there);
+        let (kept, lost): (Content, Content) = content().into_iter().partition(is_present);
         assert!(lost.len() <= 22, "{what}: {}", lost.len());
         assert!(
             lost.iter()
@@ -135,6 +135,6 @@ fn repair_reports_long_keys_lost_with_corrupt_leaf() {
             "{what}"
         );
         store.close();
-        site.leader.expect_unchallenged_end();
+        site.leader.expect_clean_stop();
     }
 }

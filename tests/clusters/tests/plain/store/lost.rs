@@ -14,28 +14,28 @@ fn is_of(block: &[u8], kind: Kind) -> bool {
 /// Stops the leader, and gives the store's blocks these bytes. So the volume is idle, and its store
 /// is as after a kill.
 fn stop_with(site: &mut Site, store: &[u8]) {
-    site.leader.expect_unchallenged_end();
-    let mut bytes = fs::read(site.bench.image()).unwrap();
+    site.leader.expect_clean_stop();
+    let mut bytes = fs::read(site.fixture.image()).unwrap();
     let first = bytes
         .chunks(BLOCK_BYTES)
         .position(|block| is_of(block, Kind::StoreLabel));
     let first = first.unwrap() * BLOCK_BYTES;
     bytes[first..].copy_from_slice(&store[first..]);
-    fs::write(site.bench.image(), bytes).unwrap();
+    fs::write(site.fixture.image(), bytes).unwrap();
 }
 
 #[test]
 fn repair_recovers_puts_after_checkpoint_record_loss() {
     let mut site = Site::of_size("4M");
-    site.says(0, "kv put IMAGE town Delphi");
-    site.leader.expect_unchallenged_end();
-    let before = fs::read(site.bench.image()).unwrap();
-    site.leader = site.bench.voter(&[]);
+    site.stdout(0, "kv put IMAGE town Delphi");
+    site.leader.expect_clean_stop();
+    let before = fs::read(site.fixture.image()).unwrap();
+    site.leader = site.fixture.voter(&[]);
     let store = site.connect();
     let revision = (0..9)
         .map(|number| store.put(&[b'k', b'0' + number], b"").unwrap())
         .last();
-    let mut killed = fs::read(site.bench.image()).unwrap();
+    let mut killed = fs::read(site.fixture.image()).unwrap();
     drop(store);
     for (block, old) in killed.chunks_mut(BLOCK_BYTES).zip(before.chunks(BLOCK_BYTES)) {
         if is_of(block, Kind::StoreRoot) {
@@ -43,15 +43,15 @@ fn repair_recovers_puts_after_checkpoint_record_loss() {
         }
     }
     stop_with(&mut site, &killed);
-    assert!(site.says(1, "kv verify IMAGE").contains("checkpoint record"));
-    site.leader = site.bench.voter(&[]);
-    site.complains(1, "kv put IMAGE next x", "kv repair");
-    site.leader.expect_unchallenged_end();
+    assert!(site.stdout(1, "kv verify IMAGE").contains("checkpoint record"));
+    site.leader = site.fixture.voter(&[]);
+    site.expect_error(1, "kv put IMAGE next x", "kv repair");
+    site.leader.expect_clean_stop();
     // A slow machine has made a second checkpoint, which costs the history.
     let repaired = site.feed("kv repair IMAGE", b"");
     assert!(matches!(repaired.status.code(), Some(0 | 10)), "{repaired:?}");
-    site.leader = site.bench.voter(&[]);
-    assert_eq!(site.says(0, "kv get IMAGE k --prefix --count"), "9\n");
+    site.leader = site.fixture.voter(&[]);
+    assert_eq!(site.stdout(0, "kv get IMAGE k --prefix --count"), "9\n");
     assert!(Some(site.connect().put(b"next", b"").unwrap()) > revision);
 }
 
@@ -68,8 +68,8 @@ fn repair_keeps_guard_and_reports_incomplete_private_value() {
     let version = store.status().unwrap().private_version;
     assert!(store.private(0).unwrap() == long);
     drop(store);
-    site.leader.expect_unchallenged_end();
-    let mut bytes = fs::read(site.bench.image()).unwrap();
+    site.leader.expect_clean_stop();
+    let mut bytes = fs::read(site.fixture.image()).unwrap();
     let is_inner_part = |block: &[u8]| block.iter().filter(|&&byte| byte == 0xee).count() > 3000;
     let is_lost = |block: &&mut [u8]| {
         is_of(block, Kind::StoreRoot) || is_of(block, Kind::StorePage) && is_inner_part(block)
@@ -83,9 +83,9 @@ fn repair_keeps_guard_and_reports_incomplete_private_value() {
         .chunks_mut(BLOCK_BYTES)
         .filter(|block| is_of(block, Kind::StoreLog))
         .for_each(|block| block.fill(0));
-    fs::write(site.bench.image(), bytes).unwrap();
-    assert!(site.says(10, "kv repair IMAGE").contains("internal record 0"));
-    site.leader = site.bench.voter(&[]);
+    fs::write(site.fixture.image(), bytes).unwrap();
+    assert!(site.stdout(10, "kv repair IMAGE").contains("internal record 0"));
+    site.leader = site.fixture.voter(&[]);
     let store = site.connect();
     let status = store.status().unwrap();
     assert!(status.is_guarded && status.private_version > version);

@@ -6,8 +6,8 @@ mod hyphens;
 mod linux;
 mod long_keys;
 mod lost;
+mod maintenance;
 mod seats;
-mod upkeep;
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -16,8 +16,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::bench::{Bench, Mount};
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
+use ostrakon_harness::fixture::{Fixture, Node};
 use ostrakon_harness::wait::until;
 use ostrakon_linux::kv::{Compare, Connection, Field, Keys, Op, Part, Relation, Request, Tenure};
 use rustix::process::{Pid, Signal};
@@ -27,8 +27,8 @@ const LONG_BYTES: usize = 3 << 19;
 
 /// A volume with a store, and its leader.
 struct Site {
-    leader: Mount,
-    bench: Bench,
+    leader: Node,
+    fixture: Fixture,
 }
 
 impl Site {
@@ -37,29 +37,29 @@ impl Site {
     }
 
     fn of_size(size: &str) -> Self {
-        let bench = Bench::empty();
+        let fixture = Fixture::empty();
         let format = format!("format IMAGE --size {size} --clients-max 100 --quorum-count 1 --store");
-        bench.expect(0, &words(&format));
-        let mut leader = bench.voter(&[]);
+        fixture.expect(0, &words(&format));
+        let mut leader = fixture.voter(&[]);
         let ready = leader.wait("store_ready");
         assert_eq!(ready["records"], 0);
         let recovery = Duration::from_micros(ready["recovery_us"].as_u64().unwrap());
-        assert!(!recovery.is_zero() && recovery < PATIENCE, "{ready}");
-        Self { leader, bench }
+        assert!(!recovery.is_zero() && recovery < TEST_TIMEOUT, "{ready}");
+        Self { leader, fixture }
     }
 
     /// Runs `ostrakon` with the words of this line, checks its exit code, and returns its stdout.
-    fn says(&self, code: i32, line: &str) -> String {
-        self.bench.expect(code, &words(line)).0
+    fn stdout(&self, code: i32, line: &str) -> String {
+        self.fixture.expect(code, &words(line)).0
     }
 
-    fn complains(&self, code: i32, line: &str, expected: &str) {
-        let said = self.bench.expect(code, &words(line)).1;
-        assert!(said.contains(expected), "{line}: {said}");
+    fn expect_error(&self, code: i32, line: &str, expected: &str) {
+        let stderr = self.fixture.expect(code, &words(line)).1;
+        assert!(stderr.contains(expected), "{line}: {stderr}");
     }
 
     fn feed(&self, line: &str, input: &[u8]) -> Output {
-        let mut command = self.bench.command(&words(line));
+        let mut command = self.fixture.command(&words(line));
         let command = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -70,12 +70,12 @@ impl Site {
     }
 
     fn connect(&self) -> Connection {
-        Connection::open(&self.bench.image(), PATIENCE).unwrap()
+        Connection::open(&self.fixture.image(), TEST_TIMEOUT).unwrap()
     }
 
     /// Starts a second voter, calls `before`, and kills the leader.
     fn kill_leader(&mut self, before: impl FnOnce()) {
-        let mut next = self.bench.voter(&[]);
+        let mut next = self.fixture.voter(&[]);
         next.wait("connected");
         before();
         self.leader.signal(Signal::KILL);
@@ -86,18 +86,18 @@ impl Site {
     /// Starts `ostrakon lock` with a script that runs in the directory of the image.
     fn lock(&self, options: &str, script: &str) -> Running {
         let mut command = self
-            .bench
+            .fixture
             .command(&words(&format!("lock IMAGE {options} -- sh -c")));
         Running::start(
             command
                 .arg(script)
-                .current_dir(self.bench.image().parent().unwrap()),
+                .current_dir(self.fixture.image().parent().unwrap()),
         )
     }
 
     /// The text of a file beside the image, once it has this many lines.
     fn lines_of(&self, name: &str, count: usize) -> String {
-        let read = || fs::read_to_string(self.bench.image().with_file_name(name)).unwrap_or_default();
+        let read = || fs::read_to_string(self.fixture.image().with_file_name(name)).unwrap_or_default();
         until(name, || read().matches('\n').count() >= count);
         read()
     }
@@ -115,7 +115,7 @@ impl Running {
         rustix::process::kill_process(Pid::from_child(&self.0), signal).unwrap();
     }
 
-    fn end(&mut self) -> Option<i32> {
+    fn wait_exit(&mut self) -> Option<i32> {
         until("the end of a command", || self.0.try_wait().unwrap().is_some());
         self.0.wait().unwrap().code()
     }
@@ -146,19 +146,23 @@ fn runs(pid: &str) -> bool {
 #[test]
 fn basic_kv_commands_work() {
     let site = Site::new();
-    assert_eq!(site.says(7, "kv get IMAGE town/a"), "");
-    let first: u64 = site.says(0, "kv put IMAGE town/a Delphi").trim().parse().unwrap();
+    assert_eq!(site.stdout(7, "kv get IMAGE town/a"), "");
+    let first: u64 = site
+        .stdout(0, "kv put IMAGE town/a Delphi")
+        .trim()
+        .parse()
+        .unwrap();
     assert!(site.feed("kv put IMAGE town/b", b"\xff\n").status.success());
     assert_eq!(site.feed("kv get IMAGE town/b", b"").stdout, b"\xff\n");
     assert_eq!(
-        site.says(0, "kv get IMAGE town/ --prefix"),
+        site.stdout(0, "kv get IMAGE town/ --prefix"),
         "town/a\tDelphi\ntown/b\t\\xff\\n\n"
     );
     assert_eq!(
-        site.says(0, "kv get IMAGE a --below z --keys-only --limit 1"),
+        site.stdout(0, "kv get IMAGE a --below z --keys-only --limit 1"),
         "town/a\n"
     );
-    let lines = site.says(0, "kv get IMAGE town/b --json");
+    let lines = site.stdout(0, "kv get IMAGE town/b --json");
     let lines = Vec::from_iter(
         lines
             .lines()
@@ -175,72 +179,74 @@ fn basic_kv_commands_work() {
 
     let txn = "kv txn IMAGE --if value town/a = Delphi --if version x lt 1 --then put town/a Athens --then del \
                town/b --else get town/a";
-    assert_eq!(site.says(0, txn), "");
-    assert_eq!(site.says(7, txn), "town/a\tAthens\n");
-    site.complains(2, "kv txn IMAGE --then put town/a", "not a complete operation");
+    assert_eq!(site.stdout(0, txn), "");
+    assert_eq!(site.stdout(7, txn), "town/a\tAthens\n");
+    site.expect_error(2, "kv txn IMAGE --then put town/a", "not a complete operation");
     let halves = "kv txn IMAGE --then put town/a --then get get town/a";
-    site.complains(2, halves, "not a complete operation");
-    let mut unread = site.bench.command(&words("kv get IMAGE missing --json"));
+    site.expect_error(2, halves, "not a complete operation");
+    let mut unread = site.fixture.command(&words("kv get IMAGE missing --json"));
     let status = unread.stdout(std::io::pipe().unwrap().1).status().unwrap();
     assert_eq!(status.code(), Some(7));
     let old = format!("kv get IMAGE town/a --revision {first}");
-    assert_eq!(site.says(0, &old), "Delphi");
+    assert_eq!(site.stdout(0, &old), "Delphi");
     let third = second + 1;
     assert_eq!(
-        site.says(
+        site.stdout(
             0,
             &format!("kv watch IMAGE town/ --prefix --from {third} --previous --limit 1")
         ),
         format!("{first}\tprevious\ttown/a\tDelphi\n{third}\tput\ttown/a\tAthens\n")
     );
-    site.says(0, &format!("kv compact IMAGE {third}"));
-    site.complains(3, &old, "compacted");
+    site.stdout(0, &format!("kv compact IMAGE {third}"));
+    site.expect_error(3, &old, "compacted");
     assert_eq!(
-        site.bench.expect(0, &["kv", "del", "IMAGE", "", "--prefix"]).0,
+        site.fixture.expect(0, &["kv", "del", "IMAGE", "", "--prefix"]).0,
         "1\n"
     );
     assert!(
-        site.says(0, "kv usage IMAGE")
+        site.stdout(0, "kv usage IMAGE")
             .contains(&format!("oldest revision  {third}\n"))
     );
     keys_end_with_their_leases(&site);
 }
 
 fn keys_end_with_their_leases(site: &Site) {
-    let lease = site.says(0, "kv lease grant IMAGE 600000").trim().to_owned();
-    site.says(0, &format!("kv put IMAGE a 1 --lease {lease}"));
-    site.says(0, &format!("kv lease keep-alive IMAGE {lease}"));
+    let lease = site.stdout(0, "kv lease grant IMAGE 600000").trim().to_owned();
+    site.stdout(0, &format!("kv put IMAGE a 1 --lease {lease}"));
+    site.stdout(0, &format!("kv lease keep-alive IMAGE {lease}"));
     // The list takes several responses.
     let store = site.connect();
     (0..25).for_each(|_| assert_eq!(store.grant(600_000).unwrap().time_ms, 600_000));
-    assert_eq!(site.says(0, "kv lease list IMAGE").lines().count(), 26);
-    site.says(0, &format!("kv lease revoke IMAGE {lease}"));
-    site.says(7, "kv get IMAGE a");
-    site.complains(3, &format!("kv lease keep-alive IMAGE {lease}"), "no such lease");
+    assert_eq!(site.stdout(0, "kv lease list IMAGE").lines().count(), 26);
+    site.stdout(0, &format!("kv lease revoke IMAGE {lease}"));
+    site.stdout(7, "kv get IMAGE a");
+    site.expect_error(3, &format!("kv lease keep-alive IMAGE {lease}"), "no such lease");
 }
 
 #[test]
 fn reports_missing_store_or_leader() {
-    let (bench, unserved) = (Bench::formatted("1"), Bench::empty());
+    let (fixture, unserved) = (Fixture::formatted("1"), Fixture::empty());
     unserved.expect(0, &words("format IMAGE --size 8M --quorum-count 1 --store"));
-    let said = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
-    assert!(said.contains("no leader has responded for 1000 ms"), "{said}");
+    let stderr = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
+    assert!(stderr.contains("no leader has responded for 1000 ms"), "{stderr}");
     for line in ["kv put IMAGE a 1", "lock IMAGE a -- true"] {
-        let said = bench.expect(4, &words(line)).1;
-        let advice: String = format!("`ostrakon grow {} --store`", bench.image().display());
-        assert!(said.contains(&advice), "{said}");
+        let stderr = fixture.expect(4, &words(line)).1;
+        let advice: String = format!("`ostrakon grow {} --store`", fixture.image().display());
+        assert!(stderr.contains(&advice), "{stderr}");
     }
-    let _leader = bench.voter(&[]);
-    let refused = Connection::open(&bench.image(), PATIENCE).unwrap().get(b"a");
+    let _leader = fixture.voter(&[]);
+    let refused = Connection::open(&fixture.image(), TEST_TIMEOUT)
+        .unwrap()
+        .get(b"a");
     assert!(refused.unwrap_err().to_string().contains("no store"));
-    let small = Bench::empty();
+    let small = Fixture::empty();
     let format = "format IMAGE --quorum-count 1 --clients-max 100 --store --size";
-    let said = small.expect(2, &words(&format!("{format} 1M"))).1;
-    let needed = said
+    let stderr = small.expect(2, &words(&format!("{format} 1M"))).1;
+    let needed = stderr
         .split("at least ")
         .nth(1)
         .and_then(|rest| rest.split(' ').next());
-    small.expect(0, &words(&format!("{format} {}K", needed.expect(&said))));
+    small.expect(0, &words(&format!("{format} {}K", needed.expect(&stderr))));
 }
 
 /// Adds one to the counter, unless another client was faster.
@@ -284,9 +290,9 @@ fn leader_kills_cause_no_lost_or_duplicate_requests_or_events() {
     let mut site = Site::new();
     let stores = [site.connect(), site.connect()];
     let first = stores[0].put(b"counter", b"0").unwrap();
-    let seen = File::create(site.bench.image().with_file_name("seen")).unwrap();
+    let seen = File::create(site.fixture.image().with_file_name("seen")).unwrap();
     let watch = format!("kv watch IMAGE counter --from {first}");
-    let _watch = Running::start(site.bench.command(&words(&watch)).stdout(seen));
+    let _watch = Running::start(site.fixture.command(&words(&watch)).stdout(seen));
     let (goes_on, increments) = (AtomicBool::new(true), AtomicU64::new(0));
     let sum = || increments.load(Ordering::SeqCst);
     std::thread::scope(|scope| {
@@ -323,13 +329,13 @@ fn slow_reader_gets_full_response_with_bounded_memory() {
     let value = long_value(0);
     assert!(site.feed("kv put IMAGE long", &value).status.success());
     let many = format!("kv txn IMAGE{}", " --then get long".repeat(128));
-    let unread = Running::start(site.bench.command(&words(&many)).stdout(Stdio::piped()));
+    let unread = Running::start(site.fixture.command(&words(&many)).stdout(Stdio::piped()));
     let store = site.connect();
-    let answer = store.send(&Request::of(&[Op::get(b"long"); 16]));
+    let response = store.send(&Request::of(&[Op::get(b"long"); 16]));
     std::thread::sleep(Duration::from_millis(300));
     // Without `hold`, the command would get as many bytes as this reader.
-    let is_whole = |part: &Part| matches!(part, Part::Entry(_, entry) if entry.value == value);
-    assert_eq!(answer.map(Result::unwrap).filter(is_whole).count(), 16);
+    let is_complete = |part: &Part| matches!(part, Part::Entry(_, entry) if entry.value == value);
+    assert_eq!(response.map(Result::unwrap).filter(is_complete).count(), 16);
     let status = fs::read_to_string(format!("/proc/{}/status", unread.0.id())).unwrap();
     let memory = status.split_once("RssAnon:").unwrap().1.split_whitespace().next();
     let memory_kib: usize = memory.unwrap().parse().unwrap();
@@ -353,7 +359,7 @@ fn export_restores_consistent_revision_to_new_volume() {
         previous: false,
     };
     store.txn(&[], &[leased], &[]).unwrap();
-    let export = old.says(0, "kv export IMAGE");
+    let export = old.stdout(0, "kv export IMAGE");
     store.delete(Keys::Prefix(b"\0")).unwrap();
 
     let cut = new.feed("kv import IMAGE", &export.as_bytes()[..export.len() - 10]);
@@ -375,8 +381,8 @@ fn export_restores_consistent_revision_to_new_volume() {
                 .map(str::to_owned),
         )
     };
-    let expected = keys_of(old.says(0, &format!("kv export IMAGE --revision {revision}")));
-    assert!(expected.len() == 301 && keys_of(new.says(0, "kv export IMAGE")) == expected);
+    let expected = keys_of(old.stdout(0, &format!("kv export IMAGE --revision {revision}")));
+    assert!(expected.len() == 301 && keys_of(new.stdout(0, "kv export IMAGE")) == expected);
 }
 
 #[test]
@@ -386,7 +392,7 @@ fn export_fits_into_a_small_store_of_the_same_size() {
     for key in 0..300_u16 {
         store.put(&key.to_be_bytes(), &[b'v'; 1000]).unwrap();
     }
-    let imported = new.feed("kv import IMAGE", old.says(0, "kv export IMAGE").as_bytes());
+    let imported = new.feed("kv import IMAGE", old.stdout(0, "kv export IMAGE").as_bytes());
     assert!(imported.status.success(), "{imported:?}");
 }
 
@@ -404,7 +410,7 @@ fn corrupt_value_fails_export_and_other_keys_are_salvaged() {
     let image = File::options()
         .read(true)
         .write(true)
-        .open(site.bench.image())
+        .open(site.fixture.image())
         .unwrap();
     site.kill_leader(|| {
         let mut block = [0; 4096];
@@ -416,19 +422,19 @@ fn corrupt_value_fails_export_and_other_keys_are_salvaged() {
         }
         image.sync_all().unwrap();
     });
-    site.complains(1, "kv export IMAGE", "is corrupt");
+    site.expect_error(1, "kv export IMAGE", "is corrupt");
     site.leader.wait("store_damaged");
-    let (export, said) = site.bench.expect(10, &words("kv export IMAGE --salvage"));
-    assert!(said.contains("not exported: key hit,"), "{said}");
+    let (export, stderr) = site.fixture.expect(10, &words("kv export IMAGE --salvage"));
+    assert!(stderr.contains("not exported: key hit,"), "{stderr}");
     assert!(
         export.contains("\n{\"key\":\"spared\",\"value\":\"1\"}\n{\"keys\":2,\"lost_blocks\":1,"),
         "{export}"
     );
     let imported = Site::new().feed("kv import IMAGE", export.as_bytes());
-    let said = String::from_utf8_lossy(&imported.stderr);
+    let stderr = String::from_utf8_lossy(&imported.stderr);
     assert!(
-        imported.status.success() && said.contains("corrupt blocks: 1"),
-        "{said}"
+        imported.status.success() && stderr.contains("corrupt blocks: 1"),
+        "{stderr}"
     );
 }
 
@@ -439,20 +445,20 @@ fn lock_is_exclusive_across_failover() {
     let mut lockers = [(); 2].map(|()| site.lock("job", script));
     site.lines_of("log", 1);
     // The election cannot begin before the failure is detected, which takes more than a second.
-    let mut next = site.bench.voter(&[]);
+    let mut next = site.fixture.voter(&[]);
     next.wait("connected");
     site.leader.signal(Signal::STOP);
     next.wait("store_ready");
-    site.says(7, "lock IMAGE job --no-wait -- true");
-    File::create(site.bench.image().with_file_name("go")).unwrap();
-    assert_eq!(lockers.each_mut().map(Running::end), [Some(42); 2]);
+    site.stdout(7, "lock IMAGE job --no-wait -- true");
+    File::create(site.fixture.image().with_file_name("go")).unwrap();
+    assert_eq!(lockers.each_mut().map(Running::wait_exit), [Some(42); 2]);
     let log = site.lines_of("log", 4);
     let ["begin", first, "end", "begin", second, "end"] = Vec::from_iter(log.split_whitespace())[..] else {
         panic!("{log}");
     };
     assert!(first.parse::<u64>().unwrap() < second.parse().unwrap(), "{log}");
-    site.says(7, "kv get IMAGE job");
-    assert_eq!(site.says(0, "kv lease list IMAGE"), "");
+    site.stdout(7, "kv get IMAGE job");
+    assert_eq!(site.stdout(0, "kv lease list IMAGE"), "");
 }
 
 #[test]
@@ -469,12 +475,16 @@ fn session_lock_is_released_on_disconnect() {
 #[test]
 fn lock_warns_when_waiting_on_key_without_lease() {
     let site = Site::new();
-    site.says(0, "kv put IMAGE job mine");
-    let said = File::create(site.bench.image().with_file_name("said")).unwrap();
-    let mut locker = Running::start(site.bench.command(&words("lock IMAGE job -- true")).stderr(said));
-    assert!(site.lines_of("said", 1).contains("job has no lease"));
-    site.says(0, "kv del IMAGE job");
-    assert_eq!(locker.end(), Some(0));
+    site.stdout(0, "kv put IMAGE job mine");
+    let stderr = File::create(site.fixture.image().with_file_name("stderr")).unwrap();
+    let mut locker = Running::start(
+        site.fixture
+            .command(&words("lock IMAGE job -- true"))
+            .stderr(stderr),
+    );
+    assert!(site.lines_of("stderr", 1).contains("job has no lease"));
+    site.stdout(0, "kv del IMAGE job");
+    assert_eq!(locker.wait_exit(), Some(0));
 }
 
 /// With `--fence scsi`, a voter does not start beside another mount that has a lock.
@@ -483,7 +493,7 @@ fn store_client_creates_no_lock_file() {
     let site = Site::new();
     let _holder = site.lock("name", "echo > held; exec sleep 1000");
     site.lines_of("held", 1);
-    let volumes = fs::read_dir(site.bench.image().with_file_name("ostrakon")).unwrap();
+    let volumes = fs::read_dir(site.fixture.image().with_file_name("ostrakon")).unwrap();
     let files = volumes.flat_map(|volume| fs::read_dir(volume.unwrap().path()).unwrap());
     let locks = files.filter(|file| file.as_ref().unwrap().path().extension() == Some("lock".as_ref()));
     assert_eq!(locks.count(), 1, "the leader's");
@@ -492,14 +502,14 @@ fn store_client_creates_no_lock_file() {
 #[test]
 fn txn_accepts_lease_and_does_not_treat_value_as_help_flag() {
     let site = Site::new();
-    site.says(2, "kv txn IMAGE --then put job -h");
-    let lease = site.says(0, "kv lease grant IMAGE 60000");
-    site.says(
+    site.stdout(2, "kv txn IMAGE --then put job -h");
+    let lease = site.stdout(0, "kv lease grant IMAGE 60000");
+    site.stdout(
         0,
         &format!("kv txn IMAGE --lease {} --then put job me", lease.trim()),
     );
-    site.says(0, &format!("kv lease revoke IMAGE {}", lease.trim()));
-    site.says(7, "kv get IMAGE job");
+    site.stdout(0, &format!("kv lease revoke IMAGE {}", lease.trim()));
+    site.stdout(7, "kv get IMAGE job");
 }
 
 /// These locks have short leases.
@@ -519,13 +529,13 @@ mod timed {
             (locker, site.lines_of(name, 1))
         };
         let (mut locker, child) = start("deleted", "");
-        site.says(0, "kv del IMAGE deleted");
-        assert!(locker.end() == Some(9) && !runs(&child));
+        site.stdout(0, "kv del IMAGE deleted");
+        assert!(locker.wait_exit() == Some(9) && !runs(&child));
 
         let (mut locker, child) = start("signalled", "");
         locker.signal(Signal::TERM);
-        assert!(locker.end() == Some(128 + 15) && !runs(&child));
-        site.says(7, "kv get IMAGE signalled");
+        assert!(locker.wait_exit() == Some(128 + 15) && !runs(&child));
+        site.stdout(7, "kv get IMAGE signalled");
 
         let (locker, child) = start("orphaned", "");
         locker.signal(Signal::KILL);
@@ -546,13 +556,13 @@ mod timed {
             "a session of its own"
         );
         rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
-        assert!(locker.end() == Some(9) && !runs(&child));
-        let (store, begun) = (site.connect(), Instant::now());
+        assert!(locker.wait_exit() == Some(9) && !runs(&child));
+        let (store, started_at) = (site.connect(), Instant::now());
         until("the end of the lock", || {
             store.get(b"unwatched").unwrap().is_none()
         });
         assert!(
-            begun.elapsed() < Duration::from_secs(10),
+            started_at.elapsed() < Duration::from_secs(10),
             "no lease was waited for"
         );
 
@@ -562,16 +572,16 @@ mod timed {
         );
         let mut locker = site.lock(&inner, "sleep 100 & echo $! >inner; wait");
         let child = site.lines_of("inner", 1);
-        site.says(0, "kv del IMAGE outer");
-        assert_eq!(locker.end(), Some(9));
+        site.stdout(0, "kv del IMAGE outer");
+        assert_eq!(locker.wait_exit(), Some(9));
         until("the end of the inner program", || !runs(&child));
 
         let (mut locker, child) = start("stopped", " --lease-ms 2000");
         locker.signal(Signal::STOP);
         let next = format!("! grep -qs ') [^Z] ' /proc/{}/stat", child.trim());
-        assert_eq!(site.lock("stopped", &next).end(), Some(0));
+        assert_eq!(site.lock("stopped", &next).wait_exit(), Some(0));
         locker.signal(Signal::CONT);
-        assert_eq!(locker.end(), Some(9));
+        assert_eq!(locker.wait_exit(), Some(9));
 
         let (mut locker, child) = start("unconfirmed", " --lease-ms 1500");
         site.leader.signal(Signal::STOP);
@@ -583,7 +593,7 @@ mod timed {
             stopped.elapsed()
         );
         site.leader.signal(Signal::CONT);
-        assert_eq!(locker.end(), Some(9));
-        site.says(0, "lock IMAGE unconfirmed -- true");
+        assert_eq!(locker.wait_exit(), Some(9));
+        site.stdout(0, "lock IMAGE unconfirmed -- true");
     }
 }

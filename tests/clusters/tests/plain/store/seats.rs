@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::event::{Kind, Record};
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::During;
 use ostrakon_harness::scratch;
 use ostrakon_harness::wait::retry;
@@ -23,14 +23,14 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let cluster = Cluster::unformatted(binary_under_test(), &scratch::folder(), "seats").unwrap();
+        let cluster = Cluster::unformatted(binary_under_test(), &scratch::dir(), "seats").unwrap();
         cluster.tool().format_seats("16M").unwrap();
         let addrs = [(); 3].map(|()| cluster.free_addr().unwrap());
         Self { cluster, addrs }
     }
 
     /// Starts a voter at one of the addresses, and waits until it is mounted.
-    fn start(&mut self, addr: usize, seat: usize) -> MountId {
+    fn start(&mut self, addr: usize, seat: usize) -> NodeId {
         let write_ms = WRITE_TIME.as_millis().to_string();
         let options = Options::seated(self.addrs[addr], seat).with(&["--io-timeout-ms", &write_ms]);
         let id = self.cluster.mount(&format!("host{addr}"), options).unwrap();
@@ -38,14 +38,14 @@ impl Pair {
         id
     }
 
-    fn stop(&mut self, id: MountId) {
+    fn stop(&mut self, id: NodeId) {
         self.cluster.get_mut(id).terminate().unwrap();
         self.cluster.wait_clean_exit(id).unwrap();
     }
 
     /// Runs a command line with the words IMAGE and ADDR0 to ADDR2. Checks its exit code, and that
     /// its output has the expected text.
-    fn says(&self, code: i32, line: &str, expected: &str) {
+    fn expect_output(&self, code: i32, line: &str, expected: &str) {
         let fill = |text: &str| {
             let text = text.replace("IMAGE", self.cluster.image().to_str().unwrap());
             (0..3).fold(text, |text, at| {
@@ -58,10 +58,10 @@ impl Pair {
             .command(&super::words(&fill(line)))
             .output()
             .unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(
-            output.status.code() == Some(code) && said.contains(&fill(expected)),
-            "{line}: {}: {said}",
+            output.status.code() == Some(code) && printed.contains(&fill(expected)),
+            "{line}: {}: {printed}",
             output.status
         );
     }
@@ -79,58 +79,58 @@ fn fenceless_voters_reject_programs_hooks_and_fences() {
         "mount IMAGE --server-addr ADDR0 --seat 1 --on-elected true --on-deposed true",
         "mount IMAGE --server-addr ADDR0 --on-connected true",
     ] {
-        pair.says(2, line, "safe only for the store");
+        pair.expect_output(2, line, "safe only for the store");
     }
-    pair.says(
+    pair.expect_output(
         2,
         "mount IMAGE --server-addr ADDR0 --seat 1 --fence lease",
         "uses no fencing",
     );
-    pair.says(2, "mount IMAGE --server-addr ADDR0 --seat 3", "expected 1 or 2");
-    pair.says(0, "status IMAGE", "seat 1        no host yet");
-    pair.says(0, "dump IMAGE seats", "seat=2");
-    pair.says(6, "move IMAGE", "there is no leader");
-    pair.says(3, "seat IMAGE 1 --server-addr ADDR0", "seat 1 is free");
-    pair.says(
+    pair.expect_output(2, "mount IMAGE --server-addr ADDR0 --seat 3", "expected 1 or 2");
+    pair.expect_output(0, "status IMAGE", "seat 1        no host yet");
+    pair.expect_output(0, "dump IMAGE seats", "seat=2");
+    pair.expect_output(6, "move IMAGE", "there is no leader");
+    pair.expect_output(3, "seat IMAGE 1 --server-addr ADDR0", "seat 1 is free");
+    pair.expect_output(
         3,
         "format IMAGE --quorum-count 1",
         "a paused voter may still write",
     );
-    pair.says(2, "format IMAGE --force --quorum-count 1 --no-fence", "--store");
-    pair.says(
+    pair.expect_output(2, "format IMAGE --force --quorum-count 1 --no-fence", "--store");
+    pair.expect_output(
         0,
         "format IMAGE --force --quorum-count 1 --store",
         "store with room",
     );
-    pair.says(
+    pair.expect_output(
         2,
         "mount IMAGE --server-addr ADDR0 --seat 1",
         "formatted without --no-fence",
     );
-    pair.says(2, "mount IMAGE --server-addr ADDR0", "a voter needs --fence");
-    pair.says(2, "seat IMAGE 1 --server-addr ADDR0", "has no seats");
+    pair.expect_output(2, "mount IMAGE --server-addr ADDR0", "a voter needs --fence");
+    pair.expect_output(2, "seat IMAGE 1 --server-addr ADDR0", "has no seats");
 }
 
 #[test]
 fn seat_of_another_host_is_rejected_until_it_is_handed_over() {
     let mut pair = Pair::new();
     let old = pair.start(0, 1);
-    pair.says(
+    pair.expect_output(
         3,
         "mount IMAGE --server-addr ADDR1 --seat 1",
         "Use --seat 2, which is free",
     );
     let other = pair.start(1, 2);
-    pair.says(0, "kv put IMAGE town Delphi", "");
-    pair.says(
+    pair.expect_output(0, "kv put IMAGE town Delphi", "");
+    pair.expect_output(
         3,
         "mount IMAGE --server-addr ADDR2 --seat 1",
         "this seat belongs to ADDR0",
     );
     let hand_over = "seat IMAGE 1 --server-addr ADDR2 --io-timeout-ms 100";
-    pair.says(3, hand_over, "with --old-host-is-off");
+    pair.expect_output(3, hand_over, "with --old-host-is-off");
     let hand_over = format!("{hand_over} --old-host-is-off");
-    pair.says(3, &hand_over, "a process on this host is using seat 1");
+    pair.expect_output(3, &hand_over, "a process on this host is using seat 1");
     let mut elsewhere = pair
         .cluster
         .tool()
@@ -139,31 +139,31 @@ fn seat_of_another_host_is_rejected_until_it_is_handed_over() {
         .arg(pair.cluster.image())
         .args(["1", "--server-addr", &pair.addrs[2].to_string()]);
     let runtime = tempfile::tempdir().unwrap();
-    let said = elsewhere
+    let printed = elsewhere
         .env("OSTRAKON_RUNTIME_DIR", runtime.path())
         .output()
         .unwrap()
         .stderr;
     assert!(
-        String::from_utf8(said)
+        String::from_utf8(printed)
             .unwrap()
             .contains("still the leader or a cluster member")
     );
 
     pair.stop(old);
-    pair.says(
+    pair.expect_output(
         3,
         "mount IMAGE --server-addr ADDR0 --seat 2",
         "already has seat 1",
     );
-    let begun = Instant::now();
-    pair.says(
+    let started_at = Instant::now();
+    pair.expect_output(
         0,
         &hand_over.replace("-ms 100", "-ms 1500"),
         "seat 1 belongs to ADDR2",
     );
-    assert!(begun.elapsed() >= WRITE_TIME);
-    pair.says(
+    assert!(started_at.elapsed() >= WRITE_TIME);
+    pair.expect_output(
         3,
         "mount IMAGE --server-addr ADDR0 --seat 1",
         "this seat belongs to ADDR2",
@@ -171,7 +171,7 @@ fn seat_of_another_host_is_rejected_until_it_is_handed_over() {
     let new = pair.start(2, 1);
     pair.cluster.kill(other).unwrap();
     pair.cluster.wait_event(new, Kind::Serving, Mark::START).unwrap();
-    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.expect_output(0, "kv get IMAGE town", "Delphi");
 }
 
 #[test]
@@ -187,15 +187,12 @@ fn restarted_leader_waits_for_late_writes_and_third_voter_never_leads() {
         .wait_event(third, Kind::Connected, Mark::START)
         .unwrap();
     pair.cluster.kill(first).unwrap();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let second = pair.start(0, 1);
-    assert!(begun.elapsed() >= WRITE_TIME);
+    assert!(started_at.elapsed() >= WRITE_TIME);
     let leaders = pair.cluster.log().since(Mark::START).into_iter();
     let leaders = leaders.filter(|record| record.event.kind == Kind::Elected);
-    assert_eq!(
-        Vec::from_iter(leaders.map(|record| record.mount)),
-        [first, second]
-    );
+    assert_eq!(Vec::from_iter(leaders.map(|record| record.node)), [first, second]);
 }
 
 #[test]
@@ -203,7 +200,7 @@ fn only_last_seat_holder_can_skip_write_wait() {
     let mut pair = Pair::new();
     let first = pair.start(0, 1);
     pair.stop(first);
-    // With this W, a mount that waited would exceed the test's timeout.
+    // With this W, a node that waited would exceed the test's timeout.
     let without_wait = Options::seated(pair.addrs[0], 1).with(&["--io-timeout-ms", "600000"]);
     let second = pair.cluster.mount("second", without_wait).unwrap();
     pair.cluster
@@ -222,9 +219,9 @@ fn only_last_seat_holder_can_skip_write_wait() {
         .wait_event(apart, Kind::Serving, Mark::START)
         .unwrap();
     pair.cluster.kill(apart).unwrap();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     pair.start(0, 1);
-    assert!(begun.elapsed() >= WRITE_TIME);
+    assert!(started_at.elapsed() >= WRITE_TIME);
 }
 
 #[test]
@@ -232,8 +229,8 @@ fn restart_waits_for_hung_request_of_previous_process() {
     let mut pair = Pair::new();
     let first = pair.start(0, 1);
     pair.cluster.kill(first).unwrap();
-    // A request in the kernel keeps the lock of its mount.
-    let runtime = pair.cluster.folder().join("run/ostrakon");
+    // A request in the kernel keeps the lock of its node.
+    let runtime = pair.cluster.dir().join("run/ostrakon");
     let files = fs::read_dir(runtime)
         .unwrap()
         .flat_map(|volume| fs::read_dir(volume.unwrap().path()).unwrap());
@@ -243,7 +240,7 @@ fn restart_waits_for_hung_request_of_previous_process() {
     request.lock().unwrap();
     let options = Options::seated(pair.addrs[0], 1).with(&["--io-timeout-ms", "500"]);
     let second = pair.cluster.mount("second", options).unwrap();
-    let is_of_second = |record: &Record| (record.mount == second).then_some(());
+    let is_of_second = |record: &Record| (record.node == second).then_some(());
     assert!(
         pair.cluster
             .wait(Mark::START, WRITE_TIME, "a start", is_of_second)
@@ -259,8 +256,8 @@ fn restart_waits_for_hung_request_of_previous_process() {
 fn store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     let mut pair = Pair::new();
     let voter = pair.start(0, 1);
-    pair.says(0, "kv put IMAGE town Delphi", "");
-    pair.says(0, "kv verify IMAGE", "the store is whole");
+    pair.expect_output(0, "kv put IMAGE town Delphi", "");
+    pair.expect_output(0, "kv verify IMAGE", "the store is whole");
     pair.stop(voter);
     // Both copies of turn 0's epoch record (marker) follow the four of a store with a fence.
     let mut bytes = fs::read(pair.cluster.image()).unwrap();
@@ -271,36 +268,36 @@ fn store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     let voter = pair.start(0, 1);
     let is_off = |record: &Record| record.event.kind == Kind::Other("store_off".into());
     pair.cluster
-        .wait(Mark::START, PATIENCE, "a store that is off", |record| {
+        .wait(Mark::START, TEST_TIMEOUT, "a store that is off", |record| {
             is_off(record).then_some(())
         })
         .unwrap();
     pair.stop(voter);
-    pair.says(1, "kv verify IMAGE", "damaged");
+    pair.expect_output(1, "kv verify IMAGE", "damaged");
     for (line, done) in [
         ("kv repair IMAGE", "no data was lost"),
         ("grow IMAGE", "store with room"),
         ("set-quorum-count IMAGE 1", "from 1 to 1"),
     ] {
-        pair.says(3, line, "add --voters-are-stopped");
-        pair.says(0, &format!("{line} --voters-are-stopped"), done);
+        pair.expect_output(3, line, "add --voters-are-stopped");
+        pair.expect_output(0, &format!("{line} --voters-are-stopped"), done);
     }
-    pair.says(0, "kv verify IMAGE", "the store is whole");
-    pair.says(
+    pair.expect_output(0, "kv verify IMAGE", "the store is whole");
+    pair.expect_output(
         3,
         "mount IMAGE --server-addr ADDR1 --seat 1",
         "this seat belongs to ADDR0",
     );
     pair.start(1, 2);
-    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.expect_output(0, "kv get IMAGE town", "Delphi");
 }
 
 #[test]
 fn repairs_corrupt_seat_records_after_a_crash() {
     const REPAIR: &str = "kv repair IMAGE --voters-are-stopped --io-timeout-ms 50";
     let mut pair: Pair = Pair::new();
-    let voter: MountId = pair.start(0, 1);
-    pair.says(0, "kv put IMAGE town Delphi", "");
+    let voter: NodeId = pair.start(0, 1);
+    pair.expect_output(0, "kv put IMAGE town Delphi", "");
     pair.cluster.kill(voter).unwrap();
     let mut bytes: Vec<u8> = fs::read(pair.cluster.image()).unwrap();
     let epoch_records = bytes.chunks_mut(4096).filter(|block| block[10] == 6);
@@ -311,44 +308,44 @@ fn repairs_corrupt_seat_records_after_a_crash() {
         TcpListener::bind(pair.addrs[0]).during("listening")
     })
     .unwrap();
-    pair.says(3, REPAIR, "is running or did not stop cleanly");
+    pair.expect_output(3, REPAIR, "is running or did not stop cleanly");
     drop(paused);
-    pair.says(3, "kv repair IMAGE", "add --voters-are-stopped");
-    pair.says(0, REPAIR, "no data was lost");
-    pair.says(
+    pair.expect_output(3, "kv repair IMAGE", "add --voters-are-stopped");
+    pair.expect_output(0, REPAIR, "no data was lost");
+    pair.expect_output(
         0,
         "seat IMAGE 1 --server-addr ADDR0 --old-host-is-off --io-timeout-ms 50",
         "seat 1 belongs to",
     );
     pair.start(0, 1);
-    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.expect_output(0, "kv get IMAGE town", "Delphi");
 }
 
 #[test]
 fn store_grows_with_frozen_leader_then_offline() {
     let mut pair = Pair::new();
     let (frozen, other) = (pair.start(0, 1), pair.start(1, 2));
-    pair.says(0, "kv put IMAGE town Athens", "");
+    pair.expect_output(0, "kv put IMAGE town Athens", "");
     pair.cluster.get_mut(frozen).freeze().unwrap();
     pair.cluster
         .wait_event(other, Kind::Serving, Mark::START)
         .unwrap();
-    pair.says(0, "grow IMAGE --size 32M", "IMAGE: store with room");
-    pair.says(0, "grow IMAGE --size 64M", "IMAGE: store with room");
-    pair.says(0, "kv put IMAGE town Delphi", "");
+    pair.expect_output(0, "grow IMAGE --size 32M", "IMAGE: store with room");
+    pair.expect_output(0, "grow IMAGE --size 64M", "IMAGE: store with room");
+    pair.expect_output(0, "kv put IMAGE town Delphi", "");
     pair.cluster.get_mut(frozen).thaw().unwrap();
-    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.expect_output(0, "kv get IMAGE town", "Delphi");
     pair.stop(other);
-    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.expect_output(0, "kv get IMAGE town", "Delphi");
     pair.stop(frozen);
-    pair.says(0, "grow IMAGE --voters-are-stopped", "IMAGE: store with room");
-    pair.says(0, "kv verify IMAGE", "the store is whole");
-    pair.says(
+    pair.expect_output(0, "grow IMAGE --voters-are-stopped", "IMAGE: store with room");
+    pair.expect_output(0, "kv verify IMAGE", "the store is whole");
+    pair.expect_output(
         0,
         "grow IMAGE --size 80M --voters-are-stopped",
         "IMAGE: store with room",
     );
-    pair.says(0, "kv verify IMAGE", "the store is whole");
+    pair.expect_output(0, "kv verify IMAGE", "the store is whole");
     pair.start(1, 2);
-    pair.says(0, "kv get IMAGE town", "Delphi");
+    pair.expect_output(0, "kv get IMAGE town", "Delphi");
 }

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::processes::run;
 use ostrakon_harness::site::{CLIENT, Site};
 use ostrakon_harness::skipped;
@@ -73,7 +73,7 @@ fn successor_resets_connections_to_dead_host() {
     lan.kill(host).unwrap();
     site.await_service(1 - host).unwrap();
     for (_listener, mut client) in connections {
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         assert_eq!(
             client.read(&mut [0]).unwrap_err().kind(),
             ErrorKind::ConnectionReset,
@@ -88,7 +88,7 @@ fn service_survives_address_conflict_and_brief_link_loss() {
     let addresses = ["10.77.0.100/24", "fd77::100/64"];
     let Some(mut site) = site(&addresses) else { return };
     let has_rival = |more| {
-        site.order(1, "check", more)
+        site.admin(1, "check", more)
             .unwrap()
             .contains("already uses this")
     };
@@ -99,11 +99,11 @@ fn service_survives_address_conflict_and_brief_link_loss() {
             site.log(1).contains(&format!(") is using {address}"))
         });
     }
-    site.lan.sever(1).unwrap();
+    site.lan.disconnect(1).unwrap();
     // The kernel may take a second to report it.
     thread::sleep(Duration::from_millis(1500));
     assert!(!site.log(1).contains("program_stopping"), "{}", site.failed(""));
-    site.lan.heal(1).unwrap();
-    site.order(1, "standby", &[]).unwrap();
+    site.lan.reconnect(1).unwrap();
+    site.admin(1, "standby", &[]).unwrap();
     assert!(!site.has_address(1).unwrap());
 }

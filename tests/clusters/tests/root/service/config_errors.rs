@@ -6,7 +6,7 @@ use super::*;
 #[ignore = "needs root"]
 fn config_errors_include_file_line_and_remedy() {
     let Some(site) = site("", PROGRAM) else { return };
-    let plan = site.order(0, "check", &[]).unwrap();
+    let plan = site.admin(0, "check", &[]).unwrap();
     assert!(plan.contains("3. add and announce 10.77.0.100/24@eth0"), "{plan}");
     for (more, code, words) in [
         (
@@ -65,7 +65,7 @@ fn config_errors_include_file_line_and_remedy() {
         why.contains("test.toml:5: ") && why.contains("/etc/fstab"),
         "{why}"
     );
-    fs::remove_file(site.folder().join(NODES[0]).join("DATA")).unwrap();
+    fs::remove_file(site.dir().join(NODES[0]).join("DATA")).unwrap();
     let (code, why) = refusal(&site, "run", &[]);
     assert!(
         code == Some(1) && why.contains("test.toml:5: ") && why.contains("no such block device"),

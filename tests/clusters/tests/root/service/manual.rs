@@ -1,4 +1,4 @@
-//! The commands of the README, of the store's trial and of the walk-through, run as they are printed.
+//! The commands of the README, of the store's trial and of the tutorial, run as they are printed.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -9,13 +9,13 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::loop_device::LoopDevice;
-use ostrakon_harness::processes::{is_there, output};
+use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::site::NODES;
 use ostrakon_harness::skipped;
 
 const README: &str = include_str!("../../../../../README.md");
 const STORE: &str = include_str!("../../../../../docs/store.md");
-const WALK_THROUGH: &str = include_str!("../../../../../docs/two-hosts.md");
+const TUTORIAL: &str = include_str!("../../../../../docs/two-hosts.md");
 
 /// Gives a host its own name, `/srv` and `/etc/ostrakon`, and stand-ins for what would change this machine.
 const OWN_HOST: &str = r#"
@@ -28,7 +28,7 @@ apt-get() { :; }
 systemctl() { if [ "$1" = enable ]; then ostrakon run "${3#ostrakon-run@}" >>../log 2>&1 & fi; }
 "#;
 
-/// An agent that knows the BMCs of the walk-through, and switches nothing.
+/// An agent that knows the BMCs of the tutorial, and switches nothing.
 const BMC: &str = r#"#!/bin/sh
 asked=$(cat)
 for pair in action=status 'ip=10.1.0.[12]' username=fence password=SECRET; do
@@ -45,8 +45,8 @@ fn commands(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Runs a script in a directory below that of the test, and returns what it has printed.
-fn typed(folder: &Path, script: &str, within: impl Fn(Command) -> Command) -> String {
-    let (top, built) = (folder.parent().unwrap(), binary_under_test().parent().unwrap());
+fn run_script(dir: &Path, script: &str, within: impl Fn(Command) -> Command) -> String {
+    let (top, built) = (dir.parent().unwrap(), binary_under_test().parent().unwrap());
     let path = format!(
         "{}:{}:{}",
         top.display(),
@@ -54,25 +54,25 @@ fn typed(folder: &Path, script: &str, within: impl Fn(Command) -> Command) -> St
         std::env::var("PATH").unwrap()
     );
     // Without a terminal, initdb reads its password from the input.
-    fs::write(folder.join("keys"), "secret\nsecret\n").unwrap();
+    fs::write(dir.join("keys"), "secret\nsecret\n").unwrap();
     let mut shell = Command::new("setsid");
     shell.args(["--wait", "timeout", "120", "bash", "-ec"]);
     shell.arg(format!("exec <keys >said 2>&1\n{script}"));
     let ended = within(shell)
-        .current_dir(folder)
+        .current_dir(dir)
         .env("PATH", path)
-        .envs(["OSTRAKON_RUNTIME_DIR", "OSTRAKON_STATE_DIR"].map(|name| (name, folder)))
+        .envs(["OSTRAKON_RUNTIME_DIR", "OSTRAKON_STATE_DIR"].map(|name| (name, dir)))
         .status();
-    let [said, log] =
-        ["said", "../log"].map(|name| fs::read_to_string(folder.join(name)).unwrap_or_default());
-    assert!(ended.unwrap().success(), "{script}\n{said}\n{log}");
-    said
+    let [printed, log] =
+        ["said", "../log"].map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default());
+    assert!(ended.unwrap().success(), "{script}\n{printed}\n{log}");
+    printed
 }
 
 fn scratch() -> Cluster {
     let scratch = Cluster::unformatted(binary_under_test(), &std::env::temp_dir(), "manual").unwrap();
     for node in NODES {
-        fs::create_dir_all(scratch.folder().join(node).join("srv")).unwrap();
+        fs::create_dir_all(scratch.dir().join(node).join("srv")).unwrap();
     }
     scratch
 }
@@ -84,8 +84,8 @@ fn store_tutorial_works_as_written() {
     let script = commands(STORE).next().unwrap();
     let script = script.replace("127.0.0.1:4790", &scratch.free_addr().unwrap().to_string());
     let script = format!("trap 'jobs -p | xargs -r kill -9' EXIT\n{script}\nkill $!\nwait $!");
-    let said = typed(&scratch.folder().join(NODES[0]), &script, |shell| shell);
-    assert!(said.contains("Delphi"), "{said}");
+    let printed = run_script(&scratch.dir().join(NODES[0]), &script, |shell| shell);
+    assert!(printed.contains("Delphi"), "{printed}");
 }
 
 #[test]
@@ -97,13 +97,13 @@ fn tutorial_contains_all_readme_service_commands() {
     for line in service.lines() {
         let command = line.split('#').next().unwrap().trim();
         assert!(
-            commands(WALK_THROUGH).any(|block| block.contains(command)),
+            commands(TUTORIAL).any(|block| block.contains(command)),
             "{command}"
         );
     }
 }
 
-/// The hosts of the walk-through. Their processes end before their disks and directories go.
+/// The hosts of the tutorial. Their processes end before their disks and directories go.
 struct Hosts {
     lan: Lan,
     _disks: Vec<LoopDevice>,
@@ -115,20 +115,20 @@ impl Hosts {
         output(Command::new("/usr/lib/postgresql/15/bin/postgres").arg("--version"))?;
         output(Command::new("mkfs.xfs").arg("-V"))?;
         let known = fs::read_to_string("/proc/filesystems")?;
-        if !known.contains("\txfs") || !known.contains("\toverlay") || !is_there("unshare") {
+        if !known.contains("\txfs") || !known.contains("\toverlay") || !is_installed("unshare") {
             return Err("it needs XFS, overlayfs and unshare".into());
         }
         let (lan, scratch, mut disks) = (Lan::new(2)?, scratch(), Vec::new());
         for (name, mib) in [("VOTES", 2), ("DATA", 512)] {
-            let image = scratch.folder().join(name);
+            let image = scratch.dir().join(name);
             File::create(&image)?.set_len(mib << 20)?;
             for node in NODES {
                 let disk = LoopDevice::attach(&image, &[])?;
-                symlink(&disk.path, scratch.folder().join(node).join("srv").join(name))?;
+                symlink(&disk.path, scratch.dir().join(node).join("srv").join(name))?;
                 disks.push(disk);
             }
         }
-        let agent = scratch.folder().join("fence_ipmilan");
+        let agent = scratch.dir().join("fence_ipmilan");
         fs::write(&agent, BMC)?;
         fs::set_permissions(agent, fs::Permissions::from_mode(0o755))?;
         Ok(Self {
@@ -144,8 +144,8 @@ impl Hosts {
             .replace("10.0.0.1:", &format!("{}:", self.lan.addr(host).ip()))
             .replace("10.0.0.", "10.77.0.")
             .replace("/dev/disk/by-id", "/srv");
-        let folder = self.scratch.folder().join(NODES[host]);
-        typed(&folder, &format!("{OWN_HOST}{script}"), |shell| {
+        let dir = self.scratch.dir().join(NODES[host]);
+        run_script(&dir, &format!("{OWN_HOST}{script}"), |shell| {
             let mut apart = Command::new("unshare");
             apart
                 .args(["--uts", "--mount"])
@@ -171,7 +171,7 @@ fn tutorial_produces_database_that_fails_over() {
         Ok(hosts) => hosts,
         Err(why) => return skipped::note("the walk-through", &why.to_string()),
     };
-    for step in WALK_THROUGH.split("\n## ") {
+    for step in TUTORIAL.split("\n## ") {
         let on_both = step.lines().next().unwrap().ends_with("on both hosts");
         for script in commands(step) {
             for host in 0..=usize::from(on_both) {

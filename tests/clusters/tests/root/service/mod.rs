@@ -65,14 +65,14 @@ fn eventually(site: &Site, what: &str, holds: impl Fn() -> bool) {
     assert!(waited.is_ok(), "{}", site.failed(what));
 }
 
-fn says(status: &Value, words: &str) -> bool {
+fn mentions(status: &Value, expected: &str) -> bool {
     status["summary"]
         .as_str()
-        .is_some_and(|summary| summary.contains(words))
+        .is_some_and(|summary| summary.contains(expected))
 }
 
 fn refusal(site: &Site, verb: &str, more: &[&str]) -> (Option<i32>, String) {
-    let output = site.ask(0, verb, more).unwrap();
+    let output = site.try_admin(0, verb, more).unwrap();
     (
         output.status.code(),
         String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -81,7 +81,7 @@ fn refusal(site: &Site, verb: &str, more: &[&str]) -> (Option<i32>, String) {
 
 /// Gives a host a fence agent that always fails.
 fn break_fence(site: &Site, host: usize) {
-    let own = site.folder().join(NODES[host]).join("test.host.toml");
+    let own = site.dir().join(NODES[host]).join("test.host.toml");
     let text = fs::read_to_string(&own).unwrap();
     fs::write(&own, text.replace("ostrakon fence-kill", "false")).unwrap();
 }
@@ -95,12 +95,12 @@ fn service_starts_on_preferred_host_and_moves_with_resources() {
         return;
     };
     let was_b_late = start::a_first(&mut site);
-    assert!(site.order(0, "move", &[]).unwrap().contains("on a for "));
+    assert!(site.admin(0, "move", &[]).unwrap().contains("on a for "));
     assert!(site.has_address(0).unwrap() && !site.has_address(1).unwrap());
     assert!(!site.disks[1].is_in_use());
     let (code, why) = refusal(&site, "move", &["c"]);
     assert!(code == Some(3) && why.contains("no host c"), "{why}");
-    site.order(0, "move", &["b"]).unwrap();
+    site.admin(0, "move", &["b"]).unwrap();
     assert!(!site.log(0).contains("fencing") && !site.log(1).contains("fencing"));
     site.check_filesystem().unwrap();
     let notes = site.on_disk("cat notes").unwrap();
@@ -129,12 +129,12 @@ fn address_move_updates_client_neighbor_cache() {
     let Some(mut site) = site("", &format!("{more}{PROGRAM}")) else {
         return;
     };
-    let ip = |site: &Site, host, words: &str| {
+    let ip = |site: &Site, host, expected: &str| {
         run(
             "ip",
             &[
                 &["-n", &site.lan.namespace(host)],
-                &Vec::from_iter(words.split(' '))[..],
+                &Vec::from_iter(expected.split(' '))[..],
             ]
             .concat(),
         )
@@ -147,7 +147,7 @@ fn address_move_updates_client_neighbor_cache() {
         let tried = site.as_client(|| TcpStream::connect(address)).unwrap();
         assert_eq!(tried.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     }
-    site.order(from, "move", &[]).unwrap();
+    site.admin(from, "move", &[]).unwrap();
     let link = ip(&site, 1 - from, "-brief link show eth0").unwrap();
     let mac = link.split_whitespace().nth(2).unwrap();
     for address in ["10.77.0.100", "fd77::100"] {
@@ -165,23 +165,23 @@ fn service_failing_on_all_hosts_stays_down_until_cleanup() {
     start::b_first(&mut site);
     site.settled().unwrap();
     // The first host fails its checks. The second has a broken filesystem.
-    let link = site.folder().join("a/DATA");
+    let link = site.dir().join("a/DATA");
     fs::remove_file(&link).unwrap();
-    fs::write(site.folder().join("sick"), "").unwrap();
+    fs::write(site.dir().join("sick"), "").unwrap();
     let status = site.await_status(0, |status| {
-        says(status, "no host is eligible to run it") && status["hosts"][1].is_object()
+        mentions(status, "no host is eligible to run it") && status["hosts"][1].is_object()
     });
     let hosts = status.unwrap()["hosts"].to_string();
     assert!(
         hosts.contains("the check ended with") && hosts.contains("cannot be mounted"),
         "{hosts}"
     );
-    assert_eq!(site.ask(0, "status", &[]).unwrap().status.code(), Some(6));
+    assert_eq!(site.try_admin(0, "status", &[]).unwrap().status.code(), Some(6));
     assert!(!site.has_address(0).unwrap() && !site.has_address(1).unwrap());
 
     std::os::unix::fs::symlink(&site.disks[0].path, link).unwrap();
-    fs::remove_file(site.folder().join("sick")).unwrap();
-    site.order(1, "cleanup", &[]).unwrap();
+    fs::remove_file(site.dir().join("sick")).unwrap();
+    site.admin(1, "cleanup", &[]).unwrap();
     site.settled().unwrap();
 }
 
@@ -196,20 +196,20 @@ fn status_reports_failing_fence_and_remedy() {
     assert_eq!(site.settled().unwrap(), 1);
     site.freeze(1).unwrap();
     let status = site
-        .await_status(0, |status| says(status, "cannot fence"))
+        .await_status(0, |status| mentions(status, "cannot fence"))
         .unwrap();
-    assert!(says(&status, "10.77.0.2:7000: false"), "{status}");
-    let mut words = status["summary"]
+    assert!(mentions(&status, "10.77.0.2:7000: false"), "{status}");
+    let mut expected = status["summary"]
         .as_str()
         .unwrap()
         .split('`')
         .nth_back(1)
         .unwrap()
         .rsplit(' ');
-    let ballot = words.nth(1).unwrap();
+    let ballot = expected.nth(1).unwrap();
     let (_, why) = refusal(&site, "fence", &[&format!("9{ballot}"), "--confirmed"]);
     assert!(why.contains("It may be alive"), "{why}");
-    site.order(0, "fence", &[ballot, "--confirmed"]).unwrap();
+    site.admin(0, "fence", &[ballot, "--confirmed"]).unwrap();
     // After an earlier kill, the host would need no confirmation.
     site.lan.kill(1).unwrap();
     site.await_service(0).unwrap();
@@ -250,11 +250,11 @@ fn slow_starts_count_toward_failure_limit() {
 #[ignore = "needs root"]
 fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
     let Some(mut site) = site("", PROGRAM) else { return };
-    fs::write(site.folder().join("fences"), "10.77.0.1 plug=a\n").unwrap();
+    fs::write(site.dir().join("fences"), "10.77.0.1 plug=a\n").unwrap();
     site.start(1).unwrap();
     site.await_service(1).unwrap();
-    let (file, status) = (site.folder().join("b/test.toml"), || {
-        site.order(1, "status", &[]).unwrap()
+    let (file, status) = (site.dir().join("b/test.toml"), || {
+        site.admin(1, "status", &[]).unwrap()
     });
     assert!(status().contains("found that it cannot be fenced"));
     let text = fs::read_to_string(&file).unwrap();
@@ -270,14 +270,11 @@ fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
 #[ignore = "needs root"]
 fn status_warns_if_remaining_hosts_lack_quorum() {
     let Some(mut site) = site("", PROGRAM) else { return };
-    let (binary, votes) = (
-        binary_under_test().to_str().unwrap(),
-        site.folder().join("a/VOTES"),
-    );
+    let (binary, votes) = (binary_under_test().to_str().unwrap(), site.dir().join("a/VOTES"));
     run(binary, &["set-quorum-count", votes.to_str().unwrap(), "2"]).unwrap();
     site.start_both().unwrap();
     assert!(
-        site.order(0, "status", &[])
+        site.admin(0, "status", &[])
             .unwrap()
             .contains("a failover would elect no leader")
     );
@@ -288,7 +285,7 @@ fn status_warns_if_remaining_hosts_lack_quorum() {
 fn standby_mode_survives_restart_and_can_stop_last_host() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
-    assert!(site.order(1, "standby", &[]).unwrap().contains("on a for "));
+    assert!(site.admin(1, "standby", &[]).unwrap().contains("on a for "));
     site.lan.kill(1).unwrap();
     site.start(1).unwrap();
     let on_standby =
@@ -297,13 +294,13 @@ fn standby_mode_survives_restart_and_can_stop_last_host() {
     assert_eq!(refusal(&site, "move", &[]).0, Some(3));
     assert_eq!(refusal(&site, "standby", &["--node", "c"]).0, Some(1));
     assert!(
-        site.order(0, "standby", &[])
+        site.admin(0, "standby", &[])
             .unwrap()
             .contains("no host is eligible to run it")
     );
     assert!(!site.disks[0].is_in_use() && !site.has_address(0).unwrap());
     assert!(
-        site.order(1, "standby", &["--off"])
+        site.admin(1, "standby", &["--off"])
             .unwrap()
             .contains("on b for ")
     );
@@ -318,7 +315,7 @@ fn service_sees_remote_disk_repair_after_standby() {
     let Some(mut site) = site_of(file) else { return };
     site.start(0).unwrap();
     site.await_service(0).unwrap();
-    site.order(0, "standby", &[]).unwrap();
+    site.admin(0, "standby", &[]).unwrap();
     let (backup, (_reader, pipe)) = (
         fs::File::open(&site.disks[0].path).unwrap(),
         std::io::pipe().unwrap(),
@@ -326,7 +323,7 @@ fn service_sees_remote_disk_repair_after_standby() {
     rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
     let repair = format!("echo repaired | dd of={} conv=fsync", site.disks[1].path);
     run("sh", &["-c", &repair]).unwrap();
-    site.order(0, "standby", &["--off"]).unwrap();
+    site.admin(0, "standby", &["--off"]).unwrap();
     site.await_service(0).unwrap();
     let seen = run("head", &["-c", "8", &site.disks[0].path]).unwrap();
     assert_eq!(seen, "repaired");
@@ -341,13 +338,15 @@ fn service_is_not_reported_as_stopped_while_its_hook_runs() {
     };
     site.start(1).unwrap();
     site.await_service(1).unwrap();
-    let standby = site.ask(1, "standby", &["--wait-ms", "1500"]).unwrap();
+    let standby = site.try_admin(1, "standby", &["--wait-ms", "1500"]).unwrap();
     assert!(!standby.status.success(), "{standby:?}");
-    eventually(&site, "no hook", || site.folder().join("hook").exists());
-    assert!(says(&site.await_status(1, |_| true).unwrap(), "stopping"));
-    fs::remove_file(site.folder().join("hook")).unwrap();
-    site.await_status(1, |status| says(status, "stopped, because no host is eligible"))
-        .unwrap();
+    eventually(&site, "no hook", || site.dir().join("hook").exists());
+    assert!(mentions(&site.await_status(1, |_| true).unwrap(), "stopping"));
+    fs::remove_file(site.dir().join("hook")).unwrap();
+    site.await_status(1, |status| {
+        mentions(status, "stopped, because no host is eligible")
+    })
+    .unwrap();
 }
 
 #[test]
@@ -355,25 +354,25 @@ fn service_is_not_reported_as_stopped_while_its_hook_runs() {
 fn maintenance_freezes_service_state_across_restarts() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
-    site.order(0, "maintenance", &[]).unwrap();
-    fs::write(site.folder().join("sick"), "").unwrap();
+    site.admin(0, "maintenance", &[]).unwrap();
+    fs::write(site.dir().join("sick"), "").unwrap();
     eventually(&site, "no checks", || {
         site.log(host).matches("check_failed").count() > 5
     });
     assert!(!site.log(host).contains("program_stopping"));
-    fs::remove_file(site.folder().join("sick")).unwrap();
+    fs::remove_file(site.dir().join("sick")).unwrap();
     site.await_service(host).unwrap();
 
-    fs::remove_file(site.folder().join("runs")).unwrap();
-    let is_stopped = |status: &Value| says(status, "stopped; in maintenance");
+    fs::remove_file(site.dir().join("runs")).unwrap();
+    let is_stopped = |status: &Value| mentions(status, "stopped; in maintenance");
     let status = site.await_status(0, is_stopped).unwrap();
     assert_eq!(status["hosts"][0]["failures"], json!(0));
     site.check_filesystem().unwrap();
     site.start(1).unwrap();
     site.await_status(1, is_stopped).unwrap();
     std::thread::sleep(Duration::from_millis(500));
-    assert!(!site.folder().join("runs").exists());
-    site.order(1, "maintenance", &["--off"]).unwrap();
+    assert!(!site.dir().join("runs").exists());
+    site.admin(1, "maintenance", &["--off"]).unwrap();
     site.await_service(1).unwrap();
 }
 
@@ -382,7 +381,7 @@ fn maintenance_freezes_service_state_across_restarts() {
 fn host_without_link_hands_over_and_stops_campaigning() {
     let Some(mut site) = site("", PROGRAM) else { return };
     let host = site.start_both().unwrap();
-    site.lan.sever(host).unwrap();
+    site.lan.disconnect(host).unwrap();
     site.await_service(1 - host).unwrap();
     // Longer than any pause of a voter that has resigned.
     std::thread::sleep(Duration::from_secs(4));
@@ -405,9 +404,9 @@ fn refuses_filesystem_mounted_in_another_namespace() {
         "mount $0 /mnt && touch held && exec sleep 60",
         &site.disks[1].path,
     ]);
-    let mut holder = holder.current_dir(site.folder()).spawn().unwrap();
+    let mut holder = holder.current_dir(site.dir()).spawn().unwrap();
     // `is_in_use` claims the disk for a moment, and the mount would then fail.
-    eventually(&site, "not mounted", || site.folder().join("held").exists());
+    eventually(&site, "not mounted", || site.dir().join("held").exists());
     site.start(1).unwrap();
     eventually(&site, "no start", || {
         ["program_ready", "service_failed"]
@@ -428,7 +427,7 @@ fn refuses_filesystem_mounted_in_another_namespace() {
 #[ignore = "needs root"]
 fn program_runs_only_while_its_filesystem_is_mounted() {
     let Some(mut site) = site("", PROGRAM) else { return };
-    let file = site.folder().join("a/test.toml");
+    let file = site.dir().join("a/test.toml");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(
         &file,
@@ -438,9 +437,9 @@ fn program_runs_only_while_its_filesystem_is_mounted() {
     start::b_first(&mut site);
     site.settled().unwrap();
     // The disk vanishes right after an examination, so the move is not refused.
-    site.order(0, "cleanup", &[]).unwrap();
-    site.order(0, "status", &["--require-successor"]).unwrap();
-    fs::remove_file(site.folder().join("a/DATA")).unwrap();
+    site.admin(0, "cleanup", &[]).unwrap();
+    site.admin(0, "status", &["--require-successor"]).unwrap();
+    fs::remove_file(site.dir().join("a/DATA")).unwrap();
     assert_eq!(refusal(&site, "move", &[]).0, Some(1));
     assert!(site.log(0).contains("cannot be mounted"), "{}", site.failed(""));
 
@@ -483,13 +482,13 @@ fn operator_mount_on_other_host_blocks_service() {
     let Some(mut site) = site("", PROGRAM) else { return };
     site.start_both().unwrap();
     for host in [0, 1] {
-        site.order(host, "standby", &[]).unwrap();
+        site.admin(host, "standby", &[]).unwrap();
     }
     in_mount_namespace(&site, 0, &format!("mount {} /srv/test", site.disks[0].path));
-    site.await_status(1, |status| says(status, "a has mounted"))
+    site.await_status(1, |status| mentions(status, "a has mounted"))
         .unwrap();
-    let said = site.order(1, "standby", &["--off"]).unwrap();
-    assert!(said.contains("stopped; a has mounted"), "{said}");
+    let printed = site.admin(1, "standby", &["--off"]).unwrap();
+    assert!(printed.contains("stopped; a has mounted"), "{printed}");
     assert!(refusal(&site, "move", &[]).1.contains("unmount it"));
     assert_eq!(
         site.log(1).matches("program_started").count(),
@@ -521,11 +520,11 @@ fn admin_added_address_is_not_blamed_on_unprivileged_program() {
         ],
     )
     .unwrap();
-    site.order(host, "move", &[]).unwrap();
+    site.admin(host, "move", &[]).unwrap();
     assert!(!site.log(1 - host).contains("fencing"), "{}", site.failed(""));
 }
 
-/// The first host keeps its link, and goes on asking for votes. Nobody reaches the second.
+/// The first host keeps its link, and keeps asking for votes. Nobody reaches the second.
 #[test]
 #[ignore = "needs root"]
 fn partitioned_host_does_not_take_back_healthy_service() {
@@ -533,7 +532,7 @@ fn partitioned_host_does_not_take_back_healthy_service() {
     let Some(mut site) = site("", program) else { return };
     let host = site.start_both().unwrap();
     site.lan.isolate(host).unwrap();
-    fs::write(site.folder().join(format!("cut-{}", NODES[host])), "").unwrap();
+    fs::write(site.dir().join(format!("cut-{}", NODES[host])), "").unwrap();
     // A command would count as a client that has reached the second host.
     eventually(&site, "no take-over", || {
         site.log(1 - host).contains("program_ready")

@@ -9,7 +9,7 @@ use ostrakon_harness::processes::children;
 use ostrakon_harness::site::{NODES, Site};
 use rustix::process::Signal;
 
-use super::{PARTS, break_fence, eventually, refusal, says, site_of, start};
+use super::{PARTS, break_fence, eventually, mentions, refusal, site_of, start};
 
 /// An agent that records each action. An action fails while the file `no-ACTION-NODE` exists.
 const AGENT: &str = r#"#!/bin/sh
@@ -41,7 +41,7 @@ fn site_with_agent() -> Option<Site> {
 fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
     let program = format!("[program]\nocf = \"own:agent\"\nparameters = {{ word = \"w\" }}\n{keys}");
     let site = site_of(&format!("{parts}{program}\n[check]\ninterval = \"50ms\""))?;
-    let agent = site.folder().join("resource.d/own/agent");
+    let agent = site.dir().join("resource.d/own/agent");
     fs::create_dir_all(agent.parent().unwrap()).unwrap();
     fs::write(&agent, AGENT).unwrap();
     fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).unwrap();
@@ -52,7 +52,7 @@ fn site_with_ocf(parts: &str, keys: &str) -> Option<Site> {
 /// is then repeated.
 fn begin_move(site: &Site, host: usize) {
     eventually(site, "no leader", || {
-        let output = site.ask(host, "move", &["--wait-ms", "1000"]).unwrap();
+        let output = site.try_admin(host, "move", &["--wait-ms", "1000"]).unwrap();
         !String::from_utf8_lossy(&output.stderr).contains("no leader responds")
     });
 }
@@ -62,7 +62,7 @@ fn begin_move(site: &Site, host: usize) {
 #[ignore = "needs root"]
 fn ocf_resource_that_already_runs_is_rejected() {
     let Some(mut site) = site_with_agent() else { return };
-    fs::write(site.folder().join("runs-b"), "").unwrap();
+    fs::write(site.dir().join("runs-b"), "").unwrap();
     site.start(1).unwrap();
     eventually(&site, "no refusal", || {
         site.log(1).contains("already runs on this host")
@@ -86,16 +86,16 @@ fn unstopped_ocf_agent_prevents_clean_stop() {
     );
 }
 
-/// The agent may have asked a daemon, which goes on after the agent was killed. A stop would then
+/// The agent may have asked a daemon, which continues after the agent was killed. A stop would then
 /// find nothing to do, and succeed.
 #[test]
 #[ignore = "needs root"]
 fn unfinished_ocf_start_prevents_clean_stop() {
     let Some(mut site) = site_with_agent() else { return };
-    let folder = site.folder().to_owned();
-    let actions = || fs::read_to_string(folder.join("actions")).unwrap_or_default();
+    let dir = site.dir().to_owned();
+    let actions = || fs::read_to_string(dir.join("actions")).unwrap_or_default();
     for node in NODES {
-        fs::write(folder.join(format!("slow-start-{node}")), "").unwrap();
+        fs::write(dir.join(format!("slow-start-{node}")), "").unwrap();
     }
     start::b_first(&mut site);
     eventually(&site, "no start", || actions().contains("start b"));
@@ -103,11 +103,11 @@ fn unfinished_ocf_start_prevents_clean_stop() {
         .unwrap();
     begin_move(&site, 0);
     assert!(!site.log(1).contains("program_stopping"), "{}", site.failed(""));
-    fs::remove_file(folder.join("slow-start-b")).unwrap();
+    fs::remove_file(dir.join("slow-start-b")).unwrap();
     eventually(&site, "no move", || actions().contains("start a"));
     assert!(site.log(1).contains("it has stopped completely"));
 
-    let status = site.await_status(1, |status| says(status, "on a")).unwrap();
+    let status = site.await_status(1, |status| mentions(status, "on a")).unwrap();
     let mut hosts = status["hosts"].as_array().unwrap().iter();
     let supervisor = hosts.find_map(|host| host["pid"].as_u64()).unwrap();
     let steward = children(supervisor);
@@ -131,7 +131,7 @@ fn contained_agent_gets_filesystems_and_times_out_without_fence() {
     };
     assert!(refusal(&open, "check", &[]).1.contains("contained = true"));
     let mut site = site_with_ocf(PARTS, "contained = true\nready-timeout = \"500ms\"").unwrap();
-    fs::write(site.folder().join("slow-start-b"), "").unwrap();
+    fs::write(site.dir().join("slow-start-b"), "").unwrap();
     site.start(1).unwrap();
     eventually(&site, "no end", || site.log(1).contains("program_gone"));
     assert!(
@@ -160,10 +160,10 @@ fn host_killed_during_ocf_run_needs_fence_confirmation() {
     // The operator has stopped the resource. What the hook has set up is still there.
     let log = site.log(1);
     let (_, command) = log.split_once("fence DEVICE ").unwrap();
-    site.order(1, "fence", &[command.split(' ').next().unwrap(), "--confirmed"])
+    site.admin(1, "fence", &[command.split(' ').next().unwrap(), "--confirmed"])
         .unwrap();
     site.await_service(1).unwrap();
-    assert!(site.folder().join("undone").exists());
+    assert!(site.dir().join("undone").exists());
 }
 
 #[test]
@@ -176,16 +176,16 @@ fn runs_ocf_lifecycle_and_fences_on_failed_stop() {
     assert!(why.contains("could outlive ostrakon"), "{why}");
     start::b_first(&mut site);
     site.settled().unwrap();
-    fs::write(site.folder().join("no-monitor-b"), "").unwrap();
+    fs::write(site.dir().join("no-monitor-b"), "").unwrap();
     site.await_service(0).unwrap();
-    let actions = fs::read_to_string(site.folder().join("actions")).unwrap();
+    let actions = fs::read_to_string(site.dir().join("actions")).unwrap();
     let expected =
         ["start b", "stop b", "start a"].map(|action| format!("{action} w /srv/test is a mountpoint\n"));
     assert_eq!(actions, expected.concat());
 
-    fs::write(site.folder().join("no-stop-a"), "").unwrap();
+    fs::write(site.dir().join("no-stop-a"), "").unwrap();
     site.settled().unwrap();
-    site.ask(1, "move", &["--wait-ms", "1000"]).unwrap();
+    site.try_admin(1, "move", &["--wait-ms", "1000"]).unwrap();
     eventually(&site, "a clean stop", || site.log(0).contains("not stepped down"));
     assert!(site.log(0).contains("the program's stop action ended with"));
     eventually(&site, "no fence", || site.log(1).contains("fencing"));
@@ -199,9 +199,9 @@ fn ocf_timeouts_default_to_agent_metadata() {
         return;
     };
     site.start(0).unwrap();
-    let times = || fs::read_to_string(site.folder().join("times")).unwrap_or_default();
+    let times = || fs::read_to_string(site.dir().join("times")).unwrap_or_default();
     eventually(&site, "no monitor", || times().lines().count() > 2);
-    site.order(0, "standby", &[]).unwrap();
+    site.admin(0, "standby", &[]).unwrap();
     let times = times();
     // Only the first monitor is a probe.
     assert!(

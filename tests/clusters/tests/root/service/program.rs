@@ -28,8 +28,8 @@ fn notifying(script: &str, keys: &str) -> Option<Site> {
     running(script, &format!("ready = 'notify'\n{keys}"))
 }
 
-fn await_words(site: &Site, words: &str) {
-    eventually(site, words, || site.log(0).contains(words));
+fn await_message(site: &Site, expected: &str) {
+    eventually(site, expected, || site.log(0).contains(expected));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn notifications_are_accepted_only_from_program() {
     let Some(site) = notifying(script, "[check]\ninterval = '50ms'") else {
         return;
     };
-    await_words(&site, "/notify .");
+    await_message(&site, "/notify .");
     let log = site.log(0);
     let path = log.split(' ').find(|word| word.ends_with("/notify")).unwrap();
     UnixDatagram::unbound()
@@ -50,10 +50,10 @@ fn notifications_are_accepted_only_from_program() {
         .unwrap();
     std::thread::sleep(Duration::from_millis(300));
     assert!(!site.log(0).contains("program_ready"));
-    fs::write(site.folder().join("go"), "").unwrap();
-    await_words(&site, "program_ready");
-    await_words(&site, "has sent WATCHDOG=trigger");
-    site.order(0, "standby", &[]).unwrap();
+    fs::write(site.dir().join("go"), "").unwrap();
+    await_message(&site, "program_ready");
+    await_message(&site, "has sent WATCHDOG=trigger");
+    site.admin(0, "standby", &[]).unwrap();
 }
 
 #[test]
@@ -65,9 +65,9 @@ fn program_can_extend_timeout_and_change_main_pid() {
     let Some(site) = notifying(script, "ready-timeout = '3s'") else {
         return;
     };
-    await_words(&site, "program_ready");
-    site.order(0, "standby", &[]).unwrap();
-    await_words(&site, "main ends");
+    await_message(&site, "program_ready");
+    site.admin(0, "standby", &[]).unwrap();
+    await_message(&site, "main ends");
     assert!(!site.log(0).contains("service_failed"), "{}", site.failed(""));
 }
 
@@ -76,11 +76,11 @@ fn program_can_extend_timeout_and_change_main_pid() {
 fn hung_filesystem_mount_fails_service() {
     let program = PROGRAM.replace("[check]", "ready-timeout = '1s'\n[check]");
     let Some(site) = site("", &program) else { return };
-    let mount = site.folder().join("mount");
+    let mount = site.dir().join("mount");
     let script = "#!/bin/sh\ntest $1 = -w && exec sleep 99\nPATH=${PATH#*:} exec mount \"$@\"\n";
     fs::write(&mount, script).unwrap();
     fs::set_permissions(&mount, fs::Permissions::from_mode(0o755)).unwrap();
-    let path = format!("{}:{}", site.folder().display(), std::env::var("PATH").unwrap());
+    let path = format!("{}:{}", site.dir().display(), std::env::var("PATH").unwrap());
     let ended = site
         .command(1, "run", &["--on-exit", "leave"])
         .env("PATH", path)
@@ -107,9 +107,9 @@ fn program_gets_configured_environment_group_and_stop_signal() {
         let Some(site) = running(script, &format!("{keys}{more}")) else {
             return;
         };
-        await_words(&site, &format!("is {ids} a $b /none /home ."));
+        await_message(&site, &format!("is {ids} a $b /none /home ."));
         site.await_service(0).unwrap();
-        site.order(0, "standby", &[]).unwrap();
-        await_words(&site, "got 37");
+        site.admin(0, "standby", &[]).unwrap();
+        await_message(&site, "got 37");
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn a_first(site: &mut Site) -> bool {
         let [started, elected] = ["started", "elected"].map(|event| time_of(site, 0, event).unwrap());
         let waited = (elected - started).rem_euclid(DAY_SECONDS);
         assert!(waited > 1.9, "{}", site.failed("a did not wait for b"));
-        site.order(0, "move", &["b"]).unwrap();
+        site.admin(0, "move", &["b"]).unwrap();
     }
     is_late
 }

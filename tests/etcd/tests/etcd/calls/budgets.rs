@@ -6,22 +6,23 @@ use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http_body_util::BodyExt;
 use hyper::Request;
-use ostrakon_etcd_tests::messages::{Range, RangeAnswer};
+use ostrakon_etcd_tests::messages::{Range, RangeResponse};
 use ostrakon_etcd_tests::requests::{get, put};
-use ostrakon_harness::bench::{Bench, Mount};
+use ostrakon_harness::fixture::{Fixture, Node};
 use prost::Message;
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::client::Client;
-use super::front::{Front, PATIENCE, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 
 const MIB: u64 = 1 << 20;
 const SENT: &str = "etcd_network_peer_sent_bytes_total{To=\"leader\"}";
 
 fn kv_request(method: &str) -> hyper::http::request::Builder {
-    Request::post(format!("http://front/etcdserverpb.KV/{method}")).header("content-type", "application/grpc")
+    Request::post(format!("http://gateway/etcdserverpb.KV/{method}"))
+        .header("content-type", "application/grpc")
 }
 
 fn framed(message: &impl Message) -> Bytes {
@@ -38,8 +39,8 @@ fn prefix(length: usize) -> Vec<u8> {
 struct Announcer(SendRequest<Bytes>, Vec<SendStream<Bytes>>);
 
 impl Announcer {
-    async fn connect(front: &Front) -> Self {
-        let (calls, connection) = h2::client::handshake(TcpStream::connect(&front.addr).await.unwrap())
+    async fn connect(gateway: &Gateway) -> Self {
+        let (calls, connection) = h2::client::handshake(TcpStream::connect(&gateway.addr).await.unwrap())
             .await
             .unwrap();
         tokio::spawn(connection);
@@ -59,7 +60,7 @@ impl Announcer {
 }
 
 async fn error_message(response: ResponseFuture) -> String {
-    let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+    let response = timeout(TEST_TIMEOUT, response).await.unwrap().unwrap();
     response.headers()["grpc-message"]
         .to_str()
         .unwrap()
@@ -68,19 +69,19 @@ async fn error_message(response: ResponseFuture) -> String {
 
 #[tokio::test]
 async fn rejects_over_budget_request_early_and_drops_stalled_one() {
-    let bench: Bench = store("8M");
-    let front: Front = Front::alone(
-        &bench,
+    let fixture: Fixture = store("8M");
+    let gateway: Gateway = Gateway::standalone(
+        &fixture,
         &["--no-leader-timeout=1h", "--max-request-bytes=10485760"],
     );
     let (mut announcers, mut stalled): (Vec<Announcer>, Vec<ResponseFuture>) = (Vec::new(), Vec::new());
     for _ in 0..3 {
-        announcers.push(Announcer::connect(&front).await);
+        announcers.push(Announcer::connect(&gateway).await);
     }
     for number in 0..64 {
         stalled.push(announcers[number % 2].announce().await);
     }
-    let observer: Client = front.client().await;
+    let observer: Client = gateway.client().await;
     observer
         .wait_for_metric("ostrakon_etcd_request_bytes", |held| held == 512 * MIB)
         .await;
@@ -93,16 +94,16 @@ async fn rejects_over_budget_request_early_and_drops_stalled_one() {
     )
     .await;
     assert!(failure.contains("arriving too slowly"), "{failure}");
-    assert!(!front.log().contains("was disconnected"), "{}", front.log());
+    assert!(!gateway.log().contains("was disconnected"), "{}", gateway.log());
 }
 
 #[tokio::test]
 async fn concurrent_large_requests_to_leader_are_bounded() {
     const PUTS: u64 = 30;
-    let bench: Bench = store("64M");
-    let voter: Mount = bench.voter(&[]);
-    let front: Front = Front::alone(&bench, &["--no-leader-timeout=1h"]);
-    let client: Client = front.client().await;
+    let fixture: Fixture = store("64M");
+    let voter: Node = fixture.voter(&[]);
+    let gateway: Gateway = Gateway::standalone(&fixture, &["--no-leader-timeout=1h"]);
+    let client: Client = gateway.client().await;
     client.put("a", "").await;
     voter.signal(Signal::KILL);
     let body: Bytes = framed(&put("a", &"v".repeat(MIB as usize)));
@@ -122,13 +123,13 @@ async fn concurrent_large_requests_to_leader_are_bounded() {
 #[tokio::test]
 async fn large_reads_are_queued_and_complete() {
     const READS: u64 = 8;
-    let bench: Bench = Bench::empty();
-    bench.expect(
+    let fixture: Fixture = Fixture::empty();
+    fixture.expect(
         0,
         &Vec::from_iter("format IMAGE --size 64M --quorum-count 1 --store --store-request-max 4M".split(' ')),
     );
-    let front: Front = Front::with_voter(&bench, &["--max-request-bytes=4000000"]);
-    let client: Client = front.client().await;
+    let gateway: Gateway = Gateway::with_voter(&fixture, &["--max-request-bytes=4000000"]);
+    let client: Client = gateway.client().await;
     let value: String = "v".repeat(3 * MIB as usize);
     for (key, part) in ["a1", "a2", "a3", "a4", "a5", "a6"]
         .map(|key| (key, &value[..MIB as usize / 2]))
@@ -150,9 +151,9 @@ async fn large_reads_are_queued_and_complete() {
     ] {
         let read = async |_| {
             let response = client.send(kv_request("Range"), framed(&range)).await;
-            let answer: RangeAnswer =
-                RangeAnswer::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap();
-            assert!(answer.kvs.iter().flat_map(|kv| &kv.value).eq(value.as_bytes()));
+            let reply: RangeResponse =
+                RangeResponse::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap();
+            assert!(reply.kvs.iter().flat_map(|kv| &kv.value).eq(value.as_bytes()));
         };
         let before: u64 = client.metric(SENT).await;
         read(0).await;

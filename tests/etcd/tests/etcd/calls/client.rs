@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::front::PATIENCE;
+use super::gateway::TEST_TIMEOUT;
 
 pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// The same connection, with the token of another client.
-    pub(crate) fn like(&self, other: &Self) -> Self {
+    pub(crate) fn with_token_of(&self, other: &Self) -> Self {
         Self {
             token: other.token.clone(),
             ..self.clone()
@@ -55,11 +55,11 @@ impl Client {
     }
 
     pub(crate) async fn log_in(&self, name: &str, password: &str) -> Self {
-        let answer = self
+        let response = self
             .call("auth/authenticate", json!({ "name": name, "password": password }))
             .await;
         Self {
-            token: answer["token"].as_str().map(str::to_owned),
+            token: response["token"].as_str().map(str::to_owned),
             ..self.clone()
         }
     }
@@ -77,16 +77,26 @@ impl Client {
             .calls
             .clone()
             .send_request(request.body(Full::new(body.into())).unwrap());
-        timeout(PATIENCE, sent).await.expect("the front answers").unwrap()
+        timeout(TEST_TIMEOUT, sent)
+            .await
+            .expect("the gateway responds")
+            .unwrap()
     }
 
     pub(crate) async fn post(&self, path: &str, body: impl ToString) -> Response<Incoming> {
-        self.send(Request::post(format!("http://front/v3/{path}")), body.to_string())
-            .await
+        self.send(
+            Request::post(format!("http://gateway/v3/{path}")),
+            body.to_string(),
+        )
+        .await
     }
 
     pub(crate) async fn get(&self, path: &str) -> (u16, String) {
-        text(self.send(Request::get(format!("http://front/{path}")), "").await).await
+        text(
+            self.send(Request::get(format!("http://gateway/{path}")), "")
+                .await,
+        )
+        .await
     }
 
     pub(crate) async fn try_call(&self, path: &str, body: impl ToString) -> (u16, Value) {
@@ -98,17 +108,17 @@ impl Client {
     }
 
     pub(crate) async fn call(&self, path: &str, body: Value) -> Value {
-        let (status, answer) = self.try_call(path, body).await;
-        assert_eq!(status, 200, "{path}: {answer}");
-        answer
+        let (status, response) = self.try_call(path, body).await;
+        assert_eq!(status, 200, "{path}: {response}");
+        response
     }
 
     /// Returns the new revision.
     pub(crate) async fn put(&self, key: &str, value: impl AsRef<[u8]>) -> i64 {
-        let answer = self
+        let response = self
             .call("kv/put", json!({ "key": encoded(key), "value": encoded(value) }))
             .await;
-        number(&answer["header"]["revision"])
+        number(&response["header"]["revision"])
     }
 
     /// The key with its fields, or null.
@@ -146,7 +156,7 @@ impl Client {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, looks).await.expect(name);
+        timeout(TEST_TIMEOUT, looks).await.expect(name);
     }
 }
 
@@ -167,10 +177,10 @@ impl Lines {
                 return serde_json::from_slice(&std::mem::replace(&mut self.1, rest)).unwrap();
             }
             searched = self.1.len();
-            let frame = timeout(PATIENCE, self.0.frame())
+            let frame = timeout(TEST_TIMEOUT, self.0.frame())
                 .await
                 .expect("a line comes")
-                .expect("the stream goes on");
+                .expect("the stream stays open");
             self.1.extend_from_slice(frame.unwrap().data_ref().unwrap());
         }
     }

@@ -5,23 +5,23 @@ use std::time::{Duration, Instant};
 use ostrakon_etcd_tests::client::{Client, Error, OUT_OF_RANGE};
 use ostrakon_etcd_tests::messages::Range;
 use ostrakon_etcd_tests::requests::{get, put};
-use ostrakon_harness::bench::Bench;
 use ostrakon_harness::failure::{Result, ensure};
-use ostrakon_harness::fronts::{Fault, Role};
+use ostrakon_harness::fixture::Fixture;
+use ostrakon_harness::gateways::{Fault, Role};
 use ostrakon_harness::wait::retry;
 
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 use crate::reports::on;
 
 #[test]
 fn auto_compaction_honors_retention_across_failover() -> Result<()> {
     const RETENTION: Duration = Duration::from_millis(500);
-    on(&[], |fronts| {
+    on(&[], |gateways| {
         for _ in 0..2 {
-            fronts.add(Role::Both, &["--auto-compaction-retention=500ms"])?;
+            gateways.add(Role::Both, &["--auto-compaction-retention=500ms"])?;
         }
-        let leader: usize = fronts.leader()?;
-        let client: Client = Client::connect(fronts.addr(1 - leader))?;
+        let leader: usize = gateways.leader()?;
+        let client: Client = Client::connect(gateways.addr(1 - leader))?;
         let expect_compaction = || -> Result<()> {
             let revision: i64 = client.call(&put("key", "old"))?.header.revision;
             let replaced_after: Instant = Instant::now();
@@ -40,19 +40,19 @@ fn auto_compaction_honors_retention_across_failover() -> Result<()> {
             Ok(())
         };
         expect_compaction()?;
-        fronts.strike(leader, Fault::Kill)?;
+        gateways.inject(leader, Fault::Kill)?;
         expect_compaction()
     })
 }
 
 #[test]
 fn logs_retention_setting_or_parse_error() {
-    let bench: Bench = store("8M");
+    let fixture: Fixture = store("8M");
     let variables: [(&str, &str); 2] = [
         ("ETCD_AUTO_COMPACTION_MODE", "revision"),
         ("ETCD_AUTO_COMPACTION_RETENTION", "1000"),
     ];
-    Front::with_variables(&bench, &[], &variables).wait_for_log("keeps 1000 revisions of history");
-    Front::alone(&bench, &["--auto-compaction-retention", "soon"])
+    Gateway::with_variables(&fixture, &[], &variables).wait_for_log("keeps 1000 revisions of history");
+    Gateway::standalone(&fixture, &["--auto-compaction-retention", "soon"])
         .wait_for_log("found \"soon\", expected a number of hours");
 }

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::PathBuf;
 
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 use ostrakon_harness::{processes, skipped};
 
-use super::front::{Front, PATIENCE, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 
 /// Debian's package installs grpcio for this interpreter only.
 const PYTHON: &str = "/usr/bin/python3";
@@ -27,14 +27,14 @@ fn grpc_c_core_client_works_over_tcp_and_unix_socket() {
     if processes::run(PYTHON, &["-c", "import grpc"]).is_err() {
         return skipped::note(
             "gRPC's C core",
-            "grpcio is not there; the package python3-grpcio brings it",
+            "grpcio is not installed; the package python3-grpcio provides it",
         );
     }
-    let bench: Bench = store("8M");
-    let socket: PathBuf = bench.image().with_file_name("etcd.sock");
+    let fixture: Fixture = store("8M");
+    let socket: PathBuf = fixture.image().with_file_name("etcd.sock");
     let socket_url: String = format!("unix://{}", socket.display());
-    let first: Front = Front::with_voter(&bench, &["--listen-client-urls", &socket_url]);
-    let second: Front = Front::alone(&bench, &[]);
+    let first: Gateway = Gateway::with_voter(&fixture, &["--listen-client-urls", &socket_url]);
+    let second: Gateway = Gateway::standalone(&fixture, &[]);
     let both: String = format!("ipv4:{},{}", first.addr, second.addr);
     let values: String = processes::run(PYTHON, &["-c", C_CORE_CLIENT, &both, &socket_url]).unwrap();
     assert_eq!(values, "123123");
@@ -43,11 +43,11 @@ fn grpc_c_core_client_works_over_tcp_and_unix_socket() {
 #[test]
 fn each_connection_that_gateway_closes_is_logged_with_reason() {
     const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    let bench: Bench = store("8M");
-    let front: Front = Front::alone(&bench, &[]);
+    let fixture: Fixture = store("8M");
+    let gateway: Gateway = Gateway::standalone(&fixture, &[]);
     let send = |bytes: &[u8]| -> TcpStream {
-        let mut socket: TcpStream = TcpStream::connect(&front.addr).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut socket: TcpStream = TcpStream::connect(&gateway.addr).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket.write_all(bytes).unwrap();
         socket
     };
@@ -73,15 +73,15 @@ fn each_connection_that_gateway_closes_is_logged_with_reason() {
     ];
     for (bytes, reason) in &violations {
         let socket: TcpStream = send(bytes);
-        front.wait_for_log(&format!(
+        gateway.wait_for_log(&format!(
             "{} was disconnected: {reason}",
             socket.local_addr().unwrap()
         ));
     }
     assert_eq!(
-        front.log().matches("was disconnected").count(),
+        gateway.log().matches("was disconnected").count(),
         violations.len(),
         "{}",
-        front.log()
+        gateway.log()
     );
 }

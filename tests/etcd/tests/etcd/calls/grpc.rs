@@ -6,11 +6,11 @@ use bytes::{Buf, Bytes};
 use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request};
-use ostrakon_etcd_tests::messages::{Put, Range, RangeAnswer};
+use ostrakon_etcd_tests::messages::{Put, Range, RangeResponse};
 use prost::Message;
 
 use super::client::Client;
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 fn frame(is_compressed: bool, message: &[u8]) -> Vec<u8> {
     [
@@ -22,7 +22,7 @@ fn frame(is_compressed: bool, message: &[u8]) -> Vec<u8> {
 }
 
 fn request(path: &str) -> hyper::http::request::Builder {
-    Request::post(format!("http://front/{path}")).header("content-type", "application/grpc")
+    Request::post(format!("http://gateway/{path}")).header("content-type", "application/grpc")
 }
 
 /// The code, the messages, and all headers and trailers.
@@ -48,9 +48,9 @@ async fn call(
 
 #[tokio::test]
 async fn accepts_gzip_and_rejects_unsupported_encodings() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let put = |bytes| {
         Put {
             key: "a".into(),
@@ -89,21 +89,21 @@ async fn accepts_gzip_and_rejects_unsupported_encodings() {
     }
     assert_eq!(client.read("a").await["value"], "dnZ2");
     let of_the_web =
-        Request::post("http://front/etcdserverpb.KV/Put").header("content-type", "application/grpc-web");
+        Request::post("http://gateway/etcdserverpb.KV/Put").header("content-type", "application/grpc-web");
     assert_eq!(client.send(of_the_web, plain).await.status(), 415);
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Chunk {
     #[prost(message, required, tag = "1")]
-    range: RangeAnswer,
+    range: RangeResponse,
 }
 
 #[tokio::test]
 async fn range_stream_chunks_equal_range_response() {
-    let bench = store("32M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("32M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     for key in 0..8 {
         client.put(&format!("k{key}"), vec![b'v'; 400_000]).await;
     }
@@ -175,7 +175,7 @@ async fn range_stream_chunks_equal_range_response() {
     ] {
         let (code, messages, _) = ask("RangeStream", &range).await;
         assert_eq!((code, messages.len()), (0, chunks), "{range:?}");
-        let whole = RangeAnswer::decode(&ask("Range", &range).await.1[0][..]).unwrap();
+        let whole = RangeResponse::decode(&ask("Range", &range).await.1[0][..]).unwrap();
         assert!(
             Chunk::decode(&messages.concat()[..]).unwrap().range == whole,
             "{range:?}"
@@ -215,10 +215,10 @@ mod timed {
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn health_service_tracks_leader_availability() {
-        let bench = store("8M");
-        let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
-        let client = front.client().await;
-        front.wait_for_log("no leader has responded");
+        let fixture = store("8M");
+        let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "100ms"]);
+        let client = gateway.client().await;
+        gateway.wait_for_log("no leader has responded");
         let (all, other) = (frame(false, b""), frame(false, b"\n\x01x"));
         let (check, watch) = (
             || request("grpc.health.v1.Health/Check"),
@@ -230,7 +230,7 @@ mod timed {
         let mut changes = client.send(watch(), all.clone()).await.into_body();
         let mut next = async || changes.frame().await.unwrap().unwrap().into_data().unwrap();
         assert_eq!(next().await, frame(false, b"\x08\x02"));
-        let _voter = bench.voter(&[]);
+        let _voter = fixture.voter(&[]);
         assert_eq!(next().await, frame(false, b"\x08\x01"));
         assert_eq!(call(&client, check(), all).await.1, ["\x08\x01"]);
     }

@@ -3,20 +3,20 @@
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use ostrakon_harness::processes::{is_there, output};
+use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::skipped;
 use serde_json::{Value, json};
 
 use super::client::{encoded, number};
-use super::front::{Front, store};
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use super::gateway::{Gateway, store};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait::find;
 
-fn start_etcd(bench: &Bench, addr: &str) -> Mount {
+fn start_etcd(fixture: &Fixture, addr: &str) -> Node {
     let (url, peer) = (format!("http://{addr}"), format!("http://{}", free_addr()));
     let mut etcd = Command::new("etcd");
     etcd.arg("--data-dir")
-        .arg(bench.image().with_file_name("etcd"))
+        .arg(fixture.image().with_file_name("etcd"))
         .stderr(Stdio::null());
     etcd.args([
         "--listen-client-urls",
@@ -32,18 +32,18 @@ fn start_etcd(bench: &Bench, addr: &str) -> Mount {
         "--initial-cluster",
         &format!("default={peer}"),
     ]);
-    let etcd = Mount::start(etcd);
+    let etcd = Node::start(etcd);
     find("etcd listens", || TcpStream::connect(addr).ok());
     etcd
 }
 
 #[tokio::test]
 async fn import_copies_keys_leases_and_lock_order() {
-    if !is_there("etcd") || !is_there("etcdctl") {
+    if !is_installed("etcd") || !is_installed("etcdctl") {
         return skipped::note("an import from etcd", "etcd or etcdctl is missing");
     }
-    let (bench, addr) = (store("16M"), free_addr());
-    let _etcd = start_etcd(&bench, &addr);
+    let (fixture, addr) = (store("16M"), free_addr());
+    let _etcd = start_etcd(&fixture, &addr);
     let etcdctl = |script: &str| {
         let mut shell = Command::new("sh");
         shell
@@ -60,17 +60,17 @@ async fn import_copies_keys_leases_and_lock_order() {
           for name in z a; do etcdctl put lock/$name x --lease $(etcdctl lease grant 600 | cut -d' ' -f2); done",
     );
     let original: Value = etcdctl("etcdctl get '' --prefix -w json").parse().unwrap();
-    let front = Front::with_voter(&bench, &[]);
+    let gateway = Gateway::with_voter(&fixture, &[]);
     let import = ["kv", "import", "IMAGE", "--from-etcd", &format!("http://{addr}")];
-    assert!(bench.expect(0, &import).0.starts_with("keys imported: 103;"));
+    assert!(fixture.expect(0, &import).0.starts_with("keys imported: 103;"));
     etcdctl("etcdctl user add ann:word");
-    let said = bench.expect(3, &import).1;
+    let printed = fixture.expect(3, &import).1;
     assert!(
-        said.contains("the store is not empty") && said.contains("has users"),
-        "{said}"
+        printed.contains("the store is not empty") && printed.contains("has users"),
+        "{printed}"
     );
 
-    let client = front.client().await;
+    let client = gateway.client().await;
     let copy = client
         .call("kv/range", json!({ "key": "AA==", "range_end": "AA==" }))
         .await;
@@ -102,14 +102,14 @@ async fn import_copies_keys_leases_and_lock_order() {
 
 #[test]
 fn import_from_unreachable_etcd_changes_nothing() {
-    let (bench, url) = (store("8M"), format!("http://{}", free_addr()));
-    let (_, error) = bench.expect(1, &["kv", "import", "IMAGE", "--from-etcd", &url]);
+    let (fixture, url) = (store("8M"), format!("http://{}", free_addr()));
+    let (_, error) = fixture.expect(1, &["kv", "import", "IMAGE", "--from-etcd", &url]);
     assert!(
         error.contains("cannot connect") && error.contains("nothing was imported"),
         "{error}"
     );
     assert!(
-        bench
+        fixture
             .expect(
                 2,
                 &["kv", "import", "IMAGE", "--from-etcd", "https://127.0.0.1:1"]

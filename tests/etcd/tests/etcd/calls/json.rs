@@ -6,13 +6,13 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::client::{encoded, number};
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 #[tokio::test]
 async fn bad_requests_get_an_error_that_names_the_cause() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let put = |key: &str, value: &str| json!({ "key": encoded(key), "value": encoded(value) }).to_string();
     for (path, body, status, words) in [
         (
@@ -70,13 +70,13 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
         ),
         ("cluster/member/add", "{}".to_owned(), 501, "`ostrakon etcd`"),
     ] {
-        let answer = client.try_call(path, body).await;
+        let response = client.try_call(path, body).await;
         assert!(
-            answer.0 == status && answer.1["message"].as_str().unwrap().contains(words),
-            "{path}: {answer:?}"
+            response.0 == status && response.1["message"].as_str().unwrap().contains(words),
+            "{path}: {response:?}"
         );
     }
-    front.wait_for_log("4097 bytes, expected at most 4096");
+    gateway.wait_for_log("4097 bytes, expected at most 4096");
     assert_eq!(
         (client.get("v3/kv/range").await.0, client.get("v2/keys").await.0),
         (405, 404)
@@ -87,9 +87,9 @@ async fn bad_requests_get_an_error_that_names_the_cause() {
 
 #[tokio::test]
 async fn gateway_reports_members_status_and_version() {
-    let bench = store("8M");
-    let front = Front::with_voter(
-        &bench,
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(
+        &fixture,
         &[
             "--name",
             "a\"b",
@@ -97,7 +97,7 @@ async fn gateway_reports_members_status_and_version() {
             "https://db.example:1",
         ],
     );
-    let client = front.client().await;
+    let client = gateway.client().await;
     client.put("a", "1").await;
     let (status, list) = (
         client.call("maintenance/status", json!({})).await,
@@ -105,7 +105,7 @@ async fn gateway_reports_members_status_and_version() {
     );
     let peers = [format!(
         "http://{}",
-        bench.status()["server_addr"].as_str().unwrap()
+        fixture.status()["server_addr"].as_str().unwrap()
     )];
     let member = json!({ "ID": status["leader"], "name": "a\"b", "peerURLs": peers, "clientURLs": ["https://db.example:1"] });
     assert_eq!(
@@ -124,21 +124,21 @@ async fn gateway_reports_members_status_and_version() {
         client.get("readyz/linearizable_read?verbose").await.1,
         "[+]linearizable_read ok\nok\n"
     );
-    let mut socket = TcpStream::connect(&front.addr).unwrap();
+    let mut socket = TcpStream::connect(&gateway.addr).unwrap();
     socket.write_all(b"GET /version HTTP/1.0\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).unwrap();
     assert!(
-        answer.contains(&format!("{{\"etcdserver\":{},", status["version"])),
-        "{answer}"
+        response.contains(&format!("{{\"etcdserver\":{},", status["version"])),
+        "{response}"
     );
 }
 
 #[tokio::test]
 async fn nospace_alarm_clears_when_space_is_freed() {
-    let bench = store("6M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("6M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let mut keys = 0..200;
     // There is still room for small values then.
     let refusal = loop {
@@ -149,8 +149,8 @@ async fn nospace_alarm_clears_when_space_is_freed() {
         }
     };
     assert_eq!(refusal["message"], "etcdserver: mvcc: database space exceeded");
-    front.wait_for_log("alarm NOSPACE: ");
-    let other = Front::alone(&bench, &[]);
+    gateway.wait_for_log("alarm NOSPACE: ");
+    let other = Gateway::standalone(&fixture, &[]);
     for client in [&client, &other.client().await] {
         assert_eq!(
             client.call("maintenance/alarm", json!({})).await["alarms"][0]["alarm"],
@@ -180,8 +180,11 @@ async fn nospace_alarm_clears_when_space_is_freed() {
 
 #[tokio::test]
 async fn compaction_succeeds_once_after_size_based_trimming() {
-    let bench = store("8M");
-    let (first, second) = (Front::with_voter(&bench, &[]), Front::alone(&bench, &[]));
+    let fixture = store("8M");
+    let (first, second) = (
+        Gateway::with_voter(&fixture, &[]),
+        Gateway::standalone(&fixture, &[]),
+    );
     let (client, other) = (first.client().await, second.client().await);
     client.put("a", "").await;
     let noted = client.put("a", "").await;

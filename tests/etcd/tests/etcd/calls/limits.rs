@@ -8,16 +8,16 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 
 use super::client::{encoded, number, text};
-use super::front::{Front, PATIENCE, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 use ostrakon_harness::wait::find;
 
 const TOO_MANY: &str = "etcdserver: too many requests";
 
 #[tokio::test]
 async fn request_over_limit_is_rejected_while_others_complete() {
-    let bench = store("8M");
-    let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
-    let (greedy, other) = (front.client().await, front.client().await);
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "1h"]);
+    let (greedy, other) = (gateway.client().await, gateway.client().await);
     let (revisions, _voter) = tokio::join!(join_all((0..2_000).map(|_| greedy.put("a", "1"))), async {
         other
             .wait_for_metric("ostrakon_etcd_requests", |open| open == 2_001)
@@ -29,7 +29,7 @@ async fn request_over_limit_is_rejected_while_others_complete() {
             other
                 .wait_for_metric("ostrakon_etcd_requests", |open| open == 2_002)
                 .await;
-            bench.voter(&[])
+            fixture.voter(&[])
         });
         assert!(
             revision < 200,
@@ -43,9 +43,9 @@ async fn request_over_limit_is_rejected_while_others_complete() {
 
 #[tokio::test]
 async fn streams_are_bounded_and_end_with_their_client() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let (greedy, other) = (front.client().await, front.client().await);
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let (greedy, other) = (gateway.client().await, gateway.client().await);
     let mut watches =
         join_all((0..2_000).map(|key| greedy.watch(json!({ "key": encoded(key.to_string()) })))).await;
     assert_eq!(greedy.try_call("watch", "{}").await.1["message"], TOO_MANY);
@@ -69,11 +69,11 @@ fn connection_over_limit_is_closed() {
     }
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap();
-    let bench = store("8M");
-    let front = Front::alone(&bench, &[]);
-    let connect = || TcpStream::connect(&front.addr).unwrap();
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(&fixture, &[]);
+    let connect = || TcpStream::connect(&gateway.addr).unwrap();
     let is_served = |mut socket: &TcpStream| {
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket.write_all(b"GET /version HTTP/1.1\r\n\r\n").is_ok() && socket.read_exact(&mut [0]).is_ok()
     };
     let mut open = Vec::new();
@@ -83,26 +83,26 @@ fn connection_over_limit_is_closed() {
         assert!(is_served(open.last().unwrap()));
     }
     assert!(!is_served(&connect()));
-    front.wait_for_log("refused a connection");
+    gateway.wait_for_log("refused a connection");
     open.pop();
     find("a place is free", || is_served(&connect()).then_some(()));
 }
 
 #[tokio::test]
 async fn bytes_of_waiting_requests_are_bounded() {
-    let bench = store("64M");
-    let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
-    let (greedy, other) = (front.client().await, front.client().await);
+    let fixture = store("64M");
+    let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "1h"]);
+    let (greedy, other) = (gateway.client().await, gateway.client().await);
     // A message of gRPC for the key `a`. An unknown field fills the rest of the body.
     let mut body = b"\0\0\x1f\xff\xfb\x0a\x01a\x7a\xf4\xff\x7f".to_vec();
     body.resize(2 << 20, 0);
     let body = bytes::Bytes::from(body);
     let range = || {
-        let request = hyper::Request::post("http://front/etcdserverpb.KV/Range");
+        let request = hyper::Request::post("http://gateway/etcdserverpb.KV/Range");
         greedy.send(request.header("content-type", "application/grpc"), body.clone())
     };
     tokio::select! {
-        _ = futures_util::future::select_all((0..128).map(|_| Box::pin(range()))) => panic!("an early answer"),
+        _ = futures_util::future::select_all((0..128).map(|_| Box::pin(range()))) => panic!("an early response"),
         () = async {
             other.wait_for_metric("ostrakon_etcd_request_bytes", |held| held == 256 << 20).await;
             assert_eq!(greedy.try_call("kv/range", "{}").await.1["message"], TOO_MANY);
@@ -126,9 +126,9 @@ fn revisions(line: &Value) -> Vec<i64> {
 
 #[tokio::test]
 async fn response_counts_toward_budget_until_read() {
-    let bench = store("64M");
-    let front = Front::with_voter(&bench, &[]);
-    let (slow, other) = (front.client().await, front.client().await);
+    let fixture = store("64M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let (slow, other) = (gateway.client().await, gateway.client().await);
     other.put("a", vec![b'v'; 600_000]).await;
     let unread = slow.post("kv/range", json!({ "key": encoded("a") })).await;
     assert!(other.metric("ostrakon_etcd_answer_bytes").await > 800_000);
@@ -144,9 +144,9 @@ mod slow {
     #[tokio::test]
     #[ignore = "slow"]
     async fn watch_over_limit_is_rejected_without_closing_stream() {
-        let bench = store("8M");
-        let front = Front::with_voter(&bench, &[]);
-        let (greedy, other) = (front.client().await, front.client().await);
+        let fixture = store("8M");
+        let gateway = Gateway::with_voter(&fixture, &[]);
+        let (greedy, other) = (gateway.client().await, gateway.client().await);
         let create = json!({ "create_request": { "key": encoded("a") } }).to_string();
         let fill = async || {
             let mut lines = greedy.stream("watch", create.repeat(200)).await;
@@ -171,9 +171,9 @@ mod slow {
     #[ignore = "slow"]
     async fn stalled_watcher_uses_bounded_memory_and_misses_nothing() {
         const PUTS: i64 = 60;
-        let bench = store("256M");
-        let front = Front::with_voter(&bench, &[]);
-        let (slow, other) = (front.client().await, front.client().await);
+        let fixture = store("256M");
+        let gateway = Gateway::with_voter(&fixture, &[]);
+        let (slow, other) = (gateway.client().await, gateway.client().await);
         let create = json!({ "key": encoded("big"), "range_end": encoded("bih"), "prev_kv": true });
         // More than the lanes for watches that are behind.
         let mut stalled = join_all((0..10).map(|_| slow.watch(create.clone()))).await;

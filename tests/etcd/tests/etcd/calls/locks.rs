@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
 
@@ -14,17 +14,17 @@ async fn lock(client: &Client, lease: i64) -> (u16, Value) {
         .await
 }
 
-async fn with_leases(front: &Front) -> Client {
-    let client = front.client().await;
+async fn with_leases(gateway: &Gateway) -> Client {
+    let client = gateway.client().await;
     join_all((1..=3).map(|id| client.grant(id))).await;
     client
 }
 
 #[tokio::test]
 async fn cancelled_or_expired_waiter_gets_no_lock() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = with_leases(&front).await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = with_leases(&gateway).await;
     assert_eq!(lock(&client, 1).await.1["key"], encoded("job/1"));
     let mut leaving = client
         .watch(json!({ "key": encoded("job/2"), "filters": ["NOPUT"] }))
@@ -47,14 +47,14 @@ async fn cancelled_or_expired_waiter_gets_no_lock() {
 
 #[tokio::test]
 async fn timed_out_call_does_not_release_later_lock() {
-    let bench = store("8M");
-    let voter = bench.voter(&[]);
-    let front = Front::alone(&bench, &[]);
-    let client = with_leases(&front).await;
+    let fixture = store("8M");
+    let voter = fixture.voter(&[]);
+    let gateway = Gateway::standalone(&fixture, &[]);
+    let client = with_leases(&gateway).await;
     voter.signal(rustix::process::Signal::STOP);
-    let hasty = hyper::Request::post("http://front/v3/lock/lock").header("grpc-timeout", "100m");
+    let with_deadline = hyper::Request::post("http://gateway/v3/lock/lock").header("grpc-timeout", "100m");
     let request = json!({ "name": encoded("job"), "lease": 1 }).to_string();
-    assert_eq!(client.send(hasty, request).await.status(), 504);
+    assert_eq!(client.send(with_deadline, request).await.status(), 504);
     let (held, ()) = tokio::join!(lock(&client, 1), async {
         // The call, its put, the put of the call before, and this read.
         client
@@ -71,19 +71,20 @@ async fn timed_out_call_does_not_release_later_lock() {
 
 #[tokio::test]
 async fn timed_out_lock_calls_leave_no_orphan_key() {
-    let bench = store("8M");
-    let voter = bench.voter(&[]);
-    let front = Front::alone(&bench, &[]);
-    let client = with_leases(&front).await;
+    let fixture = store("8M");
+    let voter = fixture.voter(&[]);
+    let gateway = Gateway::standalone(&fixture, &[]);
+    let client = with_leases(&gateway).await;
     for is_held in [false, true] {
         if is_held {
             assert_eq!(lock(&client, 1).await.0, 200);
         }
         voter.signal(rustix::process::Signal::STOP);
         for _ in 0..2 {
-            let hasty = hyper::Request::post("http://front/v3/lock/lock").header("grpc-timeout", "100m");
+            let with_deadline =
+                hyper::Request::post("http://gateway/v3/lock/lock").header("grpc-timeout", "100m");
             let request = json!({ "name": encoded("job"), "lease": 1 }).to_string();
-            assert_eq!(client.send(hasty, request).await.status(), 504);
+            assert_eq!(client.send(with_deadline, request).await.status(), 504);
         }
         voter.signal(rustix::process::Signal::CONT);
         client
@@ -95,27 +96,27 @@ async fn timed_out_lock_calls_leave_no_orphan_key() {
 
 #[tokio::test]
 async fn shutdown_fails_waiter_and_deletes_its_key() {
-    let bench = store("8M");
-    let _voter = bench.voter(&[]);
-    let mut front = Front::alone(&bench, &[]);
-    let client = with_leases(&front).await;
+    let fixture = store("8M");
+    let _voter = fixture.voter(&[]);
+    let mut gateway = Gateway::standalone(&fixture, &[]);
+    let client = with_leases(&gateway).await;
     assert_eq!(lock(&client, 1).await.0, 200);
     let (refusal, ()) = tokio::join!(lock(&client, 2), async {
         client.wait_for_metric(WATCHES, |watches| watches == 1).await;
-        front.command.signal(rustix::process::Signal::TERM);
+        gateway.command.signal(rustix::process::Signal::TERM);
     });
     assert_eq!(refusal.1["message"], "etcdserver: server stopped");
-    front.command.end();
-    let front = Front::alone(&bench, &[]);
-    let client = front.client().await;
+    gateway.command.wait_exit();
+    let gateway = Gateway::standalone(&fixture, &[]);
+    let client = gateway.client().await;
     assert!(!client.read("job/1").await.is_null() && client.read("job/2").await.is_null());
 }
 
 #[tokio::test]
 async fn observer_sees_each_leader_and_deposed_one_cannot_proclaim() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = with_leases(&front).await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = with_leases(&gateway).await;
     let campaign = |lease: i64, value: &str| {
         client.call(
             "election/campaign",
@@ -139,17 +140,17 @@ async fn observer_sees_each_leader_and_deposed_one_cannot_proclaim() {
 
 #[tokio::test]
 async fn only_one_racing_nested_transaction_creates_key() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let exists = json!({ "key": encoded("a"), "result": "GREATER" });
     let nested = json!({ "compare": [exists], "failure": [{ "request_put": { "key": encoded("a") } }] });
     let racers = (0..40).map(|_| client.call("kv/txn", json!({ "success": [{ "request_txn": nested }] })));
-    let answers = join_all(racers).await;
+    let responses = join_all(racers).await;
     assert_eq!(
-        answers
+        responses
             .iter()
-            .filter(|answer| answer["responses"][0]["response_txn"]["succeeded"] != true)
+            .filter(|response| response["responses"][0]["response_txn"]["succeeded"] != true)
             .count(),
         1
     );
@@ -158,9 +159,9 @@ async fn only_one_racing_nested_transaction_creates_key() {
 
 #[tokio::test]
 async fn ignore_value_put_does_not_undo_concurrent_put() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     client.put("a", "first").await;
     for round in 0..20 {
         let keep = client.call("kv/put", json!({ "key": encoded("a"), "ignore_value": true }));

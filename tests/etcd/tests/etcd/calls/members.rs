@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use ostrakon_harness::bench::{Bench, free_addr};
+use ostrakon_harness::fixture::{Fixture, free_addr};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::client::{Client, number};
-use super::front::{Front, PATIENCE, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 
 /// Each gateway registers itself shortly after it starts.
 async fn members(client: &Client, count: usize) -> Vec<Value> {
@@ -20,7 +20,7 @@ async fn members(client: &Client, count: usize) -> Vec<Value> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, listed)
+    tokio::time::timeout(TEST_TIMEOUT, listed)
         .await
         .expect("the list has so many members")
 }
@@ -31,9 +31,9 @@ async fn ids(client: &Client) -> (Value, Value) {
     (status["header"]["member_id"].clone(), status["leader"].clone())
 }
 
-fn with_seats() -> Bench {
-    let bench = Bench::empty();
-    bench.expect(
+fn with_seats() -> Fixture {
+    let fixture = Fixture::empty();
+    fixture.expect(
         0,
         &[
             "format",
@@ -46,15 +46,15 @@ fn with_seats() -> Bench {
             "--no-fence",
         ],
     );
-    bench
+    fixture
 }
 
 #[tokio::test]
 async fn member_stays_listed_until_removed() {
-    let (bench, addrs) = (with_seats(), [free_addr(), free_addr()]);
+    let (fixture, addrs) = (with_seats(), [free_addr(), free_addr()]);
     let seat = |seat: usize| {
-        Front::alone(
-            &bench,
+        Gateway::standalone(
+            &fixture,
             &["--server-addr", &addrs[seat - 1], "--seat", &seat.to_string()],
         )
     };
@@ -67,13 +67,13 @@ async fn member_stays_listed_until_removed() {
     assert_ne!(list[0]["name"], list[1]["name"]);
     let ((id, leader), (other_id, same_leader)) = (ids(&here).await, ids(&there).await);
     assert!(id == leader && id == same_leader && id != other_id);
-    for (id, front) in [(&id, &first), (&other_id, &second)] {
+    for (id, gateway) in [(&id, &first), (&other_id, &second)] {
         let member = list.iter().find(|member| member["ID"] == *id).unwrap();
-        assert_eq!(member["clientURLs"], json!([format!("http://{}", front.addr)]));
+        assert_eq!(member["clientURLs"], json!([format!("http://{}", gateway.addr)]));
     }
 
     first.command.signal(Signal::KILL);
-    first.command.end();
+    first.command.wait_exit();
     there.put("a", "").await;
     assert_eq!((members(&there, 2).await, ids(&there).await.1), (list, other_id));
     let removal = json!({ "ID": id });
@@ -98,14 +98,14 @@ async fn member_stays_listed_until_removed() {
 
 #[tokio::test]
 async fn move_leader_requires_voting_member() {
-    let bench = with_seats();
-    let seat = |seat| Front::alone(&bench, &["--server-addr", &free_addr(), "--seat", seat]);
+    let fixture = with_seats();
+    let seat = |seat| Gateway::standalone(&fixture, &["--server-addr", &free_addr(), "--seat", seat]);
     let mut first = seat("1");
     first.command.wait("elected");
-    let (second, alone) = (seat("2"), Front::alone(&bench, &[]));
+    let (second, standalone) = (seat("2"), Gateway::standalone(&fixture, &[]));
     let (here, there) = (first.client().await, second.client().await);
     members(&here, 3).await;
-    let (other, lone) = (ids(&there).await.0, ids(&alone.client().await).await.0);
+    let (other, lone) = (ids(&there).await.0, ids(&standalone.client().await).await.0);
     let path = "maintenance/transfer-leadership";
     for (client, target, words) in [
         (&there, &other, "etcdserver: not leader"),
@@ -128,10 +128,10 @@ mod timed {
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn status_reports_nonzero_sizes_before_first_election() {
-        let bench = store("8M");
-        let front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
-        let client = front.client().await;
-        front.wait_for_log("no leader has responded");
+        let fixture = store("8M");
+        let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "100ms"]);
+        let client = gateway.client().await;
+        gateway.wait_for_log("no leader has responded");
         let status = client.call("maintenance/status", json!({})).await;
         assert!(
             number(&status["dbSize"]) > 0 && number(&status["dbSizeQuota"]) > 0 && status["leader"].is_null(),

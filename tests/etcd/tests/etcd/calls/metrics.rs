@@ -4,32 +4,32 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use ostrakon_harness::bench::Bench;
-use ostrakon_harness::processes::{is_there, output};
+use ostrakon_harness::fixture::Fixture;
+use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 const ELECTIONS: &str = "etcd_server_leader_changes_seen_total";
 const WRITES: &str = "etcd_disk_wal_fsync_duration_seconds_bucket";
 
 fn has_promtool() -> bool {
-    if !is_there("promtool") {
-        skipped::note("alerts on the etcd front", "promtool is missing");
+    if !is_installed("promtool") {
+        skipped::note("alerts on the etcd gateway", "promtool is missing");
     }
-    is_there("promtool")
+    is_installed("promtool")
 }
 
 /// Whether the condition holds after 20 minutes. Each series has one value a minute.
-fn fires(bench: &Bench, condition: &str, series: &[(String, String)]) -> bool {
+fn fires(fixture: &Fixture, condition: &str, series: &[(String, String)]) -> bool {
     let input = Vec::from_iter(
         series
             .iter()
             .map(|(name, values)| json!({ "series": name, "values": values })),
     );
-    let path = bench.image().with_file_name("alerts.test.json");
+    let path = fixture.image().with_file_name("alerts.test.json");
     let holds = |samples| {
         let question =
             json!({ "expr": format!("count({condition})"), "eval_time": "20m", "exp_samples": samples });
@@ -45,12 +45,12 @@ async fn four_elections_raise_an_alert_and_three_do_not() {
     if !has_promtool() {
         return;
     }
-    let bench = store("8M");
-    let front = Front::alone(&bench, &[]);
-    let (client, mut values) = (front.client().await, Vec::new());
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(&fixture, &[]);
+    let (client, mut values) = (gateway.client().await, Vec::new());
     for term in 1..=5 {
-        let voter = bench.voter(&[]);
-        front.wait_for_log(&format!("the leader of term {term} is reachable"));
+        let voter = fixture.voter(&[]);
+        gateway.wait_for_log(&format!("the leader of term {term} is reachable"));
         values.push(client.metric(ELECTIONS).await.to_string());
         voter.signal(Signal::KILL);
     }
@@ -61,8 +61,8 @@ async fn four_elections_raise_an_alert_and_three_do_not() {
             format!("{}+0x8 {}+0x15", values[0], values[1..].join(" ")),
         )]
     };
-    assert!(fires(&bench, &condition, &series(&values)), "{values:?}");
-    assert!(!fires(&bench, &condition, &series(&values[..4])), "{values:?}");
+    assert!(fires(&fixture, &condition, &series(&values)), "{values:?}");
+    assert!(!fires(&fixture, &condition, &series(&values[..4])), "{values:?}");
 }
 
 /// The test checks the latency of writes.
@@ -75,10 +75,10 @@ mod timed {
         if !has_promtool() {
             return;
         }
-        let bench = store("8M");
-        let stall = bench.image().with_file_name("stall");
-        let front = Front::with_voter(&bench, &["--io-stall-file", &stall.display().to_string()]);
-        let client = front.client().await;
+        let fixture = store("8M");
+        let stall = fixture.image().with_file_name("stall");
+        let gateway = Gateway::with_voter(&fixture, &["--io-stall-file", &stall.display().to_string()]);
+        let client = gateway.client().await;
         // The alert sees the writes so far once a minute.
         let is_slower_than = async |seconds: f64| {
             let (_, text) = client.get("metrics").await;
@@ -89,7 +89,7 @@ mod timed {
             let series =
                 Vec::from_iter(buckets.map(|(name, count)| (name.to_owned(), format!("0+{count}x20"))));
             fires(
-                &bench,
+                &fixture,
                 &format!("histogram_quantile(0.99, rate({WRITES}[5m])) > {seconds}"),
                 &series,
             )

@@ -4,11 +4,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::{UnixListener, UnixStream};
 
-use ostrakon_harness::bench::free_addr;
+use ostrakon_harness::fixture::free_addr;
 use serde_json::json;
 
 use super::client::{Client, encoded};
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 /// Sends an HTTP/1 request with these extra lines, and returns the whole response.
 fn exchange(mut socket: impl Read + Write, method_and_path: &str, lines: &str) -> String {
@@ -20,22 +20,22 @@ fn exchange(mut socket: impl Read + Write, method_and_path: &str, lines: &str) -
 
 #[tokio::test]
 async fn applies_environment_and_file_and_logs_ignored_options() {
-    let bench = store("8M");
-    let file = bench.image().with_file_name("etcd.yml").display().to_string();
+    let fixture = store("8M");
+    let file = fixture.image().with_file_name("etcd.yml").display().to_string();
     std::fs::write(
         &file,
         "\u{feff}name: from-file\r\ndata-dir: /var/lib/etcd\r\nmax-txn-ops: 1\r\n\
          watch-progress-notify-interval: 0\r\nadvertise-client-urls: http://0.0.0.0:1\r\n",
     )
     .unwrap();
-    let _voter = bench.voter(&[]);
+    let _voter = fixture.voter(&[]);
     let variables = [
         ("ETCD_CONFIG_FILE", &file[..]),
         ("ETCD_MAX_REQUEST_BYTES", "100"),
         ("ETCD_NAEM", "a"),
     ];
-    let front = Front::with_variables(&bench, &["--snapshot-count", "5"], &variables);
-    let client = front.client().await;
+    let gateway = Gateway::with_variables(&fixture, &["--snapshot-count", "5"], &variables);
+    let client = gateway.client().await;
     assert_eq!(
         client.call("cluster/member/list", json!({})).await["members"][0]["name"],
         "from-file"
@@ -59,17 +59,22 @@ async fn applies_environment_and_file_and_logs_ignored_options() {
         "ETCD_NAEM",
         "ETCD_MAX_REQUEST_BYTES",
     ] {
-        assert_eq!(front.log().matches(name).count(), 1, "{name}: {}", front.log());
+        assert_eq!(
+            gateway.log().matches(name).count(),
+            1,
+            "{name}: {}",
+            gateway.log()
+        );
     }
 }
 
 #[tokio::test]
 async fn each_port_serves_only_its_endpoints() {
-    let bench = store("8M");
+    let fixture = store("8M");
     let (metrics, http, socket) = (
         free_addr(),
         free_addr(),
-        bench.image().with_file_name("etcd.sock"),
+        fixture.image().with_file_name("etcd.sock"),
     );
     drop(UnixListener::bind(&socket).unwrap());
     let options = [
@@ -81,13 +86,13 @@ async fn each_port_serves_only_its_endpoints() {
         "--host-whitelist=db.example",
         "--cors=https://page.example",
     ];
-    let front = Front::with_voter(&bench, &options);
+    let gateway = Gateway::with_voter(&fixture, &options);
     let (host, status) = ("Host: db.example:1\r\n", "POST /v3/maintenance/status");
     for (addr, request, lines, expected) in [
         (&metrics, "GET /metrics", "", "etcd_server_has_leader"),
         (&metrics, "GET /livez", "", " 200 "),
         (&metrics, status, host, " 404 "),
-        (&front.addr, status, host, "only gRPC"),
+        (&gateway.addr, status, host, "only gRPC"),
         (&http, status, host, "dbSize"),
         (&http, status, "Host: other.example\r\n", " 421 "),
         (
@@ -107,8 +112,8 @@ async fn each_port_serves_only_its_endpoints() {
         assert!(response.contains(expected), "{request} {lines}: {response}");
     }
     assert!(exchange(UnixStream::connect(&socket).unwrap(), status, host).contains("dbSize"));
-    let grpc =
-        hyper::Request::post("http://front/etcdserverpb.KV/Range").header("content-type", "application/grpc");
+    let grpc = hyper::Request::post("http://gateway/etcdserverpb.KV/Range")
+        .header("content-type", "application/grpc");
     let response = Client::connect(&metrics).await.send(grpc, "").await;
     assert!(
         response.headers()["grpc-message"]
@@ -116,29 +121,29 @@ async fn each_port_serves_only_its_endpoints() {
             .unwrap()
             .contains("not%20serve%20gRPC")
     );
-    let closed = Front::alone(&bench, &["--enable-grpc-gateway=false"]);
+    let closed = Gateway::standalone(&fixture, &["--enable-grpc-gateway=false"]);
     assert!(exchange(TcpStream::connect(&closed.addr).unwrap(), status, "").contains(" 404 "));
 }
 
 #[test]
 fn unix_socket_does_not_replace_regular_file() {
-    let bench = store("8M");
-    let url = format!("unix://{}", bench.image().display());
-    let (_, error) = bench.expect(1, &["etcd", "IMAGE", "--listen-client-urls", &url]);
+    let fixture = store("8M");
+    let url = format!("unix://{}", fixture.image().display());
+    let (_, error) = fixture.expect(1, &["etcd", "IMAGE", "--listen-client-urls", &url]);
     assert!(error.contains("is not a socket"), "{error}");
 }
 
 #[tokio::test]
 async fn snapshot_spool_failure_is_not_retryable() {
     const FAILED_PRECONDITION: &str = "code\":9";
-    let bench = store("8M");
-    let _voter = bench.voter(&[]);
-    let front = Front::with_variables(&bench, &[], &[("TMPDIR", "/nonexistent")]);
-    let (_, response) = front
+    let fixture = store("8M");
+    let _voter = fixture.voter(&[]);
+    let gateway = Gateway::with_variables(&fixture, &[], &[("TMPDIR", "/nonexistent")]);
+    let (_, response) = gateway
         .client()
         .await
         .try_call("maintenance/snapshot", json!({}))
         .await;
     assert!(response.to_string().contains(FAILED_PRECONDITION), "{response}");
-    front.wait_for_log("cannot spool the snapshot in /nonexistent");
+    gateway.wait_for_log("cannot spool the snapshot in /nonexistent");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 use super::users::{QUICK_HASHES, enable};
 
 const COUNTED: &str = "ostrakon_etcd_counted_keys_total";
@@ -73,9 +73,9 @@ impl List {
 
 #[tokio::test]
 async fn concurrent_paginated_lists_count_keys_once() {
-    let bench = store("32M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("32M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let mut keys = BTreeSet::from_iter((0..3_000).map(key));
     fill(&client, &keys, 0).await;
     let (mut newest, mut pinned) = (List::new(), Vec::<(List, BTreeSet<String>)>::new());
@@ -127,9 +127,9 @@ async fn concurrent_paginated_lists_count_keys_once() {
 #[tokio::test]
 async fn resumed_watches_get_events_before_progress_notification() {
     const WATCHES: usize = 100;
-    let bench = store("32M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("32M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let keys = BTreeSet::from_iter((0..WATCHES).map(key));
     let from = client.put("begin", "").await;
     let revisions = [fill(&client, &keys, 0).await, fill(&client, &keys, 0).await];
@@ -159,9 +159,9 @@ async fn resumed_watches_get_events_before_progress_notification() {
 /// A stalled stream makes its watches arrive at the same moment, however slow the machine is.
 #[tokio::test]
 async fn watches_that_fall_behind_together_share_a_scan() {
-    let bench = store("128M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("128M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let keys = BTreeSet::from_iter((0..100).map(key));
     let create = |key: &String| json!({ "create_request": { "key": encoded(key) } }).to_string();
     let mut stalled = client
@@ -194,9 +194,9 @@ async fn watches_that_fall_behind_together_share_a_scan() {
 
 #[tokio::test]
 async fn lease_permission_check_finds_every_forbidden_key() {
-    let bench = store("32M");
-    let front = Front::with_voter(&bench, &[QUICK_HASHES]);
-    let client = front.client().await;
+    let fixture = store("32M");
+    let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let client = gateway.client().await;
     client.grant(1).await;
     let (leased, others): (Vec<usize>, Vec<usize>) =
         (0..1_500).partition(|index| index % 3 > 0 && !(400..1_200).contains(index));

@@ -3,24 +3,24 @@
 use std::net::SocketAddr;
 
 use ostrakon_etcd_tests::client::Client as Grpc;
-use ostrakon_etcd_tests::messages::{Op, Operand, Put, Range, Relation, Txn, TxnAnswer};
+use ostrakon_etcd_tests::messages::{Op, Operand, Put, Range, Relation, Txn, TxnResponse};
 use ostrakon_etcd_tests::requests;
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 use prost::Message;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 const RAISED: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=1024"];
 
-fn store_with(options: &str) -> Bench {
-    let (bench, line) = (
-        Bench::empty(),
+fn store_with(options: &str) -> Fixture {
+    let (fixture, line) = (
+        Fixture::empty(),
         format!("format IMAGE --quorum-count 1 --store {options}"),
     );
-    bench.expect(0, &Vec::from_iter(line.split(' ')));
-    bench
+    fixture.expect(0, &Vec::from_iter(line.split(' ')));
+    fixture
 }
 
 fn put(key: &str, value_bytes: usize) -> Value {
@@ -32,18 +32,21 @@ fn puts(count: usize) -> Value {
 }
 
 async fn refusal(client: &Client, path: &str, body: Value) -> String {
-    let (status, answer) = client.try_call(path, body).await;
-    assert_eq!(status, 400, "{answer}");
-    answer["message"].as_str().unwrap().to_owned()
+    let (status, response) = client.try_call(path, body).await;
+    assert_eq!(status, 400, "{response}");
+    response["message"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test]
 async fn options_raise_limits_per_gateway() {
-    let bench = store_with("--size 144M --store-request-max 10M");
-    let (front, plain) = (Front::with_voter(&bench, &RAISED), Front::alone(&bench, &[]));
-    let (client, other) = (front.client().await, plain.client().await);
+    let fixture = store_with("--size 144M --store-request-max 10M");
+    let (gateway, plain) = (
+        Gateway::with_voter(&fixture, &RAISED),
+        Gateway::standalone(&fixture, &[]),
+    );
+    let (client, other) = (gateway.client().await, plain.client().await);
     // An unoptimized gateway would take seconds to parse so much JSON.
-    let addr: SocketAddr = front.addr.parse().unwrap();
+    let addr: SocketAddr = gateway.addr.parse().unwrap();
     let over_grpc = move || {
         let (client, large) = (
             Grpc::connect(addr).unwrap(),
@@ -56,7 +59,7 @@ async fn options_raise_limits_per_gateway() {
     let padded: String = puts(1024).to_string() + &" ".repeat(3 << 20);
     assert_eq!(client.try_call("kv/txn", padded).await.0, 200);
     assert_eq!(number(&other.read("1023").await["mod_revision"]), 3);
-    assert!(!front.log().contains("allows only"), "{}", front.log());
+    assert!(!gateway.log().contains("allows only"), "{}", gateway.log());
 
     assert_eq!(
         refusal(&other, "kv/put", put("k", 1_600_000)).await,
@@ -73,9 +76,10 @@ async fn options_raise_limits_per_gateway() {
 #[test]
 fn request_size_limit_matches_etcd() {
     const LIMIT: usize = 2 << 20;
-    let bench: Bench = store_with("--size 64M --store-request-max 2M");
-    let front: Front = Front::with_voter(&bench, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
-    let client: Grpc = Grpc::connect(front.addr.parse().unwrap()).unwrap();
+    let fixture: Fixture = store_with("--size 64M --store-request-max 2M");
+    let gateway: Gateway =
+        Gateway::with_voter(&fixture, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
+    let client: Grpc = Grpc::connect(gateway.addr.parse().unwrap()).unwrap();
     let keys = || (0..1024).map(|number: u32| format!("{number:04}"));
     let full: Txn = requests::put_together(keys().map(|key| requests::put(&key, &"v".repeat(2032))));
     assert_eq!(full.encoded_len(), LIMIT - 1024);
@@ -117,24 +121,24 @@ fn request_size_limit_matches_etcd() {
         compare: vec![requests::compare("0000", Relation::Greater, long_value)],
         ..Txn::default()
     };
-    let answer: TxnAnswer = client.call(&read).unwrap();
+    let response: TxnResponse = client.call(&read).unwrap();
     assert!(
-        answer.succeeded && !front.log().contains("allows only"),
+        response.succeeded && !gateway.log().contains("allows only"),
         "{}",
-        front.log()
+        gateway.log()
     );
 }
 
 #[tokio::test]
 async fn lower_store_limit_is_reported_by_check_and_log() {
-    let bench = store_with("--size 8M --store-request-max 16K");
-    let front = Front::with_voter(&bench, &RAISED);
-    let checked = bench
+    let fixture = store_with("--size 8M --store-request-max 16K");
+    let gateway = Gateway::with_voter(&fixture, &RAISED);
+    let checked = fixture
         .command(&[
             "check",
             "IMAGE",
             "--listen-client-urls",
-            &format!("http://{}", front.addr),
+            &format!("http://{}", gateway.addr),
         ])
         .args(RAISED)
         .output()
@@ -144,10 +148,10 @@ async fn lower_store_limit_is_reported_by_check_and_log() {
         "is 10485760, but this store allows only 16384",
         "is 1024, but this store allows only 128",
     ] {
-        front.wait_for_log(warning);
+        gateway.wait_for_log(warning);
         assert!(checked.contains(warning), "{checked}");
     }
-    let (client, long) = (front.client().await, "k".repeat(593));
+    let (client, long) = (gateway.client().await, "k".repeat(593));
     let too_large: &str = "etcdserver: request is too large";
     for (path, body, text, advice) in [
         (
@@ -170,16 +174,16 @@ async fn lower_store_limit_is_reported_by_check_and_log() {
         ),
     ] {
         assert_eq!(refusal(&client, path, body).await, text);
-        front.wait_for_log(advice);
+        gateway.wait_for_log(advice);
     }
     assert!(client.read(&long).await.is_null());
 }
 
 #[tokio::test]
 async fn locks_and_permissions_distinguish_long_keys() {
-    let bench = store("16M");
-    let front = Front::with_voter(&bench, &["--bcrypt-cost=4"]);
-    let client = front.client().await;
+    let fixture = store("16M");
+    let gateway = Gateway::with_voter(&fixture, &["--bcrypt-cost=4"]);
+    let client = gateway.client().await;
     let [ours, theirs] = ["a", "b"].map(|last| "k".repeat(4000) + last);
     for (name, lease) in [(&ours, 1), (&theirs, 2)] {
         client.grant(lease).await;
@@ -214,7 +218,7 @@ async fn locks_and_permissions_distinguish_long_keys() {
 
 /// The watchdog restarts a gateway that is frozen for too long.
 mod timed {
-    use ostrakon_harness::bench::Mount;
+    use ostrakon_harness::fixture::Node;
     use ostrakon_harness::released::stored;
     use rustix::process::{Pid, Signal, kill_process};
 
@@ -223,23 +227,23 @@ mod timed {
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn gateway_handles_long_keys_after_store_upgrade() {
-        let (bench, long): (Bench, String) = (Bench::empty(), "k".repeat(700));
-        std::fs::write(bench.image(), stored("0.2.0/store.img").unwrap()).unwrap();
-        let mut voter: Mount = bench.voter(&["--recovery-ms", "500"]);
-        let front = Front::alone(&bench, &[]);
-        let client: Client = front.client().await;
+        let (fixture, long): (Fixture, String) = (Fixture::empty(), "k".repeat(700));
+        std::fs::write(fixture.image(), stored("0.2.0/store.img").unwrap()).unwrap();
+        let mut voter: Node = fixture.voter(&["--recovery-ms", "500"]);
+        let gateway = Gateway::standalone(&fixture, &[]);
+        let client: Client = gateway.client().await;
         let mut watch = client.watch(json!({ "key": encoded(&long) })).await;
-        let process: Pid = front.process();
+        let process: Pid = gateway.process();
         kill_process(process, Signal::STOP).unwrap();
-        voter.expect_unchallenged_end();
+        voter.expect_clean_stop();
         // As on another host, which does not see the gateway's lock on the image.
-        let elsewhere = Bench::empty();
-        std::fs::copy(bench.image(), elsewhere.image()).unwrap();
+        let elsewhere = Fixture::empty();
+        std::fs::copy(fixture.image(), elsewhere.image()).unwrap();
         elsewhere.expect(0, &["upgrade", "IMAGE", "--store-for-linux"]);
-        std::fs::write(bench.image(), std::fs::read(elsewhere.image()).unwrap()).unwrap();
+        std::fs::write(fixture.image(), std::fs::read(elsewhere.image()).unwrap()).unwrap();
         kill_process(process, Signal::CONT).unwrap();
-        let _voter: Mount = bench.voter(&[]);
-        bench.expect(0, &["kv", "put", "IMAGE", &long, "v"]);
+        let _voter: Node = fixture.voter(&[]);
+        fixture.expect(0, &["kv", "put", "IMAGE", &long, "v"]);
         assert_eq!(watch.next().await["error"]["http_code"], 503);
         // The frozen gateway was evicted, and requests fail until it has reconnected.
         let reconnected = async {
@@ -250,7 +254,7 @@ mod timed {
                 == 503
             {}
         };
-        tokio::time::timeout(ostrakon_harness::cluster::PATIENCE, reconnected)
+        tokio::time::timeout(ostrakon_harness::cluster::TEST_TIMEOUT, reconnected)
             .await
             .unwrap();
         assert_eq!(client.read(&long).await["value"], encoded("v"));

@@ -4,32 +4,32 @@ use std::time::Duration;
 
 use ostrakon_etcd_tests::client::{Client as GrpcClient, Stream};
 use ostrakon_etcd_tests::messages::{
-    Cancel, KeepAlive, LeaseAnswer, Progress, WatchAnswer, WatchOp, WatchRequest,
+    Cancel, KeepAlive, LeaseResponse, Progress, WatchOp, WatchRequest, WatchResponse,
 };
 use ostrakon_etcd_tests::requests::{get, put, watch};
-use ostrakon_harness::bench::{Bench, Mount};
 use ostrakon_harness::failure::Result;
+use ostrakon_harness::fixture::{Fixture, Node};
 use ostrakon_harness::http;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::client::{Client, Lines, encoded, number, text};
-use super::front::{Front, PATIENCE, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 use super::users::{QUICK_HASHES, enable};
 
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
 
-fn connect(front: &Front) -> Result<GrpcClient> {
-    Ok(GrpcClient::with_window(front.addr.parse().unwrap(), 16 << 10)?)
+fn connect(gateway: &Gateway) -> Result<GrpcClient> {
+    Ok(GrpcClient::with_window(gateway.addr.parse().unwrap(), 16 << 10)?)
 }
 
 fn send(stream: &mut Stream, op: WatchOp) -> Result<()> {
     Ok(stream.send(&WatchRequest { op: Some(op) }, false)?)
 }
 
-fn wait_for_metric(front: &Front, line: &str) {
+fn wait_for_metric(gateway: &Gateway, line: &str) {
     ostrakon_harness::wait::find(line, || {
-        let (_, metrics) = http::get(front.addr.parse().unwrap(), "/metrics", PATIENCE).ok()?;
+        let (_, metrics) = http::get(gateway.addr.parse().unwrap(), "/metrics", TEST_TIMEOUT).ok()?;
         metrics.lines().any(|found| found == line).then_some(())
     });
 }
@@ -38,21 +38,21 @@ fn wait_for_metric(front: &Front, line: &str) {
 fn stalled_stream_executes_requests_and_then_merges_revisions() -> Result<()> {
     const BUSY: i64 = 100;
     const PUTS: usize = 40;
-    let bench: Bench = store("16M");
-    let front: Front = Front::with_voter(&bench, &[]);
-    let client: GrpcClient = connect(&front)?;
+    let fixture: Fixture = store("16M");
+    let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
+    let client: GrpcClient = connect(&gateway)?;
     let mut stream: Stream = client.open("Watch/Watch")?;
     (0..BUSY).try_for_each(|_| send(&mut stream, WatchOp::Create(watch("busy", 0))))?;
-    (0..BUSY).try_for_each(|_| stream.receive::<WatchAnswer>().map(drop))?;
+    (0..BUSY).try_for_each(|_| stream.receive::<WatchResponse>().map(drop))?;
     (0..PUTS).try_for_each(|_| client.call(&put("busy", &"v".repeat(2_000))).map(drop))?;
     send(&mut stream, WatchOp::Create(watch("quiet", 0)))?;
     (1..BUSY).try_for_each(|watch_id| send(&mut stream, WatchOp::Cancel(Cancel { watch_id })))?;
     client.flush();
-    wait_for_metric(&front, &format!("{WATCHES} 2"));
+    wait_for_metric(&gateway, &format!("{WATCHES} 2"));
     client.call(&put("quiet", ""))?;
     let (mut kept, mut unwanted, mut has_quiet): (Vec<usize>, usize, bool) = (Vec::new(), 0, false);
     while !has_quiet || kept.iter().sum::<usize>() < PUTS {
-        let response: WatchAnswer = stream.receive()?.unwrap();
+        let response: WatchResponse = stream.receive()?.unwrap();
         match response.watch_id {
             0 => kept.push(response.events.len()),
             BUSY => has_quiet = !response.events.is_empty(),
@@ -66,10 +66,10 @@ fn stalled_stream_executes_requests_and_then_merges_revisions() -> Result<()> {
 #[test]
 fn waiting_streams_allocate_little_memory() -> Result<()> {
     const PAIRS: u64 = 300;
-    let bench: Bench = store("8M");
-    let (voter, front): (Mount, Front) = (bench.voter(&[]), Front::alone(&bench, &[]));
+    let fixture: Fixture = store("8M");
+    let (voter, gateway): (Node, Gateway) = (fixture.voter(&[]), Gateway::standalone(&fixture, &[]));
     let allocated_kib = || -> u64 {
-        let status: String = std::fs::read_to_string(format!("/proc/{}/status", front.process())).unwrap();
+        let status: String = std::fs::read_to_string(format!("/proc/{}/status", gateway.process())).unwrap();
         status
             .split("VmData:")
             .nth(1)
@@ -80,7 +80,7 @@ fn waiting_streams_allocate_little_memory() -> Result<()> {
             .parse()
             .unwrap()
     };
-    let client: GrpcClient = connect(&front)?;
+    let client: GrpcClient = connect(&gateway)?;
     client.call(&get("a"))?;
     let (before, mut streams): (u64, Vec<[Stream; 2]>) = (allocated_kib(), Vec::new());
     voter.freeze();
@@ -91,18 +91,18 @@ fn waiting_streams_allocate_little_memory() -> Result<()> {
         streams.push(pair);
     }
     client.flush();
-    wait_for_metric(&front, &format!("ostrakon_etcd_streams {}", 2 * PAIRS));
+    wait_for_metric(&gateway, &format!("ostrakon_etcd_streams {}", 2 * PAIRS));
     let kib_per_stream: u64 = allocated_kib().saturating_sub(before) / (2 * PAIRS);
     assert!(kib_per_stream < 32, "{kib_per_stream}");
     voter.signal(Signal::CONT);
     for [keep_alives, _] in &mut streams {
-        assert_eq!(keep_alives.receive::<LeaseAnswer>()?.unwrap().id, 1);
+        assert_eq!(keep_alives.receive::<LeaseResponse>()?.unwrap().id, 1);
     }
     Ok(())
 }
 
-async fn root_and_app(front: &Front) -> (Client, Client) {
-    let nobody: Client = front.client().await;
+async fn root_and_app(gateway: &Gateway) -> (Client, Client) {
+    let nobody: Client = gateway.client().await;
     enable(&nobody).await;
     (
         nobody.log_in("root", "secret").await,
@@ -112,9 +112,9 @@ async fn root_and_app(front: &Front) -> (Client, Client) {
 
 #[tokio::test]
 async fn refused_keep_alive_follows_earlier_responses_and_renews_no_later_lease() {
-    let bench: Bench = store("8M");
-    let front: Front = Front::with_voter(&bench, &[QUICK_HASHES]);
-    let (root, app): (Client, Client) = root_and_app(&front).await;
+    let fixture: Fixture = store("8M");
+    let gateway: Gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let (root, app): (Client, Client) = root_and_app(&gateway).await;
     for id in [4, 3, 2, 1] {
         app.grant(id).await;
     }
@@ -139,14 +139,14 @@ async fn refused_keep_alive_follows_earlier_responses_and_renews_no_later_lease(
 }
 
 #[test]
-fn progress_stays_exact_and_is_not_starved_while_every_round_pauses() -> Result<()> {
+fn watch_progress_is_exact_and_not_starved_under_backpressure() -> Result<()> {
     const BUSY: usize = 200;
-    let bench: Bench = store("16M");
-    let front: Front = Front::with_voter(&bench, &[]);
-    let client: GrpcClient = connect(&front)?;
+    let fixture: Fixture = store("16M");
+    let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
+    let client: GrpcClient = connect(&gateway)?;
     let mut stream: Stream = client.open("Watch/Watch")?;
     (0..BUSY).try_for_each(|_| send(&mut stream, WatchOp::Create(watch("busy", 0))))?;
-    (0..BUSY).try_for_each(|_| stream.receive::<WatchAnswer>().map(drop))?;
+    (0..BUSY).try_for_each(|_| stream.receive::<WatchResponse>().map(drop))?;
     let write = || {
         client
             .call(&put("busy", &"v".repeat(2_000)))
@@ -156,7 +156,7 @@ fn progress_stays_exact_and_is_not_starved_while_every_round_pauses() -> Result<
     let first: i64 = write()?;
     let (mut positions, mut notifications): ([i64; BUSY], usize) = ([0; BUSY], 0);
     for index in 0..6 * BUSY {
-        let response: WatchAnswer = stream.receive()?.unwrap();
+        let response: WatchResponse = stream.receive()?.unwrap();
         if let Some(last) = response.events.last() {
             positions[response.watch_id as usize] = last.kv.mod_revision;
         } else {
@@ -175,9 +175,9 @@ fn progress_stays_exact_and_is_not_starved_while_every_round_pauses() -> Result<
 
 #[tokio::test]
 async fn head_over_http2_has_no_body() {
-    let bench: Bench = store("8M");
-    let front: Front = Front::with_voter(&bench, &[]);
-    let client: Client = front.client().await;
+    let fixture: Fixture = store("8M");
+    let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
+    let client: Client = gateway.client().await;
     for (path, status) in [
         ("version", 200),
         ("metrics", 200),
@@ -185,7 +185,7 @@ async fn head_over_http2_has_no_body() {
         ("v3/watch", 405),
     ] {
         let response = client
-            .send(hyper::Request::head(format!("http://front/{path}")), "")
+            .send(hyper::Request::head(format!("http://gateway/{path}")), "")
             .await;
         assert_ne!(response.headers()["content-length"], "0");
         assert_eq!(text(response).await, (status, String::new()));
@@ -194,13 +194,13 @@ async fn head_over_http2_has_no_body() {
 
 #[test]
 fn unresponsive_client_does_not_prevent_a_clean_stop() -> Result<()> {
-    let bench: Bench = store("8M");
-    let mut front: Front = Front::with_voter(&bench, &[]);
-    let client: GrpcClient = connect(&front)?;
+    let fixture: Fixture = store("8M");
+    let mut gateway: Gateway = Gateway::with_voter(&fixture, &[]);
+    let client: GrpcClient = connect(&gateway)?;
     client.call(&get("a"))?;
-    front.command.signal(Signal::TERM);
-    assert_eq!(front.command.end().code(), Some(0));
-    front.wait_for_log("dropping the remaining connections (1)");
+    gateway.command.signal(Signal::TERM);
+    assert_eq!(gateway.command.wait_exit().code(), Some(0));
+    gateway.wait_for_log("dropping the remaining connections (1)");
     Ok(())
 }
 
@@ -213,11 +213,11 @@ mod timed {
 
     #[tokio::test]
     #[ignore = "needs an idle machine"]
-    async fn creations_after_a_stall_are_authorized_again() {
+    async fn watch_creations_are_reauthorized_after_stall() {
         const CREATIONS: usize = 3_000;
-        let bench: Bench = store("8M");
-        let front: Front = Front::with_voter(&bench, &[QUICK_HASHES]);
-        let (root, app): (Client, Client) = root_and_app(&front).await;
+        let fixture: Fixture = store("8M");
+        let gateway: Gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+        let (root, app): (Client, Client) = root_and_app(&gateway).await;
         let create: Value = json!({ "create_request": { "key": encoded("app/a") } });
         let mut lines: Lines = app.stream("watch", create.to_string().repeat(CREATIONS)).await;
         root.wait_for_metric(WATCHES, |open| open > 1_100).await;
@@ -237,14 +237,14 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn clean_stop_serves_late_requests_on_new_and_idle_http1_connections() {
-        let bench: Bench = store("8M");
-        let front: Front = Front::with_voter(&bench, &[]);
-        connect(&front).unwrap().call(&get("a")).unwrap();
-        let mut sockets: [TcpStream; 2] = [(); 2].map(|()| TcpStream::connect(&front.addr).unwrap());
+        let fixture: Fixture = store("8M");
+        let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
+        connect(&gateway).unwrap().call(&get("a")).unwrap();
+        let mut sockets: [TcpStream; 2] = [(); 2].map(|()| TcpStream::connect(&gateway.addr).unwrap());
         sockets[0].write_all(b"HEAD /version HTTP/1.1\r\n\r\n").unwrap();
         sockets[0].read_exact(&mut [0]).unwrap();
-        front.command.signal(Signal::TERM);
-        front.wait_for_log("the gateway is stopping");
+        gateway.command.signal(Signal::TERM);
+        gateway.wait_for_log("the gateway is stopping");
         for socket in &mut sockets {
             socket
                 .write_all(b"POST /v3/lease/keepalive HTTP/1.1\r\ncontent-length: 8\r\n\r\n{\"ID\":7}")

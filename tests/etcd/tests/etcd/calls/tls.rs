@@ -3,28 +3,28 @@
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use ostrakon_harness::processes::{is_there, output};
+use ostrakon_harness::processes::{is_installed, output};
 use ostrakon_harness::skipped;
 
 use super::client::encoded;
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 use super::users;
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 
-/// Certificates from `openssl`, in the directory of a bench.
-struct Papers(PathBuf);
+/// Certificates from `openssl`, in the directory of a fixture.
+struct Certificates(PathBuf);
 
-impl Papers {
-    fn new(bench: &Bench) -> Option<Self> {
-        if !is_there("openssl") {
+impl Certificates {
+    fn new(fixture: &Fixture) -> Option<Self> {
+        if !is_installed("openssl") {
             skipped::note("etcd with TLS", "openssl is missing");
             return None;
         }
-        let papers = Self(bench.image().with_file_name(""));
+        let certs = Self(fixture.image().with_file_name(""));
         for name in ["ca", "other-ca"] {
-            papers.openssl(&format!("req -x509 {} -out {name}", Self::new_key(name)));
+            certs.openssl(&format!("req -x509 {} -out {name}", Self::new_key(name)));
         }
-        Some(papers)
+        Some(certs)
     }
 
     fn new_key(name: &str) -> String {
@@ -64,13 +64,15 @@ impl Papers {
 
 #[test]
 fn requires_trusted_client_ca_and_reloads_certificates() {
-    let (bench, target) = (store("8M"), store("8M"));
-    let Some(papers) = Papers::new(&bench) else { return };
-    let path = |name| papers.path(name);
+    let (fixture, target) = (store("8M"), store("8M"));
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    let path = |name| certs.path(name);
     [("server", "ca"), ("client", "ca"), ("stranger", "other-ca")]
         .iter()
-        .for_each(|(name, ca)| papers.sign(name, ca, Some("127.0.0.1")));
-    papers.rewrite("ca", |text| {
+        .for_each(|(name, ca)| certs.sign(name, ca, Some("127.0.0.1")));
+    certs.rewrite("ca", |text| {
         Vec::from_iter(
             format!("\u{feff}{}", text.replace('\n', "\r\n  "))
                 .encode_utf16()
@@ -85,27 +87,27 @@ fn requires_trusted_client_ca_and_reloads_certificates() {
         "--trusted-ca-file",
         &path("ca"),
     ];
-    let (front, _voter) = (Front::with_voter(&bench, &files), target.voter(&[]));
-    bench.expect(0, &["kv", "put", "IMAGE", "town", "Delphi"]);
+    let (gateway, _voter) = (Gateway::with_voter(&fixture, &files), target.voter(&[]));
+    fixture.expect(0, &["kv", "put", "IMAGE", "town", "Delphi"]);
     let import = |authority: &str, client: Option<&str>| -> Output {
         let mut command = target.command(&[
             "kv",
             "import",
             "IMAGE",
             "--from-etcd",
-            &format!("https://{}", front.addr),
+            &format!("https://{}", gateway.addr),
         ]);
-        command.args(["--cacert", &papers.path(authority)]);
+        command.args(["--cacert", &certs.path(authority)]);
         command.args(client.into_iter().flat_map(|name| {
             [
-                format!("--cert={}", papers.path(name)),
-                format!("--key={}.key", papers.path(name)),
+                format!("--cert={}", certs.path(name)),
+                format!("--key={}.key", certs.path(name)),
             ]
         }));
         command.output().unwrap()
     };
     assert!(String::from_utf8_lossy(&import("ca", Some("client")).stderr).contains("not valid for name"));
-    papers.sign("server", "other-ca", front.addr.split(':').next());
+    certs.sign("server", "other-ca", gateway.addr.split(':').next());
     for client in [None, Some("stranger")] {
         assert_eq!(import("other-ca", client).status.code(), Some(1), "{client:?}");
     }
@@ -113,7 +115,7 @@ fn requires_trusted_client_ca_and_reloads_certificates() {
         import("other-ca", Some("client")).status.code(),
         Some(0),
         "{}",
-        front.log()
+        gateway.log()
     );
     assert_eq!(
         target.expect(0, &["kv", "get", "IMAGE", "town"]).0.trim(),
@@ -123,13 +125,15 @@ fn requires_trusted_client_ca_and_reloads_certificates() {
 
 #[test]
 fn invalid_tls_file_error_names_file_and_cause() {
-    let bench = store("8M");
-    let Some(papers) = Papers::new(&bench) else { return };
-    papers.sign("server", "ca", Some("127.0.0.1"));
-    papers.sign("cut", "ca", Some("127.0.0.1"));
-    papers.rewrite("cut", |text| text[..200].into());
-    papers.openssl("x509 -in server -outform der -out der");
-    papers.openssl("pkey -in server.key -aes128 -passout pass:secret -out locked.key");
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    certs.sign("server", "ca", Some("127.0.0.1"));
+    certs.sign("cut", "ca", Some("127.0.0.1"));
+    certs.rewrite("cut", |text| text[..200].into());
+    certs.openssl("x509 -in server -outform der -out der");
+    certs.openssl("pkey -in server.key -aes128 -passout pass:secret -out locked.key");
     for (cert, key, words) in [
         ("missing", "server.key", "No such file"),
         ("server.key", "server", "found no certificate"),
@@ -139,8 +143,8 @@ fn invalid_tls_file_error_names_file_and_cause() {
         ("der", "server.key", "expected PEM"),
         ("cut", "cut.key", "truncated or corrupt"),
     ] {
-        let files = ["--cert-file", &papers.path(cert), "--key-file", &papers.path(key)];
-        let (_, error) = bench.expect(
+        let files = ["--cert-file", &certs.path(cert), "--key-file", &certs.path(key)];
+        let (_, error) = fixture.expect(
             1,
             &[
                 &["etcd", "IMAGE", "--listen-client-urls", "https://127.0.0.1:0"][..],
@@ -152,9 +156,9 @@ fn invalid_tls_file_error_names_file_and_cause() {
     }
 }
 
-impl Papers {
+impl Certificates {
     /// A gateway that trusts `ca`.
-    fn front(&self, bench: &Bench, more: &[&str]) -> Front {
+    fn gateway(&self, fixture: &Fixture, more: &[&str]) -> Gateway {
         self.sign("server", "ca", Some("127.0.0.1"));
         let (cert, key, authority) = (self.path("server"), self.path("server.key"), self.path("ca"));
         let files = [
@@ -165,68 +169,70 @@ impl Papers {
             "--trusted-ca-file",
             &authority,
         ];
-        Front::alone(bench, &[&files, more].concat())
+        Gateway::standalone(fixture, &[&files, more].concat())
     }
 
     /// Sends an HTTP/1 request with this certificate. The response is empty after a refusal.
-    fn ask(&self, front: &Front, name: &str, options: &str, request: &str) -> String {
+    fn send(&self, gateway: &Gateway, name: &str, options: &str, request: &str) -> String {
         std::fs::write(self.path("asked"), request).unwrap();
         let line = format!(
             "s_client -quiet -connect {} -cert {name} -key {name}.key {options}",
-            front.addr
+            gateway.addr
         );
         let mut client = Command::new("openssl");
         client.current_dir(&self.0).args(line.split_whitespace());
-        let said = client
+        let printed = client
             .stdin(std::fs::File::open(self.path("asked")).unwrap())
             .output()
             .unwrap();
-        String::from_utf8(said.stdout).unwrap()
+        String::from_utf8(printed.stdout).unwrap()
     }
 
-    fn gets_in(&self, front: &Front, name: &str, options: &str) -> bool {
-        self.ask(front, name, options, "GET /version HTTP/1.0\r\n\r\n")
+    fn is_accepted(&self, gateway: &Gateway, name: &str, options: &str) -> bool {
+        self.send(gateway, name, options, "GET /version HTTP/1.0\r\n\r\n")
             .contains("etcdserver")
     }
 }
 
 #[test]
 fn accepts_and_validates_go_compatible_certificates() {
-    let bench = store("8M");
-    let Some(papers) = Papers::new(&bench) else { return };
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
     // Before 3.2, openssl gives a certificate without extensions version 1.
-    papers.sign("old", "ca", None);
-    papers.sign("old-stranger", "other-ca", None);
-    papers.sign("leaf", "ca", Some("127.0.0.1"));
-    papers.sign("of-a-leaf", "leaf", None);
-    papers.sign("new-of-a-leaf", "leaf", Some("127.0.0.1"));
-    papers.openssl(&format!(
+    certs.sign("old", "ca", None);
+    certs.sign("old-stranger", "other-ca", None);
+    certs.sign("leaf", "ca", Some("127.0.0.1"));
+    certs.sign("of-a-leaf", "leaf", None);
+    certs.sign("new-of-a-leaf", "leaf", Some("127.0.0.1"));
+    certs.openssl(&format!(
         "req -x509 {} -out twin",
-        Papers::new_key("twin").replace("CN=twin", "CN=ca")
+        Certificates::new_key("twin").replace("CN=twin", "CN=ca")
     ));
-    papers.sign("forged", "twin", None);
+    certs.sign("forged", "twin", None);
     std::fs::write(
-        papers.path("for-servers"),
+        certs.path("for-servers"),
         "basicConstraints=CA:TRUE\nextendedKeyUsage=serverAuth",
     )
     .unwrap();
     for (name, options) in [("expired", "-days -1"), ("no-client", "-extfile for-servers")] {
-        papers.openssl(&format!("req {} -out request", Papers::new_key(name)));
-        papers.openssl(&format!(
+        certs.openssl(&format!("req {} -out request", Certificates::new_key(name)));
+        certs.openssl(&format!(
             "x509 -req -in request -CA ca -CAkey ca.key -out {name} {options}"
         ));
     }
-    let leaf = std::fs::read_to_string(papers.path("leaf")).unwrap();
-    papers.rewrite("ca", |text| (text + &leaf).into());
-    let front = papers.front(&bench, &[]);
-    assert!(!papers.gets_in(&front, "expired", ""));
-    front.wait_for_log("has expired");
+    let leaf = std::fs::read_to_string(certs.path("leaf")).unwrap();
+    certs.rewrite("ca", |text| (text + &leaf).into());
+    let gateway = certs.gateway(&fixture, &[]);
+    assert!(!certs.is_accepted(&gateway, "expired", ""));
+    gateway.wait_for_log("has expired");
     for version in ["-tls1_2", "-tls1_3"] {
         for name in ["ca", "old"] {
             assert!(
-                papers.gets_in(&front, name, version),
+                certs.is_accepted(&gateway, name, version),
                 "{name} {version}: {}",
-                front.log()
+                gateway.log()
             );
         }
     }
@@ -239,58 +245,62 @@ fn accepts_and_validates_go_compatible_certificates() {
         "new-of-a-leaf",
         "no-client",
     ] {
-        assert!(!papers.gets_in(&front, name, ""), "{name}");
+        assert!(!certs.is_accepted(&gateway, name, ""), "{name}");
     }
 }
 
 #[test]
 fn enforces_tls_restriction_options() {
-    let bench = store("8M");
-    let Some(papers) = Papers::new(&bench) else { return };
-    papers.sign("near", "ca", Some("127.0.0.7"));
-    papers.sign("far", "ca", Some("127.0.0.8"));
-    std::fs::write(papers.path("index"), "").unwrap();
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    certs.sign("near", "ca", Some("127.0.0.7"));
+    certs.sign("far", "ca", Some("127.0.0.8"));
+    std::fs::write(certs.path("index"), "").unwrap();
     std::fs::write(
-        papers.path("config"),
+        certs.path("config"),
         "[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha256\n",
     )
     .unwrap();
     let as_authority =
-        |job: &str| papers.openssl(&format!("ca -config config -cert ca -keyfile ca.key {job}"));
+        |job: &str| certs.openssl(&format!("ca -config config -cert ca -keyfile ca.key {job}"));
     as_authority("-gencrl -crldays 1 -out list");
     let options = [
-        &format!("--client-crl-file={}", papers.path("list")),
+        &format!("--client-crl-file={}", certs.path("list")),
         "--client-cert-allowed-hostname=db.example,127.0.0.7",
         "--tls-max-version=TLS1.2",
         "--cipher-suites=TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_AES_128_CBC_SHA",
     ];
-    let front = papers.front(&bench, &options);
-    assert!(papers.gets_in(&front, "near", ""), "{}", front.log());
+    let gateway = certs.gateway(&fixture, &options);
+    assert!(certs.is_accepted(&gateway, "near", ""), "{}", gateway.log());
     for (name, options) in [("far", ""), ("near", "-tls1_3"), ("near", "-cipher AESGCM")] {
-        assert!(!papers.gets_in(&front, name, options), "{name} {options}");
+        assert!(!certs.is_accepted(&gateway, name, options), "{name} {options}");
     }
     as_authority("-revoke near");
     as_authority("-gencrl -crldays 1 -out as-text");
-    papers.openssl("crl -in as-text -outform der -out list");
-    assert!(!papers.gets_in(&front, "near", ""));
-    let front = papers.front(&bench, &["--tls-min-version=TLS1.3"]);
-    assert!(papers.gets_in(&front, "far", "") && !papers.gets_in(&front, "far", "-tls1_2"));
+    certs.openssl("crl -in as-text -outform der -out list");
+    assert!(!certs.is_accepted(&gateway, "near", ""));
+    let gateway = certs.gateway(&fixture, &["--tls-min-version=TLS1.3"]);
+    assert!(certs.is_accepted(&gateway, "far", "") && !certs.is_accepted(&gateway, "far", "-tls1_2"));
 }
 
 #[test]
 fn directly_trusted_client_cannot_sign_other_names() {
-    let bench = store("8M");
-    let Some(papers) = Papers::new(&bench) else { return };
-    papers.sign("app", "other-ca", Some("127.0.0.1"));
-    papers.sign("root", "app", Some("127.0.0.1"));
-    papers.sign("unlisted", "other-ca", Some("127.0.0.1"));
-    let read = |name| std::fs::read_to_string(papers.path(name)).unwrap();
-    papers.sign("server", "ca", Some("127.0.0.1"));
-    std::fs::write(papers.path("trusted"), read("app") + &read("unlisted")).unwrap();
-    let [cert, key, trusted] = ["server", "server.key", "trusted"].map(|name| papers.path(name));
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    certs.sign("app", "other-ca", Some("127.0.0.1"));
+    certs.sign("root", "app", Some("127.0.0.1"));
+    certs.sign("unlisted", "other-ca", Some("127.0.0.1"));
+    let read = |name| std::fs::read_to_string(certs.path(name)).unwrap();
+    certs.sign("server", "ca", Some("127.0.0.1"));
+    std::fs::write(certs.path("trusted"), read("app") + &read("unlisted")).unwrap();
+    let [cert, key, trusted] = ["server", "server.key", "trusted"].map(|name| certs.path(name));
     let allowed = "--client-cert-allowed-cn=app,root";
-    let front = Front::alone(
-        &bench,
+    let gateway = Gateway::standalone(
+        &fixture,
         &[
             "--cert-file",
             &cert,
@@ -302,15 +312,17 @@ fn directly_trusted_client_cannot_sign_other_names() {
         ],
     );
     assert_eq!(
-        ["app", "root", "unlisted"].map(|name| papers.gets_in(&front, name, "")),
+        ["app", "root", "unlisted"].map(|name| certs.is_accepted(&gateway, name, "")),
         [true, false, false]
     );
 }
 
 #[test]
 fn gateway_starts_with_kubeadm_command_line() {
-    let bench = store("8M");
-    let Some(papers) = Papers::new(&bench) else { return };
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
     let line = format!(
         "--advertise-client-urls=https://10.0.0.1:2379 --client-cert-auth=true --data-dir=/var/lib/etcd \
          --experimental-initial-corrupt-check=true --experimental-watch-progress-notify-interval=5s \
@@ -318,27 +330,29 @@ fn gateway_starts_with_kubeadm_command_line() {
          --initial-cluster=first=https://10.0.0.1:2380 --listen-metrics-urls=http://{} \
          --listen-peer-urls=https://10.0.0.1:2380 --name=first --peer-cert-file=peer.crt \
          --peer-client-cert-auth=true --peer-key-file=peer.key --peer-trusted-ca-file=ca.crt --snapshot-count=10000",
-        ostrakon_harness::bench::free_addr()
+        ostrakon_harness::fixture::free_addr()
     );
-    let front = papers.front(&bench, &Vec::from_iter(line.split(' ')));
-    assert!(papers.gets_in(&front, "ca", ""));
-    assert_eq!(front.log().matches("--peer-client-cert-auth").count(), 1);
+    let gateway = certs.gateway(&fixture, &Vec::from_iter(line.split(' ')));
+    assert!(certs.is_accepted(&gateway, "ca", ""));
+    assert_eq!(gateway.log().matches("--peer-client-cert-auth").count(), 1);
 }
 
 #[tokio::test]
 async fn certificate_name_authenticates_only_with_client_cert_auth() {
-    let bench = store("8M");
-    let Some(papers) = Papers::new(&bench) else { return };
-    let plain = Front::with_voter(&bench, &[users::QUICK_HASHES]);
+    let fixture = store("8M");
+    let Some(certs) = Certificates::new(&fixture) else {
+        return;
+    };
+    let plain = Gateway::with_voter(&fixture, &[users::QUICK_HASHES]);
     users::enable(&plain.client().await).await;
     ["app", "unknown"]
         .iter()
-        .for_each(|name| papers.sign(name, "ca", Some("127.0.0.1")));
+        .for_each(|name| certs.sign(name, "ca", Some("127.0.0.1")));
     let (counting, other) = (
-        papers.front(&bench, &["--client-cert-auth"]),
-        papers.front(&bench, &[]),
+        certs.gateway(&fixture, &["--client-cert-auth"]),
+        certs.gateway(&fixture, &[]),
     );
-    for (front, name, key, words) in [
+    for (gateway, name, key, words) in [
         (&counting, "app", "app/a", "revision"),
         (&counting, "app", "other", "permission denied"),
         (&counting, "unknown", "app/a", "permission denied"),
@@ -349,7 +363,7 @@ async fn certificate_name_authenticates_only_with_client_cert_auth() {
             "POST /v3/kv/put HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        let response = papers.ask(front, name, "", &request);
+        let response = certs.send(gateway, name, "", &request);
         assert!(response.contains(words), "{name} {key}: {response}");
     }
 }

@@ -6,12 +6,12 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
-use super::front::{Front, store};
+use super::gateway::{Gateway, store};
 
 pub(crate) const QUICK_HASHES: &str = "--bcrypt-cost=4";
 const DENIED: &str = "etcdserver: permission denied";
 const INVALID: &str = "etcdserver: invalid auth token";
-const NAMELESS: &str = "etcdserver: user name is empty";
+const EMPTY_USER_NAME: &str = "etcdserver: user name is empty";
 
 /// Switches authentication on. `app` may read and change the keys below `app/`, and only change `drop`.
 pub(crate) async fn enable(client: &Client) {
@@ -47,9 +47,9 @@ fn key(name: &str) -> Value {
 
 #[tokio::test]
 async fn each_call_checks_permissions() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[QUICK_HASHES]);
-    let nobody = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let nobody = gateway.client().await;
     enable(&nobody).await;
     let (root, app) = (
         nobody.log_in("root", "secret").await,
@@ -111,7 +111,7 @@ async fn each_call_checks_permissions() {
         assert_eq!(refusal(&app, path, &request).await, expected, "{path} {request}");
         assert_eq!(
             refusal(&nobody, path, &request).await,
-            NAMELESS,
+            EMPTY_USER_NAME,
             "{path} {request}"
         );
     }
@@ -133,19 +133,19 @@ async fn each_call_checks_permissions() {
 
 #[tokio::test]
 async fn auth_changes_apply_across_gateways_and_failover() {
-    let bench = store("8M");
+    let fixture = store("8M");
     let (first, second) = (
-        Front::with_voter(&bench, &[QUICK_HASHES]),
-        Front::with_voter(&bench, &[QUICK_HASHES]),
+        Gateway::with_voter(&fixture, &[QUICK_HASHES]),
+        Gateway::with_voter(&fixture, &[QUICK_HASHES]),
     );
     let (here, there) = (first.client().await, second.client().await);
     there.put("app/a", "").await;
     enable(&here).await;
     let own = key("app/a");
-    assert_eq!(refusal(&there, "kv/put", &own).await, NAMELESS);
+    assert_eq!(refusal(&there, "kv/put", &own).await, EMPTY_USER_NAME);
     let (root, app) = (
         here.log_in("root", "secret").await,
-        there.like(&here.log_in("app", "word").await),
+        there.with_token_of(&here.log_in("app", "word").await),
     );
     let mut watch = app.watch(own.clone()).await;
     for (path, expected) in [("auth/user/revoke", DENIED), ("auth/user/grant", "")] {
@@ -156,13 +156,13 @@ async fn auth_changes_apply_across_gateways_and_failover() {
     assert_eq!(number(&watch.next().await["result"]["header"]["revision"]), 3);
     first.command.signal(Signal::KILL);
     app.put("app/a", "").await;
-    let root = there.like(&root);
+    let root = there.with_token_of(&root);
     root.call("auth/user/changepw", json!({ "name": "app", "password": "word" }))
         .await;
     assert_eq!(app.try_call("kv/put", &own).await.0, 401);
 
     // The guide's procedure for regaining access.
-    bench.expect(0, &["kv", "disable-auth", "IMAGE"]);
+    fixture.expect(0, &["kv", "disable-auth", "IMAGE"]);
     there
         .call("auth/user/changepw", json!({ "name": "app", "password": "new" }))
         .await;
@@ -173,12 +173,12 @@ async fn auth_changes_apply_across_gateways_and_failover() {
 
 #[tokio::test]
 async fn slow_password_hash_does_not_block_other_clients() {
-    let bench = store("8M");
+    let fixture = store("8M");
     // Such a hash takes hours.
-    let front = Front::with_voter(&bench, &["--bcrypt-cost=28"]);
-    let client = front.client().await;
+    let gateway = Gateway::with_voter(&fixture, &["--bcrypt-cost=28"]);
+    let client = gateway.client().await;
     tokio::select! {
-        _ = client.post("auth/user/add", json!({ "name": "a", "password": "b" })) => panic!("an early answer"),
+        _ = client.post("auth/user/add", json!({ "name": "a", "password": "b" })) => panic!("an early response"),
         () = async {
             client.wait_for_metric("ostrakon_etcd_requests", |open| open == 2).await;
             for _ in 0..5 {
@@ -190,9 +190,9 @@ async fn slow_password_hash_does_not_block_other_clients() {
 
 #[tokio::test]
 async fn rejected_auth_changes_keep_existing_state() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[QUICK_HASHES]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let client = gateway.client().await;
     client.call("auth/role/add", json!({ "name": "a" })).await;
     for (path, request, words) in [
         (
@@ -226,15 +226,15 @@ async fn rejected_auth_changes_keep_existing_state() {
 
 #[tokio::test]
 async fn format_2_store_works_and_suggests_upgrade_for_auth() {
-    let bench = store("8M");
+    let fixture = store("8M");
     let packed = std::fs::File::open(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../released/stored/0.2.0/store.img.gz"
     ));
-    let mut image = std::fs::File::create(bench.image()).unwrap();
+    let mut image = std::fs::File::create(fixture.image()).unwrap();
     std::io::copy(&mut flate2::read::GzDecoder::new(packed.unwrap()), &mut image).unwrap();
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     client.put("a", "").await;
     let (status, list) = (
         client.call("maintenance/status", json!({})).await,
@@ -259,7 +259,7 @@ async fn format_2_store_works_and_suggests_upgrade_for_auth() {
             "{path}"
         );
     }
-    assert!(!front.log().contains("member list"), "{}", front.log());
+    assert!(!gateway.log().contains("member list"), "{}", gateway.log());
 }
 
 /// These tokens expire within seconds.
@@ -269,11 +269,11 @@ mod timed {
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn token_expires_only_when_unused_on_all_gateways() {
-        let bench = store("8M");
+        let fixture = store("8M");
         let options = [QUICK_HASHES, "--auth-token-ttl=4"];
         let (first, second) = (
-            Front::with_voter(&bench, &options),
-            Front::alone(&bench, &options),
+            Gateway::with_voter(&fixture, &options),
+            Gateway::standalone(&fixture, &options),
         );
         let (here, there) = (first.client().await, second.client().await);
         enable(&here).await;
@@ -282,9 +282,12 @@ mod timed {
             used.read("app/a").await;
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        assert_eq!(refusal(&there.like(&used), "kv/range", &key("app/a")).await, "");
         assert_eq!(
-            refusal(&there.like(&unused), "kv/range", &key("app/a")).await,
+            refusal(&there.with_token_of(&used), "kv/range", &key("app/a")).await,
+            ""
+        );
+        assert_eq!(
+            refusal(&there.with_token_of(&unused), "kv/range", &key("app/a")).await,
             INVALID
         );
     }
@@ -292,9 +295,9 @@ mod timed {
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn lock_waiter_keeps_token_and_is_dequeued_on_permission_loss() {
-        let bench = store("8M");
-        let front = Front::with_voter(&bench, &[QUICK_HASHES, "--auth-token-ttl=3"]);
-        let client = front.client().await;
+        let fixture = store("8M");
+        let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES, "--auth-token-ttl=3"]);
+        let client = gateway.client().await;
         enable(&client).await;
         let root = async || client.log_in("root", "secret").await;
         let queue = json!({ "key": encoded("app/l/"), "range_end": encoded("app/l0") });
@@ -338,23 +341,23 @@ mod timed {
 
 #[tokio::test]
 async fn rekey_revokes_tokens_and_keeps_users_leases_and_history() {
-    let bench = store("8M");
-    let mut front = Front::with_voter(&bench, &[QUICK_HASHES]);
-    let nobody: Client = front.client().await;
+    let fixture = store("8M");
+    let mut gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let nobody: Client = gateway.client().await;
     enable(&nobody).await;
     let old: Client = nobody.log_in("root", "secret").await;
     old.call("lease/grant", json!({ "ID": 7, "TTL": 3600 })).await;
     let revision: i64 = old.put("a", "first").await;
     old.call("kv/put", json!({ "key": encoded("a"), "lease": 7 }))
         .await;
-    bench.expect(3, &["rekey", "IMAGE"]);
-    front.command.signal(Signal::TERM);
-    assert!(front.command.end().success());
-    bench.expect(0, &["rekey", "IMAGE"]);
+    fixture.expect(3, &["rekey", "IMAGE"]);
+    gateway.command.signal(Signal::TERM);
+    assert!(gateway.command.wait_exit().success());
+    fixture.expect(0, &["rekey", "IMAGE"]);
 
-    let front = Front::with_voter(&bench, &[QUICK_HASHES]);
-    let nobody: Client = front.client().await;
-    let stale: Client = nobody.like(&old);
+    let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let nobody: Client = gateway.client().await;
+    let stale: Client = nobody.with_token_of(&old);
     assert_eq!(refusal(&stale, "kv/range", &key("a")).await, INVALID);
     let root: Client = nobody.log_in("root", "secret").await;
     assert_eq!(refusal(&stale, "kv/range", &key("a")).await, INVALID);
@@ -369,5 +372,5 @@ async fn rekey_revokes_tokens_and_keeps_users_leases_and_history() {
     assert_eq!(root.put("b", "").await, revision + 2);
 
     stale.try_call("lease/keepalive", json!({ "ID": 7 })).await;
-    front.wait_for_log("Patroni up to 4.1.0");
+    gateway.wait_for_log("Patroni up to 4.1.0");
 }

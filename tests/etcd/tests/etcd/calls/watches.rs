@@ -3,11 +3,11 @@
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use ostrakon_harness::bench::Bench;
+use ostrakon_harness::fixture::Fixture;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded, number};
-use super::front::{Front, PATIENCE, store};
+use super::gateway::{Gateway, TEST_TIMEOUT, store};
 
 const MIB: usize = 1 << 20;
 
@@ -17,7 +17,7 @@ struct Watcher(Incoming);
 impl Watcher {
     async fn new(client: &Client) -> Self {
         const CREATE: &[u8] = b"\0\0\0\0\x07\x0a\x05\x0a\x01a\x30\x01";
-        let request = hyper::Request::post("http://front/etcdserverpb.Watch/Watch")
+        let request = hyper::Request::post("http://gateway/etcdserverpb.Watch/Watch")
             .header("content-type", "application/grpc");
         let mut watcher = Self(client.send(request, CREATE).await.into_body());
         watcher.next_length().await;
@@ -26,9 +26,9 @@ impl Watcher {
 
     /// Reads only the beginning of the next response.
     async fn next_length(&mut self) -> usize {
-        let frame = tokio::time::timeout(PATIENCE, self.0.frame()).await;
+        let frame = tokio::time::timeout(TEST_TIMEOUT, self.0.frame()).await;
         let frame = frame.expect("a response comes").unwrap().unwrap();
-        let data = frame.into_data().expect("the stream goes on");
+        let data = frame.into_data().expect("the stream stays open");
         u32::from_be_bytes(data[1..5].try_into().unwrap()) as usize
     }
 
@@ -39,9 +39,9 @@ impl Watcher {
 
 #[tokio::test]
 async fn large_event_reaches_all_watchers_within_memory_budget() {
-    let bench = store("64M");
-    let front = Front::with_voter(&bench, &[]);
-    let (client, other) = (front.client().await, front.client().await);
+    let fixture = store("64M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let (client, other) = (gateway.client().await, gateway.client().await);
     other.put("a", vec![1; MIB]).await;
     let watchers = Watcher::many(&client, 300).await;
     other.put("a", vec![2; MIB]).await;
@@ -56,13 +56,13 @@ async fn large_event_reaches_all_watchers_within_memory_budget() {
 
 #[tokio::test]
 async fn stalled_connections_are_closed_while_small_events_flow() {
-    let bench = store("64M");
-    let front = Front::with_voter(&bench, &[]);
-    let (client, other) = (front.client().await, front.client().await);
+    let fixture = store("64M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let (client, other) = (gateway.client().await, gateway.client().await);
     other.put("a", vec![1; MIB]).await;
     let mut stalled = Vec::new();
     for _ in 0..3 {
-        stalled.push(Watcher::many(&front.client().await, 32).await);
+        stalled.push(Watcher::many(&gateway.client().await, 32).await);
     }
     let mut small = other.watch(json!({ "key": encoded("b") })).await;
     other.put("a", vec![2; MIB]).await;
@@ -74,7 +74,7 @@ async fn stalled_connections_are_closed_while_small_events_flow() {
     other.put("b", "").await;
     assert_eq!(keys(&small.next().await), [encoded("b")]);
     assert!(prompt.next_length().await > MIB);
-    front.wait_for_log("was disconnected");
+    gateway.wait_for_log("was disconnected");
 }
 
 fn keys(line: &Value) -> Vec<&str> {
@@ -85,9 +85,9 @@ fn keys(line: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn large_revision_is_split_only_for_watch_that_asks_for_fragments() {
-    let bench = store("64M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("64M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     for key in ["a", "b", "c"] {
         client.put(key, vec![0; 400_000]).await;
     }
@@ -110,9 +110,9 @@ async fn large_revision_is_split_only_for_watch_that_asks_for_fragments() {
 
 #[tokio::test]
 async fn progress_revision_never_precedes_watch_start() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let revision = client.put("a", "1").await;
     let create = |from: i64| json!({ "create_request": { "key": encoded("a"), "start_revision": from } });
     let progress = json!({ "progress_request": {} });
@@ -128,11 +128,11 @@ async fn progress_revision_never_precedes_watch_start() {
 #[tokio::test]
 async fn keepalive_bypasses_queue_but_new_watch_does_not() {
     const PUTS: u64 = 1500;
-    let bench = store("8M");
-    let front = Front::alone(&bench, &["--no-leader-timeout", "1h"]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "1h"]);
+    let client = gateway.client().await;
     // Until the gateway has read its users, calls wait for that and not for a lane, in any order.
-    let voter = bench.voter(&[]);
+    let voter = fixture.voter(&[]);
     client.put("a", "0").await;
     voter.freeze();
     let revision_of_first = async |path, request: Value| {
@@ -158,9 +158,9 @@ async fn keepalive_bypasses_queue_but_new_watch_does_not() {
 
 #[tokio::test]
 async fn only_the_compaction_revision_lacks_its_previous_value() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     for value in ["2", "3", "4"] {
         client.put("a", value).await;
     }
@@ -179,11 +179,11 @@ mod slow {
     #[tokio::test]
     #[ignore = "slow"]
     async fn delete_larger_than_history_reaches_current_watches() {
-        let bench = Bench::empty();
+        let fixture = Fixture::empty();
         let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
-        bench.expect(0, &Vec::from_iter(format.split(' ')));
-        let front = Front::with_voter(&bench, &[]);
-        let client = front.client().await;
+        fixture.expect(0, &Vec::from_iter(format.split(' ')));
+        let gateway = Gateway::with_voter(&fixture, &[]);
+        let client = gateway.client().await;
         for key in 0..20 {
             client.put(&format!("d/{key}"), vec![b'v'; 400_000]).await;
         }

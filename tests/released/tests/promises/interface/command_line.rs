@@ -34,13 +34,13 @@ pub(super) fn collect(facts: &mut Facts) {
 fn add_options_of_etcd(facts: &mut Facts) {
     let trial = Trial::new(binary_under_test()).unwrap();
     let is_taken = |option: &str| {
-        let said = trial
+        let printed = trial
             .command(&format!("etcd IMAGE {option}"))
             .output()
             .unwrap()
             .stderr;
-        let said = String::from_utf8(said).unwrap();
-        !said.contains("unexpected argument") && !said.contains("invalid value")
+        let printed = String::from_utf8(printed).unwrap();
+        !printed.contains("unexpected argument") && !printed.contains("invalid value")
     };
     assert!(!is_taken("--unheard-of=1") && !is_taken("--client-cert-auth=maybe"));
     for fact in include_str!("../../../interface/0.3.0.txt").lines() {

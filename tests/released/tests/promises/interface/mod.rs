@@ -58,15 +58,15 @@ fn released_interfaces_are_unchanged() {
     ] {
         collect(&mut today);
     }
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("interface");
-    let lists = fs::read_dir(&folder)
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("interface");
+    let lists = fs::read_dir(&dir)
         .unwrap()
         .map(|entry| fs::read_to_string(entry.unwrap().path()).unwrap());
     let lists = String::from_iter(lists);
     let released = BTreeSet::from_iter(lists.lines());
     if let Ok(version) = std::env::var("OSTRAKON_RELEASE") {
         let added = today.0.iter().filter(|fact| !released.contains(fact.as_str()));
-        let path = folder.join(format!("{version}.txt"));
+        let path = dir.join(format!("{version}.txt"));
         let earlier = fs::read_to_string(&path).unwrap_or_default();
         fs::write(path, added.fold(earlier, |text, fact| text + fact + "\n")).unwrap();
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cargo::binary_under_test;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_released::Trial;
 use serde_json::Value;
 
@@ -49,7 +49,7 @@ pub(super) fn collect(facts: &mut Facts) {
     let note = trial.write("note", NOTE_VARIABLES).unwrap().display().to_string();
     WITHOUT_SERVER
         .iter()
-        .for_each(|line| add_answer(facts, &trial, line));
+        .for_each(|line| add_response(facts, &trial, line));
 
     let victim = trial.status().unwrap()["server"]["rid"].take();
     let mut fence = trial.command(&format!("fence IMAGE {} --fence", victim.as_str().unwrap()));
@@ -61,15 +61,15 @@ pub(super) fn collect(facts: &mut Facts) {
             .success()
     );
 
-    let (image, folder) = (trial.cluster.image().display(), trial.cluster.folder().display());
+    let (image, dir) = (trial.cluster.image().display(), trial.cluster.dir().display());
     let file = format!(
-        "device = '{image}'\ndisk = ['none']\nio-timeout = '2s'\nmetrics-file = '{folder}/metrics'\n\
+        "device = '{image}'\ndisk = ['none']\nio-timeout = '2s'\nmetrics-file = '{dir}/metrics'\n\
          on-elected = '{note} elected'\non-connected = '{note} connected'\non-deposed = '{note} deposed'\n\
          [program]\nexec = ['sh', '-c', '{note} program; exec sleep 300']\n"
     );
     trial.write("a.toml", file).unwrap();
     let voter = trial.voter("run a.toml").unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while trial.run("status a.toml").is_err() {
         assert!(
             Instant::now() < deadline,
@@ -80,11 +80,11 @@ pub(super) fn collect(facts: &mut Facts) {
     }
     WITH_SERVER
         .iter()
-        .for_each(|line| add_answer(facts, &trial, line));
+        .for_each(|line| add_response(facts, &trial, line));
     trial.leave(&[voter]).unwrap();
-    add_answer(facts, &trial, "status a.toml");
+    add_response(facts, &trial, "status a.toml");
 
-    let read = |name: &str| fs::read_to_string(trial.cluster.folder().join(name)).expect(name);
+    let read = |name: &str| fs::read_to_string(trial.cluster.dir().join(name)).expect(name);
     read("metrics").lines().for_each(|line| add_metric(facts, line));
     for child in ["fence", "elected", "connected", "deposed", "program", "lock"] {
         for (name, _) in read(&format!("{child}.env"))
@@ -98,7 +98,7 @@ pub(super) fn collect(facts: &mut Facts) {
     }
 }
 
-fn add_answer(facts: &mut Facts, trial: &Trial, line: &str) {
+fn add_response(facts: &mut Facts, trial: &Trial, line: &str) {
     let output = trial.command(line).output().unwrap();
     facts.add(format!("exit {line} = {}", output.status.code().unwrap()));
     let command = line.split(" IMAGE").next().unwrap();

@@ -1,15 +1,15 @@
-//! There must never be two servers, whatever voters do.
+//! There must never be two leaders, whatever voters do.
 
 use std::thread;
 use std::time::Duration;
 
 use ostrakon_core::bounds::VOTERS_MAX;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{Result, ensure};
 
 use super::watch::Watch;
-use crate::common::support::{Dice, leader, volume, without};
+use crate::common::support::{Rng, leader, volume, without};
 
 /// Addresses for voters, chosen before they start, so that the watch can connect to them.
 fn addresses(cluster: &Cluster, count: usize) -> Result<Vec<std::net::SocketAddr>> {
@@ -20,56 +20,56 @@ fn addresses(cluster: &Cluster, count: usize) -> Result<Vec<std::net::SocketAddr
 #[test]
 fn four_voters_with_quorum_two_never_have_two_leaders() -> Result<()> {
     let mut cluster = volume("four", 2)?;
-    let doors = addresses(&cluster, 4)?;
-    let watch = Watch::start(cluster.tool(), doors.clone());
-    let mut ids: Vec<MountId> = Vec::new();
-    for (number, &door) in doors.iter().enumerate() {
-        ids.push(cluster.mount(&format!("four{number}"), Options::voter(door))?);
+    let ports = addresses(&cluster, 4)?;
+    let watch = Watch::start(cluster.tool(), ports.clone());
+    let mut ids: Vec<NodeId> = Vec::new();
+    for (number, &port) in ports.iter().enumerate() {
+        ids.push(cluster.mount(&format!("four{number}"), Options::voter(port))?);
     }
     cluster.wait_connected(&ids, Mark::START)?;
     for round in 0..4 {
         let old = leader(&cluster)?;
-        let door = cluster.get(old).options().server_addr.unwrap_or(doors[0]);
+        let port = cluster.get(old).options().server_addr.unwrap_or(ports[0]);
         let from = cluster.log().mark();
         cluster.kill(old)?;
         // The voter restarts during the election that its death has caused.
         ids = without(&ids, old);
-        ids.push(cluster.mount(&format!("again{round}"), Options::voter(door))?);
-        watch.await_looks(3);
+        ids.push(cluster.mount(&format!("again{round}"), Options::voter(port))?);
+        watch.await_polls(3);
         cluster.wait_connected(&ids, from)?;
     }
     watch.finish()?;
-    // The mounts' own events are counted, because the watch may miss a server that was killed soon.
+    // The nodes' own events are counted, because the watch may miss a server that was killed soon.
     let servers = terms_of_servers_grow(&cluster)?;
     ensure(servers >= 5, || {
         format!("expected five servers one after the other, saw {servers}")
     })
 }
 
-/// A restarted voter has forgotten its vote. For the rules, each mount is another voter.
+/// A restarted voter has forgotten its vote. For the rules, each node is another voter.
 #[test]
 fn restarting_voter_never_causes_two_leaders() -> Result<()> {
-    let mut dice = Dice::new()?;
+    let mut rng = Rng::new()?;
     let mut cluster = volume("restarts", 2)?;
-    let doors = addresses(&cluster, 3)?;
-    let watch = Watch::start(cluster.tool(), doors.clone());
+    let ports = addresses(&cluster, 3)?;
+    let watch = Watch::start(cluster.tool(), ports.clone());
     let steady = [
-        cluster.mount("steady0", Options::voter(doors[0]))?,
-        cluster.mount("steady1", Options::voter(doors[1]))?,
+        cluster.mount("steady0", Options::voter(ports[0]))?,
+        cluster.mount("steady1", Options::voter(ports[1]))?,
     ];
-    let mut restless = cluster.mount("restless", Options::voter(doors[2]))?;
+    let mut restarting = cluster.mount("restless", Options::voter(ports[2]))?;
     for round in 0..20 {
-        thread::sleep(Duration::from_millis(20 + dice.below(400)));
-        cluster.kill(restless)?;
-        watch.await_looks(1);
-        restless = cluster.mount(&format!("restless{round}"), Options::voter(doors[2]))?;
+        thread::sleep(Duration::from_millis(20 + rng.below(400)));
+        cluster.kill(restarting)?;
+        watch.await_polls(1);
+        restarting = cluster.mount(&format!("restless{round}"), Options::voter(ports[2]))?;
     }
-    cluster.wait_connected(&[steady[0], steady[1], restless], Mark::START)?;
+    cluster.wait_connected(&[steady[0], steady[1], restarting], Mark::START)?;
     watch.finish()?;
     terms_of_servers_grow(&cluster).map(|_| ())
 }
 
-/// Checks the mounts' events: each server must have a higher ballot than all servers before it.
+/// Checks the nodes' events: each server must have a higher ballot than all servers before it.
 /// Returns the number of servers.
 fn terms_of_servers_grow(cluster: &Cluster) -> Result<usize> {
     use ostrakon_harness::cluster::event::Kind;
@@ -102,7 +102,7 @@ mod timed {
             .map(|number| cluster.voter(&format!("crowd{number}")))
             .collect::<Result<Vec<_>>>()?;
         cluster.wait_connected(&ids, Mark::START)?;
-        let status = cluster.wait_status(PATIENCE, "all records", |status| {
+        let status = cluster.wait_status(TEST_TIMEOUT, "all records", |status| {
             status.clients.len() == ids.len()
         })?;
         ensure(status.voters() == VOTERS_MAX, || {

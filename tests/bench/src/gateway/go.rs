@@ -30,7 +30,7 @@ pub(super) enum Kind {
     Leased,
     /// The first 20 pages of 500 keys.
     List,
-    /// All keys in one answer.
+    /// All keys in one response.
     Range,
     /// From a put until each client has its event.
     Watch,
@@ -54,7 +54,7 @@ pub(super) struct Load {
 
 /// The time of a whole run, and of each of its requests.
 pub(super) struct Times {
-    pub(super) whole: Duration,
+    pub(super) total: Duration,
     pub(super) each: Vec<Duration>,
 }
 
@@ -107,11 +107,11 @@ impl Client {
         let times: Vec<_> = times
             .collect::<std::result::Result<_, _>>()
             .during("reading the times")?;
-        let (&whole, each) = times
+        let (&total, each) = times
             .split_first()
             .ok_or_else(|| Failure::new("found no times"))?;
         Ok(Times {
-            whole,
+            total,
             each: each.to_vec(),
         })
     }

@@ -9,15 +9,15 @@ use ostrakon_harness::processes::children;
 use rustix::process::Pid;
 
 use super::client::Client;
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait::find;
 
 /// A step fails after this time. Each should take much less.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) fn store(size: &str) -> Bench {
-    let bench = Bench::empty();
-    bench.expect(
+pub(crate) fn store(size: &str) -> Fixture {
+    let fixture = Fixture::empty();
+    fixture.expect(
         0,
         &[
             "format",
@@ -29,31 +29,31 @@ pub(crate) fn store(size: &str) -> Bench {
             "--store",
         ],
     );
-    bench
+    fixture
 }
 
-pub(crate) struct Front {
-    pub(crate) command: Mount,
+pub(crate) struct Gateway {
+    pub(crate) command: Node,
     pub(crate) addr: String,
     log: PathBuf,
 }
 
-impl Front {
-    pub(crate) fn with_voter(bench: &Bench, more: &[&str]) -> Self {
+impl Gateway {
+    pub(crate) fn with_voter(fixture: &Fixture, more: &[&str]) -> Self {
         let voter = [
             "--server-addr",
             &free_addr(),
             "--fence",
             "agent:ostrakon fence-kill",
         ];
-        Self::alone(bench, &[&voter, more].concat())
+        Self::standalone(fixture, &[&voter, more].concat())
     }
 
-    pub(crate) fn alone(bench: &Bench, more: &[&str]) -> Self {
-        Self::with_variables(bench, more, &[])
+    pub(crate) fn standalone(fixture: &Fixture, more: &[&str]) -> Self {
+        Self::with_variables(fixture, more, &[])
     }
 
-    pub(crate) fn with_variables(bench: &Bench, more: &[&str], variables: &[(&str, &str)]) -> Self {
+    pub(crate) fn with_variables(fixture: &Fixture, more: &[&str], variables: &[(&str, &str)]) -> Self {
         let addr = free_addr();
         let scheme = if more.contains(&"--cert-file") {
             "https"
@@ -68,19 +68,19 @@ impl Front {
             &format!("{scheme}://{addr}"),
         ];
         let (mut command, log) = (
-            bench.command(&[&own, more].concat()),
-            bench.image().with_file_name(&addr),
+            fixture.command(&[&own, more].concat()),
+            fixture.image().with_file_name(&addr),
         );
         command
             .stderr(File::create(&log).unwrap())
             .envs(variables.iter().copied());
-        let front = Self {
-            command: Mount::start(command),
+        let gateway = Self {
+            command: Node::start(command),
             addr,
             log,
         };
-        front.wait_for_log("serving clients");
-        front
+        gateway.wait_for_log("serving clients");
+        gateway
     }
 
     pub(crate) fn log(&self) -> String {
@@ -100,7 +100,7 @@ impl Front {
     /// The process of `ostrakon-etcd`.
     pub(crate) fn process(&self) -> Pid {
         let name = |pid: &Pid| std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-        find("the front runs", || {
+        find("the gateway runs", || {
             children(self.command.pid())
                 .into_iter()
                 .find(|pid| name(pid) == "ostrakon-etcd\n")

@@ -6,15 +6,15 @@ use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
 use super::client::{encoded, number};
-use super::front::{Front, store};
-use ostrakon_harness::bench::{Bench, free_addr};
+use super::gateway::{Gateway, store};
 use ostrakon_harness::cargo::binary_under_test;
+use ostrakon_harness::fixture::{Fixture, free_addr};
 use ostrakon_harness::wait::find;
 
 #[test]
 fn rejects_invalid_or_insecure_options() {
     // This volume has no store. So nothing listens, even if a check is missing.
-    let bench = Bench::formatted("1");
+    let fixture = Fixture::formatted("1");
     let files = "--cert-file c --key-file k";
     for (arguments, words) in [
         ("http://0.0.0.0:1".to_owned(), "--allow-plain-http"),
@@ -67,10 +67,10 @@ fn rejects_invalid_or_insecure_options() {
         ),
     ] {
         let line = format!("etcd IMAGE --listen-client-urls {arguments}");
-        let (_, error) = bench.expect(2, &Vec::from_iter(line.split(' ')));
+        let (_, error) = fixture.expect(2, &Vec::from_iter(line.split(' ')));
         assert!(error.contains(words), "{arguments}: {error}");
     }
-    let (_, error) = bench.expect(4, &["etcd", "IMAGE"]);
+    let (_, error) = fixture.expect(4, &["etcd", "IMAGE"]);
     assert!(
         error.contains("`ostrakon grow ") && error.contains(" --store`"),
         "{error}"
@@ -93,13 +93,13 @@ fn voter_that_is_rejected_starts_no_gateway() {
 
 #[test]
 fn port_in_use_causes_no_election() {
-    let (bench, taken) = (store("8M"), TcpListener::bind(free_addr()).unwrap());
+    let (fixture, taken) = (store("8M"), TcpListener::bind(free_addr()).unwrap());
     let line = format!(
         "etcd IMAGE --listen-client-urls http://{} --server-addr {} --fence lease",
         taken.local_addr().unwrap(),
         free_addr()
     );
-    let (events, error) = bench.expect(1, &Vec::from_iter(line.split(' ')));
+    let (events, error) = fixture.expect(1, &Vec::from_iter(line.split(' ')));
     assert!(
         events.is_empty() && error.contains("Stop the program that has this port"),
         "{events}{error}"
@@ -108,20 +108,20 @@ fn port_in_use_causes_no_election() {
 
 #[tokio::test]
 async fn crashed_gateway_restarts_without_election() {
-    let bench = store("8M");
-    let mut front = Front::with_voter(&bench, &[]);
+    let fixture = store("8M");
+    let mut gateway = Gateway::with_voter(&fixture, &[]);
     for round in 1..=2 {
-        assert_eq!(front.client().await.put("a", "1").await, round as i64 + 1);
-        kill_process(front.process(), Signal::KILL).unwrap();
+        assert_eq!(gateway.client().await.put("a", "1").await, round as i64 + 1);
+        kill_process(gateway.process(), Signal::KILL).unwrap();
         find("it serves again", || {
-            (front.log().matches("serving clients").count() > round).then_some(())
+            (gateway.log().matches("serving clients").count() > round).then_some(())
         });
     }
-    assert!(front.log().contains("killed by signal 9"));
+    assert!(gateway.log().contains("killed by signal 9"));
     assert_eq!(
-        front
+        gateway
             .command
-            .so_far()
+            .events_so_far()
             .iter()
             .filter(|event| event["event"] == "elected")
             .count(),
@@ -131,15 +131,15 @@ async fn crashed_gateway_restarts_without_election() {
 
 #[tokio::test]
 async fn signal_to_gateway_or_voter_stops_both() {
-    let bench = store("8M");
-    for signals_front in [false, true] {
-        let mut front = Front::with_voter(&bench, &[]);
-        let mut watch = front.client().await.watch(json!({ "key": encoded("a") })).await;
+    let fixture = store("8M");
+    for signals_gateway in [false, true] {
+        let mut gateway = Gateway::with_voter(&fixture, &[]);
+        let mut watch = gateway.client().await.watch(json!({ "key": encoded("a") })).await;
         kill_process(
-            if signals_front {
-                front.process()
+            if signals_gateway {
+                gateway.process()
             } else {
-                front.command.pid()
+                gateway.command.pid()
             },
             Signal::TERM,
         )
@@ -148,42 +148,45 @@ async fn signal_to_gateway_or_voter_stops_both() {
             watch.next().await["error"]["message"],
             "etcdserver: server stopped"
         );
-        assert_eq!(front.command.end().code(), Some(0), "{}", front.log());
-        assert!(!front.listens());
-        assert_eq!(bench.status()["clients"], json!([]));
+        assert_eq!(gateway.command.wait_exit().code(), Some(0), "{}", gateway.log());
+        assert!(!gateway.listens());
+        assert_eq!(fixture.status()["clients"], json!([]));
     }
 }
 
 #[test]
 fn gateway_exits_with_its_parent() {
-    let bench = store("8M");
-    for front in [Front::with_voter(&bench, &[]), Front::alone(&bench, &[])] {
-        front.command.signal(Signal::KILL);
-        find("the port is closed", || (!front.listens()).then_some(()));
+    let fixture = store("8M");
+    for gateway in [
+        Gateway::with_voter(&fixture, &[]),
+        Gateway::standalone(&fixture, &[]),
+    ] {
+        gateway.command.signal(Signal::KILL);
+        find("the port is closed", || (!gateway.listens()).then_some(()));
     }
 }
 
 #[test]
 fn gateway_logs_each_change_of_its_leader() {
-    let bench = store("8M");
-    let front = Front::alone(&bench, &[]);
-    front.wait_for_log("waiting for a leader");
-    let voter = bench.voter(&[]);
-    front.wait_for_log("the leader of term 1 is reachable");
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(&fixture, &[]);
+    gateway.wait_for_log("waiting for a leader");
+    let voter = fixture.voter(&[]);
+    gateway.wait_for_log("the leader of term 1 is reachable");
     voter.signal(Signal::KILL);
-    front.wait_for_log("lost the connection to the leader");
+    gateway.wait_for_log("lost the connection to the leader");
     assert_eq!(
-        front.log().matches("Z etcd: ").count(),
-        front.log().lines().count()
+        gateway.log().matches("Z etcd: ").count(),
+        gateway.log().lines().count()
     );
 }
 
 #[tokio::test]
 async fn no_thread_of_the_gateway_has_real_time_priority() {
-    let bench = store("8M");
-    let front = Front::with_voter(&bench, &[]);
-    front.client().await.put("a", "1").await;
-    for thread in std::fs::read_dir(format!("/proc/{}/task", front.process())).unwrap() {
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    gateway.client().await.put("a", "1").await;
+    for thread in std::fs::read_dir(format!("/proc/{}/task", gateway.process())).unwrap() {
         let stat = std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap();
         // Field 40 is the real-time priority. The name is field 2.
         assert_eq!(
@@ -196,18 +199,18 @@ async fn no_thread_of_the_gateway_has_real_time_priority() {
 
 #[tokio::test]
 async fn evicted_gateway_rejoins_without_losing_watch_events() {
-    let bench = store("8M");
-    let mut voter = bench.voter(&["--recovery-ms", "100"]);
-    let front = Front::alone(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let mut voter = fixture.voter(&["--recovery-ms", "100"]);
+    let gateway = Gateway::standalone(&fixture, &[]);
+    let client = gateway.client().await;
     let mut watch = client.watch(json!({ "key": encoded("a") })).await;
     client.put("a", "before").await;
-    let process = front.process();
+    let process = gateway.process();
     kill_process(process, Signal::STOP).unwrap();
     voter.wait("client_evicted");
-    bench.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
+    fixture.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
     kill_process(process, Signal::CONT).unwrap();
-    front.wait_for_log("has rejoined the cluster");
+    gateway.wait_for_log("has rejoined the cluster");
     client.put("a", "after").await;
     let mut received: Vec<i64> = Vec::new();
     while received.len() < 3 {
@@ -241,10 +244,10 @@ mod timed {
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn standalone_gateway_reports_missing_leader() {
-        let bench = store("8M");
-        let mut front = Front::alone(&bench, &["--no-leader-timeout", "100ms"]);
-        let client = front.client().await;
-        front.wait_for_log("no leader has responded");
+        let fixture = store("8M");
+        let mut gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "100ms"]);
+        let client = gateway.client().await;
+        gateway.wait_for_log("no leader has responded");
         assert_eq!(
             client.get("health").await,
             (
@@ -270,38 +273,38 @@ mod timed {
             client.try_call("kv/range", &range).await.1["message"],
             "etcdserver: request timed out"
         );
-        let patient = hyper::Request::post("http://front/v3/kv/put").header("grpc-timeout", "1M");
-        let (answer, _voter) = tokio::join!(client.send(patient, range.to_string()), async {
+        let patient = hyper::Request::post("http://gateway/v3/kv/put").header("grpc-timeout", "1M");
+        let (response, _voter) = tokio::join!(client.send(patient, range.to_string()), async {
             client
                 .wait_for_metric("ostrakon_etcd_requests", |open| open == 2)
                 .await;
-            bench.voter(&[])
+            fixture.voter(&[])
         });
         assert_eq!(
-            (answer.status().as_u16(), client.get("readyz").await),
+            (response.status().as_u16(), client.get("readyz").await),
             (200, (200, "ok\n".to_owned()))
         );
-        front.command.signal(Signal::TERM);
-        assert_eq!(front.command.end().code(), Some(0));
+        gateway.command.signal(Signal::TERM);
+        assert_eq!(gateway.command.wait_exit().code(), Some(0));
     }
 
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn gateway_pause_does_not_count_toward_no_leader_timeout() {
-        let bench = store("8M");
-        let voter = bench.voter(&[]);
-        let front = Front::alone(&bench, &["--no-leader-timeout", "5s"]);
-        let client = front.client().await;
-        front.wait_for_log("the leader of term");
+        let fixture = store("8M");
+        let voter = fixture.voter(&[]);
+        let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "5s"]);
+        let client = gateway.client().await;
+        gateway.wait_for_log("the leader of term");
         let mut watch = client.watch(json!({ "key": encoded("a") })).await;
         voter.signal(Signal::KILL);
-        front.wait_for_log("lost the connection to the leader");
-        kill_process(front.process(), Signal::STOP).unwrap();
+        gateway.wait_for_log("lost the connection to the leader");
+        kill_process(gateway.process(), Signal::STOP).unwrap();
         let pause = tokio::time::sleep(std::time::Duration::from_secs(5));
-        let _next = bench.voter(&[]);
-        bench.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
+        let _next = fixture.voter(&[]);
+        fixture.expect(0, &["kv", "put", "IMAGE", "a", "meanwhile"]);
         pause.await;
-        kill_process(front.process(), Signal::CONT).unwrap();
+        kill_process(gateway.process(), Signal::CONT).unwrap();
         let line = watch.next().await;
         assert_eq!(
             line["result"]["events"][0]["kv"]["value"],

@@ -1,4 +1,4 @@
-//! A false voter knows the volume's key, but has no access to the device. It claims to be another
+//! An impostor voter knows the volume's key, but has no access to the device. It claims to be another
 //! mount.
 
 use std::fs;
@@ -14,7 +14,7 @@ use ostrakon_core::format::ids::HostId;
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::mount::{Fence, Options};
+use ostrakon_harness::cluster::node::{Fence, Options};
 use ostrakon_harness::failure::{Failure, Result, ensure};
 
 use crate::common::insider::{Insider, Target, until_closed};
@@ -43,9 +43,9 @@ fn old_device_copy_grants_no_access_after_new_election() -> Result<()> {
     stream.read_exact(&mut challenge).map_err(io)?;
     let (_, hello) = copy.hello(&mut challenge)?;
     stream.write_all(&hello).map_err(io)?;
-    let heard = until_closed(&mut stream)?;
-    ensure(heard.is_empty(), || {
-        format!("expected no reply to what stands in the copy, heard {heard:?}")
+    let received = until_closed(&mut stream)?;
+    ensure(received.is_empty(), || {
+        format!("expected no reply to the key from the old copy, received {received:?}")
     })?;
     Insider::greet(&Target::read(copy.port, cluster.image())?).map(drop)
 }
@@ -54,10 +54,10 @@ fn old_device_copy_grants_no_access_after_new_election() -> Result<()> {
 mod timed {
     use super::*;
 
-    /// Short, so that the false voters are evicted soon.
+    /// Short, so that the impostors are evicted soon.
     const TIMES: [&str; 4] = ["--silence-ms", "500", "--recovery-ms", "1500"];
 
-    /// False voters claim the address of a healthy host, take every free slot, and leave. Then a real voter
+    /// Impostors claim the address of a healthy host, take every free slot, and leave. Then a real voter
     /// comes and finds no slot.
     #[test]
     #[ignore = "needs an idle machine"]
@@ -65,7 +65,7 @@ mod timed {
         let mut cluster = volume("false-voters", 1)?;
         let io = |error: std::io::Error| Failure::new(error.to_string());
         // The agent only records its victims.
-        let (agent, called) = (cluster.folder().join("agent"), cluster.folder().join("called"));
+        let (agent, called) = (cluster.dir().join("agent"), cluster.dir().join("called"));
         fs::write(
             &agent,
             format!("#!/bin/sh\nenv | grep OSTRAKON_VICTIM >>{}\n", called.display()),
@@ -91,22 +91,24 @@ mod timed {
             .server_addr
             .ok_or_else(|| Failure::new("no server"))?;
         let target = Target::read(port, cluster.image())?;
-        let mut crowd = Vec::new();
+        let mut impostors = Vec::new();
         for number in 0..VOTERS_MAX {
-            crowd.push(Insider::greet_as(&target, |greeting| {
+            impostors.push(Insider::greet_as(&target, |greeting| {
                 (greeting.voter, greeting.addr) = (true, Some(healthy));
                 greeting.host = HostId(number as u64 + 1);
             })?);
         }
         let from = cluster.log().mark();
-        drop(crowd);
+        drop(impostors);
         cluster.wait_event(voters[0].0, Kind::Other("client_evicted".to_owned()), from)?;
         let late = cluster.voter("late")?;
         cluster.wait_connected(&[late], from)?;
         // The server would ask for a fence as soon as a voter finds no slot.
         thread::sleep(Duration::from_secs(3));
-        let told = fs::read_to_string(&called).unwrap_or_default();
-        ensure(told.is_empty(), || format!("somebody was to be fenced:\n{told}"))?;
+        let reported = fs::read_to_string(&called).unwrap_or_default();
+        ensure(reported.is_empty(), || {
+            format!("somebody was to be fenced:\n{reported}")
+        })?;
         cluster.expect_undisturbed(from)
     }
 }

@@ -10,9 +10,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use ostrakon_harness::bench::namespace::within;
-use ostrakon_harness::bench::stage::{AGENT, Stage, command};
-use ostrakon_harness::bench::{Mount, free_addr};
+use ostrakon_harness::fixture::disk_rig::{AGENT, DiskRig, command};
+use ostrakon_harness::fixture::namespace::within;
+use ostrakon_harness::fixture::{Node, free_addr};
 use ostrakon_harness::processes::Wrapper;
 use rustix::process::Signal;
 use serde_json::json;
@@ -21,21 +21,21 @@ const RUNS: &str = "exec 2>/dev/null; trap 'exit 0' TERM; echo runs >>$W; while 
 
 /// The disk is a file in a frozen filesystem. So it answers reads, but holds a write.
 /// `DISK` in the options stands for it. Checks whether the stop waits for the write.
-fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
-    let Some(stage) = Stage::new("a write under way") else {
+fn stop_during_direct_write(options: &[&str], waits: bool) {
+    let Some(rig) = DiskRig::new("a write in flight") else {
         return;
     };
-    let (folder, file) = (stage.path("folder0"), stage.path("folder0/disk"));
-    command("mount", &[&stage.disks[0], &folder]).unwrap();
+    let (dir, file) = (rig.path("folder0"), rig.path("folder0/disk"));
+    command("mount", &[&rig.disks[0], &dir]).unwrap();
     fs::write(&file, vec![0; 1 << 20]).unwrap();
     let disk = command("losetup", &["--find", "--show", &file]).unwrap();
     let options = options
         .iter()
         .map(|&word| if word == "DISK" { &disk } else { word });
-    let mut host = stage.host(1, &[AGENT, &Vec::from_iter(options)].concat(), RUNS);
-    stage.wait_for("runs");
+    let mut host = rig.host(1, &[AGENT, &Vec::from_iter(options)].concat(), RUNS);
+    rig.wait_for("runs");
 
-    command("fsfreeze", &["--freeze", &folder]).unwrap();
+    command("fsfreeze", &["--freeze", &dir]).unwrap();
     let to = format!("of={disk}");
     let write = [
         "if=/dev/zero",
@@ -56,38 +56,41 @@ fn stop_beside_a_direct_write(options: &[&str], waits: bool) {
         true => std::thread::sleep(Duration::from_millis(400)),
         false => drop(host.wait("program_gone")),
     }
-    let was_gone = host.so_far().iter().any(|told| told["event"] == "program_gone");
-    command("fsfreeze", &["--unfreeze", &folder]).unwrap();
+    let was_gone = host
+        .events_so_far()
+        .iter()
+        .any(|reported| reported["event"] == "program_gone");
+    command("fsfreeze", &["--unfreeze", &dir]).unwrap();
 
     writer.wait().unwrap();
-    let code = host.end().code();
+    let code = host.wait_exit().code();
     command("losetup", &["--detach", &disk]).unwrap();
-    command("umount", &["--lazy", &folder]).unwrap();
+    command("umount", &["--lazy", &dir]).unwrap();
     assert_eq!((was_gone, code), (!waits, Some(0)));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn clean_stop_waits_for_in_flight_direct_write() {
-    stop_beside_a_direct_write(&[], true);
-    stop_beside_a_direct_write(&["--disk", "DISK"], true);
+    stop_during_direct_write(&[], true);
+    stop_during_direct_write(&["--disk", "DISK"], true);
 }
 
 /// A counter that cannot be read must not count as zero.
 #[test]
 #[ignore = "needs root"]
-fn shortage_of_file_descriptors_does_not_end_wait_for_write() {
-    let Some(stage) = Stage::new("a passing shortage") else {
+fn keeps_waiting_for_write_during_fd_exhaustion() {
+    let Some(rig) = DiskRig::new("a passing shortage") else {
         return;
     };
     let (fake, counter) = (
-        stage.path("inflight"),
-        stage.disks[1].replace("/dev", "/sys/block") + "/inflight",
+        rig.path("inflight"),
+        rig.disks[1].replace("/dev", "/sys/block") + "/inflight",
     );
     fs::write(&fake, "0 1\n").unwrap();
-    let options = [AGENT, &["--disk", &stage.disks[1]]].concat();
-    let mut host = start_with_fake(&fake, &counter, &stage.command(1, &options, RUNS));
-    stage.wait_for("runs");
+    let options = [AGENT, &["--disk", &rig.disks[1]]].concat();
+    let mut host = start_with_fake(&fake, &counter, &rig.command(1, &options, RUNS));
+    rig.wait_for("runs");
     host.signal(Signal::TERM);
     host.wait("program_ended");
     let pid = host.pid().as_raw_nonzero().to_string();
@@ -102,7 +105,7 @@ fn shortage_of_file_descriptors_does_not_end_wait_for_write() {
 #[test]
 #[ignore = "needs root"]
 fn clean_stop_ignores_unlisted_disk() {
-    stop_beside_a_direct_write(&["--disk", "none"], false);
+    stop_during_direct_write(&["--disk", "none"], false);
 }
 
 /// No counter has a write that waits in the I/O scheduler. But it keeps its file open, as this test
@@ -110,13 +113,13 @@ fn clean_stop_ignores_unlisted_disk() {
 #[test]
 #[ignore = "needs root"]
 fn open_device_in_program_namespace_prevents_clean_stop() {
-    let Some(stage) = Stage::new("a device that stays open") else {
+    let Some(rig) = DiskRig::new("a device that stays open") else {
         return;
     };
-    let mut host = stage.host(1, AGENT, RUNS);
+    let mut host = rig.host(1, AGENT, RUNS);
     let supervisor = host.wait("program_started")["pid"].clone();
-    stage.wait_for("runs");
-    let _open = fs::File::open(format!("/proc/{supervisor}/root{}", stage.disks[1])).unwrap();
+    rig.wait_for("runs");
+    let _open = fs::File::open(format!("/proc/{supervisor}/root{}", rig.disks[1])).unwrap();
     assert_left(host, "is still open");
 }
 
@@ -125,17 +128,17 @@ fn open_device_in_program_namespace_prevents_clean_stop() {
 #[test]
 #[ignore = "needs root"]
 fn open_device_is_remembered_across_restart() {
-    let Some(stage) = Stage::new("an open device and no counters") else {
+    let Some(rig) = DiskRig::new("an open device and no counters") else {
         return;
     };
-    let mut first = host_with_counters(&stage, "1\n");
+    let mut first = host_with_counters(&rig, "1\n");
     let supervisor = first.wait("program_started")["pid"].clone();
-    stage.wait_for("runs");
-    let _open = fs::File::open(format!("/proc/{supervisor}/root{}", stage.disks[1])).unwrap();
-    fs::write(stage.path("iostats"), "0\n").unwrap();
+    rig.wait_for("runs");
+    let _open = fs::File::open(format!("/proc/{supervisor}/root{}", rig.disks[1])).unwrap();
+    fs::write(rig.path("iostats"), "0\n").unwrap();
     first.signal(Signal::TERM);
-    assert_eq!(first.end().code(), Some(5));
-    let report = host_with_counters(&stage, "1\n").wait("fence_report");
+    assert_eq!(first.wait_exit().code(), Some(5));
+    let report = host_with_counters(&rig, "1\n").wait("fence_report");
     assert_eq!(report["done"], json!(false), "{report}");
 }
 
@@ -144,7 +147,7 @@ fn open_device_is_remembered_across_restart() {
 #[ignore = "needs root"]
 fn user_namespace_with_devices_of_its_host_stops_cleanly() {
     let test = "/dev in a user namespace";
-    let Some(stage) = Stage::new(test) else { return };
+    let Some(rig) = DiskRig::new(test) else { return };
     let unshare = [
         "--user",
         "--map-root-user",
@@ -157,46 +160,46 @@ fn user_namespace_with_devices_of_its_host_stops_cleanly() {
         return ostrakon_harness::skipped::note(test, &why);
     }
     let options = [AGENT, &["--disk", "none", "--on-exit", "leave"]].concat();
-    let inner = stage.command(1, &options, "true");
+    let inner = rig.command(1, &options, "true");
     let mut outer = Command::new("unshare");
     outer
         .args(unshare)
         .args(["sh", "-c", "mount --rbind /dev /dev && exec \"$@\"", "sh"])
         .wrap(&inner)
         .stdout(Stdio::null());
-    let mut host = Mount::start_run(outer);
-    assert_eq!(host.end().code(), Some(0));
+    let mut host = Node::start_run(outer);
+    assert_eq!(host.wait_exit().code(), Some(0));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn current_directory_and_shared_memory_keep_no_device_open() {
-    let Some(stage) = Stage::new("a folder in /dev") else {
+    let Some(rig) = DiskRig::new("a directory in /dev") else {
         return;
     };
-    let mut command = stage.command(1, AGENT, RUNS);
+    let mut command = rig.command(1, AGENT, RUNS);
     command.current_dir("/dev");
-    let mut host = Mount::start_run(command);
+    let mut host = Node::start_run(command);
     let supervisor = host.wait("program_started")["pid"].clone();
-    stage.wait_for("runs");
+    rig.wait_for("runs");
     let _open = fs::File::open(format!("/proc/{supervisor}/root/dev/shm")).unwrap();
     host.signal(Signal::TERM);
-    assert_eq!(host.end().code(), Some(0));
+    assert_eq!(host.wait_exit().code(), Some(0));
 }
 
 /// The host reads its setting `iostats` of its disk from a file. The real setting would disturb
 /// other tests.
-fn host_with_counters(stage: &Stage, iostats: &str) -> Mount {
-    let setting = stage.disks[1].replace("/dev", "/sys/block") + "/queue/iostats";
-    let file = stage.path("iostats");
+fn host_with_counters(rig: &DiskRig, iostats: &str) -> Node {
+    let setting = rig.disks[1].replace("/dev", "/sys/block") + "/queue/iostats";
+    let file = rig.path("iostats");
     fs::write(&file, iostats).unwrap();
-    start_with_fake(&file, &setting, &stage.command(1, AGENT, RUNS))
+    start_with_fake(&file, &setting, &rig.command(1, AGENT, RUNS))
 }
 
 /// Starts a host that sees the file or directory `fake` in place of `real`.
-fn start_with_fake(fake: &str, real: &str, host: &Command) -> Mount {
+fn start_with_fake(fake: &str, real: &str, host: &Command) -> Node {
     let script = "mount --bind $0 $1 && shift && exec \"$@\"";
-    Mount::start_run(within(
+    Node::start_run(within(
         &["unshare", "--mount", "sh", "-c", script, fake, real],
         host,
     ))
@@ -205,88 +208,88 @@ fn start_with_fake(fake: &str, real: &str, host: &Command) -> Mount {
 #[test]
 #[ignore = "needs root"]
 fn disabled_iostats_prevents_start_and_clean_stop() {
-    let Some(stage) = Stage::new("a disk without counters") else {
+    let Some(rig) = DiskRig::new("a disk without counters") else {
         return;
     };
-    let (file, mut host) = (stage.path("iostats"), host_with_counters(&stage, "0\n"));
+    let (file, mut host) = (rig.path("iostats"), host_with_counters(&rig, "0\n"));
     let failed = host.wait("program_failed");
     assert!(failed.to_string().contains("queue/iostats"), "{failed}");
     fs::write(&file, "1\n").unwrap();
     host.wait("program_started");
-    stage.wait_for("runs");
+    rig.wait_for("runs");
     fs::write(&file, "0\n").unwrap();
     assert_left(host, "has I/O statistics disabled");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn lasting_shortage_of_file_descriptors_ends_the_process() {
-    let Some(stage) = Stage::new("no file descriptors") else {
+fn exits_on_persistent_fd_exhaustion() {
+    let Some(rig) = DiskRig::new("no file descriptors") else {
         return;
     };
-    let events = stage.path("events");
-    let mut host = stage.command(1, &[AGENT, &["--events", &events]].concat(), RUNS);
-    host.stderr(fs::File::create(stage.path("said")).unwrap());
-    let mut host = Mount::start(host);
-    stage.wait_for("runs");
+    let events = rig.path("events");
+    let mut host = rig.command(1, &[AGENT, &["--events", &events]].concat(), RUNS);
+    host.stderr(fs::File::create(rig.path("said")).unwrap());
+    let mut host = Node::start(host);
+    rig.wait_for("runs");
     let pid = host.pid().as_raw_nonzero().to_string();
     command("prlimit", &["--pid", &pid, "--nofile=3", "--core=0"]).unwrap();
-    assert_eq!(host.end().signal(), Some(Signal::ABORT.as_raw()));
-    let said = fs::read_to_string(stage.path("said")).unwrap();
-    assert!(said.contains("Raise the open file limit"), "{said}");
+    assert_eq!(host.wait_exit().signal(), Some(Signal::ABORT.as_raw()));
+    let printed = fs::read_to_string(rig.path("said")).unwrap();
+    assert!(printed.contains("Raise the open file limit"), "{printed}");
 }
 
 /// Starts a host that sees no process with more privileges than its own, as in the unit `ostrakon@`.
-fn host_in_sandbox(stage: &Stage) -> Mount {
-    let inner = stage.command(1, AGENT, RUNS);
+fn host_in_sandbox(rig: &DiskRig) -> Node {
+    let inner = rig.command(1, AGENT, RUNS);
     let mut outer = Command::new("setpriv");
     outer
         .args(["--bounding-set", "-sys_ptrace"])
         .wrap(&inner)
         .stdout(Stdio::null());
-    Mount::start_run(outer)
+    Node::start_run(outer)
 }
 
 /// Stops the host while the filesystem of another service has a write in flight on each of its disks. That
 /// service has its own mount namespace. Checks that the stop is clean.
-fn stop_beside_busy_filesystem(stage: &Stage, mut host: Mount, mkfs: &str, disks: usize) {
-    stage.wait_for("runs");
-    let folder = stage.path("folder0");
-    command("mount", &[&stage.disks[0], &folder]).unwrap();
+fn stop_with_busy_filesystem(rig: &DiskRig, mut host: Node, mkfs: &str, disks: usize) {
+    rig.wait_for("runs");
+    let dir = rig.path("folder0");
+    command("mount", &[&rig.disks[0], &dir]).unwrap();
     let disks = Vec::from_iter((0..disks).map(|number| {
-        let file = format!("{folder}/disk{number}");
+        let file = format!("{dir}/disk{number}");
         fs::File::create(&file).unwrap().set_len(128 << 20).unwrap();
         command("losetup", &["--find", "--show", &file]).unwrap()
     }));
     let script = format!(
-        "{mkfs} $@ >/dev/null && mount $1 $0 && fsfreeze --freeze {folder} && echo frozen >>{} && \
+        "{mkfs} $@ >/dev/null && mount $1 $0 && fsfreeze --freeze {dir} && echo frozen >>{} && \
          touch $0/new && sync $0/new; umount $0",
-        stage.path("witness")
+        rig.path("witness")
     );
     let mut service = Command::new("unshare");
-    service.args(["--mount", "sh", "-c", &script, &stage.path("folder1")]);
+    service.args(["--mount", "sh", "-c", &script, &rig.path("folder1")]);
     let mut service = service.args(&disks).spawn().unwrap();
-    stage.wait_for("frozen");
+    rig.wait_for("frozen");
     std::thread::sleep(Duration::from_millis(100));
     host.signal(Signal::TERM);
     let gone = host.wait("program_gone");
 
-    command("fsfreeze", &["--unfreeze", &folder]).unwrap();
+    command("fsfreeze", &["--unfreeze", &dir]).unwrap();
     service.wait().unwrap();
     for disk in &disks {
         command("losetup", &["--detach", disk]).unwrap();
     }
-    command("umount", &["--lazy", &folder]).unwrap();
+    command("umount", &["--lazy", &dir]).unwrap();
     assert_eq!(gone["in_time"], json!(true), "{gone}");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn sandboxed_host_ignores_disk_mounted_by_other_service() {
-    let Some(stage) = Stage::new("a mount of another service") else {
+    let Some(rig) = DiskRig::new("a mount of another service") else {
         return;
     };
-    stop_beside_busy_filesystem(&stage, host_in_sandbox(&stage), "mkfs.ext4 -q", 1);
+    stop_with_busy_filesystem(&rig, host_in_sandbox(&rig), "mkfs.ext4 -q", 1);
 }
 
 #[test]
@@ -296,35 +299,35 @@ fn stop_ignores_all_disks_of_mounted_btrfs() {
     if command("mkfs.btrfs", &["--version"]).is_err() || !Path::new("/sys/fs/btrfs").exists() {
         return ostrakon_harness::skipped::note(test, "no btrfs here");
     }
-    let Some(stage) = Stage::new(test) else { return };
+    let Some(rig) = DiskRig::new(test) else { return };
     let mkfs = "mkfs.btrfs -q --data raid1 --metadata raid1";
-    stop_beside_busy_filesystem(&stage, stage.host(1, AGENT, RUNS), mkfs, 2);
+    stop_with_busy_filesystem(&rig, rig.host(1, AGENT, RUNS), mkfs, 2);
 }
 
 /// A host that sees a directory in place of `/sys/class`. Its fence agent never confirms.
-fn host(stage: &Stage) -> Mount {
+fn host(rig: &DiskRig) -> Node {
     let options = ["--fence", "agent:false", "--io-timeout-ms", "500"];
     let addr = free_addr();
     let own = ["run", "IMAGE", "--json", "--server-addr", &addr];
-    let mut inner = stage
-        .bench
+    let mut inner = rig
+        .fixture
         .command(&[&own, &options[..], &["--", "sh", "-c", RUNS]].concat());
-    inner.env("W", stage.path("witness"));
-    start_with_fake(&stage.path("class"), "/sys/class", &inner)
+    inner.env("W", rig.path("witness"));
+    start_with_fake(&rig.path("class"), "/sys/class", &inner)
 }
 
-fn pretend(stage: &Stage, file: &str, text: &str) {
-    let path = Path::new(&stage.path("class")).join(file);
+fn write_fake(rig: &DiskRig, file: &str, text: &str) {
+    let path = Path::new(&rig.path("class")).join(file);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
 }
 
 /// Fakes an iSCSI session, and returns its target.
-fn log_in(stage: &Stage) -> TcpListener {
+fn log_in(rig: &DiskRig) -> TcpListener {
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = target.local_addr().unwrap().port().to_string();
-    pretend(stage, "iscsi_connection/connection1:0/persistent_port", &port);
-    pretend(stage, "iscsi_connection/connection1:0/state", "up");
+    write_fake(rig, "iscsi_connection/connection1:0/persistent_port", &port);
+    write_fake(rig, "iscsi_connection/connection1:0/state", "up");
     target
 }
 
@@ -337,7 +340,7 @@ fn failed_connection(to: &TcpListener) -> TcpStream {
     socket
 }
 
-fn assert_left(mut host: Mount, words: &str) {
+fn assert_left(mut host: Node, words: &str) {
     host.signal(Signal::TERM);
     let gone = host.wait("program_gone");
     assert!(
@@ -349,14 +352,14 @@ fn assert_left(mut host: Mount, words: &str) {
 #[test]
 #[ignore = "needs root"]
 fn logged_out_iscsi_socket_prevents_clean_stop() {
-    let Some(stage) = Stage::new("a session that was logged out") else {
+    let Some(rig) = DiskRig::new("a session that was logged out") else {
         return;
     };
-    let target = log_in(&stage);
-    let host = host(&stage);
-    stage.wait_for("runs");
+    let target = log_in(&rig);
+    let host = host(&rig);
+    rig.wait_for("runs");
     let _socket = failed_connection(&target);
-    fs::remove_dir_all(stage.path("class/iscsi_connection/connection1:0")).unwrap();
+    fs::remove_dir_all(rig.path("class/iscsi_connection/connection1:0")).unwrap();
     assert_left(host, "a failed iSCSI connection");
 }
 
@@ -366,18 +369,18 @@ fn logged_out_iscsi_socket_prevents_clean_stop() {
 fn clean_stop_requires_all_written_paths_to_be_up() {
     let session = "session1/iscsi_session/session1/state";
     for (state, writes, is_clean) in [("LOGGED_IN", 1, true), ("FREE", 0, true), ("FREE", 1, false)] {
-        let Some(stage) = Stage::new("a lost path") else {
+        let Some(rig) = DiskRig::new("a lost path") else {
             return;
         };
-        pretend(&stage, session, "LOGGED_IN");
-        pretend(&stage, "session1/sdz/stat", &format!("0 0 0 0 {writes}"));
-        let devices = stage.path("devices");
+        write_fake(&rig, session, "LOGGED_IN");
+        write_fake(&rig, "session1/sdz/stat", &format!("0 0 0 0 {writes}"));
+        let devices = rig.path("devices");
         fs::create_dir(&devices).unwrap();
-        symlink(stage.path("class/session1/sdz"), format!("{devices}/4000:0")).unwrap();
-        let mut host = start_with_fake(&devices, "/sys/dev/block", &stage.command(1, AGENT, RUNS));
-        stage.wait_for("runs");
+        symlink(rig.path("class/session1/sdz"), format!("{devices}/4000:0")).unwrap();
+        let mut host = start_with_fake(&devices, "/sys/dev/block", &rig.command(1, AGENT, RUNS));
+        rig.wait_for("runs");
 
-        pretend(&stage, session, state);
+        write_fake(&rig, session, state);
         host.signal(Signal::TERM);
         let gone = host.wait("program_gone").to_string();
         assert_eq!(
@@ -385,19 +388,19 @@ fn clean_stop_requires_all_written_paths_to_be_up() {
             !is_clean,
             "{gone}"
         );
-        assert_eq!(host.end().code(), Some(if is_clean { 0 } else { 5 }));
+        assert_eq!(host.wait_exit().code(), Some(if is_clean { 0 } else { 5 }));
     }
 }
 
 #[test]
 #[ignore = "needs root"]
 fn unsent_nbd_data_prevents_clean_stop() {
-    let Some(stage) = Stage::new("a socket of NBD") else {
+    let Some(rig) = DiskRig::new("a socket of NBD") else {
         return;
     };
-    pretend(&stage, "block/nbd0/stat", "4 0 32 1");
-    let host = host(&stage);
-    stage.wait_for("runs");
+    write_fake(&rig, "block/nbd0/stat", "4 0 32 1");
+    let host = host(&rig);
+    rig.wait_for("runs");
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let _socket = failed_connection(&server);
     assert_left(host, "an NBD write");
@@ -406,16 +409,16 @@ fn unsent_nbd_data_prevents_clean_stop() {
 /// The mount ends by this signal while a socket holds a write. The next mount of the same host must
 /// wait for that socket, and no longer.
 fn restart_while_a_socket_holds_a_write(signal: Signal) {
-    let Some(stage) = Stage::new("a socket that outlives a mount") else {
+    let Some(rig) = DiskRig::new("a socket that outlives a mount") else {
         return;
     };
-    let target = log_in(&stage);
-    let mut first = host(&stage);
-    stage.wait_for("runs");
+    let target = log_in(&rig);
+    let mut first = host(&rig);
+    rig.wait_for("runs");
     let socket = failed_connection(&target);
     first.signal(signal);
-    first.end();
-    let mut again = host(&stage);
+    first.wait_exit();
+    let mut again = host(&rig);
     let report = again.wait("fence_report");
     assert_eq!(report["victim_rid"], json!(first.rid()));
     assert!(

@@ -1,4 +1,4 @@
-//! A false server knows the volume's key, and takes the address of a dead leader. It claims to be
+//! An impostor knows the volume's key, and takes the address of a dead leader. It claims to be
 //! that leader, or to have been elected in an absurd term.
 
 use std::io::{ErrorKind, Read, Write};
@@ -28,11 +28,11 @@ use rustix::process::{Signal, kill_process};
 
 use crate::common::support::{leader, voters, without};
 
-type FalseServer = (Server<HeapMemory, NoService>, SuperWriter);
+type ImpostorLeader = (Server<HeapMemory, NoService>, SuperWriter);
 
 /// A server as any host of the cluster could run it, with a ballot that nobody elected. It reads
 /// the device, but writes nothing.
-fn false_server(volume: &Volume, image: &[u8], absurd: bool) -> FalseServer {
+fn impostor_leader(volume: &Volume, image: &[u8], absurd: bool) -> ImpostorLeader {
     let elected = Ballot {
         term: Term(TERM_MAX - 1),
         rid: Rid::new(666).expect("not 0"),
@@ -73,7 +73,7 @@ fn false_server(volume: &Volume, image: &[u8], absurd: bool) -> FalseServer {
 
 /// Serves one connection until it ends, or until the test is over.
 fn serve(
-    (mut server, mut writer): FalseServer,
+    (mut server, mut writer): ImpostorLeader,
     mut stream: TcpStream,
     over: &AtomicBool,
 ) -> std::io::Result<()> {
@@ -111,15 +111,15 @@ fn impersonate(
     listener: &TcpListener,
     (volume, bytes): (&Volume, &[u8]),
     over: &AtomicBool,
-    came: &AtomicU32,
+    connections: &AtomicU32,
 ) {
     thread::scope(|scope| {
         loop {
             let is_over = over.load(Ordering::Relaxed);
             match listener.accept() {
                 Ok((stream, _)) => {
-                    let absurd = came.fetch_add(1, Ordering::Relaxed) % 2 == 1;
-                    let server = false_server(volume, bytes, absurd);
+                    let absurd = connections.fetch_add(1, Ordering::Relaxed) % 2 == 1;
+                    let server = impostor_leader(volume, bytes, absurd);
                     scope.spawn(move || drop(serve(server, stream, over)));
                 }
                 Err(_) if is_over => return,
@@ -139,9 +139,9 @@ fn impostor_at_dead_leaders_address_does_not_block_election() -> Result<()> {
         .ok_or_else(|| Failure::new("no server"))?;
     let io = |error: std::io::Error| Failure::new(error.to_string());
     let from = cluster.log().mark();
-    let (over, came) = (AtomicBool::new(false), AtomicU32::new(0));
+    let (over, connections) = (AtomicBool::new(false), AtomicU32::new(0));
     let others = without(&ids, first);
-    // The voters are frozen until the false server listens. Otherwise they could elect another one
+    // The voters are frozen until the impostor listens. Otherwise they could elect another one
     // first.
     for &other in &others {
         cluster.get_mut(other).freeze()?;
@@ -162,13 +162,13 @@ fn impostor_at_dead_leaders_address_does_not_block_election() -> Result<()> {
         cluster.get_mut(other).thaw()?;
     }
     let taken_over = thread::scope(|scope| {
-        scope.spawn(|| impersonate(&listener, (&volume, &bytes), &over, &came));
+        scope.spawn(|| impersonate(&listener, (&volume, &bytes), &over, &connections));
         let taken_over = cluster.wait_connected(&others, from);
         over.store(true, Ordering::Relaxed);
         taken_over
     });
     taken_over?;
-    ensure(came.load(Ordering::Relaxed) > 0, || {
+    ensure(connections.load(Ordering::Relaxed) > 0, || {
         "nobody came to it".to_owned()
     })?;
     // Voters that have heard of the absurd term must still trust the real server.

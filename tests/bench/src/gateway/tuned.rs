@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::requests;
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::gateways::Fault;
 
 use super::figure::{Column, Figure, rows};
 use super::pauses;
@@ -18,10 +18,10 @@ use crate::peers::{Etcd, etcd_version};
 const SILENCE_MS: &str = "50";
 
 /// A longer wait would round etcd's failover time up.
-const HASTE: Duration = Duration::from_millis(25);
+const RETRY_TIMEOUT: Duration = Duration::from_millis(25);
 
 /// A thawed voter mistakes its freeze for disk latency, and stretches its timeouts for 20 s.
-const REST: Duration = Duration::from_secs(17);
+const ROUND_PAUSE: Duration = Duration::from_secs(17);
 
 /// Both systems get the same offered load, so neither starves the other of CPU.
 const PUT_INTERVAL: Duration = Duration::from_millis(10);
@@ -53,8 +53,12 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
             puts[at].to_string(),
         ));
     }
-    for ((system, column), rest) in systems.iter_mut().zip(&mut columns).zip([REST, Duration::ZERO]) {
-        let measured = pauses::measure_with(system, Fault::Freeze, bench.rounds(), HASTE, rest);
+    for ((system, column), rest) in systems
+        .iter_mut()
+        .zip(&mut columns)
+        .zip([ROUND_PAUSE, Duration::ZERO])
+    {
+        let measured = pauses::measure_with(system, Fault::Freeze, bench.rounds(), RETRY_TIMEOUT, rest);
         column.extend(
             bench
                 .report
@@ -63,7 +67,7 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
         );
     }
     let text = format!(
-        "Two hosts without a fence and with `--silence-ms {SILENCE_MS}`, beside three members of etcd {} with a\n\
+        "Two hosts without a fence and with `--silence-ms {SILENCE_MS}`, and three members of etcd {} with a\n\
          heartbeat of 10 ms and an election timeout of 100 ms. Both run at the same time. Times are in ms.",
         etcd_version()
     );

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use ostrakon_harness::bench::{Bench, Mount, free_addr};
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::processes::Wrapper;
 use ostrakon_harness::skipped;
 use rustix::process::Signal;
@@ -11,20 +11,20 @@ use serde_json::json;
 
 /// A host with its own mounts and addresses. Its directory has a device `disk` and a mount point `data`.
 struct Host {
-    bench: Bench,
+    fixture: Fixture,
     /// Keeps the namespaces until its input is closed.
     keeper: Child,
 }
 
 impl Host {
     fn new(test: &str) -> Option<Self> {
-        let bench = Bench::on_disk().with_image("1");
+        let fixture = Fixture::on_disk().with_image("1");
         let script = "exec unshare --mount --net sh -ec 'ip link set lo up; mkfs.ext4 -q image.ext4 16M >&2; \
                       mkdir data; loop=$(losetup --find --show image.ext4); ln -s $loop disk; \
                       echo ready; cat'";
         let mut keeper = Command::new("sh")
             .args(["-c", script])
-            .current_dir(bench.image().parent().unwrap())
+            .current_dir(fixture.image().parent().unwrap())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -33,7 +33,7 @@ impl Host {
         if ready.is_none() {
             skipped::note(test, "no namespaces or no loop devices, which take root");
         }
-        ready.and(Some(Self { bench, keeper }))
+        ready.and(Some(Self { fixture, keeper }))
     }
 
     fn shell(&self, script: &str) -> Command {
@@ -45,7 +45,7 @@ impl Host {
 
     /// The command of a voter, whose process first runs the script `before`.
     fn command(&self, before: &str, verb: &str) -> Command {
-        let voter = self.bench.command(&[verb, "IMAGE", "--json"]);
+        let voter = self.fixture.command(&[verb, "IMAGE", "--json"]);
         let mut shell = self.shell(&format!("{before}\nexec \"$@\""));
         shell
             .wrap(&voter)
@@ -58,10 +58,10 @@ impl Host {
         assert!(self.shell(&script).status().unwrap().success(), "no file {name}");
     }
 
-    fn voter(&self, before: &str, elected: &str, deposed: &str) -> Mount {
+    fn voter(&self, before: &str, elected: &str, deposed: &str) -> Node {
         let mut voter = self.command(before, "mount");
         voter.args(["--on-elected", elected, "--on-deposed", deposed]);
-        Mount::start(voter)
+        Node::start(voter)
     }
 }
 
@@ -70,7 +70,7 @@ impl Drop for Host {
         let _ = self.keeper.wait();
         // From outside, because a test may have made the device unusable in its namespace.
         let detach = "losetup --associated \"$0\" --noheadings --output NAME | xargs -r losetup --detach";
-        let image = self.bench.image().with_file_name("image.ext4");
+        let image = self.fixture.image().with_file_name("image.ext4");
         let _ = Command::new("sh").args(["-c", detach]).arg(image).status();
     }
 }
@@ -82,14 +82,14 @@ fn must_be_undone(elected: &str, undo: &str, named: &str) {
         let mut first = host.voter("", elected, "true");
         assert_eq!(first.wait("hook")["error"], json!(null));
         first.signal(signal);
-        assert_eq!(first.end().code(), (signal == Signal::TERM).then_some(5));
+        assert_eq!(first.wait_exit().code(), (signal == Signal::TERM).then_some(5));
         let mut again = host.voter("", elected, "true");
         let report = again.wait("fence_report");
         assert!(report["failures"].to_string().contains(named), "{report}");
         assert!(host.shell(undo).status().unwrap().success());
         assert_eq!(again.wait("hook")["error"], json!(null));
         assert!(host.shell(undo).status().unwrap().success());
-        again.expect_unchallenged_end();
+        again.expect_clean_stop();
     }
 }
 
@@ -125,7 +125,7 @@ fn leftover_address_of_killed_program_blocks_serving() {
             "-c",
             program,
         ]);
-        Mount::start_run(run)
+        Node::start_run(run)
     };
     let first = start("ip address add 10.9.8.7/32 dev lo; touch added; exec sleep 300");
     host.await_file("added");
@@ -153,7 +153,7 @@ fn hidden_disk_writer_prevents_clean_stop() {
         };
         let mut voter = host.command("", "mount");
         voter.args(["--disk", "disk", "--on-elected", "true", "--on-deposed", "true"]);
-        let mut voter = Mount::start(voter);
+        let mut voter = Node::start(voter);
         voter.wait("hook");
         let script = format!(
             "import ctypes, os, threading, time; libc = ctypes.CDLL(None); disk = os.open('disk', os.O_RDWR); \
@@ -162,7 +162,7 @@ fn hidden_disk_writer_prevents_clean_stop() {
         let mut writer = host.shell("exec python3 -c \"$1\"").arg(script).spawn().unwrap();
         host.await_file("hidden");
         voter.signal(Signal::TERM);
-        let (hook, code) = (voter.wait("hook"), voter.end().code());
+        let (hook, code) = (voter.wait("hook"), voter.wait_exit().code());
         writer.kill().unwrap();
         writer.wait().unwrap();
         assert!(
@@ -184,29 +184,36 @@ fn host_mount_of_data_disk_prevents_clean_stop() {
         };
         let mut run = host.command("", "run");
         run.args(["--disk", "disk", "--", "sleep", "300"]);
-        let mut run = Mount::start_run(run);
+        let mut run = Node::start_run(run);
         run.wait("program_started");
         assert!(host.shell(mount).status().unwrap().success());
         run.signal(Signal::TERM);
-        assert_eq!(run.end().code(), Some(5), "{mount}");
+        assert_eq!(run.wait_exit().code(), Some(5), "{mount}");
     }
 }
 
-/// The kernel and lvmpolld go on with the move, although nothing is mounted or open.
+/// The kernel and lvmpolld continue with the move, although nothing is mounted or open.
 #[test]
 #[ignore = "needs root"]
 fn active_pvmove_prevents_clean_stop() {
     let Some(host) = Host::new("a pvmove") else { return };
-    let pretend = "holders=/sys/block/$(basename $(readlink disk))/holders; mount -t tmpfs none $holders && \
+    let write_fake = "holders=/sys/block/$(basename $(readlink disk))/holders; mount -t tmpfs none $holders && \
                    mkdir -p $holders/dm-9/dm && echo vg-pvmove0 >$holders/dm-9/dm/name";
     let mut voter = host.command("", "mount");
-    voter.args(["--disk", "disk", "--on-elected", pretend, "--on-deposed", "true"]);
-    let mut voter = Mount::start(voter);
+    voter.args([
+        "--disk",
+        "disk",
+        "--on-elected",
+        write_fake,
+        "--on-deposed",
+        "true",
+    ]);
+    let mut voter = Node::start(voter);
     voter.wait("hook");
     voter.signal(Signal::TERM);
     let hook = voter.wait("hook");
     assert!(hook["error"].to_string().contains("dm-9 is an active"), "{hook}");
-    assert_eq!(voter.end().code(), Some(5));
+    assert_eq!(voter.wait_exit().code(), Some(5));
 }
 
 /// udev removes the links of a disk that has lost its path.
@@ -218,13 +225,13 @@ fn data_disk_is_checked_after_its_symlink_vanishes() {
     };
     let mut voter = host.command("", "mount");
     voter.args(["--disk", "disk", "--on-elected", "true", "--on-deposed", "true"]);
-    let mut voter = Mount::start(voter);
+    let mut voter = Node::start(voter);
     voter.wait("hook");
     assert!(host.shell("mount disk data; rm disk").status().unwrap().success());
     voter.signal(Signal::TERM);
     let hook = voter.wait("hook");
     assert!(hook["error"].to_string().contains("is still in use"), "{hook}");
-    assert_eq!(voter.end().code(), Some(5));
+    assert_eq!(voter.wait_exit().code(), Some(5));
 }
 
 /// No event tells udev that the path is back, so the link would stay away until a reboot.
@@ -237,7 +244,7 @@ fn missing_disk_symlink_triggers_udev() {
     let start = |before| {
         let mut voter = host.command(before, "mount");
         voter.args(["--disk", "disk"]);
-        Mount::start(voter).wait("started");
+        Node::start(voter).wait("started");
     };
     start("");
     start(
@@ -256,9 +263,9 @@ fn warns_when_writer_scan_lacks_privileges() {
         let before = format!("exec 2>said; set -- setpriv --bounding-set={bounding} \"$@\"");
         let mut voter = host.command(&before, "mount");
         voter.args(["--disk", "disk", "--on-deposed", "true"]);
-        Mount::start(voter).wait("started");
-        let said = host.shell("grep -q CAP_SYS_PTRACE said").status();
-        assert_eq!(said.unwrap().success(), warns, "{bounding}");
+        Node::start(voter).wait("started");
+        let printed = host.shell("grep -q CAP_SYS_PTRACE said").status();
+        assert_eq!(printed.unwrap().success(), warns, "{bounding}");
     }
 }
 
@@ -273,7 +280,7 @@ fn filesystem_that_cannot_write_may_stay_mounted() {
         let mut voter = host.voter(forge, &elected, "true");
         assert_eq!(voter.wait("hook")["error"], json!(null));
         voter.signal(Signal::TERM);
-        assert_eq!(voter.end().code(), Some(code), "{kind}");
+        assert_eq!(voter.wait_exit().code(), Some(code), "{kind}");
     }
 }
 
@@ -286,7 +293,7 @@ fn must_be_written(test: &str, forge: &str) {
     let before = format!("mount disk data; {forge}");
     let mut voter = host.voter(&before, "echo the last write >data/file", "true");
     assert_eq!(voter.wait("hook")["error"], json!(null));
-    voter.expect_unchallenged_end();
+    voter.expect_clean_stop();
     let found = host.shell("grep -q 'the last write' image.ext4").status();
     assert!(found.unwrap().success(), "the write is still in the cache");
 }
@@ -327,7 +334,7 @@ fn unresponsive_file_server_prevents_clean_stop() {
         }
         let mut run = host.command(&format!("{DEAD_SHARE}; {by_host}"), "run");
         run.args(["--on-exit", "leave", "--", "sh", "-c", &by_program]);
-        found.push(Mount::start_run(run).end().code());
+        found.push(Node::start_run(run).wait_exit().code());
     }
     assert_eq!(found, [Some(5); 2]);
 }
@@ -352,7 +359,7 @@ fn file_server_error_prevents_clean_stop() {
     let mut voter = host.voter(&share, "true", "true");
     voter.wait("hook");
     voter.signal(Signal::TERM);
-    assert_eq!(voter.end().code(), Some(5));
+    assert_eq!(voter.wait_exit().code(), Some(5));
 }
 
 #[test]
@@ -363,7 +370,7 @@ fn share_that_is_hidden_from_the_service_is_not_checked() {
     };
     let mut voter = host.voter(&format!("{share}; mount -t tmpfs x $PWD"), "true", "true");
     voter.wait("hook");
-    voter.expect_unchallenged_end();
+    voter.expect_clean_stop();
 }
 
 #[test]
@@ -375,13 +382,13 @@ fn share_delays_takeover_only_if_dead_process_had_hooks() {
         };
         let mut first = host.command("", "mount");
         first.args(hooks);
-        let mut first = Mount::start(first);
+        let mut first = Node::start(first);
         first.wait("serving");
         first.signal(Signal::KILL);
-        first.end();
+        first.wait_exit();
         let mut second = host.command(&share, "mount");
         second.args(hooks);
-        let report = Mount::start(second).wait("fence_report");
+        let report = Node::start(second).wait("fence_report");
         let delays = report["failures"].to_string().contains("share is not flushed");
         assert_eq!(delays, !hooks.is_empty(), "{report}");
     }
@@ -414,7 +421,7 @@ fn clean_stop_waits_for_failed_write_after_disk_error() {
         let program = format!("{error}; sleep {age_s}; kill $$");
         let mut run = host.command(&scsi_disk(sectors), "run");
         run.args(["--on-exit", "leave", "--", "sh", "-c", &program]);
-        let mut run = Mount::start_run(run);
+        let mut run = Node::start_run(run);
         let [started, gone] =
             ["program_started", "program_gone"].map(|event| run.wait(event)["at_ms"].as_u64().unwrap());
         let took_ms = gone - started;
@@ -431,9 +438,13 @@ fn write_that_fails_during_on_deposed_delays_the_clean_stop() {
     };
     let mut voter = host.voter(&scsi_disk(8), "true", &format!("sleep 6.5; {DISK_ERROR}"));
     voter.wait("hook");
-    let begun = std::time::Instant::now();
-    voter.expect_unchallenged_end();
-    assert!(begun.elapsed().as_millis() >= 10_500, "{:?}", begun.elapsed());
+    let started_at = std::time::Instant::now();
+    voter.expect_clean_stop();
+    assert!(
+        started_at.elapsed().as_millis() >= 10_500,
+        "{:?}",
+        started_at.elapsed()
+    );
 }
 
 /// Some parents pass this on. Each agent and hook would then seem to fail.
@@ -458,8 +469,8 @@ fn voter_with_hooks_is_rejected_if_list_of_block_devices_is_hidden() {
         return;
     };
     let hide = "mount -t tmpfs none /sys/dev/block";
-    assert_eq!(host.voter(hide, "true", "true").end().code(), Some(3));
-    Mount::start(host.command("", "mount")).wait("serving");
+    assert_eq!(host.voter(hide, "true", "true").wait_exit().code(), Some(3));
+    Node::start(host.command("", "mount")).wait("serving");
 }
 
 /// A container may have a node for a disk, and none for a mounted partition of it.
@@ -472,10 +483,10 @@ fn unopenable_data_disk_prevents_clean_stop() {
     let mut voter = host.command("", "mount");
     voter.args(["--disk", "disk", "--on-elected", "true", "--on-deposed"]);
     voter.arg("mount --bind -o nodev $(readlink disk) $(readlink disk)");
-    let mut voter = Mount::start(voter);
+    let mut voter = Node::start(voter);
     voter.wait("hook");
     voter.signal(Signal::TERM);
     let error = voter.wait("hook")["error"].to_string();
     assert!(error.contains("cannot inspect"), "{error}");
-    assert_eq!(voter.end().code(), Some(5));
+    assert_eq!(voter.wait_exit().code(), Some(5));
 }

@@ -8,7 +8,7 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::{processes, skipped};
 
 use super::{Running, Site, until, words};
-use ostrakon_harness::bench::free_addr;
+use ostrakon_harness::fixture::free_addr;
 
 pub(super) fn lines(keys: usize, value_bytes: usize) -> String {
     (0..keys)
@@ -25,10 +25,10 @@ fn corrupt_leaf_is_shown_and_repaired() {
             .status
             .success()
     );
-    site.says(0, "kv verify IMAGE");
-    site.leader.expect_unchallenged_end();
+    site.stdout(0, "kv verify IMAGE");
+    site.leader.expect_clean_stop();
     // The quick check of `status` does not reach this leaf.
-    let mut bytes = fs::read(site.bench.image()).unwrap();
+    let mut bytes = fs::read(site.fixture.image()).unwrap();
     let has_key = |block: &&mut [u8]| {
         block[10] == 10 && block[68] == 0 && block.windows(8).any(|row| row == b"\x02k000900")
     };
@@ -36,44 +36,46 @@ fn corrupt_leaf_is_shown_and_repaired() {
         .chunks_mut(4096)
         .filter(has_key)
         .for_each(|block| block[100] ^= 1);
-    fs::write(site.bench.image(), bytes).unwrap();
-    assert!(!site.says(0, "status IMAGE").contains("damaged"));
+    fs::write(site.fixture.image(), bytes).unwrap();
+    assert!(!site.stdout(0, "status IMAGE").contains("damaged"));
 
-    let metrics = site.bench.image().with_file_name("metrics");
-    site.leader = site.bench.voter(&["--metrics-file", metrics.to_str().unwrap()]);
+    let metrics = site.fixture.image().with_file_name("metrics");
+    site.leader = site.fixture.voter(&["--metrics-file", metrics.to_str().unwrap()]);
     assert_eq!(
         site.leader.wait("store_ready")["records"],
         0,
         "a clean stop leaves no log"
     );
-    site.complains(1, "kv put IMAGE k000900 again", "kv repair");
-    until("the status", || site.says(0, "status IMAGE").contains("damaged"));
+    site.expect_error(1, "kv put IMAGE k000900 again", "kv repair");
+    until("the status", || {
+        site.stdout(0, "status IMAGE").contains("damaged")
+    });
     let is_set = |line: &str| line.starts_with("ostrakon_store_damaged") && line.ends_with(" 1");
     until("the metric", || {
         fs::read_to_string(&metrics).unwrap().lines().any(is_set)
     });
-    assert!(site.says(1, "kv verify IMAGE").contains("excluding \"k0009"));
-    site.leader.expect_unchallenged_end();
+    assert!(site.stdout(1, "kv verify IMAGE").contains("excluding \"k0009"));
+    site.leader.expect_clean_stop();
 
-    assert!(site.says(10, "kv repair IMAGE").contains("excluding \"k0009"));
-    assert!(!site.says(0, "status IMAGE").contains("damaged"));
-    site.leader = site.bench.voter(&[]);
+    assert!(site.stdout(10, "kv repair IMAGE").contains("excluding \"k0009"));
+    assert!(!site.stdout(0, "status IMAGE").contains("damaged"));
+    site.leader = site.fixture.voter(&[]);
     let left: u32 = site
-        .says(0, "kv get IMAGE k --prefix --count")
+        .stdout(0, "kv get IMAGE k --prefix --count")
         .trim()
         .parse()
         .unwrap();
     assert!((989..1000).contains(&left), "{left}");
-    site.says(0, "kv put IMAGE k000900 again");
-    site.complains(3, "kv watch IMAGE k000900 --from 3", "compacted");
-    site.says(0, "kv verify IMAGE");
+    site.stdout(0, "kv put IMAGE k000900 again");
+    site.expect_error(3, "kv watch IMAGE k000900 --from 3", "compacted");
+    site.stdout(0, "kv verify IMAGE");
 }
 
 #[test]
 fn restored_store_never_reuses_revisions_or_ids() {
     let mut old = Site::of_size("4M");
     for _ in 0..2 {
-        let export = old.says(0, "kv export IMAGE");
+        let export = old.stdout(0, "kv export IMAGE");
         let numbers = |site: &Site| {
             [
                 site.connect().put(b"k", b"").unwrap(),
@@ -97,7 +99,7 @@ fn restored_store_never_reuses_revisions_or_ids() {
                 .zip(before)
                 .all(|(&now, before)| now > before)
         );
-        new.complains(3, &format!("kv watch IMAGE k --from {}", before[0]), "compacted");
+        new.expect_error(3, &format!("kv watch IMAGE k --from {}", before[0]), "compacted");
         old = new;
     }
 }
@@ -111,17 +113,17 @@ fn image_is_preallocated_and_full_filesystem_is_reported() {
         "$0" kv put fs/v first one; cat /dev/zero >fs/filler
         timeout 60 "$0" kv put fs/v second two 2>&1; kill -9 $!"#;
     let site = Site::of_size("4M");
-    assert!(fs::metadata(site.bench.image()).unwrap().blocks() * 512 > 4_000_000);
+    assert!(fs::metadata(site.fixture.image()).unwrap().blocks() * 512 > 4_000_000);
     if let Err(why) = processes::run("unshare", &["-rm", "true"]) {
         return skipped::note("a full filesystem", &why.to_string());
     }
-    let (mut command, folder) = (Command::new("unshare"), site.bench.image().with_file_name(""));
+    let (mut command, dir) = (Command::new("unshare"), site.fixture.image().with_file_name(""));
     command
         .args(["-rm", "sh", "-c", SCRIPT])
         .arg(binary_under_test())
         .arg(free_addr());
-    let said = processes::output(command.env("OSTRAKON_RUNTIME_DIR", &folder).current_dir(&folder)).unwrap();
-    assert!(said.contains("the image's filesystem is full"), "{said}");
+    let printed = processes::output(command.env("OSTRAKON_RUNTIME_DIR", &dir).current_dir(&dir)).unwrap();
+    assert!(printed.contains("the image's filesystem is full"), "{printed}");
 }
 
 /// The test must see the lease within a second of its renewal.
@@ -132,31 +134,31 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn lease_with_chosen_id_is_kept_alive_until_revoked() {
         let site = Site::of_size("4M");
-        assert_eq!(site.says(0, "kv lease grant IMAGE 8s --id cafe"), "cafe\n");
+        assert_eq!(site.stdout(0, "kv lease grant IMAGE 8s --id cafe"), "cafe\n");
         let mut keeper = Running::start(
             &mut site
-                .bench
+                .fixture
                 .command(&words("kv lease keep-alive IMAGE cafe --until-ended")),
         );
-        site.complains(3, "kv lease grant IMAGE 1h --id cafe", "exists");
-        site.complains(2, "kv lease grant IMAGE 10M", "10m");
-        site.says(0, "kv put IMAGE job 1 --lease cafe");
-        assert_eq!(site.says(0, "kv lease keys IMAGE cafe"), "job\n");
+        site.expect_error(3, "kv lease grant IMAGE 1h --id cafe", "exists");
+        site.expect_error(2, "kv lease grant IMAGE 10M", "10m");
+        site.stdout(0, "kv put IMAGE job 1 --lease cafe");
+        assert_eq!(site.stdout(0, "kv lease keys IMAGE cafe"), "job\n");
         let left_ms = || {
-            site.bench.json(&words("kv lease list IMAGE --json"))["left_ms"]
+            site.fixture.json(&words("kv lease list IMAGE --json"))["left_ms"]
                 .as_u64()
                 .unwrap()
         };
         until("a second has passed", || left_ms() < 7000);
         until("the next keep-alive", || left_ms() > 7000);
-        site.says(0, "kv lease revoke IMAGE cafe");
-        assert_eq!(keeper.end(), Some(3));
-        site.complains(
+        site.stdout(0, "kv lease revoke IMAGE cafe");
+        assert_eq!(keeper.wait_exit(), Some(3));
+        site.expect_error(
             2,
             &format!("kv get IMAGE {}", "k".repeat(4097)),
             "4097 bytes, expected at most 4096",
         );
-        site.complains(
+        site.expect_error(
             2,
             &format!("kv txn IMAGE{}", " --else get k".repeat(1025)),
             "--else 1025 times",
@@ -180,7 +182,7 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn import_either_fits_or_is_rejected_up_front() {
+    fn import_either_fits_or_is_rejected_up_gateway() {
         for value_bytes in [250, 1000, 20_000] {
             let site = Site::of_size("4M");
             let room = site.connect().usage().unwrap().used_bytes_max;
@@ -192,14 +194,14 @@ mod slow {
                 == Some(3)
             {
                 assert_eq!(
-                    site.says(0, "kv get IMAGE k --prefix --count"),
+                    site.stdout(0, "kv get IMAGE k --prefix --count"),
                     "0\n",
                     "{keys} of {value_bytes}"
                 );
                 keys -= keys.div_ceil(40);
             }
             assert_eq!(
-                site.says(0, "kv get IMAGE k --prefix --count"),
+                site.stdout(0, "kv get IMAGE k --prefix --count"),
                 format!("{keys}\n")
             );
             assert!(site.connect().usage().unwrap().used_bytes > room * 8 / 10);

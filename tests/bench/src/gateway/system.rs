@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::{Fault, Fronts, Role};
+use ostrakon_harness::gateways::{Fault, Gateways, Role};
 use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::processes::{children, output};
 
@@ -13,7 +13,7 @@ use crate::Bench;
 use crate::idle::cpu_and_memory;
 use crate::peers::{Etcd, EtcdOptions, fill, until};
 
-const FRONT_HOSTS: usize = 2;
+const GATEWAY_HOSTS: usize = 2;
 
 /// A seat that was killed leads again after W, and a thawed one when it has noticed its successor.
 const SEAT_PAUSE: Duration = Duration::from_millis(4500);
@@ -42,8 +42,8 @@ impl Setup {
 }
 
 pub(super) enum System {
-    Fronts(Fronts),
-    Copies(Mirrored),
+    Gateways(Gateways),
+    Replicas(Mirrored),
     Etcd(Etcd),
 }
 
@@ -72,7 +72,7 @@ impl System {
         };
         match setup {
             Setup::OneDisk => Self::one_disk(bench, &options),
-            Setup::Replicas => Self::replicas(bench, options.join(" ")).map(Self::Copies),
+            Setup::Replicas => Self::replicas(bench, options.join(" ")).map(Self::Replicas),
             Setup::OneMember => etcd(1).map(Self::Etcd),
             Setup::ThreeMembers => etcd(3).map(Self::Etcd),
         }
@@ -85,41 +85,41 @@ impl System {
         fill(cluster.image(), STORE_MIB)?;
         let mut format = cluster.tool().command(&["format", "--store", "--quorum-count=1"]);
         output(format.arg("--no-fence").arg(cluster.image()))?;
-        let mut fronts = Fronts::with_seats(cluster);
-        for _ in 0..FRONT_HOSTS {
-            fronts.add(Role::Both, arguments)?;
+        let mut gateways = Gateways::with_seats(cluster);
+        for _ in 0..GATEWAY_HOSTS {
+            gateways.add(Role::Both, arguments)?;
         }
-        Ok(Self::Fronts(fronts))
+        Ok(Self::Gateways(gateways))
     }
 
     fn replicas(bench: &Bench, options: String) -> Result<Mirrored> {
         let mut hosts = Mirrored::new(&bench.binary, None)?;
         hosts.options = options;
-        (0..FRONT_HOSTS).try_for_each(|host| fill(&hosts.path(host, Device::Copy), STORE_MIB))?;
+        (0..GATEWAY_HOSTS).try_for_each(|host| fill(&hosts.path(host, Device::Copy), STORE_MIB))?;
         hosts.run(0, "mirror create WITNESS --copy COPY")?;
-        (0..FRONT_HOSTS).try_for_each(|host| hosts.boot(host))?;
-        hosts.wait_for_two_copies().map(|_| hosts)
+        (0..GATEWAY_HOSTS).try_for_each(|host| hosts.boot(host))?;
+        hosts.wait_until_in_sync().map(|_| hosts)
     }
 
     pub(super) fn hosts(&self) -> usize {
         match self {
-            Self::Fronts(_) | Self::Copies(_) => FRONT_HOSTS,
+            Self::Gateways(_) | Self::Replicas(_) => GATEWAY_HOSTS,
             Self::Etcd(etcd) => etcd.members.len(),
         }
     }
 
     pub(super) fn addr(&self, host: usize) -> SocketAddr {
         match self {
-            Self::Fronts(fronts) => fronts.addr(host),
-            Self::Copies(hosts) => hosts.addr(host),
+            Self::Gateways(gateways) => gateways.addr(host),
+            Self::Replicas(hosts) => hosts.addr(host),
             Self::Etcd(etcd) => etcd.addrs[host],
         }
     }
 
     pub(super) fn leader(&self) -> Result<usize> {
         match self {
-            Self::Fronts(fronts) => fronts.leader(),
-            Self::Copies(hosts) => hosts.wait_for_two_copies(),
+            Self::Gateways(gateways) => gateways.leader(),
+            Self::Replicas(hosts) => hosts.wait_until_in_sync(),
             Self::Etcd(etcd) => until("etcd to have a leader", || etcd.leader()),
         }
     }
@@ -127,18 +127,18 @@ impl System {
     /// The leader's term. Each election raises it.
     pub(super) fn term(&self) -> Result<u64> {
         until("a leader's term", || match self {
-            Self::Fronts(Fronts { cluster, .. }) | Self::Copies(Mirrored { cluster, .. }) => {
+            Self::Gateways(Gateways { cluster, .. }) | Self::Replicas(Mirrored { cluster, .. }) => {
                 Some(cluster.status().ok()?.server?.term)
             }
             Self::Etcd(etcd) => etcd.term(),
         })
     }
 
-    pub(super) fn strike(&mut self, host: usize, fault: Fault) -> Result<()> {
+    pub(super) fn inject(&mut self, host: usize, fault: Fault) -> Result<()> {
         match (self, fault) {
-            (Self::Fronts(fronts), _) => fronts.strike(host, fault),
-            (Self::Copies(hosts), Fault::Kill) => hosts.kill(host),
-            (Self::Copies(hosts), Fault::Freeze) => hosts.process(host).freeze(),
+            (Self::Gateways(gateways), _) => gateways.inject(host, fault),
+            (Self::Replicas(hosts), Fault::Kill) => hosts.kill(host),
+            (Self::Replicas(hosts), Fault::Freeze) => hosts.process(host).freeze(),
             (Self::Etcd(etcd), Fault::Kill) => etcd.cluster.get_mut(etcd.members[host]).kill(),
             (Self::Etcd(etcd), Fault::Freeze) => etcd.cluster.get_mut(etcd.members[host]).freeze(),
         }
@@ -147,16 +147,16 @@ impl System {
     /// Restarts a host after a fault, and waits until it responds.
     pub(super) fn restart(&mut self, host: usize, fault: Fault) -> Result<()> {
         match self {
-            Self::Fronts(fronts) => {
+            Self::Gateways(gateways) => {
                 match fault {
-                    Fault::Kill => fronts.revive(host)?,
-                    Fault::Freeze => fronts.thaw(host)?,
+                    Fault::Kill => gateways.restart_after_fault(host)?,
+                    Fault::Freeze => gateways.thaw(host)?,
                 }
                 std::thread::sleep(SEAT_PAUSE);
                 Ok(())
             }
 
-            Self::Copies(hosts) => {
+            Self::Replicas(hosts) => {
                 match fault {
                     Fault::Kill => hosts.boot(host)?,
                     Fault::Freeze => hosts.process(host).thaw()?,
@@ -172,7 +172,7 @@ impl System {
     pub(super) fn import(&mut self, snapshot: &Path) -> Result<Duration> {
         let began: Instant = Instant::now();
         match self {
-            Self::Fronts(Fronts { cluster, .. }) | Self::Copies(Mirrored { cluster, .. }) => {
+            Self::Gateways(Gateways { cluster, .. }) | Self::Replicas(Mirrored { cluster, .. }) => {
                 output(
                     cluster
                         .tool()
@@ -189,8 +189,8 @@ impl System {
     /// The resident memory of all processes of a host.
     pub(super) fn memory_mib(&self, host: usize) -> f64 {
         family_mib(match self {
-            Self::Fronts(fronts) => fronts.cluster.get(fronts.mount(host)).pid(),
-            Self::Copies(hosts) => hosts.cluster.get(hosts.mount(host)).pid(),
+            Self::Gateways(gateways) => gateways.cluster.get(gateways.node(host)).pid(),
+            Self::Replicas(hosts) => hosts.cluster.get(hosts.node(host)).pid(),
             Self::Etcd(etcd) => etcd.cluster.get(etcd.members[host]).pid(),
         })
     }

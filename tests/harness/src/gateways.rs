@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::cluster::event::Kind;
 use crate::cluster::log::Mark;
-use crate::cluster::{Cluster, MountId, Options, PATIENCE};
+use crate::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use crate::failure::{Failure, Result};
 use crate::http;
 use crate::wait::retry;
@@ -16,7 +16,7 @@ pub enum Role {
     /// `ostrakon etcd` with a voter. Its gateway ends with the voter.
     Both,
     /// `ostrakon etcd` without a voter. It survives each failover.
-    Front,
+    Gateway,
     /// `ostrakon mount`.
     Voter,
 }
@@ -37,18 +37,18 @@ struct Host {
     /// A seat belongs to one address.
     seat_addr: Option<SocketAddr>,
     arguments: Vec<String>,
-    mount: Option<MountId>,
+    node: Option<NodeId>,
 }
 
 /// A volume with a store, and its hosts. Hosts have numbers, in the order in which they were added.
-pub struct Fronts {
+pub struct Gateways {
     /// The volume and all processes.
     pub cluster: Cluster,
     hosts: Vec<Host>,
     has_seats: bool,
 }
 
-impl Fronts {
+impl Gateways {
     /// Hosts for the image of this cluster, which must be formatted before the first one starts.
     pub fn on(cluster: Cluster) -> Self {
         let hosts = Vec::new();
@@ -75,12 +75,12 @@ impl Fronts {
         roles: &[Role],
         arguments: &[&str],
     ) -> Result<Self> {
-        let mut fronts = Self::with_seats(Cluster::unformatted(binary, parent, "seats")?);
-        fronts.cluster.tool().format_seats(size)?;
+        let mut gateways = Self::with_seats(Cluster::unformatted(binary, parent, "seats")?);
+        gateways.cluster.tool().format_seats(size)?;
         for &role in roles {
-            fronts.add(role, if role == Role::Front { &[] } else { arguments })?;
+            gateways.add(role, if role == Role::Gateway { &[] } else { arguments })?;
         }
-        Ok(fronts)
+        Ok(gateways)
     }
 
     /// Whether the volume has no fence.
@@ -91,12 +91,12 @@ impl Fronts {
     /// Formats a volume of a size such as `64M` below `parent`, starts these hosts, and waits until
     /// they serve.
     pub fn start(binary: &Path, parent: &Path, size: &str, roles: &[Role]) -> Result<Self> {
-        let mut fronts = Self::on(Cluster::unformatted(binary, parent, "fronts")?);
-        fronts.cluster.tool().format_store(size)?;
+        let mut gateways = Self::on(Cluster::unformatted(binary, parent, "fronts")?);
+        gateways.cluster.tool().format_store(size)?;
         for &role in roles {
-            fronts.add(role, &[])?;
+            gateways.add(role, &[])?;
         }
-        Ok(fronts)
+        Ok(gateways)
     }
 
     /// Starts a host with extra arguments, and waits until it serves. A voter must come first.
@@ -106,7 +106,7 @@ impl Fronts {
             clients: self.cluster.free_addr()?,
             seat_addr: self.has_seats.then(|| self.cluster.free_addr()).transpose()?,
             arguments: arguments.iter().map(|&word| word.to_owned()).collect(),
-            mount: None,
+            node: None,
         });
         let host = self.hosts.len() - 1;
         self.boot(host).map(|()| host)
@@ -123,22 +123,22 @@ impl Fronts {
     }
 
     /// The newest process of a host.
-    pub fn mount(&self, host: usize) -> MountId {
-        self.hosts[host].mount.expect("`add` has started the host")
+    pub fn node(&self, host: usize) -> NodeId {
+        self.hosts[host].node.expect("`add` has started the host")
     }
 
-    /// The host that the device names as server.
+    /// The host that the device names as leader.
     pub fn leader(&self) -> Result<usize> {
         retry("a leader", || {
             let status = self.cluster.status()?;
-            let mount = status
+            let node = status
                 .server
                 .as_ref()
                 .and_then(|one| self.cluster.by_rid(&one.rid));
             let host = self
                 .hosts
                 .iter()
-                .position(|host| mount.is_some() && host.mount == mount);
+                .position(|host| node.is_some() && host.node == node);
             host.ok_or_else(|| Failure::new(format!("the device shows {status:?}")))
         })
     }
@@ -147,54 +147,54 @@ impl Fronts {
     pub fn boot(&mut self, host: usize) -> Result<()> {
         let Host { role, clients, .. } = self.hosts[host];
         let mut options = match (role, self.hosts[host].seat_addr) {
-            (Role::Front, _) => Options::client(),
+            (Role::Gateway, _) => Options::client(),
             (_, Some(addr)) => Options::seated(addr, host + 1),
             (_, None) => Options::voter(self.cluster.free_addr()?),
         };
         options.more.extend_from_slice(&self.hosts[host].arguments);
         let command = match role {
             Role::Voter => self.cluster.tool().mount_command(&options),
-            Role::Both | Role::Front => self.cluster.tool().etcd_command(&options, clients),
+            Role::Both | Role::Gateway => self.cluster.tool().etcd_command(&options, clients),
         };
-        let mount = self.cluster.start(&format!("host{host}"), options, command)?;
-        self.hosts[host].mount = Some(mount);
-        if role != Role::Front {
-            self.cluster.wait_event(mount, Kind::Connected, Mark::START)?;
+        let node = self.cluster.start(&format!("host{host}"), options, command)?;
+        self.hosts[host].node = Some(node);
+        if role != Role::Gateway {
+            self.cluster.wait_event(node, Kind::Connected, Mark::START)?;
         }
         if role != Role::Voter {
-            self.explain(wait_healthy(clients))?;
+            self.with_logs(wait_healthy(clients))?;
         }
         Ok(())
     }
 
     /// Sends the signal of a fault to the voter of a host.
-    pub fn strike(&mut self, host: usize, fault: Fault) -> Result<()> {
-        let mount = self.mount(host);
+    pub fn inject(&mut self, host: usize, fault: Fault) -> Result<()> {
+        let node = self.node(host);
         match fault {
-            Fault::Kill => self.cluster.get_mut(mount).kill(),
-            Fault::Freeze => self.cluster.get_mut(mount).freeze(),
+            Fault::Kill => self.cluster.get_mut(node).kill(),
+            Fault::Freeze => self.cluster.get_mut(node).freeze(),
         }
     }
 
     /// Resumes a frozen voter.
     pub fn thaw(&mut self, host: usize) -> Result<()> {
-        let mount = self.mount(host);
-        self.cluster.get_mut(mount).thaw()
+        let node = self.node(host);
+        self.cluster.get_mut(node).thaw()
     }
 
     /// Waits until the voter of a host begins to serve.
     pub fn wait_serving(&self, host: usize, from: Mark) -> Result<()> {
         self.cluster
-            .wait_event(self.mount(host), Kind::Serving, from)
+            .wait_event(self.node(host), Kind::Serving, from)
             .map(drop)
     }
 
     /// Waits until a host's voter has exited and its gateway has stopped listening.
     pub fn wait_down(&mut self, host: usize) -> Result<()> {
-        let (mount, clients) = (self.mount(host), self.addr(host));
-        let ended = self.cluster.get_mut(mount).wait_exit(PATIENCE);
-        self.explain(ended)?;
-        self.explain(retry("the end of a front", || {
+        let (node, clients) = (self.node(host), self.addr(host));
+        let ended = self.cluster.get_mut(node).wait_exit(TEST_TIMEOUT);
+        self.with_logs(ended)?;
+        self.with_logs(retry("a gateway to exit", || {
             TcpListener::bind(clients).map_err(|error| Failure::new(error.to_string()))
         }))
         .map(drop)
@@ -203,32 +203,32 @@ impl Fronts {
     /// Injects a fault into the leader, waits until its successor serves, and restarts the host.
     pub fn fail_over(&mut self, fault: Fault) -> Result<()> {
         let (leader, mark) = (self.leader()?, self.cluster.log().mark());
-        let victim = self.mount(leader);
-        self.strike(leader, fault)?;
-        self.cluster.wait(mark, PATIENCE, "a successor", |record| {
-            (record.mount != victim && record.event.kind == Kind::Serving).then_some(())
+        let victim = self.node(leader);
+        self.inject(leader, fault)?;
+        self.cluster.wait(mark, TEST_TIMEOUT, "a successor", |record| {
+            (record.node != victim && record.event.kind == Kind::Serving).then_some(())
         })?;
         match fault {
             Fault::Freeze if self.has_seats => self.thaw(leader),
-            Fault::Freeze | Fault::Kill => self.revive(leader),
+            Fault::Freeze | Fault::Kill => self.restart_after_fault(leader),
         }
     }
 
     /// Waits for a host to exit after a fault, and restarts it.
-    pub fn revive(&mut self, host: usize) -> Result<()> {
+    pub fn restart_after_fault(&mut self, host: usize) -> Result<()> {
         self.wait_down(host)?;
         self.boot(host)
     }
 
     /// Adds the last output of all hosts to a failure.
-    pub fn explain<T>(&self, result: Result<T>) -> Result<T> {
+    pub fn with_logs<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|failure| self.cluster.failed(&failure.to_string()))
     }
 }
 
 /// Whether `/health` of a gateway or of etcd says that a leader answers.
 pub fn is_healthy(addr: SocketAddr) -> Result<bool> {
-    let (status, body) = http::get(addr, "/health", PATIENCE)?;
+    let (status, body) = http::get(addr, "/health", TEST_TIMEOUT)?;
     Ok(status == 200 && body.contains("true"))
 }
 

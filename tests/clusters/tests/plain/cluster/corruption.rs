@@ -8,10 +8,10 @@ use std::process::Output;
 use ostrakon_core::bounds::{BLOCK_BYTES, REGION_BLOCKS, TORN_MAX};
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_harness::cluster::event::Kind;
-use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Result, ensure};
 
-use crate::common::support::{Dice, leader, volume, voters, without};
+use crate::common::support::{Rng, leader, volume, voters, without};
 
 /// Exit code of a Rust program that panicked.
 const PANICKED: i32 = 101;
@@ -34,20 +34,20 @@ fn read_block(cluster: &Cluster, block: u64) -> Result<Vec<u8>> {
 }
 
 /// A command may fail, but must print an error and not panic.
-fn answers(what: &str, output: &Output) -> Result<()> {
-    let said = String::from_utf8_lossy(&output.stderr);
-    let in_words = output.status.success() || !said.trim().is_empty();
+fn check_no_panic(what: &str, output: &Output) -> Result<()> {
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let has_message = output.status.success() || !printed.trim().is_empty();
     let crashed = output.status.code() == Some(PANICKED) || output.status.signal().is_some();
-    ensure(!crashed && in_words && !said.contains("panicked"), || {
-        format!("{what}: ended with {}, said {said:?}", output.status)
+    ensure(!crashed && has_message && !printed.contains("panicked"), || {
+        format!("{what}: exited with {}, printed {printed:?}", output.status)
     })
 }
 
-fn status_and_dump_answer(cluster: &Cluster, what: &str) -> Result<()> {
+fn status_and_dump_do_not_panic(cluster: &Cluster, what: &str) -> Result<()> {
     // Each query to a dead leader would take 1.5 s.
     for (verb, options) in [("status", &["--offline"][..]), ("dump", &[])] {
         for format in [&[][..], &["--json"]] {
-            answers(
+            check_no_panic(
                 &format!("{verb} with {what}"),
                 &cluster.tool().run(verb, &[options, format].concat())?,
             )?;
@@ -67,26 +67,26 @@ fn region(cluster: &Cluster) -> Result<Vec<u64>> {
 
 #[test]
 fn node_fails_with_both_superblocks_corrupt() -> Result<()> {
-    let mut dice = Dice::new()?;
+    let mut rng = Rng::new()?;
     let mut cluster = volume("no-super", 1)?;
     for block in SUPER_COPIES {
-        write_block(&cluster, block.0, &dice.bytes(BLOCK_BYTES))?;
+        write_block(&cluster, block.0, &rng.bytes(BLOCK_BYTES))?;
     }
-    status_and_dump_answer(&cluster, "both super blocks overwritten")?;
+    status_and_dump_do_not_panic(&cluster, "both super blocks overwritten")?;
     ensure(cluster.status().is_err(), || {
         "status believed random bytes".to_owned()
     })?;
     let voter = cluster.voter("voter")?;
-    ends_with_words(&mut cluster, voter)
+    exits_with_error(&mut cluster, voter)
 }
 
-/// A mount of a damaged device must end with an error.
-fn ends_with_words(cluster: &mut Cluster, id: MountId) -> Result<()> {
-    let status = cluster.get_mut(id).wait_exit(PATIENCE)?;
-    let said = cluster.get(id).stderr();
+/// A node on a corrupt device must exit with an error.
+fn exits_with_error(cluster: &mut Cluster, id: NodeId) -> Result<()> {
+    let status = cluster.get_mut(id).wait_exit(TEST_TIMEOUT)?;
+    let printed = cluster.get(id).stderr();
     ensure(
-        status.code().is_some_and(|code| code != 0 && code != PANICKED) && !said.contains("panicked"),
-        || format!("expected an error in words; it ended with {status} and said {said:?}"),
+        status.code().is_some_and(|code| code != 0 && code != PANICKED) && !printed.contains("panicked"),
+        || format!("expected an error message; it exited with {status} and printed {printed:?}"),
     )
 }
 
@@ -104,24 +104,24 @@ fn truncated_device_gives_clear_error() -> Result<()> {
             .open(cluster.image())
             .during("opening the image")?;
         file.set_len(length).during(format!("truncating to {length}"))?;
-        status_and_dump_answer(&cluster, &format!("{length} bytes left"))?;
+        status_and_dump_do_not_panic(&cluster, &format!("{length} bytes left"))?;
         let options = Options::voter(cluster.free_addr()?);
         let id = cluster.mount(&format!("left{length}"), options)?;
-        ends_with_words(&mut cluster, id)?;
+        exits_with_error(&mut cluster, id)?;
     }
     Ok(())
 }
 
-/// Damages as many blocks as the seal allows. The successor must still know its predecessor.
+/// Corrupts as many blocks as the seal allows. The successor must still know its predecessor.
 #[test]
 fn leader_is_fenced_despite_tolerable_corruption() -> Result<()> {
-    let mut dice = Dice::new()?;
+    let mut rng = Rng::new()?;
     let (cluster, ids) = voters("hidden-leader", 3, 2)?;
     fences_frozen_leader(cluster, &ids, |cluster| {
         let mut region = region(cluster)?;
         (0..TORN_MAX).try_for_each(|_| {
-            let victim = usize::try_from(dice.below(region.len() as u64)).unwrap_or(0);
-            write_block(cluster, region.swap_remove(victim), &dice.bytes(BLOCK_BYTES))
+            let victim = usize::try_from(rng.below(region.len() as u64)).unwrap_or(0);
+            write_block(cluster, region.swap_remove(victim), &rng.bytes(BLOCK_BYTES))
         })
     })
 }
@@ -194,10 +194,10 @@ fn leader_is_fenced_unless_disk_loses_all_election_writes() -> Result<()> {
     Ok(())
 }
 
-/// Freezes the leader, and damages the device. The successor must fence the leader.
+/// Freezes the leader, and corrupts the device. The successor must fence the leader.
 fn fences_frozen_leader(
     mut cluster: Cluster,
-    ids: &[MountId],
+    ids: &[NodeId],
     damage: impl FnOnce(&Cluster) -> Result<()>,
 ) -> Result<()> {
     let old = leader(&cluster)?;
@@ -224,7 +224,7 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn status_survives_any_single_corrupt_block() -> Result<()> {
-        let mut dice = Dice::new()?;
+        let mut rng = Rng::new()?;
         let (mut cluster, ids) = voters("random-bytes", 2, 2)?;
         for &id in &ids {
             cluster.kill(id)?;
@@ -235,9 +235,9 @@ mod slow {
         let supers = SUPER_COPIES.map(|block| block.0);
         for block in supers.into_iter().chain(region[0]..=last) {
             let before = read_block(&cluster, block)?;
-            write_block(&cluster, block, &dice.bytes(BLOCK_BYTES))?;
-            status_and_dump_answer(&cluster, &format!("block {block} overwritten"))?;
-            // A single damaged block must not make a volume unreadable, or hide its last leader.
+            write_block(&cluster, block, &rng.bytes(BLOCK_BYTES))?;
+            status_and_dump_do_not_panic(&cluster, &format!("block {block} overwritten"))?;
+            // A single corrupt block must not make a volume unreadable, or hide its last leader.
             let status = cluster.status()?;
             ensure(status.quorum_count == 2, || {
                 format!("with block {block} overwritten: {status:?}")

@@ -19,9 +19,9 @@ use crate::failure::{During, Failure, Result};
 /// Time between two checks whether a process has ended.
 const EXIT_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Number of a mount within its cluster.
+/// Number of a node within its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub struct MountId(pub(super) usize);
+pub struct NodeId(pub(super) usize);
 
 /// How a voter fences its predecessors.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,10 +34,10 @@ pub enum Fence {
     Other(String),
 }
 
-/// Options of a mount.
+/// Options of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Address of a voter. `None` for a plain client.
+    /// Address of a voter. `None` for a non-voting client.
     pub server_addr: Option<SocketAddr>,
     /// How a voter fences.
     pub fence: Option<Fence>,
@@ -46,7 +46,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Options of a plain client.
+    /// Options of a non-voting client.
     pub fn client() -> Self {
         Self::default()
     }
@@ -77,20 +77,20 @@ impl Options {
     }
 }
 
-/// One mount. It is killed when this value is dropped.
-pub struct Mount {
+/// One node. It is killed when this value is dropped.
+pub struct Node {
     name: String,
     options: Options,
     child: Child,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
     stderr: PathBuf,
     reaper: Reaper,
 }
 
-impl Mount {
+impl Node {
     /// Starts the process, and a thread that reads its output.
     pub(super) fn start(
-        id: MountId,
+        id: NodeId,
         name: &str,
         options: Options,
         mut command: Command,
@@ -99,34 +99,34 @@ impl Mount {
         reaper: &Reaper,
     ) -> Result<Self> {
         let file = File::options().create(true).append(true).open(&stderr);
-        let file = file.during(format!("making {}", stderr.display()))?;
+        let file = file.during(format!("creating {}", stderr.display()))?;
         // Ctrl-C in the terminal does not reach this process group. The reaper or the owner ends
         // it.
         command.process_group(0).stderr(file);
         let mut child = command.spawn().during(format!("starting {command:?}"))?;
         let output = child.stdout.take();
-        let mount = Self {
+        let node = Self {
             name: name.to_owned(),
             options,
             child,
-            ended: None,
+            exit_status: None,
             stderr,
             reaper: reaper.clone(),
         };
-        reaper.watch_group(mount.pid())?;
+        reaper.watch_group(node.pid())?;
         if let Some(output) = output {
             let (name, log) = (name.to_owned(), log.clone());
             thread::spawn(move || follow(id, &name, output, &log));
         }
-        Ok(mount)
+        Ok(node)
     }
 
-    /// Name of the mount.
+    /// Name of the node.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Options of the mount.
+    /// Options of the node.
     pub fn options(&self) -> &Options {
         &self.options
     }
@@ -136,7 +136,7 @@ impl Mount {
         self.child.id()
     }
 
-    /// Tells the mount to leave cleanly (SIGTERM).
+    /// Tells the node to leave cleanly (SIGTERM).
     pub fn terminate(&mut self) -> Result<()> {
         self.signal(Signal::TERM)
     }
@@ -146,7 +146,7 @@ impl Mount {
         self.signal(Signal::KILL)
     }
 
-    /// Freezes the mount (SIGSTOP).
+    /// Freezes the node (SIGSTOP).
     pub fn freeze(&mut self) -> Result<()> {
         self.signal(Signal::STOP)
     }
@@ -159,26 +159,29 @@ impl Mount {
 
     /// Sends a signal to the process.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
-        if let Some(status) = self.ended {
-            return Err(Failure::new(format!("{} has ended already: {status}", self.name)));
+        if let Some(status) = self.exit_status {
+            return Err(Failure::new(format!(
+                "{} has already exited: {status}",
+                self.name
+            )));
         }
-        // The process is reaped only when `ended` is set, so the pid cannot belong to another process.
+        // The process is reaped only when `exit_status` is set, so the pid cannot belong to another process.
         kill_process(Pid::from_child(&self.child), signal)
             .during(format!("sending {signal:?} to {}", self.name))
     }
 
     /// The exit status, if the process has exited. Reaps it.
     pub fn exited(&mut self) -> Result<Option<ExitStatus>> {
-        if self.ended.is_none() && !self.is_running() {
+        if self.exit_status.is_none() && !self.is_running() {
             self.reaper.forget_group(self.pid());
-            self.ended = Some(self.child.wait().during(format!("collecting {}", self.name))?);
+            self.exit_status = Some(self.child.wait().during(format!("collecting {}", self.name))?);
         }
-        Ok(self.ended)
+        Ok(self.exit_status)
     }
 
     /// Whether the process runs or is frozen. A zombie does neither.
     pub fn is_running(&self) -> bool {
-        self.ended.is_none() && !matches!(self.state(), None | Some('Z' | 'X'))
+        self.exit_status.is_none() && !matches!(self.state(), None | Some('Z' | 'X'))
     }
 
     /// State letter of the process in `/proc`. `None` if the process is gone.
@@ -210,7 +213,7 @@ impl Mount {
             }
             if started.elapsed() > limit {
                 return Err(Failure::new(format!(
-                    "waited {} s for the end of {}, in vain",
+                    "timed out after {} s waiting for {} to exit",
                     limit.as_secs_f32(),
                     self.name
                 )));
@@ -219,7 +222,7 @@ impl Mount {
         }
     }
 
-    /// The last lines of the mount's stderr, each after the mount's name.
+    /// The last lines of the node's stderr, each after the node's name.
     pub fn stderr_tail(&self, count: usize) -> String {
         let text = self.stderr();
         let lines: Vec<&str> = text.lines().collect();
@@ -230,16 +233,16 @@ impl Mount {
             .collect()
     }
 
-    /// The whole stderr of the mount.
+    /// The whole stderr of the node.
     pub fn stderr(&self) -> String {
         let bytes = std::fs::read(&self.stderr).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 }
 
-impl Drop for Mount {
+impl Drop for Node {
     fn drop(&mut self) {
-        if self.ended.is_none() {
+        if self.exit_status.is_none() {
             // Kill its children too.
             let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
             self.reaper.forget_group(self.pid());
@@ -248,8 +251,8 @@ impl Drop for Mount {
     }
 }
 
-/// Reads the events of a mount until its output ends.
-fn follow(id: MountId, name: &str, output: ChildStdout, log: &Log) {
+/// Reads the events of a node until its output ends.
+fn follow(id: NodeId, name: &str, output: ChildStdout, log: &Log) {
     for line in BufReader::new(output).lines() {
         let Ok(line) = line else { return };
         match Event::parse(&line) {

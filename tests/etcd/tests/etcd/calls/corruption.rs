@@ -6,28 +6,31 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::client::{Client, encoded};
-use super::front::{Front, store};
-use ostrakon_harness::bench::Bench;
+use super::gateway::{Gateway, store};
+use ostrakon_harness::fixture::Fixture;
 
-/// Puts `others` and then the key `z`, stops the voter, and damages each block with the value of `z`.
-async fn damaged_store(others: usize) -> Bench {
+/// Puts `others` and then the key `z`, stops the voter, and corrupts each block with the value of `z`.
+async fn corrupt_store(others: usize) -> Fixture {
     const VALUE: &[u8] = b"the value that is damaged";
-    let bench = store("8M");
-    let mut front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = store("8M");
+    let mut gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     for key in 0..others {
         client.put(&format!("key{key}"), [b'v'; 300]).await;
     }
     client.put("z", VALUE).await;
-    front.command.signal(Signal::TERM);
-    front.command.end();
-    let bytes = std::fs::read(bench.image()).unwrap();
-    let image = std::fs::File::options().write(true).open(bench.image()).unwrap();
+    gateway.command.signal(Signal::TERM);
+    gateway.command.wait_exit();
+    let bytes = std::fs::read(fixture.image()).unwrap();
+    let image = std::fs::File::options()
+        .write(true)
+        .open(fixture.image())
+        .unwrap();
     for at in (0..bytes.len()).filter(|&at| bytes[at] == VALUE[0] && bytes[at..].starts_with(VALUE)) {
         image.write_all_at(b"T", at as u64).unwrap();
     }
     image.sync_all().unwrap();
-    bench
+    fixture
 }
 
 async fn alarm(client: &Client) -> Value {
@@ -36,27 +39,27 @@ async fn alarm(client: &Client) -> Value {
 
 #[tokio::test]
 async fn store_whose_only_leaf_is_corrupt_has_alarm_until_its_repair() {
-    let bench = damaged_store(0).await;
-    let mut front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = corrupt_store(0).await;
+    let mut gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     assert_eq!(alarm(&client).await, "CORRUPT");
     assert!(client.get("health").await.1.contains("ALARM CORRUPT"));
     assert!(client.get("readyz").await.1.contains("[-]data_corruption"));
     let status = client.call("maintenance/status", json!({})).await;
     assert!(status["errors"].to_string().contains("CORRUPT"), "{status}");
-    front.wait_for_log("ostrakon kv repair");
-    front.command.signal(Signal::TERM);
-    front.command.end();
-    bench.expect(10, &["kv", "repair", "IMAGE"]);
-    let front = Front::with_voter(&bench, &[]);
-    assert!(alarm(&front.client().await).await.is_null());
+    gateway.wait_for_log("ostrakon kv repair");
+    gateway.command.signal(Signal::TERM);
+    gateway.command.wait_exit();
+    fixture.expect(10, &["kv", "repair", "IMAGE"]);
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    assert!(alarm(&gateway.client().await).await.is_null());
 }
 
 #[tokio::test]
 async fn corruption_raises_alarm_until_disarmed() {
-    let bench = damaged_store(40).await;
-    let front = Front::with_voter(&bench, &[]);
-    let client = front.client().await;
+    let fixture = corrupt_store(40).await;
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     let (_, refusal) = client.try_call("kv/range", json!({ "key": encoded("z") })).await;
     assert_eq!(refusal["message"], "etcdserver: corrupt cluster");
     assert!(!client.read("key0").await.is_null());
@@ -69,11 +72,11 @@ async fn corruption_raises_alarm_until_disarmed() {
 /// The leader records corruption found by its scrub in the same way.
 #[tokio::test]
 async fn corruption_found_by_other_client_raises_alarm() {
-    let bench = damaged_store(40).await;
-    let front = Front::with_voter(&bench, &[]);
-    bench.expect(1, &["kv", "get", "IMAGE", "z"]);
+    let fixture = corrupt_store(40).await;
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    fixture.expect(1, &["kv", "get", "IMAGE", "z"]);
     assert!(
-        front
+        gateway
             .client()
             .await
             .get("health")
@@ -81,5 +84,5 @@ async fn corruption_found_by_other_client_raises_alarm() {
             .1
             .contains("ALARM CORRUPT")
     );
-    front.wait_for_log("of the store is corrupt. `ostrakon kv verify");
+    gateway.wait_for_log("of the store is corrupt. `ostrakon kv verify");
 }

@@ -7,7 +7,7 @@ use ostrakon_harness::cluster::event::Record;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Mirrored, VOTERS};
-use ostrakon_harness::processes::beside;
+use ostrakon_harness::processes::with_background;
 
 use super::go::{Client, Times};
 use super::loads::{LONG, PUTS};
@@ -63,7 +63,7 @@ fn time_until_in_sync(
     hosts: &mut Mirrored,
     act: impl FnOnce(&mut Mirrored) -> Result<()>,
 ) -> Result<Duration> {
-    let (mark, begun): (Mark, Instant) = (hosts.cluster.log().mark(), Instant::now());
+    let (mark, started_at): (Mark, Instant) = (hosts.cluster.log().mark(), Instant::now());
     act(hosts)?;
     let wait = |from: Instant, holds: fn(&Record) -> bool| {
         hosts
@@ -74,8 +74,10 @@ fn time_until_in_sync(
             })
     };
     // Hosts that were killed together count as in sync until one of them leads.
-    let resyncing: Instant = wait(begun, |record| record.event.object["swept_percent"].is_number())?;
-    Ok(wait(resyncing, |record| record.event.object["count"] == 2)? - begun)
+    let resyncing: Instant = wait(started_at, |record| {
+        record.event.object["swept_percent"].is_number()
+    })?;
+    Ok(wait(resyncing, |record| record.event.object["count"] == 2)? - started_at)
 }
 
 /// Acts after the first second of the load.
@@ -90,7 +92,7 @@ fn under_load(
         thread::sleep(SECOND);
         act(hosts)
     };
-    let (time, puts) = beside(act_later, || client.run(addr, PUTS, 3 * SECOND));
+    let (time, puts) = with_background(act_later, || client.run(addr, PUTS, 3 * SECOND));
     Ok((time?, puts?))
 }
 
@@ -107,7 +109,7 @@ fn column(bench: &Bench, client: &Client, size: &str) -> Result<Vec<String>> {
     for (_, event) in EVENTS {
         let mut times: Vec<Duration> = vec![Duration::ZERO; bench.rounds()];
         for time in &mut times {
-            let leader: usize = hosts.wait_for_two_copies()?;
+            let leader: usize = hosts.wait_until_in_sync()?;
             *time = event(&mut hosts, client, leader)?;
         }
         cells.push(spread(&times));

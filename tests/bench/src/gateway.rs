@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::gateways::Fault;
 
 use crate::Bench;
 use crate::peers::{Etcd, EtcdOptions, etcd_version};
@@ -67,8 +67,8 @@ const TABLES: [Table; 5] = [
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     let client: Client = Client::build()?;
-    let folder = bench.sandbox("snapshot")?;
-    let snapshot: PathBuf = folder.folder().join("snapshot.db");
+    let dir = bench.sandbox("snapshot")?;
+    let snapshot: PathBuf = dir.dir().join("snapshot.db");
     let saved: Result<()> = Etcd::start_with(bench, EtcdOptions::members(1)).and_then(|etcd| {
         client.fill(etcd.addrs[0], IMPORTED)?;
         etcd.save(&snapshot)
@@ -194,8 +194,8 @@ impl<'a> Meter<'a> {
 
     fn rates(&mut self, loads: &[(&str, Load)]) -> Result<Column> {
         let rate = |&(name, load): &(&str, Load)| {
-            let Times { whole, mut each } = self.run(load)?;
-            let rate: f64 = each.len() as f64 / whole.as_secs_f64();
+            let Times { total, mut each } = self.run(load)?;
+            let rate: f64 = each.len() as f64 / total.as_secs_f64();
             let text: String = format!("{} ({})", number(rate), percentiles(&mut each, &[99]));
             Ok(Figure {
                 speed: Some(rate),

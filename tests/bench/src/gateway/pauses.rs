@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::requests;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::failure::{Result, ensure};
-use ostrakon_harness::fronts::Fault;
+use ostrakon_harness::gateways::Fault;
 
 use super::figure::{Column, Figure};
 use super::system::System;
@@ -16,7 +16,7 @@ use crate::report::spread;
 
 /// etcd loses a put that it has passed to a dead leader, and says so only after 7 s. So a second
 /// client gives each put up after this time, and sends the next.
-const HASTE: Duration = Duration::from_millis(100);
+const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 const VALUE_BYTES: usize = 100;
 
@@ -24,15 +24,15 @@ const VALUE_BYTES: usize = 100;
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) fn measure(system: &mut System, fault: Fault, kills: usize) -> Result<Column> {
-    measure_with(system, fault, kills, HASTE, Duration::ZERO)
+    measure_with(system, fault, kills, RETRY_TIMEOUT, Duration::ZERO)
 }
 
-/// The second client gives each put up after `haste`. The system gets `rest` between rounds.
+/// The second client gives each put up after `retry_timeout`. The system gets `rest` between rounds.
 pub(super) fn measure_with(
     system: &mut System,
     fault: Fault,
     kills: usize,
-    haste: Duration,
+    retry_timeout: Duration,
     rest: Duration,
 ) -> Result<Column> {
     let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
@@ -43,10 +43,10 @@ pub(super) fn measure_with(
         let leader = system.leader()?;
         let (addr, killed) = (system.addr((leader + 1) % system.hosts()), &OnceLock::new());
         let (signal, [first, second]) = std::thread::scope(|scope| {
-            let clients =
-                [PATIENCE, haste].map(|patience| scope.spawn(move || put_through(addr, patience, killed)));
+            let clients = [TEST_TIMEOUT, retry_timeout]
+                .map(|timeout| scope.spawn(move || put_through(addr, timeout, killed)));
             std::thread::sleep(Duration::from_millis(fastrand::u64(500..1000)));
-            let signal = system.strike(leader, fault);
+            let signal = system.inject(leader, fault);
             killed.get_or_init(Instant::now);
             (
                 signal,
@@ -62,9 +62,9 @@ pub(super) fn measure_with(
     }
     let rows = [
         ("the client waits".to_owned(), spread(&patient)),
-        (format!("its failed puts in {kills} rounds"), failed.to_string()),
+        (format!("failed puts in {kills} rounds"), failed.to_string()),
         (
-            format!("the client retries after {} ms", haste.as_millis()),
+            format!("the client retries after {} ms", retry_timeout.as_millis()),
             spread(&hasty),
         ),
     ];
@@ -77,22 +77,18 @@ pub(super) fn measure_with(
         .into())
 }
 
-/// Puts until some puts that began after the kill are answered. Returns the longest time between
-/// two answers, and the number of failed puts.
-fn put_through(
-    addr: SocketAddr,
-    patience: Duration,
-    killed: &OnceLock<Instant>,
-) -> Result<(Duration, usize)> {
-    // A dying leader may still answer the first ones.
-    const ANSWERS_AFTER_KILL: usize = 20;
-    let (mut answered, mut longest) = (Instant::now(), Duration::ZERO);
-    let (mut connection, mut answers, mut failed) = (None, 0, 0);
-    while answers < ANSWERS_AFTER_KILL {
+/// Puts until some puts that began after the kill are acknowledged. Returns the longest time between
+/// two responses, and the number of failed puts.
+fn put_through(addr: SocketAddr, timeout: Duration, killed: &OnceLock<Instant>) -> Result<(Duration, usize)> {
+    // A dying leader may still acknowledge the first ones.
+    const RESPONSES_AFTER_KILL: usize = 20;
+    let (mut acknowledged, mut longest) = (Instant::now(), Duration::ZERO);
+    let (mut connection, mut responses, mut failed) = (None, 0, 0);
+    while responses < RESPONSES_AFTER_KILL {
         let is_after_kill = killed.get().is_some();
         let put = connection
             .take()
-            .map_or_else(|| Client::with_timeout(addr, patience), Ok)
+            .map_or_else(|| Client::with_timeout(addr, timeout), Ok)
             .and_then(|open| {
                 open.call(&requests::put("pause", &"v".repeat(VALUE_BYTES)))?;
                 Ok(open)
@@ -100,13 +96,13 @@ fn put_through(
         match put {
             Ok(open) => {
                 connection = Some(open);
-                longest = longest.max(answered.elapsed());
-                answered = Instant::now();
-                answers += usize::from(is_after_kill);
+                longest = longest.max(acknowledged.elapsed());
+                acknowledged = Instant::now();
+                responses += usize::from(is_after_kill);
             }
             Err(error) => {
-                ensure(answered.elapsed() < PATIENCE, || {
-                    format!("{addr} answers no put: {error:?}")
+                ensure(acknowledged.elapsed() < TEST_TIMEOUT, || {
+                    format!("{addr} acknowledges no put: {error:?}")
                 })?;
                 failed += 1;
                 std::thread::sleep(RETRY_PAUSE);

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::cluster::device::{Ballot, Dump};
 use ostrakon_harness::cluster::event::{Kind, Record};
 use ostrakon_harness::cluster::log::Mark;
-use ostrakon_harness::cluster::{Cluster, MountId, Options, PATIENCE};
+use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 
+use super::describe;
 use super::run_qemu::guest::{EXIT_LEFT, Qemu};
-use super::words;
 
 /// How long a thawed leader is watched. A process that still ran would write many times meanwhile.
-const WATCH: Duration = Duration::from_secs(1);
+const OBSERVATION_TIME: Duration = Duration::from_secs(1);
 
 /// How long a voter that is still needed is watched after it was told to leave, and a device until
 /// it counts as quiet.
-const HELD: Duration = Duration::from_millis(500);
+const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// The kind of host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,18 +35,18 @@ pub(crate) enum Machine {
     Elector,
 }
 
-/// A host of the story.
+/// A host of the scenario.
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) machine: Machine,
     /// Server address of a voter.
     pub(crate) addr: Option<SocketAddr>,
-    /// Its mount, unless the host was lost or has left.
-    pub(crate) mount: Option<MountId>,
+    /// Its node, unless the host was lost or has left.
+    pub(crate) node: Option<NodeId>,
     /// Control line of a bare machine.
     pub(crate) line: Option<UnixStream>,
-    /// Number of its mounts so far. It is part of the next mount's name.
-    mounts: u32,
+    /// Number of its starts so far. It is part of the next node's name.
+    nodes: u32,
 }
 
 /// What happens to a leader.
@@ -56,7 +56,7 @@ pub(crate) enum Fault {
     Kill,
     /// SIGSTOP.
     Freeze,
-    /// QEMU pauses the machine, and with it the clock. A Linux mount gets SIGSTOP.
+    /// QEMU pauses the machine, and with it the clock. A Linux node gets SIGSTOP.
     Pause,
     /// The program panics.
     Panic,
@@ -67,8 +67,8 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    /// The title of the act, and what the leader is afterwards.
-    pub(crate) const fn words(self) -> [&'static str; 2] {
+    /// The title of the step, and what the leader is afterwards.
+    pub(crate) const fn describe(self) -> [&'static str; 2] {
         match self {
             Self::Kill => ["The leader is killed (SIGKILL)", "is killed"],
             Self::Freeze => [
@@ -86,24 +86,24 @@ impl Fault {
 /// A leader that was lost.
 pub(crate) struct Lost {
     pub(crate) host: usize,
-    pub(crate) mount: MountId,
+    pub(crate) node: NodeId,
     pub(crate) ballot: Ballot,
 }
 
-/// The cluster and the state of the story.
-pub(crate) struct Story {
+/// The cluster and the state of the scenario.
+pub(crate) struct Scenario {
     pub(crate) cluster: Cluster,
     pub(crate) hosts: Vec<Host>,
-    /// Extra arguments of Linux mounts.
+    /// Extra arguments of Linux nodes.
     times: &'static [&'static str],
-    /// Starts bare machines, and Linux mounts beside them.
+    /// Starts bare machines, and Linux nodes beside them.
     pub(crate) qemu: Option<Qemu>,
     timings: Vec<(String, Duration)>,
     started: Instant,
-    act: u32,
+    step: u32,
 }
 
-impl Story {
+impl Scenario {
     pub(crate) fn new(cluster: Cluster, times: &'static [&'static str]) -> Self {
         Self {
             cluster,
@@ -112,7 +112,7 @@ impl Story {
             qemu: None,
             timings: Vec::new(),
             started: Instant::now(),
-            act: 0,
+            step: 0,
         }
     }
 
@@ -122,38 +122,38 @@ impl Story {
             name: name.to_owned(),
             machine,
             addr: votes.then(|| self.cluster.free_addr()).transpose()?,
-            mount: None,
+            node: None,
             line: None,
-            mounts: 0,
+            nodes: 0,
         });
         Ok(())
     }
 
-    /// Prints the title of the next act.
-    pub(crate) fn act(&mut self, title: &str) {
-        self.act += 1;
-        println!("\n{}. {title}", self.act);
+    /// Prints the title of the next step.
+    pub(crate) fn step(&mut self, title: &str) {
+        self.step += 1;
+        println!("\n{}. {title}", self.step);
     }
 
     /// Prints what happened at a moment.
-    pub(crate) fn say(&self, moment: Instant, sentence: &str) {
-        println!("{}", self.line(moment, sentence));
+    pub(crate) fn print(&self, moment: Instant, message: &str) {
+        println!("{}", self.line(moment, message));
     }
 
-    /// A line that tells what happened at a moment.
-    pub(crate) fn line(&self, moment: Instant, sentence: &str) -> String {
-        words::line(moment.duration_since(self.started), sentence)
+    /// A line that describes what happened at a moment.
+    pub(crate) fn line(&self, moment: Instant, message: &str) -> String {
+        describe::line(moment.duration_since(self.started), message)
     }
 
-    pub(crate) fn verified(&self, sentence: &str) {
-        println!("      verified on disk: {sentence}");
+    pub(crate) fn verified(&self, message: &str) {
+        println!("      verified on disk: {message}");
     }
 
     pub(crate) fn took(&mut self, what: &str, took: Duration) {
         self.timings.push((what.to_owned(), took));
     }
 
-    /// Prints what took how long. Adds the last events to a failure that does not have them.
+    /// Prints the timings. Adds the last events to a failure that does not have them.
     pub(crate) fn end(&self, outcome: Result<()>) -> Result<()> {
         outcome.map_err(|failure| match failure.to_string() {
             text if text.contains('\n') => failure,
@@ -168,59 +168,59 @@ impl Story {
         Ok(())
     }
 
-    /// Mounts of all hosts that are mounted.
-    pub(crate) fn everyone(&self) -> Vec<MountId> {
-        self.hosts.iter().filter_map(|host| host.mount).collect()
+    /// Nodes of all hosts that are mounted.
+    pub(crate) fn running_nodes(&self) -> Vec<NodeId> {
+        self.hosts.iter().filter_map(|host| host.node).collect()
     }
 
-    /// Switches a host on, which mounts.
-    pub(crate) fn switch_on(&mut self, number: usize) -> Result<MountId> {
+    /// Switches a host on, which nodes.
+    pub(crate) fn power_on(&mut self, number: usize) -> Result<NodeId> {
         let host = &mut self.hosts[number];
-        host.mounts += 1;
-        let name = match host.mounts {
+        host.nodes += 1;
+        let name = match host.nodes {
             1 => host.name.clone(),
             count => format!("{} (run {count})", host.name),
         };
-        let mount = match &self.qemu {
+        let node = match &self.qemu {
             Some(qemu) => qemu.start(&mut self.cluster, number, host, &name)?,
             None => {
                 let options = host.addr.map_or_else(Options::client, Options::voter);
                 self.cluster.mount(&name, options.with(self.times))?
             }
         };
-        host.mount = Some(mount);
-        Ok(mount)
+        host.node = Some(node);
+        Ok(node)
     }
 
-    /// The host that the device names as server.
+    /// The host that the device names as leader.
     pub(crate) fn leader(&self) -> Result<(usize, Ballot)> {
         let status = self.cluster.status()?;
         let ballot = status.server.clone();
         let ballot = ballot.ok_or_else(|| Failure::new("the device names no leader"))?;
-        let mount = self.cluster.by_rid(&ballot.rid);
-        let host = mount.and_then(|id| self.hosts.iter().position(|host| host.mount == Some(id)));
+        let node = self.cluster.by_rid(&ballot.rid);
+        let host = node.and_then(|id| self.hosts.iter().position(|host| host.node == Some(id)));
         let host = host.ok_or_else(|| self.cluster.failed(&format!("unknown leader: {status:?}")))?;
         Ok((host, ballot))
     }
 
     /// Switches these hosts on, and waits until all are connected.
     pub(crate) fn elect(&mut self, title: &str, hosts: std::ops::Range<usize>) -> Result<()> {
-        self.act(title);
+        self.step(title);
         let (from, moment) = (self.cluster.log().mark(), Instant::now());
-        let mut mounts = Vec::new();
+        let mut nodes = Vec::new();
         for host in hosts {
-            mounts.push(self.switch_on(host)?);
+            nodes.push(self.power_on(host)?);
             let Host { name, addr, .. } = &self.hosts[host];
             let role = addr.map_or("a non-voting client".to_owned(), |addr| {
                 format!("a voter at {addr}")
             });
-            self.say(Instant::now(), &format!("{name} joins as {role}"));
+            self.print(Instant::now(), &format!("{name} joins as {role}"));
         }
-        let (serving, connected) = self.cluster.wait_settled(&mounts, from)?;
-        self.narrate(serving.mount, from);
-        self.say(connected, "all are connected");
+        let (serving, connected) = self.cluster.wait_settled(&nodes, from)?;
+        self.print_events(serving.node, from);
+        self.print(connected, "all are connected");
         self.took(
-            &format!("until {} hosts are connected", mounts.len()),
+            &format!("until {} hosts are connected", nodes.len()),
             connected - moment,
         );
         self.verify_server(&serving, None)?;
@@ -241,19 +241,19 @@ impl Story {
         silenced: bool,
         meanwhile: impl FnOnce(&Self) -> Result<()>,
     ) -> Result<Lost> {
-        let [title, done] = fault.words();
-        self.act(title);
+        let [title, done] = fault.describe();
+        self.step(title);
         let (host, ballot) = self.leader()?;
         let (from, moment) = (self.cluster.log().mark(), Instant::now());
-        self.strike(host, fault)?;
+        self.inject(host, fault)?;
         meanwhile(self)?;
         let (name, term) = (&self.hosts[host].name, ballot.term);
-        self.say(moment, &format!("{name}, leader of term {term}, {done}"));
-        let mount = self.hosts[host].mount.take();
-        let mount = mount.ok_or_else(|| Failure::new("the leader is not running"))?;
-        let (serving, connected) = self.cluster.wait_settled(&self.everyone(), from)?;
-        self.narrate(serving.mount, from);
-        self.say(connected, "all others are connected to it");
+        self.print(moment, &format!("{name}, leader of term {term}, {done}"));
+        let node = self.hosts[host].node.take();
+        let node = node.ok_or_else(|| Failure::new("the leader is not running"))?;
+        let (serving, connected) = self.cluster.wait_settled(&self.running_nodes(), from)?;
+        self.print_events(serving.node, from);
+        self.print(connected, "all others are connected to it");
         self.took(
             &format!("failover after {fault:?}, until all are connected"),
             connected - moment,
@@ -270,64 +270,64 @@ impl Story {
             .position(|record| record.event.kind == Kind::Serving);
         ensure(
             !silenced || known.is_some_and(|known| Some(known) < served),
-            || format!("it served before {ballot:?} was known to be silent: {events:#?}"),
+            || format!("it served before {ballot:?} was known to be fenced: {events:#?}"),
         )?;
         self.verify_server(&serving, Some(&ballot))?;
         // Waits until the lost leader's record is gone. After that its successor has no reason to
         // write.
         self.verify_mounted()?;
-        Ok(Lost { host, mount, ballot })
+        Ok(Lost { host, node, ballot })
     }
 
     /// Injects a fault into a host.
-    pub(crate) fn strike(&mut self, number: usize, fault: Fault) -> Result<()> {
+    pub(crate) fn inject(&mut self, number: usize, fault: Fault) -> Result<()> {
         let host = &self.hosts[number];
         let id = host
-            .mount
+            .node
             .ok_or_else(|| Failure::new(format!("{} is off", host.name)))?;
-        let mount = self.cluster.get_mut(id);
-        let order = match fault {
-            Fault::Kill => return mount.kill(),
-            Fault::Freeze => return mount.freeze(),
-            Fault::Pause if host.machine == Machine::Linux => return mount.freeze(),
-            Fault::Panic => return self.order(number, "panic"),
+        let node = self.cluster.get_mut(id);
+        let command = match fault {
+            Fault::Kill => return node.kill(),
+            Fault::Freeze => return node.freeze(),
+            Fault::Pause if host.machine == Machine::Linux => return node.freeze(),
+            Fault::Panic => return self.send_command(number, "panic"),
             Fault::Pause => "stop",
             Fault::Disk => "block_set_io_throttle disk0 1 0 0 0 0 0",
             Fault::Network => "set_link net0 off",
         };
-        Qemu::monitor(&self.cluster, id, order)
+        Qemu::monitor(&self.cluster, id, command)
     }
 
     /// Writes to the control line of a bare machine.
-    pub(crate) fn order(&self, number: usize, order: &str) -> Result<()> {
+    pub(crate) fn send_command(&self, number: usize, command: &str) -> Result<()> {
         let Host { name, line, .. } = &self.hosts[number];
         let mut line = line
             .as_ref()
             .ok_or_else(|| Failure::new(format!("{name} has no control line")))?;
-        line.write_all(format!("{order}\n").as_bytes())
-            .during(format!("telling {name} to {order}"))
+        line.write_all(format!("{command}\n").as_bytes())
+            .during(format!("telling {name} to {command}"))
     }
 
     /// Tells a host to leave cleanly.
     pub(crate) fn unmount(&mut self, number: usize) -> Result<()> {
-        match (self.hosts[number].machine, self.hosts[number].mount) {
-            (Machine::Linux, Some(mount)) => self.cluster.get_mut(mount).terminate(),
-            _ => self.order(number, "unmount"),
+        match (self.hosts[number].machine, self.hosts[number].node) {
+            (Machine::Linux, Some(node)) => self.cluster.get_mut(node).terminate(),
+            _ => self.send_command(number, "unmount"),
         }
     }
 
-    /// A lost host is switched on again. It is another mount, with a new rid.
-    pub(crate) fn comes_back(&mut self, lost: &Lost) -> Result<()> {
+    /// A lost host is switched on again. It is another node, with a new rid.
+    pub(crate) fn rejoin(&mut self, lost: &Lost) -> Result<()> {
         let name = self.hosts[lost.host].name.clone();
-        self.act(&format!("{name} comes back"));
-        if self.cluster.get(lost.mount).is_running() {
-            self.cluster.kill(lost.mount)?;
+        self.step(&format!("{name} rejoins"));
+        if self.cluster.get(lost.node).is_running() {
+            self.cluster.kill(lost.node)?;
         }
         let (_, before) = self.leader()?;
         let (from, moment) = (self.cluster.log().mark(), Instant::now());
-        let mount = self.switch_on(lost.host)?;
-        let connected = self.cluster.wait_connected(&[mount], from)?;
-        self.say(connected, &format!("{name} is connected, with a new node ID"));
+        let node = self.power_on(lost.host)?;
+        let connected = self.cluster.wait_connected(&[node], from)?;
+        self.print(connected, &format!("{name} is connected, with a new node ID"));
         self.took(&format!("{name} rejoins"), connected - moment);
         self.still_serves(&before)?;
         self.verify_mounted()
@@ -345,7 +345,7 @@ impl Story {
 
     /// Thaws a leader that was fenced, and checks that it writes nothing to the device.
     pub(crate) fn thaw(&mut self, lost: &Lost) -> Result<()> {
-        let Lost { host, mount, ballot } = lost;
+        let Lost { host, node, ballot } = lost;
         let name = self.hosts[*host].name.clone();
         let (from, (_, leader)) = (self.cluster.log().mark(), self.leader()?);
         let before = self.cluster.dump()?;
@@ -356,15 +356,18 @@ impl Story {
             if std::mem::replace(&mut bytes_before, bytes.clone()) == bytes {
                 break;
             }
-            std::thread::sleep(HELD);
+            std::thread::sleep(SETTLE_TIME);
         }
-        self.cluster.get_mut(*mount).thaw()?;
+        self.cluster.get_mut(*node).thaw()?;
         let started = Instant::now();
-        self.say(
+        self.print(
             started,
-            &format!("{name} is thawed, and watched for {} s", WATCH.as_secs()),
+            &format!(
+                "{name} is thawed, and watched for {} s",
+                OBSERVATION_TIME.as_secs()
+            ),
         );
-        while started.elapsed() < WATCH {
+        while started.elapsed() < OBSERVATION_TIME {
             // Checks at every poll, not only at the end: the new leader could overwrite a wrong superblock.
             let (_, now) = self.leader()?;
             ensure(now == leader, || {
@@ -389,13 +392,13 @@ impl Story {
         ensure(bytes_before == self.outside_region(&after)?, || {
             "unexpected write outside the quorum region".to_owned()
         })?;
-        let said = self
+        let printed = self
             .cluster
             .log()
-            .find(from, |record| (record.mount == *mount).then(|| record.clone()));
-        let runs = self.cluster.get(*mount).is_running();
-        ensure(said.is_none() && !runs, || {
-            format!("{name} was fenced but keeps running: {said:?}")
+            .find(from, |record| (record.node == *node).then(|| record.clone()));
+        let runs = self.cluster.get(*node).is_running();
+        ensure(printed.is_none() && !runs, || {
+            format!("{name} was fenced but keeps running: {printed:?}")
         })?;
         self.verified(&format!("{name} has written nothing since"));
         Ok(())
@@ -416,15 +419,15 @@ impl Story {
 
     /// A voter that is not needed leaves.
     pub(crate) fn one_leaves(&mut self) -> Result<()> {
-        self.act("A voter that is not needed leaves (SIGTERM)");
+        self.step("A voter that is not needed leaves (SIGTERM)");
         let (leader, before) = self.leader()?;
         let (from, moment) = (self.cluster.log().mark(), Instant::now());
         let leaver = self.follower(leader)?;
         self.unmount(leaver)?;
-        let mount = self.gone(leaver)?;
+        let node = self.wait_exit(leaver)?;
         self.took("a voter leaves", moment.elapsed());
         let disturbed = self.cluster.log().find(from, |record| {
-            (record.mount != mount && record.event.kind == Kind::Disconnected).then(|| record.clone())
+            (record.node != node && record.event.kind == Kind::Disconnected).then(|| record.clone())
         });
         ensure(disturbed.is_none(), || {
             format!("it lost its leader when another node left: {disturbed:?}")
@@ -435,20 +438,20 @@ impl Story {
 
     /// All hosts leave. A voter stays until the others can spare it.
     pub(crate) fn all_leave(&mut self) -> Result<()> {
-        self.act("All nodes leave; the last voters shut down together");
+        self.step("All nodes leave; the last voters shut down together");
         let status = self.cluster.status()?;
         let barrier = status.unmount_barrier;
         let (leader, _) = self.leader()?;
-        let scarce = status.quorum_count > 1 && status.voters() as u64 == status.quorum_count;
-        let first = scarce.then(|| self.follower(leader)).transpose()?;
+        let is_needed = status.quorum_count > 1 && status.voters() as u64 == status.quorum_count;
+        let first = is_needed.then(|| self.follower(leader)).transpose()?;
         if let Some(needed) = first {
             self.unmount(needed)?;
-            std::thread::sleep(HELD);
-            let mount = self.hosts[needed].mount;
-            let stays = mount.is_some_and(|mount| self.cluster.get(mount).is_running());
+            std::thread::sleep(SETTLE_TIME);
+            let node = self.hosts[needed].node;
+            let stays = node.is_some_and(|node| self.cluster.get(node).is_running());
             let name = &self.hosts[needed].name;
             ensure(stays, || format!("{name} left although it was needed"))?;
-            self.say(
+            self.print(
                 Instant::now(),
                 &format!("{name} is asked to leave, but waits: the others need its vote"),
             );
@@ -456,20 +459,20 @@ impl Story {
         }
         let moment = Instant::now();
         let there: Vec<usize> = (0..self.hosts.len())
-            .filter(|&host| self.hosts[host].mount.is_some())
+            .filter(|&host| self.hosts[host].node.is_some())
             .collect();
         for &host in there.iter().filter(|&&host| Some(host) != first) {
             self.unmount(host)?;
         }
         for host in there {
-            self.gone(host)?;
+            self.wait_exit(host)?;
         }
         self.took("all remaining nodes leave", moment.elapsed());
         let status = self.cluster.status()?;
         let at_rest = status.clients.is_empty() && status.server_addr.is_none() && status.server.is_none();
         ensure(at_rest && status.unmount_barrier == barrier + 1, || {
             format!(
-                "expected a volume at rest and barrier {}; the device shows {status:?}",
+                "expected an idle volume and barrier {}; the device shows {status:?}",
                 barrier + 1
             )
         })?;
@@ -481,38 +484,38 @@ impl Story {
     }
 
     /// Waits until a host that was told to leave has ended cleanly.
-    pub(crate) fn gone(&mut self, number: usize) -> Result<MountId> {
+    pub(crate) fn wait_exit(&mut self, number: usize) -> Result<NodeId> {
         let Host {
-            name, machine, mount, ..
+            name, machine, node, ..
         } = &mut self.hosts[number];
-        let mount = mount
+        let node = node
             .take()
             .ok_or_else(|| Failure::new(format!("{name} is not running")))?;
         let clean = if *machine == Machine::Linux { 0 } else { EXIT_LEFT };
-        let status = self.cluster.get_mut(mount).wait_exit(PATIENCE)?;
+        let status = self.cluster.get_mut(node).wait_exit(TEST_TIMEOUT)?;
         ensure(status.code() == Some(clean), || {
             self.cluster
-                .failed(&format!("{name} ended with {status}, expected {clean}"))
+                .failed(&format!("{name} exited with {status}, expected {clean}"))
                 .to_string()
         })?;
-        let sentence = format!("{name} has left");
-        self.say(Instant::now(), &sentence);
-        Ok(mount)
+        let message = format!("{name} has left");
+        self.print(Instant::now(), &message);
+        Ok(node)
     }
 
     fn follower(&self, leader: usize) -> Result<usize> {
         let voters = self.hosts.iter().enumerate();
-        let mut voters = voters.filter(|(_, host)| host.addr.is_some() && host.mount.is_some());
+        let mut voters = voters.filter(|(_, host)| host.addr.is_some() && host.node.is_some());
         let found = voters.find(|&(number, _)| number != leader);
         found
             .map(|(number, _)| number)
             .ok_or_else(|| Failure::new("no voter but the leader is running"))
     }
 
-    /// Checks that the device names this mount as server, at its address, and everything up to its
+    /// Checks that the device names this node as server, at its address, and everything up to its
     /// predecessor as silent.
     pub(crate) fn verify_server(&self, serving: &Record, silent: Option<&Ballot>) -> Result<()> {
-        let id = serving.mount;
+        let id = serving.node;
         let (name, rid, addr) = (
             self.cluster.name(id),
             self.cluster.rid(id)?,
@@ -541,13 +544,13 @@ impl Story {
     /// moment to go.
     pub(crate) fn verify_mounted(&self) -> Result<()> {
         let rids: Result<BTreeSet<String>> = self
-            .everyone()
+            .running_nodes()
             .into_iter()
             .map(|id| self.cluster.rid(id))
             .collect();
         let rids = rids?;
         self.cluster.wait_status(
-            PATIENCE,
+            TEST_TIMEOUT,
             "the client table to list exactly the running nodes",
             |status| {
                 status
@@ -566,7 +569,7 @@ impl Story {
     }
 
     /// Prints the steps of a new leader since `from`.
-    fn narrate(&self, leader: MountId, from: Mark) {
+    fn print_events(&self, leader: NodeId, from: Mark) {
         let steps = [
             Kind::Elected,
             Kind::Sealed,
@@ -575,16 +578,18 @@ impl Story {
             Kind::Serving,
         ];
         for record in self.cluster.log().since(from) {
-            if record.mount == leader && steps.contains(&record.event.kind) {
-                self.tell(&record).into_iter().for_each(|line| println!("{line}"));
+            if record.node == leader && steps.contains(&record.event.kind) {
+                self.format_event(&record)
+                    .into_iter()
+                    .for_each(|line| println!("{line}"));
             }
         }
     }
 
     /// A line about an event, unless only programs need it.
-    pub(crate) fn tell(&self, record: &Record) -> Option<String> {
-        let deed = words::deed(&self.cluster, record)?;
-        let host = words::host(&self.cluster, record.mount);
-        Some(self.line(record.seen, &format!("{host} {deed}")))
+    pub(crate) fn format_event(&self, record: &Record) -> Option<String> {
+        let event = describe::event(&self.cluster, record)?;
+        let host = describe::host(&self.cluster, record.node);
+        Some(self.line(record.seen, &format!("{host} {event}")))
     }
 }

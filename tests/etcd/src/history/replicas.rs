@@ -8,27 +8,27 @@ use ostrakon_harness::failure::{Failure, Result};
 use ostrakon_harness::lan::Lan;
 use ostrakon_harness::mirrored::{Device, Mirrored, VOTERS};
 
-use super::clients::Front;
-use super::{Plan, SHORT_WRITES, Tally, play, wait_for_answers};
+use super::clients::Gateway;
+use super::{Plan, SHORT_WRITES, Stats, play, wait_for_responses};
 
 /// The target of a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
+pub enum Target {
     /// The host that leads.
     Leader,
     /// The other voter.
     Standby,
     /// The leader's replica, while its host runs.
-    LeadersCopy,
+    LeaderReplica,
     /// The other replica, while its host runs.
-    StandbysCopy,
+    StandbyReplica,
     /// The witness. The leader is then changed without it.
     Witness,
 }
 
 /// The effect of a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Harm {
+pub enum Effect {
     /// A host gets SIGKILL, and a file is deleted.
     Kill,
     /// A host gets SIGSTOP, and a device hangs.
@@ -41,27 +41,27 @@ pub enum Harm {
 
 /// One fault. It ends when clients have received responses despite it.
 #[derive(Clone, Copy, Debug)]
-pub struct Blow(pub Part, pub Harm);
+pub struct Injection(pub Target, pub Effect);
 
-impl Blow {
+impl Injection {
     /// Cycles endlessly through every combination of fault and target.
     pub fn cycle() -> impl Iterator<Item = Self> {
         let parts = [
-            Part::Leader,
-            Part::StandbysCopy,
-            Part::Witness,
-            Part::LeadersCopy,
-            Part::Standby,
+            Target::Leader,
+            Target::StandbyReplica,
+            Target::Witness,
+            Target::LeaderReplica,
+            Target::Standby,
         ];
-        let harms = [Harm::Kill, Harm::Freeze, Harm::Cut, Harm::Wipe];
-        harms
+        let effects = [Effect::Kill, Effect::Freeze, Effect::Cut, Effect::Wipe];
+        effects
             .into_iter()
-            .flat_map(move |harm| parts.map(|part| Self(part, harm)))
+            .flat_map(move |effect| parts.map(|target| Self(target, effect)))
             .cycle()
     }
 }
 
-pub(super) fn run(binary: &Path, parent: &Path, plan: &Plan, blows: &[Blow]) -> Result<Tally> {
+pub(super) fn run(binary: &Path, parent: &Path, plan: &Plan, injections: &[Injection]) -> Result<Stats> {
     let mut hosts = Mirrored::below(binary, parent, Some(Lan::new(VOTERS + 1)?))?;
     let lan = hosts.lan.clone().expect("it was given");
     hosts.options = format!(
@@ -72,84 +72,84 @@ pub(super) fn run(binary: &Path, parent: &Path, plan: &Plan, blows: &[Blow]) -> 
     hosts.create("128M")?;
     hosts.boot(VOTERS)?;
     let addrs = [0, 1, 2].map(|host| hosts.addr(host));
-    let outcome = play(plan, addrs, &|host| lan.enter(host), |fronts, rng| {
-        let mut game = Game {
+    let outcome = play(plan, addrs, &|host| lan.enter(host), |gateways, rng| {
+        let mut injector = Injector {
             hosts: &mut hosts,
             lan: &lan,
-            fronts,
+            gateways,
             rng,
         };
-        for (number, &blow) in (1..).zip(blows) {
-            let outcome = game.strike(blow);
-            outcome.map_err(|failure| Failure::new(format!("blow {number} ({blow:?}): {failure}")))?;
+        for (number, &injection) in (1..).zip(injections) {
+            let outcome = injector.inject(injection);
+            outcome.map_err(|failure| Failure::new(format!("fault {number} ({injection:?}): {failure}")))?;
         }
-        game.calm().map(drop)
+        injector.wait_until_healthy().map(drop)
     });
-    hosts.explain(outcome)
+    hosts.with_logs(outcome)
 }
 
-struct Game<'a> {
+struct Injector<'a> {
     hosts: &'a mut Mirrored,
     lan: &'a Lan,
-    fronts: &'a [Front],
+    gateways: &'a [Gateway],
     rng: &'a mut Rng,
 }
 
-impl Game<'_> {
+impl Injector<'_> {
     /// Returns the leader.
-    fn calm(&mut self) -> Result<usize> {
-        self.hosts.wait_for_two_copies()?;
-        wait_for_answers(self.fronts, self.rng)?;
-        self.hosts.wait_for_two_copies()
+    fn wait_until_healthy(&mut self) -> Result<usize> {
+        self.hosts.wait_until_in_sync()?;
+        wait_for_responses(self.gateways, self.rng)?;
+        self.hosts.wait_until_in_sync()
     }
 
     fn restart(&mut self, host: usize) -> Result<()> {
-        self.calm()?;
-        self.fronts[host].life.fetch_add(1, SeqCst);
+        self.wait_until_healthy()?;
+        self.gateways[host].incarnation.fetch_add(1, SeqCst);
         self.hosts.stop(host)?;
         self.hosts.boot(host)?;
-        self.fronts[host].life.fetch_add(1, SeqCst);
+        self.gateways[host].incarnation.fetch_add(1, SeqCst);
         Ok(())
     }
 
     fn expect_service(&mut self, host: usize) -> Result<()> {
-        wait_for_answers(&self.fronts[host..=host], self.rng)
+        wait_for_responses(&self.gateways[host..=host], self.rng)
     }
 
-    fn strike(&mut self, Blow(part, harm): Blow) -> Result<()> {
-        let stalls = matches!(harm, Harm::Freeze | Harm::Cut);
+    fn inject(&mut self, Injection(target, effect): Injection) -> Result<()> {
+        let stalls = matches!(effect, Effect::Freeze | Effect::Cut);
         if std::mem::replace(&mut self.hosts.can_stall, stalls) != stalls {
             (0..VOTERS).try_for_each(|host| self.restart(host))?;
         }
-        let leader = self.calm()?;
-        match part {
-            Part::Leader => self.strike_host(leader, harm),
-            Part::Standby => self.strike_host(1 - leader, harm),
-            Part::LeadersCopy => self.strike_copy(leader, harm),
-            Part::StandbysCopy => self.strike_copy(1 - leader, harm),
-            Part::Witness => self.strike_witness(leader, harm),
+        let leader = self.wait_until_healthy()?;
+        match target {
+            Target::Leader => self.inject_host_fault(leader, effect),
+            Target::Standby => self.inject_host_fault(1 - leader, effect),
+            Target::LeaderReplica => self.inject_replica_fault(leader, effect),
+            Target::StandbyReplica => self.inject_replica_fault(1 - leader, effect),
+            Target::Witness => self.inject_witness_fault(leader, effect),
         }
     }
 
-    fn strike_host(&mut self, host: usize, harm: Harm) -> Result<()> {
-        self.fronts[host].life.fetch_add(1, SeqCst);
-        match harm {
-            Harm::Kill | Harm::Wipe => {
+    fn inject_host_fault(&mut self, host: usize, effect: Effect) -> Result<()> {
+        self.gateways[host].incarnation.fetch_add(1, SeqCst);
+        match effect {
+            Effect::Kill | Effect::Wipe => {
                 self.hosts.kill(host)?;
-                if harm == Harm::Wipe {
+                if effect == Effect::Wipe {
                     self.hosts.delete(host, Device::Copy)?;
                 }
                 self.expect_service(1 - host)?;
                 self.hosts.boot(host)?;
             }
-            Harm::Freeze => {
+            Effect::Freeze => {
                 self.hosts.process(host).freeze()?;
                 self.expect_service(1 - host)?;
                 self.hosts.process(host).thaw()?;
             }
-            Harm::Cut => self.cut_off(host)?,
+            Effect::Cut => self.cut_off(host)?,
         }
-        self.fronts[host].life.fetch_add(1, SeqCst);
+        self.gateways[host].incarnation.fetch_add(1, SeqCst);
         Ok(())
     }
 
@@ -159,7 +159,7 @@ impl Game<'_> {
         if keeps_link {
             self.lan.isolate(host)
         } else {
-            self.lan.sever(host)
+            self.lan.disconnect(host)
         }?;
         if loses_witness {
             self.hosts.stall(host, Device::Witness)?;
@@ -171,35 +171,35 @@ impl Game<'_> {
         if keeps_link {
             self.lan.rejoin(host)
         } else {
-            self.lan.heal(host)
+            self.lan.reconnect(host)
         }
     }
 
-    fn strike_copy(&mut self, host: usize, harm: Harm) -> Result<()> {
+    fn inject_replica_fault(&mut self, host: usize, effect: Effect) -> Result<()> {
         let mark = self.hosts.cluster.log().mark();
-        match harm {
-            Harm::Kill => self.hosts.delete(host, Device::Copy),
-            Harm::Freeze => self.hosts.stall(host, Device::Copy),
-            Harm::Cut => self.hosts.stall_writes(host, Device::Copy),
-            Harm::Wipe => self.hosts.wipe(host, Device::Copy),
+        match effect {
+            Effect::Kill => self.hosts.delete(host, Device::Copy),
+            Effect::Freeze => self.hosts.stall(host, Device::Copy),
+            Effect::Cut => self.hosts.stall_writes(host, Device::Copy),
+            Effect::Wipe => self.hosts.wipe(host, Device::Copy),
         }?;
         self.hosts
             .wait_for(1 - host, mark, "copies", |copies| copies["count"] == 1)?;
         // The gateway of that host keeps running too.
         self.expect_service(host)?;
-        match harm {
-            Harm::Freeze | Harm::Cut => self.hosts.release(host, Device::Copy),
-            Harm::Kill | Harm::Wipe => Ok(()),
+        match effect {
+            Effect::Freeze | Effect::Cut => self.hosts.release(host, Device::Copy),
+            Effect::Kill | Effect::Wipe => Ok(()),
         }
     }
 
-    fn strike_witness(&mut self, leader: usize, harm: Harm) -> Result<()> {
+    fn inject_witness_fault(&mut self, leader: usize, effect: Effect) -> Result<()> {
         let mark = self.hosts.cluster.log().mark();
-        let stalled = match harm {
-            Harm::Kill => self.hosts.delete(leader, Device::Witness).map(|()| 0..0)?,
-            Harm::Wipe => self.hosts.wipe(leader, Device::Witness).map(|()| 0..0)?,
-            Harm::Freeze => 0..VOTERS,
-            Harm::Cut => leader..leader + 1,
+        let stalled = match effect {
+            Effect::Kill => self.hosts.delete(leader, Device::Witness).map(|()| 0..0)?,
+            Effect::Wipe => self.hosts.wipe(leader, Device::Witness).map(|()| 0..0)?,
+            Effect::Freeze => 0..VOTERS,
+            Effect::Cut => leader..leader + 1,
         };
         stalled
             .clone()

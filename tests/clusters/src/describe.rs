@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use ostrakon_harness::cluster::event::Record;
-use ostrakon_harness::cluster::{Cluster, MountId};
+use ostrakon_harness::cluster::{Cluster, NodeId};
 
-/// A line that tells what happened at a time after the start.
-pub(crate) fn line(time: Duration, sentence: &str) -> String {
-    format!("   {:7.3} s  {sentence}", time.as_secs_f32())
+/// A line that describes what happened at a time after the start.
+pub(crate) fn line(time: Duration, message: &str) -> String {
+    format!("   {:7.3} s  {message}", time.as_secs_f32())
 }
 
-/// The name of a mount's host. The name of the mount may have a numeric suffix.
-pub(crate) fn host(cluster: &Cluster, mount: MountId) -> &str {
-    cluster.name(mount).split(' ').next().unwrap_or_default()
+/// The name of a node's host. The name of the node may have a numeric suffix.
+pub(crate) fn host(cluster: &Cluster, node: NodeId) -> &str {
+    cluster.name(node).split(' ').next().unwrap_or_default()
 }
 
 /// Describes an event. `None` if it is not worth showing to a user.
-pub(crate) fn deed(cluster: &Cluster, record: &Record) -> Option<String> {
+pub(crate) fn event(cluster: &Cluster, record: &Record) -> Option<String> {
     let event = &record.event;
     let other = |field| {
-        let mount = event.text(field).and_then(|rid| cluster.by_rid(rid));
-        mount.map_or("an earlier host", |mount| host(cluster, mount))
+        let node = event.text(field).and_then(|rid| cluster.by_rid(rid));
+        node.map_or("an earlier host", |node| host(cluster, node))
     };
     let number = |field: &str| event.object[field].as_u64().unwrap_or_default();
     let votes = || format!("votes: {}, needed: {}", number("votes"), number("needed"));
