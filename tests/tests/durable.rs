@@ -5,14 +5,14 @@
 use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::run::{random_run_under, random_world};
 use ostrakon_tests::sim::runner::replay_line;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 use ostrakon_tests::sim::{Outcome, World};
 
 #[test]
 fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
     let (mut ids, mut evictions): (u64, u64) = (0, 0);
     for seed in 0..100 {
-        let outcome: Outcome = random_run_under(Rules::Durable, seed, Listen::Nobody);
+        let outcome: Outcome = random_run_under(Rules::Durable, seed, TraceMode::Off);
         assert_eq!(
             outcome.verdict.failure(),
             None,
@@ -28,15 +28,15 @@ fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
 #[test]
 fn search_fails_without_the_wait_for_late_writes() {
     let failure = |seed: u64| -> Option<(u64, String)> {
-        let mut world: World = random_world(Rules::Durable, seed, Listen::Nobody);
+        let mut world: World = random_world(Rules::Durable, seed, TraceMode::Off);
         world.options.durable.as_mut()?.waits = false;
-        Some((seed, world.play_out().verdict.failure()?))
+        Some((seed, world.run_to_end().verdict.failure()?))
     };
     let (seed, failure): (u64, String) = (0..5_000).find_map(failure).expect("a run fails");
     println!("seed {seed}: {failure}");
     assert!(failure.contains("a late write may land"), "{seed}: {failure}");
     assert_eq!(
-        random_run_under(Rules::Durable, seed, Listen::Nobody)
+        random_run_under(Rules::Durable, seed, TraceMode::Off)
             .verdict
             .failure(),
         None

@@ -1,8 +1,8 @@
 //! Switches off each safety rule in the real core, and checks that the simulator notices.
-//! `cargo xtask ci rules-off` runs this, because an ordinary build of core cannot leave a rule out.
+//! `cargo xtask ci rules-off` runs this, because an ordinary build of core cannot disable a rule.
 //!
-//! Each violation needs a specific sequence of events, which a scripted story provides. So this takes seconds
-//! and does not depend on luck. `cargo xtask sim --rules-off RULE --minutes 10` searches at random.
+//! Each violation needs a specific sequence of events, which a scripted scenario provides. So this takes
+//! seconds and does not depend on luck. `cargo xtask sim --rules-off RULE --minutes 10` searches at random.
 
 #![forbid(unsafe_code)]
 
@@ -10,19 +10,19 @@ use std::sync::Mutex;
 
 use ostrakon_core::safety::{Rule, switch_off, switch_on_all};
 use ostrakon_tests::sim::machine::Rules;
+use ostrakon_tests::sim::rule_scenarios::rule_scenarios;
 use ostrakon_tests::sim::run::{Verdict, random_run_under};
-use ostrakon_tests::sim::stories::stories;
-use ostrakon_tests::sim::trace::Listen;
-use ostrakon_tests::sim::world::Wrong;
+use ostrakon_tests::sim::trace::TraceMode;
+use ostrakon_tests::sim::world::RunFailure;
 
 /// Rules are switched off for the whole process, so only one test may run at a time.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// Rules without a story. Only the exhaustive search shows what becomes unsafe without them
+/// Rules without a scenario. Only the exhaustive search shows what becomes unsafe without them
 /// (`tests/model/tests/rules.rs`).
 ///
 /// - `MergeAllTerms`: the superblock names a frozen leader, so it is silenced even if no log lists it.
-/// - `AbortForFenced`: a candidate goes on below a fenced one whose claim has not landed yet. This
+/// - `AbortForFenced`: a candidate continues below a fenced one whose claim has not landed yet. This
 ///   needs the death of two other processes.
 /// - `BallotBeforeNumber`: a late write has the same number as a claim only for a moment.
 /// - `InvalidIsNotEmpty`: a leader is forgotten only if every block that lists it is invalid at
@@ -37,7 +37,7 @@ const BY_EXHAUSTIVE_SEARCH: [Rule; 5] = [
     Rule::TwoPasses,
 ];
 
-/// Rules whose story ends with a cluster without a server. The exhaustive search shows that two
+/// Rules whose scenario ends with a cluster without a leader. The exhaustive search shows that two
 /// leaders can write at once without them.
 const STALLS: [Rule; 4] = [
     Rule::OneBallot,
@@ -46,27 +46,27 @@ const STALLS: [Rule; 4] = [
     Rule::OneCopyIsEnough,
 ];
 
-fn noticed_without(rule: Rule) -> Option<Wrong> {
+fn failure_without(rule: Rule) -> Option<RunFailure> {
     let _turn = TURN.lock();
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     switch_off(rule);
-    let mut own = stories().into_iter().filter(|story| story.rule == rule);
-    let noticed = own.find_map(|story| story.scenario.find(story.tell));
+    let mut own = rule_scenarios().into_iter().filter(|case| case.rule == rule);
+    let noticed = own.find_map(|case| case.scenario.find(case.script));
     switch_on_all();
     std::panic::set_hook(hook);
     noticed
 }
 
-/// Storms need no story: most of them overflow the log. Odd seeds have electors.
+/// Storms need no scenario: most of them overflow the log. Odd seeds have electors.
 /// Covers safety rule R12.
 #[test]
 fn election_stalls_without_overflow_recovery() {
     let _turn = TURN.lock();
     switch_off(Rule::OverflowRecovery);
     let stalls = |seed: u64| {
-        let verdict: Verdict = random_run_under(Rules::Storm, seed, Listen::Nobody).verdict;
-        matches!(verdict, Verdict::Wrong(Wrong::NoProgress(_)))
+        let verdict: Verdict = random_run_under(Rules::Storm, seed, TraceMode::Off).verdict;
+        matches!(verdict, Verdict::Failed(RunFailure::NoProgress(_)))
     };
     let noticed: [bool; 2] = [0, 1].map(|first| (first..16).step_by(2).any(stalls));
     switch_on_all();
@@ -77,10 +77,10 @@ macro_rules! rules_off {
     ($($test:ident $rule:ident)*) => {
         $(#[test]
         fn $test() {
-            let noticed = noticed_without(Rule::$rule);
+            let noticed = failure_without(Rule::$rule);
             let what = noticed.unwrap_or_else(|| panic!("the simulator finds no violation without {}", Rule::$rule.name()));
             println!("without {}: {what}", Rule::$rule.name());
-            assert_eq!(matches!(what, Wrong::NoProgress(_)), STALLS.contains(&Rule::$rule));
+            assert_eq!(matches!(what, RunFailure::NoProgress(_)), STALLS.contains(&Rule::$rule));
         })*
 
         #[test]

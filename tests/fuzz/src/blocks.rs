@@ -26,19 +26,19 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     } else if is_whole(&bytes, at, &volume, checksum) {
         let found = bytes;
         repair(&mut bytes);
-        assert!(bytes == found, "a block with a wrong checksum counts as whole");
+        assert!(bytes == found, "a block with a wrong checksum counts as intact");
     }
     let length = if u.ratio(1, 32)? {
         u.int_in_range(0..=BLOCK_BYTES)?
     } else {
         BLOCK_BYTES
     };
-    judge(&bytes[..length], at, volume);
-    judge_after(u, &bytes, at, volume)
+    check_decoders(&bytes[..length], at, volume);
+    check_decode_after(u, &bytes, at, volume)
 }
 
 /// Decoding a region block after a similar one must give the same result as decoding it alone.
-fn judge_after(u: &mut Unstructured<'_>, before: &Block, at: BlockNo, volume: VolumeId) -> Result<()> {
+fn check_decode_after(u: &mut Unstructured<'_>, before: &Block, at: BlockNo, volume: VolumeId) -> Result<()> {
     let Ok(RegionBlock::Written(_, entries)) = RegionBlock::decode(before, at, volume, checksum) else {
         return Ok(());
     };
@@ -48,15 +48,15 @@ fn judge_after(u: &mut Unstructured<'_>, before: &Block, at: BlockNo, volume: Vo
     let after = RegionBlock::decode_after(&bytes, at, volume, checksum, padded, Some(&entries));
     let alone = RegionBlock::decode(&bytes, at, volume, checksum);
     assert_eq!(
-        told(after),
-        told(alone),
-        "what was read before changed what was read"
+        decoded_content(after),
+        decoded_content(alone),
+        "decoding depends on the previous block"
     );
     Ok(())
 }
 
 /// The decoded content of a block.
-fn told(
+fn decoded_content(
     read: core::result::Result<RegionBlock<'_>, BlockError>,
 ) -> core::result::Result<Option<(QuorumHead, Vec<LogEntry>)>, BlockError> {
     Ok(match read? {
@@ -92,14 +92,11 @@ fn any_block(u: &mut Unstructured<'_>, at: BlockNo, volume: VolumeId) -> Result<
 
 /// Decodes a block as every kind. At most one decoder may accept it, and encoding the result must
 /// give the same bytes.
-fn judge(bytes: &[u8], at: BlockNo, volume: VolumeId) {
-    let mut believed = 0;
+fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
+    let mut accepted = 0;
     let mut same = |again: Block| {
-        believed += 1;
-        assert!(
-            bytes == again,
-            "a block was read as something else than what it says"
-        );
+        accepted += 1;
+        assert!(bytes == again, "a block does not round-trip");
     };
     let mut again = [0xa5; BLOCK_BYTES];
     if let Ok(state) = SuperBlock::decode(bytes, at, Some(volume), checksum) {
@@ -134,10 +131,10 @@ fn judge(bytes: &[u8], at: BlockNo, volume: VolumeId) {
         encode_table_block(table.seq, records, at, volume, checksum, &mut again);
         same(again);
     }
-    assert!(believed <= 1, "a block was taken for two kinds at once");
+    assert!(accepted <= 1, "a block decodes as two kinds");
     // The mirror replaces a block that is not intact.
     let is_whole = is_whole(bytes, at, &volume, checksum);
-    assert!(is_whole || believed == 0, "a valid block counts as damaged");
+    assert!(is_whole || accepted == 0, "a valid block counts as damaged");
     let named: Option<VolumeId> = intact_header(bytes, at, checksum).map(|(_, volume)| volume);
     assert_eq!(named == Some(volume), is_whole);
     assert!(names_volume(bytes, &volume) || !is_whole);

@@ -1,10 +1,10 @@
-//! Fuzzes a few mounts on one device in memory. The target gives them any input at any time.
+//! Fuzzes a few nodes on one device in memory. The target gives them any input at any time.
 //!
 //! [`run`] is this target. Other targets use a cluster whose platform works well.
 //!
 //! Completions may carry any bytes, blocks on the device may be forged, and peers may send anything. The
 //! simulator checks the safety rules, because they hold only under the assumptions of the design. This target
-//! checks that a mount never panics, makes a bounded number of requests, never writes to the boot loader's
+//! checks that a node never panics, makes a bounded number of requests, never writes to the boot loader's
 //! blocks, and ends when it is forced to.
 
 use arbitrary::{Result, Unstructured};
@@ -23,11 +23,11 @@ use crate::volume::{self, CLIENTS};
 /// With this many connections, no further raw client connects.
 const WIRES_MAX: usize = 32;
 
-/// Mounts that share a device.
+/// Nodes that share a device.
 pub type Cluster = World<Mount<FixedMemory<{ CLIENTS as usize }, { CLIENTS as usize + 16 }>, NoService>>;
 
 /// Starts mounts, of which the first ones are voters. A disk request has at most
-/// `transfer_blocks` blocks. With a lease, no mount can fence.
+/// `transfer_blocks` blocks. With a lease, no node can fence.
 pub fn start(
     disk: Disk,
     voters: usize,
@@ -36,7 +36,7 @@ pub fn start(
     lease: Option<Duration>,
 ) -> Cluster {
     let mut cluster = Cluster::on(disk, Duration(200));
-    // Late enough after the mounts that have left something on the device.
+    // Late enough after the nodes that have left something on the device.
     cluster.now = Instant(3_600_000_000);
     cluster.fence = Some(FenceOutcome::Done);
     for n in 0..hosts {
@@ -58,14 +58,19 @@ pub fn start(
     cluster
 }
 
-/// The ballot of the first mount, if it serves.
+/// The ballot of the first node, if it serves.
 pub fn server(cluster: &Cluster) -> Option<Ballot> {
     let ballot = cluster.nodes[0].acting_ballot(cluster.now)?;
     cluster.hosts[0].listening.then_some(ballot)
 }
 
 /// Completes a disk request wrongly: not at all, only in part, or with other bytes.
-fn complete_badly(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usize, which: usize) -> Result<()> {
+fn complete_with_fault(
+    cluster: &mut Cluster,
+    u: &mut Unstructured<'_>,
+    n: usize,
+    which: usize,
+) -> Result<()> {
     let Io { request, bytes, .. } = cluster.hosts[n].ios.remove(which);
     let error = *u.choose(&[DiskError::Medium, DiskError::TimedOut, DiskError::Failed])?;
     let mut read = None;
@@ -95,9 +100,9 @@ fn complete_badly(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usize, whi
     Ok(())
 }
 
-/// Does something random in the network: a raw client connects, bytes change on their way, or one
+/// Does something random in the network: a raw client connects, bytes change in transit, or one
 /// end of a connection closes.
-fn meddle(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usize) -> Result<()> {
+fn inject_network_fault(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usize) -> Result<()> {
     cluster.wires.retain(|wire| !(wire.raw && wire.is_closed()));
     if cluster.wires.is_empty() || u.ratio(1, 4)? {
         if cluster.hosts[n].listening && cluster.wires.len() < WIRES_MAX {
@@ -141,7 +146,7 @@ fn any_operation(cluster: &mut Cluster, u: &mut Unstructured<'_>) -> Result<()> 
             if u.arbitrary()? {
                 cluster.complete(n, which);
             } else {
-                complete_badly(cluster, u, n, which)?;
+                complete_with_fault(cluster, u, n, which)?;
             }
         }
         7 => host.can_listen = u.arbitrary()?,
@@ -150,9 +155,9 @@ fn any_operation(cluster: &mut Cluster, u: &mut Unstructured<'_>) -> Result<()> 
             let which = u.choose_index(host.fencing.len())?;
             cluster.answer_fence(n, which, *u.choose(&[FenceOutcome::Done, FenceOutcome::Failed])?);
         }
-        10 => meddle(cluster, u, n)?,
+        10 => inject_network_fault(cluster, u, n)?,
         11 => _ = cluster.carry(),
-        12 => _ = volume::harm(&mut cluster.disk, u)?,
+        12 => _ = volume::corrupt(&mut cluster.disk, u)?,
         13 => mount.unmount(now),
         14 => _ = mount.submit(Command::SERVICE, &[0; 16][..u.int_in_range(0..=16)?]),
         15 if u.ratio(1, 8)? => mount.force(),
@@ -162,11 +167,11 @@ fn any_operation(cluster: &mut Cluster, u: &mut Unstructured<'_>) -> Result<()> 
     Ok(())
 }
 
-/// Makes a random cluster and does random operations. In the end every mount is forced to leave,
+/// Makes a random cluster and does random operations. In the end every node is forced to leave,
 /// and must end.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     let device = match u.int_in_range(0..=2)? {
-        0 => volume::of_a_dead_leader().0.clone(),
+        0 => volume::after_leader_crash().0.clone(),
         quorum => volume::fresh(quorum),
     };
     let hosts = u.int_in_range(1..=3)?;
@@ -180,7 +185,7 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
         cluster.turn(host);
         assert!(
             cluster.nodes[host].has_ended(),
-            "host {host} was told to leave by force, and stays"
+            "host {host} still runs after a forced unmount"
         );
     }
     left

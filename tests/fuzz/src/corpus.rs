@@ -27,7 +27,9 @@ pub fn inputs(target: &Target) -> Vec<Vec<u8>> {
     let lines = text(target).lines().map(str::trim);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
-        .map(|line| parse(line).unwrap_or_else(|| panic!("{}: {line:?} is no input", target.name)))
+        .map(|line| {
+            parse(line).unwrap_or_else(|| panic!("{}: {line:?} is not a hexadecimal input", target.name))
+        })
         .collect()
 }
 

@@ -22,8 +22,8 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     match u.int_in_range(0..=3)? {
         0 => read_hello(u),
         1 => read_offers(u),
-        2 => hear_a_stranger(u),
-        _ => hear_a_damaged_hello(u),
+        2 => fuzz_unauthenticated_peer(u),
+        _ => fuzz_corrupt_hello(u),
     }
 }
 
@@ -40,7 +40,7 @@ fn read_hello(u: &mut Unstructured<'_>) -> Result<()> {
         let said = hello(&bytes[..have]);
         assert!(
             refused.is_none() || said.err() == refused,
-            "a refusal was taken back"
+            "a rejection was reversed"
         );
         match said {
             Ok(None) => assert!(have < HELLO_BYTES, "a hello that never ends"),
@@ -59,7 +59,7 @@ fn read_hello(u: &mut Unstructured<'_>) -> Result<()> {
 fn read_offers(u: &mut Unstructured<'_>) -> Result<()> {
     let (ours, bytes) = (any_offer(u)?, <[u8; Offer::BYTES]>::arbitrary(u)?);
     let theirs = Offer::decode(&bytes);
-    assert_eq!(theirs.encode(), bytes, "{theirs:?} was read as something else");
+    assert_eq!(theirs.encode(), bytes, "{theirs:?} does not round-trip");
     drop(theirs.to_string());
     let agreed = ours.agree(theirs);
     assert_eq!(agreed, theirs.agree(ours), "{ours} and {theirs}");
@@ -69,9 +69,13 @@ fn read_offers(u: &mut Unstructured<'_>) -> Result<()> {
             assert_eq!(
                 agreement.features & !offer.features,
                 0,
-                "a feature that one has not"
+                "an unsupported feature was negotiated"
             );
-            assert_eq!(offer.needed & !agreement.features, 0, "a feature that one misses");
+            assert_eq!(
+                offer.needed & !agreement.features,
+                0,
+                "a required feature is missing"
+            );
         }
     }
     Ok(())
@@ -79,7 +83,7 @@ fn read_offers(u: &mut Unstructured<'_>) -> Result<()> {
 
 /// A client connects to an unauthenticated peer that sends a challenge and then anything. The client must not
 /// mistake it for a server.
-fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
+fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
     let (volume, key) = (VolumeId(u.arbitrary()?), VolumeKey(u.arbitrary()?));
     let secret = Secret {
         volume,
@@ -112,15 +116,18 @@ fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
     let length = reply.len();
     match client.take(&secret, &identity, &mut reply) {
         Ok((Heard::Nothing, 0)) => assert!(length < REPLY_BYTES, "a reply that never ends"),
-        Ok(heard) => panic!("a stranger was taken for a server: {heard:?}"),
+        Ok(heard) => panic!("an unauthenticated peer was accepted as a server: {heard:?}"),
         Err(Broken) => {}
     }
-    assert!(!client.is_open(), "a connection to a stranger is open");
+    assert!(
+        !client.is_open(),
+        "a connection to an unauthenticated peer is open"
+    );
     Ok(())
 }
 
 /// A server gets a hello that may be damaged or incomplete. It must accept only the client's own bytes.
-fn hear_a_damaged_hello(u: &mut Unstructured<'_>) -> Result<()> {
+fn fuzz_corrupt_hello(u: &mut Unstructured<'_>) -> Result<()> {
     let mut entropy = Entropy::new(u.arbitrary()?);
     let (identity, key) = (KeyPair::draw(&mut entropy), VolumeKey(u.arbitrary()?));
     let secret = Secret {

@@ -62,7 +62,7 @@ pub const TARGETS: &[Target] = &[
     },
     Target {
         name: "cluster",
-        about: "sequences of operations on two mounts: completions, failures, bytes, time and orders",
+        about: "sequences of operations on two mounts: completions, failures, bytes, time and commands",
         run: cluster::run,
     },
     Target {
@@ -82,7 +82,7 @@ pub const TARGETS: &[Target] = &[
     },
     Target {
         name: "mirror",
-        about: "the blocks and the link of two copies: no stranger is heard, and no message breaks a copy",
+        about: "the blocks and the link of two replicas: unauthenticated peers are rejected, and no message corrupts a replica",
         run: mirror::run,
     },
 ];

@@ -107,7 +107,7 @@ fn read(mut stream: &[u8]) {
                 assert_eq!(message.encode(&mut again), Some(length));
                 assert!(
                     again[..length] == stream[..length],
-                    "{message:?} was read as something else"
+                    "{message:?} does not round-trip"
                 );
                 read_body(message.body);
                 stream = &stream[length..];
@@ -123,18 +123,15 @@ fn read_body(body: &[u8]) {
     if let Ok(greeting) = Greeting::decode(body) {
         let mut again = [0xa5; Greeting::BYTES];
         greeting.encode(&mut again);
-        assert!(body == again, "{greeting:?} was read as something else");
+        assert!(body == again, "{greeting:?} does not round-trip");
     }
     if let Ok(welcome) = Welcome::decode(body) {
         let mut again = [0xa5; Welcome::BYTES];
         welcome.encode(&mut again);
-        assert!(body == again, "{welcome:?} was read as something else");
+        assert!(body == again, "{welcome:?} does not round-trip");
     }
     if let Ok(ping_ms) = decode_pong(body) {
         assert!(ping_ms > 0, "a client that never says anything");
-        assert!(
-            body == encode_pong(ping_ms),
-            "{ping_ms} was read as something else"
-        );
+        assert!(body == encode_pong(ping_ms), "{ping_ms} does not round-trip");
     }
 }

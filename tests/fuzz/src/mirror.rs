@@ -38,8 +38,8 @@ const TURNS_MAX: usize = 1_000;
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     match u.int_in_range(0..=3)? {
         0 => read_blocks(u).and_then(|()| read_histories(u)),
-        1 => hear_a_stranger(u),
-        _ => hear_a_peer(u),
+        1 => fuzz_unauthenticated_peer(u),
+        _ => fuzz_authenticated_peer(u),
     }
 }
 
@@ -98,7 +98,7 @@ fn read_blocks(u: &mut Unstructured<'_>) -> Result<()> {
     damage(u, &mut bytes[..192])?;
     repair(&mut bytes);
     let is_cut = u.ratio(1, 32)?;
-    judge(
+    check_decoders(
         &bytes[..if is_cut {
             u.choose_index(BLOCK_BYTES)?
         } else {
@@ -155,7 +155,7 @@ fn read_histories(u: &mut Unstructured<'_>) -> Result<()> {
     Ok(())
 }
 
-fn judge(bytes: &[u8]) {
+fn check_decoders(bytes: &[u8]) {
     let (at, seat) = (LABELS[0], SeatNumber::One);
     let codec = Codec {
         identity: IDENTITY,
@@ -189,7 +189,7 @@ fn judge(bytes: &[u8]) {
 }
 
 /// A host with another key is at the other end, and its bytes may be damaged.
-fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
+fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
     let (ours, mut theirs) = (settings(), settings());
     theirs.state.key.0[u.choose_index(KEY.0.len())?] ^= 1;
     let (listens, connects) = if u.arbitrary()? {
@@ -209,8 +209,11 @@ fn hear_a_stranger(u: &mut Unstructured<'_>) -> Result<()> {
             damage(u, &mut wire)?;
         }
         let is_broken = to.receive(&mut wire).is_err();
-        assert!(!to.is_open(), "a link to a stranger is open");
-        assert!(matches!(to.next_message(), Ok(None)), "a stranger was heard");
+        assert!(!to.is_open(), "a link to an unauthenticated peer is open");
+        assert!(
+            matches!(to.next_message(), Ok(None)),
+            "an unauthenticated message was accepted"
+        );
         if is_broken {
             break;
         }
@@ -242,7 +245,7 @@ struct Devices([BTreeMap<u64, Block>; 3]);
 
 impl Devices {
     /// Returns the bytes of a read.
-    fn carry_out(&mut self, device: Device, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
+    fn execute(&mut self, device: Device, request: DiskRequest, bytes: &[u8]) -> Option<Vec<u8>> {
         let (DiskRequest::Read { first, count, .. } | DiskRequest::Write { first, count, .. }) = request
         else {
             return None;
@@ -279,7 +282,7 @@ impl Devices {
             for output in outputs {
                 match output {
                     Output::Transfer(device, request, bytes) => {
-                        let read = self.carry_out(device, request, &bytes);
+                        let read = self.execute(device, request, &bytes);
                         let outcome = read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read);
                         mirror.handle_transfer(now, device, request.id(), outcome);
                     }
@@ -289,14 +292,14 @@ impl Devices {
                 }
             }
         }
-        panic!("the mirror never rests");
+        panic!("the mirror never becomes idle");
     }
 }
 
 type Client = Mount<FixedMemory<1, 1>, NoService>;
 
 /// A host that does not lead gets any messages, between writes of its own election.
-fn hear_a_peer(u: &mut Unstructured<'_>) -> Result<()> {
+fn fuzz_authenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
     let (settings, mut now, mut devices) = (settings(), Instant(1), Devices::default());
     let (codec, geometry, label) = (
         settings.codec,

@@ -96,7 +96,7 @@ fn run_with(u: &mut Unstructured<'_>, is_maintained: bool) -> Result<()> {
     let mut world = World::new(is_maintained);
     while !u.is_empty() {
         match u.int_in_range(0..=15)? {
-            0 => world.harm_block(u)?,
+            0 => world.corrupt_block(u)?,
             1 => world.elect(),
             2 => world.now += Duration::from_secs(u.int_in_range(1..=12)?),
             3 => world
@@ -166,7 +166,7 @@ impl World {
     }
 
     /// Most blocks are log blocks, so the kind is chosen first. The next leader reads the block.
-    fn harm_block(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
+    fn corrupt_block(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         self.elect();
         let kind = u
             .int_in_range(Kind::StoreLabel as u8..=20)?

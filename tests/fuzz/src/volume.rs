@@ -17,14 +17,14 @@ pub const CLIENTS: u32 = 8;
 
 /// Damage to a device, counted by the limits of the design.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Harm {
+pub struct Corruption {
     /// Number of region blocks that may be invalid.
     pub region: usize,
     /// Number of superblock copies that may be invalid.
     pub supers: usize,
     /// Whether the damage exceeds the limits: a checksum was corrected, the device was cut short,
     /// or the client table was damaged.
-    pub beyond: bool,
+    pub exceeds_limits: bool,
 }
 
 /// A device as `ostrakon format` leaves it.
@@ -35,8 +35,8 @@ pub fn fresh(quorum_count: u16) -> Disk {
 /// A device whose leader served a client and then died. Also returns the leader's ballot.
 ///
 /// # Panics
-/// If no mount comes to serve, which is a bug.
-pub fn of_a_dead_leader() -> &'static (Disk, Ballot) {
+/// If no node comes to serve, which is a bug.
+pub fn after_leader_crash() -> &'static (Disk, Ballot) {
     static LEFT: OnceLock<(Disk, Ballot)> = OnceLock::new();
     LEFT.get_or_init(|| {
         let mut cluster = start(fresh(1), 1, 2, 64, None);
@@ -46,14 +46,14 @@ pub fn of_a_dead_leader() -> &'static (Disk, Ballot) {
     })
 }
 
-/// Damages a few blocks, and sometimes cuts the device short.
-pub fn harm(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<Harm> {
+/// Corrupts a few blocks, and sometimes cuts the device short.
+pub fn corrupt(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<Corruption> {
     let geometry = Disk::geometry(CLIENTS);
     let (mut region, mut supers) = (BTreeSet::new(), BTreeSet::new());
-    let mut harm = Harm::default();
+    let mut corruption = Corruption::default();
     let forges = u.ratio(1, 2)?;
     for _ in 0..u.int_in_range(0..=10)? {
-        let at = any_place(&geometry, u)?;
+        let at = any_used_block(&geometry, u)?;
         let Some(block) = disk.blocks(at, 1) else {
             continue;
         };
@@ -68,7 +68,7 @@ pub fn harm(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<Harm> {
         }
         if forges && u.ratio(3, 4)? {
             repair(block);
-            harm.beyond = true;
+            corruption.exceeds_limits = true;
         }
         let first = geometry.region.0;
         if SUPER_COPIES.contains(&at) {
@@ -77,20 +77,20 @@ pub fn harm(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<Harm> {
             region.insert(at.0);
         } else if at != geometry.doorbell && at < geometry.reserved {
             // This may hit both copies of a table block, which torn writes cannot do.
-            harm.beyond = true;
+            corruption.exceeds_limits = true;
         }
     }
     if u.ratio(1, 16)? {
         let length = u.int_in_range(0..=disk.bytes.len())?;
         disk.bytes.truncate(length);
-        harm.beyond = true;
+        corruption.exceeds_limits = true;
     }
-    (harm.region, harm.supers) = (region.len(), supers.len());
-    Ok(harm)
+    (corruption.region, corruption.supers) = (region.len(), supers.len());
+    Ok(corruption)
 }
 
 /// A random block among those that the volume uses.
-fn any_place(geometry: &Geometry, u: &mut Unstructured<'_>) -> Result<BlockNo> {
+fn any_used_block(geometry: &Geometry, u: &mut Unstructured<'_>) -> Result<BlockNo> {
     Ok(match u.int_in_range(0..=7)? {
         0 | 1 => *u.choose(&SUPER_COPIES)?,
         2 => geometry.doorbell,

@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 const FUZZ: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The directories that decode bytes of a device or of a peer.
-const ROOMS: [&str; 4] = [
+const DIRECTORIES: [&str; 4] = [
     "../../core/src/durable",
     "../../core/src/format",
     "../../core/src/session/handshake",
     "../../core/mirror/src",
 ];
 
-fn sources(folder: &Path) -> Vec<PathBuf> {
+fn sources(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("a folder of the project") {
+    for entry in fs::read_dir(directory).expect("a source directory") {
         let path = entry.expect("an entry of it").path();
         let name = path.file_name().and_then(|name| name.to_str()).expect("a name");
         if path.is_dir() && name != "tests" {
@@ -57,18 +57,18 @@ impl Decoder {
         match self {
             // `Other::name(` is another function, because targets import the functions that they
             // call.
-            Self::Function(name) => stands(code, &format!("{name}("), &['.', ':']),
-            Self::Associated(subject, name) => stands(code, &format!("{subject}::{name}("), &[]),
+            Self::Function(name) => contains_call(code, &format!("{name}("), &['.', ':']),
+            Self::Associated(subject, name) => contains_call(code, &format!("{subject}::{name}("), &[]),
             Self::Method(subject, name) => values(code, subject)
                 .iter()
-                .any(|value| stands(code, &format!("{value}.{name}("), &['.'])),
+                .any(|value| contains_call(code, &format!("{value}.{name}("), &['.'])),
         }
     }
 }
 
 /// Whether the code contains this call. A definition does not count, nor does the end of a longer
 /// name or of a path with one of the characters in `joined`.
-fn stands(code: &str, call: &str, joined: &[char]) -> bool {
+fn contains_call(code: &str, call: &str, joined: &[char]) -> bool {
     code.match_indices(call).any(|(at, _)| {
         let before = &code[..at];
         let longer = |last: char| last.is_alphanumeric() || last == '_' || joined.contains(&last);
@@ -153,8 +153,8 @@ fn every_decoder_has_a_fuzz_target() {
         .map(|path| code(&read(path)))
         .collect();
     let mut known = Vec::new();
-    for room in ROOMS {
-        for path in sources(&Path::new(FUZZ).join(room)) {
+    for dir in DIRECTORIES {
+        for path in sources(&Path::new(FUZZ).join(dir)) {
             known.extend(decoders(&read(path)));
         }
     }

@@ -14,7 +14,7 @@ pub enum Action {
     /// A process leaves an invalid block out of its collect.
     LeaveOut(u8, u8),
     /// A process treats an invalid block as empty.
-    TakeForEmpty(u8, u8),
+    TreatAsEmpty(u8, u8),
     /// A process writes a block. With a ballot, it declares itself elected, and the block has its
     /// log entry.
     Write(u8, u8, Option<u8>),
@@ -28,7 +28,7 @@ pub enum Action {
     Tear(u8, u8),
     /// A process dies while its write is in flight.
     DieWriting(u8, u8),
-    /// A process dies, and comes back as a new mount.
+    /// A process dies, and comes back as a new node.
     Crash(u8),
     /// A process gives up its ballot.
     GiveUp(u8, u8),
@@ -68,7 +68,7 @@ pub enum Violation {
     /// Two ballots can write outside the region at once.
     TwoLeaders,
     /// `silent_up_to` or the server of the newest state regressed.
-    WentBack,
+    Regressed,
     /// An update was overwritten by one that did not include it.
     LostUpdate,
     /// Too few blocks carry a live, sealed ballot, so a collect may miss it.
@@ -86,19 +86,19 @@ fn name(process: u8) -> char {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Self::ReadSuper(p, None) => write!(f, "{} reads the super block", name(p)),
-            Self::ReadSuper(p, Some((copy, false))) => write!(f, "{} reads super copy {copy}", name(p)),
+            Self::ReadSuper(p, None) => write!(f, "{} reads the superblock", name(p)),
+            Self::ReadSuper(p, Some((copy, false))) => write!(f, "{} reads superblock copy {copy}", name(p)),
             Self::ReadSuper(p, Some((copy, true))) => {
                 write!(
                     f,
-                    "{} reads super copy {copy} while it is written: invalid",
+                    "{} reads superblock copy {copy} while it is written: invalid",
                     name(p)
                 )
             }
             Self::Read(p, at) => write!(f, "{} reads block {at}", name(p)),
             Self::Probe(p, at) => write!(f, "{} probes block {at}", name(p)),
-            Self::LeaveOut(p, at) => write!(f, "{} leaves block {at} out", name(p)),
-            Self::TakeForEmpty(p, at) => write!(f, "{} takes invalid block {at} for empty", name(p)),
+            Self::LeaveOut(p, at) => write!(f, "{} skips block {at}", name(p)),
+            Self::TreatAsEmpty(p, at) => write!(f, "{} treats invalid block {at} as empty", name(p)),
             Self::Write(p, at, None) => write!(f, "{} writes block {at}", name(p)),
             Self::Write(p, at, Some(ballot)) => {
                 write!(
@@ -119,43 +119,43 @@ impl fmt::Display for Action {
             Self::RetryWrite(p) => write!(f, "the write of {} lands and is retried", name(p)),
             Self::Tear(p, at) => write!(f, "the write of {} to block {at} tears", name(p)),
             Self::DieWriting(p, at) => write!(f, "{} dies, its write to block {at} in flight", name(p)),
-            Self::Crash(p) => write!(f, "{} dies; its slot is a new mount", name(p)),
-            Self::GiveUp(p, ballot) => write!(f, "{} gives ballot {ballot} up", name(p)),
+            Self::Crash(p) => write!(f, "{} crashes and restarts", name(p)),
+            Self::GiveUp(p, ballot) => write!(f, "{} gives up ballot {ballot}", name(p)),
             Self::Fence(p, ballot, false) => write!(f, "{} fences ballot {ballot}", name(p)),
             Self::Fence(p, ballot, true) => {
                 write!(
                     f,
-                    "{} fences ballot {ballot}, whose super block write tears",
+                    "{} fences ballot {ballot}, whose superblock write tears",
                     name(p)
                 )
             }
             Self::MarkEarly(p, ballot) => {
                 write!(
                     f,
-                    "{} writes that the fence of ballot {ballot} was confirmed, but it is still under way",
+                    "{} writes that the fence of ballot {ballot} was confirmed, but it is still pending",
                     name(p)
                 )
             }
-            Self::Purge(p) => write!(f, "{} takes the fenced ballots out of its log", name(p)),
+            Self::Purge(p) => write!(f, "{} purges the fenced ballots from its log", name(p)),
             Self::WaitedOut(p) => write!(f, "{} has waited out the leases", name(p)),
-            Self::EndUpdate(p) => write!(f, "the super block write of {} lands", name(p)),
+            Self::EndUpdate(p) => write!(f, "the superblock write of {} lands", name(p)),
             Self::FailUpdate(p, false) => {
-                write!(f, "the super block write of {} fails and never lands", name(p))
+                write!(f, "the superblock write of {} fails and never lands", name(p))
             }
             Self::FailUpdate(p, true) => {
                 write!(
                     f,
-                    "the super block write of {} fails, and is still in flight",
+                    "the superblock write of {} fails, and is still in flight",
                     name(p)
                 )
             }
-            Self::DieUpdating(p, false) => write!(f, "{} dies, its super block write tears", name(p)),
-            Self::DieUpdating(p, true) => write!(f, "{} dies, its super block write in flight", name(p)),
+            Self::DieUpdating(p, false) => write!(f, "{} dies, its superblock write tears", name(p)),
+            Self::DieUpdating(p, true) => write!(f, "{} dies, its superblock write in flight", name(p)),
             Self::Stop(p) => write!(f, "{} stops leading", name(p)),
             Self::Cycle(p) => write!(f, "{} begins a cycle", name(p)),
             Self::LateWrite(at) => write!(f, "a late write lands in block {at}"),
-            Self::LateUpdate => f.write_str("a late super block write lands"),
-            Self::DropUpdate => f.write_str("a late super block write is dropped"),
+            Self::LateUpdate => f.write_str("a late superblock write lands"),
+            Self::DropUpdate => f.write_str("a late superblock write is dropped"),
             Self::LoseRegion => f.write_str("the region is lost"),
         }
     }
@@ -166,21 +166,19 @@ impl fmt::Display for Violation {
         match self {
             Self::NotSilent(ballot) => write!(
                 f,
-                "ballot {ballot} can still write though the super block names a higher one"
+                "ballot {ballot} can still write though the superblock names a higher one"
             ),
             Self::TwoLeaders => f.write_str("two ballots can write at once"),
-            Self::WentBack => f.write_str("silent_up_to or the server went back"),
+            Self::Regressed => f.write_str("silent_up_to or the recorded leader regressed"),
             Self::Forgotten(ballot) => {
                 write!(
                     f,
                     "too few blocks carry ballot {ballot}, which is sealed and live"
                 )
             }
-            Self::Stale => {
-                f.write_str("a reading of the super block was believed that was stale when it began")
-            }
+            Self::Stale => f.write_str("a stale superblock read was accepted"),
             Self::Stuck => f.write_str("no election can follow from this region"),
-            Self::LostUpdate => f.write_str("an update of the super block was lost"),
+            Self::LostUpdate => f.write_str("an update of the superblock was lost"),
         }
     }
 }

@@ -49,7 +49,7 @@ pub struct Rules {
     pub stop_in_both: bool,
     /// R10: a single valid copy counts only if two readings agree.
     pub two_passes: bool,
-    /// Read lease: a renewal (look) ends with a read of the superblock.
+    /// Read lease: a renewal ends with a read of the superblock.
     pub look_ends_with_super: bool,
     /// Read lease: a leader writes its clean stop only while it may act.
     pub stop_within_right: bool,
@@ -102,7 +102,7 @@ names! {
 pub struct Config {
     /// Name of the world.
     pub name: &'static str,
-    /// Number of processes. Each may crash and come back as a new mount any number of times.
+    /// Number of processes. Each may crash and come back as a new node any number of times.
     pub processes: usize,
     /// Q: number of region blocks. With 0 the region is perfect, to explore only the superblock.
     pub blocks: usize,
@@ -127,7 +127,7 @@ pub struct Config {
     pub retries: bool,
     /// Number of superblock writes that may fail or outlive their process.
     pub failing_updates: u8,
-    /// Whether candidates that fence, and leaders, go on writing to the region.
+    /// Whether candidates that fence, and leaders, keep writing to the region.
     pub keeps_writing: bool,
     /// Whether a process without a sealed ballot may skip the superblock before a collect. It then assumes
     /// the oldest state.
@@ -170,7 +170,7 @@ impl fmt::Display for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{}: {} processes, {} ballots, {} blocks of which {} seal, {} of the super block",
+            "{}: {} processes, {} ballots, {} blocks of which {} seal, {} of the superblock",
             self.name,
             self.processes,
             self.ballots,
@@ -186,9 +186,9 @@ impl fmt::Display for Config {
             (self.torn, "torn writes"),
             (self.late, "late writes"),
             (self.left_out, "blocks that a collect may leave out"),
-            (self.torn_updates, "torn updates of the super block"),
+            (self.torn_updates, "torn updates of the superblock"),
             (self.log_limit.unwrap_or(0) as u8, "entries that a log holds"),
-            (self.failing_updates, "failing updates of the super block"),
+            (self.failing_updates, "failing updates of the superblock"),
         ];
         for (count, what) in counted.iter().filter(|(count, _)| *count > 0) {
             write!(f, ", {what}: {count}")?;
@@ -196,8 +196,8 @@ impl fmt::Display for Config {
         let said = [
             (self.overlap, "reads overlap writes"),
             (self.retries, "region writes are retried"),
-            (self.keeps_writing, "leaders go on writing"),
-            (self.region_only, "who seals may read only the region"),
+            (self.keeps_writing, "leaders keep writing"),
+            (self.region_only, "sealing candidates may read only the region"),
             (self.probes, "candidates may probe"),
             (self.confirmed, "the log names confirmed fences"),
             (self.fences_first, "others are fenced before the seal"),
@@ -206,15 +206,15 @@ impl fmt::Display for Config {
             (self.loses_region, "the region is lost"),
             (self.lease, "leases instead of fences"),
             (self.one_term, "all ballots of one term"),
-            (self.watch_seals, "a thin seal is a violation already"),
-            (self.calm, "nobody crashes on a whim"),
+            (self.watch_seals, "a seal in too few blocks is a violation"),
+            (self.calm, "no spontaneous crashes"),
         ];
         for (_, what) in said.iter().filter(|(holds, _)| *holds) {
             write!(f, ", {what}")?;
         }
         let left_out = self.rules.left_out();
         if !left_out.is_empty() {
-            write!(f, "; left out: {}", left_out.join(", "))?;
+            write!(f, "; disabled: {}", left_out.join(", "))?;
         }
         Ok(())
     }
@@ -278,8 +278,8 @@ mod tests {
         };
         assert_eq!(
             world.without("second_collect").to_string(),
-            "base: 2 processes, 2 ballots, 3 blocks of which 2 seal, one copy of the super block, torn writes: 1, \
-             nobody crashes on a whim; left out: second collect"
+            "base: 2 processes, 2 ballots, 3 blocks of which 2 seal, one copy of the superblock, torn writes: 1, \
+             no spontaneous crashes; disabled: second collect"
         );
     }
 }

@@ -8,11 +8,11 @@ use ostrakon_core::superblock::SuperView;
 
 use crate::action::Action;
 use crate::state::{Ballots, LateUpdate, LateWrite, Process, Stage, State, Step, Super, members};
-use crate::world::{World, give_up, kill, let_go};
+use crate::world::{World, give_up, kill, reset_process};
 
 impl World<'_> {
     fn is_overtaken(&self, view: &SuperView, own: u8) -> bool {
-        self.config.rules.check_silent && succession::is_overtaken(view, self.real.ballot(own))
+        self.config.rules.check_silent && succession::is_overtaken(view, self.converter.ballot(own))
     }
 
     /// R6, and the victims of R7. The process has read the superblock after its seal.
@@ -25,9 +25,9 @@ impl World<'_> {
         }
         me.log |= self.named(view);
         let log = self.log_of(me);
-        me.victims = self.real.victims(&log, me.own, view);
+        me.victims = self.converter.victims(&log, me.own, view);
         if !self.config.rules.read_again {
-            me.update = self.real.copy_of(&view.state);
+            me.update = self.converter.copy_of(&view.state);
             me.copy = view.first_to_write() as u8;
         }
         me.stage = Stage::Silence;
@@ -40,22 +40,22 @@ impl World<'_> {
     /// The live server that the superblock names, as a set to merge into the log.
     pub(crate) fn named(&self, view: &SuperView) -> Ballots {
         let named = view.live_server().filter(|_| self.config.rules.silence_named);
-        named.map_or(0, |server| 1 << self.real.number(server))
+        named.map_or(0, |server| 1 << self.converter.number(server))
     }
 
     fn log_of(&self, me: &Process) -> Log {
-        self.real.merge((me.log, me.confirmed), 0, 0, me.own)
+        self.converter.merge((me.log, me.confirmed), 0, 0, me.own)
     }
 
     /// All victims are silent, so R8 is next. After waiting for leases, the process first performs another
-    /// check (look).
+    /// check.
     fn silenced(&self, p: usize, next: &mut State, look: bool) {
         let me = &mut next.processes[p];
         me.stage = Stage::Claim;
         me.step = if look { Step::Begin } else { Step::BeforeClaim };
         if !self.config.rules.read_again {
             let state = self
-                .real
+                .converter
                 .state_of(me.update)
                 .expect("it was valid when it was read");
             let copy = me.copy;
@@ -71,7 +71,7 @@ impl World<'_> {
             members(me.victims).for_each(|victim| self.fence(p, victim));
         }
         if self.config.confirmed {
-            self.leave_marks(p);
+            self.give_up_after_fences(p);
         }
         if self.config.keeps_writing {
             let mut next = *self.state;
@@ -81,7 +81,7 @@ impl World<'_> {
     }
 
     /// Gives up before all victims are silent. The log still names the fences that were confirmed.
-    fn leave_marks(&mut self, p: usize) {
+    fn give_up_after_fences(&mut self, p: usize) {
         let me = self.state.processes[p];
         let mut next = *self.state;
         give_up(&mut next.processes[p]);
@@ -97,7 +97,7 @@ impl World<'_> {
     }
 
     /// A victim whose fence was confirmed before needs no other fence.
-    pub(crate) fn spare_the_marked(&self, p: usize, next: &mut State) {
+    pub(crate) fn skip_fenced(&self, p: usize, next: &mut State) {
         let me = &mut next.processes[p];
         let left = me.victims & !me.confirmed;
         if left != me.victims && left == 0 {
@@ -166,7 +166,7 @@ impl World<'_> {
             if process.right_before & bit != 0 {
                 process.right = false;
             }
-            process.look_expired |= process.look_before & bit != 0;
+            process.check_expired |= process.check_before & bit != 0;
         }
         next.processes[p].victims = 0;
         self.silenced(p, &mut next, true);
@@ -178,7 +178,7 @@ impl World<'_> {
         let me = &mut next.processes[p];
         if self.is_overtaken(view, me.own) {
             if me.claimed {
-                let_go(me)
+                reset_process(me)
             } else {
                 give_up(me)
             }
@@ -186,11 +186,11 @@ impl World<'_> {
             return;
         }
         if self.config.lease {
-            if me.look_expired {
+            if me.check_expired {
                 me.step = Step::Begin;
                 return;
             }
-            (me.right, me.right_before) = (true, me.look_before);
+            (me.right, me.right_before) = (true, me.check_before);
         }
         self.issue(p, next, &view.state, view.first_to_write() as u8, |state, own| {
             succession::claim(state, own)
@@ -208,9 +208,9 @@ impl World<'_> {
     ) {
         let me = &mut next.processes[p];
         let mut update = *state;
-        change(&mut update, self.real.ballot(me.own));
+        change(&mut update, self.converter.ballot(me.own));
         update.seq = state.seq + 1;
-        me.update = self.real.copy_of(&update);
+        me.update = self.converter.copy_of(&update);
         let two = self.config.copies == 2;
         me.copy = if two && self.config.rules.copy_order {
             first
@@ -261,7 +261,7 @@ impl World<'_> {
         if me.stage == Stage::Claim {
             (me.stage, me.step) = (Stage::Lead, Step::Idle);
         } else {
-            let_go(me);
+            reset_process(me);
             me.step = Step::Begin;
         }
     }
@@ -295,7 +295,7 @@ impl World<'_> {
         } else if claiming && !rules.wait_for_failed_claim {
             process.step = Step::Stopping;
         } else if !claiming && !rules.one_ballot {
-            let_go(process);
+            reset_process(process);
             process.step = Step::Begin;
         } else {
             return;
@@ -315,15 +315,15 @@ impl World<'_> {
         }
     }
 
-    /// Completes a lease check (look).
-    pub(crate) fn end_look(&self, p: usize, view: &SuperView, next: &mut State) {
+    /// Completes a lease check.
+    pub(crate) fn end_lease_check(&self, p: usize, view: &SuperView, next: &mut State) {
         let me = &mut next.processes[p];
         if self.is_overtaken(view, me.own) {
-            let_go(me);
+            reset_process(me);
             me.step = Step::Begin;
             return;
         }
-        if succession::look_gives_right(&self.log_of(me), view, self.real.ballot(me.own)) {
+        if succession::look_gives_right(&self.log_of(me), view, self.converter.ballot(me.own)) {
             self.renew(me);
         } else {
             me.step = Step::Idle;
@@ -333,10 +333,10 @@ impl World<'_> {
     /// R9, and the end of a failed claim (R3).
     pub(crate) fn stop(&mut self, p: usize, action: Action, view: &SuperView, mut next: State) {
         let me = &mut next.processes[p];
-        let own = self.real.ballot(me.own);
+        let own = self.converter.ballot(me.own);
         match succession::stopping(view, own) {
             Stopping::Over { .. } => {
-                let_go(me);
+                reset_process(me);
                 me.step = Step::Begin;
             }
             Stopping::Unnamed => {

@@ -13,7 +13,7 @@
 //!
 //! - [`config`]: the world and the rules. Each rule can be switched off.
 //! - [`state`]: one state, in bytes.
-//! - [`real`]: converts states to core's types and back.
+//! - [`converter`]: converts states to core's types and back.
 //! - [`world`], `walk`, `leadership`: the steps.
 //! - [`action`]: names of steps and violations.
 //! - `recovery`: whether an election can follow from a state (R12).
@@ -26,8 +26,8 @@
 
 pub mod action;
 pub mod config;
+pub mod converter;
 mod leadership;
-pub mod real;
 mod recovery;
 pub mod search;
 pub mod state;

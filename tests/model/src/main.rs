@@ -20,17 +20,17 @@ use ostrakon_model::worlds::{FULL, QUICK, Row, rows};
 const EXIT_USAGE: u8 = 2;
 const EXIT_VIOLATION: u8 = 10;
 
-/// Explores every interleaving of small worlds with core's own decisions, breadth first. Prints the
-/// number of states.
+/// Model checker: explores every interleaving of small configurations (worlds), breadth first, using core's
+/// decision logic. Prints the number of states.
 ///
-/// Exit codes: 0 no violation, 2 usage error, 10 violation (expected if a rule is left out).
+/// Exit codes: 0 no violation, 2 usage error, 10 violation (expected if a rule is disabled).
 #[derive(Parser, Debug)]
 #[command(name = "model", version)]
 struct Options {
-    /// Explore the worlds that take a few minutes (default). All but one are explored to the end
+    /// Explore the worlds that take a few minutes (default). All but one are explored exhaustively
     #[arg(long, conflicts_with_all = ["full", "world", "rule", "rules"])]
     quick: bool,
-    /// Also explore larger worlds. This takes hours, and all memory
+    /// Also explore larger worlds. This takes hours, and can use all available memory
     #[arg(long, conflicts_with_all = ["world", "rule", "rules"])]
     full: bool,
     /// Explore only worlds whose name contains these words
@@ -39,29 +39,29 @@ struct Options {
     /// Stop each world after this many states
     #[arg(long, value_name = "MAX", value_parser = clap::value_parser!(u64).range(1..))]
     states: Option<u64>,
-    /// Leave one rule out, and print the steps to the violation. `list` prints all rules. Rules
-    /// that the simulator knows have the same names as in `sim --rules-off`
+    /// Disable one rule, and print the counterexample. `list` prints all rules. Names match those of `sim
+    /// --rules-off`
     #[arg(long, conflicts_with = "rules")]
     rule: Option<String>,
-    /// Leave out every rule, one after the other
+    /// Disable each rule in turn
     #[arg(long)]
     rules: bool,
-    /// Explore the store instead of the election: each rule left out, each assumption broken, and
-    /// then the safe worlds. Exit code 10 means that a result is not the expected one
+    /// Check the store instead of the election: with each rule disabled, with each assumption broken, and
+    /// then in the safe worlds. Exit code 10 means an unexpected result
     #[arg(long, conflicts_with_all = ["quick", "full", "rule", "rules"])]
     store: bool,
 }
 
-/// Worlds to explore. If a rule is left out, each has its row of the table.
-type Wanted = Vec<(Config, Option<Row>)>;
+/// Worlds to explore. If a rule is disabled, each has its row of the table.
+type Selection = Vec<(Config, Option<Row>)>;
 
-fn wanted(options: &Options) -> Result<Wanted, String> {
+fn wanted(options: &Options) -> Result<Selection, String> {
     let of_rows = |rows: Vec<Row>| rows.into_iter().map(|row| (row.config, Some(row))).collect();
     match &options.rule {
         Some(name) => {
             let row = rows().into_iter().find(|row| row.name == name);
             let row =
-                row.ok_or_else(|| format!("no rule is named {name}; there are:\n{}", names().join("\n")))?;
+                row.ok_or_else(|| format!("unknown rule {name}; valid rules:\n{}", names().join("\n")))?;
             Ok(of_rows(vec![row]))
         }
         None if options.rules => Ok(of_rows(rows())),
@@ -86,7 +86,10 @@ fn worlds(options: &Options) -> Result<Vec<Config>, String> {
     let chosen: Vec<Config> = all().filter(|world| world.name.contains(words)).collect();
     if chosen.is_empty() {
         let names: Vec<_> = all().map(|world| world.name).collect();
-        return Err(format!("no world {words:?}; there are:\n{}", names.join("\n")));
+        return Err(format!(
+            "no world matches {words:?}; available worlds:\n{}",
+            names.join("\n")
+        ));
     }
     Ok(chosen)
 }
@@ -94,15 +97,15 @@ fn worlds(options: &Options) -> Result<Vec<Config>, String> {
 fn show(config: &Config, report: &Report) {
     let seconds = report.took.as_secs_f64();
     println!(
-        "{}: {} states to depth {} in {seconds:.1} s ({:.0} a second), {}",
+        "{}: {} states to depth {} in {seconds:.1} s ({:.0} per second), {}",
         config.name,
         report.states,
         report.depth,
         report.states as f64 / seconds.max(1e-9),
         match (&report.violation, report.complete) {
             (Some((violation, _)), _) => format!("VIOLATION: {violation}"),
-            (None, true) => "all there are; no violation".to_owned(),
-            (None, false) => "not all there are; no violation so far".to_owned(),
+            (None, true) => "exhaustive; no violation".to_owned(),
+            (None, false) => "state limit reached; no violation so far".to_owned(),
         }
     );
 }
@@ -119,7 +122,10 @@ fn explore_store(options: &Options) -> ExitCode {
     });
     if cases.is_empty() {
         let names: Vec<_> = store::worlds::cases().into_iter().map(|case| case.name).collect();
-        eprintln!("error: no such world; there are:\n{}", names.join("\n"));
+        eprintln!(
+            "error: no matching world; available worlds:\n{}",
+            names.join("\n")
+        );
         return ExitCode::from(EXIT_USAGE);
     }
     let mut code = ExitCode::SUCCESS;
@@ -142,16 +148,16 @@ fn explore_store(options: &Options) -> ExitCode {
 
 /// If the reader of stdout is gone, as after `head`, ends the program by SIGPIPE. Rust ignores this
 /// signal by default.
-fn end_with_the_pipe() {
+fn exit_on_sigpipe() {
     let always = Arc::new(AtomicBool::new(true));
     if let Err(error) = signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, always)
     {
-        eprintln!("listening to signals: {error}");
+        eprintln!("cannot install the SIGPIPE handler: {error}");
     }
 }
 
 fn main() -> ExitCode {
-    end_with_the_pipe();
+    exit_on_sigpipe();
     let options = Options::parse();
     if options.store {
         return explore_store(&options);
@@ -186,7 +192,7 @@ fn main() -> ExitCode {
             }
         }
         if let Some(row) = row {
-            println!("the design's own model: {} steps", row.steps_then);
+            println!("reference model: {} steps", row.reference_steps);
         }
     }
     if violated {
@@ -228,7 +234,7 @@ mod tests {
         let asked =
             |rule: &str| wanted(&Options::try_parse_from(["model", "--rule", rule]).expect("it fits"));
         assert!(asked("r10-two-passes").is_ok());
-        let refused = asked("two_passes").expect_err("that is none");
+        let refused = asked("two_passes").expect_err("the rule is unknown");
         assert!(refused.contains("r10-two-passes"), "{refused}");
     }
 }

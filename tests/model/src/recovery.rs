@@ -23,11 +23,11 @@ impl Recovery {
         *self
             .0
             .entry(after_reset)
-            .or_insert_with(|| !finds_room(config, after_reset))
+            .or_insert_with(|| !can_free_entry(config, after_reset))
     }
 }
 
-fn finds_room(config: &Config, first: State) -> bool {
+fn can_free_entry(config: &Config, first: State) -> bool {
     let alone: Config = Config {
         processes: 1,
         calm: true,

@@ -31,9 +31,9 @@ pub struct Report {
 
 /// A hasher for keys that are hashes already.
 #[derive(Default)]
-pub(crate) struct Hashed(u64);
+pub(crate) struct IdentityHasher(u64);
 
-impl Hasher for Hashed {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -47,7 +47,7 @@ impl Hasher for Hashed {
 
 /// The hash of each state, with the hash of the state before it. Whole states are kept for one
 /// level only.
-pub(crate) type Seen = HashMap<u64, u64, BuildHasherDefault<Hashed>>;
+pub(crate) type Seen = HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>;
 
 fn hash(state: &State) -> u64 {
     xxh3_64(state.as_bytes())
@@ -125,7 +125,7 @@ fn trace(config: &Config, seen: &Seen, first: &State, last: u64) -> (Vec<Action>
         let step = successors
             .drain(..)
             .find(|(_, successor, _)| hash(&World::canonical(config, successor)) == next);
-        let (action, successor, _) = step.expect("a state leads to what it led to before");
+        let (action, successor, _) = step.expect("transitions are deterministic");
         steps.push(action);
         state = successor;
     }

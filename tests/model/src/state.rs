@@ -29,7 +29,7 @@ pub struct Block {
     pub term: u8,
 }
 
-/// One copy of the superblock, in core's order: by server, then by number. `silent_up_to` is 0 for nothing,
+/// One superblock copy, in core's order: by server, then by number. `silent_up_to` is 0 for nothing,
 /// `2b - 1` for everything below ballot b, and `2b` for everything up to b.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, IntoBytes, Immutable)]
 #[repr(C)]
@@ -65,8 +65,8 @@ pub enum Step {
     Update,
     /// Leads, and does nothing in the region.
     Idle,
-    /// Reads the superblock at the end of a lease check (look).
-    EndLook,
+    /// Reads the superblock at the end of a lease check.
+    EndLeaseCheck,
     /// Reads the superblock, after a stop or a failed claim (R9, R3).
     Stopping,
 }
@@ -112,7 +112,7 @@ pub mod seen {
     pub const OF_COLLECT: u8 = READ | UNMERGED;
 }
 
-/// One process. After a crash its memory is lost, and its slot holds a new mount.
+/// One process. After a crash its memory is lost, and its slot holds a new node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, IntoBytes, Immutable)]
 #[repr(C)]
 pub struct Process {
@@ -133,7 +133,7 @@ pub struct Process {
     /// Under a lease: whether the process may act.
     pub right: bool,
     /// Under a lease: whether the current lease check began too long ago.
-    pub look_expired: bool,
+    pub check_expired: bool,
     /// Whether the second write of an update is still to come.
     pub second_due: bool,
     /// Every ballot up to this mark is silent, as last read.
@@ -169,7 +169,7 @@ pub struct Process {
     /// Processes that have sealed since the start of the check that last renewed the lease.
     pub right_before: u8,
     /// Processes that have sealed since the start of the current lease check.
-    pub look_before: u8,
+    pub check_before: u8,
     /// Number of blocks left out of the current collect.
     pub left_out: u8,
     /// The block that was probed or is being written, plus 1.
@@ -219,7 +219,7 @@ pub struct State {
     pub processes: [Process; PROCESSES_MAX],
     /// The region.
     pub blocks: [Block; BLOCKS_MAX],
-    /// The copies of the superblock.
+    /// The superblock copies.
     pub supers: [Super; 2],
     /// Rid of each ballot, by its number. 0 for an unused ballot.
     pub rids: [u8; BALLOTS_MAX + 1],

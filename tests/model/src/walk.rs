@@ -5,7 +5,7 @@ use ostrakon_core::superblock::SuperView;
 
 use crate::action::Action;
 use crate::state::{Ballots, Block, LATE_WRITES_MAX, LateWrite, Process, Stage, State, Step, members, seen};
-use crate::world::{World, give_up, highest, land, let_go};
+use crate::world::{World, give_up, highest, land, reset_process};
 
 /// Under the 2019 rules, a process leads after this many cycles with its entry in the log.
 const CYCLES_2019: u8 = 2;
@@ -13,13 +13,17 @@ const CYCLES_2019: u8 = 2;
 impl World<'_> {
     /// Handles a reading of the superblock before a collect.
     pub(crate) fn begin(&self, p: usize, view: &SuperView, next: &mut State) {
-        let silent_up_to = self.real.mark_number(self.real.silent_up_to(view));
+        let silent_up_to = self.converter.mark_number(self.converter.silent_up_to(view));
         let me = &mut next.processes[p];
         if me.own != 0
             && self.config.rules.check_silent
-            && succession::is_overtaken(view, self.real.ballot(me.own))
+            && succession::is_overtaken(view, self.converter.ballot(me.own))
         {
-            if me.claimed { let_go(me) } else { give_up(me) }
+            if me.claimed {
+                reset_process(me)
+            } else {
+                give_up(me)
+            }
         }
         me.silent_up_to = silent_up_to;
         me.step = Step::Collect;
@@ -29,7 +33,7 @@ impl World<'_> {
             None => me.log |= self.named(view),
             Some(_) => me.named = self.named(view),
         }
-        (me.look_before, me.look_expired) = (0, false);
+        (me.check_before, me.check_expired) = (0, false);
         for seen in &mut me.seen {
             let carried = *seen & seen::NOW != 0 && me.looked;
             *seen &= seen::CHANGED | seen::MINE;
@@ -43,7 +47,7 @@ impl World<'_> {
                 .state
                 .processes
                 .iter()
-                .fold(0, |set, process| set | self.real.own_voids(process));
+                .fold(0, |set, process| set | self.converter.own_voids(process));
             let confirmed = self
                 .state
                 .processes
@@ -68,7 +72,7 @@ impl World<'_> {
                 next.processes[p].left_out += 1;
                 self.read_block(Action::LeaveOut(p as u8, at as u8), p, next);
             } else if !self.config.rules.invalid_is_not_empty && self.is_block_written(p, at) {
-                self.read_block(Action::TakeForEmpty(p as u8, at as u8), p, next);
+                self.read_block(Action::TreatAsEmpty(p as u8, at as u8), p, next);
             }
         }
     }
@@ -82,9 +86,9 @@ impl World<'_> {
             let (mut next, block) = (*self.state, self.state.blocks[at]);
             let me = &mut next.processes[p];
             me.confirmed |= block.confirmed;
-            let voids = block.voids | self.real.own_voids(me);
-            let log = self.real.merge((block.log, me.confirmed), voids, 0, me.own);
-            (me.log, me.step) = (self.real.ballots(&log), Step::Collected);
+            let voids = block.voids | self.converter.own_voids(me);
+            let log = self.converter.merge((block.log, me.confirmed), voids, 0, me.own);
+            (me.log, me.step) = (self.converter.ballots(&log), Step::Collected);
             if self.config.rules.probe_target {
                 me.writing = at as u8 + 1;
             }
@@ -138,7 +142,7 @@ impl World<'_> {
     fn add_to_log(&self, me: &mut Process, ballots: Ballots) -> bool {
         let (log, fits): (Ballots, bool) = match self.config.log_limit {
             None => (me.log | ballots, true),
-            Some(limit) => self.real.merge_within(limit, me, ballots),
+            Some(limit) => self.converter.merge_within(limit, me, ballots),
         };
         me.log = log;
         me.partial |= !fits;
@@ -164,17 +168,17 @@ impl World<'_> {
             me.step = Step::Begin;
             return;
         }
-        let voids = me.voids | self.real.own_voids(me);
+        let voids = me.voids | self.converter.own_voids(me);
         let log = self
-            .real
+            .converter
             .merge((me.log, me.confirmed), voids, me.silent_up_to, me.own);
-        me.log = self.real.ballots(&log);
-        me.confirmed |= self.real.confirmed(&log);
+        me.log = self.converter.ballots(&log);
+        me.confirmed |= self.converter.confirmed(&log);
         me.step = Step::Collected;
         if me.own == 0 {
             return;
         }
-        let higher = self.real.aborts(&log, me.own);
+        let higher = self.converter.aborts(&log, me.own);
         if me.stage == Stage::Lead {
             return self.looked(me, higher);
         }
@@ -187,22 +191,22 @@ impl World<'_> {
                 let sealed = if !self.config.rules.count_blocks {
                     me.cycles >= CYCLES_2019
                 } else {
-                    self.config.blocks == 0 || self.real.is_sealed(me)
+                    self.config.blocks == 0 || self.converter.is_sealed(me)
                 };
                 me.looked = true;
                 if sealed {
                     me.step = Step::AfterSeal;
-                    self.mark_older_looks(p, next);
+                    self.mark_older_checks(p, next);
                 }
             }
-            Stage::Silence => self.spare_the_marked(p, next),
+            Stage::Silence => self.skip_fenced(p, next),
             Stage::Claim => me.step = Step::BeforeClaim,
             _ => {}
         }
     }
 
     /// Notes that every lease check begun so far is older than this seal.
-    fn mark_older_looks(&self, sealer: usize, next: &mut State) {
+    fn mark_older_checks(&self, sealer: usize, next: &mut State) {
         if self.config.lease {
             for (_, process) in next
                 .processes
@@ -211,7 +215,7 @@ impl World<'_> {
                 .filter(|&(p, _)| p != sealer)
             {
                 process.right_before |= 1 << sealer;
-                process.look_before |= 1 << sealer;
+                process.check_before |= 1 << sealer;
             }
         }
     }
@@ -222,7 +226,7 @@ impl World<'_> {
             return;
         }
         if self.config.rules.look_ends_with_super {
-            me.step = Step::EndLook;
+            me.step = Step::EndLeaseCheck;
         } else if higher {
             me.step = Step::Idle;
         } else {
@@ -232,8 +236,8 @@ impl World<'_> {
 
     /// Renews the lease, counting from the start of the check.
     pub(crate) fn renew(&self, me: &mut Process) {
-        if !me.look_expired {
-            (me.right, me.right_before) = (true, me.look_before);
+        if !me.check_expired {
+            (me.right, me.right_before) = (true, me.check_before);
         }
         me.step = if self.config.keeps_writing {
             Step::Collected
@@ -344,7 +348,7 @@ impl World<'_> {
         Block {
             log: me.log,
             confirmed: me.log & me.confirmed,
-            voids: self.real.own_voids(me),
+            voids: self.converter.own_voids(me),
             term: me.term,
         }
     }

@@ -5,7 +5,7 @@ use ostrakon_core::superblock::SuperView;
 
 use crate::action::{Action, Violation};
 use crate::config::Config;
-use crate::real::Real;
+use crate::converter::Converter;
 use crate::state::{
     BLOCKS_MAX, Block, LATE_WRITES_MAX, LateUpdate, LateWrite, PROCESSES_MAX, Process, Stage, State, Step,
     Super, members, seen,
@@ -18,18 +18,18 @@ pub type Successor = (Action, State, Option<Violation>);
 pub struct World<'a> {
     pub(crate) config: &'a Config,
     pub(crate) state: &'a State,
-    pub(crate) real: Real<'a>,
+    pub(crate) converter: Converter<'a>,
     out: &'a mut Vec<Successor>,
 }
 
 impl<'a> World<'a> {
     /// Appends all successors of `state` to `out`.
     pub fn successors(config: &'a Config, state: &'a State, out: &'a mut Vec<Successor>) {
-        let real = Real::new(config, state);
+        let converter = Converter::new(config, state);
         let mut world = Self {
             config,
             state,
-            real,
+            converter,
             out,
         };
         (0..config.processes).for_each(|p| world.process(p));
@@ -54,14 +54,14 @@ impl<'a> World<'a> {
                 ..Super::default()
             };
             let mut next = *self.state;
-            self.begin(p, &self.real.atomic_view(oldest), &mut next);
+            self.begin(p, &self.converter.atomic_view(oldest), &mut next);
             self.emit(Action::Cycle(p as u8), next);
         }
         if seals && may_probe(self.config, me) {
             self.probe(p);
         }
         match me.step {
-            Step::Begin | Step::AfterSeal | Step::BeforeClaim | Step::EndLook | Step::Stopping => {
+            Step::Begin | Step::AfterSeal | Step::BeforeClaim | Step::EndLeaseCheck | Step::Stopping => {
                 self.read(p)
             }
             Step::Collect => self.collect(p),
@@ -88,7 +88,7 @@ impl<'a> World<'a> {
                 self.emit(Action::LateWrite(write.at - 1), next);
             }
         }
-        if self.state.region_left && self.only_a_leader_stands() {
+        if self.state.region_left && self.only_leader_has_ballot() {
             let mut next = *self.state;
             next.region_left = false;
             next.blocks = [Block::default(); BLOCKS_MAX];
@@ -105,15 +105,15 @@ impl<'a> World<'a> {
     }
 
     /// Whether every ballot in use belongs to a leader that the superblock names.
-    fn only_a_leader_stands(&self) -> bool {
+    fn only_leader_has_ballot(&self) -> bool {
         let mut standing = self.state.processes.iter().filter(|process| process.own != 0);
         self.state.late_update.at == 0 && standing.all(|process| process.step == Step::Idle)
     }
 
-    /// Reads one copy of the superblock, and handles the result if the reading is complete.
+    /// Reads one superblock copy, and handles the result if the reading is complete.
     fn read(&mut self, p: usize) {
         if self.config.copies == 1 {
-            let view = self.real.atomic_view(self.state.supers[0]);
+            let view = self.converter.atomic_view(self.state.supers[0]);
             return self.read_ended(p, Action::ReadSuper(p as u8, None), *self.state, &view);
         }
         for copy in 0..2 {
@@ -167,7 +167,7 @@ impl<'a> World<'a> {
         } else {
             [me.found, found]
         };
-        let belief = self.real.belief(copies, (me.only_copy, me.only));
+        let belief = self.converter.belief(copies, (me.only_copy, me.only));
         (me.found_copy, me.found) = (0, Super::default());
         (me.only_copy, me.only) = (0, Super::default());
         match belief {
@@ -187,7 +187,7 @@ impl<'a> World<'a> {
             Step::Begin => self.begin(p, view, &mut next),
             Step::AfterSeal => self.after_seal(p, view, &mut next),
             Step::BeforeClaim => self.before_claim(p, view, &mut next),
-            Step::EndLook => self.end_look(p, view, &mut next),
+            Step::EndLeaseCheck => self.end_lease_check(p, view, &mut next),
             Step::Stopping => return self.stop(p, action, view, next),
             _ => {}
         }
@@ -204,7 +204,7 @@ impl<'a> World<'a> {
             // A late write may overwrite a claim whose second write is still to come. That write
             // repairs it.
         } else if after.seq == 0 || after.silent_up_to < before.silent_up_to || after.server < before.server {
-            return Some(Violation::WentBack);
+            return Some(Violation::Regressed);
         }
         // Two different copies of the same order. No reader would accept either of them.
         let [first, second] = &next.supers;
@@ -276,18 +276,18 @@ impl<'a> World<'a> {
             process.confirmed &= known;
             process.evicted &= known;
             process.right_before &= waiting;
-            process.look_before &= waiting;
+            process.check_before &= waiting;
             if process.stage != Stage::Seal {
                 process.looked = false;
                 process.seen.iter_mut().for_each(|seen| *seen &= seen::OF_COLLECT);
             }
             if !self.config.lease || process.own == 0 {
-                (process.right, process.look_expired) = (false, false);
-                (process.right_before, process.look_before) = (0, 0);
+                (process.right, process.check_expired) = (false, false);
+                (process.right_before, process.check_before) = (0, 0);
             }
             let keeps_log = matches!(
                 process.step,
-                Step::Collect | Step::Collected | Step::Writing | Step::EndLook
+                Step::Collect | Step::Collected | Step::Writing | Step::EndLeaseCheck
             ) || (process.step == Step::AfterSeal);
             if !keeps_log {
                 process.log = 0;
@@ -301,7 +301,7 @@ impl<'a> World<'a> {
                 process.voids = 0;
                 process.seen.iter_mut().for_each(|seen| *seen &= !seen::READ);
             }
-            if !matches!(process.step, Step::Collect | Step::EndLook) {
+            if !matches!(process.step, Step::Collect | Step::EndLeaseCheck) {
                 process.silent_up_to = 0;
             }
         }
@@ -333,15 +333,15 @@ fn begin_at_once(config: &Config, next: &mut State) {
             continue;
         }
         let state = *next;
-        let real = Real::new(config, &state);
+        let converter = Converter::new(config, &state);
         let mut out = Vec::new();
         let world = World {
             config,
             state: &state,
-            real,
+            converter,
             out: &mut out,
         };
-        world.begin(p, &real.atomic_view(state.supers[0]), next);
+        world.begin(p, &converter.atomic_view(state.supers[0]), next);
     }
 }
 
@@ -349,7 +349,7 @@ fn begin_at_once(config: &Config, next: &mut State) {
 fn order_processes(state: &mut State, processes: usize) {
     let key = |process: &Process| {
         let mut key = *process;
-        (key.right_before, key.look_before, key.writing) = (0, 0, 0);
+        (key.right_before, key.check_before, key.writing) = (0, 0, 0);
         key.seen = [0; BLOCKS_MAX];
         let mut seen = process.seen;
         seen.sort_unstable();
@@ -369,7 +369,7 @@ fn order_processes(state: &mut State, processes: usize) {
     for p in 0..processes {
         let mut process = before[order[p]];
         process.right_before = renamed(process.right_before);
-        process.look_before = renamed(process.look_before);
+        process.check_before = renamed(process.check_before);
         state.processes[p] = process;
     }
 }
@@ -432,11 +432,11 @@ pub(crate) fn kill(next: &mut State, rid: u8) {
 /// Gives up the own ballot permanently.
 pub(crate) fn give_up(process: &mut Process) {
     process.voided = process.own;
-    let_go(process);
+    reset_process(process);
 }
 
 /// Resets a process that has no live ballot any more.
-pub(crate) fn let_go(process: &mut Process) {
+pub(crate) fn reset_process(process: &mut Process) {
     *process = Process {
         step: process.step,
         rid: process.rid,

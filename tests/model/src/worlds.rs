@@ -2,15 +2,15 @@
 
 use crate::config::Config;
 
-/// A way to leave out or change a rule, and the result of the design's first model.
+/// A disabled or altered rule, and its result in the design's reference model.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     /// Name of the rule. If core can leave it out, core and the simulator use the same name.
     pub name: &'static str,
     /// The world.
     pub config: Config,
-    /// Steps to a violation in the first model, which divides steps differently.
-    pub steps_then: &'static str,
+    /// Counterexample length in the reference model, whose steps have a different granularity.
+    pub reference_steps: &'static str,
 }
 
 const TWO_BLOCKS: Config = Config {
@@ -18,7 +18,7 @@ const TWO_BLOCKS: Config = Config {
     ..Config::BASE
 };
 
-const SUPER_ALONE: Config = Config {
+const SUPERBLOCK_ONLY: Config = Config {
     name: "super alone",
     blocks: 0,
     ballots: 3,
@@ -170,7 +170,7 @@ pub const QUICK: &[Config] = &[
     OVERFLOW,
     LOST_REGION,
     LEASE,
-    SUPER_ALONE,
+    SUPERBLOCK_ONLY,
     Config {
         name: "three blocks, calm, a torn write",
         blocks: 3,
@@ -287,7 +287,7 @@ pub const FULL: &[Config] = &[
     Config {
         name: "super alone, a failing update",
         failing_updates: 1,
-        ..SUPER_ALONE
+        ..SUPERBLOCK_ONLY
     },
     Config {
         name: "three processes, three blocks, calm",
@@ -299,11 +299,11 @@ pub const FULL: &[Config] = &[
     },
 ];
 
-const fn row(name: &'static str, steps_then: &'static str, config: Config) -> Row {
+const fn row(name: &'static str, reference_steps: &'static str, config: Config) -> Row {
     Row {
         name,
         config: Config { name, ..config },
-        steps_then,
+        reference_steps,
     }
 }
 
@@ -439,9 +439,9 @@ pub fn rows() -> Vec<Row> {
             "32",
             failing.without("no_void_after_claim"),
         ),
-        row("r8-copy-order", "9", SUPER_ALONE.without("copy_order")),
-        row("r7-stop-in-both", "15", SUPER_ALONE.without("stop_in_both")),
-        row("r10-two-passes", "10", SUPER_ALONE.without("two_passes")),
+        row("r8-copy-order", "9", SUPERBLOCK_ONLY.without("copy_order")),
+        row("r7-stop-in-both", "15", SUPERBLOCK_ONLY.without("stop_in_both")),
+        row("r10-two-passes", "10", SUPERBLOCK_ONLY.without("two_passes")),
         row(
             "lease-look-ends-with-super",
             "43",

@@ -15,14 +15,14 @@ fn rule_off(name: &str) {
     let report = search(&row.config);
     let Some((violation, steps)) = report.violation else {
         panic!(
-            "{name}: nothing was noticed in {} states: {:?}",
+            "{name}: no violation in {} states: {:?}",
             report.states, row.config
         );
     };
-    assert_eq!(steps.len() as u32, report.depth, "the trace is the whole way");
+    assert_eq!(steps.len() as u32, report.depth, "the trace is complete");
     println!(
-        "{name}: {violation} after {} steps (then: {})",
-        report.depth, row.steps_then
+        "{name}: {violation} after {} steps (reference: {})",
+        report.depth, row.reference_steps
     );
 }
 
@@ -102,8 +102,8 @@ fn log_merge_order_does_not_affect_safety() {
 }
 
 /// Rules of core that this search does not cover, because its worlds do not contain their subject.
-/// The simulator has a story for each.
-const OF_THE_SIMULATOR: [Rule; 8] = [
+/// The simulator has a scenario for each.
+const SIMULATOR_ONLY: [Rule; 8] = [
     Rule::OneWrite,
     Rule::Seal,
     Rule::Silence,
@@ -118,7 +118,7 @@ const OF_THE_SIMULATOR: [Rule; 8] = [
 fn rule_names_match_core() {
     let here = |rule: &Rule| rows().iter().any(|row| row.name == rule.name());
     let missed: Vec<_> = Rule::ALL.iter().filter(|rule| !here(rule)).copied().collect();
-    assert_eq!(missed, OF_THE_SIMULATOR);
+    assert_eq!(missed, SIMULATOR_ONLY);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 #![forbid(unsafe_code)]
 
-use ostrakon_model::store::worlds::{World, cases, needing, rules};
+use ostrakon_model::store::worlds::{World, cases, rules, world_needing};
 
 fn assert_safe(world: &World) {
     let report = world.search(usize::MAX);
@@ -12,7 +12,7 @@ fn assert_safe(world: &World) {
 #[test]
 fn each_rule_model_is_safe_with_rule_enabled() {
     for rule in rules() {
-        assert_safe(&needing(rule).0);
+        assert_safe(&world_needing(rule).0);
     }
 }
 

@@ -13,18 +13,18 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use ostrakon_core::safety::Rule;
 use ostrakon_tests::sim::appliance::search as kit;
-use ostrakon_tests::sim::course::Courses;
 use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::options::Options;
+#[cfg(feature = "rules-off")]
+use ostrakon_tests::sim::rule_scenarios::rule_scenarios;
 use ostrakon_tests::sim::run::{Outcome, catch_panics, drawn_run, random_run_under, random_world};
 #[cfg(feature = "rules-off")]
 use ostrakon_tests::sim::runner::{EXIT_NO_PROGRESS, EXIT_SAFETY};
-use ostrakon_tests::sim::runner::{Plan, Summary, replay_line, run_many, run_many_of, several};
+use ostrakon_tests::sim::runner::{Plan, Summary, count_with_noun, replay_line, run_many, run_many_of};
+use ostrakon_tests::sim::stats::SearchStats;
+use ostrakon_tests::sim::trace::TraceMode;
 #[cfg(feature = "rules-off")]
-use ostrakon_tests::sim::stories::stories;
-use ostrakon_tests::sim::trace::Listen;
-#[cfg(feature = "rules-off")]
-use ostrakon_tests::sim::world::Wrong;
+use ostrakon_tests::sim::world::RunFailure;
 
 /// Exit code after a usage error, the same as clap's.
 const EXIT_USAGE: u8 = 2;
@@ -32,78 +32,77 @@ const EXIT_USAGE: u8 = 2;
 /// Each simulated boot of the kit leaks its static memory, so a long search continues in a new process.
 const KIT_RUNS_PER_PROCESS: u64 = 500;
 
-/// Simulates clusters with every fault that the design must survive. One seed decides each run.
+/// Simulates clusters under every fault that the design must tolerate. The seed determines each run.
 ///
 /// Exit codes: 0 success, 2 usage error, 10 safety violation, 11 no progress, 12 panic.
 #[derive(Parser, Debug)]
 #[command(name = "sim", version)]
 struct Arguments {
-    /// The first seed. Without --runs and --minutes, only this one is run
+    /// First seed. Without --runs or --minutes, run only this seed
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of runs, with one seed after the other
+    /// Number of runs, with consecutive seeds
     #[arg(long, value_parser = one_or_more)]
     runs: Option<u64>,
-    /// Go on for this many minutes
+    /// Run for this many minutes
     #[arg(long, value_parser = minutes)]
     minutes: Option<Duration>,
-    /// Skip the seeds whose run lacks this condition, and name each seed with a needless fence
+    /// Run only seeds with this condition, and list those with a needless fence
     #[arg(long, value_name = "CONDITION", value_parser = condition)]
     only: Option<&'static str>,
-    /// Number of threads; all cores unless given
+    /// Number of threads (default: all cores)
     #[arg(long, value_parser = one_or_more)]
     jobs: Option<u64>,
-    /// Stop after this many failures: 10 unless given, or 1 if a rule is left out
+    /// Stop after this many failures (default: 10, or 1 with --rules-off)
     #[arg(long, value_parser = one_or_more)]
     failures: Option<u64>,
-    /// The rules that the mounts follow
-    #[arg(long, value_enum, default_value_t = Chosen::Ours)]
-    rules: Chosen,
-    /// Give the volume a store, and let all mounts use it
+    /// Election rules to simulate
+    #[arg(long, value_enum, default_value_t = RuleSet::Ours)]
+    rules: RuleSet,
+    /// Add a store to the volume, and send it requests from all nodes
     #[arg(long, conflicts_with = "rules")]
     store: bool,
-    /// The same on a volume without a fence, where writes land without a bound
+    /// Like --store, but without fencing and with unbounded write delays
     #[arg(long, conflicts_with_all = ["rules", "store", "rules_off"])]
     no_fence: bool,
-    /// Give one host a lasting fault, and check the three promises about half-dead hosts. The seeds
-    /// go through all cases in turn: with fences, with seats and with electors
+    /// Inject a partial failure into one host, and check failover, reporting and recovery. Consecutive seeds
+    /// cycle through all cases: with fencing, with seats and with electors
     #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "only"])]
     half_dead: bool,
-    /// Run two boards with the firmware kit's store, blocking and async, from their first boot on
+    /// Simulate two boards with the firmware kit's store, blocking and async, from first boot
     #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "half_dead", "only", "rules_off", "draw"])]
     kit: bool,
     /// Reset each winner before its claim until the election log overflows, and then require a
     /// leader. Odd seeds have electors
     #[arg(long, conflicts_with_all = ["rules", "store", "no_fence", "only", "half_dead", "kit"])]
     storm: bool,
-    /// Leave out this rule of the election, to see that the simulator notices. `list` prints all
-    /// rules. Without options about seeds or runs, this plays the rule's story, if there is one.
-    /// Otherwise it makes random runs
+    /// Disable this election rule, to check that the simulator finds a violation. `list` prints all rules.
+    /// Runs the rule's scenario, or random seeds if it has none or a seed or search option is given
     #[arg(long, value_name = "RULE")]
     rules_off: Option<String>,
-    /// Draw a single run into this file, as an SVG for any browser
+    /// Write an SVG timeline of a single run to this file
     #[arg(long, value_name = "FILE", requires = "seed", conflicts_with_all = ["runs", "minutes"])]
     draw: Option<PathBuf>,
-    /// Print every event of a single run, or of the story of a rule that is left out
+    /// Print every event of a single run, or of a disabled rule's scenario
     #[arg(short, long)]
     verbose: bool,
 }
 
 /// A set of rules.
 #[derive(clap::ValueEnum, Clone, Copy, Debug)]
-enum Chosen {
-    /// The rules of this repository
+enum RuleSet {
+    /// The current rules
     Ours,
     /// The same rules, for hosts without a network
     Electors,
     /// The same rules, with an ID allocator and locks on the leader
     Durable,
-    /// The rules of the 2019 design, in the same worlds. They are known to fail
+    /// The 2019 design under the same faults. It is known to fail
     #[value(name = "2019")]
     Of2019,
 }
 
-impl Chosen {
+impl RuleSet {
     const fn rules(self) -> Rules {
         match self {
             Self::Ours => Rules::Ours,
@@ -130,7 +129,7 @@ fn condition(text: &str) -> Result<&'static str, String> {
 fn minutes(text: &str) -> Result<Duration, String> {
     let minutes = text.parse::<f64>().ok().filter(|minutes| *minutes > 0.0);
     let time = minutes.and_then(|minutes| Duration::try_from_secs_f64(minutes * 60.0).ok());
-    time.ok_or_else(|| "expected a number above 0, as 0.5 for half a minute".to_owned())
+    time.ok_or_else(|| "expected a number above 0, such as 0.5 for half a minute".to_owned())
 }
 
 impl Arguments {
@@ -153,36 +152,32 @@ impl Arguments {
         self.seed.is_some() && self.runs.is_none() && self.minutes.is_none()
     }
 
-    /// Whether an option for random runs is given. No story is played then.
+    /// Whether an option asks for random runs instead of a rule's scenario.
     #[cfg(any(test, feature = "rules-off"))]
     const fn asks_for_runs(&self) -> bool {
-        self.seed.is_some() || self.is_about_many()
+        self.seed.is_some() || self.has_search_options()
     }
 
     /// Whether an option is given that makes no sense for a single run.
-    const fn is_about_many(&self) -> bool {
+    const fn has_search_options(&self) -> bool {
         let many = self.runs.is_some() || self.minutes.is_some();
         many || self.only.is_some() || self.jobs.is_some() || self.failures.is_some()
     }
 
     /// Checks for options that contradict each other.
-    fn contradiction(&self) -> Result<(), &'static str> {
-        if matches!(self.rules, Chosen::Of2019) && self.rules_off.is_some() {
-            return Err(
-                "--rules 2019 has none of the rules that --rules-off leaves out: expected one of the two",
-            );
+    fn check_conflicts(&self) -> Result<(), &'static str> {
+        if matches!(self.rules, RuleSet::Of2019) && self.rules_off.is_some() {
+            return Err("--rules-off does not apply to --rules 2019: use only one of them");
         }
-        if self.is_single() && self.is_about_many() {
+        if self.is_single() && self.has_search_options() {
             return Err(
-                "--seed alone is one run, which has neither --jobs nor --failures: expected --runs N or --minutes M with them",
+                "--seed alone selects a single run: add --runs N or --minutes M to use --only, --jobs or --failures",
             );
         }
         let nothing = self.seed.is_none() && self.rules_off.is_none();
-        if self.verbose && (self.is_about_many() || nothing) {
-            return Err(
-                "--verbose prints the events of one run, and many were asked for: expected --seed S or \
-                 --rules-off RULE, for its story, without --runs, --minutes, --jobs and --failures",
-            );
+        if self.verbose && (self.has_search_options() || nothing) {
+            return Err("--verbose needs a single run: use --seed S or \
+                 --rules-off RULE, without --runs, --minutes, --only, --jobs or --failures");
         }
         Ok(())
     }
@@ -207,26 +202,26 @@ impl Arguments {
         }
     }
 
-    const fn listen(&self) -> Listen {
+    const fn trace_mode(&self) -> TraceMode {
         if self.verbose {
-            Listen::Print
+            TraceMode::Print
         } else {
-            Listen::Digest
+            TraceMode::Digest
         }
     }
 }
 
 fn main() -> ExitCode {
-    end_with_the_pipe();
+    exit_on_sigpipe();
     let arguments = Arguments::parse();
-    if let Err(why) = arguments.contradiction() {
+    if let Err(why) = arguments.check_conflicts() {
         Arguments::command()
             .error(ErrorKind::ArgumentConflict, why)
             .exit();
     }
     let rules_off = arguments.rules_off.as_deref();
-    if let Some(answer) = rules_off.and_then(|rule| leave_out(rule, &arguments)) {
-        return answer;
+    if let Some(code) = rules_off.and_then(|rule| disable_rule(rule, &arguments)) {
+        return code;
     }
     let replay = |seed| replay_line(arguments.rules(), rules_off, seed);
     catch_panics();
@@ -234,7 +229,7 @@ fn main() -> ExitCode {
         _ if arguments.kit => run_kit(&arguments),
         Some(seed) if arguments.is_single() => {
             let draw = arguments.draw.as_deref();
-            match run_one(arguments.rules(), seed, arguments.listen(), draw, &replay) {
+            match run_one(arguments.rules(), seed, arguments.trace_mode(), draw, &replay) {
                 Ok(summary) => summary,
                 Err(error) => {
                     eprintln!("error: {error}");
@@ -250,22 +245,22 @@ fn main() -> ExitCode {
 
 /// If the reader of stdout is gone, as after `head`, ends the program by SIGPIPE. Rust ignores this
 /// signal by default.
-fn end_with_the_pipe() {
+fn exit_on_sigpipe() {
     let always = Arc::new(AtomicBool::new(true));
     if let Err(error) = signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, always)
     {
-        eprintln!("listening to signals: {error}");
+        eprintln!("cannot install the SIGPIPE handler: {error}");
     }
 }
 
-/// Leaves a rule out of this whole process, and plays its story unless random runs are wanted.
-/// Returns an exit code if nothing is left to run.
-fn leave_out(name: &str, arguments: &Arguments) -> Option<ExitCode> {
+/// Disables a rule for this process, and runs its scenario unless random runs were requested. Returns an exit
+/// code if nothing is left to run.
+fn disable_rule(name: &str, arguments: &Arguments) -> Option<ExitCode> {
     let Some(rule) = Rule::ALL.iter().find(|rule| rule.name() == name) else {
         if name != "list" {
             eprintln!(
-                "error: no rule is named {name}; those of the exhaustive search only are listed by cargo xtask model --rule list; \
-                 here there are:"
+                "error: unknown rule {name}. For model-only rules, see `cargo xtask model --rule list`. \
+                 The simulator's rules are:"
             );
         }
         Rule::ALL.iter().for_each(|rule| println!("{}", rule.name()));
@@ -283,38 +278,38 @@ fn switch_off(rule: Rule, arguments: &Arguments) -> Option<ExitCode> {
     if arguments.asks_for_runs() {
         return None;
     }
-    // Some rules matter only after a sequence of rare events. So their story is played before any
+    // Some rules matter only after a sequence of rare events. So their scenario is run before any
     // random run.
     catch_panics();
-    let own = stories().into_iter().filter(|story| story.rule == rule);
+    let own = rule_scenarios().into_iter().filter(|case| case.rule == rule);
     let found = own
-        .filter_map(|story| Some((story.scenario.find_seed(story.tell)?, story)))
+        .filter_map(|case| Some((case.scenario.find_seed(case.script)?, case)))
         .next();
-    let Some(((seed, wrong), story)) = found else {
+    let Some(((seed, failure), case)) = found else {
         let name = rule.name();
         if !arguments.verbose {
             eprintln!(
-                "no story is told about {name}; `cargo xtask model --rule {name}` searches every interleaving"
+                "no scenario fails without {name}; `cargo xtask model --rule {name}` searches every interleaving"
             );
             return None;
         }
-        eprintln!("error: no story is told about {name}: expected --seed S with --verbose");
+        eprintln!("error: no scenario fails without {name}: use --seed S with --verbose");
         return Some(ExitCode::from(EXIT_USAGE));
     };
     if arguments.verbose {
-        story.scenario.play_seed(seed, Listen::Print, story.tell);
+        case.scenario.run_seed(seed, TraceMode::Print, case.script);
     }
-    println!("a story about {}: {wrong}", rule.name());
-    Some(ExitCode::from(match wrong {
-        Wrong::Safety(_) => EXIT_SAFETY,
-        Wrong::NoProgress(_) => EXIT_NO_PROGRESS,
+    println!("scenario without {}: {failure}", rule.name());
+    Some(ExitCode::from(match failure {
+        RunFailure::Safety(_) => EXIT_SAFETY,
+        RunFailure::NoProgress(_) => EXIT_NO_PROGRESS,
     }))
 }
 
 #[cfg(not(feature = "rules-off"))]
 fn switch_off(rule: Rule, _: &Arguments) -> Option<ExitCode> {
     eprintln!(
-        "error: this build cannot leave {} out: `cargo xtask sim` builds with the feature `rules-off` for that",
+        "error: this build cannot disable {}: use `cargo xtask sim`, which enables the feature `rules-off`",
         rule.name()
     );
     Some(ExitCode::from(EXIT_USAGE))
@@ -326,20 +321,20 @@ type Replay<'a> = dyn Fn(u64) -> String + 'a;
 fn run_one(
     rules: Rules,
     seed: u64,
-    listen: Listen,
+    trace_mode: TraceMode,
     draw: Option<&Path>,
     replay: &Replay<'_>,
 ) -> Result<Summary, String> {
     // A run that prints everything prints its options itself.
-    if !matches!(listen, Listen::Print) {
-        let world = random_world(rules, seed, Listen::Nobody);
+    if !matches!(trace_mode, TraceMode::Print) {
+        let world = random_world(rules, seed, TraceMode::Off);
         println!("{}", world.options);
         world.case.iter().for_each(|case| println!("{case}"));
     }
     let outcome = match draw {
-        None => random_run_under(rules, seed, listen),
+        None => random_run_under(rules, seed, trace_mode),
         Some(file) => {
-            let (outcome, picture) = drawn_run(rules, seed, listen);
+            let (outcome, picture) = drawn_run(rules, seed, trace_mode);
             std::fs::write(file, picture)
                 .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
             outcome
@@ -357,7 +352,7 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     let mut last = Instant::now();
     let summary = run_many(plan, |seed, outcome, summary| {
         report(seed, outcome, replay);
-        if plan.only.is_some() && outcome.counts.innocent_fenced > 0 {
+        if plan.only.is_some() && outcome.counts.needless_fences > 0 {
             eprintln!("seed {seed} has a needless fence");
         }
         if last.elapsed() >= Duration::from_secs(5) {
@@ -367,38 +362,38 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
     });
     progress(start, &summary);
     let counts = summary.counts;
-    let [ms, steps, strikes] = summary.median_run();
+    let [ms, steps, faults] = summary.median_run();
     eprintln!(
-        "the median run: {:.1} virtual seconds, {steps} events, {strikes} strikes of chaos",
+        "median run: {:.1} virtual seconds, {steps} events, {faults} injected faults",
         f64::from(ms) / 1e3
     );
     if plan.rules == Rules::Storm {
         eprintln!("{} reports of a full election log", counts.overflows);
     } else if plan.rules != Rules::HalfDead {
-        tell_courses(&summary.courses);
+        print_stats(&summary.search_stats);
     }
     for (name, condition) in &summary.conditions {
         let (counts, runs) = (condition.counts, condition.runs as f64);
         eprintln!(
-            "{name:>24}: {:6} runs, {:.2} elections a run, {:.2} leaders after the faults (at most {}, seed {}), {} fences, {} on the innocent, {} on the healthy after the faults",
+            "{name:>24}: {:6} runs, {:.2} elections per run, {:.2} leaders after the faults (at most {}, seed {}), {} fences, {} needless, {} of healthy hosts after the faults",
             condition.runs,
             counts.elected as f64 / runs,
             condition.served_after as f64 / runs,
             condition.most.0,
             condition.most.1,
             counts.fences,
-            counts.innocent_fenced,
-            condition.shot_after
+            counts.needless_fences,
+            condition.healthy_fenced_after
         );
     }
     eprintln!(
-        "{} elected, {} sealed, {} served, {} fences ({} on the innocent: {} of healthy hosts, {} of void ballots, {} of ballots that had stopped), \
+        "{} elected, {} sealed, {} served, {} fences ({} needless: {} of healthy hosts, {} of void ballots, {} of stopped leaders), \
          {} evicted, {} left",
         counts.elected,
         counts.sealed,
         counts.served,
         counts.fences,
-        counts.innocent_fenced,
+        counts.needless_fences,
         counts.healthy_fenced,
         counts.void_fenced,
         counts.stopped_fenced,
@@ -406,32 +401,32 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         counts.left
     );
     if plan.rules == Rules::WithSeats {
-        eprintln!("{} writes landed overdue", counts.overdue);
+        eprintln!("{} writes landed after the write timeout", counts.overdue);
     }
     if matches!(plan.rules, Rules::WithStore | Rules::WithSeats) {
         let (answered, replayed) = (counts.answered, counts.replayed);
-        eprintln!("the store answered {answered} requests, and its recoveries applied {replayed} records");
+        eprintln!("the store completed {answered} requests, and recovery replayed {replayed} records");
         eprintln!("{} online growths began", counts.growths);
     }
     if plan.rules == Rules::Durable {
-        eprintln!("the allocator handed out {} IDs", counts.answered);
+        eprintln!("the allocator issued {} IDs", counts.answered);
     }
     if summary.gave_up {
-        let failures = several(summary.violations(), "failure");
+        let failures = count_with_noun(summary.violations(), "failure");
         println!("stopped after {failures}: --failures N allows more");
     }
-    if let Some((condition, counts)) = summary.shoots_the_innocent() {
+    if let Some((condition, counts)) = summary.excessive_fencing() {
         println!(
-            "too many fences on the innocent ({condition}): {} of {}",
-            counts.innocent_fenced, counts.fences
+            "too many needless fences ({condition}): {} of {}",
+            counts.needless_fences, counts.fences
         );
     }
     summary
 }
 
-/// Makes the runs of the kit, and prints how many of them met each condition.
+/// Runs the kit's search, and prints how many runs met each condition.
 fn run_kit(arguments: &Arguments) -> Summary {
-    let (mut plan, listen): (Plan, Listen) = (arguments.plan(), arguments.listen());
+    let (mut plan, trace_mode): (Plan, TraceMode) = (arguments.plan(), arguments.trace_mode());
     let wanted: u64 = if arguments.is_single() {
         1
     } else {
@@ -440,7 +435,7 @@ fn run_kit(arguments: &Arguments) -> Summary {
     plan.runs = Some(wanted.min(KIT_RUNS_PER_PROCESS));
     let (start, mut last): (Instant, Instant) = (Instant::now(), Instant::now());
     let summary: Summary = run_many_of(
-        &|seed| ostrakon_tests::sim::appliance::card_search::combined_run(seed, listen),
+        &|seed| ostrakon_tests::sim::appliance::card_search::combined_run(seed, trace_mode),
         plan,
         |seed, outcome, summary| {
             report(seed, outcome, &kit::replay_line);
@@ -469,19 +464,19 @@ fn run_kit(arguments: &Arguments) -> Summary {
 }
 
 /// Prints how many runs tested each situation, and how long they waited.
-fn tell_courses(courses: &Courses) {
+fn print_stats(search_stats: &SearchStats) {
     eprintln!(
-        "while faults went on: {} runs with two servers or more, {} with none",
-        courses.contested, courses.unserved
+        "during faults: {} runs with two or more leaders, {} with none",
+        search_stats.contested, search_stats.unserved
     );
     eprintln!(
-        "after that: {} runs are over, with fewer voters than votes that are needed; in {} voters are leaving and too few would \
-         stay; in {} faults stop for a core quorum first",
-        courses.no_quorum_possible, courses.voters_leave, courses.core_first
+        "after faults: {} runs ended with fewer voters than the quorum; in {} too many voters were \
+         leaving; in {} one quorum recovered first",
+        search_stats.no_quorum_possible, search_stats.voters_leave, search_stats.quorum_first
     );
-    let [server, all] = [courses.to_server, courses.to_connect];
+    let [server, all] = [search_stats.to_leader, search_stats.to_connect];
     eprintln!(
-        "longest after that: {:.1} virtual seconds to a server (seed {}), {:.1} until everybody is connected (seed {})",
+        "slowest recovery: {:.1} virtual seconds to a leader (seed {}), {:.1} until all nodes were connected (seed {})",
         server.time as f64 / 1e6,
         server.seed,
         all.time as f64 / 1e6,
@@ -492,11 +487,11 @@ fn tell_courses(courses: &Courses) {
 fn progress(start: Instant, summary: &Summary) {
     let seconds = start.elapsed().as_secs_f64().max(0.001);
     eprintln!(
-        "{} in {seconds:.0} s ({:.1} a second, {:.0} virtual seconds a second), {}",
-        several(summary.runs, "run"),
+        "{} in {seconds:.0} s ({:.1} per second, {:.0} virtual seconds per second), {}",
+        count_with_noun(summary.runs, "run"),
         summary.runs as f64 / seconds,
         summary.virtual_time as f64 / 1e6 / seconds,
-        several(summary.violations(), "violation")
+        count_with_noun(summary.violations(), "violation")
     );
 }
 
@@ -510,16 +505,16 @@ fn report(seed: u64, outcome: &Outcome, replay: &Replay<'_>) {
 mod tests {
     use super::*;
 
-    fn told(words: &[&str]) -> Result<Arguments, String> {
-        let words = ["sim"].iter().chain(words);
-        let arguments = Arguments::try_parse_from(words).map_err(|error| error.to_string())?;
-        arguments.contradiction()?;
+    fn parse(args: &[&str]) -> Result<Arguments, String> {
+        let args = ["sim"].iter().chain(args);
+        let arguments = Arguments::try_parse_from(args).map_err(|error| error.to_string())?;
+        arguments.check_conflicts()?;
         Ok(arguments)
     }
 
     #[test]
     fn rejects_invalid_or_conflicting_options() {
-        for words in [
+        for args in [
             &["--rules", "2019", "--rules-off", "r4-seal"][..],
             &["--store", "--rules", "electors"],
             &["--kit", "--store"],
@@ -540,15 +535,15 @@ mod tests {
             &["--minutes", "-1"],
             &["--minutes", "1e300"],
         ] {
-            assert!(told(words).is_err(), "{words:?}");
+            assert!(parse(args).is_err(), "{args:?}");
         }
-        let refused = told(&["--runs", "0"]).expect_err("no runs at all");
+        let refused = parse(&["--runs", "0"]).expect_err("no runs at all");
         assert!(refused.contains("1 or more"), "{refused}");
     }
 
     #[test]
     fn accepts_compatible_options() {
-        for words in [
+        for args in [
             &[][..],
             &["--seed", "1", "--verbose", "--draw", "run.svg"],
             &["--rules-off", "r4-seal", "--verbose"],
@@ -557,19 +552,19 @@ mod tests {
             &["--seed", "1", "--runs", "3", "--failures", "1", "--jobs", "1"],
             &["--minutes", "0.5"],
         ] {
-            assert!(told(words).is_ok(), "{words:?}: {:?}", told(words).err());
+            assert!(parse(args).is_ok(), "{args:?}: {:?}", parse(args).err());
         }
     }
 
     #[test]
     fn disabled_rule_plays_its_scenario_unless_runs_are_requested() {
-        let runs = |words: &[&str]| {
-            let words = ["--rules-off", "r4-seal"].iter().chain(words).copied();
-            told(&words.collect::<Vec<_>>()).map(|arguments| arguments.asks_for_runs())
+        let runs = |args: &[&str]| {
+            let args = ["--rules-off", "r4-seal"].iter().chain(args).copied();
+            parse(&args.collect::<Vec<_>>()).map(|arguments| arguments.asks_for_runs())
         };
         assert_eq!(runs(&[]), Ok(false));
         assert_eq!(runs(&["--verbose"]), Ok(false));
-        for words in [
+        for args in [
             &["--seed", "1"][..],
             &["--seed", "1", "--verbose"],
             &["--runs", "50"],
@@ -577,13 +572,13 @@ mod tests {
             &["--failures", "3"],
             &["--jobs", "1"],
         ] {
-            assert_eq!(runs(words), Ok(true), "{words:?}");
+            assert_eq!(runs(args), Ok(true), "{args:?}");
         }
     }
 
     #[test]
     fn disabled_rule_defaults_to_one_failure() {
-        let failures = |words: &[&str]| told(words).map(|arguments| arguments.plan().failures_max);
+        let failures = |args: &[&str]| parse(args).map(|arguments| arguments.plan().failures_max);
         assert_eq!(failures(&[]), Ok(10));
         assert_eq!(failures(&["--rules-off", "r4-seal"]), Ok(1));
         assert_eq!(failures(&["--rules-off", "r4-seal", "--failures", "3"]), Ok(3));

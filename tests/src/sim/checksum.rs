@@ -14,12 +14,12 @@ use ostrakon_core::platform::checksum::{self as of_core, Checksum, Zeros};
 const COVERED: usize = 4;
 
 thread_local! {
-    static LENT: RefCell<Lent> = const { RefCell::new(Lent::NOTHING) };
+    static ACTIVE_CACHE: RefCell<ActiveCache> = const { RefCell::new(ActiveCache::NOTHING) };
 }
 
 /// Cached checksum data for a block.
 #[derive(Clone, Copy, Default, Debug)]
-struct Known {
+struct CachedSums {
     sum: Option<u32>,
     /// The checksum over the whole block. It identifies a block that is known to be invalid.
     fingerprint: Option<u32>,
@@ -28,12 +28,12 @@ struct Known {
 }
 
 /// The checksum cache of the device that is being read, and the address of the device's bytes.
-struct Lent {
+struct ActiveCache {
     start: usize,
-    known: Vec<Known>,
+    known: Vec<CachedSums>,
 }
 
-impl Lent {
+impl ActiveCache {
     const NOTHING: Self = Self {
         start: 0,
         known: Vec::new(),
@@ -41,7 +41,7 @@ impl Lent {
 
     /// The cache entry of the block that these bytes belong to. They must begin at `from` and reach the
     /// block's end.
-    fn block_of(&mut self, bytes: &[u8], from: usize) -> Option<&mut Known> {
+    fn block_of(&mut self, bytes: &[u8], from: usize) -> Option<&mut CachedSums> {
         let offset = (bytes.as_ptr() as usize).checked_sub(self.start)?;
         let so = offset % BLOCK_BYTES == from && bytes.len() == BLOCK_BYTES - from;
         self.known.get_mut(offset / BLOCK_BYTES).filter(|_| so)
@@ -50,53 +50,53 @@ impl Lent {
 
 /// A device's checksum cache. A write invalidates its block's entry.
 #[derive(Clone, Debug)]
-pub(crate) struct Memory(RefCell<Vec<Known>>);
+pub(crate) struct Memory(RefCell<Vec<CachedSums>>);
 
 impl Memory {
     /// An empty cache for this many blocks.
     pub(crate) fn new(blocks: usize) -> Self {
-        Self(RefCell::new(vec![Known::default(); blocks]))
+        Self(RefCell::new(vec![CachedSums::default(); blocks]))
     }
 
     /// Forgets these blocks, because their bytes change.
     pub(crate) fn forget(&mut self, blocks: std::ops::RangeInclusive<usize>) {
-        self.0.get_mut()[blocks].fill(Known::default());
+        self.0.get_mut()[blocks].fill(CachedSums::default());
     }
 
-    /// Lends the cache to the routines while these bytes of the whole device are borrowed.
-    pub(crate) fn lend<'a>(&'a self, bytes: &'a [u8]) -> Loan<'a> {
-        let mine = Lent {
+    /// Makes the cache available to the checksum routines while the device's bytes are borrowed.
+    pub(crate) fn activate<'a>(&'a self, bytes: &'a [u8]) -> CacheGuard<'a> {
+        let mine = ActiveCache {
             start: bytes.as_ptr() as usize,
             known: self.0.take(),
         };
-        Loan {
+        CacheGuard {
             to: self,
-            before: LENT.replace(mine),
+            before: ACTIVE_CACHE.replace(mine),
             _bytes: bytes,
         }
     }
 }
 
-/// Ends the loan when it is dropped.
+/// Deactivates the cache when dropped.
 #[must_use]
-pub(crate) struct Loan<'a> {
+pub(crate) struct CacheGuard<'a> {
     to: &'a Memory,
-    before: Lent,
+    before: ActiveCache,
     /// The borrow keeps others from writing to the device.
     _bytes: &'a [u8],
 }
 
-impl Drop for Loan<'_> {
+impl Drop for CacheGuard<'_> {
     fn drop(&mut self) {
-        let before = std::mem::replace(&mut self.before, Lent::NOTHING);
-        self.to.0.replace(LENT.replace(before).known);
+        let before = std::mem::replace(&mut self.before, ActiveCache::NOTHING);
+        self.to.0.replace(ACTIVE_CACHE.replace(before).known);
     }
 }
 
 /// Checksum of these bytes.
 pub fn checksum(bytes: &[u8]) -> u32 {
     let compute = || crc32c::crc32c(bytes);
-    LENT.with_borrow_mut(|lent| {
+    ACTIVE_CACHE.with_borrow_mut(|lent| {
         if let Some(known) = lent.block_of(bytes, COVERED) {
             *known.sum.get_or_insert_with(compute)
         } else if let Some(known) = lent.block_of(bytes, 0) {
@@ -109,13 +109,13 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 
 /// Checksum of these bytes, if they end with these zeros.
 pub fn padded(bytes: &[u8], zeros: Zeros, _: Checksum) -> Option<u32> {
-    LENT.with_borrow_mut(|lent| {
+    ACTIVE_CACHE.with_borrow_mut(|lent| {
         let Some(known) = lent.block_of(bytes, COVERED) else {
             return of_core::padded(bytes, zeros, crc32c::crc32c);
         };
         if known.sum.is_none() || known.zeros < zeros.bytes() {
             let sum = of_core::padded(bytes, zeros, crc32c::crc32c)?;
-            *known = Known {
+            *known = CachedSums {
                 sum: Some(sum),
                 zeros: zeros.bytes(),
                 ..*known

@@ -9,13 +9,13 @@ use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, P
 use ostrakon_core::{DiskOutcome, Instant, Rid};
 
 use super::dice::Dice;
-use super::disk::{Area, Plot};
+use super::disk::{Area, WriteFault};
 use super::host::Process;
 use super::machine::Machine;
 use super::options::{Options, Span};
 use super::power_cut::{Cut, CutAt};
 use super::trace::note;
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 
 const LOCKS: u8 = 2;
 const SEED: u64 = 0x64_75_72_61_62_6c_65;
@@ -42,9 +42,9 @@ impl Options {
             state_bytes: dice.pick(&[64, 64, 3_952, 9_000]).unwrap_or(64),
             waits: true,
             // No leader stays if the only voters with the application remain broken or unreachable.
-            servers: if self.parted.is_empty()
+            servers: if self.partitioned.is_empty()
                 && self.unreachable.is_none()
-                && self.weak.is_none()
+                && self.degraded.is_none()
                 && dice.one_in(3)
             {
                 dice.between(1, 2) as usize
@@ -107,7 +107,7 @@ impl Application for Allocator {
     }
 }
 
-/// The server and the client of one mount.
+/// The server and the client of one node.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoints {
     server: Server<Allocator, Vec<u8>>,
@@ -213,10 +213,12 @@ pub(crate) struct Calls {
 impl World {
     /// The processes, dead or alive, with a write to the state that may still land.
     fn state_writers(&self) -> impl Iterator<Item = usize> {
-        self.flights
+        self.in_flight
             .iter()
-            .filter(|flight| flight.may_land() && self.device.area(flight.first, flight.count) == Area::Store)
-            .map(|flight| flight.proc)
+            .filter(|pending| {
+                pending.may_land() && self.device.area(pending.first, pending.count) == Area::Store
+            })
+            .map(|pending| pending.proc)
     }
 
     /// Whether a leader reads the state although a dead or fenced one may still change it.
@@ -224,11 +226,11 @@ impl World {
         let is_former = |proc: usize| self.procs[proc].dead || self.procs[proc].fenced;
         !is_former(proc)
             && self.state_writers().any(is_former)
-            && self.flights.iter().any(|flight| {
-                flight.proc == proc
-                    && !flight.is_write
-                    && flight.count > 0
-                    && self.device.area(flight.first, flight.count) == Area::Store
+            && self.in_flight.iter().any(|pending| {
+                pending.proc == proc
+                    && !pending.is_write
+                    && pending.count > 0
+                    && self.device.area(pending.first, pending.count) == Area::Store
             })
     }
 
@@ -245,11 +247,11 @@ impl World {
                 true => self.power_off(leader),
                 false => self.crash(leader),
             };
-            self.after(500_000, Happening::Start(leader));
+            self.after(500_000, SimEvent::Start(leader));
         } else if let Some(leader) = self.server()
             && self.dice.one_in(6)
         {
-            self.hosts[leader].plot = Some(Plot {
+            self.hosts[leader].write_fault = Some(WriteFault {
                 kind: |area| area == Area::Store,
                 lands_after: Some(self.write_time() * 9 / 10),
                 rest_later: None,
@@ -271,7 +273,7 @@ impl World {
             );
         }
         let pause: u64 = profile.every.draw(&mut self.dice);
-        self.after(pause, Happening::Work);
+        self.after(pause, SimEvent::Work);
     }
 
     /// A lock's holder releases it instead.
@@ -347,7 +349,7 @@ impl World {
 
     /// Extends the faults, and cuts the power of the device and all hosts at one of the next writes.
     pub(super) fn cut_durable_run(&mut self) {
-        if self.options.durable.is_none() || self.wrong.is_some() || self.dice.one_in(2) {
+        if self.options.durable.is_none() || self.failure.is_some() || self.dice.one_in(2) {
             return;
         }
         let cut: CutAt = CutAt {
@@ -355,7 +357,7 @@ impl World {
             cut: Cut::Mixed,
         };
         if self.run_until_cut(cut, self.now + 2_000_000) {
-            (0..self.hosts.len()).for_each(|host| self.after(1_000, Happening::Start(host)));
+            (0..self.hosts.len()).for_each(|host| self.after(1_000, SimEvent::Start(host)));
         }
     }
 
@@ -377,7 +379,7 @@ impl World {
 
     /// A leader without the application hands over, if a voter with it could lead and a quorum stays.
     pub(super) fn expect_application_leader(&mut self) {
-        if self.voters_without_application() == 0 || self.wrong.is_some() {
+        if self.voters_without_application() == 0 || self.failure.is_some() {
             return;
         }
         self.run_until_holds("a leader with the application", |world| {
@@ -386,8 +388,10 @@ impl World {
                 !world.lacks_application(host)
                     && matches!(machine, Some(Machine::Ours(mount)) if mount.could_lead(world.hosts[host].clock.local(world.now)))
             };
-            let staying: usize = world.store_users().filter(|&host| world.hosts[host].voter).count();
-let must_hand_over: bool = staying >= usize::from(world.options.quorum_count) && world.leader_lacks_application() && world.store_users().any(could_serve);
+            let staying: usize = world.store_clients().filter(|&host| world.hosts[host].voter).count();
+            let must_hand_over: bool = staying >= usize::from(world.options.quorum_count)
+                && world.leader_lacks_application()
+                && world.store_clients().any(could_serve);
             !must_hand_over && world.is_converged() && world.is_settled()
         });
     }
@@ -398,14 +402,14 @@ let must_hand_over: bool = staying >= usize::from(world.options.quorum_count) &&
             return;
         }
         let is_idle = |world: &Self| -> bool {
-            let mut procs = world.store_users().filter_map(|host| world.process_on(host));
+            let mut procs = world.store_clients().filter_map(|host| world.process_on(host));
             world.server().is_some()
                 && !procs.any(|proc| world.calls.open.contains_key(&world.procs[proc].rid))
         };
         for lock in 0..LOCKS {
             let mut has_called: bool = false;
-            self.run_until_so("a lock without a departed holder", |world| {
-                let (true, Some(host)) = (is_idle(world), world.store_users().next()) else {
+            self.run_until_holds_mut("a lock without a departed holder", |world| {
+                let (true, Some(host)) = (is_idle(world), world.store_clients().next()) else {
                     return is_idle(world);
                 };
                 let is_sound: bool = world

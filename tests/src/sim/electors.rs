@@ -5,24 +5,24 @@ use ostrakon_core::Rid;
 use ostrakon_core::bounds::BEAT_INTERVAL;
 
 use super::dice::Dice;
-use super::disk::{Area, Flight};
-use super::handicap::{Handicap, SLOWER};
+use super::disk::{Area, PendingIo};
 use super::host::Process;
+use super::host_fault::{HostFault, SLOWER};
 use super::machine::{Machine, Rules};
-use super::options::{Mischief, Options};
+use super::options::{FaultKind, Options};
 use super::world::World;
 
 /// Faults that cannot affect an elector.
-const OF_THE_NETWORK: [Mischief; 9] = [
-    Mischief::Isolate,
-    Mischief::IsolateLeader,
-    Mischief::CutLink,
-    Mischief::Heal,
-    Mischief::ResetConnection,
-    Mischief::Stranger,
-    Mischief::Flood,
-    Mischief::Request,
-    Mischief::Impostor,
+const NETWORK_FAULTS: [FaultKind; 9] = [
+    FaultKind::Isolate,
+    FaultKind::IsolateLeader,
+    FaultKind::CutLink,
+    FaultKind::Heal,
+    FaultKind::ResetConnection,
+    FaultKind::Stranger,
+    FaultKind::Flood,
+    FaultKind::Request,
+    FaultKind::Impostor,
 ];
 
 impl Options {
@@ -30,11 +30,11 @@ impl Options {
     pub fn for_electors(&mut self) {
         self.rules = Rules::Electors;
         (self.clients, self.clients_max, self.unreachable) = (0, 0, None);
-        self.parted.clear();
-        self.weak
-            .take_if(|(_, what)| matches!(what, Handicap::PortTaken | Handicap::SmallMemory));
-        for mischief in OF_THE_NETWORK {
-            self.chaos.weights[mischief as usize] = 0;
+        self.partitioned.clear();
+        self.degraded
+            .take_if(|(_, what)| matches!(what, HostFault::PortTaken | HostFault::SmallMemory));
+        for fault_kind in NETWORK_FAULTS {
+            self.chaos.weights[fault_kind as usize] = 0;
         }
     }
 
@@ -46,7 +46,7 @@ impl Options {
         if dice.one_in(2) {
             self.silence_max_ms = 600;
         }
-        if let Some((_, Handicap::SlowDisk)) = self.weak {
+        if let Some((_, HostFault::SlowDisk)) = self.degraded {
             // As the guide says. A follower's doorbell write may overwrite one heartbeat.
             let beat = self.disk.latency.1 * SLOWER + BEAT_INTERVAL.0;
             self.silence_max_ms = self.silence_max_ms.max(3 * beat / 1_000);
@@ -55,19 +55,19 @@ impl Options {
 }
 
 impl World {
-    pub(crate) fn is_of_electors(&self) -> bool {
+    pub(crate) fn uses_electors(&self) -> bool {
         self.options.rules == Rules::Electors
     }
 
-    /// Whether this mount has a record in the client table, or needs none. With seats, a late write
+    /// Whether this node has a record in the client table, or needs none. With seats, a late write
     /// may have erased it.
     pub(super) fn is_admitted(&self, rid: Rid) -> bool {
         self.options.rules != Rules::Ours || self.options.has_seats() || self.check.record(rid).is_some()
     }
 
     /// Whether this write is a heartbeat, which does no harm if it lands late.
-    pub(super) fn is_beat(&self, flight: &Flight) -> bool {
-        self.is_of_electors() && self.device.area(flight.first, flight.count) == Area::Doorbell
+    pub(super) fn is_heartbeat(&self, pending: &PendingIo) -> bool {
+        self.uses_electors() && self.device.area(pending.first, pending.count) == Area::Doorbell
     }
 
     /// An elector has no events for these two facts. It counts as serving from its first right to
@@ -85,7 +85,7 @@ impl World {
         {
             leader.serving = true;
             self.check.counts.served += 1;
-            self.course.served_in_chaos += u64::from(self.chaos);
+            self.stats.served_in_chaos += u64::from(self.chaos);
             self.check_term_is_unused(ballot);
         }
     }

@@ -6,13 +6,13 @@ use ostrakon_core::format::ids::BlockNo;
 
 use super::clock::Time;
 use super::disk::{Area, Path};
-use super::film::Shot;
-use super::host::{ProcId, Stashed};
-use super::net::Guise;
-use super::options::Mischief;
+use super::host::{Input, ProcId};
+use super::net::ImpostorKind;
+use super::options::FaultKind;
+use super::recording::RecordedEvent;
 use super::service::ADD_ONE;
 use super::trace::note;
-use super::world::{Happening, World};
+use super::world::{SimEvent, World};
 
 impl World {
     /// Notes that something has changed for this host, for better or worse.
@@ -45,9 +45,9 @@ impl World {
             "{}",
             if silent { "loses power" } else { "crashes" }
         );
-        self.shoot(|| Shot::Dies(proc, silent));
+        self.record_event(|| RecordedEvent::Dies(proc, silent));
         self.abandon_conns(proc, silent);
-        self.abandon_flights(proc);
+        self.abandon_io(proc);
         self.plan_restart(host);
     }
 
@@ -55,7 +55,7 @@ impl World {
         if let Some(span) = self.options.restart_after {
             let after = span.draw(&mut self.dice);
             self.disturb_all();
-            self.after(after, Happening::Start(host));
+            self.after(after, SimEvent::Start(host));
         }
     }
 
@@ -110,7 +110,7 @@ impl World {
         process.paused = true;
         let id = process.id;
         note!(self, &self.procs[id].name, "is paused");
-        self.shoot(|| Shot::Pauses(id));
+        self.record_event(|| RecordedEvent::Pauses(id));
         true
     }
 
@@ -132,31 +132,31 @@ impl World {
             return;
         };
         note!(self, &self.procs[proc].name, "runs again");
-        self.shoot(|| Shot::Resumes(proc));
+        self.record_event(|| RecordedEvent::Resumes(proc));
         process.paused = false;
         self.procs[proc].runs_since = self.now;
         let held = process.held.take();
-        // All input is delivered before the mount is polled, so that no timeout comes before a message.
+        // All input is delivered before the node is polled, so that no timeout comes before a message.
         let (offers, inputs): (Vec<_>, Vec<_>) = std::mem::take(&mut process.inbox)
             .into_iter()
-            .partition(|what| matches!(what, Stashed::Offer(..)));
+            .partition(|what| matches!(what, Input::Offer(..)));
         self.put_process(host, process);
         if let Some((request, bytes)) = held {
             self.submit(proc, request, &bytes);
         }
         for what in offers {
-            if let Stashed::Offer(key, end) = what {
+            if let Input::Offer(key, end) = what {
                 self.offer_end(key, end);
             }
         }
         for what in inputs {
-            self.tell(proc, what);
+            self.deliver(proc, what);
         }
         self.touch(host);
     }
 
     /// Freezes the process between its next decision to write and that write. Not under a lease:
-    /// see the atlas.
+    /// see the fault model.
     pub fn freeze_in_write(&mut self, host: usize) -> bool {
         self.disturb(host);
         let may = !self.options.silence.has_lease();
@@ -186,7 +186,7 @@ impl World {
             self.hosts[to].name
         );
         self.net.set_cut(from, to, true);
-        self.shoot(|| Shot::Link(from, to, true));
+        self.record_event(|| RecordedEvent::Link(from, to, true));
         self.disturb_all();
         whole
     }
@@ -210,13 +210,13 @@ impl World {
             for from in 0..self.hosts.len() {
                 for to in 0..self.hosts.len() {
                     if self.net.is_cut(from, to) {
-                        self.shoot(|| Shot::Link(from, to, false));
+                        self.record_event(|| RecordedEvent::Link(from, to, false));
                     }
                     self.net.set_cut(from, to, false);
                 }
             }
             for host in 0..self.hosts.len() {
-                self.unmask(host);
+                self.remove_impostor(host);
             }
             self.disturb_all();
             self.wake_pipes();
@@ -229,11 +229,11 @@ impl World {
         for &from in hosts {
             for &to in hosts {
                 if self.net.is_cut(from, to) {
-                    self.shoot(|| Shot::Link(from, to, false));
+                    self.record_event(|| RecordedEvent::Link(from, to, false));
                 }
                 self.net.set_cut(from, to, false);
             }
-            self.unmask(from);
+            self.remove_impostor(from);
         }
         self.disturb_all();
         self.wake_pipes();
@@ -245,7 +245,7 @@ impl World {
     }
 
     /// Gives a host its disk back.
-    pub fn find_disk(&mut self, host: usize) -> bool {
+    pub fn restore_disk(&mut self, host: usize) -> bool {
         self.set_path(host, Path::Fine)
     }
 
@@ -254,15 +254,15 @@ impl World {
         // A machine without power finds the disk again when it starts.
         let power = self.hosts[host].power;
         let before = std::mem::replace(&mut self.hosts[host].path, path);
-        self.shoot(|| Shot::Path(host, path == Path::Fine));
+        self.record_event(|| RecordedEvent::Path(host, path == Path::Fine));
         self.disturb(host);
         self.disturb_all();
         power && before != path
     }
 
-    /// Damages a block of the region, or (`medium`) makes it unreadable, within the budget.
-    pub fn rot_region(&mut self, medium: bool) -> bool {
-        if (medium && self.is_of_2019()) || !self.spend_torn() {
+    /// Corrupts a block of the region, or (`medium`) makes it unreadable, within the budget.
+    pub fn corrupt_region(&mut self, medium: bool) -> bool {
+        if (medium && self.uses_2019_rules()) || !self.spend_torn() {
             // The 2019 rules read the whole region at once, and never promised to survive an
             // unreadable sector.
             return false;
@@ -273,14 +273,14 @@ impl World {
     }
 
     /// Makes a block unreadable and unwritable.
-    pub fn ruin(&mut self, block: BlockNo) {
+    pub fn destroy_block(&mut self, block: BlockNo) {
         self.damage(block.0, true);
         self.refuse_writes(block);
     }
 
-    /// Damages a copy of the superblock, if both are valid, the same, and not being written.
-    pub fn rot_super(&mut self, medium: bool) -> bool {
-        if self.is_of_2019() {
+    /// Corrupts a superblock copy, if both are valid, the same, and not being written.
+    pub fn corrupt_superblock(&mut self, medium: bool) -> bool {
+        if self.uses_2019_rules() {
             // The 2019 rules have only one copy, and never promised to survive this.
             return false;
         }
@@ -296,12 +296,12 @@ impl World {
         may
     }
 
-    /// The content of one copy of the superblock.
+    /// The content of one superblock copy.
     pub fn super_copy(&self, copy: usize) -> Vec<u8> {
         self.device.blocks(SUPER_COPIES[copy].0, 1).to_vec()
     }
 
-    /// An old write to a copy of the superblock lands long after W, which breaks A3. The checks are not told,
+    /// An old write to a superblock copy lands long after W, which breaks A3. The checks are not told,
     /// because no process has done wrong.
     pub fn land_overdue(&mut self, copy: usize, bytes: &[u8]) {
         note!(
@@ -315,13 +315,13 @@ impl World {
         }
     }
 
-    /// Damages the older copy of a table block, if both are valid and neither is being written. Not
+    /// Corrupts the older copy of a table block, if both are valid and neither is being written. Not
     /// while a block refuses writes: the other copy may be all that there is.
-    pub fn rot_table(&mut self) -> bool {
+    pub fn corrupt_table(&mut self) -> bool {
         if self.device.refuses_any() {
             return false;
         }
-        if self.is_of_electors() {
+        if self.uses_electors() {
             // The volume has no table. The heartbeat is damaged instead.
             let bell = self.dice.below(2);
             // Medium errors persist, and one doorbell must work.
@@ -345,10 +345,10 @@ impl World {
 
     fn is_written(&self, kind: impl Fn(Area) -> bool) -> bool {
         let mut writes = self
-            .flights
+            .in_flight
             .iter()
-            .filter(|flight| flight.is_write && (flight.may_land() || !flight.answered));
-        writes.any(|flight| kind(self.device.area(flight.target, flight.count)))
+            .filter(|pending| pending.is_write && (pending.may_land() || !pending.answered));
+        writes.any(|pending| kind(self.device.area(pending.target, pending.count)))
     }
 
     fn damage(&mut self, block: u64, medium: bool) {
@@ -364,12 +364,12 @@ impl World {
         } else {
             self.device.rot(block, &mut self.dice);
         }
-        self.rotted(self.device.area(block, 1));
+        self.corrupted(self.device.area(block, 1));
         self.disturb_all();
     }
 
     /// Makes the clock jump forward, if no write is in flight anywhere and no host has a lease. See the
-    /// atlas.
+    /// fault model.
     pub fn jump_clock(&mut self, host: usize, by: Time) -> bool {
         let may = !self.options.silence.has_lease() && !self.is_written(|_| true);
         if may {
@@ -391,7 +391,7 @@ impl World {
         if stays {
             note!(self, &self.procs[proc].name, "is told to leave");
             let now = self.hosts[host].clock.local(self.now);
-            self.procs[proc].told_to_leave = Some(now);
+            self.procs[proc].unmount_requested_at = Some(now);
             let mut process = self.take_process(host);
             process.mount.unmount(now);
             self.put_process(host, process);
@@ -416,7 +416,7 @@ impl World {
         !forced
     }
 
-    /// Makes the process on this host send a request to the service. `false` if the mount accepts
+    /// Makes the process on this host send a request to the service. `false` if the node accepts
     /// no request now.
     pub fn request(&mut self, host: usize) -> bool {
         let Some(proc) = self.process_on(host).filter(|&proc| self.is_running(proc)) else {
@@ -466,87 +466,87 @@ impl World {
     }
 
     /// Causes a random fault, and draws the time of the next one.
-    pub(crate) fn strike(&mut self) {
+    pub(crate) fn inject_random(&mut self) {
         if !self.chaos {
             return;
         }
         let after = self.options.chaos.every.draw(&mut self.dice);
-        self.after(after, Happening::Chaos);
-        self.scramble_signals();
+        self.after(after, SimEvent::Chaos);
+        self.randomize_signals();
         if let Some(index) = self.dice.weighted(&self.options.chaos.weights) {
-            let mischief = Mischief::ALL[index];
-            if !mischief.kills() || !self.options.silence.has_lease() || self.log_has_room() {
-                let struck = self.do_mischief(mischief);
-                self.check.counts.strikes += u64::from(struck);
+            let fault_kind = FaultKind::ALL[index];
+            if !fault_kind.kills() || !self.options.silence.has_lease() || self.log_has_room() {
+                let injected = self.inject(fault_kind);
+                self.check.counts.faults += u64::from(injected);
             }
         }
     }
 
     /// `false` if the fault has changed nothing, because there was nothing to crash or to repair.
-    fn do_mischief(&mut self, mischief: Mischief) -> bool {
+    fn inject(&mut self, fault_kind: FaultKind) -> bool {
         let hosts = self.hosts.len();
         let any = self.dice.below(hosts as u64) as usize;
         let other = self.dice.below(hosts as u64) as usize;
         let leader = self.server();
-        match (mischief, leader) {
-            (Mischief::Crash, _) => self.crash(any),
-            (Mischief::CrashLeader, Some(leader)) => self.crash(leader),
-            (Mischief::CrashInWrite, _) => {
+        match (fault_kind, leader) {
+            (FaultKind::Crash, _) => self.crash(any),
+            (FaultKind::CrashLeader, Some(leader)) => self.crash(leader),
+            (FaultKind::CrashInWrite, _) => {
                 let target = self.leader_or(any);
                 self.hosts[target].tear_next_write = self.dice.one_in(2);
                 self.crash_in_write(target)
             }
-            (Mischief::PowerOff, _) => self.power_off(any),
-            (Mischief::Restart, _) => self.start_if_free(any),
-            (Mischief::Pause, _) => self.pause_for_a_while(any),
-            (Mischief::PauseLeader, Some(leader)) => self.pause_for_a_while(leader),
-            (Mischief::FreezeInWrite, _) => {
+            (FaultKind::PowerOff, _) => self.power_off(any),
+            (FaultKind::Restart, _) => self.start_if_free(any),
+            (FaultKind::Pause, _) => self.pause_for_a_while(any),
+            (FaultKind::PauseLeader, Some(leader)) => self.pause_for_a_while(leader),
+            (FaultKind::FreezeInWrite, _) => {
                 let target = self.leader_or(any);
                 self.freeze_in_write(target)
             }
-            (Mischief::Resume, _) => self.resume(any),
-            (Mischief::Isolate, _) => self.isolate(any),
-            (Mischief::IsolateLeader, Some(leader)) => self.isolate(leader),
-            (Mischief::CutLink, _) if any != other && self.dice.one_in(2) => self.cut_link(any, other),
-            (Mischief::CutLink, _) if any != other => self.cut_one_way(any, other),
-            (Mischief::Heal, _) => self.heal(),
-            (Mischief::ResetConnection, _) => self.reset_some_connection(),
-            (Mischief::LoseDisk, _) => {
+            (FaultKind::Resume, _) => self.resume(any),
+            (FaultKind::Isolate, _) => self.isolate(any),
+            (FaultKind::IsolateLeader, Some(leader)) => self.isolate(leader),
+            (FaultKind::CutLink, _) if any != other && self.dice.one_in(2) => self.cut_link(any, other),
+            (FaultKind::CutLink, _) if any != other => self.cut_one_way(any, other),
+            (FaultKind::Heal, _) => self.heal(),
+            (FaultKind::ResetConnection, _) => self.reset_some_connection(),
+            (FaultKind::LoseDisk, _) => {
                 let hangs = self.dice.one_in(2);
                 self.lose_disk(any, hangs)
             }
-            (Mischief::FindDisk, _) => self.find_disk(any),
-            (Mischief::RotRegion, _) => self.rot_region(false),
-            (Mischief::RotSuper, _) => self.rot_super(false),
-            (Mischief::RotTable, _) => self.rot_table(),
-            (Mischief::BadMedium, _) if self.dice.one_in(4) => self.rot_super(true),
-            (Mischief::BadMedium, _) => self.rot_region(true),
-            (Mischief::JumpClock, _) => {
+            (FaultKind::FindDisk, _) => self.restore_disk(any),
+            (FaultKind::RotRegion, _) => self.corrupt_region(false),
+            (FaultKind::RotSuper, _) => self.corrupt_superblock(false),
+            (FaultKind::RotTable, _) => self.corrupt_table(),
+            (FaultKind::BadMedium, _) if self.dice.one_in(4) => self.corrupt_superblock(true),
+            (FaultKind::BadMedium, _) => self.corrupt_region(true),
+            (FaultKind::JumpClock, _) => {
                 let by = self.dice.scattered(1_000, 3_600_000_000);
                 self.jump_clock(any, by)
             }
-            (Mischief::Stranger, _) => self.stranger(any, 1),
-            (Mischief::Flood, _) => {
+            (FaultKind::Stranger, _) => self.stranger(any, 1),
+            (FaultKind::Flood, _) => {
                 let target = self.leader_or(any);
                 self.stranger(target, 40)
             }
-            (Mischief::Impostor, _) => {
+            (FaultKind::Impostor, _) => {
                 let target = self.leader_or(any);
-                let guise = self.dice.pick(&Guise::ALL).unwrap_or(Guise::Mute);
+                let behavior = self.dice.pick(&ImpostorKind::ALL).unwrap_or(ImpostorKind::Mute);
                 let after = self.dice.scattered(100_000, 20_000_000);
-                let begins = !self.has_impostor(target) && self.impersonate(target, guise);
+                let begins = !self.has_impostor(target) && self.impersonate(target, behavior);
                 if begins {
-                    self.after(after, Happening::Unmask(target));
+                    self.after(after, SimEvent::RemoveImpostor(target));
                 }
                 begins
             }
-            (Mischief::LoseRegion, _) => self.lose_region(),
-            (Mischief::RefuseWrites, _) => self.refuse_some_writes(),
-            (Mischief::Unmount, _) => self.unmount(any),
-            (Mischief::Force, _) => self.force(any),
-            (Mischief::Request, _) => self.request(any),
-            (Mischief::CrashLeader | Mischief::PauseLeader | Mischief::IsolateLeader, None)
-            | (Mischief::CutLink, _) => false,
+            (FaultKind::LoseRegion, _) => self.lose_region(),
+            (FaultKind::RefuseWrites, _) => self.refuse_some_writes(),
+            (FaultKind::Unmount, _) => self.unmount(any),
+            (FaultKind::Force, _) => self.force(any),
+            (FaultKind::Request, _) => self.request(any),
+            (FaultKind::CrashLeader | FaultKind::PauseLeader | FaultKind::IsolateLeader, None)
+            | (FaultKind::CutLink, _) => false,
         }
     }
 
@@ -563,7 +563,7 @@ impl World {
             } else {
                 self.dice.scattered(1_000, 20_000_000)
             };
-            self.after(after, Happening::Resume(proc));
+            self.after(after, SimEvent::Resume(proc));
         }
         ran
     }

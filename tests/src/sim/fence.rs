@@ -6,14 +6,14 @@ use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
 use ostrakon_core::platform::time::Duration;
 
 use super::clock::Time;
-use super::film::Shot;
-use super::handicap::Handicap;
-use super::host::{ProcId, Stashed, host_id};
+use super::host::{Input, ProcId, host_id};
+use super::host_fault::HostFault;
 use super::options::{FenceKind, Options};
+use super::recording::RecordedEvent;
 use super::trace::note;
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 
-/// An event of the fence service.
+/// A fence service event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FenceStep {
     /// The fence acts on the victim. The process has asked for it.
@@ -21,7 +21,7 @@ pub enum FenceStep {
     /// The process gets the result.
     Report(ProcId, Ballot, FenceOutcome),
     /// A process has waited until the writes of a dead process of its own host are over.
-    Outwaited(ProcId, Ballot),
+    LocalWaitOver(ProcId, Ballot),
     /// An operator reboots the host of this process, if its program has still left something.
     Reboot(ProcId),
 }
@@ -30,11 +30,11 @@ pub enum FenceStep {
 const OPERATOR_TIME: Time = 30_000_000;
 
 impl Options {
-    /// The longest duration of a fence, as a host tells its mount: that of its agents, or of its
+    /// The longest duration of a fence, as a host tells its node: that of its agents, or of its
     /// own wait for a dead process.
-    pub(super) fn fence_answer_max(&self) -> Duration {
-        let outwait = Duration::from_millis(self.write_time_max_ms) + DEAD_AFTER_MIN.times(2);
-        Duration::from_millis(self.fence_time_max_ms).max(outwait)
+    pub(super) fn fence_duration_max(&self) -> Duration {
+        let local_wait = Duration::from_millis(self.write_time_max_ms) + DEAD_AFTER_MIN.times(2);
+        Duration::from_millis(self.fence_time_max_ms).max(local_wait)
     }
 }
 
@@ -48,13 +48,13 @@ impl World {
             "asks to fence {victim}, attempt {}",
             request.attempt
         );
-        if !self.is_of_2019() {
+        if !self.uses_2019_rules() {
             self.check_fence_request(by, request);
         }
-        if let Some(time) = self.time_to_outwait(by, victim) {
+        if let Some(time) = self.local_wait_time(by, victim) {
             // Two requests for one victim get one answer, as on Linux.
-            if self.outwaits.insert((by, victim)) {
-                self.after(time, Happening::Fence(FenceStep::Outwaited(by, victim)));
+            if self.local_waits.insert((by, victim)) {
+                self.after(time, SimEvent::Fence(FenceStep::LocalWaitOver(by, victim)));
             }
             return;
         }
@@ -62,12 +62,12 @@ impl World {
         let limit: Time = self.options.fence_time_max_ms * 1_000;
         let delay = profile.delay.draw(&mut self.dice);
         let report = delay + profile.report.draw(&mut self.dice);
-        let refused =
-            self.dice.chance(profile.refuse_ppm) || self.suffers(self.procs[by].host, Handicap::CannotFence);
+        let refused = self.dice.chance(profile.refuse_ppm)
+            || self.has_fault(self.procs[by].host, HostFault::CannotFence);
         let hangs = self.dice.chance(profile.hang_ppm);
-        let false_alarm = self.dice.chance(profile.false_alarm_ppm);
+        let false_alarm = self.dice.chance(profile.false_failure_ppm);
         if !refused {
-            self.after(delay, Happening::Fence(FenceStep::Act(by, victim)));
+            self.after(delay, SimEvent::Fence(FenceStep::Act(by, victim)));
         }
         let confirmed = !refused && !hangs && !false_alarm && report <= limit;
         let (after, outcome) = match confirmed {
@@ -75,13 +75,13 @@ impl World {
             false if hangs => (limit, FenceOutcome::Failed),
             false => (report.min(limit), FenceOutcome::Failed),
         };
-        self.after(after, Happening::Fence(FenceStep::Report(by, victim, outcome)));
+        self.after(after, SimEvent::Fence(FenceStep::Report(by, victim, outcome)));
         if outcome == FenceOutcome::Failed && !refused && !hangs && !false_alarm {
             // The fence takes longer than the process waits. Its result still comes when it is
             // done.
             self.after(
                 report,
-                Happening::Fence(FenceStep::Report(by, victim, FenceOutcome::Done)),
+                SimEvent::Fence(FenceStep::Report(by, victim, FenceOutcome::Done)),
             );
         }
     }
@@ -96,14 +96,14 @@ impl World {
                     &self.procs[by].name,
                     "hears of the fence of {victim}: {outcome:?}"
                 );
-                self.tell(by, Stashed::Fence(victim, outcome));
+                self.deliver(by, Input::Fence(victim, outcome));
             }
-            FenceStep::Outwaited(by, victim) => {
-                self.outwaits.remove(&(by, victim));
+            FenceStep::LocalWaitOver(by, victim) => {
+                self.local_waits.remove(&(by, victim));
                 let proc = self.by_rid[&victim.rid];
-                if self.has_left_something(proc) {
+                if self.has_leftovers(proc) {
                     // As on Linux, only another host or a reboot can end that.
-                    self.after(OPERATOR_TIME, Happening::Fence(FenceStep::Reboot(proc)));
+                    self.after(OPERATOR_TIME, SimEvent::Fence(FenceStep::Reboot(proc)));
                     return self.fence_step(FenceStep::Report(by, victim, FenceOutcome::Failed));
                 }
                 self.procs[proc].fenced = true;
@@ -111,7 +111,7 @@ impl World {
                 self.fence_step(FenceStep::Report(by, victim, FenceOutcome::Drained));
             }
             FenceStep::Reboot(proc) => {
-                if self.has_left_something(proc) {
+                if self.has_leftovers(proc) {
                     self.power_off(self.procs[proc].host);
                 }
             }
@@ -121,7 +121,7 @@ impl World {
     /// How long this process waits for a dead victim of its own host, as on Linux. No agent is
     /// asked to switch off its own host. After a reboot, the victim must also be silent on the
     /// device. Only an agent that kills processes needs no wait.
-    fn time_to_outwait(&self, by: ProcId, victim: Ballot) -> Option<Time> {
+    fn local_wait_time(&self, by: ProcId, victim: Ballot) -> Option<Time> {
         let (own, victim) = (&self.procs[by], &self.procs[*self.by_rid.get(&victim.rid)?]);
         let asks = own.host != victim.host || self.options.fence.kind == FenceKind::KillProcess;
         let silence = if own.boot == victim.boot {
@@ -129,18 +129,18 @@ impl World {
         } else {
             DEAD_AFTER_MIN.0
         };
-        (!asks && !self.is_of_2019()).then_some(self.options.write_time_max_ms * 1_000 + silence)
+        (!asks && !self.uses_2019_rules()).then_some(self.options.write_time_max_ms * 1_000 + silence)
     }
 
     fn act(&mut self, by: ProcId, victim: Ballot) {
         let Some(&proc) = self.by_rid.get(&victim.rid) else {
-            // No mount ever had this rid, so a torn log was accepted.
+            // No node ever had this rid, so a torn log was accepted.
             return;
         };
         let host = self.procs[proc].host;
         self.count_fence(proc, victim);
         self.procs[proc].fenced = true;
-        self.shoot(|| Shot::Fenced { by, victim: proc });
+        self.record_event(|| RecordedEvent::Fenced { by, victim: proc });
         match self.options.fence.kind {
             FenceKind::PowerOff => {
                 self.power_off(host);
@@ -151,11 +151,11 @@ impl World {
                 self.procs[proc].cut = true;
                 // Some time later, an operator or a watchdog ends the useless process.
                 let after = self.dice.scattered(10_000, 20_000_000);
-                self.after(after, Happening::Reap(proc));
+                self.after(after, SimEvent::Reap(proc));
             }
         }
         self.end_program_of(proc);
-        self.drop_flights(proc);
+        self.drop_fenced_io(proc);
     }
 
     /// A log entry must describe the victim's machine correctly. Otherwise the wrong machine would

@@ -67,7 +67,7 @@ pub fn format(
         });
     }
     if geometry.has_seats() {
-        super::seats::name_holders(&super_block, &mut bytes);
+        super::seats::assign_seats(&super_block, &mut bytes);
     }
     write_all(&super_block, &mut bytes);
     Volume { bytes, super_block }

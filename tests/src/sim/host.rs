@@ -1,4 +1,4 @@
-//! A machine and its process, which runs a mount.
+//! A machine and its process, which runs a node.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,25 +16,25 @@ use ostrakon_core::{Elector, Mount};
 
 use super::checksum::{checksum, padded};
 use super::clock::{Clock, Time};
-use super::disk::{Path, Plot};
+use super::disk::{Path, WriteFault};
 use super::durable::Endpoints;
-use super::film::Shot;
-use super::handicap::Handicap;
+use super::host_fault::HostFault;
 use super::machine::{Machine, Rules, Slots};
 use super::net::{ConnKey, Segment};
 use super::of2019;
 use super::options::Silence;
 use super::port::{Port, TurnEnd};
 use super::program::Program;
+use super::recording::RecordedEvent;
 use super::service::Adder;
 use super::store::Ends;
 use super::trace::note;
-use super::world::{Happening, World, stall};
+use super::world::{SimEvent, World, stall};
 
 /// Unique id of a process. A restarted process gets a new one.
 pub type ProcId = usize;
 
-/// How long a leader's program may take to stop when the mount leaves.
+/// How long a leader's program may take to stop when the node leaves.
 pub(super) const STEP_DOWN_MS: u64 = 2_000;
 
 /// More calls in one turn, or more turns at one moment, count as an endless loop.
@@ -42,7 +42,7 @@ pub(super) const SPIN_MAX: usize = 20_000;
 
 /// Input for a process.
 #[derive(Clone, Debug)]
-pub enum Stashed {
+pub enum Input {
     /// A disk request has ended. A read has its bytes.
     Disk(IoId, Result<Option<Vec<u8>>, DiskError>),
     /// A peer has connected.
@@ -61,12 +61,12 @@ pub enum Stashed {
 pub struct Process {
     /// The process's ID.
     pub id: ProcId,
-    /// The mount under test.
+    /// The node under test.
     pub mount: Machine,
     /// Whether the process is paused.
     pub paused: bool,
     /// Input that has arrived during a pause.
-    pub inbox: Vec<Stashed>,
+    pub inbox: Vec<Input>,
     /// Connections of the process.
     pub conns: BTreeMap<ConnId, (ConnKey, usize)>,
     /// The write that it had decided on when it was frozen.
@@ -80,11 +80,11 @@ pub struct Proc {
     pub name: String,
     /// Number of the host.
     pub host: usize,
-    /// Identity of the mount.
+    /// Identity of the node.
     pub rid: Rid,
     /// Boot of the machine.
     pub boot: BootId,
-    /// Whether the mount is a voter.
+    /// Whether the node is a voter.
     pub voter: bool,
     /// Whether the process is cut off from the disk permanently.
     pub cut: bool,
@@ -97,28 +97,28 @@ pub struct Proc {
     /// When the process was started or last resumed.
     pub runs_since: Time,
     /// When the process was told to leave, by its own clock.
-    pub told_to_leave: Option<Instant>,
-    /// Whether the mount has stopped waiting, and has reported that it leaves something behind.
+    pub unmount_requested_at: Option<Instant>,
+    /// Whether the node has stopped waiting, and has reported that it leaves something behind.
     pub gave_up: bool,
     /// Whether the process was told to leave by force.
     pub forced: bool,
-    /// How the mount has ended.
+    /// How the node has ended.
     pub ended: Option<Unmounted>,
-    /// The server that the mount is connected to, by its own events.
+    /// The server that the node is connected to, by its own events.
     pub connected: Option<Ballot>,
-    /// Whether the mount was ever connected.
+    /// Whether the node was ever connected.
     pub was_connected: bool,
     /// Whether the server had no slot for another voter.
-    pub turned_down: bool,
+    pub rejected: bool,
     /// Whether the process was started with too little memory to serve.
     pub small_memory: bool,
-    /// Whether a server has reported that it evicted the mount.
+    /// Whether a server has reported that it evicted the node.
     pub evicted: bool,
-    /// Whether the mount knows that. It then only sends its leave request.
-    pub told_evicted: bool,
+    /// Whether the node knows that. It then only sends its leave request.
+    pub knows_evicted: bool,
     /// Number of disk requests so far.
     pub requests: u64,
-    /// Blocks of the region that the mount has read since its last write there.
+    /// Blocks of the region that the node has read since its last write there.
     pub region_read: u64,
     /// Unanswered requests to the service.
     pub asked: BTreeMap<u64, u64>,
@@ -132,7 +132,7 @@ pub struct Host {
     pub addr: SocketAddr,
     /// Whether no other host can reach that address.
     pub unreachable: bool,
-    /// Whether the host's mounts are voters.
+    /// Whether the host's nodes are voters.
     pub voter: bool,
     /// The current boot.
     pub boot: BootId,
@@ -142,8 +142,8 @@ pub struct Host {
     pub clock: Clock,
     /// The path to the disk.
     pub path: Path,
-    /// A lasting fault of this host.
-    pub handicap: Option<Handicap>,
+    /// A persistent fault of this host.
+    pub host_fault: Option<HostFault>,
     /// No disk request of this host ends before this time.
     pub stalled_until: Time,
     /// Each disk request of this host takes this much longer.
@@ -152,16 +152,16 @@ pub struct Host {
     pub net_lag: Time,
     /// The process on this host, if there is one.
     pub process: Option<Box<Process>>,
-    /// The program that runs because the mount leads or led.
+    /// The program that runs because the node leads or led.
     pub program: Option<Program>,
     /// Freeze the process between its next decision to write and that write.
     pub freeze_in_write: bool,
     /// Crash the process after it has issued its next write.
     pub crash_in_write: bool,
-    /// Crash the process after its next write to this copy of the superblock.
+    /// Crash the process after its next write to this superblock copy.
     pub crash_in_super: Option<usize>,
     /// Plan for the next write to a certain area.
-    pub plot: Option<Plot>,
+    pub write_fault: Option<WriteFault>,
     /// Whether the next crash tears the writes in flight.
     pub tear_next_write: bool,
     /// When something last changed for this host.
@@ -186,7 +186,7 @@ impl Host {
             power: false,
             clock: Clock::new(0, 0, 0),
             path: Path::Fine,
-            handicap: None,
+            host_fault: None,
             stalled_until: 0,
             disk_lag: 0,
             net_lag: 0,
@@ -195,7 +195,7 @@ impl Host {
             freeze_in_write: false,
             crash_in_write: false,
             crash_in_super: None,
-            plot: None,
+            write_fault: None,
             tear_next_write: false,
             disturbed: 0,
             runs: 0,
@@ -249,7 +249,7 @@ impl World {
         let mut seed = [0; SEED_BYTES];
         self.dice.fill(&mut seed);
         let number = u64::from_le_bytes(seed[..8].try_into().expect("eight bytes"));
-        let small = self.suffers(host, Handicap::SmallMemory);
+        let small = self.has_fault(host, HostFault::SmallMemory);
         let machine = &mut self.hosts[host];
         machine.runs += 1;
         machine.wake_at = Time::MAX;
@@ -316,23 +316,23 @@ impl World {
             dead: false,
             unmounting: false,
             runs_since: self.now,
-            told_to_leave: None,
+            unmount_requested_at: None,
             gave_up: false,
             forced: false,
             ended: None,
             connected: None,
             was_connected: false,
-            turned_down: false,
+            rejected: false,
             small_memory: small,
             evicted: false,
-            told_evicted: false,
+            knows_evicted: false,
             requests: 0,
             region_read: 0,
             asked: BTreeMap::new(),
         });
         self.by_rid.insert(rid, id);
         note!(self, &self.procs[id].name, "starts as {rid}");
-        self.shoot(|| Shot::Starts(id));
+        self.record_event(|| RecordedEvent::Starts(id));
         self.touch(host);
         id
     }
@@ -349,7 +349,7 @@ impl World {
             can_fence,
             lease: lease.map(Duration::from_millis),
             clock_error_ppm: 500,
-            fence_time_max: options.fence_answer_max(),
+            fence_time_max: options.fence_duration_max(),
             ..VoterConfig::fencing(machine.addr, fence_param(host))
         };
         Config {
@@ -358,7 +358,7 @@ impl World {
             voter: machine.voter.then_some(voter),
             write_time_max: Duration::from_millis(options.write_time_max_ms),
             transfer_blocks: options.transfer_blocks,
-            silence_max: Duration::from_millis(options.tuning(host).silence_max_ms),
+            silence_max: Duration::from_millis(options.detection(host).silence_max_ms),
             recovery_time: Duration::from_millis(options.recovery_ms),
             step_down_time: Duration::from_millis(STEP_DOWN_MS),
             unmount_time_max: options.unmount_time_max_ms.map(Duration::from_millis),
@@ -386,7 +386,7 @@ impl World {
     }
 
     /// Passes an input to a process. A paused process gets it later, and a dead one never.
-    pub(crate) fn tell(&mut self, proc: ProcId, what: Stashed) {
+    pub(crate) fn deliver(&mut self, proc: ProcId, what: Input) {
         let host = self.procs[proc].host;
         let Some(process) = self.hosts[host]
             .process
@@ -399,37 +399,37 @@ impl World {
             process.inbox.push(what);
         } else {
             let mut process = self.take_process(host);
-            self.hand_in(&mut process, what);
+            self.handle_input(&mut process, what);
             self.put_process(host, process);
             self.touch(host);
         }
     }
 
-    /// Passes one input to the mount.
-    pub(crate) fn hand_in(&mut self, process: &mut Process, what: Stashed) {
+    /// Passes one input to the node.
+    pub(crate) fn handle_input(&mut self, process: &mut Process, what: Input) {
         let host = self.procs[process.id].host;
         let now = self.hosts[host].clock.local(self.now);
         let mount = &mut process.mount;
         match what {
-            Stashed::Disk(io, Ok(Some(bytes))) => mount.handle_disk(now, io, DiskOutcome::Read(&bytes)),
-            Stashed::Disk(io, Ok(None)) => mount.handle_disk(now, io, DiskOutcome::Done),
-            Stashed::Disk(io, Err(error)) => mount.handle_disk(now, io, DiskOutcome::Failed(error)),
-            Stashed::Accept(key) => self.accept(process.id, key, process),
-            Stashed::Connected(key, id) => {
+            Input::Disk(io, Ok(Some(bytes))) => mount.handle_disk(now, io, DiskOutcome::Read(&bytes)),
+            Input::Disk(io, Ok(None)) => mount.handle_disk(now, io, DiskOutcome::Done),
+            Input::Disk(io, Err(error)) => mount.handle_disk(now, io, DiskOutcome::Failed(error)),
+            Input::Accept(key) => self.accept(process.id, key, process),
+            Input::Connected(key, id) => {
                 // Another connection may have got this id meanwhile.
                 if process.conns.get(&id).is_some_and(|conn| conn.0 == key) {
                     mount.handle_connected(now, id);
                 }
             }
-            Stashed::Closed(key, id) => {
+            Input::Closed(key, id) => {
                 if let Some(&(_, end)) = process.conns.get(&id).filter(|conn| conn.0 == key) {
                     process.conns.remove(&id);
                     self.forget_received(key, end);
                     mount.handle_closed(now, id);
                 }
             }
-            Stashed::Offer(key, end) => self.after(0, Happening::Net(super::net::NetStep::Offer(key, end))),
-            Stashed::Fence(victim, outcome) => mount.handle_fence(now, victim, outcome),
+            Input::Offer(key, end) => self.after(0, SimEvent::Net(super::net::NetStep::Offer(key, end))),
+            Input::Fence(victim, outcome) => mount.handle_fence(now, victim, outcome),
         }
     }
 
@@ -441,7 +441,7 @@ impl World {
         }
     }
 
-    /// One turn of the mount on this host.
+    /// One turn of the node on this host.
     pub(crate) fn pump(&mut self, host: usize) {
         let Some(mut process) = self.hosts[host].process.take() else {
             return;
@@ -484,7 +484,7 @@ impl World {
             self.crash_process(id);
         } else if freezes {
             note!(self, &self.procs[id].name, "is frozen with a write in hand");
-            self.shoot(|| Shot::Pauses(id));
+            self.record_event(|| RecordedEvent::Pauses(id));
         }
     }
 
@@ -521,15 +521,15 @@ impl World {
         // An earlier timer does no harm, and one at the same time is enough.
         if wake_at <= self.now || at < wake_at || wake_at == Time::MAX {
             self.hosts[host].wake_at = at;
-            self.at(at, Happening::Wake(host, process.id));
+            self.at(at, SimEvent::Wake(host, process.id));
         }
     }
 
-    /// Ends the process of a mount that has ended by itself.
+    /// Ends the process of a node that has ended by itself.
     fn end_process(&mut self, host: usize, process: Process) {
         let id = process.id;
         note!(self, &self.procs[id].name, "exits");
-        self.shoot(|| Shot::Ends(id));
+        self.record_event(|| RecordedEvent::Ends(id));
         self.check_end(id);
         for &(key, end) in process.conns.values() {
             self.close_end(key, end, Segment::Fin);
@@ -538,14 +538,14 @@ impl World {
         self.procs[id].connected = None;
         self.hosts[host].disturbed = self.now;
         self.abandon_conns(id, false);
-        self.abandon_flights(id);
-        // The mount did not want to leave, so it is mounted again with a new rid.
-        let comes_back = match self.procs[id].ended {
+        self.abandon_io(id);
+        // The node did not want to leave, so it is mounted again with a new rid.
+        let remounts = match self.procs[id].ended {
             Some(Unmounted::Evicted | Unmounted::Superseded) => true,
             Some(Unmounted::NotSteppedDown) => !self.procs[id].unmounting,
             _ => false,
         };
-        if comes_back || (self.procs[id].voter && self.misses_voters()) {
+        if remounts || (self.procs[id].voter && self.lacks_voters()) {
             self.plan_restart(host);
         }
     }

@@ -1,37 +1,48 @@
-//! The end of a random run: all mounts leave, and the volume must be clean.
+//! The end of a random run: all nodes leave, and the volume must be clean.
 
 use ostrakon_core::format::ids::Rid;
 
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 
 impl World {
-    /// Whether this host has a lasting fault. A process keeps the memory that it was started with.
-    fn is_weak(&self, host: usize) -> bool {
+    /// Whether this host has a persistent fault. A process keeps the memory that it was started with.
+    fn is_degraded(&self, host: usize) -> bool {
         let small = self
             .process_on(host)
             .is_some_and(|proc| self.procs[proc].small_memory);
-        small || self.options.is_unseated(host) || self.options.weak.is_some_and(|(weak, _)| weak == host)
+        small
+            || self.options.is_unseated(host)
+            || self
+                .options
+                .degraded
+                .is_some_and(|(degraded, _)| degraded == host)
     }
 
-    pub(crate) fn expect_everybody_leaves(&mut self) {
-        if self.wrong.is_some() {
+    pub(crate) fn expect_clean_shutdown(&mut self) {
+        if self.failure.is_some() {
             return;
         }
         let began = self.now;
         self.options.restart_after = None;
-        self.forget_plans(|plan| !matches!(plan, Happening::Start(_)));
-        // A mount cannot deregister from a server that it cannot reach.
-        if !std::mem::take(&mut self.options.parted).is_empty() {
+        self.retain_events(|plan| !matches!(plan, SimEvent::Start(_)));
+        // A node cannot deregister from a server that it cannot reach.
+        if !std::mem::take(&mut self.options.partitioned).is_empty() {
             self.heal();
         }
         let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
         self.dice.shuffle(&mut hosts);
-        // The last mount that stays must be able to serve, and the others must reach it.
-        let mut weak: Vec<usize> = (0..self.hosts.len()).filter(|&host| self.is_weak(host)).collect();
-        // A voter without a seat needs a leader to leave, and a weak seat may be the only one.
-        weak.sort_by_key(|&host| !self.options.is_unseated(host));
-        let pause = if weak.is_empty() { 1_000_000 } else { 30_000_000 };
-        for host in self.options.unreachable.into_iter().chain(weak) {
+        // The last node that stays must be able to serve, and the others must reach it.
+        let mut degraded: Vec<usize> = (0..self.hosts.len())
+            .filter(|&host| self.is_degraded(host))
+            .collect();
+        // A voter without a seat needs a leader to leave, and a degraded seat may be the only one.
+        degraded.sort_by_key(|&host| !self.options.is_unseated(host));
+        let pause = if degraded.is_empty() {
+            1_000_000
+        } else {
+            30_000_000
+        };
+        for host in self.options.unreachable.into_iter().chain(degraded) {
             self.unmount(host);
             self.run_until(self.now + pause);
         }
@@ -53,9 +64,9 @@ impl World {
         }
     }
 
-    /// Checks the volume after all mounts have left. There must be no server, no address, and only
-    /// records of dead mounts. A mount that gave up waiting may have left its ballot or its record,
-    /// which the next mount clears.
+    /// Checks the volume after all nodes have left. There must be no server, no address, and only
+    /// records of dead nodes. A node that gave up waiting may have left its ballot or its record,
+    /// which the next node clears.
     fn check_left_clean(&mut self) {
         let [first, second] = self.check.supers;
         let settled = self.check.settled_super();

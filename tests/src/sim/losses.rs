@@ -27,10 +27,10 @@ impl World {
         self.device.accept(block.0);
     }
 
-    /// Makes a block refuse all writes: of the region, of the client table, or a copy of the superblock. At
+    /// Makes a block refuse all writes: of the region, of the client table, or a superblock copy. At
     /// most one block may do so.
     pub(super) fn refuse_some_writes(&mut self) -> bool {
-        if self.is_of_2019() || self.device.refuses_any() {
+        if self.uses_2019_rules() || self.device.refuses_any() {
             return false;
         }
         let copy = self.dice.below(2) as usize;
@@ -54,7 +54,7 @@ impl World {
 
     /// May let a block refuse this write and all later ones. The write chooses the block, because
     /// a short run never writes most blocks of the store.
-    pub(super) fn perhaps_wear_out(&mut self, first: u64, bytes: &[u8]) {
+    pub(super) fn maybe_wear_out(&mut self, first: u64, bytes: &[u8]) {
         for (at, block) in (first..).zip(bytes.chunks(BLOCK_BYTES)) {
             let Some((kind, writes)) = &mut self.options.disk.wears_out else {
                 return;
@@ -66,7 +66,7 @@ impl World {
                 *writes -= 1;
                 continue;
             }
-            self.course.worn_out = Some((*kind, BlockNo(at)));
+            self.stats.worn_out = Some((*kind, BlockNo(at)));
             self.refuse_writes(BlockNo(at));
             self.disturb_all();
         }
@@ -77,7 +77,7 @@ impl World {
     pub fn repair_worn_block(&mut self) {
         // A seat has only two turns, so it may need any of their blocks.
         let is_needed = |kind| self.options.has_seats() || matches!(kind, Kind::Doorbell | Kind::StoreMarker);
-        if let Some((_, block)) = self.course.worn_out.filter(|&(kind, _)| is_needed(kind)) {
+        if let Some((_, block)) = self.stats.worn_out.filter(|&(kind, _)| is_needed(kind)) {
             self.options.disk.wears_out = None;
             self.accept_writes(block);
         }
@@ -93,14 +93,14 @@ impl World {
         for index in 0..REGION_BLOCKS {
             self.device
                 .write_sectors(first + index as u64, 0, &[0; BLOCK_BYTES]);
-            self.rotted(Area::Region(index));
+            self.corrupted(Area::Region(index));
         }
     }
 
     /// Erases the region, unless only the region lists a leader that may still claim the superblock. See "A
     /// lost region" in the design document.
     pub(super) fn lose_region(&mut self) -> bool {
-        let may = !self.is_of_2019() && (self.options.has_seats() || !self.has_candidate());
+        let may = !self.uses_2019_rules() && (self.options.has_seats() || !self.has_candidate());
         if may {
             self.erase_region();
             self.disturb_all();

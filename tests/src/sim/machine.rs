@@ -36,7 +36,7 @@ pub enum Rules {
     Of2019,
 }
 
-/// Memory for the server of a mount.
+/// Memory for the server of a node.
 #[derive(Debug)]
 pub struct Slots {
     clients: Vec<ClientSlot>,
@@ -61,19 +61,19 @@ impl Memory for Slots {
     }
 }
 
-/// A mount.
+/// A node.
 #[allow(clippy::large_enum_variant, reason = "nearly all of them are the large one")]
 pub enum Machine {
-    /// The real mount.
+    /// The real node.
     Ours(Mount<Slots, Adder>),
     /// The election alone.
     Elector(Elector),
-    /// A mount under the 2019 rules.
+    /// A node under the 2019 rules.
     Of2019(of2019::Mount),
 }
 
 impl Machine {
-    /// The ballot with which this mount may act as leader.
+    /// The ballot with which this node may act as leader.
     pub fn right(&self, now: Instant) -> Option<Ballot> {
         match self {
             Self::Ours(mount) => mount.acting_ballot(now),
@@ -110,7 +110,7 @@ impl Machine {
         match self {
             Self::Ours(mount) => mount.handle_accept(now),
             Self::Elector(_) => None,
-            Self::Of2019(mount) => Some(mount.talk().handle_accept(now)),
+            Self::Of2019(mount) => Some(mount.network().handle_accept(now)),
         }
     }
 
@@ -118,7 +118,7 @@ impl Machine {
         match self {
             Self::Ours(mount) => mount.handle_connected(now, id),
             Self::Elector(_) => {}
-            Self::Of2019(mount) => mount.talk().handle_connected(now),
+            Self::Of2019(mount) => mount.network().handle_connected(now),
         }
     }
 
@@ -126,7 +126,7 @@ impl Machine {
         match self {
             Self::Ours(mount) => mount.handle_closed(now, id),
             Self::Elector(_) => {}
-            Self::Of2019(mount) => mount.talk().handle_closed(id),
+            Self::Of2019(mount) => mount.network().handle_closed(id),
         }
     }
 
@@ -134,7 +134,7 @@ impl Machine {
         match self {
             Self::Ours(mount) => mount.handle_bytes(now, id, bytes),
             Self::Elector(_) => 0,
-            Self::Of2019(mount) => mount.talk().handle_bytes(now, id, bytes),
+            Self::Of2019(mount) => mount.network().handle_bytes(now, id, bytes),
         }
     }
 
@@ -202,7 +202,7 @@ impl Machine {
         }
     }
 
-    /// Actions of the mount as leader since the last call.
+    /// Actions of the node as leader since the last call.
     pub(crate) fn take_acts(&mut self) -> Vec<Act> {
         match self {
             Self::Ours(mount) => std::mem::take(&mut mount.service().acts),

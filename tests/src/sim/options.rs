@@ -8,14 +8,14 @@ use ostrakon_core::bounds::ROUND_TRIP_MAX;
 use ostrakon_core::format::Kind;
 
 use super::clock::Time;
-use super::core_first::CoreFirst;
 use super::dice::Dice;
 use super::durable::DurableProfile;
-use super::handicap::Handicap;
+use super::host_fault::HostFault;
 use super::machine::Rules;
 use super::program::ProgramProfile;
+use super::quorum_first::QuorumFirst;
 use super::seats::OverdueProfile;
-use super::stability::Tuning;
+use super::stability::Detection;
 use super::store::StoreProfile;
 
 /// A range of times in microseconds.
@@ -53,8 +53,8 @@ pub struct DiskProfile {
     pub misdirected_ppm: u32,
     /// Share of failing region writes that are torn.
     pub torn_error_ppm: u32,
-    /// Whether a torn write leaves garbage in a sector. A1 excludes this, but a few stories use it.
-    pub spoils_sectors: bool,
+    /// Whether a torn write leaves garbage in a sector. A1 excludes this, but a few scenarios use it.
+    pub corrupts_sectors: bool,
 }
 
 impl DiskProfile {
@@ -71,7 +71,7 @@ impl DiskProfile {
             lost_ppm: 0,
             misdirected_ppm: 0,
             torn_error_ppm: 0,
-            spoils_sectors: false,
+            corrupts_sectors: false,
         }
     }
 }
@@ -94,7 +94,7 @@ pub enum FenceKind {
     KillProcess,
     /// The machine is powered off, whatever its current boot is.
     PowerOff,
-    /// The process is cut off from the disk, but goes on running.
+    /// The process is cut off from the disk, but keeps running.
     CutDisk,
 }
 
@@ -110,7 +110,7 @@ pub struct FenceProfile {
     /// Share of requests that are refused.
     pub refuse_ppm: u32,
     /// Share of requests that succeed, but report a failure.
-    pub false_alarm_ppm: u32,
+    pub false_failure_ppm: u32,
     /// Share of requests without a response before the timeout. They may succeed or not.
     pub hang_ppm: u32,
     /// Share of a victim's writes in flight that land within W, although its fence was confirmed.
@@ -125,7 +125,7 @@ impl FenceProfile {
             delay,
             report: Span(0, 1_000),
             refuse_ppm: 0,
-            false_alarm_ppm: 0,
+            false_failure_ppm: 0,
             hang_ppm: 0,
             late_ppm: 0,
         }
@@ -155,7 +155,7 @@ impl Silence {
 /// Random faults and repairs, in the order of [`Chaos::weights`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[allow(missing_docs, reason = "the names are the verbs of `World`")]
-pub enum Mischief {
+pub enum FaultKind {
     Crash,
     CrashLeader,
     CrashInWrite,
@@ -187,7 +187,7 @@ pub enum Mischief {
     RefuseWrites,
 }
 
-impl Mischief {
+impl FaultKind {
     /// All of them, in the order of [`Chaos::weights`].
     pub const ALL: [Self; 29] = [
         Self::Crash,
@@ -226,7 +226,7 @@ impl Mischief {
     const USUAL: usize = 26;
 }
 
-impl Mischief {
+impl FaultKind {
     /// Whether this may end a leader before it serves, so that its entry stays in the log.
     pub const fn kills(self) -> bool {
         matches!(
@@ -242,7 +242,7 @@ pub struct Chaos {
     /// Time between two faults.
     pub every: Span,
     /// Relative probability of each fault.
-    pub weights: [u32; Mischief::ALL.len()],
+    pub weights: [u32; FaultKind::ALL.len()],
 }
 
 /// Faults stop after this many events. On a fast disk there would be too many: a tenth of the runs
@@ -255,7 +255,7 @@ type Applies = fn(&Options) -> bool;
 /// All options of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// The rules that the mounts follow.
+    /// The rules that the nodes follow.
     pub rules: Rules,
     /// Number of voters. They are the first hosts.
     pub voters: usize,
@@ -272,7 +272,7 @@ pub struct Options {
     /// A peer that is silent for this long is disconnected.
     pub silence_max_ms: u64,
     /// The settings of each voter, if they differ. A random run then also has wrong peer signals.
-    pub tunings: Vec<Tuning>,
+    pub detections: Vec<Detection>,
     /// A known client that does not return within this time is evicted.
     pub recovery_ms: u64,
     /// An unmount that waits longer than this for a quorum leaves its record behind. `None` to wait forever.
@@ -299,19 +299,19 @@ pub struct Options {
     pub chaos: Chaos,
     /// How long the random faults continue.
     pub chaos_ms: u64,
-    /// Part of that time that was added for several successions.
+    /// Part of that time that was added for several failovers.
     pub longer_ms: u64,
     /// Faults stop after this many events, even if time is left.
     pub chaos_events: u64,
-    /// How faults stop for a core quorum first, if they do.
-    pub core_first: Option<CoreFirst>,
-    /// Behaviour of the programs that run while a mount leads.
+    /// How faults stop for one quorum first, if they do.
+    pub quorum_first: Option<QuorumFirst>,
+    /// Behaviour of the programs that run while a node leads.
     pub program: ProgramProfile,
     /// Pairs of hosts that stay cut off from each other when all other faults have stopped. The
     /// first one of each is a voter.
-    pub parted: Vec<(usize, usize)>,
-    /// A voter with a lasting fault, from the beginning to the end.
-    pub weak: Option<(usize, Handicap)>,
+    pub partitioned: Vec<(usize, usize)>,
+    /// A voter with a persistent fault, from the beginning to the end.
+    pub degraded: Option<(usize, HostFault)>,
     /// Whether a process has one disk buffer, so that each request waits for the one before.
     pub one_buffer: bool,
     /// How the store is used, if the volume has one.
@@ -369,7 +369,7 @@ impl Options {
             write_time_max_ms,
             transfer_blocks,
             silence_max_ms: dice.between(1_000, 5_000),
-            tunings: Vec::new(),
+            detections: Vec::new(),
             recovery_ms: dice.between(4_000, 12_000),
             unmount_time_max_ms: None,
             fence_time_max_ms: dice.between(2_000, 20_000),
@@ -392,23 +392,23 @@ impl Options {
                 },
             longer_ms: 0,
             chaos_events: CHAOS_EVENTS,
-            core_first: None,
+            quorum_first: None,
             program: ProgramProfile::PROMPT,
-            parted: Vec::new(),
-            weak: None,
+            partitioned: Vec::new(),
+            degraded: None,
             one_buffer: false,
             store: None,
             durable: None,
         }
     }
 
-    /// The lasting faults of one voter, and the names of these conditions.
-    pub(super) const WEAK: [(Handicap, &'static str); 5] = [
-        (Handicap::PortTaken, "a port is taken"),
-        (Handicap::CannotFence, "a host cannot fence"),
-        (Handicap::ReadOnly, "a host cannot write"),
-        (Handicap::SlowDisk, "a host has a slow disk"),
-        (Handicap::SmallMemory, "a host has no memory"),
+    /// The persistent faults of one voter, and the names of these conditions.
+    pub(super) const DEGRADED: [(HostFault, &'static str); 5] = [
+        (HostFault::PortTaken, "a port is taken"),
+        (HostFault::CannotFence, "a host cannot fence"),
+        (HostFault::ReadOnly, "a host cannot write"),
+        (HostFault::SlowDisk, "a host has a slow disk"),
+        (HostFault::SmallMemory, "a host has no memory"),
     ];
 
     /// The name of the condition that a block is unwritable until the end of the faults.
@@ -418,8 +418,8 @@ impl Options {
     const CONDITIONS: [(&'static str, Applies); 12] = [
         ("all", |_| true),
         ("writes outlive fences", |run| run.fence.late_ppm > 0),
-        ("the region is lost", |run| run.strikes(Mischief::LoseRegion)),
-        (Self::BAD_BLOCK, |run| run.strikes(Mischief::RefuseWrites)),
+        ("the region is lost", |run| run.faults(FaultKind::LoseRegion)),
+        (Self::BAD_BLOCK, |run| run.faults(FaultKind::RefuseWrites)),
         ("a block wears out", |run| run.disk.wears_out.is_some()),
         ("hosts are far apart", |run| {
             run.net.delay.1 >= ROUND_TRIP_MAX.0 / 20
@@ -428,33 +428,35 @@ impl Options {
         ("the client table is full", |run| {
             run.clients_max as usize == run.hosts()
         }),
-        ("links stay cut", |run| !run.parted.is_empty()),
-        ("a core first", |run| run.core_first.is_some()),
-        ("mixed settings", |run| !run.tunings.is_empty()),
+        ("links stay cut", |run| !run.partitioned.is_empty()),
+        ("a core first", |run| run.quorum_first.is_some()),
+        ("mixed settings", |run| !run.detections.is_empty()),
         ("leases", |run| run.silence.has_lease()),
     ];
 
-    const fn strikes(&self, mischief: Mischief) -> bool {
-        self.chaos.weights[mischief as usize] > 0
+    const fn faults(&self, fault_kind: FaultKind) -> bool {
+        self.chaos.weights[fault_kind as usize] > 0
     }
 
     /// The names of all conditions.
     pub fn condition_names() -> impl Iterator<Item = &'static str> {
-        let weak = Self::WEAK.map(|(_, name)| name);
-        Self::CONDITIONS.map(|(name, _)| name).into_iter().chain(weak)
+        let degraded = Self::DEGRADED.map(|(_, name)| name);
+        Self::CONDITIONS.map(|(name, _)| name).into_iter().chain(degraded)
     }
 
     /// The rare conditions of this run. Runs with each of them are counted separately.
     pub fn conditions(&self) -> impl Iterator<Item = &'static str> {
         let others = Self::CONDITIONS.into_iter().filter(|(_, applies)| applies(self));
-        let suffers = |what| self.weak.is_some_and(|(_, suffers)| suffers == what);
-        let weak = Self::WEAK.into_iter().filter(move |&(what, _)| suffers(what));
-        others.map(|(name, _)| name).chain(weak.map(|(_, name)| name))
+        let has_fault = |what| self.degraded.is_some_and(|(_, has_fault)| has_fault == what);
+        let degraded = Self::DEGRADED
+            .into_iter()
+            .filter(move |&(what, _)| has_fault(what));
+        others.map(|(name, _)| name).chain(degraded.map(|(_, name)| name))
     }
 
-    /// Duration of a normal succession: the loss of the leader is noticed, the leader is silenced,
+    /// Duration of a normal failover: the loss of the leader is noticed, the leader is silenced,
     /// and another one serves.
-    fn succession_ms(&self) -> u64 {
+    fn failover_ms(&self) -> u64 {
         let lease = match self.silence {
             Silence::Fence | Silence::Seats(_) => 0,
             Silence::Lease(ms) | Silence::Both(ms) => ms,
@@ -492,7 +494,7 @@ fn draw_disk(dice: &mut Dice, write_time_max: Time) -> DiskProfile {
         lost_ppm: sometimes(dice, 10_000),
         misdirected_ppm: sometimes(dice, 10_000),
         torn_error_ppm: sometimes(dice, 10_000),
-        spoils_sectors: false,
+        corrupts_sectors: false,
     }
 }
 
@@ -521,7 +523,7 @@ fn draw_fence(dice: &mut Dice) -> FenceProfile {
         delay: Span(fast / 2, fast),
         report: Span(0, dice.scattered(100, 1_000_000)),
         refuse_ppm: sometimes(dice),
-        false_alarm_ppm: sometimes(dice),
+        false_failure_ppm: sometimes(dice),
         hang_ppm: sometimes(dice),
         late_ppm: 0,
     }
@@ -529,15 +531,15 @@ fn draw_fence(dice: &mut Dice) -> FenceProfile {
 
 fn draw_chaos(dice: &mut Dice) -> Chaos {
     let fast = dice.scattered(20_000, 2_000_000);
-    let mut weights = [0; Mischief::ALL.len()];
-    for (weight, mischief) in weights.iter_mut().zip(Mischief::ALL).take(Mischief::USUAL) {
-        *weight = match mischief {
+    let mut weights = [0; FaultKind::ALL.len()];
+    for (weight, fault_kind) in weights.iter_mut().zip(FaultKind::ALL).take(FaultKind::USUAL) {
+        *weight = match fault_kind {
             // Repairs must be frequent enough, or everything would soon be broken.
-            Mischief::Restart | Mischief::Resume | Mischief::Heal | Mischief::FindDisk => {
+            FaultKind::Restart | FaultKind::Resume | FaultKind::Heal | FaultKind::FindDisk => {
                 dice.between(20, 100) as u32
             }
             // These end processes permanently, so they must be rare.
-            Mischief::Unmount | Mischief::Force => dice.between(0, 15) as u32,
+            FaultKind::Unmount | FaultKind::Force => dice.between(0, 15) as u32,
             _ if dice.one_in(2) => 0,
             _ => dice.scattered(1, 60) as u32,
         };

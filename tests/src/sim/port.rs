@@ -1,4 +1,4 @@
-//! The platform of a simulated process. It executes what the mount asks for in one turn.
+//! The platform of a simulated process. It executes what the node asks for in one turn.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +14,19 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 use ostrakon_core::{Elector, ElectorPlatform};
 
-use super::disk::{Area, Flight};
+use super::disk::{Area, PendingIo};
 use super::host::{ProcId, SPIN_MAX};
 use super::net::ConnKey;
 use super::world::World;
 
-/// A process during one turn of its mount. Virtual time stands still.
+/// A process during one turn of its node. Virtual time stands still.
 pub(super) struct Port<'a> {
     pub(super) world: &'a mut World,
     pub(super) host: usize,
     pub(super) proc: ProcId,
     pub(super) conns: &'a mut BTreeMap<ConnId, (ConnKey, usize)>,
     pub(super) now: Instant,
-    /// Until when the mount may write outside the region, as it has told its watchdog.
+    /// Until when the node may write outside the region, as it has told its watchdog.
     pub(super) guard: Option<Instant>,
     pub(super) calls: usize,
     pub(super) end: TurnEnd,
@@ -44,7 +44,7 @@ pub(super) struct TurnEnd {
 }
 
 impl Port<'_> {
-    fn refuse_to_spin(&mut self) {
+    fn check_busy_loop(&mut self) {
         self.calls += 1;
         let name = &self.world.hosts[self.host].name;
         assert!(
@@ -95,7 +95,7 @@ impl Platform for Port<'_> {
     }
 
     fn tell(&mut self, event: Event) {
-        self.refuse_to_spin();
+        self.check_busy_loop();
         assert!(
             !matches!(event, Event::Fault(Fault::ClockWentBack | Fault::RidInUse)),
             "{event:?}, but all clocks go forward and all rids differ"
@@ -107,7 +107,7 @@ impl Platform for Port<'_> {
     }
 
     fn net(&mut self, request: NetRequest) -> Result<(), Closed> {
-        self.refuse_to_spin();
+        self.check_busy_loop();
         self.world.net_request(self.proc, self.conns, request)
     }
 
@@ -116,7 +116,7 @@ impl Platform for Port<'_> {
     }
 
     fn send(&mut self, conn: ConnId, length: usize) -> Result<(), Closed> {
-        self.refuse_to_spin();
+        self.check_busy_loop();
         let &(key, end) = self.conns.get(&conn).ok_or(Closed)?;
         let message = std::mem::take(&mut self.world.message);
         self.world.transmit(key, end, &message[..length]);
@@ -135,20 +135,20 @@ impl Platform for Port<'_> {
     }
 
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        self.refuse_to_spin();
+        self.check_busy_loop();
         self.world.fence_request(self.proc, request);
         None
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         let stands_still = self.end.crashes || self.end.held.is_some() || self.world.supply.is_out();
-        let holds_it = |flight: &Flight| flight.proc == self.proc && !flight.answered;
-        let is_in_use = self.world.options.one_buffer && self.world.flights.iter().any(holds_it);
+        let holds_it = |pending: &PendingIo| pending.proc == self.proc && !pending.answered;
+        let is_in_use = self.world.options.one_buffer && self.world.in_flight.iter().any(holds_it);
         (!stands_still && !is_in_use).then_some(&mut self.world.scratch)
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        self.refuse_to_spin();
+        self.check_busy_loop();
         let buffer = std::mem::take(&mut self.world.scratch);
         self.issue(request, &buffer);
         self.world.scratch = buffer;

@@ -1,10 +1,10 @@
 //! Interrupts each scenario at some write with a total power loss, including the device.
 //!
-//! [`Scenario::play`](super::Scenario::play) cuts each scenario at a few of its writes. With
+//! [`Scenario::run`](super::Scenario::run) cuts each scenario at a few of its writes. With
 //! `OSTRAKON_CUTS=all` it cuts at every write, with each kind of [`Cut`]. Short scenarios are cut a
 //! second time while they recover.
 //!
-//! After a cut, nothing that was acknowledged may be lost. Then all mounts start again. There must
+//! After a cut, nothing that was acknowledged may be lost. Then all nodes start again. There must
 //! be a server, all must connect to it, and all must be able to leave. The invariants are checked
 //! after every step.
 //!
@@ -19,11 +19,11 @@ use ostrakon_core::format::SUPER_COPIES;
 
 use super::clock::Time;
 use super::dice::Dice;
-use super::disk::Fate;
+use super::disk::WriteOutcome;
 use super::host::ProcId;
 use super::scenario::Scenario;
-use super::trace::{Listen, note};
-use super::world::{Happening, World, violate};
+use super::trace::{TraceMode, note};
+use super::world::{SimEvent, World, violate};
 
 /// Environment variable for the name of one cut to replay.
 pub const ID_VARIABLE: &str = "OSTRAKON_CUT";
@@ -38,7 +38,7 @@ const CUTS: u64 = 3;
 const SECOND_CUTS: u64 = 1;
 /// A scenario with at most this many writes is short.
 const SHORT_WRITES: u64 = 400;
-/// All mounts start again within this time.
+/// All nodes start again within this time.
 const RESTART_WITHIN_MS: u64 = 500;
 
 /// What a power cut does to the writes in flight, within A1 to A3 and the budget of torn blocks. None of them
@@ -64,13 +64,13 @@ impl Cut {
         (Self::Mixed, 'm'),
     ];
 
-    fn fate(self, dice: &mut Dice) -> Fate {
+    fn write_outcome(self, dice: &mut Dice) -> WriteOutcome {
         match self {
-            Self::Lost => Fate::Dropped,
-            Self::Whole => Fate::Landed,
-            Self::Torn => Fate::Torn,
+            Self::Lost => WriteOutcome::Dropped,
+            Self::Whole => WriteOutcome::Landed,
+            Self::Torn => WriteOutcome::Torn,
             Self::Mixed => dice
-                .pick(&[Fate::Dropped, Fate::Landed, Fate::Torn])
+                .pick(&[WriteOutcome::Dropped, WriteOutcome::Landed, WriteOutcome::Torn])
                 .expect("there are three"),
         }
     }
@@ -109,13 +109,13 @@ impl FromStr for CutId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            || format!("{text:?} names no cut: expected SEED.WRITE and one of l, w, t, m, as in 3.17t");
+        let failure =
+            || format!("{text:?} is not a valid cut: expected SEED.WRITE and one of l, w, t, m, as in 3.17t");
         let mut words = text.split('.');
         let seed = words
             .next()
             .and_then(|seed| seed.parse().ok())
-            .ok_or_else(wrong)?;
+            .ok_or_else(failure)?;
         let cut = |word: &str| {
             let (_, letter) = word.char_indices().next_back()?;
             let cut = Cut::ALL.iter().find(|(_, other)| *other == letter)?.0;
@@ -123,21 +123,21 @@ impl FromStr for CutId {
             Some(CutAt { write, cut })
         };
         let cuts: Option<Vec<CutAt>> = words.map(cut).collect();
-        let cuts = cuts.filter(|cuts| !cuts.is_empty()).ok_or_else(wrong)?;
+        let cuts = cuts.filter(|cuts| !cuts.is_empty()).ok_or_else(failure)?;
         Ok(Self { seed, cuts })
     }
 }
 
 /// The power supply of the device and all hosts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Supply {
+pub(crate) struct PowerSupply {
     /// Writes since the last cut, or since the beginning.
     writes: u64,
     planned: Option<CutAt>,
     out: Option<Cut>,
 }
 
-impl Supply {
+impl PowerSupply {
     /// Counts a write to the device.
     pub(crate) fn count_write(&mut self) {
         self.writes += 1;
@@ -152,8 +152,8 @@ impl Supply {
     }
 
     /// Result of a write in flight, if the power is out.
-    pub(crate) fn fate(&self, dice: &mut Dice) -> Option<Fate> {
-        self.out.map(|cut| cut.fate(dice))
+    pub(crate) fn write_outcome(&self, dice: &mut Dice) -> Option<WriteOutcome> {
+        self.out.map(|cut| cut.write_outcome(dice))
     }
 
     fn plan(&mut self, cut: Option<CutAt>) {
@@ -173,10 +173,10 @@ impl World {
         for host in 0..self.hosts.len() {
             self.power_off(host);
         }
-        self.abandon_all_flights();
+        self.abandon_all_io();
         self.dirty.clear();
         // No process is left that could be started or fenced.
-        self.forget_plans(|plan| matches!(plan, Happening::Net(_) | Happening::Nothing));
+        self.retain_events(|plan| matches!(plan, SimEvent::Net(_) | SimEvent::Nothing));
         self.supply.out = None;
         self.expect_nothing_lost(&promised);
         resume_unwind(Box::new(PowerIsOut))
@@ -208,11 +208,11 @@ impl World {
     /// Checks that the device still has everything that was acknowledged before the cut.
     fn expect_nothing_lost(&mut self, promised: &[ProcId]) {
         for copy in 0..self.check.supers.len() {
-            self.look_at_super(copy);
+            self.decode_superblock(copy);
         }
         for block in 0..self.check.table.len() {
             for copy in 0..2 {
-                self.look_at_table(block, copy);
+                self.decode_table(block, copy);
             }
         }
         let (fenced, server, barrier) = (self.check.silent_up_to, self.check.server, self.check.barrier);
@@ -239,11 +239,11 @@ impl World {
         }
     }
 
-    /// Recovers after a cut. Faults have stopped. All mounts start again, are served, and leave.
-    fn come_back(&mut self) {
-        self.expect_nothing_wrong();
-        self.calm();
-        // Without a writable copy of the superblock, there is no volume.
+    /// Recovers after a cut. Faults have stopped. All nodes start again, are served, and leave.
+    fn recover_from_cut(&mut self) {
+        self.expect_no_failure();
+        self.heal_all();
+        // Without a writable superblock copy, there is no volume.
         for copy in SUPER_COPIES {
             self.accept_writes(copy);
         }
@@ -254,7 +254,7 @@ impl World {
         }
         for host in 0..self.hosts.len() {
             let after = self.dice.between(0, RESTART_WITHIN_MS * 1_000);
-            self.after(after, Happening::Start(host));
+            self.after(after, SimEvent::Start(host));
         }
         self.run_for(RESTART_WITHIN_MS);
         if self.options.voters >= usize::from(self.options.quorum_count) {
@@ -264,10 +264,10 @@ impl World {
                 world.hosts.iter().all(|host| host.process.is_some()) && world.is_converged()
             });
         }
-        self.expect_store_answers();
-        self.forget_plans(|plan| !matches!(plan, Happening::Start(_)));
-        self.expect_everybody_leaves();
-        self.expect_nothing_wrong();
+        self.expect_store_responses();
+        self.retain_events(|plan| !matches!(plan, SimEvent::Start(_)));
+        self.expect_clean_shutdown();
+        self.expect_no_failure();
     }
 }
 
@@ -279,13 +279,13 @@ struct Plan {
 }
 
 impl Plan {
-    fn of_the_environment() -> Self {
+    fn from_env() -> Self {
         let number = |variable: &str, otherwise: u64| match std::env::var(variable).as_deref() {
             Err(_) => otherwise,
             Ok("all") => u64::MAX,
             Ok(number) => number
                 .parse()
-                .unwrap_or_else(|_| panic!("{variable}: {number} is no number")),
+                .unwrap_or_else(|_| panic!("{variable}: {number} is not a number")),
         };
         Self {
             cuts: number(CUTS_VARIABLE, CUTS),
@@ -296,7 +296,7 @@ impl Plan {
 
 /// Some of the cuts at these writes, or all of them. They are spread over the writes, and each has
 /// another kind than the one before.
-fn some_of(writes: u64, wanted: u64) -> impl Iterator<Item = CutAt> {
+fn sample(writes: u64, wanted: u64) -> impl Iterator<Item = CutAt> {
     let kinds = Cut::ALL.len() as u64;
     let all = writes.saturating_mul(kinds);
     let taken = wanted.min(all);
@@ -311,28 +311,33 @@ fn some_of(writes: u64, wanted: u64) -> impl Iterator<Item = CutAt> {
 }
 
 /// Result of a run with cuts.
-struct Played {
+struct CutResult {
     /// Number of cuts that happened.
     happened: usize,
     /// Writes after the last cut.
     writes: u64,
 }
 
-/// Plays one seed of a scenario with these cuts.
-fn play_cut(scenario: &Scenario, id: &CutId, listen: Listen, story: &impl Fn(&mut World)) -> Played {
-    let mut world = scenario.world(id.seed, listen);
+/// Runs one seed of a scenario with these cuts.
+fn run_with_cuts(
+    scenario: &Scenario,
+    id: &CutId,
+    trace_mode: TraceMode,
+    script: &impl Fn(&mut World),
+) -> CutResult {
+    let mut world = scenario.world(id.seed, trace_mode);
     let mut happened = 0;
-    let told = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         let cuts = id.cuts.iter().map(|cut| Some(*cut)).chain([None]);
         for cut in cuts {
             world.supply.plan(cut);
             let first = happened == 0;
             let interrupted = catch_unwind(AssertUnwindSafe(|| {
                 if first {
-                    story(&mut world);
-                    world.expect_nothing_wrong();
+                    script(&mut world);
+                    world.expect_no_failure();
                 } else {
-                    world.come_back();
+                    world.recover_from_cut();
                 }
             }));
             match interrupted {
@@ -342,7 +347,7 @@ fn play_cut(scenario: &Scenario, id: &CutId, listen: Listen, story: &impl Fn(&mu
             }
         }
     }));
-    if let Err(panic) = told {
+    if let Err(panic) = result {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("");
         eprintln!(
@@ -350,21 +355,21 @@ fn play_cut(scenario: &Scenario, id: &CutId, listen: Listen, story: &impl Fn(&mu
         );
         resume_unwind(panic);
     }
-    Played {
+    CutResult {
         happened,
         writes: world.supply.writes,
     }
 }
 
 /// Replays the cut that the environment names. `false` if it names none.
-pub(crate) fn replay(scenario: &Scenario, story: &impl Fn(&mut World)) -> bool {
+pub(crate) fn replay(scenario: &Scenario, script: &impl Fn(&mut World)) -> bool {
     let Ok(name) = std::env::var(ID_VARIABLE) else {
         return false;
     };
     let id: CutId = name
         .parse()
-        .unwrap_or_else(|wrong: String| panic!("{ID_VARIABLE}: {wrong}"));
-    let played = play_cut(scenario, &id, Listen::Print, story);
+        .unwrap_or_else(|failure: String| panic!("{ID_VARIABLE}: {failure}"));
+    let played = run_with_cuts(scenario, &id, TraceMode::Print, script);
     if played.happened < id.cuts.len() {
         panic!(
             "{} of the cuts of {id} happened: the scenario ended before the next one, after {} writes more",
@@ -374,11 +379,11 @@ pub(crate) fn replay(scenario: &Scenario, story: &impl Fn(&mut World)) -> bool {
     true
 }
 
-/// Cuts a scenario that has been played to its end, with this many writes.
-pub(crate) fn cut(scenario: &Scenario, writes: u64, story: &impl Fn(&mut World)) {
-    let plan = Plan::of_the_environment();
+/// Cuts a scenario that has been run to its end, with this many writes.
+pub(crate) fn cut(scenario: &Scenario, writes: u64, script: &impl Fn(&mut World)) {
+    let plan = Plan::from_env();
     let mut twice = 0;
-    let first: Vec<CutAt> = some_of(writes, plan.cuts).collect();
+    let first: Vec<CutAt> = sample(writes, plan.cuts).collect();
     let short = writes <= SHORT_WRITES;
     let second_each = if short {
         plan.second_cuts.div_ceil(first.len().max(1) as u64)
@@ -390,17 +395,17 @@ pub(crate) fn cut(scenario: &Scenario, writes: u64, story: &impl Fn(&mut World))
             seed: 0,
             cuts: vec![first],
         };
-        let played = play_cut(scenario, &id, Listen::Nobody, story);
+        let played = run_with_cuts(scenario, &id, TraceMode::Off, script);
         assert_eq!(
             played.happened, 1,
             "the same seed gives the same run, and so the same writes: {id}"
         );
-        for second in some_of(played.writes, second_each.min(plan.second_cuts - twice)) {
+        for second in sample(played.writes, second_each.min(plan.second_cuts - twice)) {
             let id = CutId {
                 seed: 0,
                 cuts: vec![first, second],
             };
-            let played = play_cut(scenario, &id, Listen::Nobody, story);
+            let played = run_with_cuts(scenario, &id, TraceMode::Off, script);
             assert_eq!(played.happened, 2, "{id}");
             twice += 1;
         }
@@ -419,17 +424,17 @@ mod tests {
     use super::*;
     use crate::sim::voters;
 
-    /// Cuts the power of two voters when the second one has just heard that it is mounted. `harm`
+    /// Cuts the power of two voters when the second one has just learned that it is mounted. `harm`
     /// damages the device before that.
     fn cut_after(harm: impl Fn(&mut World)) {
         let scenario = voters(2).quorum(1);
-        let story = |world: &mut World| {
+        let script = |world: &mut World| {
             world.expect_connected_all();
             harm(world);
             world.supply.out = Some(Cut::Lost);
             world.lose_power()
         };
-        // The story ends itself with a cut, long before this one.
+        // The scenario ends itself with a cut, long before this one.
         let never = CutAt {
             write: u64::MAX,
             cut: Cut::Lost,
@@ -438,7 +443,7 @@ mod tests {
             seed: 0,
             cuts: vec![never],
         };
-        let played = play_cut(&scenario, &id, Listen::Nobody, &story);
+        let played = run_with_cuts(&scenario, &id, TraceMode::Off, &script);
         assert_eq!(played.happened, 1);
     }
 
@@ -487,26 +492,26 @@ mod tests {
                 Ok(name.to_owned())
             );
         }
-        for wrong in ["", "3", "3.", "3.t", "3.17", "3.17x", "x.17t", "3.17t.", "3.é"] {
-            assert!(wrong.parse::<CutId>().is_err(), "{wrong}");
+        for failure in ["", "3", "3.", "3.t", "3.17", "3.17x", "x.17t", "3.17t.", "3.é"] {
+            assert!(failure.parse::<CutId>().is_err(), "{failure}");
         }
     }
 
     #[test]
     fn exhaustive_cuts_cover_every_kind_and_write() {
-        let all: Vec<CutAt> = some_of(3, u64::MAX).collect();
+        let all: Vec<CutAt> = sample(3, u64::MAX).collect();
         assert_eq!(all.len(), 12);
         for write in 1..=3 {
             for (cut, _) in Cut::ALL {
                 assert!(all.contains(&CutAt { write, cut }));
             }
         }
-        assert_eq!(some_of(0, u64::MAX).count(), 0);
+        assert_eq!(sample(0, u64::MAX).count(), 0);
     }
 
     #[test]
     fn sampled_cuts_are_spread_and_cover_every_kind() {
-        let some: Vec<CutAt> = some_of(1_000, 8).collect();
+        let some: Vec<CutAt> = sample(1_000, 8).collect();
         assert_eq!(some.len(), 8);
         assert!(some.windows(2).all(|pair| pair[0].write < pair[1].write));
         for (cut, _) in Cut::ALL {

@@ -1,7 +1,7 @@
 //! The program that runs while a node leads. It writes to the shared device, takes time to stop, and
 //! sometimes leaves something running.
 //!
-//! The program outlives the mount's process. It ends when it is told to, when it is fenced, when
+//! The program outlives the node's process. It ends when it is told to, when it is fenced, when
 //! its host loses power, or, under a lease, when the lease ends.
 
 use ostrakon_core::format::ids::Ballot;
@@ -23,7 +23,7 @@ pub struct ProgramProfile {
     /// Share of programs that keep running undetected, in parts per million.
     pub silent_ppm: u32,
     /// Share of programs that leave something behind, and their platform reports it.
-    pub remains_ppm: u32,
+    pub leftovers_ppm: u32,
 }
 
 impl ProgramProfile {
@@ -31,7 +31,7 @@ impl ProgramProfile {
     pub const PROMPT: Self = Self {
         stop: Span(0, 0),
         silent_ppm: 0,
-        remains_ppm: 0,
+        leftovers_ppm: 0,
     };
 
     /// Most programs stop in time, even for a deposed leader. Some are late, and some never stop.
@@ -39,15 +39,15 @@ impl ProgramProfile {
         Self {
             stop: Span(0, dice.scattered(1_000, 4_000_000)),
             silent_ppm: if dice.one_in(4) { 100_000 } else { 0 },
-            remains_ppm: if dice.one_in(4) { 100_000 } else { 0 },
+            leftovers_ppm: if dice.one_in(4) { 100_000 } else { 0 },
         }
     }
 }
 
-/// A program that runs because a mount leads or led.
+/// A program that runs because a node leads or led.
 #[derive(Clone, Copy, Debug)]
 pub struct Program {
-    /// Process of the mount.
+    /// Process of the node.
     proc: ProcId,
     ballot: Ballot,
     /// When it ends by itself, by the clock of its host.
@@ -67,7 +67,7 @@ enum Stopping {
 }
 
 impl World {
-    /// In each turn, a platform starts or stops the program as its mount says, and answers.
+    /// In each turn, a platform starts or stops the program as its node says, and answers.
     pub(crate) fn follow_leadership(
         &mut self,
         host: usize,
@@ -112,9 +112,9 @@ impl World {
             return;
         }
         note!(self, &self.procs[proc].name, "begins to act under {ballot}");
-        let late = self.flights.iter().find(|flight| {
-            let writer = &self.procs[flight.proc];
-            flight.may_land() && writer.fenced && flight.proc != proc
+        let late = self.in_flight.iter().find(|pending| {
+            let writer = &self.procs[pending.proc];
+            pending.may_land() && writer.fenced && pending.proc != proc
         });
         if let Some(late) = late {
             let (name, theirs) = (&self.procs[proc].name, &self.procs[late.proc].name);
@@ -151,7 +151,7 @@ impl World {
             let mut dice = Dice::new(program.ballot.rid.value() ^ program.ballot.term.0);
             if dice.chance(profile.silent_ppm) {
                 Stopping::Never
-            } else if dice.chance(profile.remains_ppm) {
+            } else if dice.chance(profile.leftovers_ppm) {
                 Stopping::Remains
             } else {
                 Stopping::Done(now + Duration(profile.stop.draw(&mut dice)))
@@ -174,7 +174,7 @@ impl World {
     }
 
     /// Whether the program of this process has left something behind, and its platform knows.
-    pub(crate) fn has_left_something(&self, proc: ProcId) -> bool {
+    pub(crate) fn has_leftovers(&self, proc: ProcId) -> bool {
         let program = self.hosts[self.procs[proc].host].program;
         program.is_some_and(|program| {
             program.proc == proc && matches!(program.stopping, Some(Stopping::Remains))

@@ -8,23 +8,23 @@ use ostrakon_core::bounds::BEAT_INTERVAL;
 
 use super::check::Counts;
 use super::clock::Time;
-use super::course::Course;
 use super::dice::Dice;
 use super::disk::Path;
-use super::film::Shot;
 use super::machine::Rules;
 use super::options::{DiskProfile, FenceProfile, Options};
 use super::program::ProgramProfile;
-use super::trace::{Listen, note};
-use super::world::{Happening, World, Wrong, stall};
+use super::recording::RecordedEvent;
+use super::stats::RunStats;
+use super::trace::{TraceMode, note};
+use super::world::{RunFailure, SimEvent, World, stall};
 
 /// How a run ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// The run was correct.
-    Fine,
+    Passed,
     /// An invariant was violated, or something did not happen in time.
-    Wrong(Wrong),
+    Failed(RunFailure),
     /// The code panicked.
     Panic(String),
 }
@@ -33,8 +33,8 @@ impl Verdict {
     /// A description of the failure, if there is one.
     pub fn failure(&self) -> Option<String> {
         match self {
-            Self::Fine => None,
-            Self::Wrong(wrong) => Some(wrong.to_string()),
+            Self::Passed => None,
+            Self::Failed(failure) => Some(failure.to_string()),
             Self::Panic(what) => Some(format!("panic: {what}")),
         }
     }
@@ -48,7 +48,7 @@ pub struct Outcome {
     /// Counts of the run.
     pub counts: Counts,
     /// Statistics of the run.
-    pub course: Course,
+    pub stats: RunStats,
     /// Rare conditions of the run.
     pub conditions: Vec<&'static str>,
     /// Virtual time that passed.
@@ -59,11 +59,11 @@ pub struct Outcome {
     pub digest: u64,
 }
 
-/// For whom faults stop.
+/// The hosts for which faults stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
-    /// For a core quorum and the plain clients.
-    Core,
+    /// For one quorum and the plain clients.
+    Quorum,
     /// For all hosts.
     All,
 }
@@ -81,34 +81,34 @@ const SERVED_AFTER_MAX: u64 = 6;
 const TURNS_MAX: u64 = 2;
 
 /// Runs this seed.
-pub fn random_run(seed: u64, listen: Listen) -> Outcome {
-    random_run_under(Rules::Ours, seed, listen)
+pub fn random_run(seed: u64, trace_mode: TraceMode) -> Outcome {
+    random_run_under(Rules::Ours, seed, trace_mode)
 }
 
 /// Runs this seed under these rules. The world and its faults do not depend on the rules.
-pub fn random_run_under(rules: Rules, seed: u64, listen: Listen) -> Outcome {
-    random_world(rules, seed, listen).play_out()
+pub fn random_run_under(rules: Rules, seed: u64, trace_mode: TraceMode) -> Outcome {
+    random_world(rules, seed, trace_mode).run_to_end()
 }
 
 /// Runs this seed, and draws the run.
-pub fn drawn_run(rules: Rules, seed: u64, listen: Listen) -> (Outcome, String) {
-    let mut world = random_world(rules, seed, listen);
+pub fn drawn_run(rules: Rules, seed: u64, trace_mode: TraceMode) -> (Outcome, String) {
+    let mut world = random_world(rules, seed, trace_mode);
     world.record();
-    let outcome = world.play_out();
+    let outcome = world.run_to_end();
     let picture = world.draw(&format!("seed {seed}"), outcome.verdict.failure().as_deref());
     (outcome, picture)
 }
 
 /// The world of a random run at its beginning.
-pub fn random_world(rules: Rules, seed: u64, listen: Listen) -> World {
+pub fn random_world(rules: Rules, seed: u64, trace_mode: TraceMode) -> World {
     if rules == Rules::HalfDead {
-        return super::half_dead::world(seed, listen);
+        return super::half_dead::world(seed, trace_mode);
     }
     if rules == Rules::Storm {
-        return super::storm::world(seed, listen);
+        return super::storm::world(seed, trace_mode);
     }
     let (options, dice) = random_options(rules, seed);
-    World::new(options, dice, listen)
+    World::new(options, dice, trace_mode)
 }
 
 /// Whether the run of this seed has the condition with this name.
@@ -140,7 +140,7 @@ fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
     if rules == Rules::Electors {
         options.draw_for_electors(seed, &mut dice);
     }
-    options.draw_tunings(seed);
+    options.draw_detections(seed);
     (options, dice)
 }
 
@@ -163,19 +163,19 @@ pub(super) fn last_panic() -> String {
 }
 
 impl World {
-    /// Plays a world from [`random_world`].
-    pub fn play_out(&mut self) -> Outcome {
+    /// Runs a world from [`random_world`].
+    pub fn run_to_end(&mut self) -> Outcome {
         let conditions = self.options.conditions().collect();
-        let result = catch_unwind(AssertUnwindSafe(|| self.play_random()));
-        let verdict = match (result, self.wrong.clone()) {
+        let result = catch_unwind(AssertUnwindSafe(|| self.run_random()));
+        let verdict = match (result, self.failure.clone()) {
             (Err(_), _) => Verdict::Panic(last_panic()),
-            (Ok(()), Some(wrong)) => Verdict::Wrong(wrong),
-            (Ok(()), None) => Verdict::Fine,
+            (Ok(()), Some(failure)) => Verdict::Failed(failure),
+            (Ok(()), None) => Verdict::Passed,
         };
         Outcome {
             verdict,
             counts: self.check.counts,
-            course: self.course,
+            stats: self.stats,
             conditions,
             time: self.now,
             steps: self.steps(),
@@ -183,23 +183,23 @@ impl World {
         }
     }
 
-    fn play_random(&mut self) {
+    fn run_random(&mut self) {
         if let Some(case) = self.case {
-            return self.play_half_dead(case);
+            return self.run_half_dead(case);
         }
         if self.storm.is_some() {
-            return self.play_storm();
+            return self.run_storm();
         }
         self.begin_chaos();
         self.run_chaos();
         self.cut_durable_run();
-        self.end_well();
+        self.recover_and_shut_down();
     }
 
     /// Runs the first phase until its time is over, or until enough has happened.
     pub(super) fn run_chaos(&mut self) {
         let end = self.options.chaos_ms * 1_000;
-        self.at(end, Happening::Nothing);
+        self.at(end, SimEvent::Nothing);
         while self.now < end && self.steps() < self.options.chaos_events && self.step() {}
     }
 
@@ -207,78 +207,79 @@ impl World {
     pub fn begin_chaos(&mut self) {
         for host in 0..self.hosts.len() {
             let at = self.dice.between(0, self.options.start_within_ms * 1_000);
-            self.at(at, Happening::Start(host));
+            self.at(at, SimEvent::Start(host));
         }
-        if let Some((host, what)) = self.options.weak {
-            self.handicap(host, Some(what));
+        if let Some((host, what)) = self.options.degraded {
+            self.set_fault(host, Some(what));
         }
         self.chaos = true;
-        self.at(0, Happening::Chaos);
+        self.at(0, SimEvent::Chaos);
         self.begin_work();
     }
 
-    /// Runs the second phase. Faults stop, in some runs for a core quorum first. A live quorum must
-    /// get a server in time, and nothing may change any more. Then all mounts leave.
-    pub fn end_well(&mut self) {
-        if self.wrong.is_some() {
+    /// Runs the second phase. Faults stop, in some runs for one quorum first. A live quorum must
+    /// get a leader in time, and nothing may change any more. Then all nodes leave.
+    pub fn recover_and_shut_down(&mut self) {
+        if self.failure.is_some() {
             return;
         }
-        self.expect_a_core();
-        if self.wrong.is_some() {
+        self.expect_quorum_recovery();
+        if self.failure.is_some() {
             return;
         }
-        self.calm();
-        if self.raise_a_quorum() {
+        self.heal_all();
+        if self.start_quorum() {
             self.expect_convergence();
-            if self.is_of_2019() {
+            if self.uses_2019_rules() {
                 // These rules are known not to stabilize, and leaving is not compared.
                 return;
             }
-            self.expect_calm();
-            self.expect_store_answers();
+            self.expect_steady_state();
+            self.expect_store_responses();
             self.expect_durable_responses();
             self.expect_false_alarms_to_pass();
-            self.expect_everybody_leaves();
+            self.expect_clean_shutdown();
         }
     }
 
     /// Stops all faults. Damage stays.
-    pub fn calm(&mut self) {
+    pub fn heal_all(&mut self) {
         self.stop_faults(Phase::All);
         self.heal();
-        for (voter, other) in self.options.parted.clone() {
+        for (voter, other) in self.options.partitioned.clone() {
             self.cut_link(voter, other);
         }
         for host in 0..self.hosts.len() {
-            self.mend(host);
+            self.repair_host(host);
         }
         self.settle();
     }
 
-    /// Whether this host cannot reach the server during the whole second phase.
-    pub(super) fn is_parted_from_the_server(&self, host: usize) -> bool {
-        self.server().is_some_and(|server| self.is_parted(host, server))
+    /// Whether this host cannot reach the leader during the whole second phase.
+    pub(super) fn is_cut_from_leader(&self, host: usize) -> bool {
+        self.server()
+            .is_some_and(|server| self.is_partitioned(host, server))
     }
 
     /// Whether one host cannot reach another during the whole second phase.
-    fn is_parted(&self, host: usize, from: usize) -> bool {
-        !self.chaos && self.options.is_parted(host, from)
+    fn is_partitioned(&self, host: usize, from: usize) -> bool {
+        !self.chaos && self.options.is_partitioned(host, from)
     }
 
     /// Stops new faults.
     pub(super) fn stop_faults(&mut self, phase: Phase) {
         match phase {
-            Phase::Core => note!(self, "run", "faults stop for a core quorum"),
+            Phase::Quorum => note!(self, "run", "faults stop for a core quorum"),
             Phase::All => {
                 note!(self, "run", "faults stop");
-                self.shoot(|| Shot::Calm);
+                self.record_event(|| RecordedEvent::FaultsStop);
             }
         }
         self.chaos = false;
         self.land_all_overdue();
         self.repair_worn_block();
         self.end_work();
-        self.course.calm_at = self.now;
+        self.stats.healed_at = self.now;
         self.options.disk = DiskProfile {
             split_ppm: self.options.disk.split_ppm,
             ..DiskProfile::healthy(self.options.disk.latency)
@@ -292,17 +293,17 @@ impl World {
     }
 
     /// Repairs this host.
-    pub(super) fn mend(&mut self, host: usize) {
+    pub(super) fn repair_host(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
         (
             machine.freeze_in_write,
             machine.crash_in_write,
             machine.tear_next_write,
         ) = (false, false, false);
-        (machine.crash_in_super, machine.plot) = (None, None);
+        (machine.crash_in_super, machine.write_fault) = (None, None);
         machine.path = Path::Fine;
-        let weak = self.options.weak.filter(|&(weak, _)| weak == host);
-        machine.handicap = weak.map(|(_, what)| what);
+        let degraded = self.options.degraded.filter(|&(degraded, _)| degraded == host);
+        machine.host_fault = degraded.map(|(_, what)| what);
         self.resume(host);
         // A process that was cut off from the disk permanently must be mounted again by an operator.
         if let Some(proc) = self.process_on(host).filter(|&proc| self.procs[proc].cut) {
@@ -311,19 +312,19 @@ impl World {
     }
 
     /// Number of living voters that want to stay.
-    fn voters_here(&self) -> usize {
+    fn staying_voters(&self) -> usize {
         (0..self.options.voters)
-            .filter(|&host| self.is_here(host))
+            .filter(|&host| self.is_staying(host))
             .count()
     }
 
     /// Starts voters until enough of them live, and perhaps some more. `false` if there are too few
     /// hosts.
-    fn raise_a_quorum(&mut self) -> bool {
+    fn start_quorum(&mut self) -> bool {
         let voters = self.options.voters;
         let needed = self.options.voters_needed();
         if needed > voters {
-            self.course.no_quorum_possible = true;
+            self.stats.no_quorum_possible = true;
             return false;
         }
         let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
@@ -331,8 +332,8 @@ impl World {
         let extra = self.dice.below((voters - needed) as u64 + 1) as usize;
         for host in hosts {
             let wanted = if host < voters {
-                self.voters_here() < needed + extra
-                    || self.lacks_a_seat() && self.options.has_sound_seat(host)
+                self.staying_voters() < needed + extra
+                    || self.lacks_a_seat() && self.options.has_healthy_seat(host)
             } else {
                 self.dice.one_in(2)
             };
@@ -340,31 +341,35 @@ impl World {
                 self.restart(host);
             }
         }
-        self.course.voters_leave = self.voters_here() < needed;
+        self.stats.voters_leave = self.staying_voters() < needed;
         true
     }
 
     /// Whether a new voter must start where one has left. Others were leaving too, and too few
     /// would stay.
-    pub(super) fn misses_voters(&self) -> bool {
-        self.course.voters_leave && self.voters_here() < self.options.voters_needed() || self.lacks_a_seat()
+    pub(super) fn lacks_voters(&self) -> bool {
+        self.stats.voters_leave && self.staying_voters() < self.options.voters_needed() || self.lacks_a_seat()
     }
 
     /// Whether this host has a process that wants to stay.
-    pub(super) fn is_here(&self, host: usize) -> bool {
+    pub(super) fn is_staying(&self, host: usize) -> bool {
         self.process_on(host)
             .is_some_and(|proc| !self.procs[proc].unmounting)
     }
 
     /// Runs until the condition holds. Fails if that takes too long.
     pub fn run_until_holds(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> bool {
-        self.run_until_so(what, |world| holds(world))
+        self.run_until_holds_mut(what, |world| holds(world))
     }
 
     /// The same, but the condition may mutate state.
-    pub(super) fn run_until_so(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
-        let end = self.now + self.patience();
-        self.at(end, Happening::Nothing);
+    pub(super) fn run_until_holds_mut(
+        &mut self,
+        what: &str,
+        mut holds: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
+        let end = self.now + self.time_limit();
+        self.at(end, SimEvent::Nothing);
         for round in 0_u64.. {
             // Checking a large world takes long, and little changes in each step.
             let looks = round.is_multiple_of(1 + self.hosts.len() as u64) || self.now >= end;
@@ -376,7 +381,7 @@ impl World {
                 stall!(
                     self,
                     "{what} did not come about in {} ms: {state}",
-                    self.patience() / 1_000
+                    self.time_limit() / 1_000
                 );
             }
             if !self.step() {
@@ -387,14 +392,14 @@ impl World {
     }
 
     pub(super) fn expect_convergence(&mut self) {
-        self.run_until_so("a server with all its clients", |world| {
+        self.run_until_holds_mut("a server with all its clients", |world| {
             let converged = world.is_converged();
-            world.judge_time(converged);
+            world.check_recovery_time(converged);
             converged
         });
     }
 
-    /// Whether all mounts that want to stay are connected to a server. The others must have left,
+    /// Whether all nodes that want to stay are connected to a leader. The others must have left,
     /// or must be connected and held back because too few voters would stay.
     pub fn is_converged(&self) -> bool {
         let Some(on) = self.server() else { return false };
@@ -404,36 +409,37 @@ impl World {
         let staying = self.check.records.values().filter(|record| {
             let here = self.by_rid.get(&record.rid).map(|&proc| &self.procs[proc]);
             record.voter
-                && here.is_some_and(|proc| !proc.dead && !proc.unmounting && !self.is_parted(proc.host, on))
+                && here
+                    .is_some_and(|proc| !proc.dead && !proc.unmounting && !self.is_partitioned(proc.host, on))
         });
-        let held = !self.is_of_electors() && staying.count() < usize::from(self.options.quorum_count);
+        let held = !self.uses_electors() && staying.count() < usize::from(self.options.quorum_count);
         let processes = self.hosts.iter().filter_map(|host| host.process.as_ref());
         processes.map(|process| &self.procs[process.id]).all(|proc| {
             let settled = !proc.unmounting || (held && proc.voter);
             let recorded = self.is_admitted(proc.rid);
-            self.is_parted(proc.host, on) || (settled && proc.connected == Some(server) && recorded)
+            self.is_partitioned(proc.host, on) || (settled && proc.connected == Some(server) && recorded)
         })
     }
 
-    /// Whether nothing is left to do: no mount was fenced lately, and none is still giving up. A
-    /// mount that gave up writes one block after each look, until the region says so. That takes a
-    /// hundred looks or more. On a slow disk with one block in a request, each look can take half a
-    /// second. A write may hang for W before it fails, and then the mount waits for W.
+    /// Whether the cluster is idle: no node was fenced recently, and none is still withdrawing its ballot.
+    /// Withdrawal writes one block per poll, and takes a hundred polls or more. On a slow disk with
+    /// single-block requests, each can take half a second. A write may hang for W before it fails, and the
+    /// node then waits for another W.
     pub(super) fn is_settled(&self) -> bool {
         let pause = 2 * self.options.write_time_max_ms * 1_000 + 4 * self.options.slowest_cycle();
         // Nothing stops a seat that is paused while sealing, so it may publish a very slow cycle.
         let pause = pause + u64::from(self.options.has_seats()) * PAUSE_FOR_A_SLOW_SEAL;
-        if self.now - self.check.stood_at < pause {
+        if self.now - self.check.campaigned_at < pause {
             return false;
         }
-        // A last server that is leaving first waits for the clients of its predecessor.
+        // A last leader that is leaving first waits for the clients of its predecessor.
         let server = self.server().and_then(|host| self.process_on(host));
         let is_leaving = server.is_some_and(|proc| self.procs[proc].unmounting);
         if is_leaving && self.now - self.check.served_at <= self.settling_time() {
             return false;
         }
         let quiet_for = self.now - self.check.fenced_at.max(self.disturbed);
-        // A mount that is held back leaves when its time is over.
+        // A node that is held back leaves when its time is over.
         let timed = self.options.unmount_time_max_ms.is_some();
         let mut live = self.hosts.iter().filter_map(|host| host.process.as_ref());
         // A process that was cut off from the disk is killed some time later, and restarted.
@@ -443,64 +449,64 @@ impl World {
         self.is_converged() && quiet_for > self.settling_time()
     }
 
-    /// Time within which a server notices which clients will not return.
+    /// Time within which a leader notices which clients will not return.
     fn settling_time(&self) -> Time {
         (self.options.recovery_ms + self.options.silence_max_ms) * 1_000 + 2_000_000
     }
 
     /// Checks that a healthy world becomes stable and stays so: no elections, no fences, and no I/O except
-    /// the server's.
-    fn expect_calm(&mut self) {
-        self.expect_rest();
+    /// the leader's.
+    fn expect_steady_state(&mut self) {
+        self.expect_settled();
         self.expect_no_change(self.may_replace_a_leader() || self.leader_lacks_application());
     }
 
     /// Whether the voters that cannot reach the leader may replace it. A leader does not count a voter
     /// that came after the last election. So the others may have more voters if half of all are a
-    /// quorum. [`Self::expect_rest`] limits how often that happens.
+    /// quorum. [`Self::expect_settled`] limits how often that happens.
     fn may_replace_a_leader(&self) -> bool {
         let quorum = usize::from(self.options.quorum_count);
-        !self.options.parted.is_empty() && 2 * quorum <= self.options.voters
+        !self.options.partitioned.is_empty() && 2 * quorum <= self.options.voters
     }
 
     /// Runs until the world is stable. Few leaders may serve until then.
-    fn expect_rest(&mut self) {
-        if self.wrong.is_some() {
+    fn expect_settled(&mut self) {
+        if self.failure.is_some() {
             return;
         }
         self.run_until(self.now + self.settling_time());
         self.run_until_holds("rest", Self::is_settled);
         self.expect_application_leader();
-        let others = self.course.served_in_chaos + self.course.served_evicted;
+        let others = self.stats.served_in_chaos + self.stats.served_evicted;
         let served = self.check.counts.served - others;
-        self.course.served_after = served;
+        self.stats.served_after = served;
         // While links are cut, a voter learns whom it reaches only when it leads.
         let learners = match self.may_replace_a_leader() {
             true => self.options.voters as u64,
-            false => self.course.cut_off + self.voters_without_application(),
+            false => self.stats.cut_off + self.voters_without_application(),
         };
-        if self.wrong.is_none() && served > SERVED_AFTER_MAX + TURNS_MAX * learners {
+        if self.failure.is_none() && served > SERVED_AFTER_MAX + TURNS_MAX * learners {
             stall!(self, "{served} leaders served before the world became calm");
         }
     }
 
     /// Watches a stable world, in which nothing may happen, except changes of leader if `may_replace`.
     fn expect_no_change(&mut self, may_replace: bool) {
-        if self.wrong.is_some() {
+        if self.failure.is_some() {
             return;
         }
         let (elected, fences) = (self.check.counts.elected, self.check.counts.fences);
         let server = self.server();
         let requests: Vec<u64> = self.procs.iter().map(|proc| proc.requests).collect();
         self.run_until(self.now + WATCH);
-        if self.wrong.is_some() {
+        if self.failure.is_some() {
             return;
         }
         // A candidate may have won its votes just before the watch began.
         let elects = elected != self.check.counts.elected || server != self.server();
         let fences = fences != self.check.counts.fences;
         if may_replace && elects && !fences {
-            self.expect_rest();
+            self.expect_settled();
             return self.expect_no_change(may_replace);
         }
         if !self.is_converged() || elects || fences {
@@ -509,9 +515,9 @@ impl World {
         }
         for (id, before) in requests.into_iter().enumerate() {
             let proc = &self.procs[id];
-            let outside = Some(proc.host) == server || self.is_parted_from_the_server(proc.host);
+            let outside = Some(proc.host) == server || self.is_cut_from_leader(proc.host);
             // An elector reads the heartbeat, and the superblock after a beat that it has missed.
-            let allowed = match self.is_of_electors() {
+            let allowed = match self.uses_electors() {
                 true => self.elector_reads_max(proc.host),
                 false => u64::from(proc.voter) * self.idle_reads_max(),
             };
@@ -545,15 +551,15 @@ impl World {
         }
         let interval = BEAT_INTERVAL
             .0
-            .min(self.options.tuning(host).silence_max_ms * 1_000 / 6);
+            .min(self.options.detection(host).silence_max_ms * 1_000 / 6);
         let is_slow = self
             .server()
-            .is_some_and(|leader| self.options.tuning(leader).slow_heartbeat);
+            .is_some_and(|leader| self.options.detection(leader).slow_heartbeat);
         (3 * WATCH / interval).max(u64::from(is_slow) * 6 * WATCH / BEAT_INTERVAL.0)
     }
 
     /// The reads of an idle voter during [`WATCH`]. It tries its disk, once a second after trouble, and a
-    /// damaged copy of the superblock takes two passes. It may also look for its record.
+    /// damaged superblock copy takes two passes. It may also look for its record.
     fn idle_reads_max(&self) -> u64 {
         4 * (1 + WATCH / 1_000_000) + 2 * u64::from(self.device.geometry().clients_blocks)
     }
@@ -576,7 +582,7 @@ impl World {
                 (process.paused, " paused"),
                 (proc.unmounting, " unmounting"),
                 (proc.cut, " cut"),
-                (proc.turned_down, " turned down"),
+                (proc.rejected, " turned down"),
             ] {
                 text += if flag { name } else { "" };
             }

@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use super::check::{Counts, INNOCENT_PERCENT_MAX, INNOCENT_PERCENT_MAX_BESIDE_WEAK};
-use super::course::Courses;
+use super::check::{Counts, NEEDLESS_PERCENT_MAX, NEEDLESS_PERCENT_MAX_DEGRADED};
 use super::machine::Rules;
 use super::options::Options;
 use super::run::{Outcome, Verdict, has_condition, random_run_under};
-use super::trace::Listen;
-use super::world::Wrong;
+use super::stats::SearchStats;
+use super::trace::TraceMode;
+use super::world::RunFailure;
 
 /// Exit code after success.
-pub const EXIT_FINE: u8 = 0;
+pub const EXIT_SUCCESS: u8 = 0;
 /// Exit code after a safety violation.
 pub const EXIT_SAFETY: u8 = 10;
-/// Exit code if something did not happen in time, or if too many innocent hosts were fenced.
+/// Exit code after a liveness violation, or after too many needless fences.
 pub const EXIT_NO_PROGRESS: u8 = 11;
 /// Exit code after a panic.
 pub const EXIT_PANIC: u8 = 12;
@@ -26,7 +26,7 @@ pub const EXIT_PANIC: u8 = 12;
 /// The seeds to run, and the time limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The rules that the mounts follow.
+    /// The rules that the nodes follow.
     pub rules: Rules,
     /// The first seed; the others follow it.
     pub first_seed: u64,
@@ -52,7 +52,7 @@ pub struct Condition {
     /// Leaders that began to serve after the faults have stopped.
     pub served_after: u64,
     /// Fences of healthy hosts after the faults have stopped.
-    pub shot_after: u64,
+    pub healthy_fenced_after: u64,
     /// The largest number of these leaders in one run, and its seed.
     pub most: (u64, u64),
 }
@@ -73,7 +73,7 @@ pub struct Summary {
     /// Counts of all runs.
     pub counts: Counts,
     /// Summary of their statistics.
-    pub courses: Courses,
+    pub search_stats: SearchStats,
     /// Summary of the runs with each condition.
     pub conditions: BTreeMap<&'static str, Condition>,
     /// Virtual time of all runs in microseconds.
@@ -99,27 +99,28 @@ impl Summary {
 
     /// Exit code of the worst failure.
     pub fn exit_code(&self) -> u8 {
-        let shoots = self.shoots_the_innocent().is_some();
+        let is_excessive = self.excessive_fencing().is_some();
         match (self.unsafe_runs, self.panics, self.stalled_runs) {
-            (0, 0, 0) if !shoots => EXIT_FINE,
+            (0, 0, 0) if !is_excessive => EXIT_SUCCESS,
             (0, 0, _) => EXIT_NO_PROGRESS,
             (0, _, _) => EXIT_PANIC,
             (_, _, _) => EXIT_SAFETY,
         }
     }
 
-    /// A condition under which too many fences hit innocent hosts.
-    pub fn shoots_the_innocent(&self) -> Option<(&'static str, Counts)> {
+    /// A condition with too many needless fences.
+    pub fn excessive_fencing(&self) -> Option<(&'static str, Counts)> {
         let mut all = self
             .conditions
             .iter()
             .map(|(name, condition)| (*name, condition.counts));
         all.find(|(name, counts)| {
-            let weak = *name == Options::BAD_BLOCK || Options::WEAK.iter().any(|(_, weak)| weak == name);
-            counts.fences_too_many_innocents(if weak {
-                INNOCENT_PERCENT_MAX_BESIDE_WEAK
+            let degraded =
+                *name == Options::BAD_BLOCK || Options::DEGRADED.iter().any(|(_, degraded)| degraded == name);
+            counts.has_too_many_needless_fences(if degraded {
+                NEEDLESS_PERCENT_MAX_DEGRADED
             } else {
-                INNOCENT_PERCENT_MAX
+                NEEDLESS_PERCENT_MAX
             })
         })
     }
@@ -128,41 +129,41 @@ impl Summary {
     pub fn add(&mut self, seed: u64, outcome: &Outcome) {
         self.runs += 1;
         self.virtual_time += outcome.time;
-        let size = [outcome.time / 1_000, outcome.steps, outcome.counts.strikes];
+        let size = [outcome.time / 1_000, outcome.steps, outcome.counts.faults];
         for (sizes, size) in self.sizes.iter_mut().zip(size) {
             sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
         }
         self.counts.add(&outcome.counts);
-        self.courses.add(seed, &outcome.course);
+        self.search_stats.add(seed, &outcome.stats);
         for name in &outcome.conditions {
             let condition = self.conditions.entry(name).or_default();
             condition.runs += 1;
             condition.counts.add(&outcome.counts);
-            condition.served_after += outcome.course.served_after;
-            condition.shot_after += outcome.course.shot_after;
-            condition.most = condition.most.max((outcome.course.served_after, seed));
+            condition.served_after += outcome.stats.served_after;
+            condition.healthy_fenced_after += outcome.stats.healthy_fenced_after;
+            condition.most = condition.most.max((outcome.stats.served_after, seed));
         }
         match outcome.verdict {
-            Verdict::Fine => {}
-            Verdict::Wrong(Wrong::Safety(_)) => self.unsafe_runs += 1,
-            Verdict::Wrong(Wrong::NoProgress(_)) => self.stalled_runs += 1,
+            Verdict::Passed => {}
+            Verdict::Failed(RunFailure::Safety(_)) => self.unsafe_runs += 1,
+            Verdict::Failed(RunFailure::NoProgress(_)) => self.stalled_runs += 1,
             Verdict::Panic(_) => self.panics += 1,
         }
     }
 }
 
-/// The summary in one line: `2000 runs, 3 violations (1 of safety, 2 without progress)`.
+/// The summary in one line: `2000 runs, 3 violations (1 safety, 2 liveness)`.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
             "{}, {}",
-            several(self.runs, "run"),
-            several(self.violations(), "violation")
+            count_with_noun(self.runs, "run"),
+            count_with_noun(self.violations(), "violation")
         )?;
         let kinds = [
-            (self.unsafe_runs, "of safety".to_owned()),
-            (self.stalled_runs, "without progress".to_owned()),
+            (self.unsafe_runs, "safety".to_owned()),
+            (self.stalled_runs, "liveness".to_owned()),
             (self.panics, plural(self.panics, "panic")),
         ];
         let kinds = kinds.iter().filter(|(count, _)| *count > 0);
@@ -175,7 +176,7 @@ impl fmt::Display for Summary {
 }
 
 /// A number with its noun.
-pub fn several(count: u64, what: &str) -> String {
+pub fn count_with_noun(count: u64, what: &str) -> String {
     format!("{count} {}", plural(count, what))
 }
 
@@ -202,12 +203,12 @@ pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
     format!("cargo xtask sim{rules}{off} --seed {seed} --verbose")
 }
 
-/// Executes all runs. Calls `tell` after each run, with the summary so far.
-pub fn run_many(plan: Plan, tell: impl FnMut(u64, &Outcome, &Summary)) -> Summary {
+/// Executes all runs. Calls `on_result` after each, with the summary so far.
+pub fn run_many(plan: Plan, on_result: impl FnMut(u64, &Outcome, &Summary)) -> Summary {
     run_many_of(
-        &|seed| random_run_under(plan.rules, seed, Listen::Nobody),
+        &|seed| random_run_under(plan.rules, seed, TraceMode::Off),
         plan,
-        tell,
+        on_result,
     )
 }
 
@@ -215,7 +216,7 @@ pub fn run_many(plan: Plan, tell: impl FnMut(u64, &Outcome, &Summary)) -> Summar
 pub fn run_many_of(
     run: &(dyn Fn(u64) -> Outcome + Sync),
     plan: Plan,
-    mut tell: impl FnMut(u64, &Outcome, &Summary),
+    mut on_result: impl FnMut(u64, &Outcome, &Summary),
 ) -> Summary {
     let next = AtomicU64::new(0);
     let stop = AtomicBool::new(false);
@@ -245,7 +246,7 @@ pub fn run_many_of(
         drop(send);
         for (seed, outcome) in receive {
             summary.add(seed, &outcome);
-            tell(seed, &outcome, &summary);
+            on_result(seed, &outcome, &summary);
             if summary.violations() >= plan.failures_max {
                 stop.store(true, Ordering::Relaxed);
                 summary.gave_up = true;
@@ -274,15 +275,12 @@ mod tests {
             summary.to_string()
         };
         assert_eq!(line(2_000, 0, 0, 0), "2000 runs, 0 violations");
-        assert_eq!(line(1, 0, 1, 0), "1 run, 1 violation (1 without progress)");
+        assert_eq!(line(1, 0, 1, 0), "1 run, 1 violation (1 liveness)");
         assert_eq!(
             line(2_000, 1, 2, 0),
-            "2000 runs, 3 violations (1 of safety, 2 without progress)"
+            "2000 runs, 3 violations (1 safety, 2 liveness)"
         );
-        assert_eq!(
-            line(3, 0, 1, 2),
-            "3 runs, 3 violations (1 without progress, 2 panics)"
-        );
+        assert_eq!(line(3, 0, 1, 2), "3 runs, 3 violations (1 liveness, 2 panics)");
     }
 
     #[test]

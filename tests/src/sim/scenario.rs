@@ -3,16 +3,16 @@
 //! ```no_run
 //! use ostrakon_tests::sim::scenario::voters;
 //!
-//! voters(3).quorum(2).clients(1).play(|world| {
-//!     let first = world.expect_server();
+//! voters(3).quorum(2).clients(1).run(|world| {
+//!     let first = world.expect_leader();
 //!     world.expect_connected_all();
 //!     world.crash(first);
-//!     let second = world.expect_another_server_than(first);
+//!     let second = world.expect_leader_other_than(first);
 //!     assert_ne!(first, second);
 //! });
 //! ```
 //!
-//! Each scenario is played with several seeds. Disk and network have no faults unless the scenario
+//! Each scenario is run with several seeds. Disk and network have no faults unless the scenario
 //! adds some. A failure prints the seed, and the command that replays it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -25,13 +25,13 @@ use super::dice::Dice;
 use super::host::ProcId;
 use super::machine::Rules;
 use super::options::{
-    Chaos, DiskProfile, FenceKind, FenceProfile, Mischief, NetProfile, Options, Silence, Span,
+    Chaos, DiskProfile, FaultKind, FenceKind, FenceProfile, NetProfile, Options, Silence, Span,
 };
 use super::power_cut;
 use super::program::ProgramProfile;
 use super::store::StoreProfile;
-use super::trace::Listen;
-use super::world::{Happening, World, Wrong};
+use super::trace::TraceMode;
+use super::world::{RunFailure, SimEvent, World};
 
 /// Default number of seeds of a scenario.
 const SEEDS: u64 = 12;
@@ -39,7 +39,7 @@ const SEEDS: u64 = 12;
 /// Environment variable that overrides [`SEEDS`].
 const SEEDS_VARIABLE: &str = "OSTRAKON_SCENARIO_SEEDS";
 
-/// A scenario before it is played.
+/// A scenario before it is run.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// Options of its world.
@@ -60,7 +60,7 @@ pub fn voters(voters: usize) -> Scenario {
             write_time_max_ms: 1_000,
             transfer_blocks: 64,
             silence_max_ms: 1_000,
-            tunings: Vec::new(),
+            detections: Vec::new(),
             recovery_ms: 3_000,
             unmount_time_max_ms: None,
             fence_time_max_ms: 3_000,
@@ -78,15 +78,15 @@ pub fn voters(voters: usize) -> Scenario {
             restart_after: None,
             chaos: Chaos {
                 every: Span(1_000_000, 1_000_000),
-                weights: [0; Mischief::ALL.len()],
+                weights: [0; FaultKind::ALL.len()],
             },
             chaos_ms: 0,
             longer_ms: 0,
             chaos_events: u64::MAX,
-            core_first: None,
+            quorum_first: None,
             program: ProgramProfile::PROMPT,
-            parted: Vec::new(),
-            weak: None,
+            partitioned: Vec::new(),
+            degraded: None,
             one_buffer: false,
             store: None,
             durable: None,
@@ -123,10 +123,10 @@ impl Scenario {
 
     /// Gives the volume a store, and no fence.
     pub const fn seats(mut self) -> Self {
-        let (hangs_ppm, echoes_ppm) = (0, 0);
+        let (hangs_ppm, duplicates_ppm) = (0, 0);
         self.options.silence = Silence::Seats(super::seats::OverdueProfile {
             hangs_ppm,
-            echoes_ppm,
+            duplicates_ppm,
         });
         self.store()
     }
@@ -144,7 +144,7 @@ impl Scenario {
     }
 
     /// No process runs before the scenario starts it.
-    pub const fn nobody_started(mut self) -> Self {
+    pub const fn no_autostart(mut self) -> Self {
         self.started = false;
         self
     }
@@ -161,22 +161,22 @@ impl Scenario {
         self
     }
 
-    /// The world in which the scenario is played. With an odd seed, electors have one disk buffer.
-    pub(crate) fn world(&self, seed: u64, listen: Listen) -> World {
+    /// The world in which the scenario is run. With an odd seed, electors have one disk buffer.
+    pub(crate) fn world(&self, seed: u64, trace_mode: TraceMode) -> World {
         let mut options = self.options.clone();
         options.one_buffer |= options.rules == Rules::Electors && seed % 2 == 1;
-        let mut world = World::new(options, Dice::new(seed), listen);
+        let mut world = World::new(options, Dice::new(seed), trace_mode);
         if self.started {
             for host in 0..world.hosts.len() {
                 let at = world.dice.between(0, world.options.start_within_ms * 1_000);
-                world.at(at, Happening::Start(host));
+                world.at(at, SimEvent::Start(host));
             }
         }
         world
     }
 
     /// A scenario with its own number of seeds may need them all, so only the default can be overridden.
-    fn seeds_to_play(&self) -> u64 {
+    fn seed_count(&self) -> u64 {
         match std::env::var(SEEDS_VARIABLE) {
             Ok(text) if self.seeds == SEEDS => (text.parse().ok().filter(|&count: &u64| count > 0))
                 .unwrap_or_else(|| panic!("{SEEDS_VARIABLE} is {text}, expected a positive number")),
@@ -184,28 +184,28 @@ impl Scenario {
         }
     }
 
-    /// Plays the scenario with each seed, and then with power cuts at some of its writes.
+    /// Runs the scenario with each seed, and then with power cuts at some of its writes.
     /// `OSTRAKON_SEED` selects a single seed, and prints every event. `OSTRAKON_CUT` selects a
     /// single cut.
-    pub fn play(self, story: impl Fn(&mut World)) {
-        if power_cut::replay(&self, &story) {
+    pub fn run(self, script: impl Fn(&mut World)) {
+        if power_cut::replay(&self, &script) {
             return;
         }
         let chosen = std::env::var("OSTRAKON_SEED")
             .ok()
             .and_then(|seed| seed.parse::<u64>().ok());
-        let (seeds, listen) = match chosen {
-            Some(seed) => (seed..seed + 1, Listen::Print),
-            None => (0..self.seeds_to_play(), Listen::Nobody),
+        let (seeds, trace_mode) = match chosen {
+            Some(seed) => (seed..seed + 1, TraceMode::Print),
+            None => (0..self.seed_count(), TraceMode::Off),
         };
         let mut writes = 0;
         for seed in seeds {
-            let mut world = self.world(seed, listen);
-            let told = catch_unwind(AssertUnwindSafe(|| {
-                story(&mut world);
-                world.expect_nothing_wrong();
+            let mut world = self.world(seed, trace_mode);
+            let result = catch_unwind(AssertUnwindSafe(|| {
+                script(&mut world);
+                world.expect_no_failure();
             }));
-            if let Err(panic) = told {
+            if let Err(panic) = result {
                 let thread = std::thread::current();
                 let name = thread.name().unwrap_or("").to_owned();
                 eprintln!(
@@ -219,29 +219,32 @@ impl Scenario {
         }
         // The 2019 rules do not recover from power cuts reliably.
         if self.options.rules != Rules::Of2019 {
-            power_cut::cut(&self, writes, &story);
+            power_cut::cut(&self, writes, &script);
         }
     }
 
-    /// Plays one seed after the other, until something is wrong. Returns the failure. For worlds
-    /// without one of our rules, or with other rules.
-    pub fn find(self, story: impl Fn(&mut World)) -> Option<Wrong> {
-        self.find_seed(story).map(|(_, wrong)| wrong)
+    /// Runs consecutive seeds without power cuts, and returns the first failure.
+    pub fn find(self, script: impl Fn(&mut World)) -> Option<RunFailure> {
+        self.find_seed(script).map(|(_, failure)| failure)
     }
 
     /// The same, and also returns the seed.
-    pub fn find_seed(&self, story: impl Fn(&mut World)) -> Option<(u64, Wrong)> {
+    pub fn find_seed(&self, script: impl Fn(&mut World)) -> Option<(u64, RunFailure)> {
         let mut seeds = 0..self.seeds;
-        seeds.find_map(|seed| Some((seed, self.play_seed(seed, Listen::Nobody, &story)?)))
+        seeds.find_map(|seed| Some((seed, self.run_seed(seed, TraceMode::Off, &script)?)))
     }
 
-    /// Plays one seed, and returns the failure if there is one.
-    pub fn play_seed(&self, seed: u64, listen: Listen, story: impl Fn(&mut World)) -> Option<Wrong> {
-        let mut world = self.world(seed, listen);
-        // If the story does not reach its end, it has found a failure, or it does not fit this
-        // seed.
-        let _ = catch_unwind(AssertUnwindSafe(|| story(&mut world)));
-        world.wrong.take()
+    /// Runs one seed, and returns the failure if there is one.
+    pub fn run_seed(
+        &self,
+        seed: u64,
+        trace_mode: TraceMode,
+        script: impl Fn(&mut World),
+    ) -> Option<RunFailure> {
+        let mut world = self.world(seed, trace_mode);
+        // A script panics if it has found a failure, or if its preconditions do not hold for this seed.
+        let _ = catch_unwind(AssertUnwindSafe(|| script(&mut world)));
+        world.failure.take()
     }
 }
 
@@ -249,22 +252,22 @@ impl Scenario {
 /// that takes too long.
 impl World {
     /// Fails if an invariant was violated.
-    pub fn expect_nothing_wrong(&self) {
-        if let Some(wrong) = &self.wrong {
-            panic!("{wrong}");
+    pub fn expect_no_failure(&self) {
+        if let Some(failure) = &self.failure {
+            panic!("{failure}");
         }
     }
 
     /// Lets this many milliseconds pass.
     pub fn run_for(&mut self, ms: u64) {
         self.run_until(self.now + ms * 1_000);
-        self.expect_nothing_wrong();
+        self.expect_no_failure();
     }
 
     /// Waits until the condition holds.
     pub fn expect(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         self.run_until_holds(what, holds);
-        self.expect_nothing_wrong();
+        self.expect_no_failure();
     }
 
     /// Waits until the condition holds. Fails if that takes more than `ms` milliseconds.
@@ -278,21 +281,21 @@ impl World {
     }
 
     /// Waits until a host serves.
-    pub fn expect_server(&mut self) -> usize {
+    pub fn expect_leader(&mut self) -> usize {
         self.expect("a server", |world| world.server().is_some());
         self.server().expect("it was there a moment ago")
     }
 
     /// Waits until another host serves.
-    pub fn expect_another_server_than(&mut self, old: usize) -> usize {
+    pub fn expect_leader_other_than(&mut self, old: usize) -> usize {
         self.expect("another server", |world| {
             world.server().is_some_and(|server| server != old)
         });
         self.server().expect("it was there a moment ago")
     }
 
-    /// Waits for a server with a higher ballot, on any host.
-    pub fn expect_newer_server_than(&mut self, old: Ballot) -> usize {
+    /// Waits for a leader with a higher ballot, on any host.
+    pub fn expect_leader_newer_than(&mut self, old: Ballot) -> usize {
         let newer = move |world: &Self| {
             let host = world.server()?;
             world.serves(host).filter(|&ballot| ballot > old)
@@ -301,18 +304,18 @@ impl World {
         self.server().expect("it was there a moment ago")
     }
 
-    /// Waits until all mounts that want to stay are connected to the server, and the others have
+    /// Waits until all nodes that want to stay are connected to the leader, and the others have
     /// left.
     pub fn expect_connected_all(&mut self) {
         self.expect("a server with all its clients", Self::is_converged);
     }
 
-    /// Waits until this host is connected to the server.
+    /// Waits until this host is connected to the leader.
     pub fn expect_connected(&mut self, host: usize) {
         self.expect("a connection to the server", |world| world.is_connected(host));
     }
 
-    /// Whether this host is connected to the current server.
+    /// Whether this host is connected to the current leader.
     pub fn is_connected(&self, host: usize) -> bool {
         let Some(server) = self.server().and_then(|server| self.serves(server)) else {
             return false;
@@ -321,14 +324,14 @@ impl World {
             .is_some_and(|proc| self.procs[proc].connected == Some(server))
     }
 
-    /// Waits until the mount on this host has left. Returns how it ended.
+    /// Waits until the node on this host has left. Returns how it ended.
     pub fn expect_left(&mut self, host: usize) -> Unmounted {
         let proc = self.newest_process_of(host);
         self.expect("the end of a mount", |world| world.procs[proc].ended.is_some());
         self.procs[proc].ended.expect("it was there a moment ago")
     }
 
-    /// Tells all mounts to leave at once, and waits until they have.
+    /// Tells all nodes to leave at once, and waits until they have.
     pub fn unmount_all(&mut self) {
         for host in 0..self.hosts.len() {
             self.unmount(host);
@@ -348,7 +351,7 @@ impl World {
     }
 
     /// Hosts that have a process.
-    pub fn living(&self) -> Vec<usize> {
+    pub fn live_hosts(&self) -> Vec<usize> {
         (0..self.hosts.len())
             .filter(|&host| self.process_on(host).is_some())
             .collect()
@@ -363,7 +366,7 @@ impl World {
     }
 
     /// How many events of this host match.
-    pub fn told(&self, host: usize, fits: impl Fn(&Event) -> bool) -> usize {
+    pub fn count_events(&self, host: usize, fits: impl Fn(&Event) -> bool) -> usize {
         let own = self
             .history
             .iter()
@@ -372,7 +375,7 @@ impl World {
     }
 
     /// How many events of all hosts match.
-    pub fn told_by_anybody(&self, fits: impl Fn(&Event) -> bool) -> usize {
+    pub fn count_all_events(&self, fits: impl Fn(&Event) -> bool) -> usize {
         self.history.iter().filter(|(_, _, event)| fits(event)).count()
     }
 

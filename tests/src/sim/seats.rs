@@ -17,12 +17,12 @@ use ostrakon_core::store::{SeatHolder, SeatNumber};
 use super::checksum::checksum;
 use super::clock::Time;
 use super::dice::Dice;
-use super::disk::{Area, Flight};
-use super::handicap::Handicap;
+use super::disk::{Area, PendingIo};
 use super::host::{Host, ProcId, host_id};
-use super::options::{Mischief, Options, Silence, Span};
+use super::host_fault::HostFault;
+use super::options::{FaultKind, Options, Silence, Span};
 use super::trace::note;
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 
 /// Makes a second seed from the seed of a run.
 const SEED: u64 = 0x73_65_61_74_73;
@@ -45,7 +45,7 @@ pub struct OverdueProfile {
     pub hangs_ppm: u32,
     /// A write outside the store succeeds, and lands a second time later. This is worse than any delay,
     /// because its writer continues.
-    pub echoes_ppm: u32,
+    pub duplicates_ppm: u32,
 }
 
 /// A write that lands at some later time.
@@ -59,7 +59,7 @@ struct Overdue {
 pub(crate) struct Seats {
     overdue: BTreeMap<u64, Overdue>,
     writes: u64,
-    /// The mounts that a leader has evicted, or whose record was gone from the device for a while.
+    /// The nodes that a leader has evicted, or whose record was gone from the device for a while.
     pub(super) lapsed: BTreeSet<Rid>,
 }
 
@@ -70,9 +70,9 @@ impl Options {
         let mut rate = |most| dice.pick(&[0, most / 30, most]).unwrap_or(0);
         self.silence = Silence::Seats(OverdueProfile {
             hangs_ppm: rate(30_000),
-            echoes_ppm: rate(500_000),
+            duplicates_ppm: rate(500_000),
         });
-        for pause in [Mischief::PauseLeader, Mischief::FreezeInWrite] {
+        for pause in [FaultKind::PauseLeader, FaultKind::FreezeInWrite] {
             self.chaos.weights[pause as usize] += dice.between(0, 60) as u32;
         }
         // Most faults should meet a store that serves, and its successors.
@@ -83,7 +83,7 @@ impl Options {
         if self.voters > SeatNumber::ALL.len() {
             // These runs expect that any voter can lead.
             self.unreachable = None;
-            self.parted.clear();
+            self.partitioned.clear();
         }
     }
 
@@ -105,10 +105,10 @@ impl Options {
         self.has_seats() && (SeatNumber::ALL.len()..self.voters).contains(&host)
     }
 
-    /// Whether a host has a seat, and no lasting fault that keeps it from leading.
-    pub(super) fn has_sound_seat(&self, host: usize) -> bool {
-        let is_sound = |(weak, what)| weak != host || what == Handicap::CannotFence;
-        self.seat_of(host).is_some() && self.weak.is_none_or(is_sound)
+    /// Whether a host has a seat, and no persistent fault that keeps it from leading.
+    pub(super) fn has_healthy_seat(&self, host: usize) -> bool {
+        let is_sound = |(degraded, what)| degraded != host || what == HostFault::CannotFence;
+        self.seat_of(host).is_some() && self.degraded.is_none_or(is_sound)
     }
 }
 
@@ -117,7 +117,7 @@ fn holder(host: usize) -> SeatHolder {
 }
 
 /// Gives the seats of a new volume to the first two hosts.
-pub(super) fn name_holders(state: &SuperBlock, bytes: &mut [u8]) {
+pub(super) fn assign_seats(state: &SuperBlock, bytes: &mut [u8]) {
     let (blocks, _) =
         bytes[state.geometry.reserved.0 as usize * BLOCK_BYTES..].as_chunks_mut::<BLOCK_BYTES>();
     let (codec, _) = Codec::of_label(state, checksum, &blocks[0], 0).expect("the volume has a store");
@@ -132,12 +132,12 @@ pub(super) fn name_holders(state: &SuperBlock, bytes: &mut [u8]) {
 impl World {
     /// Whether the faults have stopped, and no host that could lead wants to stay.
     pub(super) fn lacks_a_seat(&self) -> bool {
-        let leads = |host| self.options.has_sound_seat(host) && self.is_here(host);
+        let leads = |host| self.options.has_healthy_seat(host) && self.is_staying(host);
         self.options.has_seats() && !self.chaos && !(0..self.options.voters).any(leads)
     }
 
     /// May keep a write for later. Returns whether it hangs, so that it does not land now.
-    pub(super) fn perhaps_overdue(&mut self, proc: ProcId, first: u64, bytes: &[u8]) -> bool {
+    pub(super) fn maybe_delay_write(&mut self, proc: ProcId, first: u64, bytes: &[u8]) -> bool {
         let (Silence::Seats(profile), true) = (self.options.silence, self.chaos) else {
             return false;
         };
@@ -148,14 +148,14 @@ impl World {
             1
         };
         let hangs = self.dice.chance(profile.hangs_ppm / rarer);
-        if hangs || area != Area::Store && self.dice.chance(profile.echoes_ppm / rarer) {
+        if hangs || area != Area::Store && self.dice.chance(profile.duplicates_ppm / rarer) {
             let (host, bytes) = (self.procs[proc].host, bytes.to_vec());
             self.seats.writes += 1;
             self.seats
                 .overdue
                 .insert(self.seats.writes, Overdue { host, first, bytes });
             let after = self.dice.scattered(10_000, OVERDUE_MAX);
-            self.after(after, Happening::Overdue(self.seats.writes));
+            self.after(after, SimEvent::Overdue(self.seats.writes));
         }
         hangs
     }
@@ -189,7 +189,7 @@ impl World {
     pub(super) fn check_submission_with_seats(&mut self, proc: ProcId, area: Area, bytes: &[u8]) {
         let (host, name) = (self.procs[proc].host, self.procs[proc].name.clone());
         match area {
-            Area::Region(_) | Area::Doorbell => return self.takes_part(proc),
+            Area::Region(_) | Area::Doorbell => return self.note_region_io(proc),
             Area::Outside => return violate!(self, "{name} writes where nobody may"),
             _ if self.options.seat_of(host).is_none() => {
                 return violate!(self, "{name} has no seat, and writes {area:?}");
@@ -198,14 +198,15 @@ impl World {
             Area::Store | Area::Super(_) | Area::Table { .. } => return,
         }
         let in_store = |first| self.device.area(first, 1) == Area::Store;
-        let is_own = |flight: &Flight| self.procs[flight.proc].host == host && in_store(flight.first);
+        let is_own = |pending: &PendingIo| self.procs[pending.proc].host == host && in_store(pending.first);
         // A label belongs to no block set, and a delayed write may undo its update (G3).
-        let is_label =
-            |flight: &Flight| flight.count == 1 && super::losses::is_of_kind(&flight.data, Kind::StoreLabel);
+        let is_label = |pending: &PendingIo| {
+            pending.count == 1 && super::losses::is_of_kind(&pending.data, Kind::StoreLabel)
+        };
         let is_early = self
-            .flights
+            .in_flight
             .iter()
-            .any(|flight| flight.may_land() && is_own(flight) && !is_label(flight));
+            .any(|pending| pending.may_land() && is_own(pending) && !is_label(pending));
         let own = self
             .seats
             .overdue
@@ -225,7 +226,7 @@ impl World {
     /// Adopts the device's current state. Any of it may have regressed.
     pub(super) fn landed_with_seats(&mut self, first: u64, count: u32) {
         for block in first..first + u64::from(count) {
-            self.rotted(self.device.area(block, 1));
+            self.corrupted(self.device.area(block, 1));
         }
         if let Some(&state) = self.check.super_block() {
             (self.check.server, self.check.silent_up_to) = (state.server, state.silent_up_to);
@@ -238,7 +239,7 @@ impl World {
         match *event {
             Event::Connected { server, .. } => {
                 let proc = &mut self.procs[id];
-                (proc.connected, proc.evicted) = (Some(server), proc.told_evicted);
+                (proc.connected, proc.evicted) = (Some(server), proc.knows_evicted);
                 proc.was_connected |= !proc.unmounting;
             }
             Event::ClientEvicted(rid) => _ = self.seats.lapsed.insert(rid),

@@ -1,4 +1,4 @@
-//! The service of every simulated mount. It adds numbers, and remembers its ballot at each action.
+//! The service of every simulated node. It adds numbers, and remembers its ballot at each action.
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::format::wire::{Command, Status};

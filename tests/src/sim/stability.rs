@@ -7,7 +7,7 @@ use ostrakon_core::format::ids::Ballot;
 use super::clock::Time;
 use super::dice::Dice;
 use super::machine::{Machine, Rules};
-use super::options::{Mischief, Options};
+use super::options::{FaultKind, Options};
 use super::trace::note;
 use super::world::{World, stall};
 
@@ -24,7 +24,7 @@ const MINUTE: Time = 60_000_000;
 
 /// The failure detection of one voter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Tuning {
+pub struct Detection {
     /// Replaces [`Options::silence_max_ms`].
     pub silence_max_ms: u64,
     /// Whether an elector may slow its heartbeat down.
@@ -40,7 +40,7 @@ pub(crate) struct Stability {
 
 impl Options {
     /// Gives the voters of some runs different settings. None is too short for the disk or the network.
-    pub(super) fn draw_tunings(&mut self, seed: u64) {
+    pub(super) fn draw_detections(&mut self, seed: u64) {
         let mut dice = Dice::new(seed ^ MIXED);
         if !dice.one_in(MIXED_ONE_IN) || self.rules == Rules::Of2019 {
             return;
@@ -52,7 +52,7 @@ impl Options {
             self.net.delay.1
         };
         let shortest_ms = SILENCE_MIN_MS + 16 * (latency + delay) / 1_000;
-        let tuning = |_| Tuning {
+        let detection = |_| Detection {
             silence_max_ms: match dice.one_in(4) {
                 true => self.silence_max_ms,
                 false => dice
@@ -61,11 +61,11 @@ impl Options {
             },
             slow_heartbeat: dice.one_in(2),
         };
-        self.tunings = (0..self.voters).map(tuning).collect();
+        self.detections = (0..self.voters).map(detection).collect();
     }
 
-    pub(super) fn tuning(&self, host: usize) -> Tuning {
-        self.tunings.get(host).copied().unwrap_or(Tuning {
+    pub(super) fn detection(&self, host: usize) -> Detection {
+        self.detections.get(host).copied().unwrap_or(Detection {
             silence_max_ms: self.silence_max_ms,
             slow_heartbeat: false,
         })
@@ -86,7 +86,7 @@ impl World {
         match &mut process.mount {
             Machine::Ours(mount) => mount.set_peer_signal(now, signal),
             Machine::Elector(elector) => {
-                elector.allow_slow_heartbeat(self.options.tuning(host).slow_heartbeat);
+                elector.allow_slow_heartbeat(self.options.detection(host).slow_heartbeat);
                 elector.set_peer_signal(now, signal);
             }
             Machine::Of2019(_) => {}
@@ -96,8 +96,8 @@ impl World {
     }
 
     /// Gives the voters with a tuning random signals, whatever their peers do.
-    pub fn scramble_signals(&mut self) {
-        for host in 0..self.options.tunings.len() {
+    pub fn randomize_signals(&mut self) {
+        for host in 0..self.options.detections.len() {
             match self.dice.below(8) {
                 0 => self.signal(host, PeerSignal::Down),
                 1 => self.signal(host, PeerSignal::Unknown),
@@ -109,7 +109,7 @@ impl World {
 
     /// From now on, no process fails and no disk stalls for longer than W. The network and the signals
     /// may do anything. The run fails at any fence, and at too many elections.
-    pub fn demand_stability(&mut self) {
+    pub fn require_stability(&mut self) {
         self.stability = Some(Stability {
             since: self.now,
             elected: self.check.counts.elected,
@@ -140,15 +140,16 @@ impl World {
         }
     }
 
-    /// Tells every voter of a calm world that its peer is down. Worlds with lasting faults are left out.
+    /// Tells every voter of a stable cluster that its peer is down. Worlds with persistent faults are left
+    /// out.
     pub(super) fn expect_false_alarms_to_pass(&mut self) {
         let options = &self.options;
-        let has_bad_block = options.chaos.weights[Mischief::RefuseWrites as usize] > 0;
-        let is_sound = options.weak.is_none() && options.parted.is_empty() && !has_bad_block;
-        if options.tunings.is_empty() || !is_sound || self.wrong.is_some() {
+        let has_bad_block = options.chaos.weights[FaultKind::RefuseWrites as usize] > 0;
+        let is_sound = options.degraded.is_none() && options.partitioned.is_empty() && !has_bad_block;
+        if options.detections.is_empty() || !is_sound || self.failure.is_some() {
             return;
         }
-        self.demand_stability();
+        self.require_stability();
         for (signal, time) in [(PeerSignal::Alive, 500_000), (PeerSignal::Down, 1_500_000)] {
             (0..self.options.voters).for_each(|host| self.signal(host, signal));
             self.run_until(self.now + time);

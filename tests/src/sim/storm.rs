@@ -13,8 +13,8 @@ use super::clock::Time;
 use super::dice::Dice;
 use super::options::{FenceKind, Options, Span};
 use super::scenario::voters;
-use super::trace::Listen;
-use super::world::{Happening, World};
+use super::trace::TraceMode;
+use super::world::{SimEvent, World};
 
 /// The longest time between two resets.
 const ROUND_TIME_MAX: Time = 8_000_000;
@@ -29,7 +29,7 @@ pub struct Storm {
 }
 
 /// The world of this seed. Odd seeds have electors.
-pub(super) fn world(seed: u64, listen: Listen) -> World {
+pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
     let mut dice: Dice = Dice::new(seed);
     let quorum: u64 = dice.between(1, 2);
     let spare: u64 = dice.between(quorum, 3);
@@ -47,17 +47,17 @@ pub(super) fn world(seed: u64, listen: Listen) -> World {
         options.for_electors();
         (options.silence_max_ms, options.one_buffer) = (600, dice.one_in(2));
     }
-    let mut world: World = World::new(options, dice, listen);
+    let mut world: World = World::new(options, dice, trace_mode);
     world.storm = Some(Storm::default());
     world
 }
 
 impl World {
-    /// Plays the storm of this world, and then requires a leader.
-    pub(super) fn play_storm(&mut self) {
-        (0..self.hosts.len()).for_each(|host| self.at(0, Happening::Start(host)));
+    /// Runs the storm of this world, and then requires a leader.
+    pub(super) fn run_storm(&mut self) {
+        (0..self.hosts.len()).for_each(|host| self.at(0, SimEvent::Start(host)));
         self.chaos = true;
-        let limit: usize = match self.is_of_electors() {
+        let limit: usize = match self.uses_electors() {
             true => Limits::ELECTOR.log_entries,
             false => LOG_ENTRIES_MAX,
         };
@@ -82,7 +82,7 @@ impl World {
             let time: Time = self.dice.scattered(200_000, ROUND_TIME_MAX);
             self.fail_takeover(false, time);
         }
-        self.calm();
+        self.heal_all();
         self.expect_convergence();
     }
 
@@ -104,7 +104,7 @@ impl World {
             winner: None,
         });
         let end: Time = self.now + time;
-        self.at(end, Happening::Nothing);
+        self.at(end, SimEvent::Nothing);
         let winner = |world: &Self| world.storm.and_then(|storm| storm.winner);
         while self.now < end && winner(self).is_none() && self.step() {}
         let victim: usize = winner(self).unwrap_or_else(|| self.dice.below(self.hosts.len() as u64) as usize);

@@ -2,11 +2,11 @@
 
 use super::clock::Time;
 
-/// Purpose of the trace.
+/// How much of the trace is produced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Listen {
+pub enum TraceMode {
     /// Nothing, for speed.
-    Nobody,
+    Off,
     /// The digest. Two runs with the same digest are the same.
     Digest,
     /// The digest, and output to stdout.
@@ -16,16 +16,16 @@ pub enum Listen {
 /// The trace of a run.
 #[derive(Clone, Debug)]
 pub struct Trace {
-    listen: Listen,
+    trace_mode: TraceMode,
     digest: u64,
     line: String,
 }
 
 impl Trace {
     /// An empty trace.
-    pub const fn new(listen: Listen) -> Self {
+    pub const fn new(trace_mode: TraceMode) -> Self {
         Self {
-            listen,
+            trace_mode,
             digest: 0xcbf2_9ce4_8422_2325,
             line: String::new(),
         }
@@ -33,7 +33,7 @@ impl Trace {
 
     /// Whether lines are needed at all.
     pub fn wanted(&self) -> bool {
-        self.listen != Listen::Nobody
+        self.trace_mode != TraceMode::Off
     }
 
     /// Adds a line with time, name and event.
@@ -53,7 +53,7 @@ impl Trace {
         for byte in self.line.bytes() {
             self.digest = (self.digest ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         }
-        if self.listen == Listen::Print {
+        if self.trace_mode == TraceMode::Print {
             println!("{}", self.line);
         }
     }

@@ -8,36 +8,36 @@ use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
 use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 use ostrakon_core::platform::event::Event;
 
-use super::atlas::Budget;
 use super::check::Check;
 use super::clock::{Time, Turn};
-use super::course::Course;
 use super::dice::Dice;
-use super::disk::{Device, DiskStep, Flight, Flights};
+use super::disk::{Device, DiskStep, PendingIo, PendingIos};
 use super::durable;
+use super::fault_model::Budget;
 use super::fence::FenceStep;
-use super::film::Film;
 use super::format;
 use super::half_dead::Case;
 use super::host::{Host, Proc, ProcId};
 use super::net::{Net, NetStep};
 use super::options::Options;
-use super::power_cut::Supply;
+use super::power_cut::PowerSupply;
+use super::recording::Recording;
 use super::seats::Seats;
 use super::stability::Stability;
-use super::store::{self, Users};
-use super::trace::{Listen, Trace, note};
+use super::stats::RunStats;
+use super::store::{self, Workload};
+use super::trace::{Trace, TraceMode, note};
 
 /// A future event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Happening {
+pub enum SimEvent {
     /// A timer of a process on a host.
     Wake(usize, ProcId),
-    /// An event of the disk.
+    /// A disk event.
     Disk(DiskStep),
-    /// An event of the network.
+    /// A network event.
     Net(NetStep),
-    /// An event of the fence service.
+    /// A fence service event.
     Fence(FenceStep),
     /// A random fault.
     Chaos,
@@ -46,12 +46,12 @@ pub enum Happening {
     /// A paused process runs again.
     Resume(ProcId),
     /// The impostor of a host goes away.
-    Unmask(usize),
+    RemoveImpostor(usize),
     /// A process that was told to leave must have ended.
-    TimeToHaveLeft(ProcId),
+    UnmountDeadline(ProcId),
     /// A process that was cut off from the disk is killed.
     Reap(ProcId),
-    /// Some mounts make requests to the store.
+    /// Some nodes make requests to the store.
     Work,
     /// A connection of this host has room again.
     Room(usize),
@@ -82,7 +82,7 @@ pub(crate) use stall;
 struct Queued {
     at: Time,
     order: u64,
-    what: Happening,
+    what: SimEvent,
 }
 
 impl Queued {
@@ -114,14 +114,14 @@ impl Ord for Queued {
 
 /// A failure of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Wrong {
+pub enum RunFailure {
     /// An invariant was violated.
     Safety(String),
     /// Something did not happen in time.
     NoProgress(String),
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for RunFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Safety(what) => write!(f, "safety violation: {what}"),
@@ -136,7 +136,7 @@ pub struct World {
     pub options: Options,
     /// Virtual time.
     pub now: Time,
-    /// All events of all mounts, with their time and process.
+    /// All events of all nodes, with their time and process.
     pub history: Vec<(Time, ProcId, Event)>,
     /// State of the checks.
     pub check: Check,
@@ -145,30 +145,30 @@ pub struct World {
     /// Every process that ever ran.
     pub procs: Vec<Proc>,
     /// Statistics of the run.
-    pub course: Course,
+    pub stats: RunStats,
     /// The first failure.
-    pub wrong: Option<Wrong>,
+    pub failure: Option<RunFailure>,
     pub(crate) dice: Dice,
     pub(crate) trace: Trace,
     pub(crate) volume: VolumeId,
     pub(crate) device: Device,
-    pub(crate) flights: Flights,
+    pub(crate) in_flight: PendingIos,
     pub(crate) net: Net,
     pub(crate) by_rid: BTreeMap<Rid, ProcId>,
     /// Processes that wait for a dead process of their own host, with its ballot.
-    pub(crate) outwaits: BTreeSet<(ProcId, Ballot)>,
-    /// Buffers for written blocks and sent messages. All mounts share them.
+    pub(crate) local_waits: BTreeSet<(ProcId, Ballot)>,
+    /// Buffers for written blocks and sent messages. All nodes share them.
     pub(crate) scratch: Vec<u8>,
     pub(crate) message: Vec<u8>,
     /// Events for a drawing, if one is wanted.
-    pub(crate) film: Option<Film>,
+    pub(crate) recording: Option<Recording>,
     /// When something last changed for all hosts.
     pub(crate) disturbed: Time,
     /// Whether random faults may happen.
     pub(crate) chaos: bool,
     /// Power supply of the device and all hosts.
-    pub(crate) supply: Supply,
-    pub(crate) users: Users,
+    pub(crate) supply: PowerSupply,
+    pub(crate) workload: Workload,
     pub(crate) calls: durable::Calls,
     pub(crate) seats: Seats,
     /// The fault of a run with a half-dead host.
@@ -191,7 +191,7 @@ const STEPS_MAX: u64 = 20_000_000;
 
 impl World {
     /// A newly formatted volume, and hosts without power.
-    pub fn new(options: Options, mut dice: Dice, listen: Listen) -> Self {
+    pub fn new(options: Options, mut dice: Dice, trace_mode: TraceMode) -> Self {
         let layout = options.store.map(|profile| match profile.grows {
             true => store::growth::growable_layout(options.has_seats()),
             false => store::layout(options.has_seats()),
@@ -219,22 +219,22 @@ impl World {
             net: Net::new(hosts.len()),
             hosts,
             procs: Vec::new(),
-            course: Course::default(),
-            wrong: None,
+            stats: RunStats::default(),
+            failure: None,
             dice,
-            trace: Trace::new(listen),
+            trace: Trace::new(trace_mode),
             volume: volume.super_block.volume,
             device: Device::new(volume.bytes, volume.super_block.geometry),
-            flights: Flights::default(),
+            in_flight: PendingIos::default(),
             by_rid: BTreeMap::new(),
-            outwaits: BTreeSet::new(),
+            local_waits: BTreeSet::new(),
             scratch: vec![0; options.transfer_blocks as usize * BLOCK_BYTES],
             message: vec![0; MESSAGE_BYTES_MAX],
-            film: None,
+            recording: None,
             disturbed: 0,
             chaos: false,
-            supply: Supply::default(),
-            users: Users::default(),
+            supply: PowerSupply::default(),
+            workload: Workload::default(),
             calls: durable::Calls::default(),
             seats: Seats::default(),
             case: None,
@@ -253,7 +253,7 @@ impl World {
     }
 
     /// Adds an event to the queue. If its time is over, it happens now.
-    pub(crate) fn at(&mut self, at: Time, what: Happening) {
+    pub(crate) fn at(&mut self, at: Time, what: SimEvent) {
         self.order += 1;
         let (order, at) = (self.order, at.max(self.now));
         let next = Reverse(Queued { at, order, what });
@@ -273,7 +273,7 @@ impl World {
     }
 
     /// Adds an event that happens this much later.
-    pub(crate) fn after(&mut self, after: Time, what: Happening) {
+    pub(crate) fn after(&mut self, after: Time, what: SimEvent) {
         self.at(self.now.saturating_add(after), what);
     }
 
@@ -284,7 +284,7 @@ impl World {
         }
     }
 
-    /// Polls every mount that has got input.
+    /// Polls every node that has got input.
     pub(crate) fn settle(&mut self) {
         while let Some(host) = self.dirty.pop() {
             self.pump(host);
@@ -295,7 +295,7 @@ impl World {
     }
 
     /// Removes all future events except those that `keep` accepts.
-    pub(crate) fn forget_plans(&mut self, keep: impl Fn(&Happening) -> bool) {
+    pub(crate) fn retain_events(&mut self, keep: impl Fn(&SimEvent) -> bool) {
         self.remove_spent();
         self.queue.retain(|Reverse(queued)| keep(&queued.what));
     }
@@ -309,7 +309,7 @@ impl World {
     /// Makes the next event happen. `false` if there is none, or if the run has failed.
     pub fn step(&mut self) -> bool {
         self.settle();
-        if self.wrong.is_some() {
+        if self.failure.is_some() {
             return false;
         }
         self.remove_spent();
@@ -326,32 +326,32 @@ impl World {
             stall!(self, "{STEPS_MAX} steps and no end");
         }
         match what {
-            Happening::Wake(host, proc) => self.wake(host, proc),
-            Happening::Disk(step) => self.disk_step(step),
-            Happening::Net(step) => self.net_step(step),
-            Happening::Fence(step) => self.fence_step(step),
-            Happening::Chaos => self.strike(),
-            Happening::Start(host) => {
+            SimEvent::Wake(host, proc) => self.wake(host, proc),
+            SimEvent::Disk(step) => self.disk_step(step),
+            SimEvent::Net(step) => self.net_step(step),
+            SimEvent::Fence(step) => self.fence_step(step),
+            SimEvent::Chaos => self.inject_random(),
+            SimEvent::Start(host) => {
                 self.start_if_free(host);
             }
-            Happening::Resume(proc) => self.resume_process(proc),
-            Happening::Unmask(host) => {
-                self.unmask(host);
+            SimEvent::Resume(proc) => self.resume_process(proc),
+            SimEvent::RemoveImpostor(host) => {
+                self.remove_impostor(host);
             }
-            Happening::TimeToHaveLeft(proc) => self.judge_leaving(proc),
-            Happening::Reap(proc) => self.crash_process(proc),
-            Happening::Work => self.work(),
-            Happening::Room(host) => self.touch(host),
-            Happening::Overdue(number) => self.land_overdue_write(number),
-            Happening::Nothing => {}
+            SimEvent::UnmountDeadline(proc) => self.check_unmount_time(proc),
+            SimEvent::Reap(proc) => self.crash_process(proc),
+            SimEvent::Work => self.work(),
+            SimEvent::Room(host) => self.touch(host),
+            SimEvent::Overdue(number) => self.land_overdue_write(number),
+            SimEvent::Nothing => {}
         }
         self.settle();
-        self.wrong.is_none()
+        self.failure.is_none()
     }
 
     /// Runs until `until`, or until the run fails.
     pub fn run_until(&mut self, until: Time) {
-        self.at(until, Happening::Nothing);
+        self.at(until, SimEvent::Nothing);
         while self.now < until && self.step() {}
     }
 
@@ -359,16 +359,16 @@ impl World {
     /// consequences.
     pub(crate) fn violate(&mut self, what: &str) {
         note!(self, "WRONG", "{what}");
-        if self.wrong.is_none() {
-            self.wrong = Some(Wrong::Safety(format!("{what} (at {} us)", self.now)));
+        if self.failure.is_none() {
+            self.failure = Some(RunFailure::Safety(format!("{what} (at {} us)", self.now)));
         }
     }
 
     /// Reports missing progress.
     pub(crate) fn stall(&mut self, what: &str) {
         note!(self, "WRONG", "{what}");
-        if self.wrong.is_none() {
-            self.wrong = Some(Wrong::NoProgress(format!("{what} (at {} us)", self.now)));
+        if self.failure.is_none() {
+            self.failure = Some(RunFailure::NoProgress(format!("{what} (at {} us)", self.now)));
         }
     }
 
@@ -391,7 +391,7 @@ impl World {
         }
         let may = self.budget.may_be_late();
         if may {
-            self.budget.be_late();
+            self.budget.count_late();
         }
         may
     }
@@ -413,7 +413,7 @@ impl World {
 
     /// Whether every write has landed or never will, so that no write is half done.
     pub fn is_disk_quiet(&self) -> bool {
-        !self.flights.iter().any(Flight::may_land)
+        !self.in_flight.iter().any(PendingIo::may_land)
     }
 
     /// Whether this process may act as leader now, and could do harm.
@@ -434,7 +434,7 @@ impl World {
         self.hosts[host].process.as_ref().map(|process| process.id)
     }
 
-    /// The ballot with which this host serves. The mount must report that it serves, must run, and must not
+    /// The ballot with which this host serves. The node must report that it serves, must run, and must not
     /// be cut off. The superblock must name it.
     pub fn serves(&self, host: usize) -> Option<Ballot> {
         let id = self.process_on(host)?;

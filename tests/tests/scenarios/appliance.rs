@@ -8,7 +8,7 @@ use ostrakon_tests::sim::appliance::{
     Appliance, Bytes, Call, CallId, Chassis, End, Record, WRITE_TIME, search,
 };
 use ostrakon_tests::sim::run::Outcome;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const SECRET: &[u8] = b"the old owner's password";
@@ -62,7 +62,7 @@ pub(crate) fn strike(chassis: &mut Chassis) {
 fn random_kit_runs_pass_and_cover_all_conditions() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=60 {
-        let outcome: Outcome = search::random_run(seed, Listen::Nobody);
+        let outcome: Outcome = search::random_run(seed, TraceMode::Off);
         assert_eq!(outcome.verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(outcome.conditions);
     }
@@ -73,8 +73,8 @@ fn random_kit_runs_pass_and_cover_all_conditions() {
 fn kit_runs_are_deterministic() {
     for seed in 1..=4 {
         assert_eq!(
-            search::random_run(seed, Listen::Nobody),
-            search::random_run(seed, Listen::Nobody)
+            search::random_run(seed, TraceMode::Off),
+            search::random_run(seed, TraceMode::Off)
         );
     }
 }

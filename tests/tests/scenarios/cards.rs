@@ -15,7 +15,7 @@ use ostrakon_tests::sim::appliance::{
     Appliance, BadRead, Call, CallId, Chassis, End, Frequency, card_search, search,
 };
 use ostrakon_tests::sim::run::Verdict;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 
 use crate::appliance::{SECOND, keys, pair, put};
 use crate::appliance_calls::state;
@@ -70,7 +70,7 @@ fn expect_data_after_rollback(rig: &mut Appliance) {
 fn random_card_lifecycles_pass_and_cover_all_conditions() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in (1..=12).map(|index| index * card_search::SEED_STEP) {
-        let (verdict, reached): (Verdict, BTreeSet<&str>) = card_search::random_run(seed, Listen::Nobody);
+        let (verdict, reached): (Verdict, BTreeSet<&str>) = card_search::random_run(seed, TraceMode::Off);
         assert_eq!(verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(reached);
     }

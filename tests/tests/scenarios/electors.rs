@@ -3,12 +3,12 @@
 use ostrakon_core::platform::event::{Fault, GaveUp};
 use ostrakon_core::{BlockNo, Eagerness, Elector, Event, Unmounted};
 use ostrakon_tests::sim::dice::Dice;
-use ostrakon_tests::sim::handicap::Handicap;
+use ostrakon_tests::sim::host_fault::HostFault;
 use ostrakon_tests::sim::machine::{Machine, Rules};
 use ostrakon_tests::sim::options::Span;
 use ostrakon_tests::sim::run::random_run_under;
 use ostrakon_tests::sim::runner::replay_line;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 use ostrakon_tests::sim::{Options, Scenario, World, voters};
 
 const DOORBELLS: [BlockNo; 2] = [BlockNo(128), BlockNo(129)];
@@ -36,12 +36,12 @@ fn elector(world: &mut World, host: usize) -> &mut Elector {
 /// Waits until one host leads and all others hear its heartbeat.
 fn settled(world: &mut World) -> usize {
     world.expect_connected_all();
-    world.expect_server()
+    world.expect_leader()
 }
 
 #[test]
 fn idle_pair_stays_within_documented_io_rate() {
-    electors(2).play(|world| {
+    electors(2).run(|world| {
         let leader = settled(world);
         world.run_for(5_000);
         let (elected, before) = (
@@ -66,7 +66,7 @@ fn takeover_completes_within_documented_time() {
         let scenario = electors(2)
             .seeds(12)
             .with(|options| options.transfer_blocks = blocks);
-        scenario.play(|world| {
+        scenario.run(|world| {
             let leader = settled(world);
             world.run_for(5_000 + world.procs[0].rid.value() % 200);
             world.power_off(leader);
@@ -79,10 +79,10 @@ fn takeover_completes_within_documented_time() {
 /// The simulated fence answers `Done`, so a write of the victim may land until W has passed.
 #[test]
 fn successor_waits_for_late_writes_before_starting_program() {
-    electors(2).play(|world| {
+    electors(2).run(|world| {
         let leader = settled(world);
         world.power_off(leader);
-        let successor = world.expect_another_server_than(leader);
+        let successor = world.expect_leader_other_than(leader);
         world.expect("a program", |world| world.hosts[successor].program.is_some());
         let waited = world.now - world.check.fenced_at;
         assert!(waited >= world.options.write_time_max_ms * 999, "{waited} us");
@@ -91,12 +91,12 @@ fn successor_waits_for_late_writes_before_starting_program() {
 
 #[test]
 fn leader_is_fenced_if_program_cleanup_fails() {
-    let scenario = electors(2).with(|options| options.program.remains_ppm = 1_000_000);
-    scenario.play(|world| {
+    let scenario = electors(2).with(|options| options.program.leftovers_ppm = 1_000_000);
+    scenario.run(|world| {
         let leader = settled(world);
         world.unmount(leader);
         assert_eq!(world.expect_left(leader), Unmounted::NotSteppedDown);
-        world.expect_another_server_than(leader);
+        world.expect_leader_other_than(leader);
         assert_eq!(world.check.counts.fences, 1);
     });
 }
@@ -105,14 +105,14 @@ fn leader_is_fenced_if_program_cleanup_fails() {
 #[test]
 fn clean_stop_after_disk_failure_waits_for_program_exit() {
     let scenario = electors(1).with(|options| options.program.stop = Span(2_500_000, 2_500_000));
-    scenario.play(|world| {
+    scenario.run(|world| {
         settled(world);
         world.lose_disk(0, false);
         // Three reads have failed by then.
         world.run_for(1_000);
-        world.find_disk(0);
+        world.restore_disk(0);
         let stopped = |event: &Event| matches!(event, Event::StoppedServing { clean: true, .. });
-        world.expect("the clean stop", |world| world.told(0, stopped) > 0);
+        world.expect("the clean stop", |world| world.count_events(0, stopped) > 0);
         assert!(world.hosts[0].program.is_none());
     });
 }
@@ -120,10 +120,10 @@ fn clean_stop_after_disk_failure_waits_for_program_exit() {
 #[test]
 fn frozen_leader_is_fenced_or_its_lease_is_waited_out() {
     for scenario in [electors(2), electors(2).lease(1_000), electors(3).quorum(2)] {
-        scenario.play(|world| {
+        scenario.run(|world| {
             let leader = settled(world);
             world.pause(leader);
-            let successor = world.expect_another_server_than(leader);
+            let successor = world.expect_leader_other_than(leader);
             world.resume(leader);
             world.run_for(20_000);
             assert_eq!(world.server(), Some(successor));
@@ -134,7 +134,7 @@ fn frozen_leader_is_fenced_or_its_lease_is_waited_out() {
 #[test]
 fn slow_program_stop_does_not_get_leader_fenced() {
     let scenario = electors(2).with(|options| options.program.stop = Span(1_500_000, 1_500_000));
-    scenario.play(|world| {
+    scenario.run(|world| {
         let leader = settled(world);
         world.unmount(leader);
         assert_eq!(world.expect_left(leader), Unmounted::Farewell);
@@ -146,7 +146,7 @@ fn slow_program_stop_does_not_get_leader_fenced() {
 #[test]
 fn shared_disk_stall_causes_no_failover() {
     let scenario = electors(2).with(|options| options.write_time_max_ms = 4_000);
-    scenario.play(|world| {
+    scenario.run(|world| {
         let leader = settled(world);
         let until = world.now + 3_000_000;
         world.hosts.iter_mut().for_each(|host| host.stalled_until = until);
@@ -158,14 +158,14 @@ fn shared_disk_stall_causes_no_failover() {
 #[test]
 fn one_bad_doorbell_neither_ends_leader_nor_prevents_takeover() {
     for bell in DOORBELLS {
-        electors(2).play(|world| {
+        electors(2).run(|world| {
             let leader = settled(world);
             world.refuse_writes(bell);
             world.run_for(10_000);
             assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
             let reports =
                 |event: &Event| matches!(event, Event::Fault(Fault::Disk { first, .. }) if *first == bell);
-            assert_eq!(world.told(leader, reports), 1);
+            assert_eq!(world.count_events(leader, reports), 1);
             world.power_off(leader);
             world.expect_within(2_000, "a successor", |world| world.server() == Some(1 - leader));
         });
@@ -175,8 +175,8 @@ fn one_bad_doorbell_neither_ends_leader_nor_prevents_takeover() {
 /// Each successor would be fenced for the same reason.
 #[test]
 fn leader_is_not_fenced_if_both_doorbells_are_bad() {
-    // Not played with power cuts, because no host could take over after one.
-    let mut world = World::new(electors(2).options, Dice::new(0), Listen::Nobody);
+    // Not run with power cuts, because no host could take over after one.
+    let mut world = World::new(electors(2).options, Dice::new(0), TraceMode::Off);
     (0..2).for_each(|host| _ = world.restart(host));
     let leader = settled(&mut world);
     DOORBELLS.into_iter().for_each(|bell| world.refuse_writes(bell));
@@ -189,18 +189,18 @@ fn leader_too_slow_for_its_lease_is_replaced() {
     let scenario = electors(2)
         .lease(1_000)
         .with(|options| options.transfer_blocks = 1);
-    scenario.seeds(2).play(|world| {
+    scenario.seeds(2).run(|world| {
         let leader = settled(world);
-        world.handicap(leader, Some(Handicap::SlowDisk));
+        world.set_fault(leader, Some(HostFault::SlowDisk));
         world.expect_within(60_000, "a successor", |world| world.server() == Some(1 - leader));
-        world.handicap(leader, None);
+        world.set_fault(leader, None);
     });
 }
 
 /// A reservation refuses writes, and permits reads. The leader watches only the first doorbell.
 #[test]
 fn leader_with_failing_heartbeats_checks_for_successor() {
-    electors(2).seeds(2).play(|world| {
+    electors(2).seeds(2).run(|world| {
         let leader = settled(world);
         world.run_for(5_000);
         let proc = world.newest_process_of(leader);
@@ -213,7 +213,7 @@ fn leader_with_failing_heartbeats_checks_for_successor() {
 
 #[test]
 fn frozen_follower_does_not_depose_leader() {
-    electors(2).play(|world| {
+    electors(2).run(|world| {
         let leader = settled(world);
         let elected = world.check.counts.elected;
         world.pause(1 - leader);
@@ -233,7 +233,7 @@ fn candidate_gives_up_when_the_heartbeat_returns() {
     electors(2)
         .disk_latency(8_000, 8_000)
         .with(|options| options.transfer_blocks = 1)
-        .play(|world| {
+        .run(|world| {
             let leader = settled(world);
             let elected = world.check.counts.elected;
             world.pause(leader);
@@ -249,7 +249,7 @@ fn candidate_gives_up_when_the_heartbeat_returns() {
                     }
                 )
             };
-            assert_eq!(world.told(1 - leader, reached), 1);
+            assert_eq!(world.count_events(1 - leader, reached), 1);
             assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
         });
 }
@@ -257,7 +257,7 @@ fn candidate_gives_up_when_the_heartbeat_returns() {
 /// Its successor would have to wait for the whole lease again.
 #[test]
 fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
-    electors(3).lease(5_000).seeds(2).play(|world| {
+    electors(3).lease(5_000).seeds(2).run(|world| {
         let leader = settled(world);
         world.power_off(leader);
         world.run_for(3_000);
@@ -267,7 +267,7 @@ fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
         world.run_for(400);
         world.resume(winner);
         assert_eq!(
-            (world.expect_server(), world.check.counts.elected),
+            (world.expect_leader(), world.check.counts.elected),
             (winner, elected)
         );
     });
@@ -275,7 +275,7 @@ fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
 
 #[test]
 fn resigning_leader_hands_over_to_willing_elector() {
-    electors(3).play(|world| {
+    electors(3).run(|world| {
         let leader = settled(world);
         let (unwilling, heir) = ((leader + 1) % 3, (leader + 2) % 3);
         elector(world, unwilling).set_eagerness(Eagerness::Unwilling);
@@ -299,10 +299,13 @@ fn electors_and_voters_reject_each_others_volumes() {
         ),
     ];
     for (scenario, fault) in worlds {
-        scenario.nobody_started().seeds(1).play(|world| {
+        scenario.no_autostart().seeds(1).run(|world| {
             world.restart(0);
             assert_eq!(world.expect_left(0), Unmounted::NeverMounted);
-            assert_eq!(world.told(0, |event| *event == Event::Fault(fault.clone())), 1);
+            assert_eq!(
+                world.count_events(0, |event| *event == Event::Fault(fault.clone())),
+                1
+            );
             assert_eq!(world.writes(), 0);
         });
     }
@@ -312,7 +315,7 @@ fn electors_and_voters_reject_each_others_volumes() {
 fn random_elector_runs_pass() {
     // In the first two, candidates rang a doorbell that was unwritable, and overtook one another.
     for seed in [1432, 2400].into_iter().chain(1..=200) {
-        let failure = random_run_under(Rules::Electors, seed, Listen::Nobody)
+        let failure = random_run_under(Rules::Electors, seed, TraceMode::Off)
             .verdict
             .failure();
         assert_eq!(failure, None, "{}", replay_line(Rules::Electors, None, seed));

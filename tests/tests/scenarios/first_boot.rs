@@ -394,7 +394,7 @@ fn commissioned_unit_formats_a_blank_disk_only_on_request() {
     }
 }
 
-/// A mount would mistake the missing bytes for corruption.
+/// A node would mistake the missing bytes for corruption.
 #[test]
 fn leader_retries_incomplete_reads_and_reports_no_corruption() {
     for is_async in [false, true] {

@@ -5,16 +5,16 @@ use ostrakon_tests::sim::half_dead::Case;
 use ostrakon_tests::sim::machine::{Machine, Rules};
 use ostrakon_tests::sim::run::{Verdict, random_run_under};
 use ostrakon_tests::sim::runner::replay_line;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 use ostrakon_tests::sim::{Scenario, World, voters};
 
 /// `cargo xtask sim --half-dead` runs each case many times.
 #[test]
 fn all_partial_failure_cases_pass() {
     for seed in 0..Case::all().len() as u64 {
-        let verdict = random_run_under(Rules::HalfDead, seed, Listen::Nobody).verdict;
+        let verdict = random_run_under(Rules::HalfDead, seed, TraceMode::Off).verdict;
         let replay = replay_line(Rules::HalfDead, None, seed);
-        assert_eq!(verdict, Verdict::Fine, "replay: {replay}");
+        assert_eq!(verdict, Verdict::Passed, "replay: {replay}");
     }
 }
 
@@ -33,11 +33,11 @@ fn pairs() -> [Scenario; 3] {
 fn settled(world: &mut World) -> (usize, usize) {
     world.expect_connected_all();
     world.run_for(2_000);
-    let leader = world.expect_server();
+    let leader = world.expect_leader();
     (leader, 1 - leader)
 }
 
-fn tell_reachable(world: &mut World, host: usize, reachable: bool) {
+fn report_reachable(world: &mut World, host: usize, reachable: bool) {
     let machine = &mut world.hosts[host];
     let now = machine.clock.local(world.now);
     if let Some(Machine::Ours(mount)) = machine.process.as_mut().map(|process| &mut process.mount) {
@@ -49,20 +49,20 @@ fn tell_reachable(world: &mut World, host: usize, reachable: bool) {
 fn leader_hands_over_only_once_standby_has_link() {
     for pair in pairs() {
         // The standby is not evicted meanwhile, and so need not mount again.
-        pair.with(|options| options.recovery_ms = 200_000).play(|world| {
+        pair.with(|options| options.recovery_ms = 200_000).run(|world| {
             let (leader, standby) = settled(world);
             let ballot = world.serves(leader);
             world.isolate(leader);
-            tell_reachable(world, standby, false);
-            tell_reachable(world, leader, false);
+            report_reachable(world, standby, false);
+            report_reachable(world, leader, false);
             // The standby's pause between two pre-votes grows to its limit.
             world.run_for(75_000);
             assert_eq!(world.serves(leader), ballot);
-            tell_reachable(world, standby, true);
+            report_reachable(world, standby, true);
             world.expect_within(2_000, "the hand-over", |world| world.server() == Some(standby));
             world.run_for(70_000);
             assert_eq!(
-                world.told_by_anybody(|event| matches!(event, Event::Serving { .. })),
+                world.count_all_events(|event| matches!(event, Event::Serving { .. })),
                 2
             );
             assert_eq!(world.check.counts.fences, 0);
@@ -73,14 +73,14 @@ fn leader_hands_over_only_once_standby_has_link() {
 #[test]
 fn restarted_successor_gets_second_handover() {
     let [pair, ..] = pairs();
-    pair.with(|options| options.recovery_ms = 200_000).play(|world| {
+    pair.with(|options| options.recovery_ms = 200_000).run(|world| {
         let (leader, standby) = settled(world);
         world.isolate(leader);
         world.run_for(10_000);
-        tell_reachable(world, leader, false);
+        report_reachable(world, leader, false);
         world.expect_within(2_500, "the hand-over", |world| world.server() == Some(standby));
         world.crash(standby);
-        world.expect_another_server_than(standby);
+        world.expect_leader_other_than(standby);
         world.restart(standby);
         // A leader that no voter has reached would yield after 5 s in any case.
         world.expect_within(4_500, "the second one", |world| world.server() == Some(standby));
@@ -90,7 +90,7 @@ fn restarted_successor_gets_second_handover() {
 #[test]
 fn isolated_leader_hands_over_to_evicted_standby() {
     let [pair, ..] = pairs();
-    pair.play(|world| {
+    pair.run(|world| {
         let (leader, standby) = settled(world);
         world.isolate(leader);
         world.expect_within(20_000, "the eviction", |world| {
@@ -98,7 +98,7 @@ fn isolated_leader_hands_over_to_evicted_standby() {
         });
         world.restart(standby);
         world.run_for(40_000);
-        tell_reachable(world, leader, false);
+        report_reachable(world, leader, false);
         world.expect_within(2_500, "the hand-over", |world| world.server() == Some(standby));
     });
 }
@@ -106,14 +106,14 @@ fn isolated_leader_hands_over_to_evicted_standby() {
 #[test]
 fn alternating_cable_pulls_hand_over_quickly() {
     for pair in pairs() {
-        pair.play(|world| {
+        pair.run(|world| {
             for _ in 0..5 {
                 let (leader, standby) = settled(world);
                 world.isolate(leader);
-                tell_reachable(world, leader, false);
+                report_reachable(world, leader, false);
                 world.expect_within(2_500, "the hand-over", |world| world.server() == Some(standby));
                 world.heal();
-                tell_reachable(world, leader, true);
+                report_reachable(world, leader, true);
             }
         });
     }
@@ -123,10 +123,10 @@ fn alternating_cable_pulls_hand_over_quickly() {
 fn host_without_a_link_takes_over_from_a_dead_leader() {
     let [fenced, _, seats] = pairs();
     for pair in [fenced, seats] {
-        pair.play(|world| {
+        pair.run(|world| {
             let (leader, standby) = settled(world);
             world.isolate(standby);
-            tell_reachable(world, standby, false);
+            report_reachable(world, standby, false);
             world.power_off(leader);
             world.expect_within(6_000, "the take-over", |world| world.server() == Some(standby));
         });
@@ -138,7 +138,7 @@ fn leader_stall_does_not_slow_later_failover() {
     let [fenced, _, seats] = pairs();
     for (pair, usual_ms) in [(fenced, 2_500), (seats, 1_500)] {
         pair.with(|options| options.write_time_max_ms = 4_000)
-            .play(|world| {
+            .run(|world| {
                 let (leader, standby) = settled(world);
                 // The standby rings, and the leader's disk stalls while it answers.
                 world.cut_link(leader, standby);
@@ -147,7 +147,7 @@ fn leader_stall_does_not_slow_later_failover() {
                 world.run_for(3_200);
                 world.heal();
                 world.run_for(20_000);
-                let leader = world.expect_server();
+                let leader = world.expect_leader();
                 world.power_off(leader);
                 world.expect_within(usual_ms, "the fail-over", |world| {
                     world.server() == Some(1 - leader)

@@ -3,20 +3,20 @@
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_tests::sim::handicap::Handicap;
+use ostrakon_tests::sim::host_fault::HostFault;
 use ostrakon_tests::sim::options::Options;
 use ostrakon_tests::sim::{World, voters};
 
-/// Whether a server evicted the newest process of this host.
+/// Whether a leader evicted the newest process of this host.
 fn was_evicted(world: &World, host: usize) -> bool {
     let rid: Rid = world.procs[world.newest_process_of(host)].rid;
-    world.told_by_anybody(|event| *event == Event::ClientEvicted(rid)) > 0
+    world.count_all_events(|event| *event == Event::ClientEvicted(rid)) > 0
 }
 
 #[test]
 fn rebooted_host_rejoins_full_client_table() {
-    voters(3).with(|options| options.clients_max = 3).play(|world| {
-        let server = world.expect_server();
+    voters(3).with(|options| options.clients_max = 3).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let follower = world.other_voters(server)[0];
         world.power_off(follower);
@@ -32,15 +32,15 @@ fn crash_looping_voter_rejoins_small_client_table() {
     voters(3)
         .with(|options| options.clients_max = 6)
         .seeds(4)
-        .play(|world| {
-            let server = world.expect_server();
+        .run(|world| {
+            let server = world.expect_leader();
             world.expect_connected_all();
             let follower = world.other_voters(server)[0];
             for _ in 0..8 {
                 world.crash(follower);
                 world.run_for(100);
                 world.restart(follower);
-                // The server frees the slots of earlier mounts when these were silent for two minutes.
+                // The leader frees the slots of earlier nodes when these were silent for two minutes.
                 world.expect_within(150_000, "the follower is back", |world| {
                     world.is_connected(follower)
                 });
@@ -54,8 +54,8 @@ fn leader_evicts_nobody_after_disk_stall() {
         (options.write_time_max_ms, options.silence_max_ms) = (30_000, 1_000);
         options.recovery_ms = 4_000;
     };
-    voters(2).clients(2).lease(5_000).with(stalled).play(|world| {
-        let server = world.expect_server();
+    voters(2).clients(2).lease(5_000).with(stalled).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.stall_disk(server, 20_000_000);
         world.run_for(20_000);
@@ -69,8 +69,8 @@ fn leader_evicts_nobody_after_disk_stall() {
 
 #[test]
 fn two_voters_unmount_as_third_loses_power() {
-    voters(3).seeds(40).play(|world| {
-        let server = world.expect_server();
+    voters(3).seeds(40).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let [first, second] = world.other_voters(server)[..] else {
             panic!("three voters");
@@ -86,13 +86,13 @@ fn two_voters_unmount_as_third_loses_power() {
 
 /// The other two hosts are a quorum, and clients can reach at least one of them. So a voter in this
 /// state must not harm them.
-fn one_host_suffers(what: Handicap, unreachable: Option<usize>) {
+fn run_with_faulty_host(what: HostFault, unreachable: Option<usize>) {
     for host in 0..3 {
-        let scenario = voters(3).clients(1).seeds(6).nobody_started().with(|options| {
+        let scenario = voters(3).clients(1).seeds(6).no_autostart().with(|options| {
             options.unreachable = unreachable.map(|next| (host + next) % 3);
         });
-        scenario.play(|world| {
-            world.handicap(host, Some(what));
+        scenario.run(|world| {
+            world.set_fault(host, Some(what));
             for host in 0..4 {
                 world.restart(host);
             }
@@ -105,12 +105,12 @@ fn one_host_suffers(what: Handicap, unreachable: Option<usize>) {
 
 #[test]
 fn read_only_voter_does_not_disrupt_others() {
-    one_host_suffers(Handicap::ReadOnly, None);
+    run_with_faulty_host(HostFault::ReadOnly, None);
 }
 
 #[test]
 fn slow_voter_and_bad_address_do_not_disrupt_others() {
-    one_host_suffers(Handicap::SlowDisk, Some(1));
+    run_with_faulty_host(HostFault::SlowDisk, Some(1));
 }
 
 #[test]
@@ -119,11 +119,11 @@ fn short_recovery_time_evicts_no_live_client() {
         voters(3)
             .clients(4)
             .with(|options| options.recovery_ms = recovery_ms)
-            .play(|world| {
-                let first = world.expect_server();
+            .run(|world| {
+                let first = world.expect_leader();
                 world.expect_connected_all();
                 world.power_off(first);
-                world.expect_another_server_than(first);
+                world.expect_leader_other_than(first);
                 world.expect_connected_all();
                 world.run_for(5_000);
                 for host in (0..7).filter(|&host| host != first) {
@@ -136,9 +136,9 @@ fn short_recovery_time_evicts_no_live_client() {
 #[test]
 fn read_only_voter_does_not_block_unmount() {
     for quorum in [1, 2] {
-        voters(3).quorum(quorum).seeds(6).nobody_started().play(|world| {
-            world.handicap(0, Some(Handicap::ReadOnly));
-            // It asks for votes, alone and in vain.
+        voters(3).quorum(quorum).seeds(6).no_autostart().run(|world| {
+            world.set_fault(0, Some(HostFault::ReadOnly));
+            // It requests votes, and gets none.
             world.restart(0);
             world.run_for(5_000);
             world.restart(1);
@@ -148,7 +148,9 @@ fn read_only_voter_does_not_block_unmount() {
             for host in 0..3 {
                 world.unmount(host);
             }
-            world.expect_within(20_000, "the end of all mounts", |world| world.living().is_empty());
+            world.expect_within(20_000, "the end of all mounts", |world| {
+                world.live_hosts().is_empty()
+            });
         });
     }
 }
@@ -156,8 +158,8 @@ fn read_only_voter_does_not_block_unmount() {
 #[test]
 fn one_unwritable_superblock_copy_causes_no_outage() {
     for copy in SUPER_COPIES {
-        voters(3).quorum(2).seeds(6).play(|world| {
-            let first = world.expect_server();
+        voters(3).quorum(2).seeds(6).run(|world| {
+            let first = world.expect_leader();
             world.expect_connected_all();
             world.refuse_writes(copy);
             world.crash(first);
@@ -175,8 +177,8 @@ fn all_hosts_rejoin_full_client_table_after_power_cut() {
     voters(3)
         .clients(2)
         .with(|options| options.clients_max = 5)
-        .play(|world| {
-            world.expect_server();
+        .run(|world| {
+            world.expect_leader();
             world.expect_connected_all();
             for host in 0..5 {
                 world.power_off(host);
@@ -190,25 +192,25 @@ fn all_hosts_rejoin_full_client_table_after_power_cut() {
         });
 }
 
-/// A stop takes W if one copy of the superblock is unwritable. That is longer than the first pauses of a
+/// A stop takes W if one superblock copy is unwritable. That is longer than the first pauses of a
 /// voter that cannot serve.
 #[test]
 fn slow_stopping_unfit_voters_do_not_starve_others() {
     voters(5)
         .with(|options| options.write_time_max_ms = 4_000)
         .seeds(4)
-        .play(|world| {
-            let server = world.expect_server();
+        .run(|world| {
+            let server = world.expect_leader();
             world.expect_connected_all();
             let mut others = world.other_voters(server);
             others.sort_by_key(|&host| world.procs[world.newest_process_of(host)].rid);
             for &first_to_stand in &others[1..] {
-                world.handicap(first_to_stand, Some(Handicap::PortTaken));
+                world.set_fault(first_to_stand, Some(HostFault::PortTaken));
             }
             world.refuse_writes(SUPER_COPIES[0]);
             world.power_off(server);
             let before = world.check.counts.elected;
-            assert_eq!(world.expect_server(), others[0]);
+            assert_eq!(world.expect_leader(), others[0]);
             let elections = world.check.counts.elected - before;
             assert!(elections <= 6, "{elections} elections");
         });
@@ -218,13 +220,13 @@ fn slow_stopping_unfit_voters_do_not_starve_others() {
 /// next block, and never requests votes itself.
 #[test]
 fn lone_candidate_sees_vote_of_vote_only_node() {
-    voters(3).nobody_started().seeds(4).play(|world| {
-        world.handicap(0, Some(Handicap::SmallMemory));
+    voters(3).no_autostart().seeds(4).run(|world| {
+        world.set_fault(0, Some(HostFault::SmallMemory));
         world.restart(0);
         world.restart(1);
         // Voter 0 learns that it cannot serve when it has won once.
-        while world.told(0, |event| matches!(event, Event::Elected(_))) == 0 {
-            world.expect_server();
+        while world.count_events(0, |event| matches!(event, Event::Elected(_))) == 0 {
+            world.expect_leader();
             world.expect_connected_all();
             world.crash(1);
             world.restart(1);

@@ -3,12 +3,12 @@
 //! take the impostor for a server.
 
 use ostrakon_core::platform::event::{Event, Fault};
-use ostrakon_tests::sim::handicap::Handicap;
-use ostrakon_tests::sim::net::Guise;
+use ostrakon_tests::sim::host_fault::HostFault;
+use ostrakon_tests::sim::net::ImpostorKind;
 use ostrakon_tests::sim::{World, voters};
 
-/// Whether a mount reports a server that has not proven that it knows the key.
-fn doubts(event: &Event) -> bool {
+/// Whether a node reports a server that has not proven that it knows the key.
+fn reports_impostor(event: &Event) -> bool {
     matches!(event, Event::Fault(Fault::Unproven(_)))
 }
 
@@ -18,21 +18,24 @@ fn fences(world: &World) -> u64 {
 
 /// A new client dials an impostor at the server's address. It must not be mounted before it reaches
 /// the real server.
-fn a_client_is_not_led_astray(guise: Guise) {
-    voters(3).clients(2).seeds(6).play(|world| {
-        let server = world.expect_server();
+fn client_rejects_impostor(behavior: ImpostorKind) {
+    voters(3).clients(2).seeds(6).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let (ballot, client) = (world.serves(server), 3);
-        world.impersonate(server, guise);
+        world.impersonate(server, behavior);
         world.crash(client);
         world.restart(client);
         world.run_for(20_000);
         assert!(!world.is_connected(client), "nobody has shown it the key");
-        assert!(world.is_connected(4), "a connection that stood is not touched");
-        if guise != Guise::Mute {
-            assert!(world.told(client, doubts) > 0, "and it says what is wrong");
+        assert!(world.is_connected(4), "an established connection is unaffected");
+        if behavior != ImpostorKind::Mute {
+            assert!(
+                world.count_events(client, reports_impostor) > 0,
+                "and it says what is wrong"
+            );
         }
-        world.unmask(server);
+        world.remove_impostor(server);
         world.expect_connected(client);
         assert_eq!(world.serves(server), ballot, "nobody took over because of that");
         assert_eq!(fences(world), 0);
@@ -41,35 +44,35 @@ fn a_client_is_not_led_astray(guise: Guise) {
 
 #[test]
 fn client_ignores_impostor_sending_garbage() {
-    a_client_is_not_led_astray(Guise::Babbler);
+    client_rejects_impostor(ImpostorKind::Garbage);
 }
 
 #[test]
 fn client_ignores_impostor_replaying_greeting() {
-    a_client_is_not_led_astray(Guise::Parrot);
+    client_rejects_impostor(ImpostorKind::Replay);
 }
 
 #[test]
 fn client_ignores_silent_impostor() {
-    a_client_is_not_led_astray(Guise::Mute);
+    client_rejects_impostor(ImpostorKind::Mute);
 }
 
 #[test]
 fn client_ignores_impostor_closing_mid_handshake() {
-    a_client_is_not_led_astray(Guise::Quitter);
+    client_rejects_impostor(ImpostorKind::Disconnect);
 }
 
 /// The server dies, and an impostor takes its address. The voters that dial it must still elect
 /// another server.
 #[test]
 fn impostor_at_dead_leaders_address_does_not_block_election() {
-    for guise in Guise::ALL {
-        voters(3).clients(1).seeds(3).play(|world| {
-            let first = world.expect_server();
+    for behavior in ImpostorKind::ALL {
+        voters(3).clients(1).seeds(3).run(|world| {
+            let first = world.expect_leader();
             world.expect_connected_all();
             world.power_off(first);
-            world.impersonate(first, guise);
-            world.expect_another_server_than(first);
+            world.impersonate(first, behavior);
+            world.expect_leader_other_than(first);
             world.expect_connected_all();
         });
     }
@@ -79,18 +82,18 @@ fn impostor_at_dead_leaders_address_does_not_block_election() {
 /// server has its address.
 #[test]
 fn new_voter_does_not_lead_while_impostor_holds_leader_address() {
-    voters(2).quorum(1).seeds(3).play(|world| {
-        let first = world.expect_server();
+    voters(2).quorum(1).seeds(3).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         let second = 1 - first;
         world.power_off(second);
         world.power_off(first);
-        world.impersonate(first, Guise::Parrot);
+        world.impersonate(first, ImpostorKind::Replay);
         world.restart(second);
         world.run_for(20_000);
-        assert!(world.server().is_none() && world.told(second, doubts) > 0);
-        world.unmask(first);
-        world.expect_another_server_than(first);
+        assert!(world.server().is_none() && world.count_events(second, reports_impostor) > 0);
+        world.remove_impostor(first);
+        world.expect_leader_other_than(first);
     });
 }
 
@@ -98,15 +101,15 @@ fn new_voter_does_not_lead_while_impostor_holds_leader_address() {
 /// counts as a server that nobody can reach.
 #[test]
 fn leader_hidden_by_impostor_is_replaced() {
-    for guise in Guise::ALL {
-        voters(3).clients(1).seeds(3).play(|world| {
-            let first = world.expect_server();
+    for behavior in ImpostorKind::ALL {
+        voters(3).clients(1).seeds(3).run(|world| {
+            let first = world.expect_leader();
             world.expect_connected_all();
-            world.impersonate(first, guise);
+            world.impersonate(first, behavior);
             world.reset_connections_of(first);
-            world.expect_another_server_than(first);
+            world.expect_leader_other_than(first);
             world.expect_connected_all();
-            world.unmask(first);
+            world.remove_impostor(first);
             world.run_for(10_000);
             world.expect_connected_all();
         });
@@ -118,15 +121,15 @@ fn leader_hidden_by_impostor_is_replaced() {
 #[test]
 fn forged_connection_refusals_cause_no_fence() {
     for (count, quorum) in [(2, 1), (3, 2), (5, 3)] {
-        voters(count).quorum(quorum).clients(1).seeds(6).play(|world| {
-            let server = world.expect_server();
+        voters(count).quorum(quorum).clients(1).seeds(6).run(|world| {
+            let server = world.expect_leader();
             world.expect_connected_all();
             // When idle, the leader polls the doorbell at its lowest rate.
             world.run_for(5_000);
-            world.impersonate(server, Guise::Refuser);
+            world.impersonate(server, ImpostorKind::Refuse);
             world.run_for(20_000);
             assert_eq!(fences(world), 0, "a healthy host was fenced");
-            world.unmask(server);
+            world.remove_impostor(server);
             world.expect_connected_all();
         });
     }
@@ -136,20 +139,20 @@ fn forged_connection_refusals_cause_no_fence() {
 /// leader in office.
 #[test]
 fn fake_voters_cannot_keep_isolated_leader_elected() {
-    voters(6).quorum(2).seeds(4).play(|world| {
-        let server = world.expect_server();
+    voters(6).quorum(2).seeds(4).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let others = world.other_voters(server);
         let (voters, pretenders) = others.split_at(2);
         for &pretender in pretenders {
             world.crash(pretender);
-            world.handicap(pretender, Some(Handicap::ReadOnly));
+            world.set_fault(pretender, Some(HostFault::ReadOnly));
             world.restart(pretender);
         }
         world.expect_connected_all();
         voters.iter().for_each(|&voter| {
             world.cut_link(server, voter);
         });
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
     });
 }

@@ -2,14 +2,14 @@
 
 use ostrakon_core::format::SUPER_COPIES;
 use ostrakon_core::platform::event::{Event, Unmounted};
-use ostrakon_tests::sim::disk::{Area, Plot};
+use ostrakon_tests::sim::disk::{Area, WriteFault};
 use ostrakon_tests::sim::options::Options;
 use ostrakon_tests::sim::{World, voters};
 
-/// The server and another voter lose their power, and then the third voter is told to leave.
+/// The leader and another voter lose their power, and then the third voter is told to leave.
 /// Returns them in this order.
 fn leaving_alone(world: &mut World) -> [usize; 3] {
-    let server = world.expect_server();
+    let server = world.expect_leader();
     world.expect_connected_all();
     let others = world.other_voters(server);
     let (back, leaving) = (others[0], others[1]);
@@ -21,19 +21,19 @@ fn leaving_alone(world: &mut World) -> [usize; 3] {
 
 #[test]
 fn unmount_without_quorum_resumes_when_voter_returns() {
-    voters(3).quorum(2).play(|world| {
+    voters(3).quorum(2).run(|world| {
         let [_, back, leaving] = leaving_alone(world);
         world.run_for(20_000);
         assert!(
             world.process_on(leaving).is_some(),
-            "it waits: its farewell has not been heard"
+            "it waits: its leave request is unacknowledged"
         );
         let waits = |event: &Event| matches!(event, Event::WaitingForQuorum { needed: 2, .. });
-        assert!(world.told(leaving, waits) > 0, "and says so");
+        assert!(world.count_events(leaving, waits) > 0, "and says so");
         world.restart(back);
-        world.expect_server();
+        world.expect_leader();
         world.expect_connected(back);
-        // There is a server again, but the voter that came back could not elect the next one alone.
+        // There is a leader again, but the voter that came back could not elect the next one alone.
         world.run_for(5_000);
         assert!(world.process_on(leaving).is_some(), "its farewell is held");
         world.unmount(back);
@@ -44,25 +44,30 @@ fn unmount_without_quorum_resumes_when_voter_returns() {
 
 #[test]
 fn timed_out_unmount_leaves_record_for_next_server() {
-    let hurried = |options: &mut ostrakon_tests::sim::Options| options.unmount_time_max_ms = Some(5_000);
-    voters(3).quorum(2).clients(1).with(hurried).play(|world| {
-        let [server, back, leaving] = leaving_alone(world);
-        world.run_for(4_900);
-        assert!(world.process_on(leaving).is_some(), "it waits for so long");
-        // Every `expect_left` checks how long the rest may take.
-        let rid = world.procs[world.newest_process_of(leaving)].rid;
-        assert_eq!(world.expect_left(leaving), Unmounted::LeftRecord);
-        assert!(world.check.record(rid).is_some());
-        world.restart(server);
-        world.restart(back);
-        world.expect_connected(3);
-        world.expect("the end of a record", |world| world.check.record(rid).is_none());
-    });
+    let short_unmount_timeout =
+        |options: &mut ostrakon_tests::sim::Options| options.unmount_time_max_ms = Some(5_000);
+    voters(3)
+        .quorum(2)
+        .clients(1)
+        .with(short_unmount_timeout)
+        .run(|world| {
+            let [server, back, leaving] = leaving_alone(world);
+            world.run_for(4_900);
+            assert!(world.process_on(leaving).is_some(), "it waits for so long");
+            // Every `expect_left` checks how long the rest may take.
+            let rid = world.procs[world.newest_process_of(leaving)].rid;
+            assert_eq!(world.expect_left(leaving), Unmounted::LeftRecord);
+            assert!(world.check.record(rid).is_some());
+            world.restart(server);
+            world.restart(back);
+            world.expect_connected(3);
+            world.expect("the end of a record", |world| world.check.record(rid).is_none());
+        });
 }
 
 #[test]
 fn wait_for_quorum_can_be_cancelled() {
-    voters(3).quorum(2).nobody_started().play(|world| {
+    voters(3).quorum(2).no_autostart().run(|world| {
         world.restart(0);
         world.run_for(3_000);
         world.unmount(0);
@@ -73,20 +78,20 @@ fn wait_for_quorum_can_be_cancelled() {
 
 #[test]
 fn forced_unmount_ends_immediately() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.force(server);
         world.expect_within(100, "the end of the mount", |world| {
             world.process_on(server).is_none()
         });
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
     });
 }
 
 #[test]
 fn last_voters_unmount_together_via_barrier() {
-    voters(3).quorum(2).clients(2).play(|world| {
+    voters(3).quorum(2).clients(2).run(|world| {
         world.expect_connected_all();
         let barrier = world.check.barrier;
         world.unmount_all();
@@ -106,9 +111,9 @@ fn last_voters_unmount_together_via_barrier() {
 
 #[test]
 fn volume_can_be_mounted_again_after_everybody_left() {
-    voters(3).quorum(2).clients(1).play(|world| {
+    voters(3).quorum(2).clients(1).run(|world| {
         for _ in 0..3 {
-            world.expect_server();
+            world.expect_leader();
             world.expect_connected_all();
             world.unmount_all();
             for host in 0..4 {
@@ -119,19 +124,19 @@ fn volume_can_be_mounted_again_after_everybody_left() {
     });
 }
 
-/// Two dead processes hold both slots of the table, so that the new server's own mount gets none. Then the
-/// only mount that has a slot leaves. The server stays, and must admit others.
+/// Two dead processes hold both slots of the table, so that the new leader's own node gets none. Then the
+/// only node that has a slot leaves. The leader stays, and must admit others.
 #[test]
 fn leader_without_client_slot_serves_after_last_client_leaves() {
     let full = |options: &mut Options| options.clients_max = 2;
-    voters(2).quorum(2).with(full).play(|world| {
-        world.expect_server();
+    voters(2).quorum(2).with(full).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
         for host in [0, 1] {
             world.crash(host);
             world.restart(host);
         }
-        let server = world.expect_server();
+        let server = world.expect_leader();
         let other = 1 - server;
         world.expect_connected(other);
         world.unmount(other);
@@ -150,8 +155,8 @@ fn expect_two_leave_within(ms: u64, fault: impl Fn(&mut World, usize) -> bool) {
         options.recovery_ms = 10_000;
         options.write_time_max_ms = 4_000;
     };
-    voters(3).with(defaults).play(|world| {
-        let server = world.expect_server();
+    voters(3).with(defaults).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.run_for(5_000);
         let dead = world.other_voters(server)[0];
@@ -159,7 +164,7 @@ fn expect_two_leave_within(ms: u64, fault: impl Fn(&mut World, usize) -> bool) {
         for host in (0..3).filter(|&host| host != dead) {
             world.unmount(host);
         }
-        world.expect_within(ms, "the end of all mounts", |world| world.living().is_empty());
+        world.expect_within(ms, "the end of all mounts", |world| world.live_hosts().is_empty());
     });
 }
 
@@ -172,17 +177,17 @@ fn unmount_does_not_wait_for_dead_voter() {
 
 #[test]
 fn leader_whose_clean_stop_stalls_between_two_copies_is_not_fenced() {
-    voters(3).seeds(3).play(|world| {
-        let leader = world.expect_server();
+    voters(3).seeds(3).run(|world| {
+        let leader = world.expect_leader();
         world.expect_connected_all();
-        world.hosts[leader].plot = Some(Plot {
+        world.hosts[leader].write_fault = Some(WriteFault {
             kind: |area| area == Area::Super(1),
             lands_after: Some(900_000),
             rest_later: None,
             fails: false,
         });
         world.unmount(leader);
-        world.expect_another_server_than(leader);
+        world.expect_leader_other_than(leader);
         assert_eq!(world.check.counts.fences, 0);
     });
 }

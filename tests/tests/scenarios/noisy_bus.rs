@@ -6,7 +6,7 @@ use ostrakon_core::{Duration, Instant};
 use ostrakon_tests::sim::appliance::noise::{Noise, ReadError};
 use ostrakon_tests::sim::appliance::{Appliance, Call, Chassis, glitch_search, search};
 use ostrakon_tests::sim::run::Verdict;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 
 use crate::appliance::{SECOND, put};
 
@@ -23,7 +23,7 @@ fn single_board(is_async: bool, write_time: Duration) -> Appliance {
 fn random_glitches_cause_no_switchover_and_cover_all_conditions() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=40 {
-        let (verdict, reached): (Verdict, BTreeSet<&str>) = glitch_search::random_run(seed, Listen::Nobody);
+        let (verdict, reached): (Verdict, BTreeSet<&str>) = glitch_search::random_run(seed, TraceMode::Off);
         assert_eq!(verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(reached);
     }

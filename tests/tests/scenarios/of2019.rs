@@ -2,8 +2,8 @@
 
 use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::run::{Verdict, random_run_under};
-use ostrakon_tests::sim::trace::Listen;
-use ostrakon_tests::sim::world::Wrong;
+use ostrakon_tests::sim::trace::TraceMode;
+use ostrakon_tests::sim::world::RunFailure;
 use ostrakon_tests::sim::{Scenario, voters};
 
 fn of_2019(scenario: Scenario) -> Scenario {
@@ -12,19 +12,19 @@ fn of_2019(scenario: Scenario) -> Scenario {
 
 #[test]
 fn legacy_rules_elect_without_faults() {
-    of_2019(voters(3).quorum(2).clients(2)).play(|world| {
-        world.expect_server();
+    of_2019(voters(3).quorum(2).clients(2)).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
     });
 }
 
 #[test]
 fn legacy_rules_reelect_after_crash() {
-    of_2019(voters(3).quorum(2)).play(|world| {
-        let first = world.expect_server();
+    of_2019(voters(3).quorum(2)).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.crash(first);
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
     });
 }
 
@@ -32,14 +32,14 @@ fn legacy_rules_reelect_after_crash() {
 fn legacy_rules_overlook_unfenced_leader() {
     // Votes may be lost when two voters write to one block. Both versions of the rules expect that.
     let lossy = of_2019(voters(3).quorum(2)).with(|options| options.disk.lost_ppm = 200_000);
-    let wrong = lossy.seeds(300).find(|world| {
-        let first = world.expect_server();
+    let failure = lossy.seeds(300).find(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.isolate(first);
         world.run_for(20_000);
     });
-    let Some(Wrong::Safety(what)) = &wrong else {
-        panic!("{wrong:?}");
+    let Some(RunFailure::Safety(what)) = &failure else {
+        panic!("{failure:?}");
     };
     assert!(what.contains("two unfenced servers"), "{what}");
 }
@@ -47,14 +47,14 @@ fn legacy_rules_overlook_unfenced_leader() {
 #[test]
 fn legacy_rules_never_elect_on_slow_disk() {
     let slow = of_2019(voters(3).quorum(2).disk_latency(38_000, 42_000));
-    let wrong = slow.seeds(1).find(|world| {
-        world.expect_server();
+    let failure = slow.seeds(1).find(|world| {
+        world.expect_leader();
     });
-    assert!(matches!(wrong, Some(Wrong::NoProgress(_))), "{wrong:?}");
+    assert!(matches!(failure, Some(RunFailure::NoProgress(_))), "{failure:?}");
 }
 
 #[test]
 fn random_runs_find_legacy_rule_violations() {
-    let mut verdicts = (0..100).map(|seed| random_run_under(Rules::Of2019, seed, Listen::Nobody).verdict);
-    assert!(verdicts.any(|verdict| verdict != Verdict::Fine));
+    let mut verdicts = (0..100).map(|seed| random_run_under(Rules::Of2019, seed, TraceMode::Off).verdict);
+    assert!(verdicts.any(|verdict| verdict != Verdict::Passed));
 }

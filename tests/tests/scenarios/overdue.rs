@@ -19,7 +19,7 @@ fn clusters() -> [Scenario; 2] {
 /// The leader and the client leave, and the other voter takes over. Returns the host of the old
 /// leader. Its clean stop and its successor's claim are returned as they stood in each copy.
 fn hand_over(world: &mut World) -> (usize, [Vec<u8>; 2], [Vec<u8>; 2]) {
-    let old = world.expect_server();
+    let old = world.expect_leader();
     world.expect_connected_all();
     world.unmount(CLIENT);
     world.expect_left(CLIENT);
@@ -39,7 +39,7 @@ fn hand_over(world: &mut World) -> (usize, [Vec<u8>; 2], [Vec<u8>; 2]) {
         [0, 1].map(|copy| world.super_copy(copy))
     };
     let (stop, claim) = (copies_when("the stop", true), copies_when("the claim", false));
-    world.expect_another_server_than(old);
+    world.expect_leader_other_than(old);
     world.expect_left(old);
     world.run_for(10_000);
     (old, stop, claim)
@@ -56,7 +56,7 @@ fn expect_to_find_the_leader(world: &mut World, host: usize, ms: u64) {
 #[test]
 fn voter_finds_leader_after_late_superblock_writes() {
     for cluster in clusters() {
-        cluster.play(|world| {
+        cluster.run(|world| {
             let (old, stop, claim) = hand_over(world);
             world.land_overdue(0, &stop[0]);
             world.land_overdue(1, &claim[1]);
@@ -68,7 +68,7 @@ fn voter_finds_leader_after_late_superblock_writes() {
 #[test]
 fn plain_client_finds_leader_after_late_superblock_writes() {
     for cluster in clusters() {
-        cluster.play(|world| {
+        cluster.run(|world| {
             let (_, stop, _) = hand_over(world);
             world.land_overdue(0, &stop[0]);
             world.land_overdue(1, &stop[1]);
@@ -80,13 +80,13 @@ fn plain_client_finds_leader_after_late_superblock_writes() {
 #[test]
 fn leader_rewrites_its_only_superblock_copy_after_rollback() {
     for cluster in clusters() {
-        cluster.play(|world| {
-            let old = world.expect_server();
+        cluster.run(|world| {
+            let old = world.expect_leader();
             world.expect_connected_all();
             let before = world.super_copy(0);
             world.refuse_writes(SUPER_COPIES[1]);
             world.crash(old);
-            world.expect_another_server_than(old);
+            world.expect_leader_other_than(old);
             world.run_for(10_000);
             world.land_overdue(0, &before);
             expect_to_find_the_leader(world, old, 10_000);
@@ -97,7 +97,7 @@ fn leader_rewrites_its_only_superblock_copy_after_rollback() {
 #[test]
 fn leader_does_not_rewrite_intact_superblock() {
     for cluster in clusters() {
-        cluster.play(|world| {
+        cluster.run(|world| {
             hand_over(world);
             let before = world.check.supers;
             world.run_for(2 * LOOK_INTERVAL.0 / 1_000);
@@ -109,28 +109,28 @@ fn leader_does_not_rewrite_intact_superblock() {
 /// The simulator checks each number. Either failed write could land long after W.
 #[test]
 fn failed_claim_does_not_reuse_sequence_numbers() {
-    voters(1).seeds(4).nobody_started().play(|world| {
+    voters(1).seeds(4).no_autostart().run(|world| {
         SUPER_COPIES
             .into_iter()
             .for_each(|copy| world.refuse_writes(copy));
         world.restart(0);
         world.expect("two failed writes", |world| {
-            world.told(0, |event| {
+            world.count_events(0, |event| {
                 matches!(event, Event::Fault(Fault::Disk { write: true, .. }))
             }) >= 2
         });
         SUPER_COPIES
             .into_iter()
             .for_each(|copy| world.accept_writes(copy));
-        world.expect_server();
+        world.expect_leader();
     });
 }
 
 #[test]
 fn single_writable_table_copy_delays_serving_after_fence() {
     for copy in 0..2 {
-        voters(3).fence(FenceKind::PowerOff).seeds(4).play(|world| {
-            let old = world.expect_server();
+        voters(3).fence(FenceKind::PowerOff).seeds(4).run(|world| {
+            let old = world.expect_leader();
             world.expect_connected_all();
             let geometry = world.check.super_block().expect("a volume").geometry;
             world.refuse_writes(BlockNo(
@@ -139,12 +139,12 @@ fn single_writable_table_copy_delays_serving_after_fence() {
             world.power_off(old);
             world.expect("a fence", |world| world.check.counts.fences > 0);
             let fenced_at = world.now;
-            world.expect_another_server_than(old);
+            world.expect_leader_other_than(old);
             assert!(world.now - fenced_at >= world.options.write_time_max_ms * 990);
             // A leader that gave up could not stop cleanly while its write hangs. Each successor
             // would fence the one before.
             assert_eq!(
-                world.told_by_anybody(|event| matches!(event, Event::StoppedServing { .. })),
+                world.count_all_events(|event| matches!(event, Event::StoppedServing { .. })),
                 0
             );
         });

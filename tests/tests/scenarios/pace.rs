@@ -24,13 +24,13 @@ fn failover(hosts: usize, latency: u64) -> u64 {
         .clients(1)
         .with(ideal)
         .seeds(21)
-        .play(|world| {
-            let first = world.expect_server();
+        .run(|world| {
+            let first = world.expect_leader();
             world.expect_connected_all();
             world.run_for(5_000);
             world.crash(first);
             let crashed = world.now;
-            world.expect_another_server_than(first);
+            world.expect_leader_other_than(first);
             world.expect_connected(hosts);
             times.borrow_mut().push(world.now - crashed);
         });

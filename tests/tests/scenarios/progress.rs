@@ -5,25 +5,25 @@ use ostrakon_core::bounds::LOG_ENTRIES_MAX;
 use ostrakon_core::platform::event::{Event, GaveUp, Silenced};
 use ostrakon_tests::sim::dice::Dice;
 use ostrakon_tests::sim::options::{FenceKind, Span};
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 use ostrakon_tests::sim::{World, voters};
 
 fn elections(world: &World) -> usize {
-    world.told_by_anybody(|event| matches!(event, Event::Elected(_)))
+    world.count_all_events(|event| matches!(event, Event::Elected(_)))
 }
 
 #[test]
 fn single_voter_elects_itself() {
-    voters(1).quorum(1).clients(3).play(|world| {
-        world.expect_server();
+    voters(1).quorum(1).clients(3).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
     });
 }
 
 #[test]
 fn sixteen_voters_elect_a_leader() {
-    voters(16).clients(4).seeds(3).play(|world| {
-        world.expect_server();
+    voters(16).clients(4).seeds(3).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
     });
 }
@@ -31,11 +31,11 @@ fn sixteen_voters_elect_a_leader() {
 #[test]
 fn hundred_clients_mount_and_come_back_after_a_failover() {
     let roomy = |options: &mut ostrakon_tests::sim::Options| options.clients_max = 160;
-    voters(3).clients(100).with(roomy).seeds(2).play(|world| {
-        let first = world.expect_server();
+    voters(3).clients(100).with(roomy).seeds(2).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.crash(first);
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
         world.expect_connected_all();
         world.run_for(world.options.recovery_ms + 2_000);
         assert!(
@@ -47,7 +47,7 @@ fn hundred_clients_mount_and_come_back_after_a_failover() {
 
 #[test]
 fn many_queued_clients_reconnect_in_time() {
-    a_crowd_comes_back(Span(1_000, 12_000), 1);
+    many_clients_reconnect(Span(1_000, 12_000), 1);
 }
 
 #[test]
@@ -55,22 +55,22 @@ fn many_high_latency_clients_reconnect_in_time() {
     // The longest round trip that the design supports. The time for a handshake must be long enough
     // for it.
     let one_way = ostrakon_core::bounds::ROUND_TRIP_MAX.0 / 2;
-    a_crowd_comes_back(Span(one_way / 2, one_way), 2);
+    many_clients_reconnect(Span(one_way / 2, one_way), 2);
 }
 
-/// Three hundred clients with this network delay lose their server. No mount may be evicted except
-/// that of the dead server.
-fn a_crowd_comes_back(delay: Span, seeds: u64) {
+/// Three hundred clients with this network delay lose their leader. No node may be evicted except
+/// that of the dead leader.
+fn many_clients_reconnect(delay: Span, seeds: u64) {
     let crowded = |options: &mut ostrakon_tests::sim::Options| {
         options.clients_max = 340;
         options.net.delay = delay;
         (options.silence_max_ms, options.recovery_ms) = (1_000, 4_000);
     };
-    voters(3).clients(300).with(crowded).seeds(seeds).play(|world| {
-        let first = world.expect_server();
+    voters(3).clients(300).with(crowded).seeds(seeds).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.crash(first);
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
         world.expect_connected_all();
         world.run_for(world.options.recovery_ms + 2_000);
         assert!(
@@ -83,7 +83,7 @@ fn a_crowd_comes_back(delay: Span, seeds: u64) {
 
 #[test]
 fn first_election_on_idle_disk_takes_less_than_two_seconds() {
-    voters(3).quorum(2).play(|world| {
+    voters(3).quorum(2).run(|world| {
         world.expect_within(2_000, "the first server", |world| world.server().is_some());
     });
 }
@@ -93,8 +93,8 @@ fn failover_takes_well_under_a_second() {
     let instant = |options: &mut ostrakon_tests::sim::Options| {
         options.fence.delay = ostrakon_tests::sim::options::Span(0, 100);
     };
-    voters(3).quorum(2).clients(1).with(instant).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).clients(1).with(instant).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.crash(first);
         world.expect_within(1_000, "the client of a survivor is served", |world| {
@@ -105,12 +105,12 @@ fn failover_takes_well_under_a_second() {
 
 #[test]
 fn idle_voters_only_probe_disk_and_clients_do_no_io() {
-    voters(3).quorum(2).clients(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.run_for(10_000);
         let others: Vec<usize> = world
-            .living()
+            .live_hosts()
             .into_iter()
             .filter(|&host| host != server)
             .collect();
@@ -119,7 +119,7 @@ fn idle_voters_only_probe_disk_and_clients_do_no_io() {
         world.run_for(60_000);
         let after: Vec<u64> = others.iter().map(|&host| world.requests_of(host)).collect();
         for ((&host, before), after) in others.iter().zip(before).zip(after) {
-            // A voter reads both copies of the superblock every 5 s.
+            // A voter reads both superblock copies every 5 s.
             let expected = if world.hosts[host].voter { 22..=26 } else { 0..=0 };
             assert!(expected.contains(&(after - before)), "{before} and {after}");
         }
@@ -130,8 +130,8 @@ fn idle_voters_only_probe_disk_and_clients_do_no_io() {
 
 #[test]
 fn isolated_voter_neither_deposes_leader_nor_raises_term() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let term = world.check.server.expect("somebody serves").term;
         let severed = world.other_voters(server)[0];
@@ -157,8 +157,8 @@ fn isolated_voter_neither_deposes_leader_nor_raises_term() {
 fn two_hosts_with_a_severed_link_keep_their_leader() {
     // Two controllers with quorum 1 are the most common appliance. They must not fence each other
     // in turn.
-    voters(2).quorum(1).play(|world| {
-        let server = world.expect_server();
+    voters(2).quorum(1).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let fences = world.check.counts.fences;
         world.cut_link(0, 1);
@@ -168,7 +168,7 @@ fn two_hosts_with_a_severed_link_keep_their_leader() {
             Some(server),
             "the leader answers the doorbell and stays"
         );
-        assert_eq!(world.check.counts.fences, fences, "nobody was shot");
+        assert_eq!(world.check.counts.fences, fences, "no host was fenced");
         world.heal();
         world.expect_connected_all();
         assert_eq!(world.server(), Some(server));
@@ -177,21 +177,21 @@ fn two_hosts_with_a_severed_link_keep_their_leader() {
 
 #[test]
 fn leader_isolated_from_majority_is_replaced() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.isolate(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
     });
 }
 
 #[test]
 fn survivor_of_pair_with_quorum_one_takes_over() {
-    voters(2).quorum(1).play(|world| {
-        let server = world.expect_server();
+    voters(2).quorum(1).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.power_off(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
         world.restart(server);
         world.expect_connected_all();
     });
@@ -199,8 +199,8 @@ fn survivor_of_pair_with_quorum_one_takes_over() {
 
 #[test]
 fn clean_stop_fails_over_quickly_without_fence() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let fences = world.check.counts.fences;
         world.unmount(server);
@@ -219,13 +219,10 @@ fn candidate_that_gave_up_is_not_fenced() {
         .quorum(1)
         .with(|options| options.start_within_ms = 1)
         .seeds(40)
-        .play(|world| {
-            world.expect_server();
+        .run(|world| {
+            world.expect_leader();
             world.expect_connected_all();
-            assert_eq!(
-                world.check.counts.healthy_fenced, 0,
-                "nobody who was well was fenced"
-            );
+            assert_eq!(world.check.counts.healthy_fenced, 0, "no healthy host was fenced");
         });
 }
 
@@ -254,8 +251,8 @@ fn fence_that_was_confirmed_is_not_repeated() {
             options.fence_time_max_ms = 2_250;
         })
         .seeds(4)
-        .play(|world| {
-            let first = world.expect_server();
+        .run(|world| {
+            let first = world.expect_leader();
             world.expect_connected_all();
             world.options.fence.refuse_ppm = 1_000_000;
             world.crash(first);
@@ -281,8 +278,8 @@ fn fence_that_was_confirmed_is_not_repeated() {
                 )
             };
             assert!(
-                world.told_by_anybody(before) > 0,
-                "more than one candidate it took"
+                world.count_all_events(before) > 0,
+                "several candidates were needed"
             );
         });
 }
@@ -291,8 +288,8 @@ fn fence_that_was_confirmed_is_not_repeated() {
 #[test]
 fn candidate_crashes_during_fence_failures_do_not_fill_log() {
     let refuses = |options: &mut ostrakon_tests::sim::Options| options.fence.refuse_ppm = 1_000_000;
-    voters(3).quorum(2).with(refuses).seeds(4).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).with(refuses).seeds(4).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.crash(first);
         world.restart(first);
@@ -300,9 +297,9 @@ fn candidate_crashes_during_fence_failures_do_not_fill_log() {
             let candidate = |world: &World| {
                 (0..3).find(|&host| {
                     let own = world.process_on(host);
-                    let told = |event: &Event| matches!(event, Event::Fencing { .. });
+                    let is_fencing = |event: &Event| matches!(event, Event::Fencing { .. });
                     let mut history = world.history.iter();
-                    history.any(|(_, proc, event)| Some(*proc) == own && told(event))
+                    history.any(|(_, proc, event)| Some(*proc) == own && is_fencing(event))
                 })
             };
             let start = world.now;
@@ -325,19 +322,19 @@ fn competing_candidates_converge() {
         .quorum(1)
         .disk_latency(1_000, 20_000)
         .with(|options| options.start_within_ms = 1)
-        .play(|world| {
-            world.expect_server();
+        .run(|world| {
+            world.expect_leader();
             world.expect_connected_all();
             let elected = elections(world);
             world.run_for(20_000);
-            assert_eq!(elections(world), elected, "and then there is peace");
+            assert_eq!(elections(world), elected, "the cluster is stable afterwards");
         });
 }
 
 #[test]
 fn cluster_recovers_from_full_power_cut_with_power_fencing() {
-    voters(3).quorum(2).fence(FenceKind::PowerOff).play(|world| {
-        world.expect_server();
+    voters(3).quorum(2).fence(FenceKind::PowerOff).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
         for host in 0..3 {
             world.power_off(host);
@@ -346,7 +343,7 @@ fn cluster_recovers_from_full_power_cut_with_power_fencing() {
         for host in 0..3 {
             world.restart(host);
         }
-        world.expect_server();
+        world.expect_leader();
         world.expect_connected_all();
     });
 }
@@ -354,12 +351,12 @@ fn cluster_recovers_from_full_power_cut_with_power_fencing() {
 #[test]
 fn leader_that_loses_its_disk_is_replaced() {
     for hangs in [false, true] {
-        voters(3).quorum(2).play(|world| {
-            let server = world.expect_server();
+        voters(3).quorum(2).run(|world| {
+            let server = world.expect_leader();
             world.expect_connected_all();
             world.lose_disk(server, hangs);
-            world.expect_another_server_than(server);
-            world.find_disk(server);
+            world.expect_leader_other_than(server);
+            world.restore_disk(server);
             world.run_for(3_000);
         });
     }
@@ -367,11 +364,11 @@ fn leader_that_loses_its_disk_is_replaced() {
 
 #[test]
 fn under_a_lease_a_dead_leader_is_replaced_without_a_fence() {
-    voters(3).quorum(2).clients(1).lease(2_000).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(1).lease(2_000).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.power_off(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
         world.restart(server);
         world.expect_connected_all();
         assert_eq!(world.check.counts.fences, 0, "there is nothing to fence with");
@@ -384,31 +381,31 @@ fn under_a_lease_a_dead_leader_is_replaced_without_a_fence() {
                 }
             )
         };
-        assert!(world.told_by_anybody(ran_out) > 0);
+        assert!(world.count_all_events(ran_out) > 0);
     });
 }
 
 #[test]
 fn isolated_leader_stops_when_lease_expires() {
-    voters(3).quorum(2).lease(2_000).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).lease(2_000).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.lose_disk(server, true);
         world.isolate(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
         world.heal();
-        world.find_disk(server);
+        world.restore_disk(server);
         world.expect_connected_all();
     });
 }
 
 #[test]
 fn paused_leader_wakes_with_expired_lease() {
-    voters(3).quorum(2).lease(2_000).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).lease(2_000).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.pause(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
         world.resume(server);
         world.expect_connected_all();
     });
@@ -416,8 +413,8 @@ fn paused_leader_wakes_with_expired_lease() {
 
 #[test]
 fn slow_disk_scales_every_timer() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.set_disk_latency(40_000, 60_000);
         world.run_for(10_000);
@@ -427,14 +424,14 @@ fn slow_disk_scales_every_timer() {
             "a disk that turns slow deposes nobody"
         );
         world.crash(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
     });
 }
 
 #[test]
 fn requests_are_answered_across_a_failover() {
-    voters(3).quorum(2).clients(1).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(1).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         assert!(world.request(3), "the client takes a request");
         world.expect("the first answer", |world| {
@@ -450,8 +447,8 @@ fn requests_are_answered_across_a_failover() {
 
 #[test]
 fn leader_does_not_resign_because_its_clients_left() {
-    voters(3).quorum(2).clients(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         world.unmount(3);
         world.unmount(4);
@@ -464,12 +461,12 @@ fn leader_does_not_resign_because_its_clients_left() {
 
 #[test]
 fn unattainable_quorum_reports_missing_votes() {
-    voters(2).quorum(3).play(|world| {
+    voters(2).quorum(3).run(|world| {
         world.run_for(20_000);
         assert_eq!(elections(world), 0);
         let asks = |event: &Event| matches!(event, Event::Asking { needed: 3, .. });
         assert!(
-            world.told_by_anybody(asks) > 0,
+            world.count_all_events(asks) > 0,
             "they say how many votes they have"
         );
         let few = |event: &Event| {
@@ -482,7 +479,7 @@ fn unattainable_quorum_reports_missing_votes() {
             )
         };
         assert_eq!(
-            world.told_by_anybody(few),
+            world.count_all_events(few),
             0,
             "without a pre-vote nobody becomes a candidate"
         );
@@ -496,8 +493,8 @@ fn lone_host_recovers_when_write_timeout_exceeds_fence_timeout() {
     let slow = |options: &mut ostrakon_tests::sim::Options| {
         (options.write_time_max_ms, options.fence_time_max_ms) = (10_000, 1_000);
     };
-    voters(1).fence(FenceKind::PowerOff).with(slow).play(|world| {
-        let server = world.expect_server();
+    voters(1).fence(FenceKind::PowerOff).with(slow).run(|world| {
+        let server = world.expect_leader();
         world.crash(server);
         world.restart(server);
         world.expect_within(15_000, "the host serves again", |world| world.server().is_some());
@@ -507,13 +504,13 @@ fn lone_host_recovers_when_write_timeout_exceeds_fence_timeout() {
 /// The host cannot switch itself off. So it waits for an operator, who reboots it after 30 s.
 #[test]
 fn lone_host_does_not_serve_after_failed_program_cleanup() {
-    let leaves_something =
-        |options: &mut ostrakon_tests::sim::Options| options.program.remains_ppm = 1_000_000;
-    let scenario = voters(1).fence(FenceKind::PowerOff).with(leaves_something);
-    // Not played with power cuts, after which all mounts must leave cleanly.
-    let mut world = World::new(scenario.options, Dice::new(0), Listen::Nobody);
+    let failing_cleanup =
+        |options: &mut ostrakon_tests::sim::Options| options.program.leftovers_ppm = 1_000_000;
+    let scenario = voters(1).fence(FenceKind::PowerOff).with(failing_cleanup);
+    // Not run with power cuts, after which all nodes must leave cleanly.
+    let mut world = World::new(scenario.options, Dice::new(0), TraceMode::Off);
     world.restart(0);
-    world.expect_server();
+    world.expect_leader();
     world.run_for(1_000);
     world.unmount(0);
     world.run_for(10_000);
@@ -522,7 +519,7 @@ fn lone_host_does_not_serve_after_failed_program_cleanup() {
     assert_eq!(world.server(), None);
     world.run_for(25_000);
     world.restart(0);
-    world.expect_server();
+    world.expect_leader();
 }
 
 /// Reading a lost region takes longer than the lease. Without a new region, the leader would lose its lease
@@ -531,11 +528,11 @@ fn lone_host_does_not_serve_after_failed_program_cleanup() {
 fn leader_under_a_lease_repairs_a_region_that_was_lost() {
     let slow = |options: &mut ostrakon_tests::sim::Options| options.write_time_max_ms = 1_780;
     let scenario = voters(3).lease(2_045).disk_latency(4_000, 32_000);
-    scenario.with(slow).seeds(4).play(|world| {
-        world.expect_server();
+    scenario.with(slow).seeds(4).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
         world.erase_region();
-        world.expect("a region that is whole", |world| {
+        world.expect("an intact region", |world| {
             world.check.region.iter().filter(|block| block.valid).count() > 60
         });
         world.unmount_all();
@@ -545,8 +542,8 @@ fn leader_under_a_lease_repairs_a_region_that_was_lost() {
 /// Without the doorbell, nobody can tell a dead leader from one behind a cut link.
 #[test]
 fn dead_leader_is_replaced_once_doorbell_is_writable() {
-    voters(3).seeds(3).play(|world| {
-        let old = world.expect_server();
+    voters(3).seeds(3).run(|world| {
+        let old = world.expect_leader();
         world.expect_connected_all();
         let doorbell = world.check.super_block().expect("a volume").geometry.doorbell;
         world.refuse_writes(doorbell);
@@ -554,6 +551,6 @@ fn dead_leader_is_replaced_once_doorbell_is_writable() {
         world.run_for(30_000);
         assert_eq!(world.check.counts.fences, 0);
         world.accept_writes(doorbell);
-        world.expect_another_server_than(old);
+        world.expect_leader_other_than(old);
     });
 }

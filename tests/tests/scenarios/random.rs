@@ -4,32 +4,32 @@ use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::random_run;
 use ostrakon_tests::sim::run::{Verdict, drawn_run};
 use ostrakon_tests::sim::runner::replay_line;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 
 /// Number of random runs in the ordinary tests. `cargo xtask sim` does longer searches.
 const RUNS: u64 = 150;
 
-/// Some runs have voters that leave early, or a core that recovers first. Both kinds must occur,
+/// Some runs have voters that leave early, or a quorum that recovers first. Both kinds must occur,
 /// and must reach their second phase.
 #[test]
 fn random_runs_pass() {
     let (mut leaving, mut cores) = (0, 0);
     for seed in 0..RUNS {
-        let outcome = random_run(seed, Listen::Nobody);
+        let outcome = random_run(seed, TraceMode::Off);
         assert_eq!(
             outcome.verdict,
-            Verdict::Fine,
+            Verdict::Passed,
             "replay: {}",
             replay_line(Rules::Ours, None, seed)
         );
-        let course = outcome.course;
-        if course.voters_leave {
+        let stats = outcome.stats;
+        if stats.voters_leave {
             leaving += 1;
-            assert!(course.to_connect.is_some(), "seed {seed}: {course:?}");
+            assert!(stats.to_connect.is_some(), "seed {seed}: {stats:?}");
         }
-        if course.core_first {
+        if stats.quorum_first {
             cores += 1;
-            assert!(course.core_to_connect.is_some(), "seed {seed}: {course:?}");
+            assert!(stats.quorum_to_connect.is_some(), "seed {seed}: {stats:?}");
         }
     }
     assert!(leaving > 0 && cores > 0, "{leaving} and {cores} of {RUNS}");
@@ -37,7 +37,7 @@ fn random_runs_pass() {
 
 /// Runs that once failed, for as long as these seeds still draw the same worlds:
 ///
-/// - 153001364: a server that had released everybody refused the newcomers that it needed to leave.
+/// - 153001364: a leader that had released everybody refused the newcomers that it needed to leave.
 /// - 152003847: the others waited forever for a voter that had become slow.
 /// - 3000072022: voters were released because a newcomer would stay, which was never welcomed.
 /// - 3000352983: a check mistook a late welcome for the end of an eviction.
@@ -46,7 +46,7 @@ fn random_runs_pass() {
 /// - 3000519999: a check overlooked the late claim of a fenced candidate.
 /// - 3000579036: fast voters kept overwriting the blocks that a very slow candidate needed.
 /// - 3000735383: a check overlooked a change of leader that had begun just before it.
-/// - 3000792990: a check forgot that a copy of the superblock had been invalid.
+/// - 3000792990: a check forgot that a superblock copy had been invalid.
 /// - 4000007809: a leader mistook its own freeze for a slow disk, and gave others a turn of minutes.
 /// - 4000093759: a check forgot that voters take turns while they are cut off.
 /// - 4000314374: a check mistook the deletion of a client's second record for its eviction.
@@ -70,8 +70,8 @@ fn regression_seeds_pass() {
         4_000_636_372,
     ] {
         assert_eq!(
-            random_run(seed, Listen::Nobody).verdict,
-            Verdict::Fine,
+            random_run(seed, TraceMode::Off).verdict,
+            Verdict::Passed,
             "seed {seed}"
         );
     }
@@ -80,8 +80,8 @@ fn regression_seeds_pass() {
 #[test]
 fn same_seed_gives_the_same_run() {
     for seed in 0..12 {
-        let first = random_run(seed, Listen::Digest);
-        let second = random_run(seed, Listen::Digest);
+        let first = random_run(seed, TraceMode::Digest);
+        let second = random_run(seed, TraceMode::Digest);
         assert_eq!(first, second, "seed {seed}");
         assert!(first.steps > 0, "something happened");
     }
@@ -90,8 +90,8 @@ fn same_seed_gives_the_same_run() {
 #[test]
 fn tracing_does_not_affect_run() {
     for seed in 0..6 {
-        let heard = random_run(seed, Listen::Digest);
-        let unheard = random_run(seed, Listen::Nobody);
+        let heard = random_run(seed, TraceMode::Digest);
+        let unheard = random_run(seed, TraceMode::Off);
         assert_eq!(
             (heard.time, heard.steps, heard.counts),
             (unheard.time, unheard.steps, unheard.counts)
@@ -102,7 +102,7 @@ fn tracing_does_not_affect_run() {
 #[test]
 fn different_seeds_give_different_runs() {
     let digests: std::collections::BTreeSet<u64> = (0..12)
-        .map(|seed| random_run(seed, Listen::Digest).digest)
+        .map(|seed| random_run(seed, TraceMode::Digest).digest)
         .collect();
     assert_eq!(digests.len(), 12);
 }
@@ -117,8 +117,8 @@ fn run_pictured_in_manual_passes() {
         .expect("the manual names a command");
     let seed = command.split(' ').skip_while(|word| *word != "--seed").nth(1);
     let seed = seed.and_then(|seed| seed.parse().ok()).expect("it names a seed");
-    let (outcome, picture) = drawn_run(Rules::Ours, seed, Listen::Nobody);
-    assert_eq!(outcome.verdict, Verdict::Fine);
+    let (outcome, picture) = drawn_run(Rules::Ours, seed, TraceMode::Off);
+    assert_eq!(outcome.verdict, Verdict::Passed);
     assert!(
         picture.starts_with("<svg"),
         "{}",

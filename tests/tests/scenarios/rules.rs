@@ -1,38 +1,38 @@
-//! Scenarios for the safety rules. With all rules they pass. `rules_off.rs` checks that each story fails
-//! without its rule.
+//! Runs each safety rule's scenario with all rules enabled, where it must pass. `rules_off.rs` checks that it
+//! fails with the rule disabled.
 
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::safety::Rule;
-use ostrakon_tests::sim::disk::{Area, Plot};
-use ostrakon_tests::sim::stories::stories;
+use ostrakon_tests::sim::disk::{Area, WriteFault};
+use ostrakon_tests::sim::rule_scenarios::rule_scenarios;
 use ostrakon_tests::sim::{Options, voters};
 
-fn tell(rule: Rule) {
-    let mut told = 0;
-    for story in stories().into_iter().filter(|story| story.rule == rule) {
-        story.scenario.play(story.tell);
-        told += 1;
+fn run_scenarios_for(rule: Rule) {
+    let mut covered = 0;
+    for case in rule_scenarios().into_iter().filter(|case| case.rule == rule) {
+        case.scenario.run(case.script);
+        covered += 1;
     }
-    assert!(told > 0, "a story about {}", rule.name());
+    assert!(covered > 0, "no scenario for {}", rule.name());
 }
 
-macro_rules! stories_told {
+macro_rules! rule_tests {
     ($($test:ident $rule:ident)*) => {
         $(#[test]
         fn $test() {
-            tell(Rule::$rule);
+            run_scenarios_for(Rule::$rule);
         })*
 
         #[test]
         fn every_rule_scenario_has_a_test() {
-            let told = [$(Rule::$rule),*];
-            assert!(stories().iter().all(|story| told.contains(&story.rule)));
+            let covered = [$(Rule::$rule),*];
+            assert!(rule_scenarios().iter().all(|case| covered.contains(&case.rule)));
         }
     };
 }
 
-stories_told! {
+rule_tests! {
     lost_vote_does_not_hide_previous_leader MergeAllTerms
     tolerates_failed_writes_landing_late OneWrite
     leader_stops_cleanly_when_its_disk_returns OneBallot
@@ -57,51 +57,52 @@ stories_told! {
     paused_clean_stop_is_not_written_after_takeover StopWithinRight
 }
 
-/// Seed 9520 of the random runs. A claim fails, and lands nowhere. Its ballot stays live, and claims again.
+/// Found by random seed 9520. The superblock write that claims leadership fails on both copies. The ballot
+/// stays live, and the candidate retries.
 /// Covers safety rule R3.
 #[test]
 fn failed_claim_is_retried() {
     let no_fence = |options: &mut Options| options.fence.refuse_ppm = 1_000_000;
-    voters(2).quorum(1).with(no_fence).play(|world| {
+    voters(2).quorum(1).with(no_fence).run(|world| {
         SUPER_COPIES
             .into_iter()
             .for_each(|copy| world.refuse_writes(copy));
         let failed = |event: &Event| matches!(event, Event::Fault(Fault::Disk { write: true, .. }));
         world.expect("a claim that failed", move |world| {
-            world.told_by_anybody(failed) > 0
+            world.count_all_events(failed) > 0
         });
         SUPER_COPIES
             .into_iter()
             .for_each(|copy| world.accept_writes(copy));
         world.expect_connected_all();
-        assert_eq!(world.check.counts.fences, 0, "nobody was dead");
+        assert_eq!(world.check.counts.fences, 0, "no host needed fencing");
     });
 }
 
-/// Seed 244606 of the random runs. The second write of a clean stop has all its content in the first sector.
-/// That sector has landed, and the zeros after it have not. So both copies record the stop, but the leader
-/// still waits, is told that the write failed, or has died. Its successor must trust the copies. The late
-/// zeros change nothing.
+/// Found by random seed 244606. The second write of a clean stop has all its content in the first sector,
+/// which reaches the disk before the trailing zeros. So both superblock copies record the stop, while the
+/// leader is still waiting, gets a write error, or has crashed. Its successor must trust the copies, because
+/// the late zeros change nothing.
 /// Covers safety rule R7.
 #[test]
 fn unacknowledged_clean_stop_needs_no_fence() {
     #[derive(Clone, Copy, PartialEq, Debug)]
     enum Leader {
         Waits,
-        IsToldThatItFailed,
+        GetsWriteError,
         Dies,
     }
-    let patient = |options: &mut Options| options.write_time_max_ms = 8_000;
-    for leader in [Leader::Waits, Leader::IsToldThatItFailed, Leader::Dies] {
-        voters(3).quorum(2).with(patient).play(|world| {
-            let old = world.expect_server();
+    let long_write_timeout = |options: &mut Options| options.write_time_max_ms = 8_000;
+    for leader in [Leader::Waits, Leader::GetsWriteError, Leader::Dies] {
+        voters(3).quorum(2).with(long_write_timeout).run(|world| {
+            let old = world.expect_leader();
             let ballot = world.serves(old).expect("it serves");
             world.expect_connected_all();
-            world.hosts[old].plot = Some(Plot {
+            world.hosts[old].write_fault = Some(WriteFault {
                 kind: |area| area == Area::Super(1),
                 lands_after: Some(100),
                 rest_later: Some(5_000_000),
-                fails: leader == Leader::IsToldThatItFailed,
+                fails: leader == Leader::GetsWriteError,
             });
             world.unmount(old);
             world.expect("a stop in both copies", move |world| {
@@ -116,42 +117,45 @@ fn unacknowledged_clean_stop_needs_no_fence() {
             if leader == Leader::Dies {
                 world.crash(old);
             }
-            world.expect_another_server_than(old);
+            world.expect_leader_other_than(old);
             world.run_for(6_000);
             assert_eq!(
                 world.check.counts.fences, 0,
-                "{leader:?}: who stopped is not fenced"
+                "{leader:?}: a cleanly stopped leader is not fenced"
             );
         });
     }
 }
 
-/// Seed 12021 of the random runs. One copy refuses a clean stop, which lands there seconds later,
-/// when a successor serves.
+/// Found by random seed 12021. A clean-stop write to one superblock copy fails, but reaches the disk seconds
+/// later, after a successor has taken over.
 /// Covers safety rule R8.
 #[test]
 fn late_clean_stop_write_is_harmless() {
-    let patient = |options: &mut Options| options.write_time_max_ms = 8_000;
-    voters(3).quorum(2).with(patient).play(|world| {
-        let old = world.expect_server();
+    let long_write_timeout = |options: &mut Options| options.write_time_max_ms = 8_000;
+    voters(3).quorum(2).with(long_write_timeout).run(|world| {
+        let old = world.expect_leader();
         world.expect_connected_all();
-        world.hosts[old].plot = Some(Plot {
+        world.hosts[old].write_fault = Some(WriteFault {
             kind: |area| area == Area::Super(1),
             lands_after: Some(5_000_000),
             rest_later: None,
             fails: true,
         });
         world.unmount(old);
-        let next = world.expect_another_server_than(old);
+        let next = world.expect_leader_other_than(old);
         world.run_for(7_000);
-        assert_eq!(world.check.counts.fences, 0, "who stopped is not fenced");
+        assert_eq!(
+            world.check.counts.fences, 0,
+            "a cleanly stopped leader is not fenced"
+        );
         world.crash(next);
         world.restart(old);
-        world.expect_another_server_than(next);
+        world.expect_leader_other_than(next);
     });
 }
 
-/// One copy of the superblock is unwritable. The leader's stop is in flight to the other one when the leader
+/// One superblock copy is unwritable. The leader's stop is in flight to the other one when the leader
 /// is fenced, and lands after its successor has claimed that copy.
 #[test]
 fn late_stop_write_to_only_good_copy_is_harmless() {
@@ -159,23 +163,25 @@ fn late_stop_write_to_only_good_copy_is_harmless() {
         options.write_time_max_ms = 9_000;
         options.fence.late_ppm = 1_000_000;
     };
-    // Without power cuts: a torn write of the only copy would be one loss more than is promised.
-    let wrong = voters(3).quorum(2).with(late).find(|world| {
-        let old = world.expect_server();
+    // No power cuts: tearing the only writable copy is outside the fault model.
+    let failure = voters(3).quorum(2).with(late).find(|world| {
+        let old = world.expect_leader();
         world.expect_connected_all();
         world.refuse_writes(SUPER_COPIES[1]);
-        world.hosts[old].plot = Some(Plot {
+        world.hosts[old].write_fault = Some(WriteFault {
             kind: |area| area == Area::Super(0),
             lands_after: Some(8_000_000),
             rest_later: None,
             fails: false,
         });
         world.unmount(old);
-        world.expect("a stop under way", move |world| world.hosts[old].plot.is_none());
+        world.expect("a clean-stop write in flight", move |world| {
+            world.hosts[old].write_fault.is_none()
+        });
         world.pause(old);
-        world.expect_another_server_than(old);
+        world.expect_leader_other_than(old);
         world.run_for(12_000);
         world.expect_connected_all();
     });
-    assert_eq!(wrong, None);
+    assert_eq!(failure, None);
 }

@@ -1,12 +1,13 @@
-//! Lasting network faults, tolerable disk stalls and wrong signals cause few elections and no fence.
+//! Persistent network faults, disk stalls within the write timeout, and false peer signals must cause few
+//! elections and no fencing.
 
 use ostrakon_core::PeerSignal;
 use ostrakon_tests::sim::options::{Options, Span};
-use ostrakon_tests::sim::stability::Tuning;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::stability::Detection;
+use ostrakon_tests::sim::trace::TraceMode;
 use ostrakon_tests::sim::{Scenario, World, voters};
 
-/// Voters with the default times, which remount after an eviction. One vote elects.
+/// Voters with default timeouts and a quorum of 1, which restart after an eviction.
 fn cluster(count: usize) -> Scenario {
     voters(count).quorum(1).with(|options| {
         (options.silence_max_ms, options.recovery_ms) = (3_000, 10_000);
@@ -15,21 +16,22 @@ fn cluster(count: usize) -> Scenario {
     })
 }
 
-/// Plays 20 seeds without power cuts, which would multiply these long runs.
-fn play(scenario: &Scenario, elections_max: u64, story: impl Fn(&mut World, u64)) {
+/// Runs 20 seeds, and checks that none has a fence or more than `elections_max` elections. Power cuts would
+/// make these long runs too slow.
+fn run(scenario: &Scenario, elections_max: u64, script: impl Fn(&mut World, u64)) {
     let counts = std::cell::RefCell::new(Vec::new());
     for seed in 0..20 {
-        let wrong = scenario.play_seed(seed, Listen::Nobody, |world| {
-            story(world, seed);
-            // The first election does not count against the fault.
+        let failure = scenario.run_seed(seed, TraceMode::Off, |world| {
+            script(world, seed);
+            // Exclude the initial election.
             let found = world.check.counts;
             counts.borrow_mut().push((found.elected - 1, found.fences));
         });
-        assert_eq!(wrong, None, "seed {seed}");
+        assert_eq!(failure, None, "seed {seed}");
     }
     let counts: Vec<(u64, u64)> = counts.into_inner();
     println!("elections and fences: {counts:?}");
-    assert_eq!(counts.len(), 20, "a story did not reach its end");
+    assert_eq!(counts.len(), 20, "a script did not finish");
     assert!(
         counts
             .iter()
@@ -37,15 +39,15 @@ fn play(scenario: &Scenario, elections_max: u64, story: impl Fn(&mut World, u64)
     );
 }
 
-/// Returns the leader.
+/// Waits for a steady state, enables the stability checks, and returns the leader.
 fn settle(world: &mut World) -> usize {
     world.expect_connected_all();
     world.run_for(6_000);
-    world.demand_stability();
-    world.expect_server()
+    world.require_stability();
+    world.expect_leader()
 }
 
-/// A heartbeat wire stops with a blocking disk, so the standby also gets an alarm.
+/// Stalls a host's disk. A blocking driver also stops the heartbeat wire, so the peer gets a `Down` signal.
 fn stall(world: &mut World, host: usize, ms: u64) {
     world.hosts[host].stalled_until = world.now + ms * 1_000;
     world.signal(1 - host, PeerSignal::Alive);
@@ -55,16 +57,16 @@ fn stall(world: &mut World, host: usize, ms: u64) {
 
 #[test]
 fn two_voters_that_refuse_connections_cause_few_elections() {
-    play(&cluster(2), 12, |world, _| {
+    run(&cluster(2), 12, |world, _| {
         world.hosts.iter_mut().for_each(|host| host.unreachable = true);
-        world.demand_stability();
+        world.require_stability();
         world.run_for(300_000);
     });
 }
 
 #[test]
 fn disconnected_leader_is_not_fenced_for_repeated_short_stalls() {
-    play(&cluster(2), 0, |world, seed| {
+    run(&cluster(2), 0, |world, seed| {
         let leader = settle(world);
         world.cut_link(0, 1);
         // The first stalls cover the standby's eviction and remount.
@@ -79,7 +81,7 @@ fn disconnected_leader_is_not_fenced_for_repeated_short_stalls() {
 #[test]
 fn disconnected_leader_is_not_fenced_within_long_write_timeout() {
     let scenario = cluster(2).with(|options| options.write_time_max_ms = 30_000);
-    play(&scenario, 0, |world, seed| {
+    run(&scenario, 0, |world, seed| {
         let leader = settle(world);
         world.cut_link(0, 1);
         world.run_for(5_000 + 1_500 * seed);
@@ -88,22 +90,22 @@ fn disconnected_leader_is_not_fenced_within_long_write_timeout() {
     });
 }
 
-/// A pair of voters and a pair of electors with these settings.
+/// A pair of voters and a pair of electors, with these failure detection times per host.
 fn pairs(settings_ms: [u64; 2], slow_heartbeat: bool) -> [Scenario; 2] {
-    let tunings = settings_ms.map(|silence_max_ms| Tuning {
+    let detections = settings_ms.map(|silence_max_ms| Detection {
         silence_max_ms,
         slow_heartbeat,
     });
     let pair = cluster(2)
-        .nobody_started()
-        .with(|options| options.tunings = tunings.into());
+        .no_autostart()
+        .with(|options| options.detections = detections.into());
     [pair.clone(), pair.with(Options::for_electors)]
 }
 
-/// Host 0 leads.
+/// Starts host 0 first, so that it becomes the leader.
 fn start_in_order(world: &mut World) {
     world.restart(0);
-    world.expect_server();
+    world.expect_leader();
     world.restart(1);
     world.expect_connected_all();
     (0..2).for_each(|host| world.signal(host, PeerSignal::Alive));
@@ -114,9 +116,9 @@ fn start_in_order(world: &mut World) {
 fn standby_honors_leaders_longer_detection_time() {
     for (leader_ms, pause_ms) in [(30_000, 4_000), (3_000, 1_000), (450, 180)] {
         for pair in pairs([leader_ms, 40], false) {
-            play(&pair, 0, |world, seed| {
+            run(&pair, 0, |world, seed| {
                 start_in_order(world);
-                world.demand_stability();
+                world.require_stability();
                 world.run_for(37 * seed);
                 world.pause(0);
                 world.run_for(pause_ms);
@@ -130,11 +132,11 @@ fn standby_honors_leaders_longer_detection_time() {
 #[test]
 fn loose_signal_wire_causes_no_fence_and_few_elections() {
     for pair in [pairs([200, 200], true), pairs([600, 200], false)].concat() {
-        play(&pair, 3, |world, _| {
+        run(&pair, 3, |world, _| {
             start_in_order(world);
-            world.demand_stability();
+            world.require_stability();
             for _ in 0..300 {
-                world.scramble_signals();
+                world.randomize_signals();
                 world.run_for(230);
             }
         });
@@ -145,11 +147,11 @@ fn loose_signal_wire_causes_no_fence_and_few_elections() {
 fn stuck_signal_delays_failover_by_at_most_13s() {
     for stuck in [PeerSignal::Alive, PeerSignal::Down, PeerSignal::Unknown] {
         let [_, electors] = pairs([200, 200], true);
-        electors.seeds(3).play(|world| {
+        electors.seeds(3).run(|world| {
             start_in_order(world);
             world.signal(1, stuck);
             world.run_for(10_000);
-            let leader = world.expect_server();
+            let leader = world.expect_leader();
             world.pause(leader);
             world.expect_within(13_000, "a successor", |world| world.server() == Some(1 - leader));
         });
@@ -159,7 +161,7 @@ fn stuck_signal_delays_failover_by_at_most_13s() {
 #[test]
 fn slow_heartbeat_setting_does_not_delay_cold_start() {
     let [_, electors] = pairs([200, 200], true);
-    electors.seeds(3).play(|world| {
+    electors.seeds(3).run(|world| {
         start_in_order(world);
         (0..2).for_each(|host| _ = world.pause(host));
         world.crash(1);
@@ -170,21 +172,21 @@ fn slow_heartbeat_setting_does_not_delay_cold_start() {
 
 #[test]
 fn simulator_notices_needless_fence_and_too_many_elections() {
-    let failure = |fault: fn(&mut World, usize) -> bool| {
-        let wrong = cluster(2).seeds(1).find(|world| {
+    let violation = |fault: fn(&mut World, usize) -> bool| {
+        let failure = cluster(2).seeds(1).find(|world| {
             settle(world);
             for _ in 0..5 {
-                let leader = world.expect_server();
+                let leader = world.expect_leader();
                 fault(world, leader);
                 world.run_for(4_000);
                 world.restart(leader);
                 world.expect_connected_all();
             }
         });
-        wrong.expect("a violation").to_string()
+        failure.expect("a violation").to_string()
     };
-    assert!(failure(World::pause).contains("although all hosts are healthy"));
-    assert!(failure(World::unmount).contains("5 elections among healthy hosts"));
+    assert!(violation(World::pause).contains("although all hosts are healthy"));
+    assert!(violation(World::unmount).contains("5 elections among healthy hosts"));
 }
 
 mod slow {
@@ -194,7 +196,7 @@ mod slow {
     #[ignore = "slow"]
     fn dead_switch_causes_few_elections() {
         for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
-            play(&cluster(count).quorum(quorum), elections_max, |world, _| {
+            run(&cluster(count).quorum(quorum), elections_max, |world, _| {
                 settle(world);
                 (0..count).for_each(|host| _ = world.isolate(host));
                 world.run_for(120_000);

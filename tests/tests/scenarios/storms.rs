@@ -4,12 +4,12 @@ use ostrakon_tests::sim::Outcome;
 use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::run::random_run_under;
 use ostrakon_tests::sim::runner::replay_line;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 
 fn storms(seeds: impl Iterator<Item = u64>) {
     let mut overflows: u64 = 0;
     for seed in seeds {
-        let outcome: Outcome = random_run_under(Rules::Storm, seed, Listen::Nobody);
+        let outcome: Outcome = random_run_under(Rules::Storm, seed, TraceMode::Off);
         assert_eq!(
             outcome.verdict.failure(),
             None,

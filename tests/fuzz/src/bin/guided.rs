@@ -12,7 +12,7 @@ static TARGET: OnceLock<&'static Target> = OnceLock::new();
 
 fn chosen() -> &'static Target {
     let name = std::env::var("OSTRAKON_FUZZ_TARGET").unwrap_or_default();
-    target(&name).unwrap_or_else(|| panic!("OSTRAKON_FUZZ_TARGET: there is no target {name:?}"))
+    target(&name).unwrap_or_else(|| panic!("OSTRAKON_FUZZ_TARGET: unknown target {name:?}"))
 }
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| TARGET.get_or_init(chosen).run(bytes));

@@ -10,7 +10,7 @@ pub enum Predecessor {
     /// Nothing. Its outstanding writes may still land.
     Dead,
     /// It issues no new writes, but sees pending ones complete, checks its leadership, and responds.
-    Thawed,
+    Resumed,
     /// Everything, if it has read the old log before the election.
     Unfenced,
     /// Everything, if it has taken its final number before the election.
@@ -45,17 +45,17 @@ impl Host {
 
 /// What host C does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Spare {
+pub enum ThirdHost {
     /// It does not exist.
     Absent,
     /// It begins epochs, although the epoch records (markers) name host A.
-    Mistaken,
-    /// As `Heir`, but at first the markers of seat 0 name no host.
+    Misconfigured,
+    /// As `Replacement`, but at first the markers of seat 0 name no host.
     Unnamed,
     /// It also runs the handover. Host A is off until one run of that command has completed.
-    Heir,
-    /// As `Heir`, but host A is only paused.
-    HastyHeir,
+    Replacement,
+    /// As `Replacement`, but host A is only paused.
+    EarlyReplacement,
 }
 
 /// A store without a fence. Any host begins a generation at any time, and no other host stops it.
@@ -63,11 +63,11 @@ pub enum Spare {
 pub struct Seats {
     /// The host of each process. If this is empty, all orders are searched.
     pub order: &'static [Host],
-    /// See [`Spare`].
-    pub spare: Spare,
+    /// See [`ThirdHost`].
+    pub spare: ThirdHost,
     /// The roots are read one block set (turn) at a time, and not in one step.
     pub reads_roots_apart: bool,
-    /// From each state, the host of each seat must get to serve alone.
+    /// Checks liveness: from every state, each seat's host must be able to become leader on its own.
     pub checks_progress: bool,
 }
 
@@ -76,13 +76,13 @@ pub struct Seats {
 pub struct Config {
     /// The rules in force.
     pub rules: Rules,
-    /// `None` for the store with a fence. With seats, `fleeting`, `predecessor` and `quiet_after`
+    /// `None` for the store with a fence. With seats, `short_lived`, `predecessor` and `quiet_after`
     /// are not used.
     pub seats: Option<Seats>,
     /// Leaders, one after the other. Each run of a handover counts as one.
     pub leaders: u8,
     /// This many leaders after the first one write no more than their epoch record (marker).
-    pub fleeting: u8,
+    pub short_lived: u8,
     /// Requests come only when more leaders than these have begun.
     pub idle_leaders: u8,
     /// Requests that change something: up to 5.
@@ -121,7 +121,7 @@ pub(super) const fn world(leaders: u8, requests: u8, checkpoints: u8, late: u8) 
         rules: Rules::ALL,
         seats: None,
         leaders,
-        fleeting: 0,
+        short_lived: 0,
         idle_leaders: 0,
         requests,
         checkpoints,
@@ -208,13 +208,13 @@ impl Config {
         self
     }
 
-    pub(super) const fn with_fleeting(mut self, leaders: u8) -> Self {
-        self.fleeting = leaders;
+    pub(super) const fn with_short_lived(mut self, leaders: u8) -> Self {
+        self.short_lived = leaders;
         self
     }
 
-    pub(super) const fn thawed(mut self) -> Self {
-        self.predecessor = Predecessor::Thawed;
+    pub(super) const fn resumed(mut self) -> Self {
+        self.predecessor = Predecessor::Resumed;
         self
     }
 

@@ -7,26 +7,26 @@ use std::ops::Range;
 use ostrakon_core::store::rules::{Generation, LogName, Marker, Markers, RootName, SLOTS, TURNS};
 
 use super::config::Host;
-use super::growth::Shape;
+use super::growth::LayoutState;
 use super::search::hash;
 
 /// Blocks in the longest ring.
 pub(super) const RING_MAX: usize = 3;
 
-/// Page numbers (places): four zones and the tree. Place 0 stands for an empty zone.
-pub(super) const PLACES: u8 = TURNS as u8 + 2;
+/// Page numbers: one for each of the four allocation zones, and the tree's. 0 marks an empty zone.
+pub(super) const PAGE_NUMBERS: u8 = TURNS as u8 + 2;
 
 const ROOTS: usize = TURNS as usize;
 const MAPS: usize = ROOTS + (TURNS * SLOTS) as usize;
 const RINGS: usize = MAPS + (TURNS * SLOTS) as usize;
 const PAGES: usize = RINGS + TURNS as usize * RING_MAX;
-const BLOCKS: usize = PAGES + PLACES as usize;
+const BLOCKS: usize = PAGES + PAGE_NUMBERS as usize;
 
 /// Each layout has its maps and rings in an area of its own.
 pub(super) const LAYOUTS: u8 = 3;
 const AREA_BLOCKS: usize = PAGES - MAPS;
 
-/// Only a store that grows has further blocks: one place within each area, and then the later areas.
+/// Only a growing store has further blocks: one page within each area, and then the later areas.
 const LATER_AREAS: usize = BLOCKS + LAYOUTS as usize;
 
 /// The requests that were executed, in order: up to five octal digits.
@@ -90,8 +90,8 @@ impl Name {
 /// A page number, and the checkpoint (root) in which the page first appears.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
-    pub(super) place: u8,
-    pub(super) birth: Name,
+    pub(super) page_no: u8,
+    pub(super) written_by: Name,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -100,10 +100,10 @@ pub(super) struct Root {
     pub(super) tree: Link,
     pub(super) log_from: u8,
     pub(super) log_until: u8,
-    pub(super) shape: Shape,
+    pub(super) shape: LayoutState,
 }
 
-/// The place in the zone of each turn. A place is free if neither a zone nor the tree has it.
+/// The page in each block set's allocation zone. A page is free if neither a zone nor the tree uses it.
 pub(super) type Zones = [u8; TURNS as usize];
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -118,7 +118,7 @@ pub(super) enum Block {
         name: Name,
         durable: u8,
         record: History,
-        /// The generation served when it wrote the block.
+        /// The leader had finished recovery when it wrote the block.
         has_root: bool,
     },
     Page(Name, History),
@@ -243,21 +243,26 @@ impl At {
         Self((RINGS + turn as usize * RING_MAX) as u8 + index)
     }
 
-    pub(super) const fn page(place: u8) -> Self {
-        Self(PAGES as u8 + place)
+    pub(super) const fn page(page_no: u8) -> Self {
+        Self(PAGES as u8 + page_no)
     }
 }
 
 impl fmt::Debug for At {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, index, per_turn) = match self.area().1 {
-            at @ ..ROOTS => return write!(out, "the marker of turn {at}"),
+            at @ ..ROOTS => return write!(out, "the epoch record of block set {at}"),
             at @ ROOTS..MAPS => ("root", at - ROOTS, SLOTS as usize),
             at @ MAPS..RINGS => ("map", at - MAPS, SLOTS as usize),
             at @ RINGS..PAGES => ("log block", at - RINGS, RING_MAX),
             at => return write!(out, "page {}", at - PAGES),
         };
-        write!(out, "{kind} {} of turn {}", index % per_turn, index / per_turn)?;
+        write!(
+            out,
+            "{kind} {} of block set {}",
+            index % per_turn,
+            index / per_turn
+        )?;
         match self.area().0 {
             Some(layout @ 1..) => write!(out, " in layout {layout}"),
             _ => Ok(()),
@@ -296,7 +301,7 @@ impl Device {
             further: Vec::new(),
             digest: 0,
         };
-        root.tree.place = 1;
+        root.tree.page_no = 1;
         let markers = (0..TURNS as u8).map(|turn| (At::marker(turn), Block::Marker(0, host(turn))));
         for (at, block) in markers.chain([
             (At::root(0, 0), Block::Root(root)),
@@ -331,7 +336,7 @@ impl Device {
 
     fn change(&mut self, Write { at, copies, .. }: Write, change: impl Fn(Block) -> Block) {
         // A page within an area may be in any of its blocks.
-        if let Some(page) = at.area().0.map(|layout| At::page(PLACES + layout))
+        if let Some(page) = at.area().0.map(|layout| At::page(PAGE_NUMBERS + layout))
             && self.read(page) != Block::Invalid
         {
             self.write(Write::new(page, Block::Invalid));

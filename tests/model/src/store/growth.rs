@@ -7,26 +7,26 @@
 use ostrakon_core::store::rules::Rule;
 
 use super::config::Config;
-use super::device::{LAYOUTS, PLACES};
+use super::device::{LAYOUTS, PAGE_NUMBERS};
 use super::leader::{Checkpoint, Leader, Stage};
 use super::step::Act;
 use super::world::World;
 
-/// What a root says of the layout.
+/// The layout fields of a checkpoint record.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Shape {
+pub(super) struct LayoutState {
     pub(super) layout: u8,
     planned: Option<u8>,
     /// One bit for each layout whose area stays reserved.
     retired: u8,
 }
 
-impl Shape {
-    /// The places that growths have added. A zone takes them first.
-    pub(super) fn added_places(self, config: &Config) -> impl Iterator<Item = u8> {
+impl LayoutState {
+    /// The pages that growths have added. Allocation zones take them first.
+    pub(super) fn added_pages(self, config: &Config) -> impl Iterator<Item = u8> {
         (0..self.layout)
             .filter(move |area| self.retired >> area & 1 == 0 || !config.rules.hold(Rule::RetireBlocks))
-            .map(|area| PLACES + area)
+            .map(|area| PAGE_NUMBERS + area)
     }
 }
 
@@ -40,9 +40,9 @@ impl Leader {
     }
 
     fn begin_commit(&mut self, layout: u8) {
-        let old: Shape = self.root.shape;
+        let old: LayoutState = self.root.shape;
         self.root.name.count += 1;
-        self.root.shape = Shape {
+        self.root.shape = LayoutState {
             layout,
             planned: None,
             retired: old.retired | 1 << old.layout,

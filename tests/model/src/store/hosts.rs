@@ -6,7 +6,7 @@
 use ostrakon_core::store::rules::{Rule, SEAT_TURNS};
 
 use super::Violation;
-use super::config::{Config, Host, Seats, Spare};
+use super::config::{Config, Host, Seats, ThirdHost};
 use super::device::Device;
 use super::leader::{Checkpoint, Leader, Stage};
 use super::step::{Act, Step};
@@ -17,7 +17,7 @@ const STEPS_ALONE_MAX: usize = 100;
 
 /// The progress of seat 0's handover.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Move {
+pub(super) enum HandoverState {
     NotBegun,
     Begun,
     Done,
@@ -27,7 +27,7 @@ pub(super) enum Move {
 pub(super) fn first_host(config: &Config, turn: u8) -> Option<Host> {
     match config.seats?.spare {
         _ if u64::from(turn) >= SEAT_TURNS => Some(Host::B),
-        Spare::Unnamed => None,
+        ThirdHost::Unnamed => None,
         _ => Some(Host::A),
     }
 }
@@ -74,7 +74,7 @@ impl World<'_> {
         }
         let next = seats.order.get(usize::from(state.terms));
         let may_begin = |host: Host| state.terms < config.leaders && next.is_none_or(|&next| next == host);
-        if may_begin(Host::A) && state.moved != Move::Begun {
+        if may_begin(Host::A) && state.moved != HandoverState::Begun {
             self.begin(Host::A as usize, Host::A);
             if !config.rules.hold(Rule::LockSeat) {
                 self.begin(Host::C as usize, Host::A);
@@ -83,9 +83,9 @@ impl World<'_> {
         if may_begin(Host::B) {
             self.begin(Host::B as usize, Host::B);
         }
-        if may_begin(Host::C) && seats.spare != Spare::Absent {
+        if may_begin(Host::C) && seats.spare != ThirdHost::Absent {
             self.begin(Host::C as usize, Host::C);
-            if seats.spare != Spare::Mistaken && state.moved != Move::Done {
+            if seats.spare != ThirdHost::Misconfigured && state.moved != HandoverState::Done {
                 self.begin_hand_over(seats.spare);
             }
         }
@@ -103,11 +103,11 @@ impl World<'_> {
         }
     }
 
-    fn begin_hand_over(&mut self, spare: Spare) {
+    fn begin_hand_over(&mut self, spare: ThirdHost) {
         let (config, command) = (self.config, Leader::hand_over());
         self.step(Step(command.id(), Act::BeginsHandOver), |state| {
-            (state.terms, state.moved) = (state.terms + 1, Move::Begun);
-            if spare != Spare::HastyHeir {
+            (state.terms, state.moved) = (state.terms + 1, HandoverState::Begun);
+            if spare != ThirdHost::EarlyReplacement {
                 state.end_process(config, Host::A as usize);
             }
             if !config.rules.may_hand_over(false) {
@@ -155,13 +155,13 @@ pub(super) fn check_progress(config: &Config, state: &State) -> Result<(), Viola
         let leader = run_alone(config, &mut device, Leader::on(host));
         leader.stage == Stage::Serving
             && leader.look_succeeds(config, &device)
-            && leader.history.begins_with(state.answered)
+            && leader.history.begins_with(state.acknowledged)
     };
     let mut device = state.device.clone();
-    if state.moved == Move::Begun {
+    if state.moved == HandoverState::Begun {
         run_alone(config, &mut device, Leader::hand_over());
     }
-    let owner = if state.moved == Move::NotBegun {
+    let owner = if state.moved == HandoverState::NotBegun {
         Host::A
     } else {
         Host::C

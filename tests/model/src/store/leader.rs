@@ -4,7 +4,9 @@ use ostrakon_core::store::rules::{FoundRoots, Rule, Rules, TURNS};
 
 use super::Violation;
 use super::config::{Config, Host};
-use super::device::{At, Block, Copies, Device, History, Link, Name, PLACES, RING_MAX, Root, Write, Zones};
+use super::device::{
+    At, Block, Copies, Device, History, Link, Name, PAGE_NUMBERS, RING_MAX, Root, Write, Zones,
+};
 
 /// The most log blocks in one write.
 const BATCH: u8 = 2;
@@ -25,7 +27,7 @@ pub(super) enum Stage {
     /// Reads this block of the old log next.
     Copy(u8),
     /// The old log ends before this block. The blocks after it may show that it was damaged.
-    BehindEnd(u8),
+    PastEnd(u8),
     FirstRoot,
     Replay,
     Serving,
@@ -90,7 +92,7 @@ pub(super) struct Leader {
     pub(super) end: u8,
     buffer: [History; RING_MAX],
     /// This block of the old log seemed to be damaged, and is read a second time.
-    doubted: Option<u8>,
+    suspect: Option<u8>,
 }
 
 impl Leader {
@@ -184,7 +186,7 @@ impl Leader {
             }
             (Stage::Map, _) => self.take_map(config, device)?,
             (Stage::Copy(number), _) => self.take_log(config, device, number),
-            (Stage::BehindEnd(end), _) => self.check_end(config, device, end)?,
+            (Stage::PastEnd(end), _) => self.check_end(config, device, end)?,
             (Stage::FirstRoot, _) => (self.history, self.stage) = (self.read_tree(device)?, Stage::Replay),
             (Stage::Replay, _) => self.replay_block(config, device)?,
             (_, Some(host)) => self.read_with_seat(config, device, host)?,
@@ -218,21 +220,21 @@ impl Leader {
         }
     }
 
-    /// Whether a later generation has a log block behind its copy of the root's log (S9). A world that
-    /// lacks another rule does not ask, because this sign would stop it before that rule's own harm.
-    fn has_heir_served(&self, config: &Config, device: &Device) -> bool {
+    /// Whether a later epoch has appended to its copy of the checkpoint's log (S9). Worlds with another rule
+    /// disabled skip this check, which would mask that rule's violation.
+    fn has_successor_served(&self, config: &Config, device: &Device) -> bool {
         if config.rules != Rules::ALL && config.lost_writes == 0 {
             return false;
         }
         let root = self.root.name;
-        let is_heir = |map: &Name| map.generation > root.generation && map.count == root.count + 1;
+        let is_successor = |map: &Name| map.generation > root.generation && map.count == root.count + 1;
         let is_rival = |other: Root| other.name != root && other.name.count == root.count;
         let is_in_log = |&count: &u8| {
             let expected = Name { count, ..root }.of_log();
             log_copies(config, device, self.old_log(config, count))
                 .any(|(name, ..)| config.rules.continues_log(expected, name.of_log()))
         };
-        device.maps(self.layout(config)).filter(is_heir).any(|heir| {
+        device.maps(self.layout(config)).filter(is_successor).any(|heir| {
             let copied = (self.root.log_from..)
                 .take(config.ring.into())
                 .take_while(is_in_log)
@@ -251,7 +253,7 @@ impl Leader {
         let ((turn, slot), root) = (self.root_slot(config), self.root.name);
         if (device.maps(self.layout(config)))
             .any(|map| map.generation > root.generation && map.count >= root.count + 2)
-            || self.has_heir_served(config, device)
+            || self.has_successor_served(config, device)
         {
             return Err(Violation::NoRoot);
         }
@@ -279,10 +281,10 @@ impl Leader {
         self.stage = match found {
             Some((.., record)) if self.has_room(config) => {
                 self.append(config, record);
-                self.doubted = None;
+                self.suspect = None;
                 Stage::Copy(count + 1)
             }
-            _ => Stage::BehindEnd(count),
+            _ => Stage::PastEnd(count),
         };
     }
 
@@ -292,11 +294,11 @@ impl Leader {
                 .flat_map(|number| log_copies(config, device, self.old_log(config, number)))
                 .any(|(name, durable, _)| name.writer() == self.root.name.writer() && end < durable);
         if !ends_early && self.host.is_some() {
-            (self.stage, self.doubted) = (Stage::LookBeforeRoot, None);
+            (self.stage, self.suspect) = (Stage::LookBeforeRoot, None);
         } else if !ends_early {
             self.begin_checkpoint(config, 0);
-            (self.stage, self.doubted) = (Stage::FirstRoot, None);
-        } else if config.rules.hold(Rule::ReadLogAgain) && self.doubted.replace(end) != Some(end) {
+            (self.stage, self.suspect) = (Stage::FirstRoot, None);
+        } else if config.rules.hold(Rule::ReadLogAgain) && self.suspect.replace(end) != Some(end) {
             self.stage = Stage::Copy(end);
         } else {
             return Err(Violation::LogEndsEarly);
@@ -311,8 +313,8 @@ impl Leader {
     }
 
     fn read_tree(&self, device: &Device) -> Result<History, Violation> {
-        match device.read(At::page(self.tree.place)) {
-            Block::Page(birth, history) if birth == self.tree.birth => Ok(history),
+        match device.read(At::page(self.tree.page_no)) {
+            Block::Page(written_by, history) if written_by == self.tree.written_by => Ok(history),
             _ => Err(Violation::NoPage),
         }
     }
@@ -335,15 +337,15 @@ impl Leader {
     }
 
     fn is_dirty(&self) -> bool {
-        self.tree.birth == self.name(self.root.name.count + 1)
+        self.tree.written_by == self.name(self.root.name.count + 1)
     }
 
-    /// Changes the tree. Its first change after a cut moves the page into the own zone.
+    /// Modifies the tree. The first change after a checkpoint begins copies the page into the leader's zone.
     fn apply(&mut self, config: &Config, history: History) {
         if history != self.history && !self.is_dirty() {
-            let place = std::mem::take(&mut self.zones[self.turn(config) as usize]);
-            let birth = self.name(self.root.name.count + 1);
-            self.tree = Link { place, birth };
+            let page_no = std::mem::take(&mut self.zones[self.turn(config) as usize]);
+            let written_by = self.name(self.root.name.count + 1);
+            self.tree = Link { page_no, written_by };
         }
         (self.history, self.applied) = (history, self.applied + 1);
     }
@@ -362,21 +364,21 @@ impl Leader {
         (first..=self.applied).filter(move |_| is_due)
     }
 
-    /// The zone gets the lowest free place, so that places are used again as early as possible.
+    /// The zone gets the lowest free page, so that pages are reused as early as possible.
     pub(super) fn begin_checkpoint(&mut self, config: &Config, log_from: u8) {
         let (turn, page) = (
             self.turn(config) as usize,
             self.is_dirty().then_some(self.history),
         );
         if self.zones[turn] == 0 {
-            let is_free = |place: &u8| *place != self.tree.place && !self.zones.contains(place);
+            let is_free = |page_no: &u8| *page_no != self.tree.page_no && !self.zones.contains(page_no);
             self.zones[turn] = self
                 .root
                 .shape
-                .added_places(config)
-                .chain(1..PLACES)
+                .added_pages(config)
+                .chain(1..PAGE_NUMBERS)
                 .find(is_free)
-                .expect("a place for each zone");
+                .expect("a free page for each zone");
         }
         self.checkpoint = Checkpoint::Pages(page, self.zones);
         self.root = Root {
@@ -421,7 +423,7 @@ impl Leader {
             return Vec::new();
         };
         let ((turn, slot), tree) = (self.root_slot(config), self.root.tree);
-        let page = page.map(|page| Write::new(At::page(tree.place), Block::Page(tree.birth, page)));
+        let page = page.map(|page| Write::new(At::page(tree.page_no), Block::Page(tree.written_by, page)));
         let map = Write::new(
             At::map(turn, slot).in_area(self.root.shape.layout),
             Block::Map(self.root.name, zones),
@@ -488,8 +490,8 @@ impl Leader {
         };
     }
 
-    pub(super) fn settle(&mut self, config: &Config, has_looked: bool) {
-        if self.checkpoint == Checkpoint::Durable && config.rules.is_settled(has_looked) {
+    pub(super) fn settle(&mut self, config: &Config, has_checked: bool) {
+        if self.checkpoint == Checkpoint::Durable && config.rules.is_settled(has_checked) {
             (self.checkpoint, self.from) = (Checkpoint::Settled, self.root.log_from);
         }
     }
@@ -521,7 +523,7 @@ fn replay(tree: History, record: History) -> Result<History, Violation> {
     match record.length().saturating_sub(tree.length()) {
         0 => Ok(tree),
         1 if record.begins_with(tree) => Ok(record),
-        1 => Err(Violation::Mixture),
+        1 => Err(Violation::MixedHistories),
         _ => Err(Violation::Gap),
     }
 }

@@ -45,7 +45,7 @@ struct Leader {
     /// A record is not durable yet.
     is_dirty: bool,
     /// The real time of a keep-alive that has no response yet.
-    owes: Option<u8>,
+    pending_keep_alive: Option<u8>,
 }
 
 #[derive(Clone, Copy, Hash, Debug)]
@@ -133,10 +133,10 @@ impl Model for Leases {
 
     fn check(&self, _before: &State, state: &State) -> Result<(), Violation> {
         if state.durable.renewed.is_none() && state.now < state.promised {
-            return Err(Violation::EndsEarly);
+            return Err(Violation::LeaseEndsEarly);
         }
         match (0..state.leaders.len()).any(|host| self.left(state, host) > Some(LEASE_TICKS)) {
-            true => Err(Violation::EndsLate),
+            true => Err(Violation::LeaseEndsLate),
             false => Ok(()),
         }
     }
@@ -171,17 +171,17 @@ impl Leases {
                 rows: None,
                 since: None,
                 is_dirty: false,
-                owes: None,
+                pending_keep_alive: None,
             });
             return (number <= self.leaders).then_some(state);
         }
         let leader = state.leaders[host].as_mut()?;
-        let looks = rules.look_succeeds(leader.number.into(), Some(state.marker.into()));
+        let checks_leadership = rules.look_succeeds(leader.number.into(), Some(state.marker.into()));
         match (act, &mut leader.rows) {
-            (Act::CopiesLog, None) if looks => leader.rows = Some(state.durable),
+            (Act::CopiesLog, None) if checks_leadership => leader.rows = Some(state.durable),
             (Act::WritesRoot, Some(rows)) if state.root < leader.number => {
-                let goes_on = rules.hold(Rule::ClockFromLog) && rules.hold(Rule::NoTerm);
-                let clock_then = if goes_on {
+                let continues = rules.hold(Rule::ClockFromLog) && rules.hold(Rule::NoTerm);
+                let clock_then = if continues {
                     rows.clock
                 } else {
                     state.now + AHEAD_TICKS[host]
@@ -192,7 +192,7 @@ impl Leases {
             (Act::Renews, Some(rows)) if left.is_some() => {
                 (rows.clock, rows.renewed) = (clock?, clock);
                 leader.is_dirty |= rules.hold(Rule::RecordRenewal);
-                leader.owes = Some(state.now);
+                leader.pending_keep_alive = Some(state.now);
             }
             (Act::RecordsClock, Some(rows)) => (rows.clock, leader.is_dirty) = (clock?, true),
             (Act::Expires, Some(rows)) if left == Some(0) => {
@@ -204,8 +204,10 @@ impl Leases {
                     state.durable = *rows;
                 }
             }
-            (Act::Answers, _) if looks && !leader.is_dirty => {
-                state.promised = state.promised.max(leader.owes.take()? + LEASE_TICKS);
+            (Act::Answers, _) if checks_leadership && !leader.is_dirty => {
+                state.promised = state
+                    .promised
+                    .max(leader.pending_keep_alive.take()? + LEASE_TICKS);
             }
             _ => return None,
         }

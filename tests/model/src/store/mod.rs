@@ -1,4 +1,5 @@
-//! An exhaustive search over the store. `docs/internals/store.md` has the rules.
+//! Model checker for the store's rules in `docs/internals/store.md`. A *world* is one bounded configuration,
+//! whose event orders are all explored.
 //!
 //! The model follows `core/src/store/disk/` step by step, and core's
 //! [`Rules`](ostrakon_core::store::rules::Rules) make the decisions. After every step, a recovery must find
@@ -14,12 +15,14 @@
 //! - [`worlds`]: the worlds to explore, and for each rule a world that needs it. `seat_worlds` has
 //!   those without a fence.
 //!
-//! To keep the state small, the tree is one page, a zone holds one page, and a record is one log block.
+//! To keep the state small, the B+tree is a single page, a leader's allocation zone (its list of free pages)
+//! has one entry, and each log record fills one block. As in core's format, a *root* is a checkpoint record,
+//! a *marker* is an epoch record, and a *turn* is one of the four block sets that epochs rotate through.
 //!
-//! These worlds show that the store acts like one durable log, which only its newest leader
-//! extends. `sessions` and `leases` build on that result, and need no blocks. `copies` shows
-//! that two replicas can stand for the disk, and `resync` that they become equal without risk. `operator`
-//! shows that no promotion or restore lets a resync destroy a write.
+//! The block-level worlds show that the store behaves like one durable log, to which only the newest leader
+//! appends. `sessions` and `leases` assume that result, and model no blocks. `copies` shows that two replicas
+//! behave like one disk, and `resync` that a resync is safe to interrupt. `operator` shows that no promotion
+//! or restore lets a resync destroy a write.
 
 mod config;
 mod copies;
@@ -38,7 +41,7 @@ mod step;
 mod world;
 pub mod worlds;
 
-pub use config::{Config, Host, Predecessor, Seats, Spare};
+pub use config::{Config, Host, Predecessor, Seats, ThirdHost};
 pub use copies::Copies;
 pub use device::Kind;
 pub use leases::Leases;
@@ -47,7 +50,7 @@ pub use resync::Resync;
 pub use search::Report;
 pub use sessions::Sessions;
 
-/// What must never happen.
+/// A violated invariant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Violation {
     /// Recovery loses an acknowledged request.
@@ -55,33 +58,33 @@ pub enum Violation {
     /// A response does not reflect an earlier acknowledged request.
     Stale,
     /// A request was executed twice.
-    Twice,
-    /// A recovery applies a record to a state on which it was not decided.
-    Mixture,
-    /// A recovery is stuck: it finds no root, or a map shows that a root is lost.
+    AppliedTwice,
+    /// Recovery applies a record to a different state than the one it was computed from.
+    MixedHistories,
+    /// Recovery fails: it finds no checkpoint record, or an allocation map shows that one is lost.
     NoRoot,
-    /// A recovery is stuck: the map of the newest root is gone.
+    /// Recovery fails: the newest checkpoint's allocation map is missing.
     NoMap,
-    /// A recovery is stuck: the page of the newest root is gone.
+    /// Recovery fails: the newest checkpoint's page is missing.
     NoPage,
-    /// A recovery is stuck: the log ends before a block that is known to be durable.
+    /// Recovery fails: the log ends before a block that is known to be durable.
     LogEndsEarly,
-    /// A recovery is stuck: a record is missing between two others.
+    /// Recovery fails: a record is missing in the middle of the log.
     Gap,
     /// A leader reports corruption although the store is intact.
-    FalseDamage,
-    /// A host does not get to serve, although all others are paused.
+    FalseCorruption,
+    /// A host cannot become leader, although all others are paused.
     NoProgress,
     /// A lease expired before the time that its holder was promised.
-    EndsEarly,
+    LeaseEndsEarly,
     /// A lease has more time left than it was granted.
-    EndsLate,
+    LeaseEndsLate,
     /// Split brain: both replicas are standalone.
-    TwoAlone,
+    SplitBrain,
     /// Replicas that count as in sync have different blocks.
     ReplicasDiffer,
     /// A resync has destroyed the last consistent state of its target.
     NotPromotable,
-    /// A host begins to lead after it has heard of split brain.
+    /// A host becomes leader after it has detected split brain.
     LeadsAfterSplit,
 }

@@ -58,7 +58,7 @@ struct Cluster {
     /// By seat: the published epoch and history.
     witness: [(u64, Option<History>); 2],
     /// By seat: a snapshot or a removed disk. Each begins blank.
-    shelf: [Disk; 2],
+    offline_disks: [Disk; 2],
     acknowledged: Writes,
     has_restored: bool,
     last_id: BranchId,
@@ -101,7 +101,7 @@ const ACTIONS: [Action; 9] = [
     Action::GetsItsOtherDisk,
 ];
 
-/// Who does what.
+/// A host and its action.
 pub(super) struct Step(usize, Action);
 
 impl fmt::Display for Step {
@@ -220,7 +220,7 @@ impl Cluster {
         match (action, self.roles[host]) {
             (Action::GetsItsOtherDisk, _) => {
                 self.stop(host);
-                std::mem::swap(&mut self.disks[host], &mut self.shelf[host]);
+                std::mem::swap(&mut self.disks[host], &mut self.offline_disks[host]);
                 self.has_restored = true;
             }
             _ if !rules.may_lead(&head) => return None,
@@ -243,7 +243,7 @@ impl Cluster {
             (Action::ResyncsItsPeer, _) => return None,
             (Action::IsPromoted, _) => self.promote(rules, host, true),
             (Action::IsPromotedWithoutWitness, _) => self.promote(rules, host, false),
-            (Action::IsSnapshotted, _) => self.shelf[host] = self.disks[host].clone(),
+            (Action::IsSnapshotted, _) => self.offline_disks[host] = self.disks[host].clone(),
         }
         Some(Ok(()))
     }
@@ -258,7 +258,7 @@ impl Model for Operator {
             disks: Default::default(),
             roles: [Role::Idle; 2],
             witness: Default::default(),
-            shelf: Default::default(),
+            offline_disks: Default::default(),
             acknowledged: 0,
             has_restored: false,
             last_id: BranchId::MIN,

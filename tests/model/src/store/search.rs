@@ -46,8 +46,8 @@ impl fmt::Display for Report {
         write!(out, "{} states, ", self.states)?;
         match &self.violation {
             Some((violation, steps)) => write!(out, "{violation:?} after {} steps", steps.len()),
-            None if self.complete => write!(out, "all there are; no violation"),
-            None => write!(out, "not all there are; no violation so far"),
+            None if self.complete => write!(out, "exhaustive; no violation"),
+            None => write!(out, "state limit reached; no violation so far"),
         }
     }
 }
@@ -133,7 +133,7 @@ fn trace(model: &impl Model, seen: &Seen, last: u64) -> Vec<String> {
         model.successors(&state, &mut successors);
         let found = (successors.drain(..))
             .find_map(|(step, next)| Some((step, next.ok().filter(|next| name(next) == wanted)?)));
-        let (step, next) = found.expect("a state leads to what it led to before");
+        let (step, next) = found.expect("transitions are deterministic");
         steps.push(step.to_string());
         state = next;
     }

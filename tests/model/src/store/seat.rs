@@ -21,12 +21,12 @@ impl Leader {
         command
     }
 
-    /// One read, and the leadership check (look) after it. Intact markers only grow, so a later check would
+    /// One read, and the leadership check after it. Intact markers only grow, so a later check would
     /// allow nothing more. With other markers, the check is a separate step.
-    pub(super) fn read_and_look(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
+    pub(super) fn read_and_check(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
         self.read(config, device)?;
-        let looks = matches!(self.stage, Stage::LookBeforeCopy | Stage::LookBeforeRoot);
-        if looks && !config.splits(Some(Kind::Marker)) {
+        let checks_leadership = matches!(self.stage, Stage::LookBeforeCopy | Stage::LookBeforeRoot);
+        if checks_leadership && !config.splits(Some(Kind::Marker)) {
             self.read(config, device)?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use ostrakon_core::store::rules::Rule;
 
 use super::Host::{A, B, C};
 use super::config::world;
-use super::{Config, Host, Kind, Seats, Spare, Violation};
+use super::{Config, Host, Kind, Seats, ThirdHost, Violation};
 
 const MARKERS: &[Kind] = &[Kind::Marker];
 const ROOTS: &[Kind] = &[Kind::Root];
@@ -14,7 +14,7 @@ const fn seats(leaders: u8, requests: u8, checkpoints: u8, late: u8) -> Config {
     let mut config = world(leaders, requests, checkpoints, late);
     config.seats = Some(Seats {
         order: &[],
-        spare: Spare::Absent,
+        spare: ThirdHost::Absent,
         reads_roots_apart: false,
         checks_progress: false,
     });
@@ -33,7 +33,7 @@ impl Config {
         self.seats.as_mut().expect("the world has seats")
     }
 
-    const fn with(mut self, spare: Spare) -> Self {
+    const fn with(mut self, spare: ThirdHost) -> Self {
         self.seats_mut().spare = spare;
         self
     }
@@ -49,7 +49,7 @@ impl Config {
     }
 }
 
-/// Safe worlds that take a moment.
+/// Safe worlds that are quick to explore.
 pub(super) const SMALL: &[(&str, Config)] = &[
     ("small, seats, progress", seats(3, 1, 0, 0).progressing()),
     (
@@ -59,7 +59,7 @@ pub(super) const SMALL: &[(&str, Config)] = &[
     (
         "small, seats, hand-over",
         seats(3, 0, 0, 1)
-            .with(Spare::Heir)
+            .with(ThirdHost::Replacement)
             .splitting(MARKERS)
             .progressing(),
     ),
@@ -116,19 +116,19 @@ pub(super) const LARGE: &[(&str, Config)] = &[
     ),
     (
         "seats, hand-over",
-        seats(4, 1, 0, 1).with(Spare::Heir).progressing(),
+        seats(4, 1, 0, 1).with(ThirdHost::Replacement).progressing(),
     ),
     (
         "seats, hand-over, torn markers",
         seats(3, 1, 0, 1)
-            .with(Spare::Heir)
+            .with(ThirdHost::Replacement)
             .splitting(MARKERS)
             .progressing(),
     ),
     (
         "seats, hand-over, a damaged marker",
         seats(4, 1, 0, 0)
-            .with(Spare::Heir)
+            .with(ThirdHost::Replacement)
             .splitting(MARKERS)
             .damaging(1)
             .progressing(),
@@ -154,12 +154,12 @@ pub(super) const LARGE: &[(&str, Config)] = &[
     ),
 ];
 
-/// A world that is safe with all rules and not without this rule of seats, and what happens then.
-pub(super) const fn needing(rule: Rule) -> (Config, Violation) {
+/// A world that is safe only with this seat rule, and the violation expected without it.
+pub(super) const fn world_needing(rule: Rule) -> (Config, Violation) {
     match rule {
         Rule::AnnounceGrowth | Rule::KeepPlan | Rule::RetireBlocks => (
             ordered(&[A, B, B], 1, 1, 0).growing(2).idling(2),
-            Violation::FalseDamage,
+            Violation::FalseCorruption,
         ),
         Rule::OwnSeat => (ordered(&[A, B], 1, 0, 0), Violation::Stale),
         Rule::OtherTurn => (ordered(&[A, A, A], 1, 0, 0), Violation::Lost),
@@ -170,13 +170,22 @@ pub(super) const fn needing(rule: Rule) -> (Config, Violation) {
                 .losing_roots(),
             Violation::Lost,
         ),
-        Rule::OwnHost => (ordered(&[A, C], 1, 0, 0).with(Spare::Mistaken), Violation::NoMap),
-        Rule::NamedSeat => (ordered(&[A, C], 1, 0, 0).with(Spare::Unnamed), Violation::Stale),
-        Rule::KeepNumbers => (ordered(&[B, A, C], 1, 0, 0).with(Spare::Heir), Violation::Lost),
+        Rule::OwnHost => (
+            ordered(&[A, C], 1, 0, 0).with(ThirdHost::Misconfigured),
+            Violation::NoMap,
+        ),
+        Rule::NamedSeat => (
+            ordered(&[A, C], 1, 0, 0).with(ThirdHost::Unnamed),
+            Violation::Stale,
+        ),
+        Rule::KeepNumbers => (
+            ordered(&[B, A, C], 1, 0, 0).with(ThirdHost::Replacement),
+            Violation::Lost,
+        ),
         Rule::LockSeat => (ordered(&[A, A], 1, 0, 0), Violation::NoMap),
         Rule::WaitForOwnWrites => (ordered(&[A, A, A], 0, 0, 1), Violation::NoMap),
         Rule::WaitForOldHost => (
-            ordered(&[A, C, C, C], 0, 0, 1).with(Spare::Heir),
+            ordered(&[A, C, C, C], 0, 0, 1).with(ThirdHost::Replacement),
             Violation::NoMap,
         ),
         Rule::LookAtAll => (ordered(&[A, B], 1, 0, 0), Violation::Lost),
@@ -209,25 +218,29 @@ pub(super) const SHARED: &[(Rule, Config, Violation)] = &[
         ordered(&[A, A], 0, 0, 0).cached(),
         Violation::NoMap,
     ),
-    (Rule::KeepZones, ordered(&[A, B], 1, 2, 0), Violation::FalseDamage),
+    (
+        Rule::KeepZones,
+        ordered(&[A, B], 1, 2, 0),
+        Violation::FalseCorruption,
+    ),
     (
         Rule::DoubtDamage,
         ordered(&[A, B], 2, 2, 0),
-        Violation::FalseDamage,
+        Violation::FalseCorruption,
     ),
     (
         Rule::ReadLogAgain,
         ordered(&[A, B], 2, 0, 0),
-        Violation::FalseDamage,
+        Violation::FalseCorruption,
     ),
 ];
 
 /// Worlds that break an assumption of the design. Each has this violation, although all rules hold.
-pub(super) const BEYOND: &[(&str, Config, Violation)] = &[
+pub(super) const BROKEN_ASSUMPTIONS: &[(&str, Config, Violation)] = &[
     (
         "seats, the old host of a hand-over is only paused",
-        ordered(&[A, C, C], 1, 0, 0).with(Spare::HastyHeir),
-        Violation::FalseDamage,
+        ordered(&[A, C, C], 1, 0, 0).with(ThirdHost::EarlyReplacement),
+        Violation::FalseCorruption,
     ),
     (
         "seats, one copy of a marker is torn and the other damaged",

@@ -1,7 +1,7 @@
-//! One mount with two lanes, and its sessions (S6, S8). The steps follow `core/src/store/client.rs`
+//! One node with two lanes, and its sessions (S6, S8). The steps follow `core/src/store/client.rs`
 //! and `core/src/store/data/decide.rs`.
 //!
-//! Each new leader admits the mount, also after an eviction. So the world covers a lost block of the client
+//! Each new leader admits the node, also after an eviction. So the world covers a lost block of the client
 //! table, and an old table. Only the newest leader changes the store and acknowledges requests, but a
 //! response may arrive after the next election.
 
@@ -19,7 +19,7 @@ const LANES: usize = 2;
 pub struct Sessions {
     /// The rules in force.
     pub rules: Rules,
-    /// Leaders, one after the other. Each may evict the mount.
+    /// Leaders, one after the other. Each may evict the node.
     pub leaders: u8,
     /// Requests that change something: up to 7.
     pub requests: u8,
@@ -60,7 +60,7 @@ pub(super) struct State {
     kept: [u8; LANES],
     /// Stands for the index of the last record that has opened a session.
     opened: u8,
-    /// The newest leader has evicted the mount.
+    /// The newest leader has evicted the node.
     is_evicted: bool,
     /// One bit for each request that was executed.
     done: u8,
@@ -82,8 +82,8 @@ pub(super) enum Step {
 impl fmt::Display for Step {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Elects => write!(out, "a new leader admits the mount"),
-            Self::Evicts => write!(out, "the leader evicts the mount"),
+            Self::Elects => write!(out, "a new leader admits the node"),
+            Self::Evicts => write!(out, "the leader evicts the node"),
             Self::Forgets => write!(out, "the leader deletes the session and the results"),
             Self::Begins(lane) => write!(out, "lane {lane}: begins a request"),
             Self::Sends(lane) => write!(out, "lane {lane}: sends its call"),
@@ -149,7 +149,7 @@ impl State {
             }
             Step::Sends(index) => self.send(index),
             Step::Decides(index, frame) => {
-                let (ticket, _) = self.lanes[index].up.take().expect("the frame is under way");
+                let (ticket, _) = self.lanes[index].up.take().expect("the frame is in flight");
                 let answer = self.decide(rules, index, ticket, frame)?;
                 self.lanes[index].down = Some((ticket, answer));
             }
@@ -183,7 +183,7 @@ impl State {
         }
         if self.kept[index] < ticket {
             if self.done >> request & 1 == 1 {
-                return Err(Violation::Twice);
+                return Err(Violation::AppliedTwice);
             }
             (self.done, self.kept[index]) = (self.done | 1 << request, ticket);
         }

@@ -4,7 +4,7 @@
 //!
 //! - The write of a running leader is one step. When a successor is elected, all writes that the leader could
 //!   have in flight become *late*. Each may land at any time, be torn, or never land.
-//! - A leadership check (look) is one step, together with the request before it and the response after it. An
+//! - A leadership check is one step, together with the request before it and the response after it. An
 //!   earlier request or a later response would be a weaker constraint. Likewise, a read that finds corruption
 //!   is one step with its check.
 
@@ -13,14 +13,14 @@ use ostrakon_core::store::rules::{Rule, TURNS};
 use super::Violation;
 use super::config::{Config, Predecessor};
 use super::device::{At, Block, Copies, Device, History, Write};
-use super::hosts::{self, Move};
+use super::hosts::{self, HandoverState};
 use super::leader::{Checkpoint, Leader, Stage};
 use super::search::{Model, Successors};
 use super::step::{Act, Step};
 
 /// A late write with its block, or a write in the cache with the block that the medium has.
 #[derive(Clone, Copy, Hash, Debug)]
-pub(super) struct Loose {
+pub(super) struct PendingWrite {
     /// The id of the leader.
     pub(super) writer: u8,
     generation: u8,
@@ -33,11 +33,11 @@ pub(super) struct State {
     /// The newest leader, and one earlier leader that still runs. With seats, the process of each
     /// host.
     pub(super) leaders: [Option<Leader>; 3],
-    pub(super) late: Vec<Loose>,
-    pub(super) cached: Vec<Loose>,
-    pub(super) moved: Move,
+    pub(super) late: Vec<PendingWrite>,
+    pub(super) cached: Vec<PendingWrite>,
+    pub(super) moved: HandoverState,
     /// The longest history that a response has shown.
-    pub(super) answered: History,
+    pub(super) acknowledged: History,
     /// Counters for the limits of the world.
     pub(super) terms: u8,
     requests: u8,
@@ -55,11 +55,11 @@ impl Model for Config {
     fn first(&self) -> State {
         State {
             device: Device::new(|turn| hosts::first_host(self, turn)),
-            moved: Move::NotBegun,
+            moved: HandoverState::NotBegun,
             leaders: [None; _],
             late: Vec::new(),
             cached: Vec::new(),
-            answered: History::default(),
+            acknowledged: History::default(),
             terms: 0,
             requests: 0,
             checkpoints: 0,
@@ -72,12 +72,14 @@ impl Model for Config {
 
     /// Recovery must find every acknowledged request.
     fn check(&self, before: &State, state: &State) -> Result<(), Violation> {
-        if state.device == before.device && (state.answered, state.moved) == (before.answered, before.moved) {
+        if state.device == before.device
+            && (state.acknowledged, state.moved) == (before.acknowledged, before.moved)
+        {
             return Ok(());
         }
         match Leader::recover(self, &state.device) {
-            Ok(found) if found.has_repeat() => Err(Violation::Twice),
-            Ok(found) if found.begins_with(state.answered) => hosts::check_progress(self, state),
+            Ok(found) if found.has_repeat() => Err(Violation::AppliedTwice),
+            Ok(found) if found.begins_with(state.acknowledged) => hosts::check_progress(self, state),
             Ok(_) => Err(Violation::Lost),
             Err(Violation::NoRoot) if self.may_lose_root => Ok(()),
             Err(Violation::NoRoot | Violation::NoMap | Violation::NoPage | Violation::LogEndsEarly)
@@ -102,8 +104,8 @@ impl Model for Config {
         for (index, leader) in state.leaders.iter().enumerate() {
             let Some(leader) = leader else { continue };
             world.reads(index, leader);
-            world.looks(index, leader);
-            if index == 0 || self.seats.is_some() || self.predecessor != Predecessor::Thawed {
+            world.checks_leadership(index, leader);
+            if index == 0 || self.seats.is_some() || self.predecessor != Predecessor::Resumed {
                 world.requests(index, leader);
                 world.growths(index, leader);
                 world.writes(index, leader);
@@ -124,12 +126,12 @@ impl State {
         self.device.tear(write);
     }
 
-    fn write_to_cache(&mut self, mut loose: Loose) {
-        let write = loose.write;
+    fn write_to_cache(&mut self, mut pending: PendingWrite) {
+        let write = pending.write;
         let earlier = self.cached.iter().find(|cached| cached.write.at == write.at);
-        loose.write.block = earlier.map_or(self.device.read(write.at), |cached| cached.write.block);
+        pending.write.block = earlier.map_or(self.device.read(write.at), |cached| cached.write.block);
         self.write_durably(write);
-        self.cached.push(loose);
+        self.cached.push(pending);
     }
 
     /// The design assumes that an epoch has stopped writing before its block set (turn) is reused.
@@ -144,7 +146,7 @@ impl State {
     pub(super) fn fence(&mut self, config: &Config, leader: &Leader) {
         if self.landings < config.late {
             let writes = leader.open_writes(config);
-            self.late.extend(writes.map(|write| loose(leader, write)));
+            self.late.extend(writes.map(|write| pending(leader, write)));
         }
     }
 
@@ -165,23 +167,23 @@ impl State {
     }
 
     fn answer(&mut self, shown: History, is_read: bool) -> Result<(), Violation> {
-        if shown.begins_with(self.answered) {
-            self.answered = shown;
-        } else if is_read || !self.answered.begins_with(shown) {
+        if shown.begins_with(self.acknowledged) {
+            self.acknowledged = shown;
+        } else if is_read || !self.acknowledged.begins_with(shown) {
             return Err(Violation::Stale);
         }
         Ok(())
     }
 }
 
-impl Loose {
+impl PendingWrite {
     pub(super) fn turn(&self) -> u8 {
         self.write.at.turn().unwrap_or(self.generation % TURNS as u8)
     }
 }
 
-fn loose(leader: &Leader, write: Write) -> Loose {
-    Loose {
+fn pending(leader: &Leader, write: Write) -> PendingWrite {
+    PendingWrite {
         writer: leader.id(),
         generation: leader.number,
         write,
@@ -216,9 +218,9 @@ impl World<'_> {
         if self.state.terms == config.leaders {
             return;
         }
-        let runs_on = |leader: &Leader| match config.predecessor {
+        let keeps_running = |leader: &Leader| match config.predecessor {
             Predecessor::Dead => false,
-            Predecessor::Thawed | Predecessor::Unfenced => {
+            Predecessor::Resumed | Predecessor::Unfenced => {
                 matches!(
                     leader.stage,
                     Stage::FirstRoot | Stage::Replay | Stage::Serving | Stage::Committing
@@ -230,14 +232,14 @@ impl World<'_> {
             ),
             Predecessor::UnfencedFromStart => true,
         };
-        let survivors = [newest.filter(runs_on), earlier].into_iter().flatten();
+        let survivors = [newest.filter(keeps_running), earlier].into_iter().flatten();
         for survivor in survivors.map(Some).chain([None]) {
             self.step(Step(self.state.terms + 1, Act::Elected), |state| {
-                let is_thawed = config.predecessor == Predecessor::Thawed;
+                let is_resumed = config.predecessor == Predecessor::Resumed;
                 let dies = |leader: &Leader| survivor.is_none_or(|survivor| survivor.term != leader.term);
                 let fenced = [
-                    earlier.filter(|leader| !is_thawed && dies(leader)),
-                    newest.filter(|leader| is_thawed || dies(leader)),
+                    earlier.filter(|leader| !is_resumed && dies(leader)),
+                    newest.filter(|leader| is_resumed || dies(leader)),
                 ];
                 for leader in fenced.iter().flatten() {
                     state.fence(config, leader);
@@ -254,33 +256,37 @@ impl World<'_> {
             self.state.lost_writes == 0 && (is_confirmed || !self.config.rules.hold(Rule::DoubtDamage))
         };
         if leader.misses_page(&self.state.device) && reports() {
-            self.out
-                .push((Step(leader.id(), Act::ReportsPage), Err(Violation::FalseDamage)));
+            self.out.push((
+                Step(leader.id(), Act::ReportsPage),
+                Err(Violation::FalseCorruption),
+            ));
         }
-        let is_fleeting = (2..2 + self.config.fleeting).contains(&leader.term);
-        if !leader.may_read(self.config) || is_fleeting && leader.stage == Stage::Roots(0) {
+        let is_short_lived = (2..2 + self.config.short_lived).contains(&leader.term);
+        if !leader.may_read(self.config) || is_short_lived && leader.stage == Stage::Roots(0) {
             return;
         }
         let (mut next, step) = (*leader, Step(leader.id(), Act::Reads(leader.stage)));
         let config = self.config;
-        match next.read_and_look(config, &self.state.device) {
+        match next.read_and_check(config, &self.state.device) {
             // A leader that stops needs no step, because any leader may do nothing.
             Ok(()) if next.stage == Stage::Stopped => {}
             Ok(()) => self.step(step, |state| state.set_reader(config, index, next)),
             Err(Violation::NoRoot) if self.config.may_lose_root => {}
-            Err(_) if reports() => self.out.push((step, Err(Violation::FalseDamage))),
+            Err(_) if reports() => self.out.push((step, Err(Violation::FalseCorruption))),
             Err(_) => {}
         }
     }
 
     /// A failed leadership check stops the leader. That needs no step, because any leader may do nothing.
-    fn looks(&mut self, index: usize, leader: &Leader) {
+    fn checks_leadership(&mut self, index: usize, leader: &Leader) {
         let (config, rules) = (self.config, self.config.rules);
         if !leader.look_succeeds(config, &self.state.device) {
             return;
         }
         if leader.checkpoint == Checkpoint::Durable {
-            self.act(index, Act::Looks(None), |_, leader| leader.settle(config, true));
+            self.act(index, Act::ChecksLeadership(None), |_, leader| {
+                leader.settle(config, true)
+            });
         }
         let confirms = |back: &u8| rules.look_confirms(leader.durable.into(), (leader.end - back).into());
         let Some(back) = (0..=leader.end)
@@ -290,7 +296,7 @@ impl World<'_> {
             return;
         };
         let (mut next, shown) = (self.state.clone(), leader.history.without_last(back));
-        let step = Step(leader.id(), Act::Looks(Some(shown.length())));
+        let step = Step(leader.id(), Act::ChecksLeadership(Some(shown.length())));
         self.out
             .push((step, next.answer(shown, back == 0).map(|()| next)));
     }
@@ -308,10 +314,10 @@ impl World<'_> {
             return;
         }
         // A client sends a request again until it is answered. A kept result needs no record.
-        let is_open = leader.history.length() > state.answered.length();
+        let is_open = leader.history.length() > state.acknowledged.length();
         let again = (is_open && !config.rules.hold(Rule::KeepResult)).then(|| leader.history.last());
         for request in again.into_iter().chain([state.requests + 1]) {
-            self.act(index, Act::CarriesOut(request), |state, leader| {
+            self.act(index, Act::Executes(request), |state, leader| {
                 state.requests += 1;
                 leader.carry_out(config, request);
             });
@@ -324,7 +330,7 @@ impl World<'_> {
             .root_write(config)
             .filter(|_| self.state.lost_writes < config.lost_writes)
         {
-            self.act(index, Act::WritesInVain(write.at), |state, leader| {
+            self.act(index, Act::LosesWrite(write.at), |state, leader| {
                 state.lost_writes += 1;
                 leader.wrote(config, write.block);
             });
@@ -336,14 +342,14 @@ impl World<'_> {
                 if let Block::Marker(number, None) = write.block {
                     state.end_old_generations(config, number);
                 } else if leader.stage == Stage::HandedOver {
-                    state.moved = Move::Done;
+                    state.moved = HandoverState::Done;
                 }
             });
         }
         match leader.checkpoint {
             Checkpoint::Pages(..) if config.cache => self.act(index, Act::WritesPages, |state, leader| {
                 for write in leader.page_writes(config) {
-                    state.write_to_cache(loose(leader, write));
+                    state.write_to_cache(pending(leader, write));
                 }
                 leader.checkpoint = Checkpoint::Flush;
             }),
@@ -396,7 +402,7 @@ impl World<'_> {
         }
     }
 
-    fn land(&mut self, index: usize, late: &Loose, copies: Copies) {
+    fn land(&mut self, index: usize, late: &PendingWrite, copies: Copies) {
         let (config, write) = (self.config, late.write.only(copies));
         let (at, rest) = (write.at, late.write.copies.without(copies));
         self.step(Step(late.writer, Act::Lands(at, copies)), |state| {
@@ -404,8 +410,8 @@ impl World<'_> {
             state.write_durably(write);
             let completes =
                 |leader: &&mut Leader| leader.host.is_none() && leader.term == late.writer && rest.is_none();
-            if let Some(thawed) = state.leaders[1].as_mut().filter(completes) {
-                thawed.wrote(config, write.block);
+            if let Some(resumed) = state.leaders[1].as_mut().filter(completes) {
+                resumed.wrote(config, write.block);
             }
         });
         if !config.tears(write) {
@@ -423,7 +429,7 @@ impl World<'_> {
                 state.take_late(config, index, None);
                 // The next process of a host has the same id, but did not issue this write.
                 let writer = if config.seats.is_some() { 0 } else { late.writer };
-                state.write_to_cache(Loose { writer, ..*late });
+                state.write_to_cache(PendingWrite { writer, ..*late });
             });
         }
     }

@@ -14,7 +14,7 @@ use super::{
 pub enum World {
     /// The store's use of the device.
     Blocks(Config),
-    /// One mount and its sessions.
+    /// One node and its sessions.
     Sessions(Sessions),
     /// One lease, and the clocks of two hosts.
     Leases(Leases),
@@ -69,16 +69,16 @@ const fn leases(leaders: u8, ticks: u8) -> World {
     })
 }
 
-/// Safe worlds that take a moment.
+/// Safe worlds that are quick to explore.
 const SMALL: &[(&str, Config)] = &[
-    ("small, thawed, cache", world(2, 3, 1, 2).thawed().cached()),
+    ("small, thawed, cache", world(2, 3, 1, 2).resumed().cached()),
     ("small, unfenced", world(2, 2, 2, 1).unfenced()),
     ("small, the turns wrap", world(4, 1, 0, 1)),
     ("small, a damaged log block", world(2, 2, 1, 1).damaging(1)),
     ("small, a lost root", world(2, 3, 2, 0).losing_writes(1)),
     (
         "small, the only copy of a root is damaged",
-        ONE_COPY.with_fleeting(2),
+        ONE_COPY.with_short_lived(2),
     ),
 ];
 
@@ -90,8 +90,8 @@ const ONE_COPY: Config = world(5, 1, 0, 1)
 
 /// Safe worlds that take minutes together.
 const LARGE: &[(&str, Config)] = &[
-    ("the ring wraps", world(2, 4, 2, 2).thawed().cached().long_ring()),
-    ("thawed, cache", world(3, 2, 1, 2).thawed().cached()),
+    ("the ring wraps", world(2, 4, 2, 2).resumed().cached().long_ring()),
+    ("thawed, cache", world(3, 2, 1, 2).resumed().cached()),
     ("unfenced, the ring wraps", world(2, 4, 3, 1).unfenced()),
     ("unfenced, three leaders", world(3, 2, 2, 1).unfenced()),
     ("unfenced, the turns wrap", world(5, 1, 1, 0).unfenced()),
@@ -99,15 +99,18 @@ const LARGE: &[(&str, Config)] = &[
         "unfenced, the turns wrap, late writes",
         world(5, 1, 0, 1).unfenced(),
     ),
-    ("the turns wrap", world(5, 1, 0, 1).thawed()),
-    ("the turns wrap, checkpoints", world(5, 1, 1, 2).with_fleeting(2)),
+    ("the turns wrap", world(5, 1, 0, 1).resumed()),
+    (
+        "the turns wrap, checkpoints",
+        world(5, 1, 1, 2).with_short_lived(2),
+    ),
     (
         "a damaged log block, the ring wraps",
-        world(2, 3, 1, 2).thawed().damaging(1),
+        world(2, 3, 1, 2).resumed().damaging(1),
     ),
     (
         "a damaged log block, three leaders",
-        world(3, 2, 1, 1).thawed().damaging(1),
+        world(3, 2, 1, 1).resumed().damaging(1),
     ),
     (
         "a damaged log block, unfenced",
@@ -115,56 +118,56 @@ const LARGE: &[(&str, Config)] = &[
     ),
     (
         "a damaged log block, the turns wrap",
-        world(5, 1, 0, 1).with_fleeting(1).damaging(1),
+        world(5, 1, 0, 1).with_short_lived(1).damaging(1),
     ),
     (
         "a damaged root",
-        world(3, 2, 2, 0).thawed().splitting(&[Kind::Root]).damaging(1),
+        world(3, 2, 2, 0).resumed().splitting(&[Kind::Root]).damaging(1),
     ),
-    ("two growths, thawed", world(3, 1, 0, 1).thawed().growing(2)),
+    ("two growths, thawed", world(3, 1, 0, 1).resumed().growing(2)),
     ("two growths, the turns wrap", world(5, 0, 0, 1).growing(2)),
-    ("two lost roots", world(3, 3, 2, 0).thawed().losing_writes(2)),
+    ("two lost roots", world(3, 3, 2, 0).resumed().losing_writes(2)),
     (
         "the copies of a root land apart",
-        world(3, 1, 1, 2).thawed().splitting(&[Kind::Root]),
+        world(3, 1, 1, 2).resumed().splitting(&[Kind::Root]),
     ),
 ];
 
-/// A world that is safe with all rules and not without this one, and what happens then.
-pub const fn needing(rule: Rule) -> (World, Violation) {
+/// A world that is safe only with this rule, and the violation expected without it.
+pub const fn world_needing(rule: Rule) -> (World, Violation) {
     let (config, violation) = match rule {
         Rule::OwnTurn => (world(2, 1, 0, 0), Violation::Lost),
         Rule::KeepZones => (world(2, 1, 2, 1), Violation::NoPage),
-        Rule::SkipTurn => (world(5, 1, 0, 0).with_fleeting(3), Violation::Lost),
+        Rule::SkipTurn => (world(5, 1, 0, 0).with_short_lived(3), Violation::Lost),
         Rule::ServeAfterRoot => (world(1, 1, 0, 0), Violation::Lost),
         Rule::GenerationFirst => (world(2, 2, 1, 1), Violation::Lost),
-        Rule::LogGeneration => (world(5, 3, 0, 1).with_fleeting(2), Violation::Mixture),
+        Rule::LogGeneration => (world(5, 3, 0, 1).with_short_lived(2), Violation::MixedHistories),
         Rule::LogNumber => (world(2, 4, 1, 1), Violation::Gap),
         Rule::RootAfterPages => (world(2, 0, 0, 0).cached(), Violation::NoMap),
         Rule::RootAfterLog => (world(1, 1, 1, 0), Violation::LogEndsEarly),
         Rule::TwoSlots => (world(1, 1, 1, 0), Violation::NoMap),
-        Rule::SettleAfterLook => (world(2, 2, 2, 0).unfenced(), Violation::FalseDamage),
+        Rule::SettleAfterLook => (world(2, 2, 2, 0).unfenced(), Violation::FalseCorruption),
         Rule::AnswerDurable => (world(1, 1, 0, 0), Violation::Lost),
-        Rule::LookForSuccessor => (world(2, 1, 0, 1).thawed(), Violation::Lost),
-        Rule::KeepResult => (world(1, 2, 0, 0), Violation::Twice),
+        Rule::LookForSuccessor => (world(2, 1, 0, 1).resumed(), Violation::Lost),
+        Rule::KeepResult => (world(1, 2, 0, 0), Violation::AppliedTwice),
         Rule::EitherLogCopy | Rule::BothLogCopies => (world(1, 1, 0, 0).damaging(1), Violation::Lost),
-        Rule::DoubtDamage => (world(2, 2, 2, 0).thawed(), Violation::FalseDamage),
-        Rule::ReadLogAgain => (world(2, 2, 0, 0).unfenced(), Violation::FalseDamage),
+        Rule::DoubtDamage => (world(2, 2, 2, 0).resumed(), Violation::FalseCorruption),
+        Rule::ReadLogAgain => (world(2, 2, 0, 0).unfenced(), Violation::FalseCorruption),
         Rule::RootDecidesLayout => (world(1, 0, 0, 0).growing(1), Violation::NoMap),
         Rule::CommitEmptyLog => (world(1, 1, 0, 0).growing(1), Violation::Lost),
         Rule::LogShowsRoot => (world(1, 1, 0, 0).losing_writes(1), Violation::Lost),
         Rule::CheckSession | Rule::NumberSessions | Rule::FirstSessionNumber | Rule::EndCallsWithSession => {
-            return (sessions(2, 2), Violation::Twice);
+            return (sessions(2, 2), Violation::AppliedTwice);
         }
-        Rule::RecordRenewal | Rule::ClockFromLog => return (leases(2, 3), Violation::EndsEarly),
-        Rule::NoTerm => return (leases(2, 3), Violation::EndsLate),
-        _ => seat_worlds::needing(rule),
+        Rule::RecordRenewal | Rule::ClockFromLog => return (leases(2, 3), Violation::LeaseEndsEarly),
+        Rule::NoTerm => return (leases(2, 3), Violation::LeaseEndsLate),
+        _ => seat_worlds::world_needing(rule),
     };
     (World::Blocks(config), violation)
 }
 
 /// Worlds that break an assumption of the design. Each has this violation, although all rules hold.
-const BEYOND: &[(&str, Config, Violation)] = &[
+const BROKEN_ASSUMPTIONS: &[(&str, Config, Violation)] = &[
     (
         "a write lands after its turn has come again",
         Config {
@@ -219,7 +222,7 @@ const BEYOND: &[(&str, Config, Violation)] = &[
     ),
     (
         "a marker is read from the cache, and lost before a predecessor thaws",
-        world(3, 1, 0, 1).thawed().caching_all().losing_roots(),
+        world(3, 1, 0, 1).resumed().caching_all().losing_roots(),
         Violation::Stale,
     ),
 ];
@@ -245,7 +248,7 @@ pub fn rules() -> impl Iterator<Item = Rule> {
         .chain(Rule::OF_GROWTH)
 }
 
-/// Each rule left out, each assumption broken, and the safe worlds.
+/// Each rule disabled, each assumption broken, and the safe worlds.
 pub fn cases() -> Vec<Case> {
     let case = |name: String, world: World, expected: Option<Violation>| Case {
         name,
@@ -253,10 +256,10 @@ pub fn cases() -> Vec<Case> {
         expected,
     };
     let without = rules().map(|rule| {
-        let (world, violation) = needing(rule);
+        let (world, violation) = world_needing(rule);
         case(format!("without {rule:?}"), world.without(rule), Some(violation))
     });
-    let beyond = (BEYOND.iter().chain(seat_worlds::BEYOND))
+    let beyond = (BROKEN_ASSUMPTIONS.iter().chain(seat_worlds::BROKEN_ASSUMPTIONS))
         .map(|&(name, config, found)| case(format!("beyond: {name}"), World::Blocks(config), Some(found)));
     let blocks = ([SMALL, LARGE, seat_worlds::SMALL, seat_worlds::LARGE]
         .into_iter()
@@ -271,7 +274,7 @@ pub fn cases() -> Vec<Case> {
             Some(found),
         )
     });
-    let fenced = World::Blocks(ONE_COPY.with_fleeting(2)).without(Rule::SpareFallback);
+    let fenced = World::Blocks(ONE_COPY.with_short_lived(2)).without(Rule::SpareFallback);
     let fenced = case(
         "without SpareFallback, with a fence".to_owned(),
         fenced,

@@ -30,7 +30,7 @@ pub struct RegionView {
 
 impl World {
     pub(super) fn region_landed(&mut self, proc: ProcId, index: usize, damaged: bool) {
-        self.look_at_region(index);
+        self.decode_region(index);
         let writer = self.check.region[index].writer;
         if !damaged && writer != Some(self.procs[proc].rid) {
             violate!(
@@ -40,7 +40,7 @@ impl World {
             );
         }
         if !damaged && let Some(head) = self.check.region[index].head {
-            self.check_words(&head);
+            self.check_vote_write(&head);
         }
         self.check_confirmed_fences(index);
         self.check_carriers();
@@ -55,10 +55,10 @@ impl World {
                 .is_some_and(|&proc| self.procs[proc].fenced)
         };
         let confirmed = &self.check.region[index].fence_confirmed;
-        if let Some(&loud) = confirmed.iter().find(|ballot| !fenced(ballot)) {
+        if let Some(&unfenced) = confirmed.iter().find(|ballot| !fenced(ballot)) {
             violate!(
                 self,
-                "region block {index} says that {loud} is fenced, which it is not (R7)"
+                "region block {index} says that {unfenced} is fenced, which it is not (R7)"
             );
         } else if !confirmed.is_empty() {
             self.check.fence_confirmed.extend(confirmed);
@@ -76,10 +76,10 @@ impl World {
     }
 
     /// Decodes a region block.
-    pub(super) fn look_at_region(&mut self, index: usize) {
+    pub(super) fn decode_region(&mut self, index: usize) {
         let at = BlockNo(self.device.geometry().region.0 + index as u64);
         let readable = !self.device.is_bad(at.0, 1);
-        let known = self.device.lend_known();
+        let known = self.device.use_checksum_cache();
         let decoded = RegionBlock::decode_after(
             self.device.blocks(at.0, 1),
             at,
@@ -160,7 +160,10 @@ impl World {
     /// all damaged blocks must have been written again.
     pub(crate) fn is_resealed(&self) -> bool {
         let whole = self.check.region.iter().all(|view| view.valid);
-        let late = self.flights.iter().any(|flight| flight.late && flight.may_land());
+        let late = self
+            .in_flight
+            .iter()
+            .any(|pending| pending.late && pending.may_land());
         let carried = self.check.carriers.iter().all(|(&ballot, &carriers)| {
             carriers == 0
                 || carriers >= SEAL_BLOCKS
@@ -182,7 +185,7 @@ impl World {
         let left = all
             .filter(|(ballot, carriers)| stands(**ballot, **carriers))
             .count();
-        if self.is_of_electors() {
+        if self.uses_electors() {
             // A few runs have more electors than the limits are made for.
             let electors = self.options.voters.max(ELECTORS_MAX);
             return left + electors < Limits::ELECTOR.log_entries - ELECTORS_MAX / 2;
@@ -253,10 +256,10 @@ impl World {
 
     /// Whether a write of this process to the superblock, the table or the store may still land.
     fn writes_super(&self, proc: ProcId) -> bool {
-        self.flights.iter().any(|flight| {
-            let area = self.device.area(flight.first, flight.count);
+        self.in_flight.iter().any(|pending| {
+            let area = self.device.area(pending.first, pending.count);
             let counts = matches!(area, Area::Super(_) | Area::Table { .. } | Area::Store);
-            flight.proc == proc && flight.may_land() && counts && !self.is_refused_super(flight)
+            pending.proc == proc && pending.may_land() && counts && !self.is_refused_super(pending)
         })
     }
 
@@ -313,7 +316,7 @@ impl World {
         }
     }
 
-    /// Counts a fence, and whether its victim was fenced needlessly (innocent).
+    /// Counts a fence, and whether its victim was fenced needlessly.
     pub(crate) fn count_fence(&mut self, victim: ProcId, ballot: Ballot) {
         let proc = &self.procs[victim];
         let host = &self.hosts[proc.host];
@@ -323,7 +326,7 @@ impl World {
         self.check.fenced_at = self.now;
         self.check.counts.fences += 1;
         self.check.counts.healthy_fenced += u64::from(healthy);
-        self.course.shot_after += u64::from(healthy && !self.chaos);
+        self.stats.healthy_fenced_after += u64::from(healthy && !self.chaos);
         let stopped = self
             .check
             .leaders
@@ -333,7 +336,7 @@ impl World {
         self.check.counts.void_fenced += u64::from(void);
         self.check.counts.stopped_fenced += u64::from(stopped);
         if healthy || void || stopped {
-            self.check.counts.innocent_fenced += 1;
+            self.check.counts.needless_fences += 1;
             note!(
                 self,
                 &self.procs[victim].name,

@@ -1,6 +1,6 @@
 //! Checks that run after every step. They see the whole device, every process and every response.
 //!
-//! The checks trust the device more than the mounts. They decode every block when it lands, and know the
+//! The checks trust the device more than the nodes. They decode every block when it lands, and know the
 //! newest state of superblock, region and client table. They compare all that a process says and does with
 //! this state.
 
@@ -25,7 +25,7 @@ use super::service::Act;
 use super::trace::note;
 use super::world::{World, violate};
 pub use election::RegionView;
-pub use votes::Said;
+pub use votes::VoterState;
 
 /// Knowledge about an elected ballot.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub struct Leader {
     pub had_right: bool,
     /// Whether the process reports that it serves.
     pub serving: bool,
-    /// When both copies of the superblock recorded its clean stop.
+    /// When both superblock copies recorded its clean stop.
     pub stopped_at: Option<Time>,
     /// Whether the region was lost, and with it every entry of this ballot.
     pub forgotten: bool,
@@ -77,7 +77,7 @@ impl Leader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     /// Faults that changed something.
-    pub strikes: u64,
+    pub faults: u64,
     /// Elected ballots.
     pub elected: u64,
     /// Sealed ballots.
@@ -93,10 +93,10 @@ pub struct Counts {
     /// Fences of a ballot that had stopped cleanly by then.
     pub stopped_fenced: u64,
     /// Needless fences. A fence of several of these three kinds counts once.
-    pub innocent_fenced: u64,
+    pub needless_fences: u64,
     /// Clients evicted.
     pub evicted: u64,
-    /// Mounts that ended by farewell or by the barrier.
+    /// Nodes that ended by farewell or by the barrier.
     pub left: u64,
     /// Requests that the store has answered.
     pub answered: u64,
@@ -110,36 +110,35 @@ pub struct Counts {
     pub overflows: u64,
 }
 
-/// Largest share of fences that may hit an innocent host, in percent. The measured share is four
-/// to five percent.
+/// Largest tolerated share of needless fences, in percent. The measured share is four to five percent.
 ///
 /// A leader that gave up or stopped before the fencing candidate was elected must never be fenced, and each
 /// fence is checked for that. A leader may still give up, stop, wake up or get its disk or network back while
 /// its fence is in progress. That takes seconds, and random runs have a fault several times a second.
-pub const INNOCENT_PERCENT_MAX: u64 = 6;
+pub const NEEDLESS_PERCENT_MAX: u64 = 6;
 
 /// The same where one voter can never serve. Each time it wins it stops cleanly, and nobody trusts a clean
-/// stop while a copy of the superblock is damaged.
-pub const INNOCENT_PERCENT_MAX_BESIDE_WEAK: u64 = 20;
+/// stop while a superblock copy is damaged.
+pub const NEEDLESS_PERCENT_MAX_DEGRADED: u64 = 20;
 
 /// This many standard deviations above the share are accepted, because chance plays a large part
 /// with few fences.
-const INNOCENT_SPREADS: u64 = 3;
+const NEEDLESS_SIGMAS: u64 = 3;
 
 /// With fewer fences than this, the share is not checked.
 const FENCES_COUNTED_MIN: u64 = 200;
 
 impl Counts {
-    /// Whether the share of innocent victims is larger than chance explains.
-    pub const fn fences_too_many_innocents(&self, percent_max: u64) -> bool {
+    /// Whether the share of needless fences is significantly above the limit.
+    pub const fn has_too_many_needless_fences(&self, percent_max: u64) -> bool {
         let share = self.fences * percent_max / 100;
-        let most = share + INNOCENT_SPREADS * share.isqrt();
-        self.fences >= FENCES_COUNTED_MIN && self.innocent_fenced > most
+        let most = share + NEEDLESS_SIGMAS * share.isqrt();
+        self.fences >= FENCES_COUNTED_MIN && self.needless_fences > most
     }
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
-        self.strikes += other.strikes;
+        self.faults += other.faults;
         self.elected += other.elected;
         self.sealed += other.sealed;
         self.served += other.served;
@@ -147,7 +146,7 @@ impl Counts {
         self.healthy_fenced += other.healthy_fenced;
         self.void_fenced += other.void_fenced;
         self.stopped_fenced += other.stopped_fenced;
-        self.innocent_fenced += other.innocent_fenced;
+        self.needless_fences += other.needless_fences;
         self.evicted += other.evicted;
         self.left += other.left;
         self.answered += other.answered;
@@ -161,7 +160,7 @@ impl Counts {
 /// The state of all checks.
 #[derive(Clone, Debug)]
 pub struct Check {
-    /// The current copies of the superblock. `None` for an invalid one.
+    /// The current superblock copies. `None` for an invalid one.
     pub supers: [Option<SuperBlock>; 2],
     /// The order of the newest state in any valid copy, and of the newest state that was complete.
     pub newest: [(Option<Ballot>, u64); 2],
@@ -178,22 +177,22 @@ pub struct Check {
     /// Ballots whose fence any block ever named as confirmed.
     pub fence_confirmed: BTreeSet<Ballot>,
     /// The contents of each voter's last write to the region.
-    pub said: BTreeMap<Rid, Said>,
+    pub voter_states: BTreeMap<Rid, VoterState>,
     /// All elected ballots.
     pub leaders: BTreeMap<Ballot, Leader>,
     /// The two copies of each table block.
     pub table: Vec<[Option<TableCopy>; 2]>,
     /// Records of the newest copies.
     pub records: BTreeMap<Rid, ClientRecord>,
-    /// Every mount that ever had a record.
+    /// Every node that ever had a record.
     pub recorded: BTreeSet<Rid>,
-    /// When a mount that does not serve last read or wrote the region.
-    pub stood_at: Time,
+    /// When a node that does not serve last read or wrote the region.
+    pub campaigned_at: Time,
     /// When a leader last began to serve.
     pub served_at: Time,
     /// When a fence last acted.
     pub fenced_at: Time,
-    /// When a copy of the superblock was last known to be invalid.
+    /// When a superblock copy was last known to be invalid.
     pub super_invalid_at: Time,
     /// Counts of this run.
     pub counts: Counts,
@@ -228,12 +227,12 @@ impl Check {
             region: vec![empty; REGION_BLOCKS],
             carriers: BTreeMap::new(),
             fence_confirmed: BTreeSet::new(),
-            said: BTreeMap::new(),
+            voter_states: BTreeMap::new(),
             leaders: BTreeMap::new(),
             table: vec![[Some(copy.clone()), Some(copy)]; fresh.geometry.clients_blocks as usize],
             records: BTreeMap::new(),
             recorded: BTreeSet::new(),
-            stood_at: 0,
+            campaigned_at: 0,
             served_at: 0,
             fenced_at: 0,
             super_invalid_at: 0,
@@ -248,7 +247,7 @@ impl Check {
             .filter(|record| !record.evicted && record.barrier >= self.barrier)
     }
 
-    /// The newest valid copy of the superblock.
+    /// The newest valid superblock copy.
     pub fn super_block(&self) -> Option<&SuperBlock> {
         self.supers.iter().flatten().max_by_key(|copy| order(copy))
     }
@@ -297,7 +296,7 @@ impl World {
             damaged,
             ..
         } = write;
-        if self.is_of_2019() {
+        if self.uses_2019_rules() {
             return self.landed_2019(proc, first, damaged);
         } else if self.options.has_seats() {
             return self.landed_with_seats(first, count);
@@ -313,32 +312,32 @@ impl World {
     }
 
     /// Checks a block that has rotted.
-    pub(crate) fn rotted(&mut self, area: Area) {
-        if self.is_of_2019() {
+    pub(crate) fn corrupted(&mut self, area: Area) {
+        if self.uses_2019_rules() {
             return;
         }
         match area {
-            Area::Super(copy) => self.look_at_super(copy),
-            Area::Region(index) => self.look_at_region(index),
+            Area::Super(copy) => self.decode_superblock(copy),
+            Area::Region(index) => self.decode_region(index),
             Area::Table { block, copy } => {
-                self.look_at_table(block, copy);
+                self.decode_table(block, copy);
             }
             Area::Store | Area::Doorbell | Area::Outside => {}
         }
     }
 
     /// Notes that a process reads or writes the region.
-    pub(crate) fn takes_part(&mut self, proc: ProcId) {
+    pub(crate) fn note_region_io(&mut self, proc: ProcId) {
         let Proc { rid, host, .. } = self.procs[proc];
         let leads = self.check.server.is_some_and(|server| server.rid == rid);
-        if !leads && !self.is_parted_from_the_server(host) {
-            self.check.stood_at = self.now;
+        if !leads && !self.is_cut_from_leader(host) {
+            self.check.campaigned_at = self.now;
         }
     }
 
     /// Checks a write when a process issues it.
     pub(crate) fn check_submission(&mut self, proc: ProcId, area: Area, first: u64, bytes: &[u8]) {
-        if self.is_of_2019() {
+        if self.uses_2019_rules() {
             return;
         } else if self.options.has_seats() {
             return self.check_submission_with_seats(proc, area, bytes);
@@ -358,20 +357,20 @@ impl World {
             }
         }
         // The heartbeat of an elector runs beside its election.
-        let beats = self.is_of_electors();
+        let beats = self.uses_electors();
         let of_region = |area: Area| matches!(area, Area::Region(_)) || area == Area::Doorbell && !beats;
         let same_kind = |other: Area| match area {
             Area::Region(_) | Area::Doorbell => of_region(area) && of_region(other),
             Area::Super(_) => matches!(other, Area::Super(_)),
             Area::Table { .. } | Area::Store | Area::Outside => false,
         };
-        let overlaps = self.flights.iter().any(|flight| {
-            flight.proc == proc && flight.is_write && {
-                let other = self.device.area(flight.first, flight.count);
-                // A write that one copy of the superblock refused may still land there. It does not matter
+        let overlaps = self.in_flight.iter().any(|pending| {
+            pending.proc == proc && pending.is_write && {
+                let other = self.device.area(pending.first, pending.count);
+                // A write that one superblock copy refused may still land there. It does not matter
                 // for other places.
-                let refused = flight.answered && matches!(area, Area::Super(_)) && other != area;
-                (!flight.answered || flight.may_land()) && same_kind(other) && !refused
+                let refused = pending.answered && matches!(area, Area::Super(_)) && other != area;
+                (!pending.answered || pending.may_land()) && same_kind(other) && !refused
             }
         });
         if overlaps {
@@ -390,7 +389,7 @@ impl World {
             }
             // Idle electors report to their leader there.
             Area::Doorbell if beats => {}
-            Area::Region(_) | Area::Doorbell => self.takes_part(proc),
+            Area::Region(_) | Area::Doorbell => self.note_region_io(proc),
             Area::Outside => {
                 violate!(
                     self,
@@ -402,9 +401,9 @@ impl World {
     }
 
     /// Checks just before a write outside the region that the process may act as leader.
-    /// `guarded` says whether the mount has told its watchdog that it may write now.
+    /// `guarded` says whether the node has told its watchdog that it may write now.
     pub(crate) fn check_right_to_write(&mut self, proc: ProcId, guarded: bool, area: Area) {
-        if !self.is_of_2019() && !guarded {
+        if !self.uses_2019_rules() && !guarded {
             let name = &self.procs[proc].name;
             violate!(
                 self,
@@ -413,10 +412,10 @@ impl World {
         }
     }
 
-    /// Checks an event of a mount.
+    /// Checks an event of a node.
     pub(crate) fn observe(&mut self, id: ProcId, event: Event) {
         note!(self, &self.procs[id].name, "{event:?}");
-        if self.is_of_2019() {
+        if self.uses_2019_rules() {
             self.observe_2019(id, &event);
             self.history.push((self.now, id, event));
             return;
@@ -430,19 +429,19 @@ impl World {
             Event::Sealed(_) if has_seats => self.check.counts.sealed += 1,
             Event::Connected { server, .. } => self.client_connected(id, *server),
             Event::Disconnected { .. } => self.procs[id].connected = None,
-            Event::Evicted => self.procs[id].told_evicted = true,
+            Event::Evicted => self.procs[id].knows_evicted = true,
             Event::Fault(Fault::DiskNotShared { .. }) if !has_seats => {
                 violate!(self, "{} takes the one disk for a copy", self.procs[id].name);
             }
             Event::Fault(Fault::LogFull) => self.check.counts.overflows += 1,
-            Event::PlainClient => self.procs[id].turned_down = true,
-            Event::VoterAfterAll => self.procs[id].turned_down = false,
+            Event::PlainClient => self.procs[id].rejected = true,
+            Event::VoterAfterAll => self.procs[id].rejected = false,
             Event::Elected(ballot) => self.elected(id, *ballot),
             Event::Sealed(ballot) => self.sealed(id, *ballot),
             Event::GaveUp { ballot, .. } => self.gave_up(*ballot),
             Event::Serving { ballot, addr } => {
-                self.course.served_in_chaos += u64::from(self.chaos);
-                self.course.served_evicted += u64::from(!self.chaos && self.procs[id].evicted);
+                self.stats.served_in_chaos += u64::from(self.chaos);
+                self.stats.served_evicted += u64::from(!self.chaos && self.procs[id].evicted);
                 self.check_term_is_unused(*ballot);
                 self.serving(id, *ballot, *addr);
             }
@@ -456,7 +455,7 @@ impl World {
 
     /// Checks the last turn of a process, and the responses that it got.
     pub(crate) fn check_process(&mut self, process: &mut Process, answers: &[(RequestId, Status)]) {
-        if self.is_of_2019() {
+        if self.uses_2019_rules() {
             return;
         }
         let id = process.id;
@@ -512,30 +511,30 @@ impl World {
         }
     }
 
-    /// Checks how a mount ended.
+    /// Checks how a node ended.
     pub(crate) fn check_end(&mut self, id: ProcId) {
-        if self.is_of_2019() {
+        if self.uses_2019_rules() {
             return;
         }
-        // A mount that is alone and cannot serve need not wait.
-        let weak = self
+        // A node that is alone and cannot serve need not wait.
+        let degraded = self
             .options
-            .weak
+            .degraded
             .is_some_and(|(host, _)| host == self.procs[id].host);
         let is_device_trusted = !self.options.has_seats();
         let waited = self.has_waited_enough(id);
         let proc = &mut self.procs[id];
         proc.gave_up = proc.ended == Some(Unmounted::NotSteppedDown)
-            || (waited || weak) && proc.ended == Some(Unmounted::LeftRecord);
+            || (waited || degraded) && proc.ended == Some(Unmounted::LeftRecord);
         let proc = &self.procs[id];
         let (rid, name) = (proc.rid, proc.name.clone());
         let outstanding = self
-            .flights
+            .in_flight
             .iter()
-            .filter(|flight| flight.proc == id && flight.is_write && !self.is_refused_super(flight))
-            .filter(|flight| !(flight.answered && self.is_beat(flight)))
-            .any(|flight| !flight.answered || flight.may_land());
-        let wrong = match proc.ended {
+            .filter(|pending| pending.proc == id && pending.is_write && !self.is_refused_super(pending))
+            .filter(|pending| !(pending.answered && self.is_heartbeat(pending)))
+            .any(|pending| !pending.answered || pending.may_land());
+        let failure = match proc.ended {
             None => Some("ended without saying how"),
             Some(Unmounted::Farewell | Unmounted::Barrier) if !proc.unmounting => {
                 Some("left without being asked")
@@ -556,13 +555,13 @@ impl World {
             // Core ends with a write in flight only if it also waits in vain for the end of its work, which
             // begins later than this.
             Some(_) if outstanding && waited => None,
-            // An evicted mount has the same time to end, and nobody told it to leave.
+            // An evicted node has the same time to end, and nobody told it to leave.
             Some(Unmounted::Evicted) if self.options.unmount_time_max_ms.is_some() => None,
             Some(_) if outstanding => Some("ended with a write outstanding"),
             Some(_) => None,
         };
-        if let Some(wrong) = wrong {
-            violate!(self, "{name} {wrong}");
+        if let Some(failure) = failure {
+            violate!(self, "{name} {failure}");
         }
         if matches!(
             self.procs[id].ended,
@@ -572,7 +571,7 @@ impl World {
         }
     }
 
-    /// Whether a copy of the superblock names this mount as a server that did not stop.
+    /// Whether a superblock copy names this node as a server that did not stop.
     fn still_leads(&self, rid: Rid) -> bool {
         let settled = self.check.settled_super();
         let copies = self.check.supers.iter().flatten().filter(|_| settled.is_none());

@@ -14,7 +14,7 @@ use crate::sim::world::{World, violate};
 
 impl World {
     /// Whether this run follows the 2019 rules. Only the checks of this file apply then.
-    pub(crate) fn is_of_2019(&self) -> bool {
+    pub(crate) fn uses_2019_rules(&self) -> bool {
         self.options.rules == Rules::Of2019
     }
 
@@ -79,12 +79,12 @@ impl World {
             leader.serving = true;
         }
         let mut others = self.check.leaders.iter().filter(|(other, _)| **other != ballot);
-        let loud = others.find(|(_, leader)| leader.serving && self.may_serve(leader.proc));
-        if let Some((&loud, leader)) = loud {
+        let unfenced = others.find(|(_, leader)| leader.serving && self.may_serve(leader.proc));
+        if let Some((&unfenced, leader)) = unfenced {
             let name = self.procs[leader.proc].name.clone();
             violate!(
                 self,
-                "{ballot} serves, and so does {name} under {loud}: two unfenced servers"
+                "{ballot} serves, and so does {name} under {unfenced}: two unfenced servers"
             );
         }
     }

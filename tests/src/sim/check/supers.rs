@@ -7,7 +7,7 @@ use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
 
 use super::{Leader, order};
 use crate::sim::checksum::checksum;
-use crate::sim::disk::{Area, Flight};
+use crate::sim::disk::{Area, PendingIo};
 use crate::sim::host::ProcId;
 use crate::sim::world::{World, violate};
 
@@ -58,20 +58,20 @@ impl World {
         let earlier = self.check.leaders.range(..ballot);
         // A dead candidate leaves no trace if the region was lost before the superblock named it.
         let unknown = |leader: &Leader| leader.forgotten && self.procs[leader.proc].dead;
-        let mut loud =
+        let mut unfenced =
             earlier.filter(|(_, leader)| leader.issued && !self.is_silent(leader) && !unknown(leader));
-        if let Some((&loud, leader)) = loud.next_back() {
+        if let Some((&unfenced, leader)) = unfenced.next_back() {
             let other = self.procs[leader.proc].name.clone();
             violate!(
                 self,
-                "{name} takes over under {ballot}, but {other} is not silent under {loud} (R7)"
+                "{name} takes over under {ballot}, but {other} is not silent under {unfenced} (R7)"
             );
         }
     }
 
     pub(super) fn super_landed(&mut self, proc: ProcId, copy: usize, damaged: bool) {
         let before = self.check.supers;
-        self.look_at_super(copy);
+        self.decode_superblock(copy);
         let late = self.is_late(proc, copy);
         self.check_newest(proc, late);
         if late {
@@ -100,7 +100,7 @@ impl World {
         }
         self.note_clean_stop();
         self.check_rights();
-        self.shoot_super();
+        self.record_superblock();
     }
 
     /// Whether what landed in this copy may be late: its writer was fenced, or it is the clean stop
@@ -120,11 +120,11 @@ impl World {
         leaders.any(|leader| leader.proc == proc && leader.stopped_at.is_some())
     }
 
-    /// Whether one copy of the superblock refused this write, and its leader has stopped cleanly. The write
+    /// Whether one superblock copy refused this write, and its leader has stopped cleanly. The write
     /// may still land within W. It says the same as that stop or is older, and does no harm.
-    pub(super) fn is_refused_super(&self, flight: &Flight) -> bool {
-        let area = self.device.area(flight.first, flight.count);
-        flight.answered && matches!(area, Area::Super(_)) && self.has_stopped(flight.proc)
+    pub(super) fn is_refused_super(&self, pending: &PendingIo) -> bool {
+        let area = self.device.area(pending.first, pending.count);
+        pending.answered && matches!(area, Area::Super(_)) && self.has_stopped(pending.proc)
     }
 
     /// Whatever happens to a write, one copy must keep the newest state. Otherwise the volume could
@@ -144,14 +144,14 @@ impl World {
         }
     }
 
-    /// Decodes a copy of the superblock.
-    pub(in crate::sim) fn look_at_super(&mut self, copy: usize) {
+    /// Decodes a superblock copy.
+    pub(in crate::sim) fn decode_superblock(&mut self, copy: usize) {
         if self.check.supers[copy].is_none() {
             self.check.super_invalid_at = self.now;
         }
         let at = SUPER_COPIES[copy];
         let bytes = self.device.blocks(at.0, 1);
-        let _known = self.device.lend_known();
+        let _known = self.device.use_checksum_cache();
         let decoded = SuperBlock::decode(bytes, at, Some(self.volume), checksum).ok();
         self.check.supers[copy] = decoded.filter(|_| !self.device.is_bad(at.0, 1));
     }
@@ -174,7 +174,7 @@ impl World {
         let stopped = state
             .server
             .is_some_and(|ballot| state.silent_up_to.covers(ballot));
-        let wrong = match newest {
+        let failure = match newest {
             Some(newest) if state.seq < newest.seq => Some("its sequence number goes back"),
             Some(newest) if state.seq == newest.seq && state != newest => Some("two states share a number"),
             Some(newest) if fixed(newest) != fixed(state) => Some("what format fixed has changed"),
@@ -188,11 +188,11 @@ impl World {
             _ if stopped && state.server_addr.is_some() => Some("a server that stopped has an address"),
             _ => None,
         };
-        if let Some(wrong) = wrong {
+        if let Some(failure) = failure {
             let name = &self.procs[proc].name;
             violate!(
                 self,
-                "{name} wrote a super block: {wrong}: {before:?}, now {state:?}"
+                "{name} wrote a super block: {failure}: {before:?}, now {state:?}"
             );
         }
     }

@@ -16,7 +16,7 @@ use crate::sim::world::{World, violate};
 impl World {
     pub(super) fn table_landed(&mut self, proc: ProcId, block: usize, copy: usize, damaged: bool) {
         if self.outlived_its_fence(proc) {
-            self.look_at_table(block, copy);
+            self.decode_table(block, copy);
             return;
         }
         if !damaged
@@ -33,8 +33,8 @@ impl World {
                 self.check.server
             );
         }
-        for record in self.look_at_table(block, copy) {
-            self.check_taken_out(&record);
+        for record in self.decode_table(block, copy) {
+            self.check_removal(&record);
         }
         if !damaged && self.check.table[block][copy].is_none() {
             violate!(
@@ -45,16 +45,16 @@ impl World {
         }
     }
 
-    /// A server has deleted this record or marked it as evicted. The mount must be leaving, must
-    /// have been evicted by an earlier event of the server, or must have been released by the
+    /// A leader has deleted this record or marked it as evicted. The node must be leaving, must
+    /// have been evicted by an earlier event of the leader, or must have been released by the
     /// barrier.
-    fn check_taken_out(&mut self, record: &ClientRecord) {
+    fn check_removal(&mut self, record: &ClientRecord) {
         let released = record.barrier < self.check.barrier;
         let Some(&id) = self.by_rid.get(&record.rid) else {
             return;
         };
         let proc = &self.procs[id];
-        // Nothing was promised to a mount that was never welcomed.
+        // Nothing was promised to a node that was never welcomed.
         if proc.was_connected && !proc.unmounting && !proc.evicted && !released {
             let name = proc.name.clone();
             violate!(
@@ -66,11 +66,11 @@ impl World {
 
     /// Decodes a copy of a table block, and compares it with the records before. Returns the
     /// records that are gone.
-    pub(in crate::sim) fn look_at_table(&mut self, block: usize, copy: usize) -> Vec<ClientRecord> {
+    pub(in crate::sim) fn decode_table(&mut self, block: usize, copy: usize) -> Vec<ClientRecord> {
         let geometry = self.device.geometry();
         let at =
             BlockNo(geometry.clients.0 + block as u64 + copy as u64 * u64::from(geometry.clients_blocks));
-        let known = self.device.lend_known();
+        let known = self.device.use_checksum_cache();
         let decoded = TableBlock::decode(self.device.blocks(at.0, 1), at, self.volume, checksum);
         let before = newest(&self.check.table[block]);
         self.check.table[block][copy] = decoded.ok().map(|decoded| TableCopy {
@@ -100,20 +100,20 @@ impl World {
         }
         for (rid, record) in before.iter().filter(|(rid, _)| !after.contains_key(rid)) {
             self.check.records.remove(rid);
-            // The eviction was checked before. Now the mount has released its slot.
+            // The eviction was checked before. Now the node has released its slot.
             if !record.evicted {
-                self.record_gone(*rid);
+                self.record_removed(*rid);
             }
         }
         let mut gone: Vec<_> = before.into_values().filter(|record| !record.evicted).collect();
         gone.retain(|record| after.get(&record.rid).is_none_or(|after| after.evicted));
         for (rid, record) in after {
-            self.record_stands(rid, record);
+            self.record_present(rid, record);
         }
         gone
     }
 
-    fn record_stands(&mut self, rid: Rid, record: ClientRecord) {
+    fn record_present(&mut self, rid: Rid, record: ClientRecord) {
         let before = self.check.records.insert(rid, record);
         self.check.recorded.insert(rid);
         let Some(&id) = self.by_rid.get(&rid) else {
@@ -134,19 +134,19 @@ impl World {
             violate!(self, "{name} left, and now it is in the table again");
         }
         if record.evicted && before.is_some_and(|before| !before.evicted) {
-            self.record_gone(rid);
+            self.record_removed(rid);
         }
     }
 
     /// Checks the deletion of a record, or its mark as evicted.
-    pub(in crate::sim) fn record_gone(&mut self, rid: Rid) {
+    pub(in crate::sim) fn record_removed(&mut self, rid: Rid) {
         let Some(&id) = self.by_rid.get(&rid) else { return };
         let proc = &self.procs[id];
-        let calm_for = self.now - self.hosts[proc.host].disturbed.max(self.disturbed);
-        let patience = (self.options.recovery_ms + 2 * self.options.silence_max_ms) * 1_000 + 10_000_000;
+        let stable_for = self.now - self.hosts[proc.host].disturbed.max(self.disturbed);
+        let time_limit = (self.options.recovery_ms + 2 * self.options.silence_max_ms) * 1_000 + 10_000_000;
         let healthy = self.is_running(id) && self.hosts[proc.host].path == Path::Fine && !proc.cut;
-        let reachable = self.options.unreachable.is_none() && self.reaches_the_server(proc.host);
-        if reachable && healthy && !proc.unmounting && proc.was_connected && calm_for > patience {
+        let reachable = self.options.unreachable.is_none() && self.reaches_leader(proc.host);
+        if reachable && healthy && !proc.unmounting && proc.was_connected && stable_for > time_limit {
             let name = proc.name.clone();
             violate!(
                 self,
@@ -155,8 +155,8 @@ impl World {
         }
     }
 
-    /// Whether the network works between this host and the server. Only the server removes records.
-    fn reaches_the_server(&self, host: usize) -> bool {
+    /// Whether the network works between this host and the leader. Only the leader removes records.
+    fn reaches_leader(&self, host: usize) -> bool {
         let server = self.check.server.and_then(|ballot| self.by_rid.get(&ballot.rid));
         server.is_none_or(|&server| {
             let server = self.procs[server].host;
@@ -164,7 +164,7 @@ impl World {
         })
     }
 
-    /// Checks a higher barrier. It releases every mount that still has a record.
+    /// Checks a higher barrier. It releases every node that still has a record.
     pub(super) fn barrier_rises(&mut self, barrier: u64) {
         let released = |record: &&ClientRecord| {
             !record.evicted && record.barrier >= self.check.barrier && record.barrier < barrier
@@ -189,26 +189,27 @@ impl World {
         let rid = proc.rid;
         let (leaving, gone) = (proc.unmounting, proc.evicted || proc.unmounting);
         let name = proc.name.clone();
-        // A leaving mount may greet a server that has forgotten it, or never knew it.
+        // A leaving node may greet a leader that has forgotten it, or never knew it.
         if !self.check.recorded.contains(&rid) && !leaving {
             violate!(self, "{name} was told that it is mounted, but never had a record");
         } else if self.check.record(rid).is_none() && !gone && self.check.server == Some(server) {
             violate!(self, "{name} was told that it is mounted, but its record is gone");
         }
-        // An eviction that an earlier server did not finish is forgotten.
+        // An eviction that an earlier leader did not finish is forgotten.
         let admitted = self.check.server == Some(server) && self.check.record(rid).is_some();
         if self.procs[id].evicted && admitted && !self.has_evicted(server, rid) {
-            self.procs[id].evicted = leaving || self.procs[id].told_evicted;
+            self.procs[id].evicted = leaving || self.procs[id].knows_evicted;
         }
     }
 
-    /// Whether this server has evicted the mount. A frozen mount may read its welcome after that.
+    /// Whether this leader has evicted the node. A frozen node may read its welcome after that.
     fn has_evicted(&self, server: Ballot, rid: Rid) -> bool {
-        let told = self
+        let events = self
             .history
             .iter()
             .filter(|(_, by, _)| self.procs[*by].rid == server.rid);
-        told.map(|(.., event)| event)
+        events
+            .map(|(.., event)| event)
             .skip_while(|event| **event != Event::Elected(server))
             .any(|event| *event == Event::ClientEvicted(rid))
     }
@@ -226,7 +227,7 @@ impl World {
             return violate!(self, "{name} was answered what it did not ask: request {request}");
         };
         let right = number.wrapping_add(1).to_le_bytes();
-        // Nothing may be done on behalf of an evicted mount, though it may still leave cleanly.
+        // Nothing may be done on behalf of an evicted node, though it may still leave cleanly.
         let has_lapsed = self.seats.lapsed.contains(&self.procs[id].rid);
         let refused = status == Status::Evicted && (self.procs[id].evicted || has_lapsed);
         if !refused && (status != Status::Ok || body != right) {

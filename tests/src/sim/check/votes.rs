@@ -8,7 +8,7 @@ use crate::sim::world::{World, violate};
 
 /// The contents of a voter's newest complete write.
 #[derive(Clone, Copy, Debug)]
-pub struct Said {
+pub struct VoterState {
     /// Number of the write.
     pub write_nr: WriteNr,
     /// Term of the voter.
@@ -21,7 +21,7 @@ pub struct Said {
     pub void_term: Term,
 }
 
-impl Said {
+impl VoterState {
     /// The state after a new write, or the reason why it contradicts `before`.
     fn after(before: Option<Self>, head: &QuorumHead) -> Result<Self, &'static str> {
         let counts = matches!(head.kind, VoteKind::Vote | VoteKind::Leader);
@@ -58,11 +58,11 @@ impl Said {
 
 impl World {
     /// Checks a complete write to the region.
-    pub(super) fn check_words(&mut self, head: &QuorumHead) {
-        let before = self.check.said.get(&head.writer).copied();
-        match Said::after(before, head) {
+    pub(super) fn check_vote_write(&mut self, head: &QuorumHead) {
+        let before = self.check.voter_states.get(&head.writer).copied();
+        match VoterState::after(before, head) {
             Ok(now) => {
-                self.check.said.insert(head.writer, now);
+                self.check.voter_states.insert(head.writer, now);
                 let own = before.and_then(|before| before.own);
                 if let Some(left) = own.filter(|_| own != now.own) {
                     self.check_left(left, now.void_term);

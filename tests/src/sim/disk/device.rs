@@ -8,14 +8,14 @@ use ostrakon_core::format::{Geometry, SUPER_COPIES};
 use ostrakon_core::server::stream::Transfer;
 
 use super::{Piece, SECTORS};
-use crate::sim::checksum::{Loan, Memory};
+use crate::sim::checksum::{CacheGuard, Memory};
 use crate::sim::clock::Turn;
 use crate::sim::dice::Dice;
 
 /// Purpose of a block.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Area {
-    /// A copy of the superblock.
+    /// A superblock copy.
     Super(usize),
     /// A block of the quorum region.
     Region(usize),
@@ -159,9 +159,9 @@ impl Device {
         image
     }
 
-    /// Lends the routines the known checksums, while this value lives.
-    pub(crate) fn lend_known(&self) -> Loan<'_> {
-        self.known.lend(&self.bytes)
+    /// Lets the checksum routines use the device's cache while the guard lives.
+    pub(crate) fn use_checksum_cache(&self) -> CacheGuard<'_> {
+        self.known.activate(&self.bytes)
     }
 
     /// Sets the time of the changes that follow.

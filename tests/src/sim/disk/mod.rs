@@ -5,15 +5,15 @@
 //! sector between the same two moments. So a read that overlaps a write returns a mixture, and
 //! content that was read does not go back, as A1 and A2 say. A write has landed when the device has
 //! all its content. That may be before its last sector lands, if that sector stays the same.
-//! [`super::atlas`] limits the faults.
+//! [`super::fault_model`] limits the faults.
 
 mod device;
-mod fate;
-mod flight;
+mod pending;
+mod write_outcome;
 
 pub use device::{Area, Device, Moment};
-pub(crate) use fate::Fate;
-pub use flight::{DiskStep, Flight, FlightId, Flights, Piece, Plot};
+pub use pending::{DiskStep, PendingIo, PendingIoId, PendingIos, Piece, WriteFault};
+pub(crate) use write_outcome::WriteOutcome;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::format::SUPER_COPIES;
@@ -22,10 +22,10 @@ use ostrakon_core::platform::time::Duration;
 
 use super::check::Landed;
 use super::clock::Time;
-use super::handicap::Handicap;
-use super::host::{ProcId, Stashed};
+use super::host::{Input, ProcId};
+use super::host_fault::HostFault;
 use super::trace::note;
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 
 /// Number of sectors in a block.
 pub const SECTORS: usize = BLOCK_BYTES / SECTOR_BYTES;
@@ -41,10 +41,10 @@ pub enum Path {
     Hanging,
 }
 
-/// The future of a request, drawn when it is submitted.
+/// The timing and result of a request, drawn when it is submitted.
 struct Plan {
     /// Time from submission to answer.
-    answer_after: Time,
+    complete_after: Time,
     outcome: Result<(), DiskError>,
     /// The pieces of a write land within this time. `None` if they never land.
     land_within: Option<Time>,
@@ -58,7 +58,7 @@ impl Plan {
     /// A request that times out, and does not land.
     const fn hanging(limit: Time) -> Self {
         Self {
-            answer_after: limit,
+            complete_after: limit,
             outcome: Err(DiskError::TimedOut),
             land_within: None,
             land_from: 0,
@@ -67,19 +67,19 @@ impl Plan {
     }
 
     /// Applies a scenario's scripted write faults.
-    const fn thicken(&mut self, plot: Plot) {
-        self.land_within = plot.lands_after;
-        if let Some(lands_after) = plot.lands_after {
+    const fn apply_write_fault(&mut self, write_fault: WriteFault) {
+        self.land_within = write_fault.lands_after;
+        if let Some(lands_after) = write_fault.lands_after {
             self.land_from = lands_after;
         }
-        self.rest_later = plot.rest_later;
-        match plot.lands_after {
-            _ if plot.fails => self.outcome = Err(DiskError::Failed),
-            Some(lands_after) => self.answer_after = lands_after,
+        self.rest_later = write_fault.rest_later;
+        match write_fault.lands_after {
+            _ if write_fault.fails => self.outcome = Err(DiskError::Failed),
+            Some(lands_after) => self.complete_after = lands_after,
             None => {}
         }
-        if let (false, Some(later)) = (plot.fails, plot.rest_later) {
-            self.answer_after += later;
+        if let (false, Some(later)) = (write_fault.fails, write_fault.rest_later) {
+            self.complete_after += later;
         }
     }
 }
@@ -120,9 +120,9 @@ impl World {
                 self.submit_write(proc, host, id, first.0, bytes, limit);
             }
             DiskRequest::Flush { .. } => {
-                let flight = self.flights.add(Flight::flush(proc, id));
+                let pending = self.in_flight.add(PendingIo::flush(proc, id));
                 let after = self.options.disk.latency.draw(&mut self.dice);
-                self.after(after, Happening::Disk(DiskStep::Answer(flight)));
+                self.after(after, SimEvent::Disk(DiskStep::Answer(pending)));
             }
         }
     }
@@ -138,14 +138,14 @@ impl World {
         let span = if stalls { profile.stall } else { profile.latency };
         let latency = span.draw(&mut self.dice);
         let latency = self.latency_on(host, latency);
-        let failing = |answer_after| Plan {
-            answer_after,
+        let failing = |complete_after| Plan {
+            complete_after,
             outcome: Err(DiskError::Failed),
             land_within: None,
             land_from: 0,
             rest_later: None,
         };
-        if write && (self.procs[proc].cut || refused || self.suffers(host, Handicap::ReadOnly)) {
+        if write && (self.procs[proc].cut || refused || self.has_fault(host, HostFault::ReadOnly)) {
             return failing(latency.min(limit));
         }
         match self.hosts[host].path {
@@ -166,7 +166,7 @@ impl World {
             (false, false) => Ok(()),
         };
         Plan {
-            answer_after: latency.min(limit),
+            complete_after: latency.min(limit),
             outcome,
             land_within,
             land_from: 0,
@@ -183,9 +183,9 @@ impl World {
         let other = SUPER_COPIES[1 - copy].0;
         let at_risk = self.device.refuses(other, 1)
             || self
-                .flights
+                .in_flight
                 .iter()
-                .any(|flight| flight.target == other && flight.may_land());
+                .any(|pending| pending.target == other && pending.may_land());
         !at_risk && self.dice.chance(self.options.disk.super_error_ppm)
     }
 
@@ -206,7 +206,7 @@ impl World {
             return;
         }
         if let Area::Region(index) = self.device.area(first, count) {
-            self.takes_part(proc);
+            self.note_region_io(proc);
             // R2: a collect counts only if it begins when the last write is over.
             if !self.is_written_by(proc) {
                 (index..index + count as usize).for_each(|block| self.procs[proc].region_read |= 1 << block);
@@ -215,28 +215,28 @@ impl World {
         let plan = self.plan(proc, limit, None);
         let sectors = count as usize * SECTORS;
         let cuts = self.cut(sectors);
-        let mut flight = Flight::read(proc, id, first, count, plan.outcome);
+        let mut pending = PendingIo::read(proc, id, first, count, plan.outcome);
         // A read in one piece usually samples the device at completion.
         if plan.outcome.is_ok() && (is_cut(cuts, sectors) || self.dice.one_in(16)) {
-            flight.pieces = pieces(cuts, sectors);
-            flight.since = Some(self.device.now());
+            pending.pieces = pieces(cuts, sectors);
+            pending.since = Some(self.device.now());
         }
         // Reading changes nothing. So the content is looked up only when the read is answered.
-        for piece in &mut flight.pieces {
-            let after = self.dice.between(0, plan.answer_after);
+        for piece in &mut pending.pieces {
+            let after = self.dice.between(0, plan.complete_after);
             piece.looks = Some(self.turn_after(after));
         }
-        let flight = self.flights.add(flight);
-        self.after(plan.answer_after, Happening::Disk(DiskStep::Answer(flight)));
+        let pending = self.in_flight.add(pending);
+        self.after(plan.complete_after, SimEvent::Disk(DiskStep::Answer(pending)));
     }
 
     /// Whether a write of this process to the region is in flight, or may still land.
     fn is_written_by(&self, proc: ProcId) -> bool {
-        self.flights.iter().any(|flight| {
-            flight.proc == proc
-                && flight.is_write
-                && (!flight.answered || flight.may_land())
-                && matches!(self.device.area(flight.first, flight.count), Area::Region(_))
+        self.in_flight.iter().any(|pending| {
+            pending.proc == proc
+                && pending.is_write
+                && (!pending.answered || pending.may_land())
+                && matches!(self.device.area(pending.first, pending.count), Area::Region(_))
         })
     }
 
@@ -254,49 +254,49 @@ impl World {
         note!(self, &self.procs[proc].name, "writes {area:?}");
         self.check_submission(proc, area, first, bytes);
         if matches!(area, Area::Region(_)) {
-            self.shoot_vote(proc, first, bytes);
+            self.record_vote(proc, first, bytes);
         }
         self.supply.count_write();
-        self.perhaps_wear_out(first, bytes);
+        self.maybe_wear_out(first, bytes);
         let mut plan = self.plan(proc, limit, Some((first, count)));
-        let plotted = |plot: &mut Plot| (plot.kind)(area);
-        if let Some(plot) = self.hosts[host].plot.take_if(plotted) {
-            plan.thicken(plot);
+        let scripted = |write_fault: &mut WriteFault| (write_fault.kind)(area);
+        if let Some(write_fault) = self.hosts[host].write_fault.take_if(scripted) {
+            plan.apply_write_fault(write_fault);
         }
-        if self.perhaps_overdue(proc, first, bytes) {
+        if self.maybe_delay_write(proc, first, bytes) {
             plan = Plan::hanging(self.hosts[host].clock.true_span(limit));
         }
         let mut target = first;
         if plan.outcome.is_ok() {
-            target = self.perhaps_misplace(area, first, &mut plan);
+            target = self.maybe_misdirect(area, first, &mut plan);
         }
-        let mut flight = Flight::write(proc, id, first, count, plan.outcome);
-        flight.target = target;
-        flight.submitted = self.now;
-        flight.data = self.flights.buffer(bytes.len());
-        flight.data.copy_from_slice(bytes);
+        let mut pending = PendingIo::write(proc, id, first, count, plan.outcome);
+        pending.target = target;
+        pending.submitted = self.now;
+        pending.data = self.in_flight.buffer(bytes.len());
+        pending.data.copy_from_slice(bytes);
         if plan.land_within.is_some() {
             let sectors = count as usize * SECTORS;
-            flight.pieces = match plan.rest_later {
+            pending.pieces = match plan.rest_later {
                 Some(_) => vec![Piece::new(0, 1), Piece::new(1, sectors)],
                 None => pieces(self.cut(sectors), sectors),
             };
-            self.perhaps_tear(area, plan.outcome, &mut flight);
+            self.maybe_tear(area, plan.outcome, &mut pending);
         }
-        let pieces = flight.pieces.len();
-        let flight = self.flights.add(flight);
+        let pieces = pending.pieces.len();
+        let pending = self.in_flight.add(pending);
         for piece in 0..pieces {
             let within = plan.land_within.unwrap_or(0);
             let later = plan.rest_later.filter(|_| piece > 0).unwrap_or(0);
             let after = self.dice.between(plan.land_from, within) + later;
-            self.after(after, Happening::Disk(DiskStep::Piece(flight, piece)));
+            self.after(after, SimEvent::Disk(DiskStep::Piece(pending, piece)));
         }
-        self.after(plan.answer_after, Happening::Disk(DiskStep::Answer(flight)));
+        self.after(plan.complete_after, SimEvent::Disk(DiskStep::Answer(pending)));
     }
 
     /// Writes may be lost only in the region and at the doorbell. They may go to a wrong block only
     /// within the region and the budget.
-    fn perhaps_misplace(&mut self, area: Area, first: u64, plan: &mut Plan) -> u64 {
+    fn maybe_misdirect(&mut self, area: Area, first: u64, plan: &mut Plan) -> u64 {
         let profile = self.options.disk;
         let in_region = matches!(area, Area::Region(_));
         if !in_region && area != Area::Doorbell {
@@ -318,7 +318,7 @@ impl World {
     }
 
     /// A failing region write may leave only some of its sectors, within the budget.
-    fn perhaps_tear(&mut self, area: Area, outcome: Result<(), DiskError>, flight: &mut Flight) {
+    fn maybe_tear(&mut self, area: Area, outcome: Result<(), DiskError>, pending: &mut PendingIo) {
         let fails = outcome.is_err() && matches!(area, Area::Region(_));
         if fails && self.dice.chance(self.options.disk.torn_error_ppm) && self.spend_torn() {
             let (from, to) = self.part_of(SECTORS);
@@ -326,10 +326,10 @@ impl World {
                 self,
                 "disk",
                 "of the failing write of block {} sectors {from} to {to} land",
-                flight.target
+                pending.target
             );
-            flight.pieces = vec![Piece::new(from, to)];
-            flight.torn = true;
+            pending.pieces = vec![Piece::new(from, to)];
+            pending.torn = true;
         }
     }
 
@@ -353,37 +353,37 @@ impl World {
     }
 
     /// One piece of a write lands.
-    pub(crate) fn land(&mut self, id: FlightId, piece: usize) {
-        let Some(flight) = self.flights.get_mut(id) else {
+    pub(crate) fn land(&mut self, id: PendingIoId, piece: usize) {
+        let Some(pending) = self.in_flight.get_mut(id) else {
             return;
         };
-        if flight.pieces[piece].done {
+        if pending.pieces[piece].done {
             return;
         }
-        flight.pieces[piece].done = true;
-        let Piece { from, to, .. } = flight.pieces[piece];
+        pending.pieces[piece].done = true;
+        let Piece { from, to, .. } = pending.pieces[piece];
         self.device.write_sectors(
-            flight.target,
+            pending.target,
             from,
-            &flight.data[from * SECTOR_BYTES..to * SECTOR_BYTES],
+            &pending.data[from * SECTOR_BYTES..to * SECTOR_BYTES],
         );
-        let in_region = matches!(self.device.area(flight.target, flight.count), Area::Region(_));
-        if !in_region && self.device.blocks(flight.target, flight.count) == flight.data {
+        let in_region = matches!(self.device.area(pending.target, pending.count), Area::Region(_));
+        if !in_region && self.device.blocks(pending.target, pending.count) == pending.data {
             // The device has all of the write's content, so the remaining pieces change nothing. They must
             // not land later over the writes of others. Only in the region they may, because a region write
             // counts as in flight until it was answered.
-            flight.pieces.iter_mut().for_each(|piece| piece.done = true);
+            pending.pieces.iter_mut().for_each(|piece| piece.done = true);
         }
-        if flight.pieces.iter().all(|piece| piece.done) {
-            if !flight.torn {
+        if pending.pieces.iter().all(|piece| piece.done) {
+            if !pending.torn {
                 // A1: the last write to complete decides the content, whatever was written
                 // meanwhile.
-                self.device.write_sectors(flight.target, 0, &flight.data);
+                self.device.write_sectors(pending.target, 0, &pending.data);
             }
-            let (proc, target, count) = (flight.proc, flight.target, flight.count);
-            let (torn, misplaced) = (flight.torn, flight.target != flight.first);
-            if flight.answered {
-                self.flights.remove(id);
+            let (proc, target, count) = (pending.proc, pending.target, pending.count);
+            let (torn, misplaced) = (pending.torn, pending.target != pending.first);
+            if pending.answered {
+                self.in_flight.remove(id);
             }
             self.landed(Landed {
                 proc,
@@ -394,22 +394,22 @@ impl World {
         }
     }
 
-    fn answer(&mut self, id: FlightId) {
-        let Some(flight) = self.flights.get_mut(id) else {
+    fn answer(&mut self, id: PendingIoId) {
+        let Some(pending) = self.in_flight.get_mut(id) else {
             return;
         };
-        let (proc, io) = (flight.proc, flight.io);
+        let (proc, io) = (pending.proc, pending.io);
         let host = self.procs[proc].host;
-        if flight.outcome.is_ok() && self.hosts[host].path != Path::Fine {
+        if pending.outcome.is_ok() && self.hosts[host].path != Path::Fine {
             // The path has failed during the request. Its effect stays, but the process gets an
             // error.
-            flight.outcome = Err(DiskError::Failed);
+            pending.outcome = Err(DiskError::Failed);
         }
-        if flight.answered {
+        if pending.answered {
             return;
         }
-        flight.answered = true;
-        let outcome = flight.outcome;
+        pending.answered = true;
+        let outcome = pending.outcome;
         if let Err(error) = outcome {
             note!(
                 self,
@@ -418,12 +418,12 @@ impl World {
                 io.0
             );
         }
-        let flight = self.flights.get(id).expect("it was there a moment ago");
-        let (first, count, is_write) = (flight.first, flight.count, flight.is_write);
-        let over = !is_write || flight.pieces.iter().all(|piece| piece.done);
+        let pending = self.in_flight.get(id).expect("it was there a moment ago");
+        let (first, count, is_write) = (pending.first, pending.count, pending.is_write);
+        let over = !is_write || pending.pieces.iter().all(|piece| piece.done);
         let medium = !is_write && count > 0 && self.device.is_bad(first, count);
         if !self.is_running(proc) {
-            self.stash_disk(proc, id, medium);
+            self.queue_disk_result(proc, id, medium);
         } else {
             let mut process = self.hosts[host].process.take().expect("it runs");
             let now = self.hosts[host].clock.local(self.now);
@@ -435,17 +435,19 @@ impl World {
                 (Ok(()), false) if medium => {
                     mount.handle_disk(now, io, DiskOutcome::Failed(DiskError::Medium));
                 }
-                (Ok(()), false) => self.device.as_seen(first, count, &flight.pieces, |device, seen| {
-                    let _known = device.lend_known();
-                    mount.handle_disk(now, io, DiskOutcome::Read(seen));
-                }),
+                (Ok(()), false) => self
+                    .device
+                    .as_seen(first, count, &pending.pieces, |device, seen| {
+                        let _known = device.use_checksum_cache();
+                        mount.handle_disk(now, io, DiskOutcome::Read(seen));
+                    }),
             }
             self.put_process(host, process);
             self.touch(host);
         }
         let in_super = is_write && matches!(self.device.area(first, count), Area::Super(_));
         if over {
-            self.flights.remove(id);
+            self.in_flight.remove(id);
         }
         // The hardest failover: a leader leaves while its last write may still land.
         if outcome.is_err() && in_super && self.options.disk.super_error_ppm > 0 && self.dice.one_in(4) {
@@ -454,26 +456,26 @@ impl World {
     }
 
     /// Keeps the result for a paused process until it runs again.
-    fn stash_disk(&mut self, proc: ProcId, id: FlightId, medium: bool) {
-        let flight = self.flights.get(id).expect("the caller looked it up");
-        let result = match flight.outcome {
+    fn queue_disk_result(&mut self, proc: ProcId, id: PendingIoId, medium: bool) {
+        let pending = self.in_flight.get(id).expect("the caller looked it up");
+        let result = match pending.outcome {
             Err(error) => Err(error),
             Ok(()) if medium => Err(DiskError::Medium),
-            Ok(()) if flight.is_write || flight.count == 0 => Ok(None),
+            Ok(()) if pending.is_write || pending.count == 0 => Ok(None),
             Ok(()) => {
-                let (first, count) = (flight.first, flight.count);
+                let (first, count) = (pending.first, pending.count);
                 let keep = |_: &Device, seen: &[u8]| seen.to_vec();
-                Ok(Some(self.device.as_seen(first, count, &flight.pieces, keep)))
+                Ok(Some(self.device.as_seen(first, count, &pending.pieces, keep)))
             }
         };
-        let io = flight.io;
+        let io = pending.io;
         let host = self.procs[proc].host;
         if let Some(process) = self.hosts[host]
             .process
             .as_mut()
             .filter(|process| process.id == proc)
         {
-            process.inbox.push(Stashed::Disk(io, result));
+            process.inbox.push(Input::Disk(io, result));
         }
     }
 }

@@ -4,7 +4,7 @@
 use super::{Drawing, TITLE, TOP, WIDTH};
 
 /// Letters that fit into the flag's line. The tooltip has the whole text.
-const LETTERS_MAX: usize = 150;
+const CHARS_MAX: usize = 150;
 
 const RED: &str = r##"fill="#c00""##;
 
@@ -17,13 +17,13 @@ impl Drawing<'_> {
         let line = r##"stroke="#c00" stroke-width="2""##;
         self.svg.line((x, top), (x, bottom), line, what);
         for proc in self.named(what) {
-            let (host, says) = (
+            let (host, description) = (
                 self.host(proc),
                 format!("{}: {what}", self.world.procs[proc].name),
             );
             if host < self.rows {
                 let y = self.y(host);
-                self.svg.mark(x - 7.0, y - 4.0, "l7 4l-7 4z", RED, &says);
+                self.svg.mark(x - 7.0, y - 4.0, "l7 4l-7 4z", RED, &description);
             }
         }
         let words = shortened(what);
@@ -55,7 +55,7 @@ impl Drawing<'_> {
 /// The first line of this text, shortened if necessary.
 fn shortened(what: &str) -> String {
     let line = what.lines().next().unwrap_or_default();
-    let mut words: String = line.chars().take(LETTERS_MAX).collect();
+    let mut words: String = line.chars().take(CHARS_MAX).collect();
     if words.len() < what.len() {
         words.push('…');
     }
@@ -70,6 +70,6 @@ mod tests {
     fn long_reason_is_shortened() {
         assert_eq!(shortened("two leaders"), "two leaders");
         assert_eq!(shortened("two\nleaders"), "two…");
-        assert_eq!(shortened(&"é".repeat(400)).chars().count(), LETTERS_MAX + 1);
+        assert_eq!(shortened(&"é".repeat(400)).chars().count(), CHARS_MAX + 1);
     }
 }

@@ -1,27 +1,27 @@
 //! Draws a run as a space-time diagram, an SVG file without scripts. Each host has a line, and time goes from
 //! left to right. The superblock is at the bottom. Everything has a tooltip.
 //!
-//! - `story`: the content.
+//! - `timeline`: the content.
 //! - `scale`: the positions.
 //! - `svg`: the shapes.
 //! - `failure`: the marks of a failure.
 
 mod failure;
 mod scale;
-mod story;
 mod svg;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 use ostrakon_core::format::SuperBlock;
 
 use super::clock::Time;
-use super::film::Shot;
 use super::host::ProcId;
+use super::recording::RecordedEvent;
 use super::world::World;
 use scale::Scale;
-use story::{Mark, Role, Sign, Story};
 use svg::Svg;
+use timeline::{Mark, MarkKind, Role, Timeline};
 
 const LEFT: f64 = 60.0;
 const WIDTH: f64 = 1_400.0;
@@ -55,9 +55,9 @@ impl World {
     /// Draws the recorded run, and its failure if there is one. [`World::record`] must have been
     /// called at the beginning.
     pub fn draw(&self, title: &str, failure: Option<&str>) -> String {
-        let story = Story::of(self);
+        let timeline = Timeline::of(self);
         let supers = self.supers_shown();
-        let mut moments = story.moments();
+        let mut moments = timeline.moments();
         moments.extend(supers.iter().map(|(at, _)| *at));
         moments.push(self.now);
         let rows = self.hosts.len().min(ROWS_MAX);
@@ -68,8 +68,8 @@ impl World {
             svg: Svg::default(),
         };
         drawing.frame(title);
-        drawing.bands(&story);
-        drawing.marks(&story);
+        drawing.bands(&timeline);
+        drawing.marks(&timeline);
         drawing.foot(&supers);
         drawing.legend();
         if let Some(failure) = failure {
@@ -80,10 +80,13 @@ impl World {
     }
 
     fn supers_shown(&self) -> Vec<(Time, SuperBlock)> {
-        let shots = self.film.iter().flat_map(|film| &film.shots);
-        shots
-            .filter_map(|(at, shot)| match shot {
-                Shot::Super(state) => Some((*at, **state)),
+        let recorded_events = self
+            .recording
+            .iter()
+            .flat_map(|recording| &recording.recorded_events);
+        recorded_events
+            .filter_map(|(at, recorded_event)| match recorded_event {
+                RecordedEvent::Super(state) => Some((*at, **state)),
                 _ => None,
             })
             .collect()
@@ -141,17 +144,21 @@ impl Drawing<'_> {
             let words = format!("and {hidden} more clients");
             self.svg.text(8.0, bottom + 10.0, r#"class="t""#, &words);
         }
-        self.calm(bottom);
+        self.mark_faults_stop(bottom);
     }
 
     /// Marks the time at which faults stop.
-    fn calm(&mut self, bottom: f64) {
-        let shots = self.world.film.iter().flat_map(|film| &film.shots);
-        let calm = shots
-            .filter(|(_, shot)| *shot == Shot::Calm)
+    fn mark_faults_stop(&mut self, bottom: f64) {
+        let recorded_events = self
+            .world
+            .recording
+            .iter()
+            .flat_map(|recording| &recording.recorded_events);
+        let mark_faults_stop = recorded_events
+            .filter(|(_, recorded_event)| *recorded_event == RecordedEvent::FaultsStop)
             .map(|(at, _)| *at)
             .next();
-        if let Some(at) = calm {
+        if let Some(at) = mark_faults_stop {
             let x = self.scale.x(at);
             let style = r##"stroke="#393" stroke-width="2" stroke-dasharray="6 3""##;
             self.svg.line((x, TOP - 4.0), (x, bottom), style, "faults stop");
@@ -164,8 +171,8 @@ impl Drawing<'_> {
         }
     }
 
-    fn bands(&mut self, story: &Story) {
-        for band in &story.bands {
+    fn bands(&mut self, timeline: &Timeline) {
+        for band in &timeline.bands {
             let host = self.host(band.proc);
             if host >= self.rows {
                 continue;
@@ -198,9 +205,9 @@ impl Drawing<'_> {
                     format!("serves in term {}", own.term.0),
                 ),
             };
-            let says = format!("{} {what}", self.world.procs[band.proc].name);
+            let description = format!("{} {what}", self.world.procs[band.proc].name);
             let y = self.y(host) - height / 2.0;
-            self.svg.band(from, y, to - from, height, &style, &says);
+            self.svg.band(from, y, to - from, height, &style, &description);
             if let (Role::Serves(own), true) = (band.role, to - from > 46.0) {
                 let words = format!("term {}", own.term.0);
                 self.svg.text(
@@ -211,24 +218,24 @@ impl Drawing<'_> {
                 );
             }
         }
-        for &(proc, from, to) in &story.pauses {
+        for &(proc, from, to) in &timeline.pauses {
             let host = self.host(proc);
             if host < self.rows {
-                let says = format!(
+                let description = format!(
                     "{} is paused for {:.3} s",
                     self.world.procs[proc].name,
                     (to - from) as f64 / 1e6
                 );
                 let (x, y) = (self.scale.x(from), self.y(host) - BAND / 2.0);
                 self.svg
-                    .band(x, y, self.scale.x(to) - x, BAND, r#"class="z""#, &says);
+                    .band(x, y, self.scale.x(to) - x, BAND, r#"class="z""#, &description);
             }
         }
     }
 
-    fn marks(&mut self, story: &Story) {
+    fn marks(&mut self, timeline: &Timeline) {
         let rows = self.rows;
-        for mark in story.marks.iter().filter(|mark| mark.host < rows) {
+        for mark in timeline.marks.iter().filter(|mark| mark.host < rows) {
             self.mark(mark);
         }
     }
@@ -236,19 +243,32 @@ impl Drawing<'_> {
     fn mark(&mut self, mark: &Mark) {
         let (x, y) = (self.scale.x(mark.at), self.y(mark.host));
         let high = y - BAND / 2.0;
-        let says = &mark.says;
+        let description = &mark.description;
         match mark.sign {
-            Sign::Start => self.svg.mark(x, y - 5.0, "v10l7 -5z", r##"fill="#2a2""##, says),
-            Sign::Crash => self
+            MarkKind::Start => self
                 .svg
-                .mark(x - 5.0, y - 5.0, "l10 10m0 -10l-10 10", r#"class="x""#, says),
-            Sign::PowerOff => {
-                self.svg
-                    .mark(x - 5.0, y - 5.0, "l10 10m0 -10l-10 10", r#"class="x""#, says);
-                self.svg.mark(x, y - 8.0, "v16", r#"class="x""#, says);
+                .mark(x, y - 5.0, "v10l7 -5z", r##"fill="#2a2""##, description),
+            MarkKind::Crash => self.svg.mark(
+                x - 5.0,
+                y - 5.0,
+                "l10 10m0 -10l-10 10",
+                r#"class="x""#,
+                description,
+            ),
+            MarkKind::PowerOff => {
+                self.svg.mark(
+                    x - 5.0,
+                    y - 5.0,
+                    "l10 10m0 -10l-10 10",
+                    r#"class="x""#,
+                    description,
+                );
+                self.svg.mark(x, y - 8.0, "v16", r#"class="x""#, description);
             }
-            Sign::End => self.svg.mark(x - 3.0, y - 5.0, "h6v10h-6z", r#"class="w""#, says),
-            Sign::Vote(candidate) => {
+            MarkKind::End => self
+                .svg
+                .mark(x - 3.0, y - 5.0, "h6v10h-6z", r#"class="w""#, description),
+            MarkKind::Vote(candidate) => {
                 let host = self.host(candidate);
                 let (length, own) = (if host < mark.host { -6.0 } else { 6.0 }, host == mark.host);
                 let from = if length < 0.0 { y - 4.0 } else { y + 4.0 };
@@ -262,45 +282,51 @@ impl Drawing<'_> {
                         -length / 2.0
                     )
                 };
-                self.svg.mark(x, from, &shape, r#"class="v""#, says);
+                self.svg.mark(x, from, &shape, r#"class="v""#, description);
             }
-            Sign::Elected => self.svg.mark(x, high - 7.0, "l5 7h-10z", r#"class="w""#, says),
-            Sign::Sealed => self
+            MarkKind::Elected => self
                 .svg
-                .mark(x, high - 8.0, "l4 4l-4 4l-4 -4z", r##"fill="#000""##, says),
-            Sign::GaveUp => self.svg.mark(x - 4.0, high - 4.0, "h8", r#"class="x""#, says),
-            Sign::Stopped => self
+                .mark(x, high - 7.0, "l5 7h-10z", r#"class="w""#, description),
+            MarkKind::Sealed => {
+                self.svg
+                    .mark(x, high - 8.0, "l4 4l-4 4l-4 -4z", r##"fill="#000""##, description)
+            }
+            MarkKind::GaveUp => self
                 .svg
-                .mark(x - 4.0, high - 8.0, "h8v8h-8z", r##"fill="#555""##, says),
-            Sign::Fenced { by, acted } => {
+                .mark(x - 4.0, high - 4.0, "h8", r#"class="x""#, description),
+            MarkKind::Stopped => {
+                self.svg
+                    .mark(x - 4.0, high - 8.0, "h8v8h-8z", r##"fill="#555""##, description)
+            }
+            MarkKind::Fenced { by, acted } => {
                 let by = self.host(by);
                 if by < self.rows && by != mark.host {
                     let from = (self.scale.x(acted), self.y(by));
-                    self.svg.line(from, (x, y), r#"class="f""#, says);
+                    self.svg.line(from, (x, y), r#"class="f""#, description);
                 }
                 self.svg.mark(
                     x - 6.0,
                     y,
                     "a6 6 0 1 0 12 0a6 6 0 1 0 -12 0",
                     r#"class="x""#,
-                    says,
+                    description,
                 );
             }
-            Sign::DiskLost => self
+            MarkKind::DiskLost => self
                 .svg
-                .mark(x - 4.0, y + 6.0, "h8m-4 -3v6", r#"class="x""#, says),
-            Sign::DiskFound => {}
-            Sign::Cut(to) => {
+                .mark(x - 4.0, y + 6.0, "h8m-4 -3v6", r#"class="x""#, description),
+            MarkKind::DiskRestored => {}
+            MarkKind::Cut(to) => {
                 let down = if to > mark.host { 4.0 } else { -4.0 };
                 self.svg.mark(
                     x,
                     y,
                     &format!("l3 {down}l-6 {down}l3 {down}"),
                     r#"class="n""#,
-                    says,
+                    description,
                 );
             }
-            Sign::Mended => {}
+            MarkKind::Healed => {}
         }
     }
 
@@ -320,7 +346,7 @@ impl Drawing<'_> {
                 (None, true) => "which has stopped".to_owned(),
                 (None, false) => "which does not listen yet".to_owned(),
             };
-            let says = format!(
+            let description = format!(
                 "{:.3} s  super block {}: server {name} of term {term}, {what}; silent up to {}; barrier {}",
                 *at as f64 / 1e6,
                 state.seq,
@@ -332,10 +358,20 @@ impl Drawing<'_> {
                 (false, false) => 68,
                 (false, true) => 90,
             };
-            self.svg
-                .band(from, y - 4.0, to - from, 18.0, &colour(term, lightness), &says);
-            self.svg
-                .line((from, y - 7.0), (from, y + 17.0), r##"stroke="#000""##, &says);
+            self.svg.band(
+                from,
+                y - 4.0,
+                to - from,
+                18.0,
+                &colour(term, lightness),
+                &description,
+            );
+            self.svg.line(
+                (from, y - 7.0),
+                (from, y + 17.0),
+                r##"stroke="#000""##,
+                &description,
+            );
             if to - from > 60.0 {
                 let (words, ink) = match stopped {
                     true => ("stopped".to_owned(), "#555"),

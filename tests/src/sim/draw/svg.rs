@@ -21,30 +21,34 @@ fn short(number: f64) -> String {
 
 impl Svg {
     /// A band with a tooltip.
-    pub(super) fn band(&mut self, x: f64, y: f64, width: f64, height: f64, style: &str, says: &str) {
+    pub(super) fn band(&mut self, x: f64, y: f64, width: f64, height: f64, style: &str, description: &str) {
         let width = width.max(0.6);
         let (x, y, width, height) = (short(x), short(y), short(width), short(height));
         self.titled(
             &format!(r#"<rect x="{x}" y="{y}" width="{width}" height="{height}" {style}"#),
             "rect",
-            says,
+            description,
         );
     }
 
     /// A line.
-    pub(super) fn line(&mut self, from: (f64, f64), to: (f64, f64), style: &str, says: &str) {
+    pub(super) fn line(&mut self, from: (f64, f64), to: (f64, f64), style: &str, description: &str) {
         let [x1, y1, x2, y2] = [from.0, from.1, to.0, to.1].map(short);
         self.titled(
             &format!(r#"<line x1="{x1}" y1="{y1}" x2="{x2}" y2="{y2}" {style}"#),
             "line",
-            says,
+            description,
         );
     }
 
     /// A mark: a path relative to a position.
-    pub(super) fn mark(&mut self, x: f64, y: f64, shape: &str, style: &str, says: &str) {
+    pub(super) fn mark(&mut self, x: f64, y: f64, shape: &str, style: &str, description: &str) {
         let (x, y) = (short(x), short(y));
-        self.titled(&format!(r#"<path d="M{x} {y}{shape}" {style}"#), "path", says);
+        self.titled(
+            &format!(r#"<path d="M{x} {y}{shape}" {style}"#),
+            "path",
+            description,
+        );
     }
 
     /// Text.
@@ -55,10 +59,10 @@ impl Svg {
             .expect("a String takes every write");
     }
 
-    fn titled(&mut self, open: &str, kind: &str, says: &str) {
-        let line = match says {
+    fn titled(&mut self, open: &str, kind: &str, description: &str) {
+        let line = match description {
             "" => format!("{open}/>"),
-            _ => format!("{open}><title>{}</title></{kind}>", escape(says)),
+            _ => format!("{open}><title>{}</title></{kind}>", escape(description)),
         };
         self.0.push_str(&line);
         self.0.push('\n');

@@ -1,10 +1,10 @@
 //! Tests of the drawings of known runs.
 
-use super::story::{Sign, Story};
-use crate::sim::film::Shot;
+use super::timeline::{MarkKind, Timeline};
 use crate::sim::options::Span;
+use crate::sim::recording::RecordedEvent;
 use crate::sim::scenario::voters;
-use crate::sim::trace::Listen;
+use crate::sim::trace::TraceMode;
 use crate::sim::world::World;
 
 /// A world with two voters, recorded from the beginning. Also returns the one that serves.
@@ -12,9 +12,9 @@ fn served() -> (World, usize) {
     let slow = voters(2)
         .quorum(1)
         .with(|options| options.fence.delay = Span(900_000, 900_000));
-    let mut world = slow.world(0, Listen::Nobody);
+    let mut world = slow.world(0, TraceMode::Off);
     world.record();
-    let server = world.expect_server();
+    let server = world.expect_leader();
     world.expect_connected_all();
     (world, server)
 }
@@ -26,25 +26,25 @@ fn fence_is_drawn_on_its_target_process() {
     let died = world.now;
     world.crash(first);
     world.expect("another one that silences it", |world| {
-        world.told_by_anybody(|event| matches!(event, ostrakon_core::platform::event::Event::Sealed(_))) > 1
+        world.count_all_events(|event| matches!(event, ostrakon_core::platform::event::Event::Sealed(_))) > 1
     });
     // The host of the first server is back before the fence acts.
     world.restart(first);
-    world.expect_another_server_than(first);
-    let shots = &world.film.as_ref().expect("it was recorded").shots;
-    let fenced = shots
+    world.expect_leader_other_than(first);
+    let recorded_events = &world.recording.as_ref().expect("it was recorded").recorded_events;
+    let fenced = recorded_events
         .iter()
-        .find(|(_, shot)| matches!(shot, Shot::Fenced { victim: whom, .. } if *whom == victim));
+        .find(|(_, event)| matches!(event, RecordedEvent::Fenced { victim: whom, .. } if *whom == victim));
     let fenced_at = fenced.expect("the first one is fenced").0;
     assert!(fenced_at > died && world.newest_process_of(first) != victim);
-    let story = Story::of(&world);
-    let mark = story
+    let timeline = Timeline::of(&world);
+    let mark = timeline
         .marks
         .iter()
-        .find(|mark| matches!(mark.sign, Sign::Fenced { .. }));
+        .find(|mark| matches!(mark.sign, MarkKind::Fenced { .. }));
     let mark = mark.expect("it is drawn");
-    assert_eq!((mark.host, mark.at), (first, died), "{}", mark.says);
-    assert!(matches!(mark.sign, Sign::Fenced { acted, .. } if acted == fenced_at));
+    assert_eq!((mark.host, mark.at), (first, died), "{}", mark.description);
+    assert!(matches!(mark.sign, MarkKind::Fenced { acted, .. } if acted == fenced_at));
 }
 
 #[test]
@@ -52,14 +52,14 @@ fn fence_of_live_process_is_drawn_when_it_takes_effect() {
     let (mut world, first) = served();
     let victim = world.newest_process_of(first);
     world.pause(first);
-    world.expect_another_server_than(first);
-    let story = Story::of(&world);
-    let mark = story
+    world.expect_leader_other_than(first);
+    let timeline = Timeline::of(&world);
+    let mark = timeline
         .marks
         .iter()
-        .find(|mark| matches!(mark.sign, Sign::Fenced { .. }));
+        .find(|mark| matches!(mark.sign, MarkKind::Fenced { .. }));
     let mark = mark.expect("it is drawn");
-    assert!(matches!(mark.sign, Sign::Fenced { acted, .. } if acted == mark.at));
+    assert!(matches!(mark.sign, MarkKind::Fenced { acted, .. } if acted == mark.at));
     assert_eq!(mark.host, world.procs[victim].host);
 }
 

@@ -3,7 +3,7 @@
 
 use ostrakon_core::Event;
 
-use super::{Case, Part, SECOND, Way};
+use super::{Case, Component, FailureMode, SECOND};
 use crate::sim::clock::Time;
 use crate::sim::disk::Path;
 use crate::sim::machine::Machine;
@@ -17,15 +17,15 @@ pub(super) const TICK: Time = 50_000;
 const RESETS: u32 = 45;
 
 /// The fault of one host, and the state of the platforms.
-pub(super) struct Ailment {
+pub(super) struct ActiveFault {
     pub(super) case: Case,
     pub(super) host: usize,
     /// Since when the part fails; `None` while it works.
     since: Option<Time>,
     /// The longest time for which the part was gone, and gave errors.
-    pub(super) longest_drop: Time,
+    pub(super) longest_outage: Time,
     /// When the part begins or ceases to fail.
-    turns_at: Time,
+    toggles_at: Time,
     /// How long the platform needs to notice a lost link. Without an address to reach, it never
     /// notices a cut that keeps the carrier.
     notices_after: Time,
@@ -34,19 +34,21 @@ pub(super) struct Ailment {
     starts_at: Vec<Option<Time>>,
 }
 
-impl Ailment {
+impl ActiveFault {
     pub(super) fn new(case: Case, world: &mut World) -> Self {
         let notices_after = match (case.part, case.way) {
-            (Part::Link | Part::Address, Way::Gone | Way::ComesAndGoes) => world.dice.between(0, 2 * SECOND),
-            (Part::Link, Way::Hangs) if world.dice.one_in(2) => 3 * SECOND,
+            (Component::Link | Component::Address, FailureMode::Gone | FailureMode::ComesAndGoes) => {
+                world.dice.between(0, 2 * SECOND)
+            }
+            (Component::Link, FailureMode::Hangs) if world.dice.one_in(2) => 3 * SECOND,
             _ => Time::MAX,
         };
         Self {
             case,
             host: 0,
             since: None,
-            longest_drop: 0,
-            turns_at: Time::MAX,
+            longest_outage: 0,
+            toggles_at: Time::MAX,
             notices_after,
             is_useful_alone: world.dice.one_in(2),
             starts_at: vec![Some(0); world.hosts.len()],
@@ -62,7 +64,7 @@ impl Ailment {
     pub(super) fn end(&mut self, world: &mut World) {
         note!(world, "run", "the fault ends");
         self.turn(world, false);
-        self.turns_at = Time::MAX;
+        self.toggles_at = Time::MAX;
     }
 
     /// Whether the platform of this host knows that it is cut off.
@@ -73,7 +75,7 @@ impl Ailment {
                 .is_some_and(|since| world.now - since >= self.notices_after)
     }
 
-    /// Whether a server runs on a host that has its disk, and is not known to be cut off.
+    /// Whether a leader runs on a host that has its disk, and is not known to be cut off.
     pub(super) fn is_served(&self, world: &World) -> bool {
         world.server().is_some_and(|host| {
             world.hosts[host].path == Path::Fine && !self.is_known_unreachable(world, host)
@@ -88,7 +90,7 @@ impl Ailment {
 
     /// Lets one tick pass.
     pub(super) fn tick(&mut self, world: &mut World) {
-        if world.now >= self.turns_at {
+        if world.now >= self.toggles_at {
             self.turn(world, self.since.is_none());
         }
         for host in 0..world.hosts.len() {
@@ -110,10 +112,10 @@ impl Ailment {
     }
 
     fn keep_running(&mut self, world: &mut World, host: usize) {
-        let is_ailing = host == self.host && self.since.is_some();
-        let is_gone = matches!(self.case.part, Part::Process | Part::Room)
-            && matches!(self.case.way, Way::Gone | Way::ComesAndGoes);
-        if world.process_on(host).is_some() || is_ailing && is_gone {
+        let is_faulty = host == self.host && self.since.is_some();
+        let is_gone = matches!(self.case.part, Component::Process | Component::Room)
+            && matches!(self.case.way, FailureMode::Gone | FailureMode::ComesAndGoes);
+        if world.process_on(host).is_some() || is_faulty && is_gone {
             return;
         }
         let boot_time = world.dice.between(SECOND / 2, 3 * SECOND);
@@ -130,46 +132,53 @@ impl Ailment {
     fn turn(&mut self, world: &mut World, fails: bool) {
         let (host, Case { part, way, .. }) = (self.host, self.case);
         if let Some(since) = self.since.filter(|_| world.hosts[host].path != Path::Hanging) {
-            self.longest_drop = self.longest_drop.max(world.now - since);
+            self.longest_outage = self.longest_outage.max(world.now - since);
         }
         self.since = fails.then_some(world.now);
-        self.turns_at = match (part, way) {
-            (Part::Room, Way::ComesAndGoes) => world.now + world.dice.between(TICK, SECOND),
-            (_, Way::ComesAndGoes) => world.now + world.dice.scattered(4 * TICK, 8 * SECOND),
+        self.toggles_at = match (part, way) {
+            (Component::Room, FailureMode::ComesAndGoes) => world.now + world.dice.between(TICK, SECOND),
+            (_, FailureMode::ComesAndGoes) => world.now + world.dice.scattered(4 * TICK, 8 * SECOND),
             // A starved process runs for moments, between pauses.
-            (Part::Process, Way::Slow) if fails => world.now + world.dice.between(TICK, 14 * TICK),
-            (Part::Process, Way::Slow) => world.now + TICK,
+            (Component::Process, FailureMode::Slow) if fails => {
+                world.now + world.dice.between(TICK, 14 * TICK)
+            }
+            (Component::Process, FailureMode::Slow) => world.now + TICK,
             _ => Time::MAX,
         };
         let lag = |world: &mut World, low, high| u64::from(fails) * world.dice.between(low, high);
         match (part, way, fails) {
-            (Part::Link, Way::Slow, _) => world.hosts[host].net_lag = lag(world, TICK, 12 * TICK),
-            (Part::Link | Part::Address, _, false) => _ = world.heal(),
+            (Component::Link, FailureMode::Slow, _) => {
+                world.hosts[host].net_lag = lag(world, TICK, 12 * TICK)
+            }
+            (Component::Link | Component::Address, _, false) => _ = world.heal(),
             // Another machine has taken the address, and gets the packets.
-            (Part::Address, Way::Hangs, true) => {
+            (Component::Address, FailureMode::Hangs, true) => {
                 for other in world.other_voters(host) {
                     world.cut_one_way(other, host);
                 }
             }
-            (Part::Link | Part::Address, _, true) => {
-                if part == Part::Address && world.dice.one_in(2) {
+            (Component::Link | Component::Address, _, true) => {
+                if part == Component::Address && world.dice.one_in(2) {
                     world.reset_connections_of(host);
                 }
                 world.isolate(host);
             }
-            (Part::Disk, Way::Slow, _) => world.hosts[host].disk_lag = lag(world, SECOND + TICK, 3 * SECOND),
-            (Part::Disk, _, false) => _ = world.find_disk(host),
-            (Part::Disk, _, true) => {
-                let hangs = way == Way::Hangs || way == Way::ComesAndGoes && world.dice.one_in(2);
+            (Component::Disk, FailureMode::Slow, _) => {
+                world.hosts[host].disk_lag = lag(world, SECOND + TICK, 3 * SECOND)
+            }
+            (Component::Disk, _, false) => _ = world.restore_disk(host),
+            (Component::Disk, _, true) => {
+                let hangs =
+                    way == FailureMode::Hangs || way == FailureMode::ComesAndGoes && world.dice.one_in(2);
                 world.lose_disk(host, hangs);
             }
-            (Part::Process, Way::Hangs | Way::Slow, true) => _ = world.pause(host),
-            (Part::Process, Way::Hangs | Way::Slow, false) => _ = world.resume(host),
-            (Part::Process | Part::Room, _, false) => self.starts_at[host] = Some(world.now),
-            (Part::Room, Way::Gone, true) => fill_the_log(world),
-            (Part::Process, _, true) if world.dice.one_in(2) => _ = world.power_off(host),
-            // The boot id stays, so the server cannot tell that the earlier process is dead.
-            (Part::Process | Part::Room, _, true) => _ = world.crash(host),
+            (Component::Process, FailureMode::Hangs | FailureMode::Slow, true) => _ = world.pause(host),
+            (Component::Process, FailureMode::Hangs | FailureMode::Slow, false) => _ = world.resume(host),
+            (Component::Process | Component::Room, _, false) => self.starts_at[host] = Some(world.now),
+            (Component::Room, FailureMode::Gone, true) => fill_the_log(world),
+            (Component::Process, _, true) if world.dice.one_in(2) => _ = world.power_off(host),
+            // The boot id stays, so the leader cannot tell that the earlier process is dead.
+            (Component::Process | Component::Room, _, true) => _ = world.crash(host),
         }
     }
 }
@@ -182,11 +191,11 @@ fn fill_the_log(world: &mut World) {
             world.power_off(host);
             world.restart(host);
         }
-        let patience = match world.dice.one_in(4) {
+        let time_limit = match world.dice.one_in(4) {
             true => world.dice.between(SECOND, 12 * SECOND),
             false => 20 * SECOND,
         };
-        let (end, seen) = (world.now + patience, world.history.len());
+        let (end, seen) = (world.now + time_limit, world.history.len());
         let is_elected = |(_, _, event): &(_, _, Event)| matches!(event, Event::Elected(_));
         while world.now < end && !world.history[seen..].iter().any(is_elected) && world.step() {}
         let writing = world.dice.between(2, 20) * world.options.disk.latency.1;

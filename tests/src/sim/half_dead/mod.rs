@@ -15,7 +15,7 @@ use super::clock::Time;
 use super::dice::Dice;
 use super::options::{FenceKind, Options, Span};
 use super::scenario::voters;
-use super::trace::Listen;
+use super::trace::TraceMode;
 use super::world::World;
 
 const SECOND: Time = 1_000_000;
@@ -23,9 +23,9 @@ const SECOND: Time = 1_000_000;
 /// The kind of cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cluster {
-    /// Mounts that fence one another.
+    /// Nodes that fence one another.
     Fenced,
-    /// Mounts with seats, and no fence.
+    /// Nodes with seats, and no fence.
     Seats,
     /// Electors.
     Electors,
@@ -33,7 +33,7 @@ pub enum Cluster {
 
 /// The component that fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
+pub enum Component {
     /// The cable and the switch.
     Link,
     /// The address of the host.
@@ -48,7 +48,7 @@ pub enum Part {
 
 /// A failure mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum FailureMode {
     /// The part is gone, and its users get errors.
     Gone,
     /// The part is there, and does nothing.
@@ -65,9 +65,9 @@ pub struct Case {
     /// The kind of cluster.
     pub cluster: Cluster,
     /// What fails.
-    pub part: Part,
+    pub part: Component,
     /// How it fails.
-    pub way: Way,
+    pub way: FailureMode,
     /// Whether the fault hits the leader, or a standby.
     pub on_leader: bool,
 }
@@ -84,8 +84,19 @@ impl Case {
     pub fn all() -> Vec<Self> {
         let mut all = Vec::new();
         for cluster in [Cluster::Fenced, Cluster::Seats, Cluster::Electors] {
-            for part in [Part::Link, Part::Address, Part::Disk, Part::Process, Part::Room] {
-                for way in [Way::Gone, Way::Hangs, Way::Slow, Way::ComesAndGoes] {
+            for part in [
+                Component::Link,
+                Component::Address,
+                Component::Disk,
+                Component::Process,
+                Component::Room,
+            ] {
+                for way in [
+                    FailureMode::Gone,
+                    FailureMode::Hangs,
+                    FailureMode::Slow,
+                    FailureMode::ComesAndGoes,
+                ] {
                     all.extend([true, false].map(|on_leader| Self {
                         cluster,
                         part,
@@ -102,25 +113,26 @@ impl Case {
     fn exists(&self) -> bool {
         let has_network = self.cluster != Cluster::Electors;
         match (self.part, self.way) {
-            (Part::Disk | Part::Process, _) => true,
-            (Part::Address, Way::Slow) | (Part::Room, Way::Hangs | Way::Slow) => false,
-            (Part::Link | Part::Address, _) => has_network,
+            (Component::Disk | Component::Process, _) => true,
+            (Component::Address, FailureMode::Slow)
+            | (Component::Room, FailureMode::Hangs | FailureMode::Slow) => false,
+            (Component::Link | Component::Address, _) => has_network,
             // Only leaders fill the log, and only standbys the table.
-            (Part::Room, Way::Gone) => self.on_leader,
-            (Part::Room, Way::ComesAndGoes) => has_network && !self.on_leader,
+            (Component::Room, FailureMode::Gone) => self.on_leader,
+            (Component::Room, FailureMode::ComesAndGoes) => has_network && !self.on_leader,
         }
     }
 
-    /// The longest time without a server that can serve, with a fence of 20 ms. The table of
+    /// The longest time without a leader that can serve, with a fence of 20 ms. The table of
     /// half-dead hosts in `docs/internals/design.md` has the same times.
     pub const fn gap_max(&self) -> Time {
         SECOND
             * match (self.part, self.way) {
                 _ if !self.on_leader => 0,
                 // The platform takes up to 2 s more to report a lost link.
-                (Part::Link | Part::Address, _) => 3,
-                (Part::Process, Way::Gone | Way::Hangs) => 5,
-                (Part::Disk, Way::Gone) => 7,
+                (Component::Link | Component::Address, _) => 3,
+                (Component::Process, FailureMode::Gone | FailureMode::Hangs) => 5,
+                (Component::Disk, FailureMode::Gone) => 7,
                 _ => 20,
             }
     }
@@ -138,7 +150,7 @@ impl Case {
         options.fence.kind = dice
             .pick(&[FenceKind::PowerOff, FenceKind::KillProcess])
             .unwrap_or(FenceKind::PowerOff);
-        if self.part == Part::Room && self.way == Way::ComesAndGoes {
+        if self.part == Component::Room && self.way == FailureMode::ComesAndGoes {
             options.clients_max = count as u32 + dice.between(1, 6) as u32;
         }
         if self.cluster == Cluster::Electors {
@@ -150,10 +162,10 @@ impl Case {
 }
 
 /// The world of this seed. Consecutive seeds go through all cases.
-pub(super) fn world(seed: u64, listen: Listen) -> World {
+pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
     let (all, mut dice) = (Case::all(), Dice::new(seed));
     let case = all[(seed % all.len() as u64) as usize];
-    let mut world = World::new(case.options(&mut dice), dice, listen);
+    let mut world = World::new(case.options(&mut dice), dice, trace_mode);
     world.case = Some(case);
     world
 }

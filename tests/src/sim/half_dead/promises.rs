@@ -3,20 +3,20 @@
 use ostrakon_core::platform::event::Fault;
 use ostrakon_core::{Event, Spares};
 
-use super::fault::{Ailment, TICK};
-use super::{Case, Cluster, Part, SECOND, Way};
+use super::fault::{ActiveFault, TICK};
+use super::{Case, Cluster, Component, FailureMode, SECOND};
 use crate::sim::clock::Time;
 use crate::sim::world::{World, stall};
 
 /// An event must report a fault within this time.
-const TELL_TIME: Time = 30 * SECOND;
+const REPORT_TIME: Time = 30 * SECOND;
 
 /// A new leader reports its standbys within this time.
-const COUNT_TIME: Time = 12 * SECOND;
+const STANDBY_REPORT_TIME: Time = 12 * SECOND;
 
 /// An intermittent fault must be detected if it lasts this long: the disk probe interval plus the time for
 /// which a problem must persist.
-const DROP_NOTICED: Time = 13 * SECOND / 2;
+const DETECTABLE_OUTAGE: Time = 13 * SECOND / 2;
 
 /// After the fault, all hosts must be back within this time.
 const RETURN_TIME: Time = 30 * SECOND;
@@ -28,70 +28,74 @@ const FORGET_TIME: Time = 12 * SECOND;
 struct Failed;
 
 impl World {
-    pub(in crate::sim) fn play_half_dead(&mut self, case: Case) {
-        let mut ailment = Ailment::new(case, self);
-        let _ = self.keep_promises(&mut ailment);
+    pub(in crate::sim) fn run_half_dead(&mut self, case: Case) {
+        let mut active_fault = ActiveFault::new(case, self);
+        let _ = self.check_guarantees(&mut active_fault);
     }
 
-    fn keep_promises(&mut self, ailment: &mut Ailment) -> Result<(), Failed> {
-        let case = ailment.case;
+    fn check_guarantees(&mut self, active_fault: &mut ActiveFault) -> Result<(), Failed> {
+        let case = active_fault.case;
         self.wait(
-            ailment,
+            active_fault,
             RETURN_TIME,
             "a whole cluster at the start",
             Self::is_whole,
         )?;
         let more = self.dice.between(0, 5 * SECOND);
         self.run_until(self.now + more);
-        let leader = self.leader(ailment)?;
+        let leader = self.leader(active_fault)?;
         let standby = (leader + 1 + self.dice.below(self.hosts.len() as u64 - 1) as usize) % self.hosts.len();
-        ailment.begin(self, if case.on_leader { leader } else { standby });
+        active_fault.begin(self, if case.on_leader { leader } else { standby });
         // No host could serve while all are reset.
-        if (case.part, case.way) != (Part::Room, Way::Gone) {
+        if (case.part, case.way) != (Component::Room, FailureMode::Gone) {
             let seen = self.history.len();
-            self.serve_for(ailment, TELL_TIME, case.gap_max())?;
-            self.expect_news_of_drops(ailment, seen)?;
-            self.expect_warning(ailment)?;
+            self.serve_for(active_fault, REPORT_TIME, case.gap_max())?;
+            self.expect_outage_report(active_fault, seen)?;
+            self.expect_warning(active_fault)?;
         }
-        ailment.end(self);
+        active_fault.end(self);
         self.wait(
-            ailment,
+            active_fault,
             RETURN_TIME,
             "a whole cluster after the fault",
             Self::is_whole,
         )?;
-        let was_slow = matches!(case.way, Way::Slow | Way::ComesAndGoes) && case.on_leader;
-        self.serve_for(ailment, FORGET_TIME + u64::from(was_slow) * 60 * SECOND, 0)?;
+        let was_slow = matches!(case.way, FailureMode::Slow | FailureMode::ComesAndGoes) && case.on_leader;
+        self.serve_for(active_fault, FORGET_TIME + u64::from(was_slow) * 60 * SECOND, 0)?;
         let usual = match case.cluster {
             Cluster::Fenced => 5 * SECOND / 2,
             Cluster::Seats | Cluster::Electors => 3 * SECOND / 2,
         };
         // Two candidates may tie, and then wait for the dead leader once more.
         let usual = usual + u64::from(self.hosts.len() > 2) * 2 * SECOND;
-        self.fail_over(ailment, usual, "a fail-over in the usual time after the fault")?;
-        self.expect_store_answers();
+        self.fail_over(
+            active_fault,
+            usual,
+            "a fail-over in the usual time after the fault",
+        )?;
+        self.expect_store_responses();
         Ok(())
     }
 
-    fn broken(&mut self, ailment: &Ailment, what: &str) -> Failed {
+    fn broken(&mut self, active_fault: &ActiveFault, what: &str) -> Failed {
         let state = self.describe();
-        stall!(self, "{}: {what}: {state}", ailment.case);
+        stall!(self, "{}: {what}: {state}", active_fault.case);
         Failed
     }
 
-    fn leader(&mut self, ailment: &Ailment) -> Result<usize, Failed> {
+    fn leader(&mut self, active_fault: &ActiveFault) -> Result<usize, Failed> {
         self.server()
-            .ok_or_else(|| self.broken(ailment, "expected a server"))
+            .ok_or_else(|| self.broken(active_fault, "expected a server"))
     }
 
-    fn tick(&mut self, ailment: &mut Ailment) -> Result<(), Failed> {
-        ailment.tick(self);
-        self.wrong.is_none().then_some(()).ok_or(Failed)
+    fn tick(&mut self, active_fault: &mut ActiveFault) -> Result<(), Failed> {
+        active_fault.tick(self);
+        self.failure.is_none().then_some(()).ok_or(Failed)
     }
 
     fn wait(
         &mut self,
-        ailment: &mut Ailment,
+        active_fault: &mut ActiveFault,
         time: Time,
         what: &str,
         holds: impl Fn(&Self) -> bool,
@@ -99,21 +103,31 @@ impl World {
         let end = self.now + time;
         while !holds(self) {
             if self.now >= end {
-                return Err(self.broken(ailment, &format!("expected {what} within {} ms", time / 1_000)));
+                return Err(self.broken(
+                    active_fault,
+                    &format!("expected {what} within {} ms", time / 1_000),
+                ));
             }
-            self.tick(ailment)?;
+            self.tick(active_fault)?;
         }
         Ok(())
     }
 
     /// Promise 1: if a host can serve, one does. Returns while there is a leader.
-    fn serve_for(&mut self, ailment: &mut Ailment, time: Time, gap_max: Time) -> Result<(), Failed> {
+    fn serve_for(&mut self, active_fault: &mut ActiveFault, time: Time, gap_max: Time) -> Result<(), Failed> {
         let (end, mut gap) = (self.now + time, 0);
         while self.now < end || gap > 0 {
-            self.tick(ailment)?;
-            gap = if ailment.is_served(self) { 0 } else { gap + TICK };
+            self.tick(active_fault)?;
+            gap = if active_fault.is_served(self) {
+                0
+            } else {
+                gap + TICK
+            };
             if gap > gap_max {
-                return Err(self.broken(ailment, &format!("no host has served for {} ms", gap / 1_000)));
+                return Err(self.broken(
+                    active_fault,
+                    &format!("no host has served for {} ms", gap / 1_000),
+                ));
             }
         }
         Ok(())
@@ -121,56 +135,69 @@ impl World {
 
     /// Promise 2, for an intermittent fault. An event since `seen` must warn, or report an election. The
     /// leader of electors allows a follower 20 s, which is longer than any drop.
-    fn expect_news_of_drops(&mut self, ailment: &Ailment, seen: usize) -> Result<(), Failed> {
-        let is_allowed =
-            self.is_of_electors() && ailment.case.part == Part::Process && !ailment.case.on_leader;
-        let has_told = self.history[seen..].iter().any(|(_, _, event)| match event {
+    fn expect_outage_report(&mut self, active_fault: &ActiveFault, seen: usize) -> Result<(), Failed> {
+        let is_allowed = self.uses_electors()
+            && active_fault.case.part == Component::Process
+            && !active_fault.case.on_leader;
+        let has_reported = self.history[seen..].iter().any(|(_, _, event)| match event {
             Event::Spares(spares) => !spares.suffice(),
             event => matches!(event, Event::Fault(Fault::DiskTrouble(_)) | Event::Elected(_)),
         });
-        if ailment.longest_drop >= DROP_NOTICED && !is_allowed && !has_told {
-            return Err(self.broken(ailment, "no event tells that the part was gone"));
+        if active_fault.longest_outage >= DETECTABLE_OUTAGE && !is_allowed && !has_reported {
+            return Err(self.broken(active_fault, "no event tells that the part was gone"));
         }
         Ok(())
     }
 
     /// Promise 2. If no event warns, the leader dies, and another host must take over.
-    fn expect_warning(&mut self, ailment: &mut Ailment) -> Result<(), Failed> {
-        let Case { part, way, .. } = ailment.case;
-        let is_lasting = way != Way::ComesAndGoes;
+    fn expect_warning(&mut self, active_fault: &mut ActiveFault) -> Result<(), Failed> {
+        let Case { part, way, .. } = active_fault.case;
+        let is_lasting = way != FailureMode::ComesAndGoes;
         let age = self
-            .process_on(ailment.host)
+            .process_on(active_fault.host)
             .map(|proc| self.now - self.procs[proc].runs_since);
-        if part == Part::Disk && is_lasting && age > Some(TELL_TIME / 2) && !self.tells_of_disk(ailment.host)
+        if part == Component::Disk
+            && is_lasting
+            && age > Some(REPORT_TIME / 2)
+            && !self.reports_disk_fault(active_fault.host)
         {
-            return Err(self.broken(ailment, "no event tells of the disk"));
+            return Err(self.broken(active_fault, "no event tells of the disk"));
         }
-        if !is_lasting || way == Way::Slow && part == Part::Process {
+        if !is_lasting || way == FailureMode::Slow && part == Component::Process {
             // Whether the host could take over changes from one moment to the next.
             return Ok(());
         }
-        self.wait(ailment, COUNT_TIME, "a count of the spares", |world| {
-            world.spares().is_some()
-        })?;
-        let is_warned = self.server().is_some_and(|leader| self.tells_of_disk(leader));
+        self.wait(
+            active_fault,
+            STANDBY_REPORT_TIME,
+            "a count of the spares",
+            |world| world.spares().is_some(),
+        )?;
+        let is_warned = self
+            .server()
+            .is_some_and(|leader| self.reports_disk_fault(leader));
         // An elector with a slow disk still votes, and warns by itself. If the quorum needs its vote, the
         // election runs at its speed.
-        let waits_for_slow_vote = self.is_of_electors()
-            && (part, way) == (Part::Disk, Way::Slow)
-            && self.tells_of_disk(ailment.host)
+        let waits_for_slow_vote = self.uses_electors()
+            && (part, way) == (Component::Disk, FailureMode::Slow)
+            && self.reports_disk_fault(active_fault.host)
             && self.spares().is_some_and(|spares| spares.voting > 0);
         if is_warned || waits_for_slow_vote || self.spares().is_some_and(|spares| !spares.suffice()) {
             return Ok(());
         }
-        self.fail_over(ailment, 10 * SECOND, "a fail-over, because no event has warned")
+        self.fail_over(
+            active_fault,
+            10 * SECOND,
+            "a fail-over, because no event has warned",
+        )
     }
 
-    fn fail_over(&mut self, ailment: &mut Ailment, time: Time, what: &str) -> Result<(), Failed> {
-        let leader = self.leader(ailment)?;
-        ailment.power_off(self, leader, time + TICK);
+    fn fail_over(&mut self, active_fault: &mut ActiveFault, time: Time, what: &str) -> Result<(), Failed> {
+        let leader = self.leader(active_fault)?;
+        active_fault.power_off(self, leader, time + TICK);
         // An election takes some 75 disk requests in a row.
         let time = time + 100 * self.options.disk.latency.1;
-        self.wait(ailment, time, what, |world| {
+        self.wait(active_fault, time, what, |world| {
             world.server().is_some_and(|host| host != leader)
         })
     }
@@ -178,11 +205,15 @@ impl World {
     /// The events of the process on this host, newest first.
     fn events_of(&self, host: usize) -> impl Iterator<Item = &Event> {
         let proc = self.process_on(host);
-        let own = self.history.iter().rev().filter(move |told| Some(told.1) == proc);
+        let own = self
+            .history
+            .iter()
+            .rev()
+            .filter(move |entry| Some(entry.1) == proc);
         own.map(|(_, _, event)| event)
     }
 
-    fn tells_of_disk(&self, host: usize) -> bool {
+    fn reports_disk_fault(&self, host: usize) -> bool {
         let newest = self.events_of(host).find_map(|event| match event {
             Event::Fault(Fault::DiskTrouble(_)) => Some(true),
             Event::DiskReturned => Some(false),
@@ -209,8 +240,8 @@ impl World {
             .spares()
             .map(|spares| [spares.ready, spares.voting].map(usize::from));
         counts == Some([hosts - 1 - unseated, unseated])
-            && self.living().len() == hosts
+            && self.live_hosts().len() == hosts
             && self.is_converged()
-            && !(0..hosts).any(|host| self.tells_of_disk(host))
+            && !(0..hosts).any(|host| self.reports_disk_fault(host))
     }
 }

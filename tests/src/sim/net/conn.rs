@@ -12,7 +12,7 @@ pub type ConnKey = u64;
 
 /// Owner of an end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Who {
+pub enum Owner {
     /// A process, and its id of the connection.
     Process(ProcId, ConnId),
     /// A process that listens, and has not accepted the connection yet.
@@ -31,7 +31,7 @@ pub struct End {
     /// The machine.
     pub host: usize,
     /// The owner.
-    pub who: Who,
+    pub who: Owner,
     /// Whether this end is open. Its owner or an arriving segment may close it.
     pub open: bool,
     /// Bytes that have arrived, but were not consumed.
@@ -42,11 +42,11 @@ pub struct End {
 
 impl End {
     /// An end on this machine.
-    pub const fn new(host: usize, who: Who) -> Self {
+    pub const fn new(host: usize, who: Owner) -> Self {
         Self {
             host,
             who,
-            open: !matches!(who, Who::Nobody),
+            open: !matches!(who, Owner::Nobody),
             received: Vec::new(),
             proof: None,
         }
@@ -66,14 +66,14 @@ pub enum Segment {
     Data(Vec<u8>),
     /// Closes the connection, after all data before it.
     Fin,
-    /// Resets the connection. Data on its way may be lost.
+    /// Resets the connection. Data in transit may be lost.
     Rst,
 }
 
 /// One direction of a connection.
 #[derive(Clone, Debug, Default)]
 pub struct Pipe {
-    /// Segments on their way, and when they arrive.
+    /// Segments in transit, and when they arrive.
     pub segments: VecDeque<(Time, Segment)>,
     /// Whether the arrival of the first segment is in the event queue.
     pub scheduled: bool,
@@ -84,7 +84,7 @@ pub struct Pipe {
 }
 
 impl Pipe {
-    /// Number of bytes on their way.
+    /// Number of bytes in transit.
     pub fn bytes(&self) -> usize {
         let sizes = self.segments.iter().map(|(_, segment)| match segment {
             Segment::Data(bytes) => bytes.len(),

@@ -8,8 +8,8 @@ mod conn;
 mod impostor;
 mod stranger;
 
-pub use conn::{Conn, ConnKey, End, Pipe, Segment, Who};
-pub use impostor::Guise;
+pub use conn::{Conn, ConnKey, End, Owner, Pipe, Segment};
+pub use impostor::ImpostorKind;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -19,18 +19,18 @@ use ostrakon_core::format::hello::CHALLENGE_BYTES;
 use ostrakon_core::platform::net::{Closed, ConnId, NetRequest, ProofOfDeath};
 
 use super::clock::Time;
-use super::handicap::Handicap;
-use super::host::{ProcId, Stashed};
+use super::host::{Input, ProcId};
+use super::host_fault::HostFault;
 use super::trace::note;
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 
 /// A connection takes this many bytes before its sender must wait.
 const WINDOW_BYTES: usize = 4 * MESSAGE_BYTES_MAX;
 
 /// Time between two checks whether a crowded listener has room again.
-const CROWD_PAUSE: Time = 10_000;
+const BACKLOG_RETRY: Time = 10_000;
 
-/// An event of the network.
+/// A network event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NetStep {
     /// The first segment from this end arrives.
@@ -38,11 +38,11 @@ pub enum NetStep {
     /// A connection attempt without a response fails.
     GiveUp(ConnKey),
     /// A connection waits until this process accepts it.
-    Knock(ProcId, ConnKey),
+    RetryAccept(ProcId, ConnKey),
     /// A process may accept more input at this end.
     Offer(ConnKey, usize),
     /// A stranger uses its connection, or connects to this host.
-    Stranger(stranger::Prank),
+    Stranger(stranger::StrangerAction),
 }
 
 /// All connections and listeners, and the cut links.
@@ -55,13 +55,13 @@ pub struct Net {
     next: ConnKey,
     listeners: BTreeMap<SocketAddr, ProcId>,
     /// Recent messages of processes, as strangers have heard them.
-    overheard: VecDeque<Vec<u8>>,
+    captured: VecDeque<Vec<u8>>,
     /// The impostor of each host, if there is one.
-    impostors: Vec<Option<Guise>>,
+    impostors: Vec<Option<ImpostorKind>>,
 }
 
 /// Number of messages that strangers remember.
-const OVERHEARD_MAX: usize = 64;
+const CAPTURED_MAX: usize = 64;
 
 impl Net {
     /// A network without connections and without cut links.
@@ -72,18 +72,18 @@ impl Net {
             conns: BTreeMap::new(),
             next: 0,
             listeners: BTreeMap::new(),
-            overheard: VecDeque::new(),
+            captured: VecDeque::new(),
             impostors: vec![None; hosts],
         }
     }
 
-    fn overhear(&mut self, key: ConnKey, end: usize, bytes: &[u8]) {
-        let of_process = |conn: &Conn| matches!(conn.ends[end].who, Who::Process(..));
+    fn capture(&mut self, key: ConnKey, end: usize, bytes: &[u8]) {
+        let of_process = |conn: &Conn| matches!(conn.ends[end].who, Owner::Process(..));
         if self.conns.get(&key).is_some_and(of_process) {
-            if self.overheard.len() == OVERHEARD_MAX {
-                self.overheard.pop_front();
+            if self.captured.len() == CAPTURED_MAX {
+                self.captured.pop_front();
             }
-            self.overheard.push_back(bytes.to_vec());
+            self.captured.push_back(bytes.to_vec());
         }
     }
 
@@ -161,7 +161,8 @@ impl World {
         note!(self, &self.procs[proc].name, "{request:?}");
         match request {
             NetRequest::Listen(addr) => {
-                let taken = self.suffers(host, Handicap::PortTaken) || self.net.listeners.contains_key(&addr);
+                let taken =
+                    self.has_fault(host, HostFault::PortTaken) || self.net.listeners.contains_key(&addr);
                 if self.hosts[host].addr != addr || taken {
                     return Err(Closed);
                 }
@@ -170,7 +171,11 @@ impl World {
             NetRequest::Unlisten => self.close_listener(proc),
             NetRequest::Connect(id, addr) => {
                 let target = self.hosts.iter().position(|host| host.addr == addr);
-                let key = self.open_conn(host, Who::Process(proc, id), target.unwrap_or(self.net.outside()));
+                let key = self.open_conn(
+                    host,
+                    Owner::Process(proc, id),
+                    target.unwrap_or(self.net.outside()),
+                );
                 if conns.insert(id, (key, 0)).is_some() {
                     violate!(
                         self,
@@ -179,8 +184,8 @@ impl World {
                         self.procs[proc].name
                     );
                 }
-                let patience = self.dice.between(1_000_000, 3_000_000);
-                self.after(patience, Happening::Net(NetStep::GiveUp(key)));
+                let time_limit = self.dice.between(1_000_000, 3_000_000);
+                self.after(time_limit, SimEvent::Net(NetStep::GiveUp(key)));
             }
             NetRequest::Close(id) => {
                 if let Some((key, end)) = conns.remove(&id) {
@@ -192,19 +197,20 @@ impl World {
     }
 
     /// Asks for a connection to a host.
-    pub(crate) fn open_conn(&mut self, host: usize, who: Who, target: usize) -> ConnKey {
+    pub(crate) fn open_conn(&mut self, host: usize, who: Owner, target: usize) -> ConnKey {
         self.net.next += 1;
         let key = self.net.next;
-        self.net
-            .conns
-            .insert(key, Conn::new(End::new(host, who), End::new(target, Who::Nobody)));
+        self.net.conns.insert(
+            key,
+            Conn::new(End::new(host, who), End::new(target, Owner::Nobody)),
+        );
         self.send_segment(key, 0, Segment::Syn);
         key
     }
 
     /// Sends a message of a process.
     pub(crate) fn transmit(&mut self, key: ConnKey, end: usize, bytes: &[u8]) {
-        self.net.overhear(key, end, bytes);
+        self.net.capture(key, end, bytes);
         let mut rest = bytes;
         while rest.len() > 1 && self.dice.chance(self.options.net.split_ppm) {
             let (head, tail) = rest.split_at(self.dice.between(1, rest.len() as u64 - 1) as usize);
@@ -237,7 +243,7 @@ impl World {
         pipe.segments.push_back((at, segment));
         if !pipe.scheduled {
             pipe.scheduled = true;
-            self.at(at, Happening::Net(NetStep::Arrive(key, end)));
+            self.at(at, SimEvent::Net(NetStep::Arrive(key, end)));
         }
     }
 
@@ -246,9 +252,9 @@ impl World {
         match step {
             NetStep::Arrive(key, end) => self.arrive(key, end),
             NetStep::GiveUp(key) => self.give_up(key),
-            NetStep::Knock(proc, key) => self.tell(proc, Stashed::Accept(key)),
+            NetStep::RetryAccept(proc, key) => self.deliver(proc, Input::Accept(key)),
             NetStep::Offer(key, end) => self.offer_end(key, end),
-            NetStep::Stranger(prank) => self.play(prank),
+            NetStep::Stranger(action) => self.stranger_step(action),
         }
     }
 
@@ -273,19 +279,19 @@ impl World {
         };
         if let Some(&(at, _)) = pipe.segments.front() {
             pipe.scheduled = true;
-            self.at(at, Happening::Net(NetStep::Arrive(key, from)));
+            self.at(at, SimEvent::Net(NetStep::Arrive(key, from)));
         }
         self.take_segment(key, to, segment);
         self.offer_again_to_sender(key, from);
-        self.sweep(key);
+        self.remove_if_closed(key);
     }
 
     /// Whether the machine has power, and others can reach its listener.
     fn is_reachable(&self, conn: &Conn, target: usize) -> bool {
         let outside = target == self.net.outside();
-        let listens_in_vain = |host: usize| self.hosts.get(host).is_some_and(|host| host.unreachable);
+        let is_unreachable_listener = |host: usize| self.hosts.get(host).is_some_and(|host| host.unreachable);
         let (from, to) = (conn.ends[0].host, conn.ends[1].host);
-        let blocked = from != to && listens_in_vain(to);
+        let blocked = from != to && is_unreachable_listener(to);
         // An impostor also answers for a dead machine.
         let answers = |host: usize| self.hosts[host].power || self.net.is_impersonated(host);
         outside || (!blocked && answers(target))
@@ -306,11 +312,11 @@ impl World {
     fn take_syn(&mut self, key: ConnKey) {
         let conn = &self.net.conns[&key];
         let target = conn.ends[1].host;
-        if let Some(&Some(guise)) = self.net.impostors.get(target)
+        if let Some(&Some(behavior)) = self.net.impostors.get(target)
             && conn.ends[0].host != target
-            && matches!(conn.ends[0].who, Who::Process(..))
+            && matches!(conn.ends[0].who, Owner::Process(..))
         {
-            return self.impostor_accepts(key, guise);
+            return self.impostor_accepts(key, behavior);
         }
         let listener = self
             .hosts
@@ -321,10 +327,10 @@ impl World {
             return;
         };
         let conn = self.net.conns.get_mut(&key).expect("it was there a moment ago");
-        conn.ends[1].who = Who::Backlog(proc);
+        conn.ends[1].who = Owner::Backlog(proc);
         conn.ends[1].open = true;
         self.send_segment(key, 1, Segment::SynAck);
-        self.tell(proc, Stashed::Accept(key));
+        self.deliver(proc, Input::Accept(key));
     }
 
     fn take_syn_ack(&mut self, key: ConnKey) {
@@ -336,9 +342,9 @@ impl World {
         }
         conn.established = true;
         match end.who {
-            Who::Process(proc, id) => self.tell(proc, Stashed::Connected(key, id)),
-            Who::Stranger => self.stranger_connected(key),
-            Who::Backlog(_) | Who::Impostor | Who::Nobody => {}
+            Owner::Process(proc, id) => self.deliver(proc, Input::Connected(key, id)),
+            Owner::Stranger => self.stranger_connected(key),
+            Owner::Backlog(_) | Owner::Impostor | Owner::Nobody => {}
         }
     }
 
@@ -350,7 +356,7 @@ impl World {
         }
         conn.ends[to].received.extend_from_slice(bytes);
         match conn.ends[to].who {
-            Who::Impostor => self.tell_impostor(key),
+            Owner::Impostor => self.send_to_impostor(key),
             _ => self.offer_end(key, to),
         }
     }
@@ -362,9 +368,9 @@ impl World {
             return;
         }
         match end.who {
-            Who::Process(proc, id) => self.tell(proc, Stashed::Closed(key, id)),
-            // The connection was never accepted, so no process hears of its end.
-            Who::Backlog(_) | Who::Stranger | Who::Impostor | Who::Nobody => {}
+            Owner::Process(proc, id) => self.deliver(proc, Input::Closed(key, id)),
+            // The connection was never accepted, so no process learns of its end.
+            Owner::Backlog(_) | Owner::Stranger | Owner::Impostor | Owner::Nobody => {}
         }
     }
 
@@ -376,7 +382,7 @@ impl World {
             .is_some_and(|conn| !conn.established && conn.ends[0].open)
         {
             self.take_close(key, 0);
-            self.sweep(key);
+            self.remove_if_closed(key);
         }
     }
 
@@ -397,16 +403,16 @@ impl World {
         }
     }
 
-    /// A process has heard that this end is closed. Input that it has not consumed is lost.
+    /// A process has learned that this end is closed. Input that it has not consumed is lost.
     pub(crate) fn forget_received(&mut self, key: ConnKey, end: usize) {
         if let Some(conn) = self.net.conns.get_mut(&key) {
             conn.ends[end].received.clear();
         }
-        self.sweep(key);
+        self.remove_if_closed(key);
     }
 
     /// Removes a connection that has no open end and no segments.
-    fn sweep(&mut self, key: ConnKey) {
+    fn remove_if_closed(&mut self, key: ConnKey) {
         let over = |conn: &Conn| {
             conn.ends.iter().all(|end| !end.open && end.received.is_empty())
                 && conn.pipes.iter().all(|pipe| pipe.segments.is_empty())
@@ -437,8 +443,8 @@ impl World {
             return;
         };
         let (proc, id) = match conn.ends[end].who {
-            Who::Process(proc, id) => (proc, id),
-            Who::Stranger => {
+            Owner::Process(proc, id) => (proc, id),
+            Owner::Stranger => {
                 let heard = conn.ends[end].received.len();
                 if heard > CHALLENGE_BYTES && self.options.rules == super::machine::Rules::Ours {
                     violate!(
@@ -448,10 +454,10 @@ impl World {
                 }
                 return;
             }
-            Who::Backlog(_) | Who::Impostor | Who::Nobody => return,
+            Owner::Backlog(_) | Owner::Impostor | Owner::Nobody => return,
         };
         if !self.is_running(proc) {
-            return self.tell(proc, Stashed::Offer(key, end));
+            return self.deliver(proc, Input::Offer(key, end));
         }
         if self.is_congested(key, end) {
             return;
@@ -493,7 +499,7 @@ impl World {
         for (key, end) in resent {
             // Retransmission timers back off, so a longer cut is noticed later.
             let after: Time = self.dice.scattered(1_000, 1_000_000);
-            self.after(after, Happening::Net(NetStep::Arrive(key, end)));
+            self.after(after, SimEvent::Net(NetStep::Arrive(key, end)));
         }
     }
 
@@ -501,14 +507,14 @@ impl World {
     pub(crate) fn close_listener(&mut self, proc: ProcId) {
         self.net.listeners.retain(|_, listener| *listener != proc);
         for key in self.net.keys() {
-            if self.net.conns[&key].ends[1].who == Who::Backlog(proc) {
+            if self.net.conns[&key].ends[1].who == Owner::Backlog(proc) {
                 self.close_end(key, 1, Segment::Rst);
             }
         }
     }
 
     /// Closes all connections of a dead process. If its machine is dead too (`silent`), the peers
-    /// do not hear of it. Otherwise the machine proves the death, unless what would do that has died
+    /// do not learn of it. Otherwise the machine proves the death, unless what would do that has died
     /// with the process.
     pub(crate) fn abandon_conns(&mut self, proc: ProcId, silent: bool) {
         let proves = !self.dice.chance(self.options.net.unproven_ppm);
@@ -521,8 +527,8 @@ impl World {
                     .get_mut(&key)
                     .expect("no connection goes while ends are closed");
                 let own = match conn.ends[end].who {
-                    Who::Process(owner, _) | Who::Backlog(owner) => owner == proc,
-                    Who::Stranger | Who::Impostor | Who::Nobody => false,
+                    Owner::Process(owner, _) | Owner::Backlog(owner) => owner == proc,
+                    Owner::Stranger | Owner::Impostor | Owner::Nobody => false,
                 };
                 if own {
                     conn.ends[end].received.clear();
@@ -540,28 +546,28 @@ impl World {
                     }
                 }
             }
-            self.sweep(key);
+            self.remove_if_closed(key);
         }
     }
 
     /// The process accepts a connection, or closes it if it is at capacity.
     pub(crate) fn accept(&mut self, proc: ProcId, key: ConnKey, process: &mut super::host::Process) {
-        let waits = |conn: &Conn| conn.ends[1].open && conn.ends[1].who == Who::Backlog(proc);
+        let waits = |conn: &Conn| conn.ends[1].open && conn.ends[1].who == Owner::Backlog(proc);
         if !self.net.conns.get(&key).is_some_and(waits) {
             return;
         }
         let host = self.procs[proc].host;
         let now = self.hosts[host].clock.local(self.now);
         if !process.mount.may_accept(now) {
-            return self.after(CROWD_PAUSE, Happening::Net(NetStep::Knock(proc, key)));
+            return self.after(BACKLOG_RETRY, SimEvent::Net(NetStep::RetryAccept(proc, key)));
         }
         match process.mount.handle_accept(now) {
             None => self.close_end(key, 1, Segment::Fin),
             Some(id) => {
                 process.conns.insert(id, (key, 1));
                 let conn = self.net.conns.get_mut(&key).expect("it was there a moment ago");
-                conn.ends[1].who = Who::Process(proc, id);
-                self.after(0, Happening::Net(NetStep::Offer(key, 1)));
+                conn.ends[1].who = Owner::Process(proc, id);
+                self.after(0, SimEvent::Net(NetStep::Offer(key, 1)));
             }
         }
     }

@@ -3,13 +3,13 @@
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::format::wire::{Command, Message, RequestId, Status};
 
-use super::{ConnKey, NetStep, Segment, Who};
+use super::{ConnKey, NetStep, Owner, Segment};
 use crate::sim::trace::note;
-use crate::sim::world::{Happening, World};
+use crate::sim::world::{SimEvent, World};
 
 /// The next action of a stranger.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Prank {
+pub enum StrangerAction {
     /// Sends something.
     Talk(ConnKey),
     /// Closes the connection.
@@ -27,7 +27,7 @@ impl World {
         );
         for _ in 0..connections {
             let outside = self.net.outside();
-            self.open_conn(outside, Who::Stranger, host);
+            self.open_conn(outside, Owner::Stranger, host);
         }
         // A machine with power always answers, at least with a refusal.
         self.hosts[host].power
@@ -37,28 +37,31 @@ impl World {
         let talks = self.dice.between(0, 4);
         for _ in 0..talks {
             let after = self.dice.scattered(10, 2_000_000);
-            self.after(after, Happening::Net(NetStep::Stranger(Prank::Talk(key))));
+            self.after(after, SimEvent::Net(NetStep::Stranger(StrangerAction::Talk(key))));
         }
         let after = self.dice.scattered(1_000, 30_000_000);
-        self.after(after, Happening::Net(NetStep::Stranger(Prank::Leave(key))));
+        self.after(
+            after,
+            SimEvent::Net(NetStep::Stranger(StrangerAction::Leave(key))),
+        );
     }
 
-    pub(super) fn play(&mut self, prank: Prank) {
-        match prank {
-            Prank::Talk(key) => {
-                let words = self.words();
-                let end = self.prankster(key);
+    pub(super) fn stranger_step(&mut self, action: StrangerAction) {
+        match action {
+            StrangerAction::Talk(key) => {
+                let payload = self.stranger_payload();
+                let end = self.stranger_end(key);
                 if self.net.conn(key).is_some_and(|conn| conn.ends[end].open) {
-                    self.transmit(key, end, &words);
+                    self.transmit(key, end, &payload);
                 }
             }
-            Prank::Leave(key) => {
+            StrangerAction::Leave(key) => {
                 let last = if self.dice.one_in(2) {
                     Segment::Fin
                 } else {
                     Segment::Rst
                 };
-                let end = self.prankster(key);
+                let end = self.stranger_end(key);
                 self.close_end(key, end, last);
                 self.forget_received(key, end);
             }
@@ -66,31 +69,31 @@ impl World {
     }
 
     /// The end of the stranger or impostor.
-    fn prankster(&self, key: ConnKey) -> usize {
-        let impostor = |conn: &super::Conn| conn.ends[1].who == Who::Impostor;
+    fn stranger_end(&self, key: ConnKey) -> usize {
+        let impostor = |conn: &super::Conn| conn.ends[1].who == Owner::Impostor;
         usize::from(self.net.conn(key).is_some_and(impostor))
     }
 
     /// Messages of earlier sessions: one or several, in any order, complete, cut or changed.
     fn repeated(&mut self) -> Vec<u8> {
-        let mut words = Vec::new();
+        let mut payload = Vec::new();
         for _ in 0..self.dice.between(1, 4) {
-            let at = self.dice.below(self.net.overheard.len() as u64) as usize;
-            words.extend_from_slice(&self.net.overheard[at]);
+            let at = self.dice.below(self.net.captured.len() as u64) as usize;
+            payload.extend_from_slice(&self.net.captured[at]);
         }
         if self.dice.one_in(4) {
-            words.truncate(self.dice.below(words.len() as u64) as usize);
+            payload.truncate(self.dice.below(payload.len() as u64) as usize);
         }
-        if self.dice.one_in(4) && !words.is_empty() {
-            let at = self.dice.below(words.len() as u64) as usize;
-            words[at] ^= 1 << self.dice.below(8);
+        if self.dice.one_in(4) && !payload.is_empty() {
+            let at = self.dice.below(payload.len() as u64) as usize;
+            payload[at] ^= 1 << self.dice.below(8);
         }
-        words
+        payload
     }
 
     /// An old message, garbage, or a valid message at the wrong time. It may be incomplete.
-    pub(super) fn words(&mut self) -> Vec<u8> {
-        if !self.net.overheard.is_empty() && self.dice.one_in(2) {
+    pub(super) fn stranger_payload(&mut self) -> Vec<u8> {
+        if !self.net.captured.is_empty() && self.dice.one_in(2) {
             return self.repeated();
         }
         let mut body = vec![0; self.dice.below(200) as usize];

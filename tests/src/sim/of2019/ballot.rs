@@ -27,7 +27,7 @@ pub(super) struct Ballot {
 pub(super) enum Turn {
     /// Write this vote.
     Write(Vote),
-    /// The mount was elected in this term, and must first fence these leaders.
+    /// The node was elected in this term, and must first fence these leaders.
     Elected(u64, Vec<Entry>),
     /// The log is full, so no election can succeed any more.
     Full,
@@ -60,7 +60,7 @@ impl Ballot {
         let current: Vec<&Vote> = votes.iter().filter(|vote| vote.term == self.term).collect();
         let mut log = merge(&current, state.fenced_term);
         self.adopt(&current);
-        // A new write of the chosen candidate postpones the mount's own candidacy.
+        // A new write of the chosen candidate postpones the node's own candidacy.
         let candidate = current.iter().filter(|vote| vote.voter == self.vote_for);
         let seen = candidate.map(|vote| vote.write_nr).max().unwrap_or(0);
         if std::mem::replace(&mut self.seen, seen) < seen && self.vote_for != self.me {
@@ -102,7 +102,7 @@ impl Ballot {
         })
     }
 
-    /// Takes the mount's own old vote, or that of the candidate with the highest write number.
+    /// Takes the node's own old vote, or that of the candidate with the highest write number.
     fn adopt(&mut self, current: &[&Vote]) {
         if self.vote_for != 0 {
             return;

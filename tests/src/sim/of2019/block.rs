@@ -19,7 +19,7 @@ pub struct Super {
     pub fenced_term: u64,
     /// Term of the server.
     pub server_term: u64,
-    /// Rid of the server's mount, by which the simulator names servers.
+    /// Rid of the server's node, by which the simulator names servers.
     pub server_rid: u64,
     /// Address of the server.
     pub addr: Option<SocketAddr>,
@@ -30,7 +30,7 @@ pub struct Super {
 pub(super) struct Entry {
     /// Term of the leader.
     pub term: u64,
-    /// Rid of the leader's mount.
+    /// Rid of the leader's node.
     pub rid: u64,
 }
 

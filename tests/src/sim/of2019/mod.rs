@@ -1,4 +1,4 @@
-//! A mount under the 2019 rules, with the same functions as the real mount. The documents compare
+//! A node under the 2019 rules, with the same functions as the real node. The documents compare
 //! our rules with it in the same worlds.
 //!
 //! For a fair comparison it has two things that the 2019 version lacked: a fence that acts, and a rid in the
@@ -11,16 +11,16 @@
 //! - Any node that believes it is the leader writes the superblock, from the state that it read before.
 //! - A connection without a greeting stops the server.
 //!
-//! A mount that is told to leave only stops its server and ends.
+//! A node that is told to leave only stops its server and ends.
 //!
 //! - `block`: the bytes.
 //! - `ballot`: one election call.
-//! - `talk`: the messages between mounts.
+//! - `network`: the messages between nodes.
 //! - This file: the order of all steps.
 
 mod ballot;
 mod block;
-mod talk;
+mod network;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use super::dice::Dice;
 pub use block::Super;
 use block::{Entry, Vote};
-use talk::Talk;
+use network::Network;
 
 /// Longest duration of an election call.
 const CALL_MAX: Duration = Duration::from_secs(5);
@@ -47,10 +47,10 @@ const RETRY: Duration = Duration::from_millis(100);
 const PAUSE_MIN_US: u64 = 10_000;
 const PAUSE_MAX_US: u64 = 20_000;
 
-/// Configuration of a mount.
+/// Configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Identity of the mount.
+    /// Identity of the node.
     pub rid: Rid,
     /// Address of its server, if it is a voter.
     pub addr: Option<SocketAddr>,
@@ -68,11 +68,11 @@ pub struct Config {
 #[derive(Clone, Debug)]
 enum Task {
     /// Waits until this time, and then looks for a server.
-    Rest(Instant),
+    Backoff(Instant),
     /// Reads the superblock to find a server.
-    Seek,
+    FindLeader,
     /// Is connected to a server, or tries to connect.
-    Talk,
+    Client,
     /// Takes part in an election.
     Elect(Call, Step),
     /// Was elected, and fences these leaders, the last one first.
@@ -84,7 +84,7 @@ enum Task {
     /// Stops its server, and clears the address.
     Stop(Record),
     /// Has ended.
-    Over,
+    Ended,
 }
 
 #[derive(Clone, Debug)]
@@ -119,14 +119,14 @@ enum Record {
     WriteServer,
 }
 
-/// A mount under the 2019 rules.
+/// A node under the 2019 rules.
 #[derive(Clone, Debug)]
 pub struct Mount {
     config: Config,
     dice: Dice,
     task: Task,
-    talk: Talk,
-    /// Term of this mount's server, if it serves.
+    network: Network,
+    /// Term of this node's server, if it serves.
     serving: Option<u64>,
     /// The superblock as it was last read. It is written back with changes.
     state: Super,
@@ -138,14 +138,14 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// A mount that starts at once.
+    /// A node that starts at once.
     pub fn new(now: Instant, config: Config, seed: u64) -> Self {
-        let talk = Talk::new(config.rid);
+        let network = Network::new(config.rid);
         Self {
             config,
             dice: Dice::new(seed),
-            task: Task::Rest(now),
-            talk,
+            task: Task::Backoff(now),
+            network,
             serving: None,
             state: Super::default(),
             io: None,
@@ -156,7 +156,7 @@ impl Mount {
         }
     }
 
-    /// Ballot of this mount's server, if it serves.
+    /// Ballot of this node's server, if it serves.
     pub fn serves(&self) -> Option<ostrakon_core::format::ids::Ballot> {
         self.serving.map(|term| self.ballot(term))
     }
@@ -168,9 +168,9 @@ impl Mount {
         }
     }
 
-    /// Whether the mount has ended and no request is in flight.
+    /// Whether the node has ended and no request is in flight.
     pub const fn has_ended(&self) -> bool {
-        matches!(self.task, Task::Over) && self.io.is_none()
+        matches!(self.task, Task::Ended) && self.io.is_none()
     }
 
     /// Leaves, after stopping the server.
@@ -192,8 +192,8 @@ impl Mount {
         if self.io.take_if(|io| *io == id).is_none() {
             return;
         }
-        match std::mem::replace(&mut self.task, Task::Rest(now)) {
-            Task::Seek => self.sought(now, outcome),
+        match std::mem::replace(&mut self.task, Task::Backoff(now)) {
+            Task::FindLeader => self.handle_lookup(now, outcome),
             Task::Elect(call, step) => self.called(now, call, step, outcome),
             Task::Record(term, record) => self.recorded(now, term, record, outcome),
             Task::Stop(record) => self.stopping(now, record, outcome),
@@ -201,15 +201,15 @@ impl Mount {
         }
     }
 
-    fn sought(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
+    fn handle_lookup(&mut self, now: Instant, outcome: DiskOutcome<'_>) {
         let DiskOutcome::Read(bytes) = outcome else {
             return self.rest(now);
         };
         self.state = Super::decode(bytes);
         match self.state.addr {
             Some(addr) => {
-                self.talk.connect(now, addr);
-                self.task = Task::Talk;
+                self.network.connect(now, addr);
+                self.task = Task::Client;
             }
             None => self.no_server(now),
         }
@@ -235,7 +235,7 @@ impl Mount {
     }
 
     fn rest(&mut self, now: Instant) {
-        self.task = Task::Rest(now + RETRY);
+        self.task = Task::Backoff(now + RETRY);
     }
 
     fn called(&mut self, now: Instant, mut call: Call, step: Step, outcome: DiskOutcome<'_>) {
@@ -246,7 +246,7 @@ impl Mount {
                 let elsewhere = call.state.addr.is_some() && call.state.server_term > call.server_term;
                 if elsewhere || now >= call.until {
                     self.state = call.state;
-                    self.task = Task::Rest(now);
+                    self.task = Task::Backoff(now);
                 } else {
                     self.task = Task::Elect(call, Step::Region(0));
                 }
@@ -283,7 +283,7 @@ impl Mount {
                 self.task = Task::Record(term, Record::WriteFenced);
             }
             (Record::WriteFenced, DiskOutcome::Done) => {
-                self.talk
+                self.network
                     .listen(self.config.addr.expect("only a voter is elected"));
                 self.task = Task::Listen(term);
             }
@@ -299,15 +299,15 @@ impl Mount {
             (Record::WriteServer, DiskOutcome::Done) => {
                 let addr = self.config.addr.expect("only a voter is elected");
                 self.serving = Some(term);
-                self.talk.serve(self.ballot(term));
+                self.network.serve(self.ballot(term));
                 self.events.push_back(Event::Serving {
                     ballot: self.ballot(term),
                     addr,
                 });
-                self.task = Task::Rest(now);
+                self.task = Task::Backoff(now);
             }
             _ => {
-                self.talk.unlisten();
+                self.network.unlisten();
                 self.rest(now);
             }
         }
@@ -339,20 +339,20 @@ impl Mount {
         }
     }
 
-    /// One turn, like that of the real mount.
+    /// One turn, like that of the real node.
     pub fn turn(&mut self, platform: &mut impl Platform) {
         let now = platform.now();
         self.poll(now);
         while let Some(event) = self.events.pop_front() {
             platform.tell(event);
         }
-        while let Some(request) = self.talk.poll_net() {
+        while let Some(request) = self.network.poll_net() {
             let begun = platform.net(request);
             if let NetRequest::Listen(_) = request {
-                self.talk.handle_listening(begun.is_ok());
+                self.network.handle_listening(begun.is_ok());
             }
         }
-        while let Some((conn, length)) = self.talk.poll_transmit(platform.message_buffer()) {
+        while let Some((conn, length)) = self.network.poll_transmit(platform.message_buffer()) {
             let _gone = platform.send(conn, length);
         }
         if let Some(request) = self.poll_fence() {
@@ -368,17 +368,20 @@ impl Mount {
 
     /// Handles timeouts.
     fn poll(&mut self, now: Instant) {
-        self.talk.poll(now);
-        if self.serving.is_some() && (self.talk.is_hurt() || self.leaving.is_some()) && self.io.is_none() {
+        self.network.poll(now);
+        if self.serving.is_some()
+            && (self.network.is_aborted() || self.leaving.is_some())
+            && self.io.is_none()
+        {
             self.stop_serving();
         }
         if self.leaving.is_some() && self.io.is_none() && !matches!(self.task, Task::Stop(_)) {
             return self.end();
         }
         match &mut self.task {
-            Task::Rest(at) if *at <= now => self.task = Task::Seek,
-            Task::Talk if self.talk.has_failed() => {
-                if self.talk.take_failure() {
+            Task::Backoff(at) if *at <= now => self.task = Task::FindLeader,
+            Task::Client if self.network.has_failed() => {
+                if self.network.take_failure() {
                     self.rest(now);
                 } else {
                     self.no_server(now);
@@ -397,31 +400,31 @@ impl Mount {
                 }
                 _ => {}
             },
-            Task::Listen(term) => match self.talk.take_listening() {
+            Task::Listen(term) => match self.network.take_listening() {
                 Some(true) => self.task = Task::Record(*term, Record::ReadServer),
                 Some(false) => self.rest(now),
                 None => {}
             },
             _ => {}
         }
-        self.talk.tell(&mut self.events);
+        self.network.drain_events(&mut self.events);
     }
 
     fn stop_serving(&mut self) {
         let Some(term) = self.serving.take() else { return };
         let ballot = self.ballot(term);
-        self.talk.stop();
+        self.network.stop();
         self.events
             .push_back(Event::StoppedServing { ballot, clean: false });
         self.task = Task::Stop(Record::ReadServer);
     }
 
     fn end(&mut self) {
-        if let Some(how) = self.leaving.filter(|_| !matches!(self.task, Task::Over)) {
-            self.talk.stop();
-            self.talk.disconnect();
+        if let Some(how) = self.leaving.filter(|_| !matches!(self.task, Task::Ended)) {
+            self.network.stop();
+            self.network.disconnect();
             self.events.push_back(Event::Unmounted(how));
-            self.task = Task::Over;
+            self.task = Task::Ended;
         }
     }
 
@@ -432,7 +435,7 @@ impl Mount {
         }
         let super_block = SUPER_COPIES[0];
         let request = match &mut self.task {
-            Task::Seek
+            Task::FindLeader
             | Task::Elect(_, Step::Super)
             | Task::Record(_, Record::ReadFenced | Record::ReadServer)
             | Task::Stop(Record::ReadFenced | Record::ReadServer) => (super_block, 1, false),
@@ -508,20 +511,20 @@ impl Mount {
     /// The latest time for the next `poll`.
     pub fn next_deadline(&self) -> Option<Instant> {
         let own = match &self.task {
-            Task::Rest(at) | Task::Elect(_, Step::Pause(at)) | Task::Fence(_, _, Fencing::Again(at, _)) => {
-                Some(*at)
-            }
-            // The mount was elected while it still had a vote to write.
+            Task::Backoff(at)
+            | Task::Elect(_, Step::Pause(at))
+            | Task::Fence(_, _, Fencing::Again(at, _)) => Some(*at),
+            // The node was elected while it still had a vote to write.
             Task::Fence(_, _, Fencing::Due) => Some(Instant(0)),
             // The listener is ready, or could not be made.
-            Task::Listen(_) if self.talk.is_answered() => Some(Instant(0)),
+            Task::Listen(_) if self.network.is_answered() => Some(Instant(0)),
             _ => None,
         };
-        own.into_iter().chain(self.talk.next_deadline()).min()
+        own.into_iter().chain(self.network.next_deadline()).min()
     }
 
-    /// The network side of the mount.
-    pub const fn talk(&mut self) -> &mut Talk {
-        &mut self.talk
+    /// The network side of the node.
+    pub const fn network(&mut self) -> &mut Network {
+        &mut self.network
     }
 }

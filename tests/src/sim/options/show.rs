@@ -2,10 +2,10 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::{Chaos, DiskProfile, FenceKind, FenceProfile, Mischief, NetProfile, Options, Silence, Span};
+use super::{Chaos, DiskProfile, FaultKind, FenceKind, FenceProfile, NetProfile, Options, Silence, Span};
 use crate::sim::clock::Time;
 use crate::sim::program::ProgramProfile;
-use crate::sim::runner::several;
+use crate::sim::runner::count_with_noun;
 
 /// Formats a time in the unit with the fewest digits.
 fn time(us: Time) -> String {
@@ -41,7 +41,7 @@ impl Display for ProgramProfile {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let list = [
             (self.silent_ppm, "never stop"),
-            (self.remains_ppm, "leave something behind"),
+            (self.leftovers_ppm, "leave something behind"),
         ];
         let rates = rates("of a million", &list);
         write!(f, "what a leader runs takes {} to stop{rates}", self.stop)
@@ -67,7 +67,7 @@ impl Display for DiskProfile {
         if let Some((kind, writes)) = self.wears_out {
             write!(f, "; a block wears out after {writes} writes of {kind:?}")?;
         }
-        f.write_str(if self.spoils_sectors {
+        f.write_str(if self.corrupts_sectors {
             "; a torn write spoils a sector"
         } else {
             ""
@@ -103,7 +103,7 @@ impl Display for FenceProfile {
             "of a million requests",
             &[
                 (self.refuse_ppm, "are refused"),
-                (self.false_alarm_ppm, "act and report a failure"),
+                (self.false_failure_ppm, "act and report a failure"),
                 (self.hang_ppm, "hang"),
             ],
         );
@@ -122,7 +122,7 @@ impl Display for Silence {
             Self::Seats(late) => write!(
                 f,
                 "seats, {} ppm of writes hang and {} echo",
-                late.hangs_ppm, late.echoes_ppm
+                late.hangs_ppm, late.duplicates_ppm
             ),
             Self::Lease(ms) => write!(f, "leases of {ms} ms"),
             Self::Both(ms) => write!(f, "leases of {ms} ms, or fences by every other host"),
@@ -130,7 +130,7 @@ impl Display for Silence {
     }
 }
 
-impl Display for Mischief {
+impl Display for FaultKind {
     /// Formats `PauseLeader` as `pause leader`.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut words = String::new();
@@ -146,10 +146,10 @@ impl Display for Mischief {
 
 impl Display for Chaos {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let weighed = Mischief::ALL.iter().zip(self.weights);
+        let weighed = FaultKind::ALL.iter().zip(self.weights);
         let weighed = weighed.filter(|(_, weight)| *weight > 0);
         let list: Vec<String> = weighed
-            .map(|(mischief, weight)| format!("{mischief} {weight}"))
+            .map(|(fault_kind, weight)| format!("{fault_kind} {weight}"))
             .collect();
         f.write_str(&match list[..] {
             [] => "none".to_owned(),
@@ -163,8 +163,8 @@ impl Display for Options {
         writeln!(
             f,
             "{}, {}, quorum {}, silenced by {}",
-            several(self.voters as u64, "voter"),
-            several(self.clients as u64, "client"),
+            count_with_noun(self.voters as u64, "voter"),
+            count_with_noun(self.clients as u64, "client"),
             self.quorum_count,
             self.silence
         )?;
@@ -175,16 +175,16 @@ impl Display for Options {
             self.silence_max_ms,
             self.recovery_ms,
             self.fence_time_max_ms,
-            several(self.transfer_blocks.into(), "block"),
-            several(self.clients_max.into(), "mount")
+            count_with_noun(self.transfer_blocks.into(), "block"),
+            count_with_noun(self.clients_max.into(), "mount")
         )?;
-        for (voter, tuning) in self.tunings.iter().enumerate() {
-            let slow = if tuning.slow_heartbeat {
+        for (voter, detection) in self.detections.iter().enumerate() {
+            let slow = if detection.slow_heartbeat {
                 ", may beat slowly"
             } else {
                 ""
             };
-            writeln!(f, "v{voter}: silence {} ms{slow}", tuning.silence_max_ms)?;
+            writeln!(f, "v{voter}: silence {} ms{slow}", detection.silence_max_ms)?;
         }
         writeln!(f, "{}\n{}\n{}", self.disk, self.net, self.fence)?;
         write!(
@@ -206,7 +206,7 @@ impl Display for Options {
         if self.program != ProgramProfile::PROMPT {
             writeln!(f, "{}", self.program)?;
         }
-        for (voter, other) in &self.parted {
+        for (voter, other) in &self.partitioned {
             writeln!(
                 f,
                 "hosts {voter} and {other} do not reach each other after the faults"
@@ -218,7 +218,7 @@ impl Display for Options {
         if self.one_buffer {
             writeln!(f, "each host has one disk buffer")?;
         }
-        if let Some((host, what)) = self.weak {
+        if let Some((host, what)) = self.degraded {
             writeln!(f, "voter {host} is {what}")?;
         }
         write!(f, "chaos lasts {} ms", self.chaos_ms)?;
@@ -228,8 +228,8 @@ impl Display for Options {
         if self.chaos_events < u64::MAX {
             write!(f, ", or {} events", self.chaos_events)?;
         }
-        if let Some(core_first) = self.core_first {
-            write!(f, "; {core_first}")?;
+        if let Some(quorum_first) = self.quorum_first {
+            write!(f, "; {quorum_first}")?;
         }
         write!(f, "\nchaos strikes: {}", self.chaos)
     }
@@ -245,7 +245,7 @@ mod tests {
         assert_eq!(Span(25, 50).to_string(), "25 us to 50 us");
         assert_eq!(Span(2_751, 2_751).to_string(), "2.751 ms");
         assert_eq!(Span(0, 2_498_721).to_string(), "0 us to 2.499 s");
-        assert_eq!(Mischief::CrashInWrite.to_string(), "crash in write");
+        assert_eq!(FaultKind::CrashInWrite.to_string(), "crash in write");
         let disk = DiskProfile {
             lost_ppm: 7,
             split_ppm: 0,

@@ -1,4 +1,4 @@
-//! The store and the client of one mount.
+//! The store and the client of one node.
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::Rid;
@@ -14,11 +14,11 @@ use ostrakon_core::store::{
 use super::ledger::Version;
 use super::{LANES, StoreProfile};
 
-/// Both ends of a stream.
+/// The server and client endpoints of one node.
 #[derive(Clone, Debug)]
 pub struct Ends {
     pub backend: Watched,
-    pub client: Client<Desk, LANES>,
+    pub client: Client<ClientApp, LANES>,
 }
 
 impl Ends {
@@ -37,7 +37,7 @@ impl Ends {
                 },
                 was_driven: false,
             },
-            client: Client::new(Desk::default()),
+            client: Client::new(ClientApp::default()),
         })
     }
 
@@ -182,7 +182,7 @@ impl Backend for Watched {
 
 /// A part of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Heard {
+pub enum ResponsePart {
     /// The revision, and whether all compares held.
     Outcome(u64, bool),
     /// An item with its whole value.
@@ -193,14 +193,14 @@ pub enum Heard {
 
 /// Keeps the requests of a client, and collects the responses until the world checks them.
 #[derive(Clone, Debug, Default)]
-pub struct Desk {
+pub struct ClientApp {
     requests: [Vec<u8>; LANES],
     /// An item whose value is not complete: its length, and the bytes so far.
     items: [Option<(Version, usize, Vec<u8>)>; LANES],
-    pub heard: Vec<(Lane, Heard)>,
+    pub heard: Vec<(Lane, ResponsePart)>,
 }
 
-impl Application for Desk {
+impl Application for ClientApp {
     fn request(&self, lane: Lane) -> &[u8] {
         &self.requests[usize::from(lane.0)]
     }
@@ -213,18 +213,20 @@ impl Application for Desk {
                 *open = Some((Version::of(&item), item.value_bytes as usize, item.value.to_vec()));
             }
             (Piece::Outcome { revision, succeeded }, None) => {
-                self.heard.push((lane, Heard::Outcome(revision, succeeded)));
+                self.heard
+                    .push((lane, ResponsePart::Outcome(revision, succeeded)));
             }
-            (Piece::Through(revision), None) => self.heard.push((lane, Heard::Through(revision))),
+            (Piece::Through(revision), None) => self.heard.push((lane, ResponsePart::Through(revision))),
             (Piece::Done { .. }, None) => {}
             _ => panic!("{piece:?} does not belong here"),
         }
         if let Some((version, _, value)) = open.take_if(|(_, length, value)| value.len() >= *length) {
-            self.heard.push((lane, Heard::Item(version.with_value(&value))));
+            self.heard
+                .push((lane, ResponsePart::Item(version.with_value(&value))));
         }
     }
 
     fn ended(&mut self, lane: Lane, result: Result<(), Failure>) {
-        self.heard.push((lane, Heard::Ended(result)));
+        self.heard.push((lane, ResponsePart::Ended(result)));
     }
 }

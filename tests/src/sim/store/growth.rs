@@ -38,7 +38,7 @@ impl Ends {
 
 impl World {
     /// May order a growth from each host that believes that it leads.
-    pub(super) fn perhaps_grow(&mut self) {
+    pub(super) fn maybe_grow(&mut self) {
         for host in 0..self.options.voters {
             let Some(proc) = self.process_on(host).filter(|&proc| self.is_running(proc)) else {
                 continue;

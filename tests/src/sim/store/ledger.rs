@@ -11,7 +11,7 @@ use ostrakon_core::store::{
     Compare, Failure, Field, Item, Keys, Lane, LeaseId, Op, Relation, Request, Role, Watch,
 };
 
-use super::ends::Heard;
+use super::ends::ResponsePart;
 use crate::sim::dice::Dice;
 
 /// The number of keys, besides the lock. They are never deleted.
@@ -25,7 +25,7 @@ const LOCK: &[u8] = b"lock";
 
 /// A request to the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ask {
+pub enum Operation {
     /// Puts a value under this key.
     Put(u8),
     /// The same, but only if the key still has the newest version that any client has seen.
@@ -34,7 +34,7 @@ pub enum Ask {
     Read(u8),
     /// Watches all keys, from the newest revision that any client has seen.
     Watch,
-    /// Tries to take the lock, with the lease of the mount.
+    /// Tries to take the lock, with the lease of the node.
     Lock,
     /// Releases the lock.
     Unlock,
@@ -83,7 +83,7 @@ fn value(put: u64) -> Vec<u8> {
 /// An open request.
 #[derive(Clone, Copy, Debug)]
 struct Call {
-    ask: Ask,
+    ask: Operation,
     /// Counts all requests. A put has its value from it.
     number: u64,
     /// The version that a count expects.
@@ -98,8 +98,8 @@ struct Call {
 
 type Checked = Result<(), &'static str>;
 
-fn ensure(holds: bool, wrong: &'static str) -> Checked {
-    holds.then_some(()).ok_or(wrong)
+fn ensure(holds: bool, failure: &'static str) -> Checked {
+    holds.then_some(()).ok_or(failure)
 }
 
 /// All client requests and responses.
@@ -115,7 +115,7 @@ pub struct Ledger {
     versions: BTreeMap<(u8, u64), u64>,
     /// By put: its revision, or `None` if its compare has failed.
     puts: BTreeMap<u64, Option<u64>>,
-    /// The mounts that were told that they have the lock, and have not begun to give it back.
+    /// The nodes that were told that they have the lock, and have not begun to give it back.
     pub holders: BTreeSet<Rid>,
     /// The lease of the lock, if the last response about the lock was a refusal.
     pub refused_by: Option<LeaseId>,
@@ -123,15 +123,15 @@ pub struct Ledger {
 
 impl Ledger {
     /// Notes a request, and returns its bytes.
-    pub fn begin(&mut self, (rid, lane): (Rid, Lane), ask: Ask) -> Vec<u8> {
-        let gives_back = matches!(ask, Ask::Lock | Ask::Unlock) && self.holders.remove(&rid);
+    pub fn begin(&mut self, (rid, lane): (Rid, Lane), ask: Operation) -> Vec<u8> {
+        let releases = matches!(ask, Operation::Lock | Operation::Unlock) && self.holders.remove(&rid);
         let newest = |key| self.versions.range((key, 0)..(key + 1, 0)).next_back();
         self.requests += 1;
         let call = Call {
-            ask: if gives_back { Ask::Unlock } else { ask },
+            ask: if releases { Operation::Unlock } else { ask },
             number: self.requests,
             expects: match ask {
-                Ask::Count(key) => newest(key).map_or(0, |((_, version), _)| *version),
+                Operation::Count(key) => newest(key).map_or(0, |((_, version), _)| *version),
                 _ => 0,
             },
             revision: self.revision,
@@ -155,24 +155,24 @@ impl Ledger {
     }
 
     /// Drops a request that was rightly refused.
-    pub fn forget(&mut self, asker: (Rid, Lane)) {
-        self.calls.remove(&asker);
+    pub fn forget(&mut self, requester: (Rid, Lane)) {
+        self.calls.remove(&requester);
     }
 
-    /// Whether this mount has an open request, or a watch that has not reported every known change.
+    /// Whether this node has an open request, or a watch that has not reported every known change.
     pub fn waits(&self, rid: Rid) -> bool {
         let mut calls = self.calls.range((rid, Lane(0))..=(rid, Lane(u8::MAX)));
-        calls.any(|(_, call)| call.ask != Ask::Watch || self.has_change(call.revision + 1..))
+        calls.any(|(_, call)| call.ask != Operation::Watch || self.has_change(call.revision + 1..))
     }
 
     fn has_change(&self, revisions: impl RangeBounds<u64>) -> bool {
         self.changes.range(revisions).next().is_some()
     }
 
-    pub fn hear(&mut self, asker: (Rid, Lane), heard: Heard) -> Checked {
-        let mut call = self.calls.remove(&asker).ok_or("nothing was asked")?;
+    pub fn hear(&mut self, requester: (Rid, Lane), heard: ResponsePart) -> Checked {
+        let mut call = self.calls.remove(&requester).ok_or("nothing was asked")?;
         match heard {
-            Heard::Outcome(revision, succeeded) => {
+            ResponsePart::Outcome(revision, succeeded) => {
                 ensure(call.outcome.is_none(), "the outcome comes twice")?;
                 ensure(
                     revision >= call.revision,
@@ -180,7 +180,7 @@ impl Ledger {
                 )?;
                 (call.outcome, self.revision) = (Some((revision, succeeded)), self.revision.max(revision));
             }
-            Heard::Item(item) => {
+            ResponsePart::Item(item) => {
                 self.learn(item)?;
                 match item.role {
                     Role::Found => ensure(call.found.replace(item).is_none(), "the item comes twice")?,
@@ -189,21 +189,23 @@ impl Ledger {
                     Role::Deleted => return Err("nobody deletes this key"),
                 }
             }
-            Heard::Through(revision) if revision > call.revision => {
+            ResponsePart::Through(revision) if revision > call.revision => {
                 ensure(
                     !self.has_change(call.revision + 1..=revision),
                     "the watch has a gap",
                 )?;
                 call.revision = revision;
             }
-            Heard::Through(_) => {}
-            Heard::Ended(Ok(())) => return self.end(asker.0, &call),
-            Heard::Ended(Err(Failure::TooManyWatches)) if call.ask == Ask::Watch => return Ok(()),
+            ResponsePart::Through(_) => {}
+            ResponsePart::Ended(Ok(())) => return self.end(requester.0, &call),
+            ResponsePart::Ended(Err(Failure::TooManyWatches)) if call.ask == Operation::Watch => {
+                return Ok(());
+            }
             // The client was away for so long that the history of its response is gone.
-            Heard::Ended(Err(Failure::Compacted(oldest))) if oldest > call.revision => return Ok(()),
-            Heard::Ended(Err(_)) => return Err("no request may fail"),
+            ResponsePart::Ended(Err(Failure::Compacted(oldest))) if oldest > call.revision => return Ok(()),
+            ResponsePart::Ended(Err(_)) => return Err("no request may fail"),
         }
-        self.calls.insert(asker, call);
+        self.calls.insert(requester, call);
         Ok(())
     }
 
@@ -236,9 +238,9 @@ impl Ledger {
     fn end(&mut self, rid: Rid, call: &Call) -> Checked {
         let (revision, succeeded) = call.outcome.ok_or("the answer has no outcome")?;
         let key = match call.ask {
-            Ask::Put(key) | Ask::Count(key) | Ask::Read(key) => key,
-            Ask::Watch => return Err("a watch has no end"),
-            Ask::Lock | Ask::Unlock => return self.end_lock(rid, call, succeeded),
+            Operation::Put(key) | Operation::Count(key) | Operation::Read(key) => key,
+            Operation::Watch => return Err("a watch has no end"),
+            Operation::Lock | Operation::Unlock => return self.end_lock(rid, call, succeeded),
         };
         let (modified, version) = call.found.map_or((0, 0), |found| (found.modified, found.version));
         let next = self.versions.range((key, version + 1)..(key + 1, 0)).next();
@@ -246,9 +248,11 @@ impl Ledger {
         ensure(is_newest, "the key had another version at this revision")?;
         let is_own = call.found.is_some_and(|found| found.put == Some(call.number)) && modified == revision;
         match call.ask {
-            Ask::Put(_) => ensure(is_own, "the put has not happened"),
-            Ask::Count(_) if succeeded => ensure(is_own && version == call.expects + 1, "the count is wrong"),
-            Ask::Count(_) => {
+            Operation::Put(_) => ensure(is_own, "the put has not happened"),
+            Operation::Count(_) if succeeded => {
+                ensure(is_own && version == call.expects + 1, "the count is wrong")
+            }
+            Operation::Count(_) => {
                 ensure(version != call.expects, "the compare holds")?;
                 let revision = self.puts.insert(call.number, None);
                 ensure(revision.is_none(), "the put was carried out, and refused")
@@ -260,12 +264,12 @@ impl Ledger {
     fn end_lock(&mut self, rid: Rid, call: &Call, succeeded: bool) -> Checked {
         let owner = call.found.map(|found| found.lease);
         self.refused_by = owner.filter(|_| !succeeded);
-        let has_lock = call.ask == Ask::Lock && owner == Some(LeaseId::of_mount(rid));
+        let has_lock = call.ask == Operation::Lock && owner == Some(LeaseId::of_mount(rid));
         if has_lock {
             self.holders.insert(rid);
         }
         ensure(
-            has_lock || !succeeded || call.ask == Ask::Unlock,
+            has_lock || !succeeded || call.ask == Operation::Unlock,
             "the lock was not taken",
         )
     }
@@ -275,8 +279,8 @@ impl Call {
     /// Each transaction ends with a read of its key.
     fn encode(&self, rid: Rid) -> Vec<u8> {
         let key = match self.ask {
-            Ask::Put(key) | Ask::Count(key) | Ask::Read(key) => &[PREFIX, key],
-            Ask::Watch | Ask::Lock | Ask::Unlock => LOCK,
+            Operation::Put(key) | Operation::Count(key) | Operation::Read(key) => &[PREFIX, key],
+            Operation::Watch | Operation::Lock | Operation::Unlock => LOCK,
         };
         let (value, keys, previous) = (value(self.number), Keys::One(key), true);
         let put = |value, lease| Op::Put {
@@ -286,18 +290,18 @@ impl Call {
             previous,
         };
         let (field, change) = match self.ask {
-            Ask::Put(_) => (None, Some(put(&value, LeaseId::NONE))),
-            Ask::Count(_) => (
+            Operation::Put(_) => (None, Some(put(&value, LeaseId::NONE))),
+            Operation::Count(_) => (
                 Some(Field::Version(self.expects)),
                 Some(put(&value, LeaseId::NONE)),
             ),
-            Ask::Lock => (Some(Field::Version(0)), Some(put(&[], LeaseId::of_mount(rid)))),
-            Ask::Unlock => (
+            Operation::Lock => (Some(Field::Version(0)), Some(put(&[], LeaseId::of_mount(rid)))),
+            Operation::Unlock => (
                 Some(Field::Lease(LeaseId::of_mount(rid))),
                 Some(Op::Delete { keys, previous }),
             ),
-            Ask::Read(_) => (None, None),
-            Ask::Watch => {
+            Operation::Read(_) => (None, None),
+            Operation::Watch => {
                 let (keys, from) = (Keys::Prefix(&[PREFIX]), self.revision + 1);
                 return encode(Request::Watch(Watch { keys, from, previous }));
             }

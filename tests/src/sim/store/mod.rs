@@ -1,8 +1,8 @@
 //! Runs in which the volume has a store. Every voter can run the real
-//! [`Store`](ostrakon_core::store::Store) with the smallest memory, and every mount has a real
+//! [`Store`](ostrakon_core::store::Store) with the smallest memory, and every node has a real
 //! [`Client`](ostrakon_core::store::Client).
 //!
-//! - `ends`: the store and the client of one mount.
+//! - `ends`: the store and the client of one node.
 //! - `growth`: lets the store grow online.
 //! - `ledger`: generates client requests, and validates the responses.
 
@@ -20,13 +20,13 @@ use ostrakon_core::store::{Failure, HeadBlock, Lane, Layout, LeaseId, Notice};
 
 use super::clock::Time;
 use super::dice::Dice;
-use super::disk::{Area, Flight};
+use super::disk::{Area, PendingIo};
 use super::host::{ProcId, Process};
 use super::options::{Options, Span};
 use super::trace::note;
-use super::world::{Happening, World, violate};
+use super::world::{SimEvent, World, violate};
 pub(super) use ends::Ends;
-pub use ledger::Ask;
+pub use ledger::Operation;
 use ledger::{KEYS, Ledger, VALUE_BYTES_MAX};
 
 /// Two lanes carry puts and reads. The lock and the watch have one lane each.
@@ -98,7 +98,7 @@ impl Options {
 
 /// The clients of the store, as the world sees them.
 #[derive(Default)]
-pub(crate) struct Users {
+pub(crate) struct Workload {
     ledger: Ledger,
     /// Whether random requests continue.
     are_busy: bool,
@@ -107,65 +107,68 @@ pub(crate) struct Users {
 }
 
 impl World {
-    /// Lets random mounts make random requests, if the volume has a store.
+    /// Lets random nodes make random requests, if the volume has a store.
     pub fn begin_work(&mut self) {
-        let has_users: bool = self.options.store.is_some() || self.options.durable.is_some();
-        if has_users && !std::mem::replace(&mut self.users.are_busy, true) {
-            self.after(0, Happening::Work);
+        let has_workload: bool = self.options.store.is_some() || self.options.durable.is_some();
+        if has_workload && !std::mem::replace(&mut self.workload.are_busy, true) {
+            self.after(0, SimEvent::Work);
         }
     }
 
     pub(super) const fn end_work(&mut self) {
-        self.users.are_busy = false;
+        self.workload.are_busy = false;
     }
 
     /// One burst of requests.
     pub(super) fn work(&mut self) {
-        if let Some(profile) = self.options.durable.filter(|_| self.users.are_busy) {
+        if let Some(profile) = self.options.durable.filter(|_| self.workload.are_busy) {
             return self.durable_work(profile);
         }
-        let Some(profile) = self.options.store.filter(|_| self.users.are_busy) else {
+        let Some(profile) = self.options.store.filter(|_| self.workload.are_busy) else {
             return;
         };
         for _ in 0..self.dice.scattered(1, 6) {
             let host = self.dice.below(self.hosts.len() as u64) as usize;
             let key = self.dice.below(KEYS.into()) as u8;
             let ask = match self.dice.below(12) {
-                0..=3 => Ask::Put(key),
-                4..=6 => Ask::Count(key),
-                7..=8 => Ask::Read(key),
-                9 => Ask::Watch,
-                _ => Ask::Lock,
+                0..=3 => Operation::Put(key),
+                4..=6 => Operation::Count(key),
+                7..=8 => Operation::Read(key),
+                9 => Operation::Watch,
+                _ => Operation::Lock,
             };
-            self.ask_store(host, ask);
+            self.submit_to_store(host, ask);
         }
         if profile.grows {
-            self.perhaps_grow();
+            self.maybe_grow();
         }
         let pause = profile.every.draw(&mut self.dice);
-        self.after(pause, Happening::Work);
+        self.after(pause, SimEvent::Work);
     }
 
-    /// Lets the mount on this host begin a request. `false` if it does not run or has no free lane.
+    /// Lets the node on this host begin a request. `false` if it does not run or has no free lane.
     /// The holder of the lock gives it back instead. A watch replaces the last one.
-    pub fn ask_store(&mut self, host: usize, ask: Ask) -> bool {
+    pub fn submit_to_store(&mut self, host: usize, ask: Operation) -> bool {
         let Some(proc) = self.process_on(host).filter(|&proc| self.is_running(proc)) else {
             return false;
         };
         let mut process = self.take_process(host);
         let ends = process.mount.store().expect("the volume has a store");
         let lanes = match ask {
-            Ask::Watch => &[WATCH][..],
-            Ask::Lock | Ask::Unlock => &[LOCK],
-            Ask::Put(_) | Ask::Count(_) | Ask::Read(_) => &[Lane(0), Lane(1)],
+            Operation::Watch => &[WATCH][..],
+            Operation::Lock | Operation::Unlock => &[LOCK],
+            Operation::Put(_) | Operation::Count(_) | Operation::Read(_) => &[Lane(0), Lane(1)],
         };
-        if ask == Ask::Watch {
+        if ask == Operation::Watch {
             ends.client.cancel(WATCH);
         }
         let lane = lanes.iter().copied().find(|&lane| !ends.client.is_busy(lane));
         if let Some(lane) = lane {
             note!(self, &self.procs[proc].name, "asks {ask:?} on {lane:?}");
-            ends.begin(lane, self.users.ledger.begin((self.procs[proc].rid, lane), ask));
+            ends.begin(
+                lane,
+                self.workload.ledger.begin((self.procs[proc].rid, lane), ask),
+            );
         }
         self.put_process(host, process);
         self.touch(host);
@@ -175,7 +178,7 @@ impl World {
     /// Whether a connection can take a frame. If not, the process gets a turn when it can.
     pub(super) fn has_room(&mut self, proc: ProcId, conn: ConnId) -> bool {
         let full_ppm = self.options.store.map_or(0, |profile| profile.full_ppm);
-        let until = self.users.full_until.entry((proc, conn)).or_default();
+        let until = self.workload.full_until.entry((proc, conn)).or_default();
         if self.now < *until {
             return false;
         }
@@ -184,7 +187,7 @@ impl World {
         }
         let at = self.now + self.dice.scattered(100, 100_000);
         *until = at;
-        self.at(at, Happening::Room(self.procs[proc].host));
+        self.at(at, SimEvent::Room(self.procs[proc].host));
         false
     }
 
@@ -229,27 +232,27 @@ impl World {
         }
         for (lane, heard) in std::mem::take(&mut ends.client.application.heard) {
             note!(self, &name, "hears {heard:?} on {lane:?}");
-            self.check.counts.answered += u64::from(heard == ends::Heard::Ended(Ok(())));
-            // A mount that was forgotten has lost its session, and may have been admitted again.
+            self.check.counts.answered += u64::from(heard == ends::ResponsePart::Ended(Ok(())));
+            // A node that was forgotten has lost its session, and may have been admitted again.
             let may_fail = lacks_label || self.seats.lapsed.contains(&rid);
-            if may_fail && heard == ends::Heard::Ended(Err(Failure::NoStore)) {
-                self.users.ledger.forget((rid, lane));
-            } else if let Err(wrong) = self.users.ledger.hear((rid, lane), heard) {
-                violate!(self, "{name} hears {heard:?} on {lane:?}: {wrong}");
+            if may_fail && heard == ends::ResponsePart::Ended(Err(Failure::NoStore)) {
+                self.workload.ledger.forget((rid, lane));
+            } else if let Err(failure) = self.workload.ledger.hear((rid, lane), heard) {
+                violate!(self, "{name} hears {heard:?} on {lane:?}: {failure}");
             }
         }
         let stays = |rid: &&_| self.check.record(**rid).is_some() && !self.procs[self.by_rid[rid]].unmounting;
         let stays = |rid: &&_| stays(rid) && !self.seats.lapsed.contains(*rid);
-        if let [one, other, ..] = Vec::from_iter(self.users.ledger.holders.iter().filter(stays))[..] {
+        if let [one, other, ..] = Vec::from_iter(self.workload.ledger.holders.iter().filter(stays))[..] {
             violate!(self, "{one} and {other} hold the lock, and both are mounted");
         }
     }
 
     /// A leader may record its clean stop only when none of its writes to the store can land (R9).
     pub(crate) fn check_store_is_quiet(&mut self, proc: ProcId) {
-        let in_store = |flight: &Flight| self.device.area(flight.first, flight.count) == Area::Store;
-        let may_land = |flight: &Flight| flight.proc == proc && flight.may_land() && in_store(flight);
-        if self.flights.iter().any(may_land) && !self.procs[proc].cut {
+        let in_store = |pending: &PendingIo| self.device.area(pending.first, pending.count) == Area::Store;
+        let may_land = |pending: &PendingIo| pending.proc == proc && pending.may_land() && in_store(pending);
+        if self.in_flight.iter().any(may_land) && !self.procs[proc].cut {
             let name = &self.procs[proc].name;
             violate!(
                 self,
@@ -258,50 +261,50 @@ impl World {
         }
     }
 
-    /// Ends the random requests. Each connected mount must get all its responses, and its watch must catch
-    /// up. Then one mount reads every key, makes a put, and takes the lock unless a mounted client has it.
-    pub fn expect_store_answers(&mut self) {
-        if self.options.store.is_none() || self.wrong.is_some() {
+    /// Ends the random requests. Each connected node must get all its responses, and its watch must catch
+    /// up. Then one node reads every key, makes a put, and takes the lock unless a mounted client has it.
+    pub fn expect_store_responses(&mut self) {
+        if self.options.store.is_none() || self.failure.is_some() {
             return;
         }
         self.end_work();
-        let reads = (0..KEYS).map(Ask::Read);
-        for ask in reads.chain([Ask::Put(0), Ask::Lock]) {
+        let reads = (0..KEYS).map(Operation::Read);
+        for ask in reads.chain([Operation::Put(0), Operation::Lock]) {
             if !self.run_until_holds("every answer of the store", Self::is_store_idle) {
                 return;
             }
-            if let Some(host) = self.store_users().next() {
-                self.ask_store(host, ask);
+            if let Some(host) = self.store_clients().next() {
+                self.submit_to_store(host, ask);
             }
         }
-        self.run_until_so("a lock without a departed holder", |world| {
-            let owner = world.users.ledger.refused_by;
-            // With seats, the device may lack the record of a mount that the server knows.
+        self.run_until_holds_mut("a lock without a departed holder", |world| {
+            let owner = world.workload.ledger.refused_by;
+            // With seats, the device may lack the record of a node that the server knows.
             let is_mounted = |rid: &_| match world.options.has_seats() {
                 true => !world.procs[world.by_rid[rid]].dead,
                 false => world.check.record(*rid).is_some(),
             };
             let mut mounted = world.by_rid.keys().copied().filter(is_mounted);
             let is_stale = owner.is_some_and(|owner| !mounted.any(|rid| LeaseId::of_mount(rid) == owner));
-            let user = world.store_users().next();
+            let user = world.store_clients().next();
             if let Some(host) = user.filter(|_| is_stale && world.is_store_idle()) {
-                world.ask_store(host, Ask::Lock);
+                world.submit_to_store(host, Operation::Lock);
             }
             user.is_none() || !is_stale && world.is_store_idle()
         });
     }
 
     /// The hosts whose requests the server must answer.
-    pub(super) fn store_users(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(super) fn store_clients(&self) -> impl Iterator<Item = usize> + use<> {
         let stays = |proc: ProcId| !self.procs[proc].unmounting && !self.procs[proc].evicted;
         let is_user = |&host: &usize| self.is_connected(host) && self.process_on(host).is_some_and(stays);
         Vec::from_iter((0..self.hosts.len()).filter(is_user)).into_iter()
     }
 
-    /// Whether there is a server, and no connected mount waits for it.
+    /// Whether there is a server, and no connected node waits for it.
     pub fn is_store_idle(&self) -> bool {
-        let mut procs = self.store_users().filter_map(|host| self.process_on(host));
-        self.server().is_some() && !procs.any(|proc| self.users.ledger.waits(self.procs[proc].rid))
+        let mut procs = self.store_clients().filter_map(|host| self.process_on(host));
+        self.server().is_some() && !procs.any(|proc| self.workload.ledger.waits(self.procs[proc].rid))
     }
 
     /// Lets the reads of the store's labels, markers and first roots fail, or succeed again.
@@ -315,9 +318,9 @@ impl World {
         }
     }
 
-    /// Whether the mount on this host was told that it has the lock.
+    /// Whether the node on this host was told that it has the lock.
     pub fn holds_lock(&self, host: usize) -> bool {
         let rid = self.procs[self.newest_process_of(host)].rid;
-        self.users.ledger.holders.contains(&rid)
+        self.workload.ledger.holders.contains(&rid)
     }
 }

@@ -5,15 +5,15 @@ use ostrakon_core::format::ids::{BlockNo, Mark, Term};
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::fence::FenceRequest;
 
-use super::puppet::{
+use super::stub::{
     ballot, begin_super, entry, expect_violation, lead, mark, region_block, seal, settle, stops, stranger,
     takes_over, update, withdraw, world, write, write_region, write_super, write_table,
 };
 use crate::sim::check::Counts;
-use crate::sim::check::INNOCENT_PERCENT_MAX;
+use crate::sim::check::NEEDLESS_PERCENT_MAX;
 use crate::sim::disk::DiskStep;
 use crate::sim::scenario::voters;
-use crate::sim::trace::Listen;
+use crate::sim::trace::TraceMode;
 
 #[test]
 fn accepts_orderly_succession() {
@@ -27,7 +27,7 @@ fn accepts_orderly_succession() {
     write_table(&mut world, 1, 2, &[1, 4]);
     world.procs[1].fenced = true;
     lead(&mut world, 3, 2);
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
     assert!(world.check.leaders[&first].stopped_at.is_some());
     assert!(world.check.leaders[&second].stopped_at.is_none());
 }
@@ -86,19 +86,19 @@ fn clean_stop_counts_before_trailing_zeros_land() {
         let first = lead(&mut world, 1, 0);
         let stopped = stops(&world);
         write_super(&mut world, 0, 0, &stopped);
-        let flight = begin_super(&mut world, 0, 1, &stopped);
+        let pending = begin_super(&mut world, 0, 1, &stopped);
         assert!(world.check.leaders[&first].stopped_at.is_none());
-        world.land(flight, 0);
+        world.land(pending, 0);
         assert!(world.check.leaders[&first].stopped_at.is_some());
         if dies {
             world.procs[0].dead = true;
-            world.abandon_flights(0);
+            world.abandon_io(0);
         }
         lead(&mut world, 2, 1);
-        world.disk_step(DiskStep::Piece(flight, 1));
+        world.disk_step(DiskStep::Piece(pending, 1));
         let [copy, other] = world.check.supers;
         assert_eq!(copy, other, "the late zeros have changed nothing");
-        assert_eq!(world.wrong, None);
+        assert_eq!(world.failure, None);
     }
 }
 
@@ -108,18 +108,18 @@ fn clean_stop_does_not_count_if_only_zeros_landed() {
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
     write_super(&mut world, 0, 0, &stopped);
-    let flight = begin_super(&mut world, 0, 1, &stopped);
-    world.land(flight, 1);
+    let pending = begin_super(&mut world, 0, 1, &stopped);
+    world.land(pending, 1);
     let second = seal(&mut world, 2, 1);
     let state = takes_over(&world, second);
     write_super(&mut world, 1, 0, &state);
     expect_violation(&world, "is not silent");
     // The leader continues, and the late write of its predecessor lands.
-    world.wrong = None;
+    world.failure = None;
     settle(&mut world);
     write_super(&mut world, 1, 1, &state);
-    assert_eq!(world.wrong, None);
-    world.land(flight, 0);
+    assert_eq!(world.failure, None);
+    world.land(pending, 0);
     expect_violation(&world, "its sequence number goes back");
 }
 
@@ -129,15 +129,15 @@ fn tolerates_one_late_write_but_detects_two() {
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
     let late = [0, 1].map(|copy| {
-        let flight = begin_super(&mut world, 0, copy, &stopped);
-        world.wrong = None;
-        flight
+        let pending = begin_super(&mut world, 0, copy, &stopped);
+        world.failure = None;
+        pending
     });
     world.procs[0].fenced = true;
     lead(&mut world, 2, 1);
-    assert_eq!(world.wrong, None, "a fenced leader is silent");
+    assert_eq!(world.failure, None, "a fenced leader is silent");
     world.land(late[0], 0);
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
     world.land(late[1], 0);
     expect_violation(&world, "has lost state");
 }
@@ -152,13 +152,13 @@ fn stale_superblock_write_is_allowed_only_if_issued_before_fence() {
         world.procs[0].fenced = true;
         let state = takes_over(&world, second);
         write_super(&mut world, 1, 0, &state);
-        assert_eq!(world.wrong, None);
+        assert_eq!(world.failure, None);
         // The same write, but issued before the fence.
-        let flight = begin_super(&mut world, 0, 1, &old);
-        (world.wrong, world.procs[0].fenced) = (None, fenced);
-        world.land(flight, 0);
+        let pending = begin_super(&mut world, 0, 1, &old);
+        (world.failure, world.procs[0].fenced) = (None, fenced);
+        world.land(pending, 0);
         if fenced {
-            assert_eq!(world.wrong, None);
+            assert_eq!(world.failure, None);
         } else {
             expect_violation(&world, "its sequence number goes back");
         }
@@ -168,12 +168,12 @@ fn stale_superblock_write_is_allowed_only_if_issued_before_fence() {
 #[test]
 fn detects_leader_acting_after_giving_up() {
     for acts in [false, true] {
-        let scenario = voters(3).quorum(1).nobody_started();
-        let mut world = scenario.world(1, Listen::Nobody);
+        let scenario = voters(3).quorum(1).no_autostart();
+        let mut world = scenario.world(1, TraceMode::Off);
         world.restart(0);
-        let server = world.expect_server();
+        let server = world.expect_leader();
         let first = world.serves(server).expect("it serves");
-        // The server keeps its right to act, and does not hear that another leader takes over.
+        // The leader keeps its right to act, and does not learn that another leader takes over.
         world.pause(server);
         assert!(world.may_act(world.check.leaders[&first].proc).is_some());
         if !acts {
@@ -185,12 +185,12 @@ fn detects_leader_acting_after_giving_up() {
             .get_mut(&first)
             .expect("it was elected")
             .gave_up = true;
-        let puppet = stranger(&mut world, 1);
-        lead(&mut world, 2, puppet);
+        let stub = stranger(&mut world, 1);
+        lead(&mut world, 2, stub);
         if acts {
             expect_violation(&world, "is not silent");
         } else {
-            assert_eq!(world.wrong, None);
+            assert_eq!(world.failure, None);
         }
     }
 }
@@ -208,7 +208,7 @@ fn detects_superblock_write_by_superseded_leader() {
     write_super(&mut world, 0, 0, &back);
     expect_violation(&world, "has taken over");
     // Without a fence, the write may not land either.
-    (world.wrong, world.procs[0].fenced) = (None, false);
+    (world.failure, world.procs[0].fenced) = (None, false);
     settle(&mut world);
     expect_violation(&world, "goes back");
 }
@@ -230,7 +230,7 @@ fn detects_superblock_field_regression() {
         let mut state = takes_over(&world, leader);
         state.unmount_barrier += 1;
         update(&mut world, 0, &state);
-        assert_eq!(world.wrong, None);
+        assert_eq!(world.failure, None);
         let mut state = takes_over(&world, leader);
         change(&mut state);
         if says.contains("again") {
@@ -257,7 +257,7 @@ fn detects_table_write_before_leadership() {
     let leader = seal(&mut world, 1, 0);
     let state = takes_over(&world, leader);
     write_super(&mut world, 0, 0, &state);
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
     write_table(&mut world, 0, 1, &[0]);
     expect_violation(&world, "writes the client table");
 }
@@ -328,7 +328,7 @@ fn sealed_ballot_may_vanish_only_after_fence_mark() {
             write_region(&mut world, 1, index, &[]);
         }
         if marked {
-            assert_eq!(world.wrong, None);
+            assert_eq!(world.failure, None);
         } else {
             expect_violation(&world, "forgotten");
         }
@@ -359,7 +359,7 @@ fn detects_fence_of_withdrawn_candidate() {
         let first = seal(&mut world, 1, 0);
         withdraw(&mut world, first, 40);
         if overwritten {
-            // No block declares the ballot void any more, so a new mount cannot know it.
+            // No block declares the ballot void any more, so a new node cannot know it.
             write_region(&mut world, 2, 40, &[first]);
         }
         seal(&mut world, 2, 1);
@@ -369,7 +369,7 @@ fn detects_fence_of_withdrawn_candidate() {
         };
         world.fence_request(1, &request);
         if overwritten {
-            assert_eq!(world.wrong, None);
+            assert_eq!(world.failure, None);
         } else {
             expect_violation(&world, "had withdrawn");
         }
@@ -418,7 +418,7 @@ fn detects_admission_after_record_removal() {
     world.client_connected(4, leader);
     write_table(&mut world, 0, 2, &[0]);
     expect_violation(&world, "neither leaves nor was evicted");
-    world.wrong = None;
+    world.failure = None;
     world.client_connected(4, leader);
     expect_violation(&world, "its record is gone");
 }
@@ -472,29 +472,29 @@ fn void_ballot_may_vanish_from_region() {
     for index in 0..28 {
         write_region(&mut world, 1, index, &[]);
     }
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
     assert_eq!(leader.term, Term(1));
 }
 
 #[test]
 fn detects_excessive_fencing_of_healthy_nodes() {
-    let counts = |fences, innocent_fenced| Counts {
+    let counts = |fences, needless_fences| Counts {
         fences,
-        innocent_fenced,
+        needless_fences,
         ..Counts::default()
     };
     for (fences, most) in [(200, 21), (400, 36), (45_805, 2_904)] {
         assert!(
-            !counts(fences, most).fences_too_many_innocents(INNOCENT_PERCENT_MAX),
+            !counts(fences, most).has_too_many_needless_fences(NEEDLESS_PERCENT_MAX),
             "{most} of {fences}"
         );
         assert!(
-            counts(fences, most + 1).fences_too_many_innocents(INNOCENT_PERCENT_MAX),
+            counts(fences, most + 1).has_too_many_needless_fences(NEEDLESS_PERCENT_MAX),
             "{most} of {fences} and one more"
         );
     }
     assert!(
-        !counts(199, 199).fences_too_many_innocents(INNOCENT_PERCENT_MAX),
+        !counts(199, 199).has_too_many_needless_fences(NEEDLESS_PERCENT_MAX),
         "so few show nothing"
     );
 }

@@ -1,15 +1,15 @@
-//! Checks that the disk has all faults of the atlas, and no others.
+//! Checks that the disk has all faults of the fault model, and no others.
 
 use ostrakon_core::bounds::{BLOCK_BYTES, LATE_MAX, SECTOR_BYTES, TORN_MAX};
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::platform::checksum::Zeros;
 
-use super::puppet::{
+use super::stub::{
     begin_super, expect_violation, lead, region_block, seal, settle, stops, world, write, write_region,
     write_super,
 };
 use crate::sim::checksum::{checksum, padded};
-use crate::sim::disk::{Device, DiskStep, Flight, Piece};
+use crate::sim::disk::{Device, DiskStep, PendingIo, Piece};
 
 #[test]
 fn split_write_lands_piecewise_and_only_once() {
@@ -17,10 +17,10 @@ fn split_write_lands_piecewise_and_only_once() {
     let (at, block) = region_block(&world, 0, 7, &[]);
     let old = world.device.blocks(at.0, 1).to_vec();
     assert_ne!(old, block);
-    let mut flight = Flight::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
-    flight.data = block.clone();
-    flight.pieces = vec![Piece::new(0, 3), Piece::new(3, 8)];
-    let id = world.flights.add(flight);
+    let mut pending = PendingIo::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
+    pending.data = block.clone();
+    pending.pieces = vec![Piece::new(0, 3), Piece::new(3, 8)];
+    let id = world.in_flight.add(pending);
     world.land(id, 0);
     let mixture = world.device.blocks(at.0, 1).to_vec();
     assert_eq!(mixture[..3 * 512], block[..3 * 512]);
@@ -37,7 +37,7 @@ fn split_read_does_not_modify_medium() {
     let (at, block) = region_block(&world, 0, 7, &[]);
     let before = world.device.blocks(at.0, 1).to_vec();
     let sum = |device: &Device, seen: &[u8]| {
-        let _known = device.lend_known();
+        let _known = device.use_checksum_cache();
         assert_eq!(checksum(seen), crc32c::crc32c(seen));
         let zeros = Zeros::NONE.and(BLOCK_BYTES / 2);
         assert_eq!(
@@ -68,7 +68,7 @@ fn write_invalidates_cached_zero_ranges() {
     let (at, block) = region_block(&world, 0, 7, &[]);
     world.device.write_sectors(at.0, 0, &block);
     let sum = |device: &Device| {
-        let _known = device.lend_known();
+        let _known = device.use_checksum_cache();
         padded(&device.blocks(at.0, 1)[4..], Zeros::NONE.and(100), checksum)
     };
     assert_eq!(sum(&world.device), Some(checksum(&block[4..])));
@@ -81,22 +81,23 @@ fn write_counts_as_landed_once_device_matches_it() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
-    let flight = begin_super(&mut world, 0, 0, &stopped);
-    world.land(flight, 0);
-    let may_land = |world: &crate::sim::world::World| world.flights.get(flight).is_some_and(Flight::may_land);
+    let pending = begin_super(&mut world, 0, 0, &stopped);
+    world.land(pending, 0);
+    let may_land =
+        |world: &crate::sim::world::World| world.in_flight.get(pending).is_some_and(PendingIo::may_land);
     assert!(!may_land(&world), "the zeros behind it stand there already");
     assert_eq!(world.check.supers[0], Some(stopped));
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
 }
 
 #[test]
 fn outstanding_region_write_may_land_again() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
-    let mut flight = Flight::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
-    flight.data = block.clone();
-    flight.pieces = vec![Piece::new(0, 1), Piece::new(1, 8)];
-    let id = world.flights.add(flight);
+    let mut pending = PendingIo::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
+    pending.data = block.clone();
+    pending.pieces = vec![Piece::new(0, 1), Piece::new(1, 8)];
+    let id = world.in_flight.add(pending);
     world.land(id, 0);
     assert_eq!(world.device.blocks(at.0, 1), block, "it is seen");
     write_region(&mut world, 1, 7, &[]);
@@ -110,7 +111,7 @@ fn torn_writes_stay_within_budget() {
     let mut world = world(3);
     let leader = seal(&mut world, 1, 0);
     // The log must be longer than a sector, or the tear would not show.
-    let long = [1, 2, 3].map(|proc| super::puppet::ballot(&world, 1, proc));
+    let long = [1, 2, 3].map(|proc| super::stub::ballot(&world, 1, proc));
     let all = [leader, long[0], long[1], long[2]];
     for index in 28..64 {
         write_region(&mut world, 0, index, &[leader]);
@@ -120,14 +121,14 @@ fn torn_writes_stay_within_budget() {
         let (at, block) = region_block(&world, 1, index, &all);
         write(&mut world, 1, at, &block);
         world.hosts[1].tear_next_write = true;
-        world.abandon_flights(1);
+        world.abandon_io(1);
         settle(&mut world);
         invalid += usize::from(world.check.region[index as usize].writer.is_none());
     }
     // The three other ballots are in few blocks, so that no new reseal period begins.
     assert!((1..=TORN_MAX).contains(&invalid), "{invalid} blocks are torn");
     assert_eq!(
-        world.wrong, None,
+        world.failure, None,
         "the sealed ballot is never lost by faults within the budget"
     );
 }
@@ -135,7 +136,7 @@ fn torn_writes_stay_within_budget() {
 #[test]
 fn fault_budget_is_finite_while_ballot_is_unsealed() {
     let mut world = world(3);
-    let few = super::puppet::ballot(&world, 1, 0);
+    let few = super::stub::ballot(&world, 1, 0);
     world.elected(0, few);
     for index in 0..5 {
         write_region(&mut world, 0, index, &[few]);
@@ -175,7 +176,7 @@ fn fence_cancels_victims_in_flight_writes() {
         let (at, block) = region_block(&world, 0, 7, &[]);
         write(&mut world, 0, at, &block);
         world.procs[0].cut = true;
-        world.drop_flights(0);
+        world.drop_fenced_io(0);
         let then = world.device.blocks(at.0, 1).to_vec();
         let (at_other, other) = region_block(&world, 0, 8, &[]);
         let before = world.device.blocks(at_other.0, 1).to_vec();
@@ -207,7 +208,7 @@ fn bit_rot_hits_at_most_one_superblock_copy() {
     for seed in 0..40 {
         let mut world = world(seed);
         for _ in 0..20 {
-            world.rot_super(seed % 2 == 0);
+            world.corrupt_superblock(seed % 2 == 0);
         }
         assert_eq!(world.check.supers.iter().flatten().count(), 1, "seed {seed}");
     }

@@ -4,34 +4,34 @@ use ostrakon_core::format::hello::HELLO_BYTES;
 use ostrakon_core::platform::net::ConnId;
 
 use crate::sim::clock::Time;
-use crate::sim::core_first::{CoreFirst, Rest};
-use crate::sim::course::{Course, Courses};
 use crate::sim::dice::Dice;
 use crate::sim::disk::Path;
-use crate::sim::net::{Guise, Who};
-use crate::sim::options::{Mischief, Options};
+use crate::sim::net::{ImpostorKind, Owner};
+use crate::sim::options::{FaultKind, Options};
+use crate::sim::quorum_first::{OtherVoters, QuorumFirst};
 use crate::sim::scenario::{Scenario, voters};
-use crate::sim::trace::Listen;
-use crate::sim::world::{World, Wrong};
+use crate::sim::stats::{RunStats, SearchStats};
+use crate::sim::trace::TraceMode;
+use crate::sim::world::{RunFailure, World};
 
-/// A world whose faults stop at this moment, and its server.
-fn calm(scenario: &Scenario) -> (World, usize) {
-    let mut world = scenario.world(1, Listen::Nobody);
-    let server = world.expect_server();
+/// A world whose faults stop at this moment, and its leader.
+fn healed_world(scenario: &Scenario) -> (World, usize) {
+    let mut world = scenario.world(1, TraceMode::Off);
+    let server = world.expect_leader();
     world.expect_connected_all();
-    world.course.calm_at = world.now;
+    world.stats.healed_at = world.now;
     (world, server)
 }
 
 /// Checks that the run has failed with this message, and not long after this time limit.
 fn expect_too_late(world: &World, says: &str, limit: u64) {
-    match &world.wrong {
-        Some(Wrong::NoProgress(what)) => {
+    match &world.failure {
+        Some(RunFailure::NoProgress(what)) => {
             assert!(what.contains(says), "found, but for another reason: {what}")
         }
         other => panic!("expected no progress that says \"{says}\", found {other:?}"),
     }
-    let took = world.now - world.course.calm_at;
+    let took = world.now - world.stats.healed_at;
     assert!(
         (limit..limit + 5_000_000).contains(&took),
         "found after {took} us"
@@ -40,30 +40,30 @@ fn expect_too_late(world: &World, says: &str, limit: u64) {
 
 #[test]
 fn accepts_timely_election() {
-    let (mut world, server) = calm(&voters(3).clients(1));
+    let (mut world, server) = healed_world(&voters(3).clients(1));
     world.crash(server);
     world.restart(server);
     world.expect_convergence();
-    assert_eq!(world.wrong, None);
-    assert!(world.course.to_server <= world.course.to_connect);
-    assert!(world.course.to_connect.is_some());
+    assert_eq!(world.failure, None);
+    assert!(world.stats.to_leader <= world.stats.to_connect);
+    assert!(world.stats.to_connect.is_some());
 }
 
 #[test]
 fn detects_missed_election_deadline() {
-    let (mut world, server) = calm(&voters(3));
+    let (mut world, server) = healed_world(&voters(3));
     world.options.fence.refuse_ppm = 1_000_000;
     world.pause(server);
     world.expect_convergence();
-    expect_too_late(&world, "no server within", world.options.time_to_server());
+    expect_too_late(&world, "no server within", world.options.time_to_leader());
 }
 
 #[test]
 fn detects_missed_connection_deadline() {
-    let (mut world, _) = calm(&voters(3).clients(1));
+    let (mut world, _) = healed_world(&voters(3).clients(1));
     world.isolate(3);
     world.run_for(3_000);
-    world.course.calm_at = world.now;
+    world.stats.healed_at = world.now;
     world.expect_convergence();
     expect_too_late(
         &world,
@@ -75,27 +75,30 @@ fn detects_missed_connection_deadline() {
 #[test]
 fn ineffective_fault_is_not_counted() {
     let mut scenario = voters(2);
-    scenario.options.chaos.weights[Mischief::ALL
+    scenario.options.chaos.weights[FaultKind::ALL
         .iter()
-        .position(|&it| it == Mischief::Heal)
+        .position(|&it| it == FaultKind::Heal)
         .expect("it is one")] = 1;
-    let (mut world, _) = calm(&scenario);
+    let (mut world, _) = healed_world(&scenario);
     world.chaos = true;
-    world.strike();
-    assert_eq!(world.check.counts.strikes, 0, "every link was whole");
+    world.inject_random();
+    assert_eq!(world.check.counts.faults, 0, "every link was whole");
     world.cut_link(0, 1);
-    world.strike();
-    assert_eq!(world.check.counts.strikes, 1);
+    world.inject_random();
+    assert_eq!(world.check.counts.faults, 1);
 }
 
 #[test]
 fn fault_actions_report_whether_they_had_effect() {
-    let (mut world, _) = calm(&voters(3));
+    let (mut world, _) = healed_world(&voters(3));
     assert!(!world.resume(0) && world.pause(0) && !world.pause(0) && world.resume(0));
     assert!(!world.restart(0) && world.crash(0) && !world.crash(0) && world.restart(0));
     assert!(!world.heal() && world.isolate(1) && !world.isolate(1) && world.heal());
     assert!(
-        !world.find_disk(1) && world.lose_disk(1, true) && !world.lose_disk(1, true) && world.find_disk(1)
+        !world.restore_disk(1)
+            && world.lose_disk(1, true)
+            && !world.lose_disk(1, true)
+            && world.restore_disk(1)
     );
     assert!(world.unmount(1) && !world.unmount(1));
     assert!(world.power_off(2) && !world.power_off(2) && !world.lose_disk(2, true));
@@ -103,116 +106,116 @@ fn fault_actions_report_whether_they_had_effect() {
 
 #[test]
 fn aggregates_run_statistics() {
-    let course = |served_in_chaos, seconds| Course {
+    let stats = |served_in_chaos, seconds| RunStats {
         served_in_chaos,
-        to_server: Some(seconds),
-        ..Course::default()
+        to_leader: Some(seconds),
+        ..RunStats::default()
     };
-    let mut courses = Courses::default();
-    for (seed, course) in [course(0, 5), course(1, 9), course(2, 7), course(3, 1)]
+    let mut search_stats = SearchStats::default();
+    for (seed, stats) in [stats(0, 5), stats(1, 9), stats(2, 7), stats(3, 1)]
         .iter()
         .enumerate()
     {
-        courses.add(seed as u64, course);
+        search_stats.add(seed as u64, stats);
     }
-    assert_eq!((courses.contested, courses.unserved), (2, 1));
-    assert_eq!((courses.to_server.time, courses.to_server.seed), (9, 1));
+    assert_eq!((search_stats.contested, search_stats.unserved), (2, 1));
+    assert_eq!((search_stats.to_leader.time, search_stats.to_leader.seed), (9, 1));
 }
 
 #[test]
 fn departed_voter_must_be_replaced_for_progress() {
     for replaced in [true, false] {
-        let (mut world, _) = calm(&voters(1));
+        let (mut world, _) = healed_world(&voters(1));
         world.unmount(0);
-        world.calm();
-        world.course.voters_leave = replaced;
+        world.heal_all();
+        world.stats.voters_leave = replaced;
         world.expect_left(0);
         world.expect_convergence();
         if replaced {
-            assert_eq!(world.wrong, None);
+            assert_eq!(world.failure, None);
             assert_eq!(world.newest_process_of(0), 1, "the first has left");
         } else {
             // Nothing happens any more. So nobody checks the world before it is given up.
             assert!(
-                matches!(&world.wrong, Some(Wrong::NoProgress(what)) if what.contains("no server within"))
+                matches!(&world.failure, Some(RunFailure::NoProgress(what)) if what.contains("no server within"))
             );
         }
     }
 }
 
-/// A world whose server is outside the core.
-fn beside_the_server(rest: Rest) -> (World, usize) {
-    let (mut world, server) = calm(&voters(3).clients(1));
+/// A world whose leader is outside the recovered quorum.
+fn leader_outside_quorum(rest: OtherVoters) -> (World, usize) {
+    let (mut world, server) = healed_world(&voters(3).clients(1));
     let first = (server + 1) % 3;
-    world.options.core_first = Some(CoreFirst { rest, first });
+    world.options.quorum_first = Some(QuorumFirst { rest, first });
     (world, server)
 }
 
 #[test]
 fn quorum_progresses_without_other_voters() {
     for rest in [
-        Rest::Frozen,
-        Rest::CutOff,
-        Rest::NoDisk(false),
-        Rest::NoDisk(true),
+        OtherVoters::Frozen,
+        OtherVoters::CutOff,
+        OtherVoters::NoDisk(false),
+        OtherVoters::NoDisk(true),
     ] {
-        let (mut world, server) = beside_the_server(rest);
-        world.expect_a_core();
-        assert_eq!(world.wrong, None, "{rest:?}");
+        let (mut world, server) = leader_outside_quorum(rest);
+        world.expect_quorum_recovery();
+        assert_eq!(world.failure, None, "{rest:?}");
         assert!(
-            world.course.core_first && world.course.core_to_connect.is_some(),
+            world.stats.quorum_first && world.stats.quorum_to_connect.is_some(),
             "{rest:?}"
         );
         assert_ne!(world.server(), Some(server), "{rest:?}");
-        world.calm();
+        world.heal_all();
         world.expect_convergence();
-        assert_eq!(world.wrong, None, "{rest:?}");
+        assert_eq!(world.failure, None, "{rest:?}");
     }
-    let (mut world, server) = beside_the_server(Rest::AsTheyAre);
-    world.expect_a_core();
-    assert_eq!(world.wrong, None);
+    let (mut world, server) = leader_outside_quorum(OtherVoters::AsTheyAre);
+    world.expect_quorum_recovery();
+    assert_eq!(world.failure, None);
     assert_eq!(world.server(), Some(server), "nothing is wrong with it");
 }
 
 #[test]
 fn detects_quorum_that_elects_no_leader() {
-    let (mut world, _) = beside_the_server(Rest::Frozen);
+    let (mut world, _) = leader_outside_quorum(OtherVoters::Frozen);
     // Two voters are frozen, and the third one counts as a quorum.
     world.options.quorum_count = 1;
-    world.expect_a_core();
-    expect_too_late(&world, "no server within", world.options.time_to_server());
+    world.expect_quorum_recovery();
+    expect_too_late(&world, "no server within", world.options.time_to_leader());
 }
 
 #[test]
 fn quorum_check_is_skipped_when_not_applicable() {
-    let (mut world, server) = beside_the_server(Rest::Frozen);
+    let (mut world, server) = leader_outside_quorum(OtherVoters::Frozen);
     world.options.quorum_count = 3;
-    world.expect_a_core();
+    world.expect_quorum_recovery();
     world.options.quorum_count = 1;
-    world.options.core_first = Some(CoreFirst {
-        rest: Rest::CutOff,
+    world.options.quorum_first = Some(QuorumFirst {
+        rest: OtherVoters::CutOff,
         first: 0,
     });
-    world.expect_a_core();
+    world.expect_quorum_recovery();
     world.options.quorum_count = 2;
     for host in (0..3).filter(|&host| host != server) {
         world.unmount(host);
     }
-    world.expect_a_core();
-    assert!(!world.course.core_first);
+    world.expect_quorum_recovery();
+    assert!(!world.stats.quorum_first);
 }
 
 #[test]
 fn detects_eviction_only_of_healthy_clients() {
-    let (mut world, server) = calm(&voters(3).clients(1));
+    let (mut world, server) = healed_world(&voters(3).clients(1));
     world.run_for(20_000);
     let client = world.process_on(3).expect("it is connected");
     let rid = world.procs[client].rid;
     let other = (server + 1) % 3;
     let mut is_healthy = |change: &dyn Fn(&mut World)| {
         change(&mut world);
-        world.record_gone(rid);
-        world.wrong.take().is_some()
+        world.record_removed(rid);
+        world.failure.take().is_some()
     };
     assert!(is_healthy(&|_| {}));
     assert!(
@@ -228,28 +231,28 @@ fn detects_eviction_only_of_healthy_clients() {
 /// leader, which can reach that voter, removes its record after the voter has released its slot.
 #[test]
 fn previously_evicted_voter_may_release_its_slot() {
-    let (mut world, server) = calm(&voters(3));
+    let (mut world, server) = healed_world(&voters(3));
     world.run_for(20_000);
     let procs = [0, 1, 2].map(|host| world.process_on(host).expect("it runs"));
     let (leads, away) = (procs[server], (server + 1) % 3);
     world.net.set_cut(server, away, true);
     world.procs[procs[away]].evicted = true;
-    super::puppet::write_table(&mut world, leads, 1_000, &procs);
+    super::stub::write_table(&mut world, leads, 1_000, &procs);
     world.net.set_cut(server, away, false);
     let others: Vec<_> = procs.into_iter().filter(|&proc| proc != procs[away]).collect();
-    super::puppet::write_table(&mut world, leads, 1_001, &others);
-    assert_eq!(world.wrong, None);
+    super::stub::write_table(&mut world, leads, 1_001, &others);
+    assert_eq!(world.failure, None);
     assert_eq!(world.check.records.len(), 2);
 }
 
 #[test]
 fn region_write_means_cluster_is_not_settled() {
-    let (mut world, server) = calm(&voters(3));
+    let (mut world, server) = healed_world(&voters(3));
     world.run_for(60_000);
     assert!(world.is_settled());
     let other = world.process_on((server + 1) % 3).expect("it is connected");
-    let (at, block) = super::puppet::region_block(&world, other, 7, &[]);
-    super::puppet::write(&mut world, other, at, &block);
+    let (at, block) = super::stub::region_block(&world, other, 7, &[]);
+    super::stub::write(&mut world, other, at, &block);
     assert!(!world.is_settled());
     world.run_for(2_100);
     assert!(world.is_settled());
@@ -285,7 +288,7 @@ fn chaos_ends_at_event_limit() {
             ..Options::draw(&mut Dice::new(3))
         },
         Dice::new(3),
-        Listen::Nobody,
+        TraceMode::Off,
     );
     world.begin_chaos();
     world.run_chaos();
@@ -294,9 +297,9 @@ fn chaos_ends_at_event_limit() {
 }
 
 /// A world with one voter that was told to leave within 100 ms, and does not react.
-fn deaf_to_leaving() -> (World, Time) {
+fn ignoring_unmount() -> (World, Time) {
     let scenario = voters(1).with(|options| options.unmount_time_max_ms = Some(100));
-    let mut world = scenario.world(1, Listen::Nobody);
+    let mut world = scenario.world(1, TraceMode::Off);
     world.run_for(3_000);
     let time = world.options.time_to_leave().expect("it has one");
     world.expect_leaving_in_time(0);
@@ -305,45 +308,45 @@ fn deaf_to_leaving() -> (World, Time) {
 
 #[test]
 fn detects_missed_unmount_deadline() {
-    let (mut world, time_ms) = deaf_to_leaving();
+    let (mut world, time_ms) = ignoring_unmount();
     world.run_for(time_ms - 100);
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
     world.run_until(world.now + 200_000);
-    let wrong = world.wrong.expect("it stays");
-    assert!(wrong.to_string().contains("has not ended"), "{wrong}");
+    let failure = world.failure.expect("it stays");
+    assert!(failure.to_string().contains("has not ended"), "{failure}");
 }
 
 #[test]
 fn pause_extends_unmount_deadline() {
-    let (mut world, time_ms) = deaf_to_leaving();
+    let (mut world, time_ms) = ignoring_unmount();
     world.pause(0);
     world.run_for(3 * time_ms);
     world.resume(0);
     world.run_for(time_ms - 100);
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
     world.unmount(0);
     world.run_for(2 * time_ms);
-    assert_eq!(world.wrong, None);
+    assert_eq!(world.failure, None);
 }
 
 #[test]
 fn detects_data_sent_to_impostor() {
-    let mut world = voters(2).world(1, Listen::Nobody);
-    world.impersonate(1, Guise::Mute);
+    let mut world = voters(2).world(1, TraceMode::Off);
+    world.impersonate(1, ImpostorKind::Mute);
     for (bytes, fine) in [(HELLO_BYTES, true), (HELLO_BYTES + 1, false)] {
-        let key = world.open_conn(0, Who::Process(0, ConnId(99)), 1);
+        let key = world.open_conn(0, Owner::Process(0, ConnId(99)), 1);
         world.run_for(10);
         world.transmit(key, 0, &vec![7; bytes]);
         world.run_until(world.now + 10_000);
-        assert_eq!(world.wrong.is_none(), fine, "{:?}", world.wrong);
+        assert_eq!(world.failure.is_none(), fine, "{:?}", world.failure);
     }
-    let wrong = world.wrong.expect("it said too much").to_string();
-    assert!(wrong.contains("an impostor heard"), "{wrong}");
+    let failure = world.failure.expect("it said too much").to_string();
+    assert!(failure.contains("an impostor heard"), "{failure}");
 }
 
 #[test]
 fn fault_kinds_match_weight_indices() {
-    for (place, &mischief) in Mischief::ALL.iter().enumerate() {
-        assert_eq!(mischief as usize, place, "{mischief:?}");
+    for (place, &fault_kind) in FaultKind::ALL.iter().enumerate() {
+        assert_eq!(fault_kind as usize, place, "{fault_kind:?}");
     }
 }

@@ -3,15 +3,15 @@
 use ostrakon_core::format::ids::{Term, WriteNr};
 use ostrakon_core::format::{QuorumHead, VoteKind};
 
-use super::puppet::{ballot, expect_violation, say, world};
+use super::stub::{ballot, expect_violation, world, write_head};
 use crate::sim::world::World;
 
 /// The first voter makes one write, and then another.
 fn says(first: impl FnOnce(&mut QuorumHead), second: impl FnOnce(&mut QuorumHead)) -> World {
     let mut world = world(1);
-    say(&mut world, 0, 0, first);
-    assert_eq!(world.wrong, None);
-    say(&mut world, 0, 1, second);
+    write_head(&mut world, 0, 0, first);
+    assert_eq!(world.failure, None);
+    write_head(&mut world, 0, 1, second);
     world
 }
 
@@ -20,14 +20,14 @@ fn detects_double_vote_in_one_term() {
     let rids = [1, 2].map(|proc| world(1).procs[proc].rid);
     let votes = |nth: usize| move |head: &mut QuorumHead| head.vote_for = Some(rids[nth]);
     expect_violation(&says(votes(0), votes(1)), "votes twice");
-    assert_eq!(says(votes(0), votes(0)).wrong, None);
+    assert_eq!(says(votes(0), votes(0)).failure, None);
     let later = |head: &mut QuorumHead| (head.term, head.vote_for) = (Term(2), Some(rids[1]));
-    assert_eq!(says(votes(0), later).wrong, None);
+    assert_eq!(says(votes(0), later).failure, None);
     // Support for a pre-vote is not a vote, and does not replace an earlier one.
     let supports = |head: &mut QuorumHead| (head.kind, head.vote_for) = (VoteKind::Yes, Some(rids[1]));
     let mut world = says(votes(0), supports);
-    assert_eq!(world.wrong, None);
-    say(&mut world, 0, 2, votes(1));
+    assert_eq!(world.failure, None);
+    write_head(&mut world, 0, 2, votes(1));
     expect_violation(&world, "votes twice");
 }
 
@@ -54,7 +54,7 @@ fn detects_invalid_ballot_transitions() {
         &says(names, |head| head.term = Term(2)),
         "neither void nor covered",
     );
-    assert_eq!(says(names, voids).wrong, None);
+    assert_eq!(says(names, voids).failure, None);
     expect_violation(
         &says(voids, |head| (head.term, head.void_term) = (Term(2), Term(1))),
         "takes a void back",

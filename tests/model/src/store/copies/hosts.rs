@@ -3,7 +3,7 @@
 use ostrakon_mirror::rules::{Occasion, Reading, Rule, Slot, Standing, WitnessId};
 
 use super::state::{Claim, Host, State, Value, WITNESS, seat};
-use super::{Copies, Mishap, Steps, Violation, Witness};
+use super::{Copies, Fault, Steps, Violation, Witness};
 
 impl Copies {
     /// The devices that a host may find as its witness.
@@ -42,14 +42,14 @@ impl State {
     pub(super) fn end_role(&mut self, world: &Copies, host: usize) {
         self.leave_session(host);
         if let Some(leader) = self.leader_of(host) {
-            self.turn_deaf(leader);
+            self.peer_leaves(leader);
         }
         if world.rules.hold(Rule::ForgetClaim) || self.hosts[host].claim != Some(Claim::Won) {
             self.give_up_claim(host);
         }
         let own = &mut self.hosts[host];
         if let Some(write) = own.disk.write.take().filter(|_| world.has_caches) {
-            own.disk.stray = Some(write.value);
+            own.disk.late_write = Some(write.value);
         }
         (own.leads, own.serves, own.is_newest, own.tasks) = Default::default();
     }
@@ -58,7 +58,7 @@ impl State {
         let disk = &self.hosts[host].disk;
         world
             .rules
-            .may_take_role(disk.stray.is_some() || disk.write.is_some())
+            .may_take_role(disk.late_write.is_some() || disk.write.is_some())
     }
 
     pub(super) fn flush_for(&mut self, world: &Copies, host: usize, occasion: Occasion) {
@@ -95,7 +95,7 @@ impl State {
 }
 
 impl Steps<'_> {
-    pub(super) fn of_roles(&mut self) {
+    pub(super) fn role_steps(&mut self) {
         let (world, state, host) = (self.world, self.state, self.host);
         let (own, follows) = (&state.hosts[host], state.leader_of(host).is_some());
         let is_free = !own.leads && (!follows || !world.rules.hold(Rule::OneRole));
@@ -116,7 +116,7 @@ impl Steps<'_> {
         } else if own.disk.cached != own.disk.durable {
             self.add("loses its cache", |state| {
                 let disk = &mut state.hosts[host].disk;
-                (disk.cached, disk.stray) = (disk.durable, None);
+                (disk.cached, disk.late_write) = (disk.durable, None);
             });
         }
         // The peer accepts a new connection only after dropping the old one and its pending request.
@@ -129,21 +129,21 @@ impl Steps<'_> {
                         .as_ref()
                         .is_some_and(|session| usize::from(session.peer) == host)
                     {
-                        state.turn_deaf(leader);
+                        state.peer_leaves(leader);
                     }
                 }
             });
         }
         let newest = state.hosts.iter().filter_map(|other| other.head.rank()).max();
         if let Some(behind) = newest.and_then(|newest| world.rules.outranked(&own.head, newest)) {
-            self.add("hears of a higher rank", |state| {
+            self.add("learns of a higher rank", |state| {
                 state.end_role(world, host);
                 state.hosts[host].head = behind;
             });
         }
     }
 
-    pub(super) fn of_claims(&mut self) {
+    pub(super) fn claim_steps(&mut self) {
         let (world, state, host) = (self.world, self.state, self.host);
         let (own, epoch) = (&state.hosts[host], state.hosts[host].head.epoch);
         match own.claim {
@@ -185,12 +185,12 @@ impl Steps<'_> {
         }
     }
 
-    pub(super) fn of_mishaps(&mut self) {
+    pub(super) fn fault_steps(&mut self) {
         let (world, state, host) = (self.world, self.state, self.host);
         let mut once = |what, change: &dyn Fn(&mut State)| {
-            if !state.has_had_mishap {
+            if !state.has_had_fault {
                 self.add(what, |state| {
-                    state.has_had_mishap = true;
+                    state.has_had_fault = true;
                     change(state);
                 });
             }
@@ -199,26 +199,26 @@ impl Steps<'_> {
             state.hosts[host].disk.durable == Value::Current && state.hosts[host].disk.write.is_none()
         };
         let is_idle = |host: &Host| {
-            let has_orders = host
+            let has_commands = host
                 .session
                 .as_ref()
-                .is_some_and(|session| !session.orders.is_empty());
-            host.head.standing == Standing::Paired && host.tasks == [None; 2] && !has_orders
+                .is_some_and(|session| !session.commands.is_empty());
+            host.head.standing == Standing::Paired && host.tasks == [None; 2] && !has_commands
         };
         let first = State::first(world).hosts[0].head;
         if matches!(world.witness, Witness::Forgetful | Witness::Restored) && host == 0 {
-            once("has a witness that forgets", &|state| {
+            once("loses its claims on the witness", &|state| {
                 state.slots = Default::default()
             });
-        } else if world.mishap == Mishap::Damage
+        } else if world.fault == Fault::Damage
             && (0..2).all(|host| has_block(host) && is_idle(&state.hosts[host]))
         {
-            once("has its block damaged", &|state| {
+            once("has its block corrupted", &|state| {
                 let disk = &mut state.hosts[host].disk;
                 (disk.cached, disk.durable) = (Value::Damaged, Value::Damaged);
             });
-        } else if world.mishap == Mishap::Restore && host == 0 && state.hosts[1].head.rank() > first.rank() {
-            once("returns with its first copy", &|state| {
+        } else if world.fault == Fault::Restore && host == 0 && state.hosts[1].head.rank() > first.rank() {
+            once("is restored to its initial replica", &|state| {
                 state.end_role(world, host);
                 let heard = state.hosts[1]
                     .head

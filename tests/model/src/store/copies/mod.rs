@@ -33,15 +33,15 @@ enum Witness {
     Replaced,
     /// Each seat has its own device, and both have one id.
     Cloned,
-    /// Beyond the assumptions: it forgets its claims once.
+    /// Breaks an assumption: the witness loses its claims once.
     Forgetful,
-    /// The same, and a host hears the rank of the other one before it leads again.
+    /// Like `Forgetful`, but a host learns its peer's rank before it leads again.
     Restored,
 }
 
 /// Faults of the replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Mishap {
+enum Fault {
     None,
     /// While both replicas have the block, one loses it.
     Damage,
@@ -58,10 +58,10 @@ pub struct Copies {
     /// A third host has a blank replica for seat 2. The old host of that seat may keep running.
     hosts: usize,
     epochs: u64,
-    /// Of each seat.
+    /// Witness slots per seat.
     slots: u64,
     witness: Witness,
-    mishap: Mishap,
+    fault: Fault,
     /// Without requests, a world explores only who may go standalone.
     has_requests: bool,
     /// The disks have volatile caches, and a write may outlive its role.
@@ -72,7 +72,7 @@ pub struct Copies {
     checks_progress: bool,
 }
 
-/// Who does what.
+/// A host and its action.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step(usize, &'static str);
 
@@ -121,12 +121,12 @@ impl Model for Copies {
                 host,
                 out,
             };
-            steps.of_roles();
-            steps.of_claims();
-            steps.of_mishaps();
-            steps.of_sessions();
-            steps.of_disk();
-            steps.of_tasks();
+            steps.role_steps();
+            steps.claim_steps();
+            steps.fault_steps();
+            steps.session_steps();
+            steps.disk_steps();
+            steps.task_steps();
         }
     }
 }

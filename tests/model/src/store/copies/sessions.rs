@@ -2,7 +2,7 @@
 
 use ostrakon_mirror::rules::{Confirmation, Head, Occasion, Rule, Standing, WitnessId};
 
-use super::state::{FRESH_PAIR, Lane, Order, Owner, Reply, Session, Stage, State, Work, Write, seat};
+use super::state::{Command, FRESH_PAIR, Lane, Owner, Reply, Session, Stage, State, Work, Write, seat};
 use super::{Copies, Steps, Witness};
 
 impl State {
@@ -13,25 +13,31 @@ impl State {
             .expect("the step has a session")
     }
 
-    pub(super) fn order(&mut self, leader: usize, order: Order) {
+    pub(super) fn order(&mut self, leader: usize, order: Command) {
         let session = self.session(leader);
-        if !session.is_deaf {
-            session.orders.push(order).expect("a leader has few orders open");
+        if !session.has_peer_left {
+            session
+                .commands
+                .push(order)
+                .expect("a leader has few pending commands");
         }
     }
 
     pub(super) fn reply(&mut self, leader: usize, reply: Reply) {
         let session = self.session(leader);
         if session.stage != Stage::Left {
-            session.replies.push(reply).expect("a leader has few orders open");
+            session
+                .replies
+                .push(reply)
+                .expect("a leader has few pending commands");
         }
     }
 
     /// The peer leaves the session of this leader.
-    pub(super) fn turn_deaf(&mut self, leader: usize) {
+    pub(super) fn peer_leaves(&mut self, leader: usize) {
         let session = self.session(leader);
-        (session.is_followed, session.is_deaf) = (false, true);
-        session.orders.clear();
+        (session.is_followed, session.has_peer_left) = (false, true);
+        session.commands.clear();
     }
 
     pub(super) fn leave_session(&mut self, leader: usize) {
@@ -64,27 +70,27 @@ impl State {
             .then(|| world.rules.invitation(&own.head, FRESH_PAIR));
         own.has_asked = invitation.is_none() && world.hosts == 2;
         let opening = invitation
-            .map(Order::Invite)
-            .or(own.head.pair.map(Order::AskConsent));
+            .map(Command::Invite)
+            .or(own.head.pair.map(Command::AskConsent));
         own.session = Some(Session {
             peer: peer as u8,
             stage: Stage::Opening,
             invitation,
             is_followed: false,
             inherits_clone: false,
-            is_deaf: false,
-            orders: opening.into_iter().collect(),
+            has_peer_left: false,
+            commands: opening.into_iter().collect(),
             replies: heapless::Vec::new(),
         });
     }
 
     /// The head with which a host answers an opening. A higher index stands for a higher ballot.
-    fn answer(&self, world: &Copies, host: usize, leader: usize, opening: Order) -> Option<Head> {
+    fn answer(&self, world: &Copies, host: usize, leader: usize, opening: Command) -> Option<Head> {
         let (own, rules) = (&self.hosts[host], world.rules);
         let gives_way = rules.gives_way(own.leads.then_some(host), own.has_asked.then_some(host), leader);
         match opening {
-            Order::AskConsent(pair) => rules.consent(&own.head, pair).filter(|_| gives_way),
-            Order::Invite(invitation) => rules.accept(&own.head, invitation),
+            Command::AskConsent(pair) => rules.consent(&own.head, pair).filter(|_| gives_way),
+            Command::Invite(invitation) => rules.accept(&own.head, invitation),
             _ => None,
         }
     }
@@ -125,7 +131,7 @@ impl State {
 }
 
 impl Steps<'_> {
-    pub(super) fn of_sessions(&mut self) {
+    pub(super) fn session_steps(&mut self) {
         let (world, state, host) = (self.world, self.state, self.host);
         let own = &state.hosts[host];
         let may_open = match own.is_alone() {
@@ -135,7 +141,11 @@ impl Steps<'_> {
         for other in (0..world.hosts).filter(|&other| seat(other) != seat(host)) {
             // The third host arrives after the first pairing.
             if own.leads && own.session.is_none() && may_open && (other < 2 || own.head.epoch > 0) {
-                let what = ["turns to A", "turns to B", "turns to C"][other];
+                let what = [
+                    "opens a session to A",
+                    "opens a session to B",
+                    "opens a session to C",
+                ][other];
                 self.add(what, |state| state.open_session(world, host, other));
             }
             if let Some(session) = state.hosts[other]
@@ -143,48 +153,48 @@ impl Steps<'_> {
                 .as_ref()
                 .filter(|session| usize::from(session.peer) == host)
             {
-                self.of_peer(other, session);
+                self.peer_steps(other, session);
             }
         }
         let Some(session) = own.open_session() else { return };
         self.add("gives up on its peer", |state| state.leave_session(host));
         if !session.replies.is_empty() {
-            self.add("hears its peer", |state| state.take_reply(world, host));
+            self.add("receives its peer's reply", |state| state.take_reply(world, host));
         }
         for witness in world.devices(host).map(|device| Some(world.id_of(device))) {
             match session.stage {
                 Stage::Resynced if world.rules.hold(Rule::LeaderFirst) => self.add("pairs", |state| {
                     state.pair(host, witness);
-                    state.order(host, Order::Pair(witness));
+                    state.order(host, Command::Pair(witness));
                 }),
                 Stage::Resynced => self.add("tells its peer to pair", |state| {
-                    state.session(host).stage = Stage::Told(witness);
-                    state.order(host, Order::Pair(witness));
+                    state.session(host).stage = Stage::PeerNotified(witness);
+                    state.order(host, Command::Pair(witness));
                 }),
-                Stage::Told(witness) => self.add("pairs", |state| state.pair(host, witness)),
+                Stage::PeerNotified(witness) => self.add("pairs", |state| state.pair(host, witness)),
                 _ => {}
             }
         }
     }
 
     /// The next command of this leader.
-    fn of_peer(&mut self, leader: usize, session: &Session) {
+    fn peer_steps(&mut self, leader: usize, session: &Session) {
         let (world, state, host) = (self.world, self.state, self.host);
-        let Some(&order) = session.orders.first() else {
+        let Some(&order) = session.commands.first() else {
             return;
         };
         let (own, keeps_role) = (&state.hosts[host], !world.rules.hold(Rule::OneRole));
         let mut take = |what, change: &dyn Fn(&mut State)| {
             self.add(what, |state| {
-                state.session(leader).orders.remove(0);
+                state.session(leader).commands.remove(0);
                 change(state);
             });
         };
         match order {
-            Order::AskConsent(_) | Order::Invite(_) => {
+            Command::AskConsent(_) | Command::Invite(_) => {
                 let head = state.answer(world, host, leader, order);
                 if let Some(head) = head.filter(|_| state.may_take_role(world, host)) {
-                    take("is behind, and says so", &|state| {
+                    take("reports that it is out of date", &|state| {
                         if !keeps_role {
                             state.end_role(world, host);
                         }
@@ -195,23 +205,23 @@ impl Steps<'_> {
                         state.reply(leader, Reply::IsBehind);
                     });
                 }
-                take("refuses a session", &|state| state.turn_deaf(leader));
+                take("refuses a session", &|state| state.peer_leaves(leader));
             }
-            Order::Write(..) if own.disk.write.is_some() => {}
-            Order::Write(lane, value, is_durable) => take("begins a write of its leader", &|state| {
+            Command::Write(..) if own.disk.write.is_some() => {}
+            Command::Write(lane, value, is_durable) => take("begins a write of its leader", &|state| {
                 state.hosts[host].disk.write = Some(Write {
                     value,
                     is_durable: world.rules.is_durable_at_peer(is_durable),
                     owner: Owner::Leader(leader as u8, lane),
                 });
             }),
-            Order::Confirm => take("confirms a read", &|state| {
+            Command::Confirm => take("confirms a read", &|state| {
                 state.reply(leader, Reply::Done(Lane::Request))
             }),
-            Order::Fetch(lane) => take("sends its block", &|state| {
+            Command::Fetch(lane) => take("sends its block", &|state| {
                 state.reply(leader, Reply::Found(lane, own.disk.cached));
             }),
-            Order::Pair(named) => take("pairs as the peer", &|state| {
+            Command::Pair(named) => take("pairs as the peer", &|state| {
                 let witness = world
                     .rules
                     .witness_of_peer(named, world.witness != Witness::Cloned || session.inherits_clone);

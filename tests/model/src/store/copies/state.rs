@@ -4,25 +4,25 @@ use std::num::NonZeroU64;
 
 use ostrakon_mirror::rules::{Condition, Confirmation, Head, Invitation, PairId, Rule, Standing, WitnessId};
 
-use super::{Copies, Mishap, Violation, Witness};
+use super::{Copies, Fault, Violation, Witness};
 
 /// The id of the first witness.
 pub(super) const WITNESS: WitnessId = WitnessId::MIN;
 
-/// No state has this id after it was settled.
+/// A pair ID that no normalized state uses.
 pub(super) const FRESH_PAIR: PairId = PairId::MAX;
 
-/// The content of the block, by what it means now. So the number of writes needs no limit.
+/// The block's content relative to the last acknowledged write, so the number of writes needs no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) enum Value {
-    /// It can never be a right answer.
+    /// Never a valid read result.
     #[default]
     Wrong,
     /// The last write that was acknowledged, or that a new leader has found.
     Current,
     /// A later write whose outcome is undecided.
     Open,
-    /// It was current while the request that holds it was open, which may thus end with it.
+    /// Was current during the request that holds it, so that request may still return it.
     Former,
     Damaged,
 }
@@ -63,7 +63,7 @@ pub(super) struct Disk {
     pub(super) durable: Value,
     pub(super) write: Option<Write>,
     /// A write of an ended role, which may still land.
-    pub(super) stray: Option<Value>,
+    pub(super) late_write: Option<Value>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -87,7 +87,7 @@ pub(super) struct Task {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Order {
+pub(super) enum Command {
     AskConsent(PairId),
     Invite(Invitation),
     Write(Lane, Value, bool),
@@ -109,7 +109,7 @@ pub(super) enum Stage {
     Resyncing,
     Resynced,
     /// Only without `LeaderFirst`: the peer was told first.
-    Told(Option<WitnessId>),
+    PeerNotified(Option<WitnessId>),
     Paired,
     /// The leader has left. Its commands still arrive.
     Left,
@@ -125,8 +125,8 @@ pub(super) struct Session {
     /// The peer takes a cloned witness as proven by the previous pairing.
     pub(super) inherits_clone: bool,
     /// The peer has left. Its replies still arrive.
-    pub(super) is_deaf: bool,
-    pub(super) orders: heapless::Vec<Order, 4>,
+    pub(super) has_peer_left: bool,
+    pub(super) commands: heapless::Vec<Command, 4>,
     pub(super) replies: heapless::Vec<Reply, 4>,
 }
 
@@ -166,7 +166,7 @@ pub(in crate::store) struct State {
     pub(super) hosts: [Host; 3],
     /// By device and seat.
     pub(super) slots: [[Slots; 2]; 2],
-    pub(super) has_had_mishap: bool,
+    pub(super) has_had_fault: bool,
 }
 
 pub(super) fn seat(host: usize) -> usize {
@@ -208,7 +208,7 @@ impl State {
         for host in &mut self.hosts {
             let disk = &mut host.disk;
             [&mut disk.cached, &mut disk.durable].into_iter().for_each(rename);
-            disk.stray.iter_mut().for_each(rename);
+            disk.late_write.iter_mut().for_each(rename);
             disk.write.iter_mut().for_each(|write| rename(&mut write.value));
             for (lane, task) in [Lane::Request, Lane::Comparison].into_iter().zip(&mut host.tasks) {
                 let Some(task) = task else { continue };
@@ -220,8 +220,8 @@ impl State {
             let Some(session) = &mut host.session else {
                 continue;
             };
-            for order in &mut session.orders {
-                if let Order::Write(_, value, _) = order {
+            for order in &mut session.commands {
+                if let Command::Write(_, value, _) = order {
                     rename(value);
                 }
             }
@@ -262,26 +262,26 @@ impl State {
                 .invitation
                 .iter_mut()
                 .for_each(|invitation| rename(&mut invitation.pair));
-            if let Some(Order::AskConsent(pair) | Order::Invite(Invitation { pair, .. })) =
-                session.orders.first_mut()
+            if let Some(Command::AskConsent(pair) | Command::Invite(Invitation { pair, .. })) =
+                session.commands.first_mut()
             {
                 rename(pair);
             }
         }
     }
 
-    /// Follows each step.
+    /// Normalizes the state after each step.
     pub(super) fn settle(&mut self, world: &Copies) -> Result<(), Violation> {
         if self.hosts.iter().filter(|host| host.is_alone()).count() > 1
             && !world.has_requests
             && world.witness != Witness::Restored
         {
-            return Err(Violation::TwoAlone);
+            return Err(Violation::SplitBrain);
         }
         for index in 0..world.hosts {
             let host = &mut self.hosts[index];
             host.session.take_if(|session| {
-                session.stage == Stage::Left && !session.is_followed && session.orders.is_empty()
+                session.stage == Stage::Left && !session.is_followed && session.commands.is_empty()
             });
             host.has_asked &= host.head.standing == Standing::Paired;
             if host.leads && !host.serves && host.is_alone() && world.has_requests {
@@ -312,10 +312,10 @@ impl State {
 
     fn check_copies(&self, world: &Copies) -> Result<(), Violation> {
         let has_block = |host: &Host| matches!(host.disk.durable, Value::Current | Value::Open);
-        if world.mishap == Mishap::Damage && !self.hosts.iter().any(has_block) {
+        if world.fault == Fault::Damage && !self.hosts.iter().any(has_block) {
             return Err(Violation::Lost);
         }
-        let can_go_alone = |own: usize| {
+        let can_go_standalone = |own: usize| {
             let (head, theirs) = (&self.hosts[own].head, &self.hosts[1 - own].head);
             let consents = head
                 .pair
@@ -323,8 +323,8 @@ impl State {
             head.standing == Standing::Alone || head.standing == Standing::Paired && consents
         };
         // Two hosts that keep their replicas never need the witness.
-        let keeps_copies = world.hosts == 2 && world.mishap != Mishap::Restore;
-        match world.checks_progress && keeps_copies && !(0..2).any(can_go_alone) {
+        let keeps_copies = world.hosts == 2 && world.fault != Fault::Restore;
+        match world.checks_progress && keeps_copies && !(0..2).any(can_go_standalone) {
             true => Err(Violation::NoProgress),
             false => Ok(()),
         }

@@ -2,15 +2,15 @@
 
 use ostrakon_mirror::rules::{Access, Confirmation, Repair};
 
-use super::state::{Lane, Order, Owner, Reply, Stage, State, Task, Value, Work, Write};
-use super::{Copies, Mishap, Steps, Violation};
+use super::state::{Command, Lane, Owner, Reply, Stage, State, Task, Value, Work, Write};
+use super::{Copies, Fault, Steps, Violation};
 
 impl State {
     /// Whether the resync has ended. `None` without a peer that has accepted.
     fn is_in_sync(&self, host: usize) -> Option<bool> {
         match self.hosts[host].session.as_ref()?.stage {
             Stage::Opening | Stage::Left => None,
-            Stage::Resyncing | Stage::Resynced | Stage::Told(_) => Some(false),
+            Stage::Resyncing | Stage::Resynced | Stage::PeerNotified(_) => Some(false),
             Stage::Paired => Some(true),
         }
     }
@@ -23,7 +23,7 @@ impl State {
         });
     }
 
-    fn begin(&mut self, host: usize, lane: Lane, (work, value): (Work, Value), order: Option<Order>) {
+    fn begin(&mut self, host: usize, lane: Lane, (work, value): (Work, Value), order: Option<Command>) {
         self.hosts[host].tasks[lane as usize] = Some(Task {
             work,
             value,
@@ -66,14 +66,14 @@ impl State {
             }
             Repair::Give if lane == Lane::Comparison => {
                 task.confirmation = Confirmation::Awaited;
-                self.order(host, Order::Write(lane, task.value, is_in_sync));
+                self.order(host, Command::Write(lane, task.value, is_in_sync));
             }
             Repair::Give | Repair::Leave => {}
         }
         self.hosts[host].tasks[lane as usize] = Some(task);
     }
 
-    fn answer_request(&mut self, host: usize, task: Task) -> Result<(), Violation> {
+    fn acknowledge(&mut self, host: usize, task: Task) -> Result<(), Violation> {
         self.hosts[host].tasks[Lane::Request as usize] = None;
         match (task.work, task.value) {
             (Work::Write, Value::Wrong) => return Err(Violation::Lost),
@@ -84,7 +84,7 @@ impl State {
             (_, Value::Damaged)
                 if task.confirmation == Confirmation::Given && self.is_in_sync(host).is_some() =>
             {
-                return Err(Violation::FalseDamage);
+                return Err(Violation::FalseCorruption);
             }
             _ => {}
         }
@@ -93,14 +93,14 @@ impl State {
 }
 
 impl Steps<'_> {
-    pub(super) fn of_disk(&mut self) {
+    pub(super) fn disk_steps(&mut self) {
         let (world, host, disk) = (self.world, self.host, self.state.hosts[self.host].disk);
-        if let Some(value) = disk.stray {
+        if let Some(value) = disk.late_write {
             self.add("has a write that lands late", |state| {
-                (state.hosts[host].disk.cached, state.hosts[host].disk.stray) = (value, None);
+                (state.hosts[host].disk.cached, state.hosts[host].disk.late_write) = (value, None);
             });
             self.add("has a write that never lands", |state| {
-                state.hosts[host].disk.stray = None
+                state.hosts[host].disk.late_write = None
             });
         }
         if disk.cached != disk.durable {
@@ -121,7 +121,7 @@ impl Steps<'_> {
         });
     }
 
-    pub(super) fn of_tasks(&mut self) {
+    pub(super) fn task_steps(&mut self) {
         let (world, state, host) = (self.world, self.state, self.host);
         let own = &state.hosts[host];
         for lane in [Lane::Request, Lane::Comparison]
@@ -137,7 +137,7 @@ impl Steps<'_> {
                 (None, _) if must_wait || own.disk.write.is_some() => {}
                 (None, Lane::Request) => self.begin_requests(),
                 (None, Lane::Comparison) => self.begin_comparisons(),
-                (Some(task), _) if !writes => self.go_on(lane, task),
+                (Some(task), _) if !writes => self.advance_task(lane, task),
                 (Some(_), _) => {}
             }
         }
@@ -169,7 +169,7 @@ impl Steps<'_> {
                     }
                 });
             }
-            let order = forwards.then_some(Order::Write(Lane::Request, value, true));
+            let order = forwards.then_some(Command::Write(Lane::Request, value, true));
             state.begin(host, Lane::Request, (Work::Write, value), order);
             state.write_own(host, Lane::Request, value);
         };
@@ -182,13 +182,13 @@ impl Steps<'_> {
                     host,
                     Lane::Request,
                     (Work::Fetch(None), found),
-                    Some(Order::Fetch(Lane::Request)),
+                    Some(Command::Fetch(Lane::Request)),
                 ),
                 false => state.begin(
                     host,
                     Lane::Request,
                     (Work::Read, found),
-                    forwards.then_some(Order::Confirm),
+                    forwards.then_some(Command::Confirm),
                 ),
             }
         });
@@ -197,7 +197,7 @@ impl Steps<'_> {
     fn begin_comparisons(&mut self) {
         let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
         let stage = own.session.as_ref().map(|session| session.stage);
-        let scrubs = stage == Some(Stage::Paired) && world.mishap != Mishap::None;
+        let scrubs = stage == Some(Stage::Paired) && world.fault != Fault::None;
         if stage != Some(Stage::Resyncing) && !scrubs {
             return;
         }
@@ -206,19 +206,19 @@ impl Steps<'_> {
                 host,
                 Lane::Comparison,
                 (Work::Fetch(None), found),
-                Some(Order::Fetch(Lane::Comparison)),
+                Some(Command::Fetch(Lane::Comparison)),
             );
         };
         self.add("compares the block", |state| begin(state, own.disk.cached));
-        if world.mishap == Mishap::Misread && !self.state.has_had_mishap {
+        if world.fault == Fault::Misread && !self.state.has_had_fault {
             self.add("compares the block, and misreads it", |state| {
-                state.has_had_mishap = true;
+                state.has_had_fault = true;
                 begin(state, Value::Damaged);
             });
         }
     }
 
-    fn go_on(&mut self, lane: Lane, task: Task) {
+    fn advance_task(&mut self, lane: Lane, task: Task) {
         let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
         let access = if task.work == Work::Write {
             Access::Write
@@ -227,7 +227,7 @@ impl Steps<'_> {
         };
         match task.work {
             Work::Fetch(Some(theirs)) if own.disk.write.is_none() => {
-                self.add("has its peer's block", |state| {
+                self.add("receives its peer's block", |state| {
                     state.repair(world, host, lane, task, theirs)
                 });
             }
@@ -249,12 +249,12 @@ impl Steps<'_> {
                     .rules
                     .may_complete(access, task.confirmation, own.is_alone()) =>
             {
-                self.add_checked("answers the request", |state| {
+                self.add_checked("acknowledges the request", |state| {
                     if task.confirmation == Confirmation::Awaited {
                         // Without C3 the peer's answer would come for a task that has ended.
                         state.leave_session(host);
                     }
-                    state.answer_request(host, task)
+                    state.acknowledge(host, task)
                 });
             }
             _ => {}

@@ -2,7 +2,7 @@
 
 use ostrakon_mirror::rules::{Rule, Rules};
 
-use super::{Copies, Mishap, Violation, Witness};
+use super::{Copies, Fault, Violation, Witness};
 use crate::store::Operator;
 use crate::store::resync::{self, Resync};
 use crate::store::worlds::{Case, World};
@@ -14,7 +14,7 @@ const HEADS: Copies = Copies {
     epochs: 2,
     slots: 2,
     witness: Witness::Shared,
-    mishap: Mishap::None,
+    fault: Fault::None,
     has_requests: false,
     has_caches: false,
     claims_land_in_time: true,
@@ -48,34 +48,34 @@ impl Copies {
         Self { witness, ..self }
     }
 
-    const fn mishap(self, mishap: Mishap) -> Self {
-        Self { mishap, ..self }
+    const fn fault(self, fault: Fault) -> Self {
+        Self { fault, ..self }
     }
 }
 
 /// Two blocks, so that a resync can be half done.
-const fn resyncs(mishap: resync::Mishap) -> Resync {
+const fn resyncs(fault: resync::Fault) -> Resync {
     Resync {
         rules: Rules::ALL,
         blocks: 2,
         writes: 2,
         sync_points: 2,
         resyncs: 2,
-        mishap,
+        fault,
     }
 }
 
-/// A world without a rule that it needs, and what happens there.
+/// A world that needs this rule, and the violation expected without it.
 fn without(rule: Rule) -> (World, Violation) {
     use Violation::{
-        FalseDamage, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, Stale, TwoAlone,
+        FalseCorruption, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, SplitBrain, Stale,
     };
-    use resync::Mishap::{Fork, LostWrite, OldRelease, Restore};
+    use resync::Fault::{Fork, LostWrite, OldRelease, Restore};
     let rules: Rules = Rules::ALL.without(rule);
-    let of_resync = |mishap: resync::Mishap| {
+    let of_resync = |fault: resync::Fault| {
         World::Resync(Resync {
             rules,
-            ..resyncs(mishap)
+            ..resyncs(fault)
         })
     };
     let (world, violation) = match rule {
@@ -83,11 +83,11 @@ fn without(rule: Rule) -> (World, Violation) {
         | Rule::BothBitmaps
         | Rule::FlushSyncPoint
         | Rule::KeepOpenWrites
-        | Rule::KeepUncompared => return (of_resync(resync::Mishap::None), ReplicasDiffer),
+        | Rule::KeepUncompared => return (of_resync(resync::Fault::None), ReplicasDiffer),
         Rule::SharedPoint => return (of_resync(Restore), ReplicasDiffer),
         Rule::NamedBitmap => return (of_resync(OldRelease), ReplicasDiffer),
         Rule::SaveFirst | Rule::SaveOnce | Rule::KeepUndo => {
-            return (of_resync(resync::Mishap::None), NotPromotable);
+            return (of_resync(resync::Fault::None), NotPromotable);
         }
         Rule::NewerWins | Rule::OnlyAcknowledged => return (of_resync(LostWrite), Lost),
         Rule::SameHistory | Rule::OwnHistory => return (of_resync(Fork), Lost),
@@ -96,20 +96,20 @@ fn without(rule: Rule) -> (World, Violation) {
         }
         Rule::HaltOnSplit => (HEADS.witness(Witness::Restored), LeadsAfterSplit),
         Rule::OneRole | Rule::ForgetClaim | Rule::BehindNeverLeads | Rule::ReadAfter | Rule::OwnSlot => {
-            (HEADS, TwoAlone)
+            (HEADS, SplitBrain)
         }
-        Rule::ConsentDurable | Rule::LeaderFirst => (HEADS, TwoAlone),
+        Rule::ConsentDurable | Rule::LeaderFirst => (HEADS, SplitBrain),
         Rule::Consent | Rule::OneConsent | Rule::BehindFirst => (HEADS, NoProgress),
-        Rule::ReadBefore | Rule::OrHigher | Rule::SamePair | Rule::RandomPair => (THIRD_HOST, TwoAlone),
-        Rule::NamedWitness => (HEADS.witness(Witness::Replaced).epochs(1), TwoAlone),
-        Rule::ProveWitness => (HEADS.witness(Witness::Cloned), TwoAlone),
-        Rule::HeedRank => (HEADS.mishap(Mishap::Restore), TwoAlone),
+        Rule::ReadBefore | Rule::OrHigher | Rule::SamePair | Rule::RandomPair => (THIRD_HOST, SplitBrain),
+        Rule::NamedWitness => (HEADS.witness(Witness::Replaced).epochs(1), SplitBrain),
+        Rule::ProveWitness => (HEADS.witness(Witness::Cloned), SplitBrain),
+        Rule::HeedRank => (HEADS.fault(Fault::Restore), SplitBrain),
         Rule::OwnWritesEnd | Rule::FlushFirst | Rule::PeerDurable | Rule::FlushResync => (CACHES, Lost),
         Rule::WaitForPeer | Rule::AloneRefuses | Rule::ForwardInResync | Rule::RangeLock => (REQUESTS, Lost),
         Rule::AlwaysResync => (REQUESTS.epochs(2), Lost),
         Rule::ConfirmReads => (REQUESTS, Stale),
-        Rule::HealReads | Rule::KeepIntact => (REQUESTS.mishap(Mishap::Damage), FalseDamage),
-        Rule::ReadAgain => (REQUESTS.mishap(Mishap::Misread), Lost),
+        Rule::HealReads | Rule::KeepIntact => (REQUESTS.fault(Fault::Damage), FalseCorruption),
+        Rule::ReadAgain => (REQUESTS.fault(Fault::Misread), Lost),
     };
     let checks_progress: bool = violation == NoProgress;
     (
@@ -123,7 +123,7 @@ fn without(rule: Rule) -> (World, Violation) {
 }
 
 /// Worlds that break an assumption. In each, both replicas go standalone.
-const BEYOND: &[(&str, Copies)] = &[
+const BROKEN_ASSUMPTIONS: &[(&str, Copies)] = &[
     ("the witness forgets a claim", HEADS.witness(Witness::Forgetful)),
     (
         "a claim lands after the ring has wrapped",
@@ -135,7 +135,7 @@ const BEYOND: &[(&str, Copies)] = &[
     ),
 ];
 
-/// The small ones take a moment.
+/// Safe worlds. The small ones are quick to explore.
 const SAFE: &[(&str, Copies)] = &[
     ("small, copies: a third host", THIRD_HOST),
     ("small, copies: two hosts", HEADS),
@@ -144,28 +144,28 @@ const SAFE: &[(&str, Copies)] = &[
         HEADS.witness(Witness::Replaced).epochs(1),
     ),
     ("small, copies: a cloned witness", HEADS.witness(Witness::Cloned)),
-    ("small, copies: an old copy", HEADS.mishap(Mishap::Restore)),
+    ("small, copies: an old copy", HEADS.fault(Fault::Restore)),
     ("small, copies: split brain", HEADS.witness(Witness::Restored)),
     ("small, copies: caches", CACHES),
-    ("small, copies: damage", REQUESTS.mishap(Mishap::Damage)),
-    ("small, copies: a misread", REQUESTS.mishap(Mishap::Misread)),
+    ("small, copies: damage", REQUESTS.fault(Fault::Damage)),
+    ("small, copies: a misread", REQUESTS.fault(Fault::Misread)),
     ("copies: the ring wraps", HEADS.epochs(3)),
     (
         "copies: a new witness, two pairings",
         HEADS.witness(Witness::Replaced),
     ),
-    ("copies: caches and damage", CACHES.mishap(Mishap::Damage)),
+    ("copies: caches and damage", CACHES.fault(Fault::Damage)),
 ];
 
-const SAFE_RESYNCS: [(&str, resync::Mishap); 5] = [
-    ("crashes", resync::Mishap::None),
-    ("a lost write", resync::Mishap::LostWrite),
-    ("a restored replica", resync::Mishap::Restore),
-    ("another history", resync::Mishap::Fork),
-    ("an older release", resync::Mishap::OldRelease),
+const SAFE_RESYNCS: [(&str, resync::Fault); 5] = [
+    ("crashes", resync::Fault::None),
+    ("a lost write", resync::Fault::LostWrite),
+    ("a restored replica", resync::Fault::Restore),
+    ("another history", resync::Fault::Fork),
+    ("an older release", resync::Fault::OldRelease),
 ];
 
-/// Each rule left out, each assumption broken, and the safe worlds.
+/// Each rule disabled, each assumption broken, and the safe worlds.
 pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
     let case = |name: String, world: Copies, expected: Option<Violation>| Case {
         name,
@@ -180,22 +180,22 @@ pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
             expected: Some(violation),
         }
     });
-    let beyond = (BEYOND.iter()).map(move |&(name, world)| {
+    let beyond = (BROKEN_ASSUMPTIONS.iter()).map(move |&(name, world)| {
         case(
             format!("beyond, copies: {name}"),
             world,
-            Some(Violation::TwoAlone),
+            Some(Violation::SplitBrain),
         )
     });
     let safe = SAFE
         .iter()
         .map(move |&(name, world)| case(format!("safe: {name}"), world, None));
-    let resyncs = SAFE_RESYNCS.into_iter().flat_map(|(name, mishap)| {
+    let resyncs = SAFE_RESYNCS.into_iter().flat_map(|(name, fault)| {
         [("small, ", 1), ("", 2)].map(|(size, blocks)| Case {
             name: format!("safe: {size}copies: resyncs and {name}"),
             world: World::Resync(Resync {
                 blocks,
-                ..resyncs(mishap)
+                ..resyncs(fault)
             }),
             expected: None,
         })

@@ -14,9 +14,9 @@ use self::state::{Phase, State};
 use super::Violation;
 use super::search::{Model, Successors};
 
-/// What happens once, besides crashes and broken links.
+/// A fault that occurs once, in addition to crashes and link failures.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Mishap {
+pub(super) enum Fault {
     None,
     /// The disk of either in-sync replica acknowledges a write, and drops it.
     LostWrite,
@@ -36,10 +36,10 @@ pub struct Resync {
     pub(super) writes: u8,
     pub(super) sync_points: u8,
     pub(super) resyncs: u8,
-    pub(super) mishap: Mishap,
+    pub(super) fault: Fault,
 }
 
-/// Who does what, and to which block.
+/// A host, its action, and the affected block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step(usize, &'static str, Option<usize>);
 
@@ -67,7 +67,7 @@ impl Resync {
             }
             if rules.may_write(own.has_marked(write), write.is_saved) {
                 add(step("writes"), &|state| state.complete_write(self, host, false));
-                if self.mishap == Mishap::LostWrite && !state.has_had_mishap && state.phase == Phase::InSync {
+                if self.fault == Fault::LostWrite && !state.has_had_fault && state.phase == Phase::InSync {
                     add(step("loses its write of"), &|state| {
                         state.complete_write(self, host, true)
                     });
@@ -126,11 +126,10 @@ impl Resync {
             Phase::Resyncing if is_idle && state.uncompared == 0 => add(step("pairs", None), &State::pair),
             Phase::Standalone if state.resyncs < self.resyncs => {
                 add(step("invites its peer", None), &|state| state.invite(self));
-                if is_idle
-                    && !state.has_had_mishap
-                    && !matches!(self.mishap, Mishap::None | Mishap::LostWrite)
-                {
-                    add(step("meets the mishap", None), &|state| state.suffer(self));
+                if is_idle && !state.has_had_fault && !matches!(self.fault, Fault::None | Fault::LostWrite) {
+                    add(step("has the injected fault", None), &|state| {
+                        state.inject_fault(self)
+                    });
                 }
             }
             _ => {}

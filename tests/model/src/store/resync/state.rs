@@ -2,7 +2,7 @@
 
 use ostrakon_mirror::rules::{Condition, Lineage, Newer, Repair, Rule, Rules};
 
-use super::{Mishap, Resync, Violation};
+use super::{Fault, Resync, Violation};
 
 const BLOCKS_MAX: usize = 2;
 
@@ -64,7 +64,7 @@ pub(in crate::store) struct State {
     pub(super) writes: u8,
     pub(super) sync_points: u8,
     pub(super) resyncs: u8,
-    pub(super) has_had_mishap: bool,
+    pub(super) has_had_fault: bool,
     /// For the checks: the blocks that the leader's store expects, its last writes, and a dropped one
     /// with its host.
     expected: Blocks,
@@ -151,14 +151,14 @@ impl State {
         };
         let (own, block) = (&mut self.replicas[host], usize::from(write.block));
         if is_lost {
-            (self.lost, self.has_had_mishap) = (Some((host as u8, write)), true);
+            (self.lost, self.has_had_fault) = (Some((host as u8, write)), true);
         } else {
             own.cached[block] = write.version;
             self.lost
                 .take_if(|(at, lost)| (usize::from(*at), lost.block) == (host, write.block));
         }
         // In the other worlds, no write is flushed by the store, and so none counts as acknowledged.
-        if matches!(world.mishap, Mishap::LostWrite | Mishap::Fork) {
+        if matches!(world.fault, Fault::LostWrite | Fault::Fork) {
             own.durable = own.cached;
             if self.phase == Phase::InSync && self.replicas[1 - host].write.is_none() {
                 self.acknowledged = self.acknowledged.max(write.version);
@@ -298,12 +298,12 @@ impl State {
         self.phase = Phase::InSync;
     }
 
-    pub(super) fn suffer(&mut self, world: &Resync) {
-        self.has_had_mishap = true;
+    pub(super) fn inject_fault(&mut self, world: &Resync) {
+        self.has_had_fault = true;
         let own: &mut Replica = &mut self.replicas[self.leader()];
-        match world.mishap {
-            Mishap::Restore => *self.standby() = Replica::first(),
-            Mishap::Fork => {
+        match world.fault {
+            Fault::Restore => *self.standby() = Replica::first(),
+            Fault::Fork => {
                 let blocks: Blocks = [FOREIGN, if world.blocks > 1 { FOREIGN_IN_BLANK } else { 0 }];
                 *self.standby() = Replica {
                     cached: blocks,
@@ -311,14 +311,14 @@ impl State {
                     ..Replica::default()
                 }
             }
-            Mishap::OldRelease => {
+            Fault::OldRelease => {
                 (own.cached[0], own.durable[0], self.expected[0]) =
                     (Version::MAX, Version::MAX, Version::MAX);
                 if !world.rules.trusts_bitmap(false) {
                     (own.points, own.marks, own.recent) = Default::default();
                 }
             }
-            Mishap::None | Mishap::LostWrite => {}
+            Fault::None | Fault::LostWrite => {}
         }
     }
 
@@ -340,13 +340,13 @@ impl State {
                 .map(|(_, lost)| lost)
                 .filter(|lost| usize::from(lost.block) == block);
             // The store overwrites only a block that it no longer needs.
-            let is_excused: bool = lost.is_some_and(|lost| {
+            let is_tolerated: bool = lost.is_some_and(|lost| {
                 theirs.cached[block] == lost.version || self.submitted[block] > lost.version
             });
             if is_idle
                 && self.phase != Phase::Undecided
                 && ours.cached[block] != self.expected[block]
-                && !is_excused
+                && !is_tolerated
             {
                 return Err(Violation::Lost);
             }

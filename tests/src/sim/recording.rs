@@ -1,4 +1,4 @@
-//! Records faults, votes and changes of the superblock for a drawing. Mounts do not report these. Nothing is
+//! Records faults, votes and changes of the superblock for a drawing. Nodes do not report these. Nothing is
 //! recorded if no drawing is wanted.
 
 use ostrakon_core::format::ids::{Ballot, BlockNo, Rid, Term};
@@ -11,7 +11,7 @@ use super::world::World;
 
 /// A recorded event.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Shot {
+pub enum RecordedEvent {
     /// A process starts.
     Starts(ProcId),
     /// A process dies. `true` if its machine has lost power, so that its connections go silent.
@@ -45,33 +45,33 @@ pub enum Shot {
     /// The newest state of the superblock has changed.
     Super(Box<SuperBlock>),
     /// Faults stop.
-    Calm,
+    FaultsStop,
 }
 
 /// All recorded events.
 #[derive(Clone, Debug, Default)]
-pub struct Film {
+pub struct Recording {
     /// In order.
-    pub shots: Vec<(Time, Shot)>,
+    pub recorded_events: Vec<(Time, RecordedEvent)>,
     last_votes: std::collections::BTreeMap<ProcId, (Term, Rid)>,
 }
 
 impl World {
     /// Starts recording.
     pub fn record(&mut self) {
-        self.film.get_or_insert_default();
+        self.recording.get_or_insert_default();
     }
 
     /// Records an event, if a drawing is wanted.
-    pub(crate) fn shoot(&mut self, shot: impl FnOnce() -> Shot) {
-        if let Some(film) = &mut self.film {
-            film.shots.push((self.now, shot()));
+    pub(crate) fn record_event(&mut self, recorded_event: impl FnOnce() -> RecordedEvent) {
+        if let Some(recording) = &mut self.recording {
+            recording.recorded_events.push((self.now, recorded_event()));
         }
     }
 
     /// Records a vote that a process is about to write, unless it is the same as its last one.
-    pub(crate) fn shoot_vote(&mut self, voter: ProcId, first: u64, bytes: &[u8]) {
-        if self.film.is_none() {
+    pub(crate) fn record_vote(&mut self, voter: ProcId, first: u64, bytes: &[u8]) {
+        if self.recording.is_none() {
             return;
         }
         let block = RegionBlock::decode(bytes, BlockNo(first), self.volume, checksum);
@@ -81,13 +81,13 @@ impl World {
         let Some(rid) = head.vote_for.filter(|_| head.kind == VoteKind::Vote) else {
             return;
         };
-        let (Some(&candidate), Some(film)) = (self.by_rid.get(&rid), &mut self.film) else {
+        let (Some(&candidate), Some(recording)) = (self.by_rid.get(&rid), &mut self.recording) else {
             return;
         };
         let vote = (head.term, rid);
-        if film.last_votes.insert(voter, vote) != Some(vote) {
+        if recording.last_votes.insert(voter, vote) != Some(vote) {
             let term = head.term;
-            self.shoot(|| Shot::Votes {
+            self.record_event(|| RecordedEvent::Votes {
                 voter,
                 term,
                 candidate,
@@ -96,23 +96,27 @@ impl World {
     }
 
     /// Records the newest state of the superblock.
-    pub(crate) fn shoot_super(&mut self) {
+    pub(crate) fn record_superblock(&mut self) {
         let Some(state) = self.check.super_block().copied() else {
             return;
         };
-        let known = self.film.as_ref().is_none_or(|film| {
-            let last = film.shots.iter().rev().find_map(|(_, shot)| match shot {
-                Shot::Super(state) => Some(state.seq),
-                _ => None,
-            });
+        let known = self.recording.as_ref().is_none_or(|recording| {
+            let last = recording
+                .recorded_events
+                .iter()
+                .rev()
+                .find_map(|(_, recorded_event)| match recorded_event {
+                    RecordedEvent::Super(state) => Some(state.seq),
+                    _ => None,
+                });
             last >= Some(state.seq)
         });
         if !known {
-            self.shoot(|| Shot::Super(Box::new(state)));
+            self.record_event(|| RecordedEvent::Super(Box::new(state)));
         }
     }
 
-    /// Name of the mount with this ballot.
+    /// Name of the node with this ballot.
     pub(crate) fn name_of(&self, ballot: Ballot) -> &str {
         let proc = self.by_rid.get(&ballot.rid);
         proc.map_or("?", |&proc| &self.procs[proc].name)

@@ -7,7 +7,7 @@ use super::clock::Time;
 
 /// Statistics of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Course {
+pub struct RunStats {
     /// The block that wore out.
     pub worn_out: Option<(Kind, BlockNo)>,
     /// Leaders that began to serve before the faults stopped.
@@ -15,28 +15,28 @@ pub struct Course {
     /// Leaders that began to serve after that, and had been evicted before. Each stops at once, and mounts
     /// again.
     pub served_evicted: u64,
-    /// Leaders that began to serve from then until the world became calm.
+    /// Leaders that began to serve from then until the world became stable.
     pub served_after: u64,
     /// Fences of healthy hosts in this time.
-    pub shot_after: u64,
-    /// More votes are needed than there are voters. So there can be no server, and the run ends
+    pub healthy_fenced_after: u64,
+    /// More votes are needed than there are voters. So there can be no leader, and the run ends
     /// with the faults.
     pub no_quorum_possible: bool,
     /// When faults stop, too few voters want to stay, and no host is free for another one. The
     /// others are leaving, and are replaced after that.
     pub voters_leave: bool,
-    /// Faults stopped for a core quorum first.
-    pub core_first: bool,
+    /// Faults stopped for one quorum first.
+    pub quorum_first: bool,
     /// Voters that stayed cut off from the network until faults stopped for all.
     pub cut_off: u64,
-    /// Time from the stop of its faults until the core had a server.
-    pub core_to_server: Option<Time>,
-    /// Time from the same moment until all of the core was connected to it.
-    pub core_to_connect: Option<Time>,
+    /// Time from the stop of its faults until the recovered quorum had a leader.
+    pub quorum_to_leader: Option<Time>,
+    /// Time from the same moment until all of the recovered quorum was connected to it.
+    pub quorum_to_connect: Option<Time>,
     /// When faults stopped for all.
-    pub calm_at: Time,
-    /// Time from then until there was a server.
-    pub to_server: Option<Time>,
+    pub healed_at: Time,
+    /// Time from then until there was a leader.
+    pub to_leader: Option<Time>,
     /// Time from then until everybody was connected to it.
     pub to_connect: Option<Time>,
 }
@@ -63,7 +63,7 @@ impl Longest {
 
 /// Aggregated statistics of many runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Courses {
+pub struct SearchStats {
     /// Runs in which at least two leaders served before the faults stopped.
     pub contested: u64,
     /// Runs in which nobody served before the faults stopped.
@@ -72,27 +72,27 @@ pub struct Courses {
     pub no_quorum_possible: u64,
     /// Runs in which too few voters wanted to stay when the faults stopped.
     pub voters_leave: u64,
-    /// Runs in which faults stopped for a core quorum first.
-    pub core_first: u64,
-    /// The longest time from the end of the faults to a server.
-    pub to_server: Longest,
+    /// Runs in which faults stopped for one quorum first.
+    pub quorum_first: u64,
+    /// The longest time from the end of the faults to a leader.
+    pub to_leader: Longest,
     /// The longest time from the end of the faults until everybody was connected to it.
     pub to_connect: Longest,
 }
 
-impl Courses {
+impl SearchStats {
     /// Adds the statistics of another run.
-    pub fn add(&mut self, seed: u64, course: &Course) {
-        self.contested += u64::from(course.served_in_chaos > 1);
-        self.unserved += u64::from(course.served_in_chaos == 0);
-        self.no_quorum_possible += u64::from(course.no_quorum_possible);
-        self.voters_leave += u64::from(course.voters_leave);
-        self.core_first += u64::from(course.core_first);
+    pub fn add(&mut self, seed: u64, stats: &RunStats) {
+        self.contested += u64::from(stats.served_in_chaos > 1);
+        self.unserved += u64::from(stats.served_in_chaos == 0);
+        self.no_quorum_possible += u64::from(stats.no_quorum_possible);
+        self.voters_leave += u64::from(stats.voters_leave);
+        self.quorum_first += u64::from(stats.quorum_first);
         for (server, all) in [
-            (course.core_to_server, course.core_to_connect),
-            (course.to_server, course.to_connect),
+            (stats.quorum_to_leader, stats.quorum_to_connect),
+            (stats.to_leader, stats.to_connect),
         ] {
-            self.to_server.see(seed, server);
+            self.to_leader.see(seed, server);
             self.to_connect.see(seed, all);
         }
     }

@@ -20,12 +20,12 @@ const QUIET_MS: u32 = 1;
 
 /// Converts values of one state. The state says which rid has which ballot.
 #[derive(Clone, Copy)]
-pub struct Real<'a> {
+pub struct Converter<'a> {
     config: &'a Config,
     rids: &'a [u8],
 }
 
-impl<'a> Real<'a> {
+impl<'a> Converter<'a> {
     /// A converter for this state.
     pub const fn new(config: &'a Config, state: &'a State) -> Self {
         Self {
@@ -309,7 +309,7 @@ impl<'a> Real<'a> {
     /// The state of an atomic superblock, which has only one copy.
     pub fn atomic_view(&self, copy: Super) -> SuperView {
         SuperView {
-            state: self.state_of(copy).expect("an atomic super block is valid"),
+            state: self.state_of(copy).expect("an atomic superblock is valid"),
             copies: Copies::Equal,
         }
     }

@@ -1,4 +1,4 @@
-//! Regression scenarios for each safety or liveness flaw (hole) of the 2019 version.
+//! Regression scenarios for each safety or liveness flaw of the 2019 version.
 //!
 //! The simulator checks its invariants after every step. Two leaders, a forgotten leader, a superblock
 //! rollback or a lost record fail any scenario.
@@ -8,13 +8,13 @@ use ostrakon_tests::sim::options::{FenceKind, Span};
 use ostrakon_tests::sim::{World, voters};
 
 fn elections(world: &World) -> usize {
-    world.told_by_anybody(|event| matches!(event, Event::Elected(_)))
+    world.count_all_events(|event| matches!(event, Event::Elected(_)))
 }
 
 #[test]
 fn four_voters_with_quorum_two_never_have_two_leaders() {
-    voters(4).quorum(2).play(|world| {
-        world.expect_server();
+    voters(4).quorum(2).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
         // Each half can elect a leader alone. They only share the disk.
         for (a, b) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
@@ -28,7 +28,7 @@ fn four_voters_with_quorum_two_never_have_two_leaders() {
 
 #[test]
 fn restarting_voter_does_not_vote_twice() {
-    voters(3).quorum(2).nobody_started().play(|world| {
+    voters(3).quorum(2).no_autostart().run(|world| {
         world.restart(0);
         for _ in 0..8 {
             world.restart(1);
@@ -44,9 +44,9 @@ fn restarting_voter_does_not_vote_twice() {
 
 #[test]
 fn simultaneous_candidates_cause_no_double_vote() {
-    voters(9).quorum(5).disk_latency(2_000, 40_000).play(|world| {
+    voters(9).quorum(5).disk_latency(2_000, 40_000).run(|world| {
         for _ in 0..3 {
-            let server = world.expect_server();
+            let server = world.expect_leader();
             // All voters notice the loss at the same time, and none has an advantage.
             world.power_off(server);
             world.run_for(3_000);
@@ -58,16 +58,16 @@ fn simultaneous_candidates_cause_no_double_vote() {
 
 #[test]
 fn successor_does_not_overlook_stalled_leader() {
-    voters(3).quorum(2).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.pause(first);
-        let second = world.expect_another_server_than(first);
+        let second = world.expect_leader_other_than(first);
         world.pause(second);
         // Two leaders are frozen now, and one of them was fenced. The third must handle what both
         // left behind.
         world.restart(first);
-        world.expect_another_server_than(second);
+        world.expect_leader_other_than(second);
         world.resume(second);
         world.run_for(5_000);
     });
@@ -76,36 +76,36 @@ fn successor_does_not_overlook_stalled_leader() {
 #[test]
 fn thawed_leader_cannot_overwrite_superblock() {
     for kind in [FenceKind::KillProcess, FenceKind::CutDisk] {
-        voters(3).quorum(2).clients(1).fence(kind).play(|world| {
-            let old = world.expect_server();
+        voters(3).quorum(2).clients(1).fence(kind).run(|world| {
+            let old = world.expect_leader();
             world.expect_connected_all();
             // The old leader decides on a write to the superblock or the client table, and freezes before it
             // issues the write.
             world.freeze_in_write(old);
             let leaving = world.options.voters;
             world.unmount(leaving);
-            let new = world.expect_another_server_than(old);
+            let new = world.expect_leader_other_than(old);
             let before = world.check.server;
             world.resume(old);
             world.run_for(5_000);
-            assert_eq!(world.check.server, before, "the super block still names {new}");
+            assert_eq!(world.check.server, before, "the superblock still names {new}");
         });
     }
 }
 
 #[test]
 fn stopping_server_preserves_successor_address() {
-    voters(3).quorum(2).play(|world| {
-        let old = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let old = world.expect_leader();
         world.expect_connected_all();
         world.unmount(old);
         world.expect_left(old);
-        let new = world.expect_another_server_than(old);
+        let new = world.expect_leader_other_than(old);
         world.run_for(3_000);
         let state = *world
             .check
             .super_block()
-            .expect("a copy of the super block is valid");
+            .expect("a copy of the superblock is valid");
         assert_eq!(state.server_addr, Some(world.hosts[new].addr));
     });
 }
@@ -116,7 +116,7 @@ fn unreachable_leader_is_replaced() {
         .quorum(2)
         .clients(1)
         .with(|options| options.unreachable = Some(0))
-        .play(|world| {
+        .run(|world| {
             world.expect("a server that can be reached", |world| {
                 world.server().is_some_and(|server| server != 0)
             });
@@ -139,22 +139,22 @@ fn unreachable_leader_yields_again_after_successor_fails() {
         .quorum(1)
         .clients(1)
         .lease(2_000)
-        .nobody_started()
+        .no_autostart()
         .with(|options| options.unreachable = Some(0))
-        .play(|world| {
+        .run(|world| {
             world.restart(0);
             world.expect("a server that nobody reaches", |world| world.server() == Some(0));
             let first = world.serves(0).expect("it serves");
             world.restart(1);
             world.restart(2);
             world.expect("the other is elected", |world| {
-                world.told(1, |event| matches!(event, Event::Elected(_))) > 0
+                world.count_events(1, |event| matches!(event, Event::Elected(_))) > 0
             });
             world.lose_disk(1, true);
             world.expect("it serves again", move |world| {
                 world.serves(0).is_some_and(|ballot| ballot > first)
             });
-            world.find_disk(1);
+            world.restore_disk(1);
             world.expect_within(180_000, "a server that can be reached", |world| {
                 world.server() == Some(1) && world.is_connected(2)
             });
@@ -167,16 +167,16 @@ fn slow_fence_does_not_depose_new_leader() {
         options.fence.delay = Span(8_000_000, 9_000_000);
         options.fence_time_max_ms = 20_000;
     };
-    voters(3).quorum(2).with(slow).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).with(slow).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         let (elected, fences) = (elections(world), world.check.counts.fences);
         world.crash(first);
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
         assert_eq!(
             elections(world),
             elected + 1,
-            "the one who fenced was left in peace"
+            "the fencing host was not disturbed"
         );
         assert_eq!(world.check.counts.fences, fences + 1, "one fence was enough");
     });
@@ -184,8 +184,8 @@ fn slow_fence_does_not_depose_new_leader() {
 
 #[test]
 fn elections_complete_on_a_slow_disk() {
-    voters(3).quorum(2).disk_latency(38_000, 42_000).play(|world| {
-        world.expect_server();
+    voters(3).quorum(2).disk_latency(38_000, 42_000).run(|world| {
+        world.expect_leader();
         world.expect_connected_all();
     });
     let slower = |options: &mut ostrakon_tests::sim::Options| options.write_time_max_ms = 4_000;
@@ -194,8 +194,8 @@ fn elections_complete_on_a_slow_disk() {
         .disk_latency(250_000, 400_000)
         .with(slower)
         .seeds(4)
-        .play(|world| {
-            world.expect_server();
+        .run(|world| {
+            world.expect_leader();
         });
 }
 
@@ -203,23 +203,23 @@ fn elections_complete_on_a_slow_disk() {
 fn newer_term_wins_regardless_of_write_numbers() {
     // Restarted voters count their writes from the beginning. The region still has old blocks with
     // higher numbers.
-    voters(3).quorum(2).play(|world| {
+    voters(3).quorum(2).run(|world| {
         for _ in 0..4 {
-            let server = world.expect_server();
+            let server = world.expect_leader();
             world.expect_connected_all();
             let ballot = world.serves(server).expect("it serves");
             world.power_off(server);
             world.run_for(200);
             world.restart(server);
-            world.expect_newer_server_than(ballot);
+            world.expect_leader_newer_than(ballot);
         }
     });
 }
 
 #[test]
 fn terms_continue_from_superblock_after_region_loss() {
-    voters(2).quorum(1).play(|world| {
-        let first = world.expect_server();
+    voters(2).quorum(1).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         let before = world.check.server.expect("somebody serves");
         let second = 1 - first;
@@ -229,7 +229,7 @@ fn terms_continue_from_superblock_after_region_loss() {
         world.expect_left(first);
         world.erase_region();
         world.restart(0);
-        world.expect_server();
+        world.expect_leader();
         let after = world.check.server.expect("somebody serves");
         assert!(after.term > before.term, "{after} comes after {before}");
     });
@@ -237,9 +237,9 @@ fn terms_continue_from_superblock_after_region_loss() {
 
 #[test]
 fn first_serving_leader_silences_all_dead_candidates() {
-    let seals = |world: &World| world.told_by_anybody(|event| matches!(event, Event::Sealed(_)));
+    let seals = |world: &World| world.count_all_events(|event| matches!(event, Event::Sealed(_)));
     let leftover = |world: &World| world.check.region.iter().map(|block| block.carries.len()).max();
-    voters(2).quorum(1).seeds(3).play(|world| {
+    voters(2).quorum(1).seeds(3).run(|world| {
         for _ in 0..24 {
             let before = seals(world);
             world.expect("one more that seals", |world| seals(world) > before);
@@ -266,9 +266,9 @@ fn first_serving_leader_silences_all_dead_candidates() {
 
 #[test]
 fn dead_leaders_do_not_permanently_fill_log() {
-    voters(2).quorum(1).seeds(3).play(|world| {
+    voters(2).quorum(1).seeds(3).run(|world| {
         for _ in 0..60 {
-            let server = world.expect_server();
+            let server = world.expect_leader();
             world.crash(server);
             world.restart(server);
         }
@@ -281,11 +281,11 @@ fn cluster_survives_torn_writes() {
     voters(3)
         .quorum(2)
         .with(|options| options.disk.split_ppm = 900_000)
-        .play(|world| {
+        .run(|world| {
             for _ in 0..3 {
-                let server = world.expect_server();
+                let server = world.expect_leader();
                 world.expect_connected_all();
-                // The server writes because another mount arrives. It dies during that write, and
+                // The leader writes because another node arrives. It dies during that write, and
                 // the write tears.
                 let other = world.other_voters(server)[0];
                 world.crash(other);
@@ -301,12 +301,12 @@ fn cluster_survives_torn_writes() {
 
 #[test]
 fn cluster_repairs_corrupt_superblock_copy() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
-        world.rot_super(false);
+        world.corrupt_superblock(false);
         world.crash(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
         world.restart(server);
         world.expect_connected_all();
         let [first, second] = world.check.supers;
@@ -316,13 +316,13 @@ fn cluster_repairs_corrupt_superblock_copy() {
 
 #[test]
 fn killed_client_does_not_block_unmount() {
-    voters(3).quorum(2).clients(2).play(|world| {
+    voters(3).quorum(2).clients(2).run(|world| {
         world.expect_connected_all();
         world.crash(3);
         let follower = world.other_voters(world.server().expect("somebody serves"))[0];
         world.power_off(follower);
-        // Until the server notices the loss, it counts that voter among those who could elect the
-        // next server.
+        // Until the leader notices the loss, it counts that voter among those who could elect the
+        // next leader.
         world.run_for(2_000);
         world.unmount_all();
     });
@@ -330,22 +330,22 @@ fn killed_client_does_not_block_unmount() {
 
 #[test]
 fn voters_needed_for_quorum_wait_for_nonvoting_clients() {
-    voters(2).quorum(2).clients(1).play(|world| {
+    voters(2).quorum(2).clients(1).run(|world| {
         world.expect_connected_all();
         world.unmount(0);
         world.unmount(1);
         world.run_for(5_000);
         assert!(world.is_connected(2), "the client still has its server");
         world.unmount(2);
-        world.expect("the end of all mounts", |world| world.living().is_empty());
+        world.expect("the end of all mounts", |world| world.live_hosts().is_empty());
     });
 }
 
 #[test]
 fn leader_crash_during_final_unmount_blocks_no_node() {
-    voters(2).quorum(2).seeds(30).play(|world| {
+    voters(2).quorum(2).seeds(30).run(|world| {
         world.expect_connected_all();
-        let server = world.expect_server();
+        let server = world.expect_leader();
         world.unmount(0);
         world.unmount(1);
         let after = world.now % 4_000;
@@ -356,14 +356,14 @@ fn leader_crash_during_final_unmount_blocks_no_node() {
             world.process_on(1 - server).is_none()
         });
         world.unmount(server);
-        world.expect("the end of all mounts", |world| world.living().is_empty());
+        world.expect("the end of all mounts", |world| world.live_hosts().is_empty());
     });
 }
 
 #[test]
 fn unauthenticated_connections_cause_no_disruption() {
-    voters(3).quorum(2).clients(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let elected = elections(world);
         for _ in 0..20 {
@@ -374,7 +374,7 @@ fn unauthenticated_connections_cause_no_disruption() {
         assert_eq!(world.server(), Some(server), "it still serves");
         assert_eq!(elections(world), elected, "nobody was elected");
         assert_eq!(
-            world.told_by_anybody(|event| matches!(event, Event::Disconnected { .. })),
+            world.count_all_events(|event| matches!(event, Event::Disconnected { .. })),
             0
         );
     });
@@ -382,8 +382,8 @@ fn unauthenticated_connections_cause_no_disruption() {
 
 #[test]
 fn one_failed_connect_does_not_depose_a_healthy_server() {
-    voters(3).quorum(1).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(1).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let other = world.other_voters(server)[0];
         // This voter's network card is broken. It reaches the disk, but no other host.
@@ -402,20 +402,20 @@ fn one_failed_connect_does_not_depose_a_healthy_server() {
 
 #[test]
 fn dead_leader_is_fenced_before_its_successor_serves() {
-    voters(3).quorum(2).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let first = world.expect_leader();
         let dead = world.newest_process_of(first);
         world.expect_connected_all();
         world.power_off(first);
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
         assert!(world.procs[dead].fenced, "the fence has acted");
     });
 }
 
 #[test]
 fn refused_fence_keeps_the_new_leader_from_serving() {
-    voters(3).quorum(2).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.options.fence.refuse_ppm = 1_000_000;
         world.pause(first);
@@ -434,15 +434,15 @@ fn refused_fence_keeps_the_new_leader_from_serving() {
                 }
             )
         };
-        assert!(world.told_by_anybody(refused) > 0, "it says why");
+        assert!(world.count_all_events(refused) > 0, "it says why");
         world.options.fence.refuse_ppm = 0;
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
     });
 }
 
 #[test]
 fn node_racing_unmount_barrier_exits_cleanly() {
-    voters(2).quorum(1).clients(1).seeds(40).play(|world| {
+    voters(2).quorum(1).clients(1).seeds(40).run(|world| {
         world.expect_connected_all();
         world.unmount(2);
         world.expect_left(2);
@@ -456,7 +456,7 @@ fn node_racing_unmount_barrier_exits_cleanly() {
         // If no voter is left to answer, the client ends as never mounted. Otherwise a voter lets
         // it leave.
         world.expect("the voters have left", |world| {
-            world.living().iter().all(|&host| host == 2)
+            world.live_hosts().iter().all(|&host| host == 2)
         });
         if world.process_on(2).is_some() {
             world.restart(0);

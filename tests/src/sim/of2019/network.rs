@@ -33,25 +33,25 @@ enum Client {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Guest {
+struct Peer {
     since: Instant,
     heard: Instant,
     greeted: bool,
 }
 
-/// The network side of a mount, as client and as server.
+/// The network side of a node, as client and as server.
 #[derive(Clone, Debug)]
-pub struct Talk {
+pub struct Network {
     me: Rid,
     client: Client,
     server: Option<Ballot>,
     listening: Option<bool>,
-    guests: BTreeMap<ConnId, Guest>,
+    peers: BTreeMap<ConnId, Peer>,
     next: u32,
-    hurt: bool,
+    aborted: bool,
     requests: VecDeque<NetRequest>,
     output: VecDeque<(ConnId, [u8; MESSAGE_BYTES])>,
-    news: VecDeque<Event>,
+    pending_events: VecDeque<Event>,
 }
 
 fn message(kind: u64, term: u64, rid: u64) -> [u8; MESSAGE_BYTES] {
@@ -62,19 +62,19 @@ fn message(kind: u64, term: u64, rid: u64) -> [u8; MESSAGE_BYTES] {
     bytes
 }
 
-impl Talk {
+impl Network {
     pub(super) const fn new(me: Rid) -> Self {
         Self {
             me,
             client: Client::Off,
             server: None,
             listening: None,
-            guests: BTreeMap::new(),
+            peers: BTreeMap::new(),
             next: 0,
-            hurt: false,
+            aborted: false,
             requests: VecDeque::new(),
             output: VecDeque::new(),
-            news: VecDeque::new(),
+            pending_events: VecDeque::new(),
         }
     }
 
@@ -95,7 +95,7 @@ impl Talk {
     fn lost(&mut self) {
         let was = matches!(self.client, Client::Connected(..));
         if let Client::Connected(server, ..) = self.client {
-            self.news.push_back(Event::Disconnected { server });
+            self.pending_events.push_back(Event::Disconnected { server });
         }
         self.client = Client::Failed(was);
     }
@@ -104,7 +104,7 @@ impl Talk {
         matches!(self.client, Client::Failed(_))
     }
 
-    /// Whether a connection has failed that worked before. The mount then tries the same server
+    /// Whether a connection has failed that worked before. The node then tries the same server
     /// again.
     pub(super) const fn take_failure(&mut self) -> bool {
         let was = matches!(self.client, Client::Failed(true));
@@ -132,25 +132,25 @@ impl Talk {
 
     pub(super) const fn serve(&mut self, ballot: Ballot) {
         self.server = Some(ballot);
-        self.hurt = false;
+        self.aborted = false;
     }
 
     pub(super) fn stop(&mut self) {
         if self.server.take().is_some() {
             self.unlisten();
         }
-        for (id, _) in std::mem::take(&mut self.guests) {
+        for (id, _) in std::mem::take(&mut self.peers) {
             self.requests.push_back(NetRequest::Close(id));
         }
     }
 
     /// Whether a connection without a greeting has stopped the server.
-    pub(super) const fn is_hurt(&self) -> bool {
-        self.hurt
+    pub(super) const fn is_aborted(&self) -> bool {
+        self.aborted
     }
 
-    pub(super) fn tell(&mut self, events: &mut VecDeque<Event>) {
-        events.append(&mut self.news);
+    pub(super) fn drain_events(&mut self, events: &mut VecDeque<Event>) {
+        events.append(&mut self.pending_events);
     }
 
     pub(super) fn poll(&mut self, now: Instant) {
@@ -170,19 +170,19 @@ impl Talk {
             }
             _ => {}
         }
-        let silent = |guest: &Guest| guest.greeted && now.since(guest.heard) >= SILENCE_MAX;
+        let silent = |peer: &Peer| peer.greeted && now.since(peer.heard) >= SILENCE_MAX;
         let gone: Vec<ConnId> = self
-            .guests
+            .peers
             .iter()
             .filter(|(_, g)| silent(g))
             .map(|(id, _)| *id)
             .collect();
         for id in gone {
-            self.guests.remove(&id);
+            self.peers.remove(&id);
             self.requests.push_back(NetRequest::Close(id));
         }
-        let mute = |guest: &Guest| !guest.greeted && now.since(guest.since) >= GREETING_MAX;
-        self.hurt |= self.server.is_some() && self.guests.values().any(mute);
+        let mute = |peer: &Peer| !peer.greeted && now.since(peer.since) >= GREETING_MAX;
+        self.aborted |= self.server.is_some() && self.peers.values().any(mute);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -191,11 +191,11 @@ impl Talk {
             Client::Connected(_, heard, ping) => Some(ping.min(heard + SILENCE_MAX)),
             Client::Off | Client::Failed(_) => None,
         };
-        let guests = self.guests.values().map(|guest| match guest.greeted {
-            true => guest.heard + SILENCE_MAX,
-            false => guest.since + GREETING_MAX,
+        let peers = self.peers.values().map(|peer| match peer.greeted {
+            true => peer.heard + SILENCE_MAX,
+            false => peer.since + GREETING_MAX,
         });
-        own.into_iter().chain(guests).min()
+        own.into_iter().chain(peers).min()
     }
 
     /// The listener is ready, or could not be made.
@@ -207,12 +207,12 @@ impl Talk {
     pub fn handle_accept(&mut self, now: Instant) -> ConnId {
         self.next += 1;
         let id = ConnId(self.next);
-        let guest = Guest {
+        let peer = Peer {
             since: now,
             heard: now,
             greeted: false,
         };
-        self.guests.insert(id, guest);
+        self.peers.insert(id, peer);
         id
     }
 
@@ -228,7 +228,7 @@ impl Talk {
     /// A connection is closed.
     pub fn handle_closed(&mut self, id: ConnId) {
         if id != ConnId::CLIENT {
-            self.guests.remove(&id);
+            self.peers.remove(&id);
         } else if !matches!(self.client, Client::Off | Client::Failed(_)) {
             self.lost();
         }
@@ -249,7 +249,8 @@ impl Talk {
                         rid,
                     };
                     self.client = Client::Connected(server, now, now + PING);
-                    self.news.push_back(Event::Connected { server, addr: None });
+                    self.pending_events
+                        .push_back(Event::Connected { server, addr: None });
                 }
             }
             (true, PONG) => {
@@ -264,11 +265,11 @@ impl Talk {
     }
 
     fn heard(&mut self, now: Instant, id: ConnId, kind: u64) {
-        let (Some(guest), Some(server)) = (self.guests.get_mut(&id), self.server) else {
+        let (Some(peer), Some(server)) = (self.peers.get_mut(&id), self.server) else {
             return;
         };
-        guest.heard = now;
-        guest.greeted |= kind == GREETING;
+        peer.heard = now;
+        peer.greeted |= kind == GREETING;
         let answer = match kind {
             GREETING => message(WELCOME, server.term.0, server.rid.value()),
             _ => message(PONG, 0, self.me.value()),

@@ -4,8 +4,8 @@ use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::event::Event;
 
 use crate::sim::clock::Time;
-use crate::sim::film::Shot;
 use crate::sim::host::ProcId;
+use crate::sim::recording::RecordedEvent;
 use crate::sim::world::World;
 
 /// State of a process during a band.
@@ -34,7 +34,7 @@ pub(super) struct Band {
 
 /// Meaning of a mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Sign {
+pub(super) enum MarkKind {
     Start,
     Crash,
     PowerOff,
@@ -50,9 +50,9 @@ pub(super) enum Sign {
         acted: Time,
     },
     DiskLost,
-    DiskFound,
+    DiskRestored,
     Cut(usize),
-    Mended,
+    Healed,
 }
 
 /// A mark on the line of a host.
@@ -60,13 +60,13 @@ pub(super) enum Sign {
 pub(super) struct Mark {
     pub(super) host: usize,
     pub(super) at: Time,
-    pub(super) sign: Sign,
-    pub(super) says: String,
+    pub(super) sign: MarkKind,
+    pub(super) description: String,
 }
 
 /// All bands and marks.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Story {
+pub(super) struct Timeline {
     pub(super) bands: Vec<Band>,
     pub(super) marks: Vec<Mark>,
     /// Pauses of processes, with beginning and end.
@@ -76,26 +76,29 @@ pub(super) struct Story {
     gone: std::collections::BTreeMap<ProcId, Time>,
 }
 
-impl Story {
+impl Timeline {
     /// Collects the events of this world.
     pub(super) fn of(world: &World) -> Self {
-        let mut story = Self::default();
-        let shots = world.film.iter().flat_map(|film| &film.shots);
-        let mut shots = shots.peekable();
+        let mut timeline = Self::default();
+        let recorded_events = world
+            .recording
+            .iter()
+            .flat_map(|recording| &recording.recorded_events);
+        let mut recorded_events = recorded_events.peekable();
         for (at, proc, event) in &world.history {
-            while let Some((time, shot)) = shots.next_if(|(time, _)| time < at) {
-                story.shot(world, *time, shot);
+            while let Some((time, recorded_event)) = recorded_events.next_if(|(time, _)| time < at) {
+                timeline.recorded_event(world, *time, recorded_event);
             }
-            story.told(world, *at, *proc, event);
+            timeline.count_events(world, *at, *proc, event);
         }
-        for (time, shot) in shots {
-            story.shot(world, *time, shot);
+        for (time, recorded_event) in recorded_events {
+            timeline.recorded_event(world, *time, recorded_event);
         }
         for proc in 0..world.procs.len() {
-            story.set(proc, None, world.now);
-            story.resumes(proc, world.now);
+            timeline.set(proc, None, world.now);
+            timeline.resumes(proc, world.now);
         }
-        story
+        timeline
     }
 
     /// All moments with events.
@@ -128,18 +131,32 @@ impl Story {
         }
     }
 
-    fn mark(&mut self, world: &World, proc: ProcId, at: Time, sign: Sign, says: String) {
-        let says = format!("{:.3} s  {} {says}", at as f64 / 1e6, world.procs[proc].name);
+    fn mark(&mut self, world: &World, proc: ProcId, at: Time, sign: MarkKind, description: String) {
+        let description = format!(
+            "{:.3} s  {} {description}",
+            at as f64 / 1e6,
+            world.procs[proc].name
+        );
         let host = world.procs[proc].host;
-        self.marks.push(Mark { host, at, sign, says });
+        self.marks.push(Mark {
+            host,
+            at,
+            sign,
+            description,
+        });
     }
 
-    fn on_host(&mut self, host: usize, at: Time, sign: Sign, says: String) {
-        let says = format!("{:.3} s  {says}", at as f64 / 1e6);
-        self.marks.push(Mark { host, at, sign, says });
+    fn on_host(&mut self, host: usize, at: Time, sign: MarkKind, description: String) {
+        let description = format!("{:.3} s  {description}", at as f64 / 1e6);
+        self.marks.push(Mark {
+            host,
+            at,
+            sign,
+            description,
+        });
     }
 
-    fn told(&mut self, world: &World, at: Time, proc: ProcId, event: &Event) {
+    fn count_events(&mut self, world: &World, at: Time, proc: ProcId, event: &Event) {
         let leads = matches!(
             self.open.get(&proc),
             Some((Role::Elected(_) | Role::Sealed(_) | Role::Serves(_), _))
@@ -153,7 +170,7 @@ impl Story {
                     world,
                     proc,
                     at,
-                    Sign::Elected,
+                    MarkKind::Elected,
                     format!("is elected in term {}", ballot.term.0),
                 );
             }
@@ -163,7 +180,7 @@ impl Story {
                     world,
                     proc,
                     at,
-                    Sign::Sealed,
+                    MarkKind::Sealed,
                     format!("has sealed term {}", ballot.term.0),
                 );
             }
@@ -174,7 +191,7 @@ impl Story {
                     world,
                     proc,
                     at,
-                    Sign::GaveUp,
+                    MarkKind::GaveUp,
                     format!("gives term {} up: {why:?}", ballot.term.0),
                 );
             }
@@ -185,7 +202,7 @@ impl Story {
                     world,
                     proc,
                     at,
-                    Sign::Stopped,
+                    MarkKind::Stopped,
                     format!("stops term {} {how}", ballot.term.0),
                 );
             }
@@ -193,34 +210,34 @@ impl Story {
         }
     }
 
-    fn shot(&mut self, world: &World, at: Time, shot: &Shot) {
-        match shot {
-            Shot::Starts(proc) => {
+    fn recorded_event(&mut self, world: &World, at: Time, recorded_event: &RecordedEvent) {
+        match recorded_event {
+            RecordedEvent::Starts(proc) => {
                 self.set(*proc, Some(Role::Alone), at);
-                self.mark(world, *proc, at, Sign::Start, "starts".to_owned());
+                self.mark(world, *proc, at, MarkKind::Start, "starts".to_owned());
             }
-            Shot::Dies(proc, silent) => {
+            RecordedEvent::Dies(proc, silent) => {
                 self.gone(*proc, at);
-                let (sign, says) = match silent {
-                    true => (Sign::PowerOff, "loses power"),
-                    false => (Sign::Crash, "crashes"),
+                let (sign, description) = match silent {
+                    true => (MarkKind::PowerOff, "loses power"),
+                    false => (MarkKind::Crash, "crashes"),
                 };
-                self.mark(world, *proc, at, sign, says.to_owned());
+                self.mark(world, *proc, at, sign, description.to_owned());
             }
-            Shot::Ends(proc) => {
+            RecordedEvent::Ends(proc) => {
                 self.gone(*proc, at);
                 let how = world.procs[*proc].ended;
-                let says = how.map_or(String::from("ends"), |how| format!("ends: {how:?}"));
-                self.mark(world, *proc, at, Sign::End, says);
+                let description = how.map_or(String::from("ends"), |how| format!("ends: {how:?}"));
+                self.mark(world, *proc, at, MarkKind::End, description);
             }
-            Shot::Pauses(proc) => {
+            RecordedEvent::Pauses(proc) => {
                 self.paused.entry(*proc).or_insert(at);
             }
-            Shot::Resumes(proc) => self.resumes(*proc, at),
-            Shot::Fenced { by, victim } => {
+            RecordedEvent::Resumes(proc) => self.resumes(*proc, at),
+            RecordedEvent::Fenced { by, victim } => {
                 let acted = at;
                 let last = self.last_seen(world, *victim, at);
-                let says = format!(
+                let description = format!(
                     "{:.3} s  {} is fenced by {}",
                     at as f64 / 1e6,
                     world.procs[*victim].name,
@@ -229,35 +246,35 @@ impl Story {
                 self.marks.push(Mark {
                     host: world.procs[*victim].host,
                     at: last,
-                    sign: Sign::Fenced { by: *by, acted },
-                    says,
+                    sign: MarkKind::Fenced { by: *by, acted },
+                    description,
                 });
             }
-            Shot::Votes {
+            RecordedEvent::Votes {
                 voter,
                 term,
                 candidate,
             } => {
-                let says = format!("votes for {} in term {}", world.procs[*candidate].name, term.0);
-                self.mark(world, *voter, at, Sign::Vote(*candidate), says);
+                let description = format!("votes for {} in term {}", world.procs[*candidate].name, term.0);
+                self.mark(world, *voter, at, MarkKind::Vote(*candidate), description);
             }
-            Shot::Link(from, to, cut) => {
+            RecordedEvent::Link(from, to, cut) => {
                 let (a, b) = (&world.hosts[*from].name, &world.hosts[*to].name);
-                let (sign, says) = match cut {
-                    true => (Sign::Cut(*to), format!("nothing gets from {a} to {b}")),
-                    false => (Sign::Mended, format!("{a} reaches {b} again")),
+                let (sign, description) = match cut {
+                    true => (MarkKind::Cut(*to), format!("nothing gets from {a} to {b}")),
+                    false => (MarkKind::Healed, format!("{a} reaches {b} again")),
                 };
-                self.on_host(*from, at, sign, says);
+                self.on_host(*from, at, sign, description);
             }
-            Shot::Path(host, fine) => {
+            RecordedEvent::Path(host, fine) => {
                 let name = &world.hosts[*host].name;
-                let (sign, says) = match fine {
-                    true => (Sign::DiskFound, format!("{name} has its disk again")),
-                    false => (Sign::DiskLost, format!("{name} loses its way to the disk")),
+                let (sign, description) = match fine {
+                    true => (MarkKind::DiskRestored, format!("{name} has its disk again")),
+                    false => (MarkKind::DiskLost, format!("{name} loses its way to the disk")),
                 };
-                self.on_host(*host, at, sign, says);
+                self.on_host(*host, at, sign, description);
             }
-            Shot::Super(_) | Shot::Calm => {}
+            RecordedEvent::Super(_) | RecordedEvent::FaultsStop => {}
         }
     }
 

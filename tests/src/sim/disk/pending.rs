@@ -7,15 +7,15 @@ use crate::sim::clock::{Time, Turn};
 use crate::sim::host::ProcId;
 
 /// Unique id of a disk request.
-pub type FlightId = u64;
+pub type PendingIoId = u64;
 
 /// An event of a disk request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskStep {
     /// A piece of a write lands.
-    Piece(FlightId, usize),
+    Piece(PendingIoId, usize),
     /// The process gets the result.
-    Answer(FlightId),
+    Answer(PendingIoId),
 }
 
 /// Sectors that land, or are read, at the same moment.
@@ -45,7 +45,7 @@ impl Piece {
 
 /// How a scripted scenario alters one write.
 #[derive(Clone, Copy, Debug)]
-pub struct Plot {
+pub struct WriteFault {
     /// Selects the next write to such an area.
     pub kind: fn(Area) -> bool,
     /// The write lands exactly this much later. `None` if it never lands.
@@ -58,7 +58,7 @@ pub struct Plot {
 
 /// A disk request in flight.
 #[derive(Clone, Debug)]
-pub struct Flight {
+pub struct PendingIo {
     /// The process that made it.
     pub proc: ProcId,
     /// Core's id of the request.
@@ -91,7 +91,7 @@ pub struct Flight {
     pub late: bool,
 }
 
-impl Flight {
+impl PendingIo {
     fn new(proc: ProcId, io: IoId, first: u64, count: u32, outcome: Result<(), DiskError>) -> Self {
         Self {
             proc,
@@ -137,43 +137,43 @@ impl Flight {
 
 /// All disk requests in flight, and spare buffers.
 #[derive(Clone, Debug, Default)]
-pub struct Flights {
+pub struct PendingIos {
     /// Few requests are in flight at once, but they change very often. So they are stored without an order,
     /// and apart from their ids.
-    ids: Vec<FlightId>,
-    all: Vec<Flight>,
-    next: FlightId,
+    ids: Vec<PendingIoId>,
+    all: Vec<PendingIo>,
+    next: PendingIoId,
     spare: Vec<Vec<u8>>,
 }
 
 /// Largest number of spare buffers.
 const SPARE_MAX: usize = 32;
 
-impl Flights {
+impl PendingIos {
     /// Adds a request.
-    pub fn add(&mut self, flight: Flight) -> FlightId {
+    pub fn add(&mut self, pending: PendingIo) -> PendingIoId {
         self.next += 1;
         self.ids.push(self.next);
-        self.all.push(flight);
+        self.all.push(pending);
         self.next
     }
 
     /// The request with this id, if it is still in flight.
-    pub fn get(&self, id: FlightId) -> Option<&Flight> {
+    pub fn get(&self, id: PendingIoId) -> Option<&PendingIo> {
         self.place(id).map(|at| &self.all[at])
     }
 
     /// The same, mutable.
-    pub fn get_mut(&mut self, id: FlightId) -> Option<&mut Flight> {
+    pub fn get_mut(&mut self, id: PendingIoId) -> Option<&mut PendingIo> {
         self.place(id).map(|at| &mut self.all[at])
     }
 
-    fn place(&self, id: FlightId) -> Option<usize> {
+    fn place(&self, id: PendingIoId) -> Option<usize> {
         self.ids.iter().position(|&other| other == id)
     }
 
     /// Removes a request and keeps its buffer.
-    pub fn remove(&mut self, id: FlightId) {
+    pub fn remove(&mut self, id: PendingIoId) {
         let Some(at) = self.place(id) else { return };
         let data = std::mem::take(&mut self.all[at].data);
         if self.spare.len() < SPARE_MAX && !data.is_empty() {
@@ -184,30 +184,30 @@ impl Flights {
     }
 
     /// Removes a request and returns it with its buffer.
-    pub fn take(&mut self, id: FlightId) -> Option<Flight> {
+    pub fn take(&mut self, id: PendingIoId) -> Option<PendingIo> {
         let at = self.place(id)?;
         self.ids.swap_remove(at);
         Some(self.all.swap_remove(at))
     }
 
     /// Requests of a process, oldest first.
-    pub fn of(&self, proc: ProcId) -> Vec<FlightId> {
+    pub fn of(&self, proc: ProcId) -> Vec<PendingIoId> {
         let all = self.ids.iter().zip(&self.all);
-        let own = all.filter(|(_, flight)| flight.proc == proc);
-        let mut own: Vec<FlightId> = own.map(|(&id, _)| id).collect();
+        let own = all.filter(|(_, pending)| pending.proc == proc);
+        let mut own: Vec<PendingIoId> = own.map(|(&id, _)| id).collect();
         own.sort_unstable();
         own
     }
 
     /// Ids of all requests, oldest first.
-    pub fn ids(&self) -> Vec<FlightId> {
+    pub fn ids(&self) -> Vec<PendingIoId> {
         let mut all = self.ids.clone();
         all.sort_unstable();
         all
     }
 
     /// All requests, in any order.
-    pub fn iter(&self) -> impl Iterator<Item = &Flight> {
+    pub fn iter(&self) -> impl Iterator<Item = &PendingIo> {
         self.all.iter()
     }
 

@@ -1,4 +1,4 @@
-//! The fault model (atlas): every fault that the simulator may inject, which is exactly what the design
+//! The fault model: every fault that the simulator may inject, which is exactly what the design
 //! claims to tolerate. Each row gives a fault, how often it may happen, and the assumption (A1 to A5) or
 //! parameter (P, T, D, K, W) of the design document behind it.
 //!
@@ -38,7 +38,7 @@ pub enum Limit {
     Never,
 }
 
-/// A row of the atlas.
+/// A row of the fault model.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     /// The fault.
@@ -144,7 +144,7 @@ pub const DISK: &[Row] = &[
         "an acknowledged write never lands",
         "region, doorbell",
         Limit::Unlimited,
-        "R4 believes only what it reads",
+        "R4 trusts only what it reads",
     ),
     row(
         "an acknowledged write never lands",
@@ -168,22 +168,22 @@ pub const DISK: &[Row] = &[
         "a write that stood there and was overwritten comes again before it is answered",
         "super, table",
         Limit::Never,
-        "A2: a successor believes a clean stop that it sees (R7)",
+        "A2: a successor trusts a clean stop that it sees (R7)",
     ),
     row(
-        "a block takes no write any more",
-        "region, one copy of the super block or of a table block, one doorbell of electors",
+        "a block becomes permanently unwritable",
+        "region, one copy of the superblock or of a table block, one doorbell of electors",
         Limit::OneBlock,
         "R8: one copy is enough",
     ),
     row(
-        "a block takes no write any more",
+        "a block becomes permanently unwritable",
         "root, map, log or page of the store",
         Limit::OneBlock,
         "S1: the next leader writes elsewhere",
     ),
     row(
-        "a block takes no write until the faults stop",
+        "a block is unwritable until the faults stop",
         "doorbell of mounts, marker of the store",
         Limit::OneBlock,
         "an operator repairs it",
@@ -192,12 +192,12 @@ pub const DISK: &[Row] = &[
         "all blocks are lost at once",
         "region",
         Limit::NoCandidate,
-        "R7: the server that the super block names",
+        "R7: the server that the superblock names",
     ),
     row("bit rot", "region", Limit::Torn, "T"),
     row(
         "bit rot",
-        "one copy of the super block",
+        "one copy of the superblock",
         Limit::OtherCopyIntact,
         "R10",
     ),
@@ -215,14 +215,14 @@ pub const DISK: &[Row] = &[
     ),
     row(
         "a medium error until the block is written again",
-        "one copy of the super block",
+        "one copy of the superblock",
         Limit::OtherCopyIntact,
         "R10",
     ),
 ];
 
 /// All other faults.
-pub const ELSEWHERE: &[Row] = &[
+pub const OTHER: &[Row] = &[
     row(
         "delay, splitting, reset in the middle of a message",
         "connection",
@@ -245,7 +245,7 @@ pub const ELSEWHERE: &[Row] = &[
         "somebody else answers at an address: with garbage, with what servers said, not at all, or for half a greeting",
         "listener",
         Limit::Unlimited,
-        "none: nobody is believed who does not know the key",
+        "none: peers must authenticate",
     ),
     row(
         "crash at any step, restart with a new rid",
@@ -257,7 +257,7 @@ pub const ELSEWHERE: &[Row] = &[
         "crash while the log has hardly any room for another leader that never serves",
         "process",
         Limit::Never,
-        "log room: the volume has to be formatted anew",
+        "log room: the volume has to be reformatted",
     ),
     row(
         "power cut: silence instead of resets, a new boot",
@@ -275,7 +275,7 @@ pub const ELSEWHERE: &[Row] = &[
         "pause for any time between two inputs",
         "process under a lease",
         Limit::Unlimited,
-        "lease: the clock is looked at again",
+        "lease: the clock is read again",
     ),
     row(
         "clock rate within the configured error",
@@ -284,7 +284,7 @@ pub const ELSEWHERE: &[Row] = &[
         "lease",
     ),
     row(
-        "clock jumps forward while no write is under way",
+        "clock jumps forward while no write is in flight",
         "host, if nobody promises a lease",
         Limit::Unlimited,
         "A3",
@@ -329,7 +329,7 @@ impl Budget {
     }
 
     /// Counts a region write that outlives its process.
-    pub fn be_late(&mut self) {
+    pub fn count_late(&mut self) {
         assert!(self.may_be_late(), "the budget of late writes is spent");
         self.late += 1;
     }

@@ -1,4 +1,4 @@
-//! Processes without a mount, which do what a test tells them.
+//! Stub processes, which run no node and are driven directly by a test.
 
 use std::collections::BTreeMap;
 
@@ -13,37 +13,37 @@ use ostrakon_core::platform::time::Duration;
 
 use crate::sim::checksum::checksum;
 use crate::sim::dice::Dice;
-use crate::sim::disk::{Area, Flight, FlightId, Piece, SECTORS};
+use crate::sim::disk::{Area, PendingIo, PendingIoId, Piece, SECTORS};
 use crate::sim::host::{Proc, ProcId, host_id};
 use crate::sim::scenario::voters;
-use crate::sim::trace::Listen;
-use crate::sim::world::{World, Wrong};
+use crate::sim::trace::TraceMode;
+use crate::sim::world::{RunFailure, World};
 
 /// A world in which no request stalls or comes in pieces.
 pub(super) fn world(seed: u64) -> World {
     let mut options = voters(4).clients(2).options;
     options.disk.split_ppm = 0;
-    let mut world = World::new(options, Dice::new(seed), Listen::Nobody);
+    let mut world = World::new(options, Dice::new(seed), TraceMode::Off);
     for host in 0..6 {
         let rid = Rid::new(100 + host as u64).expect("not 0");
         world.power_on(host);
         world.by_rid.insert(rid, host);
-        world.procs.push(puppet(&world, host, rid));
+        world.procs.push(stub(&world, host, rid));
     }
     world
 }
 
-/// A puppet on a free host, in a world of real mounts.
+/// A stub on a free host, in a world of real nodes.
 pub(super) fn stranger(world: &mut World, host: usize) -> ProcId {
     let proc = world.procs.len();
     let rid = Rid::new(100 + proc as u64).expect("not 0");
     world.power_on(host);
     world.by_rid.insert(rid, proc);
-    world.procs.push(puppet(world, host, rid));
+    world.procs.push(stub(world, host, rid));
     proc
 }
 
-fn puppet(world: &World, host: usize, rid: Rid) -> Proc {
+fn stub(world: &World, host: usize, rid: Rid) -> Proc {
     Proc {
         name: format!("puppet {host}"),
         host,
@@ -55,16 +55,16 @@ fn puppet(world: &World, host: usize, rid: Rid) -> Proc {
         dead: false,
         unmounting: false,
         runs_since: 0,
-        told_to_leave: None,
+        unmount_requested_at: None,
         gave_up: false,
         forced: false,
         ended: None,
         connected: None,
         was_connected: false,
-        turned_down: false,
+        rejected: false,
         small_memory: false,
         evicted: false,
-        told_evicted: false,
+        knows_evicted: false,
         requests: 0,
         region_read: 0,
         asked: BTreeMap::new(),
@@ -116,15 +116,15 @@ pub(super) fn write_super(world: &mut World, proc: ProcId, copy: usize, state: &
 
 /// Issues such a write. The device takes its sectors one after the other, whenever the test says
 /// so.
-pub(super) fn begin_super(world: &mut World, proc: ProcId, copy: usize, state: &SuperBlock) -> FlightId {
+pub(super) fn begin_super(world: &mut World, proc: ProcId, copy: usize, state: &SuperBlock) -> PendingIoId {
     let at = SUPER_COPIES[copy];
     let mut block = vec![0; BLOCK_BYTES];
     state.encode(at, checksum, &mut block);
     world.check_submission(proc, Area::Super(copy), at.0, &block);
-    let mut flight = Flight::write(proc, IoId(1), at.0, 1, Ok(()));
-    flight.data = block;
-    flight.pieces = vec![Piece::new(0, 1), Piece::new(1, SECTORS)];
-    world.flights.add(flight)
+    let mut pending = PendingIo::write(proc, IoId(1), at.0, 1, Ok(()));
+    pending.data = block;
+    pending.pieces = vec![Piece::new(0, 1), Piece::new(1, SECTORS)];
+    world.in_flight.add(pending)
 }
 
 /// Writes this state to both copies, one after the other.
@@ -194,10 +194,10 @@ fn region_block_of(
     log: Vec<LogEntry>,
     void_term: Term,
 ) -> (BlockNo, Vec<u8>) {
-    block_that_says(world, proc, index, log, |head| head.void_term = void_term)
+    block_with_head(world, proc, index, log, |head| head.void_term = void_term)
 }
 
-fn block_that_says(
+fn block_with_head(
     world: &World,
     proc: ProcId,
     index: u64,
@@ -206,17 +206,17 @@ fn block_that_says(
 ) -> (BlockNo, Vec<u8>) {
     let at = BlockNo(world.device.geometry().region.0 + index);
     let writer = world.procs[proc].rid;
-    let before = world.check.said.get(&writer);
+    let before = world.check.voter_states.get(&writer);
     let mut head = QuorumHead {
         writer,
         host: host_id(world.procs[proc].host),
         boot: BootId([1; 16]),
-        write_nr: WriteNr(before.map_or(0, |said| said.write_nr.0) + 1),
+        write_nr: WriteNr(before.map_or(0, |voter_states| voter_states.write_nr.0) + 1),
         term: Term(1),
         kind: VoteKind::Vote,
         vote_for: None,
         own: None,
-        void_term: before.map_or(Term(0), |said| said.void_term),
+        void_term: before.map_or(Term(0), |voter_states| voter_states.void_term),
         won: false,
         sealed: false,
         unreachable: false,
@@ -252,8 +252,8 @@ pub(super) fn write_region(world: &mut World, proc: ProcId, index: u64, carries:
 }
 
 /// Writes a block without a log. `change` modifies the usual head.
-pub(super) fn say(world: &mut World, proc: ProcId, index: u64, change: impl FnOnce(&mut QuorumHead)) {
-    let (at, block) = block_that_says(world, proc, index, Vec::new(), change);
+pub(super) fn write_head(world: &mut World, proc: ProcId, index: u64, change: impl FnOnce(&mut QuorumHead)) {
+    let (at, block) = block_with_head(world, proc, index, Vec::new(), change);
     write(world, proc, at, &block);
     settle(world);
 }
@@ -302,8 +302,10 @@ pub(super) fn write_table(world: &mut World, proc: ProcId, seq: u64, clients: &[
 
 /// Checks that the run has failed with this safety violation.
 pub(super) fn expect_violation(world: &World, says: &str) {
-    match &world.wrong {
-        Some(Wrong::Safety(what)) => assert!(what.contains(says), "found, but for another reason: {what}"),
+    match &world.failure {
+        Some(RunFailure::Safety(what)) => {
+            assert!(what.contains(says), "found, but for another reason: {what}")
+        }
         other => panic!("expected a violation that says \"{says}\", found {other:?}"),
     }
 }

@@ -5,7 +5,7 @@ use ostrakon_core::platform::event::{Event, GaveUp};
 use ostrakon_tests::sim::{Scenario, World, voters};
 
 fn elections(world: &World) -> usize {
-    world.told_by_anybody(|event| matches!(event, Event::Elected(_)))
+    world.count_all_events(|event| matches!(event, Event::Elected(_)))
 }
 
 /// Two controllers on one disk, which is the most common appliance.
@@ -15,7 +15,7 @@ fn two_hosts() -> Scenario {
 
 #[test]
 fn simultaneous_start_elects_leader_without_fencing() {
-    two_hosts().seeds(40).play(|world| {
+    two_hosts().seeds(40).run(|world| {
         world.expect_connected_all();
         world.run_for(5_000);
         assert_eq!(world.check.counts.fences, 0, "nobody had to go");
@@ -24,8 +24,8 @@ fn simultaneous_start_elects_leader_without_fencing() {
 
 #[test]
 fn two_hosts_whose_link_is_severed_keep_their_leader() {
-    two_hosts().play(|world| {
-        let server = world.expect_server();
+    two_hosts().run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let elected = elections(world);
         world.cut_link(0, 1);
@@ -34,18 +34,18 @@ fn two_hosts_whose_link_is_severed_keep_their_leader() {
         assert_eq!(elections(world), elected, "nobody was deposed");
         world.heal();
         world.expect_connected_all();
-        assert_eq!(world.check.counts.fences, 0, "they did not shoot each other");
+        assert_eq!(world.check.counts.fences, 0, "they did not fence each other");
     });
 }
 
 #[test]
 fn two_hosts_fail_over_repeatedly() {
-    two_hosts().seeds(4).play(|world| {
+    two_hosts().seeds(4).run(|world| {
         for _ in 0..8 {
-            let server = world.expect_server();
+            let server = world.expect_leader();
             world.expect_connected_all();
             world.crash(server);
-            world.expect_another_server_than(server);
+            world.expect_leader_other_than(server);
             world.restart(server);
         }
         world.expect_connected_all();
@@ -54,11 +54,11 @@ fn two_hosts_fail_over_repeatedly() {
 
 #[test]
 fn frozen_leader_of_pair_is_fenced_once_and_rejoins() {
-    two_hosts().play(|world| {
-        let first = world.expect_server();
+    two_hosts().run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.pause(first);
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
         world.resume(first);
         world.restart(first);
         world.expect_connected_all();
@@ -68,12 +68,12 @@ fn frozen_leader_of_pair_is_fenced_once_and_rejoins() {
 
 #[test]
 fn pair_fails_over_on_disk_loss() {
-    two_hosts().play(|world| {
-        let first = world.expect_server();
+    two_hosts().run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.lose_disk(first, false);
-        world.expect_another_server_than(first);
-        world.find_disk(first);
+        world.expect_leader_other_than(first);
+        world.restore_disk(first);
         world.restart(first);
         world.expect_connected_all();
     });
@@ -81,7 +81,7 @@ fn pair_fails_over_on_disk_loss() {
 
 #[test]
 fn two_hosts_come_back_after_a_power_cut_of_both() {
-    two_hosts().play(|world| {
+    two_hosts().run(|world| {
         world.expect_connected_all();
         world.power_off(0);
         world.power_off(1);
@@ -94,19 +94,19 @@ fn two_hosts_come_back_after_a_power_cut_of_both() {
 
 #[test]
 fn one_host_of_pair_serves_alone_after_power_cut() {
-    two_hosts().play(|world| {
+    two_hosts().run(|world| {
         world.expect_connected_all();
         world.power_off(0);
         world.power_off(1);
         world.restart(1);
-        world.expect_server();
+        world.expect_leader();
     });
 }
 
 #[test]
 fn connection_reset_causes_no_election() {
-    voters(3).quorum(2).clients(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let elected = elections(world);
         for _ in 0..10 {
@@ -121,10 +121,10 @@ fn connection_reset_causes_no_election() {
 
 #[test]
 fn terms_increase_monotonically() {
-    voters(3).quorum(2).seeds(6).play(|world| {
+    voters(3).quorum(2).seeds(6).run(|world| {
         let mut before = None;
         for _ in 0..4 {
-            let server = world.expect_server();
+            let server = world.expect_leader();
             world.expect_connected_all();
             let now = world.check.server.map(|ballot| ballot.term);
             assert!(now > before, "{now:?} comes after {before:?}");
@@ -139,7 +139,7 @@ fn terms_increase_monotonically() {
 
 #[test]
 fn briefly_paused_client_is_not_evicted() {
-    voters(3).quorum(2).clients(1).play(|world| {
+    voters(3).quorum(2).clients(1).run(|world| {
         world.expect_connected_all();
         world.pause(3);
         world.run_for(1_500);
@@ -152,12 +152,12 @@ fn briefly_paused_client_is_not_evicted() {
 
 #[test]
 fn client_record_survives_failover() {
-    voters(3).quorum(2).clients(1).seeds(20).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).clients(1).seeds(20).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected(3);
-        // The next server knows the client only from its record. That must be enough.
+        // The next leader knows the client only from its record. That must be enough.
         world.crash(server);
-        world.expect_another_server_than(server);
+        world.expect_leader_other_than(server);
         world.restart(server);
         world.expect_connected_all();
         let rid = world.procs[world.newest_process_of(3)].rid;
@@ -168,8 +168,8 @@ fn client_record_survives_failover() {
 
 #[test]
 fn isolated_host_does_not_raise_term() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let before = world.check.server;
         let severed = world.other_voters(server)[0];
@@ -177,14 +177,14 @@ fn isolated_host_does_not_raise_term() {
         world.run_for(60_000);
         world.heal();
         world.expect_connected_all();
-        assert_eq!(world.check.server, before, "the leader is who it was");
+        assert_eq!(world.check.server, before, "the leader is unchanged");
     });
 }
 
 #[test]
 fn one_way_link_does_not_depose_leader() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let mute = world.other_voters(server)[0];
         world.cut_one_way(mute, server);
@@ -197,38 +197,38 @@ fn one_way_link_does_not_depose_leader() {
 
 #[test]
 fn follower_disk_loss_causes_no_election() {
-    voters(3).quorum(2).play(|world| {
-        let server = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
         let elected = elections(world);
         let blind = world.other_voters(server)[0];
         world.lose_disk(blind, true);
         world.run_for(20_000);
         assert_eq!((world.server(), elections(world)), (Some(server), elected));
-        world.find_disk(blind);
+        world.restore_disk(blind);
         world.expect_connected_all();
     });
 }
 
 #[test]
 fn fence_reporting_false_failure_is_retried() {
-    voters(3).quorum(2).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
-        world.options.fence.false_alarm_ppm = 1_000_000;
+        world.options.fence.false_failure_ppm = 1_000_000;
         world.crash(first);
         let failed = |event: &Event| matches!(event, Event::FenceFailed { .. });
-        world.expect("a fence that fails", |world| world.told_by_anybody(failed) > 0);
+        world.expect("a fence that fails", |world| world.count_all_events(failed) > 0);
         assert_eq!(world.server(), None, "only a confirmed fence counts");
-        world.options.fence.false_alarm_ppm = 0;
-        world.expect_another_server_than(first);
+        world.options.fence.false_failure_ppm = 0;
+        world.expect_leader_other_than(first);
     });
 }
 
 #[test]
 fn hung_fence_makes_candidate_give_up() {
-    voters(3).quorum(2).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.options.fence.hang_ppm = 1_000_000;
         world.crash(first);
@@ -241,17 +241,17 @@ fn hung_fence_makes_candidate_give_up() {
                 }
             )
         };
-        world.expect("one that gives up", |world| world.told_by_anybody(refused) > 0);
+        world.expect("one that gives up", |world| world.count_all_events(refused) > 0);
         world.options.fence.hang_ppm = 0;
-        world.expect_another_server_than(first);
+        world.expect_leader_other_than(first);
     });
 }
 
 #[test]
 fn lost_votes_only_delay_election() {
     let lossy = |options: &mut ostrakon_tests::sim::Options| options.disk.lost_ppm = 200_000;
-    voters(3).quorum(2).with(lossy).play(|world| {
-        let first = world.expect_server();
+    voters(3).quorum(2).with(lossy).run(|world| {
+        let first = world.expect_leader();
         world.expect_connected_all();
         world.isolate(first);
         world.run_for(20_000);
@@ -262,7 +262,7 @@ fn lost_votes_only_delay_election() {
 
 #[test]
 fn client_with_flapping_link_is_not_evicted() {
-    voters(2).quorum(1).clients(1).play(|world| {
+    voters(2).quorum(1).clients(1).run(|world| {
         world.expect_connected_all();
         for _ in 0..5 {
             world.isolate(2);
@@ -276,36 +276,38 @@ fn client_with_flapping_link_is_not_evicted() {
 }
 
 /// The host without a voter slot. There are seventeen hosts and sixteen slots.
-fn one_without_a_place(world: &World) -> Option<usize> {
-    let turned_down = |&host: &usize| world.procs[world.newest_process_of(host)].turned_down;
-    (0..17).find(turned_down)
+fn host_without_slot(world: &World) -> Option<usize> {
+    let rejected = |&host: &usize| world.procs[world.newest_process_of(host)].rejected;
+    (0..17).find(rejected)
 }
 
 #[test]
 fn dead_voters_slot_is_reassigned_after_timeout() {
-    voters(17).quorum(3).seeds(3).play(|world| {
-        let server = world.expect_server();
+    voters(17).quorum(3).seeds(3).run(|world| {
+        let server = world.expect_leader();
         world.expect_connected_all();
-        let next = one_without_a_place(world).expect("one is a plain client");
+        let next = host_without_slot(world).expect("one is a plain client");
         let dead = (0..17).find(|&host| host != server && host != next).unwrap();
         world.power_off(dead);
         let evicted = |event: &Event| matches!(event, Event::ClientEvicted(_));
-        world.expect("that it is missed", |world| world.told(server, evicted) > 0);
+        world.expect("that it is missed", |world| {
+            world.count_events(server, evicted) > 0
+        });
         world.run_for(60_000);
-        let waits = one_without_a_place(world);
+        let waits = host_without_slot(world);
         assert_eq!(waits, Some(next), "the other may still take part in elections");
-        world.expect_within(90_000, "a place for the other", |world| {
-            one_without_a_place(world).is_none()
+        world.expect_within(90_000, "a slot for the other", |world| {
+            host_without_slot(world).is_none()
         });
         assert_eq!(world.server(), Some(server), "no election");
-        assert_eq!(world.check.counts.fences, 0, "nobody is fenced for a place");
+        assert_eq!(world.check.counts.fences, 0, "nobody is fenced to free a slot");
     });
 }
 
 /// A candidate freezes before its first write. The other host takes the same term, and serves.
 #[test]
 fn no_two_leaders_serve_in_one_term() {
-    voters(2).quorum(1).nobody_started().play(|world| {
+    voters(2).quorum(1).no_autostart().run(|world| {
         world.restart(0);
         while elections(world) == 0 {
             world.freeze_in_write(0);
@@ -315,12 +317,12 @@ fn no_two_leaders_serve_in_one_term() {
             }
         }
         world.restart(1);
-        world.expect_server();
+        world.expect_leader();
         let first = world.serves(1).expect("the other host is frozen");
         world.unmount(1);
         world.expect_left(1);
         world.resume(0);
-        world.expect_newer_server_than(first);
+        world.expect_leader_newer_than(first);
         assert!(world.serves(0).is_some_and(|next| next.term > first.term));
     });
 }

@@ -7,9 +7,9 @@ use super::dice::Dice;
 use super::trace::note;
 use super::world::World;
 
-/// A lasting fault of one host.
+/// A persistent fault of one host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Handicap {
+pub enum HostFault {
     /// Another program has the host's port, so no server of this host can listen.
     PortTaken,
     /// Every fence that the host asks for is refused, as after a wrong password.
@@ -22,8 +22,8 @@ pub enum Handicap {
     SmallMemory,
 }
 
-impl Handicap {
-    /// All handicaps.
+impl HostFault {
+    /// All host faults.
     pub const ALL: [Self; 5] = [
         Self::PortTaken,
         Self::CannotFence,
@@ -32,13 +32,13 @@ impl Handicap {
         Self::SmallMemory,
     ];
 
-    /// Draws a handicap.
+    /// Draws a host fault.
     pub(super) fn draw(dice: &mut Dice) -> Self {
         dice.pick(&Self::ALL).unwrap_or(Self::PortTaken)
     }
 }
 
-impl fmt::Display for Handicap {
+impl fmt::Display for HostFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::PortTaken => "without a port for its server",
@@ -54,32 +54,32 @@ impl fmt::Display for Handicap {
 pub(super) const SLOWER: Time = 100;
 
 impl World {
-    /// Gives a host this handicap, or removes it (`None`).
-    pub fn handicap(&mut self, host: usize, what: Option<Handicap>) {
-        if self.hosts[host].handicap != what {
+    /// Gives a host this host fault, or removes it (`None`).
+    pub fn set_fault(&mut self, host: usize, what: Option<HostFault>) {
+        if self.hosts[host].host_fault != what {
             note!(self, &self.hosts[host].name, "handicap: {what:?}");
-            self.hosts[host].handicap = what;
+            self.hosts[host].host_fault = what;
         }
     }
 
     /// Repairs everything else of this host, and starts a process if there is none.
-    pub(super) fn mend_but_for(&mut self, host: usize, what: Handicap) {
-        self.mend(host);
-        self.handicap(host, Some(what));
-        if what == Handicap::SmallMemory {
+    pub(super) fn repair_except(&mut self, host: usize, what: HostFault) {
+        self.repair_host(host);
+        self.set_fault(host, Some(what));
+        if what == HostFault::SmallMemory {
             self.crash(host);
         }
         self.restart(host);
     }
 
-    /// Whether this host has this handicap.
-    pub(crate) fn suffers(&self, host: usize, what: Handicap) -> bool {
-        self.hosts[host].handicap == Some(what)
+    /// Whether this host has this host fault.
+    pub(crate) fn has_fault(&self, host: usize, what: HostFault) -> bool {
+        self.hosts[host].host_fault == Some(what)
     }
 
     /// How long a disk request takes on this host, if it takes `latency` elsewhere.
     pub(crate) fn latency_on(&self, host: usize, latency: Time) -> Time {
-        let latency = match self.suffers(host, Handicap::SlowDisk) {
+        let latency = match self.has_fault(host, HostFault::SlowDisk) {
             true => latency * SLOWER,
             false => latency,
         };
