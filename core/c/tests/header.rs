@@ -58,7 +58,7 @@ fn header_is_up_to_date() {
 }
 
 /// Uses a few names of the header.
-const LOOK: &str = "#include \"ostrakon.h\"\n\
+const SAMPLE_PROGRAM: &str = "#include \"ostrakon.h\"\n\
     static uint64_t memory[OSTRAKON_MOUNT_BYTES_8 / 8];\n\
     int main(void) {\n\
         ostrakon_mount *mount = 0;\n\
@@ -95,7 +95,7 @@ fn compiles(text: &str, compiler: &str, arguments: &[&str]) {
 #[test]
 #[ignore = "needs C and C++ compilers"]
 fn header_compiles_as_c99() {
-    compiles(LOOK, "gcc", &["-std=c99"]);
+    compiles(SAMPLE_PROGRAM, "gcc", &["-std=c99"]);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn header_compiles_as_c99() {
 fn header_compiles_as_c99_with_store() {
     let begin = "int begin(ostrakon_mount *mount) { return ostrakon_store_begin(mount, 0, 0, 0); }\n";
     compiles(
-        &format!("{LOOK}{begin}"),
+        &format!("{SAMPLE_PROGRAM}{begin}"),
         "gcc",
         &["-std=c99", "-DOSTRAKON_STORE"],
     );
@@ -112,7 +112,7 @@ fn header_compiles_as_c99_with_store() {
 #[test]
 #[ignore = "needs C and C++ compilers"]
 fn header_compiles_as_cxx() {
-    compiles(LOOK, "g++", &["-x", "c++", "-std=c++11"]);
+    compiles(SAMPLE_PROGRAM, "g++", &["-x", "c++", "-std=c++11"]);
 }
 
 #[test]
@@ -126,14 +126,14 @@ fn header_compiles_as_cxx_with_all_features() {
         "-DOSTRAKON_STORE",
         "-DOSTRAKON_DURABLE",
     ];
-    compiles(LOOK, "g++", &flags);
+    compiles(SAMPLE_PROGRAM, "g++", &flags);
 }
 
 #[test]
 #[ignore = "needs C and C++ compilers"]
 fn header_compiles_with_short_enums() {
     // What AAPCS compilers do by default.
-    compiles(LOOK, "gcc", &["-std=c99", "-fshort-enums"]);
+    compiles(SAMPLE_PROGRAM, "gcc", &["-std=c99", "-fshort-enums"]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ostrakon_harness::processes::is_there;
 use ostrakon_harness::skipped;
 
 /// An election takes a second. The rest is margin for a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const BOARD: &str = "thumbv7em-none-eabi";
 
@@ -86,7 +86,7 @@ fn leads(launcher: &[&str], program: &Path) {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let (report, result) = std::sync::mpsc::channel();
     std::thread::spawn(move || report.send(lines.any(|line| line.is_ok_and(|line| line.contains("ACTIVE")))));
-    let has_led = result.recv_timeout(PATIENCE);
+    let has_led = result.recv_timeout(TIMEOUT);
     let _ = child.kill();
     child.wait().unwrap();
     assert_eq!(has_led, Ok(true), "{}", program.display());

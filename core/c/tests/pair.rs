@@ -16,7 +16,7 @@ use common::{
 };
 
 /// A failover takes about ten seconds. The rest is margin for a slow machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 const SLOTS: [&str; 2] = ["A", "B"];
 
@@ -81,7 +81,7 @@ impl Chassis {
 
     /// Serves as the power switch until `is_reached` holds. No two boards may be active meanwhile.
     fn run_until(&mut self, what: &str, is_reached: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !is_reached(self) {
             let next = (self.lines.1).recv_timeout(deadline.saturating_duration_since(Instant::now()));
             let (slot, line) = next.unwrap_or_else(|_| panic!("waited for {what}: {:#?}", self.seen));

@@ -14,7 +14,7 @@ use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::{scratch, skipped};
 
 /// The timeout of every wait. Detection and fencing take seconds; the rest is margin for a slow machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn folder() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -52,33 +52,33 @@ impl Process {
         }
     }
 
-    /// Whether a line containing `words` arrives within `time`.
-    fn says_within(&mut self, words: &str, time: Duration) -> bool {
+    /// Whether a line containing `text` arrives within `time`.
+    fn prints_within(&mut self, text: &str, time: Duration) -> bool {
         let until = Instant::now() + time;
         while let Ok(line) = self
             .lines
             .recv_timeout(until.saturating_duration_since(Instant::now()))
         {
             self.seen.push(line);
-            if self.seen.last().is_some_and(|line| line.contains(words)) {
+            if self.seen.last().is_some_and(|line| line.contains(text)) {
                 return true;
             }
         }
         false
     }
 
-    fn must_say(&mut self, words: &str) {
-        let said = self.says_within(words, PATIENCE);
+    fn expect_output(&mut self, text: &str) {
+        let is_found = self.prints_within(text, TIMEOUT);
         assert!(
-            said,
-            "{} did not say {words:?}, but:\n{}",
+            is_found,
+            "{} did not print {text:?}, but:\n{}",
             self.name,
             self.seen.join("\n")
         );
     }
 
-    fn has_said(&self, words: &str) -> bool {
-        self.seen.iter().any(|line| line.contains(words))
+    fn has_printed(&self, text: &str) -> bool {
+        self.seen.iter().any(|line| line.contains(text))
     }
 
     fn signal(&self, signal: &str) {
@@ -89,10 +89,10 @@ impl Process {
     }
 
     fn leave(&mut self) {
-        self.type_in("leave");
+        self.send_line("leave");
     }
 
-    fn type_in(&mut self, line: &str) {
+    fn send_line(&mut self, line: &str) {
         let console = self.child.stdin.as_mut().expect("a pipe");
         console
             .write_all(format!("{line}\n").as_bytes())
@@ -100,8 +100,8 @@ impl Process {
     }
 
     /// Waits for the process to exit, and returns whether it succeeded.
-    fn ends_well(&mut self) -> bool {
-        let until = Instant::now() + PATIENCE;
+    fn exits_successfully(&mut self) -> bool {
+        let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
             if let Some(status) = self.child.try_wait().expect("a child of ours") {
                 return status.success();
@@ -182,14 +182,18 @@ fn controller_that_leaves_hands_over_without_a_fence() {
     };
     let image = new_volume(&program);
     let mut first = controller("first", &program, &image);
-    first.must_say("ACTIVE");
+    first.expect_output("ACTIVE");
     let mut second = controller("second", &program, &image);
-    second.must_say("connected term=1");
+    second.expect_output("connected term=1");
     first.leave();
-    first.must_say("STANDBY");
-    second.must_say("ACTIVE");
-    assert!(first.ends_well());
-    assert!(!second.has_said("its fence was confirmed"), "{:?}", second.seen);
+    first.expect_output("STANDBY");
+    second.expect_output("ACTIVE");
+    assert!(first.exits_successfully());
+    assert!(
+        !second.has_printed("its fence was confirmed"),
+        "{:?}",
+        second.seen
+    );
 }
 
 /// The first controller says STANDBY when its cache has drained. Both write to one pipe, which
@@ -204,8 +208,8 @@ fn successor_waits_for_cache_drain() {
     };
     let image = new_volume(&program);
     let mut both = controller("first and second", &program, &image);
-    both.must_say("ACTIVE");
-    both.must_say("connected term=1");
+    both.expect_output("ACTIVE");
+    both.expect_output("connected term=1");
     let script = format!(
         "exec \"$0\" run \"$1\" 127.0.0.1:{} >/proc/{}/fd/1",
         free_port(),
@@ -215,11 +219,11 @@ fn successor_waits_for_cache_drain() {
         "second",
         Command::new("sh").args(["-c", &script]).args([program, image]),
     );
-    both.must_say("connected term=1");
+    both.expect_output("connected term=1");
     both.leave();
-    both.must_say("ACTIVE");
-    assert!(both.has_said("STANDBY"), "{:?}", both.seen);
-    assert!(!both.has_said("its fence was confirmed"), "{:?}", both.seen);
+    both.expect_output("ACTIVE");
+    assert!(both.has_printed("STANDBY"), "{:?}", both.seen);
+    assert!(!both.has_printed("its fence was confirmed"), "{:?}", both.seen);
 }
 
 #[test]
@@ -234,9 +238,9 @@ fn controller_whose_port_is_taken_is_never_active() {
     let port = taken.local_addr().expect("a bound address").port().to_string();
     let mut alone = controller_at("alone", &program, &image, &port);
     for _ in 0..3 {
-        alone.must_say("cannot listen");
+        alone.expect_output("cannot listen");
     }
-    assert!(!alone.has_said("ACTIVE"), "{:?}", alone.seen);
+    assert!(!alone.has_printed("ACTIVE"), "{:?}", alone.seen);
 }
 
 /// Runs in a pid namespace of its own, where the next process id can be chosen. A line on the input
@@ -288,15 +292,15 @@ fn fence_does_not_kill_process_with_reused_pid() {
     let image = new_volume(&program);
     let mut command = in_pid_namespace(REUSE_AN_ID);
     let mut host = Process::start("host", command.arg(program).arg(image).arg(free_port()));
-    host.must_say("ACTIVE");
+    host.expect_output("ACTIVE");
     // The kernel counts start times in steps of 10 ms.
     std::thread::sleep(Duration::from_millis(20));
-    host.type_in("replace the first controller");
-    host.must_say("its fence was confirmed");
-    host.must_say("ACTIVE");
-    host.type_in("end the bystander");
-    host.must_say("the bystander ended");
-    assert!(host.has_said("ended by TERM"), "{:?}", host.seen);
+    host.send_line("replace the first controller");
+    host.expect_output("its fence was confirmed");
+    host.expect_output("ACTIVE");
+    host.send_line("end the bystander");
+    host.expect_output("the bystander ended");
+    assert!(host.has_printed("ended by TERM"), "{:?}", host.seen);
 }
 
 #[test]
@@ -310,9 +314,9 @@ fn c_controllers_serve_linux_client_and_fail_over() {
     let image = new_volume(&program);
 
     let mut first = controller("first", &program, &image);
-    first.must_say("ACTIVE");
+    first.expect_output("ACTIVE");
     let mut second = controller("second", &program, &image);
-    second.must_say("connected term=1");
+    second.expect_output("connected term=1");
     let mut client = Process::start(
         "linux client",
         Command::new(ostrakon)
@@ -320,28 +324,28 @@ fn c_controllers_serve_linux_client_and_fail_over() {
             .arg(&image)
             .env("OSTRAKON_RUNTIME_DIR", scratch.path()),
     );
-    client.must_say("\"event\":\"connected\"");
+    client.expect_output("\"event\":\"connected\"");
 
     // Killed: its process stays a zombie of this test, which the fence must recognize as gone.
     first.signal("-KILL");
-    second.must_say("ACTIVE");
-    assert!(second.has_said("its fence was confirmed"), "{:?}", second.seen);
-    client.must_say("\"event\":\"connected\"");
-    assert!(!first.ends_well(), "it was killed");
+    second.expect_output("ACTIVE");
+    assert!(second.has_printed("its fence was confirmed"), "{:?}", second.seen);
+    client.expect_output("\"event\":\"connected\"");
+    assert!(!first.exits_successfully(), "it was killed");
 
     // Frozen: it lives, and must be killed by the fence before another is active.
     let mut third = controller("third", &program, &image);
-    third.must_say("connected term=2");
+    third.expect_output("connected term=2");
     second.signal("-STOP");
-    third.must_say("ACTIVE");
-    assert!(third.has_said("its fence was confirmed"), "{:?}", third.seen);
-    assert!(!second.ends_well(), "the frozen leader was killed");
-    client.must_say("\"event\":\"connected\"");
+    third.expect_output("ACTIVE");
+    assert!(third.has_printed("its fence was confirmed"), "{:?}", third.seen);
+    assert!(!second.exits_successfully(), "the frozen leader was killed");
+    client.expect_output("\"event\":\"connected\"");
 
     client.signal("-TERM");
-    client.must_say("\"event\":\"unmounted\"");
-    assert!(client.ends_well(), "{:?}", client.seen);
+    client.expect_output("\"event\":\"unmounted\"");
+    assert!(client.exits_successfully(), "{:?}", client.seen);
     third.leave();
-    third.must_say("unmounted: ");
-    assert!(third.ends_well(), "{:?}", third.seen);
+    third.expect_output("unmounted: ");
+    assert!(third.exits_successfully(), "{:?}", third.seen);
 }

@@ -1,7 +1,6 @@
 //! The parts of a simulated board. Each board has its own time, which its blocking disk advances.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::rc::Rc;
 
@@ -11,17 +10,17 @@ use ostrakon_core::{
     DiskError, Duration, Event, FenceOutcome, FenceParam, FenceRequest, Instant, Leadership, PeerSignal,
     Remains,
 };
+use ostrakon_fakes::Wire;
 use ostrakon_kit::{Board, Clock, Driver, TickRate};
 
 use crate::{Medium, Scheduler, Setup, Signal};
 
 pub(crate) const BITS_PER_SECOND: u32 = 1_000_000;
-const BYTE_TIME: Duration = Duration(10_000_000 / BITS_PER_SECOND as u64);
 const TICK_HZ: u32 = 100;
 const TICK_US: u64 = 1_000_000 / TICK_HZ as u64;
 
 #[derive(Default)]
-pub(crate) struct Side {
+pub(crate) struct BoardState {
     pub(crate) now: Cell<Instant>,
     pub(crate) is_on: Cell<bool>,
     pub(crate) boots_at: Cell<Instant>,
@@ -30,8 +29,8 @@ pub(crate) struct Side {
     pub(crate) serves: Cell<bool>,
     pub(crate) events: RefCell<Vec<Event>>,
     pub(crate) warning: Cell<Option<ostrakon_kit::Error>>,
-    /// The bytes on the serial line to this board, each with its arrival.
-    pub(crate) incoming: RefCell<VecDeque<(Instant, u8)>>,
+    /// The serial line to this board.
+    pub(crate) incoming: RefCell<Wire>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -46,7 +45,7 @@ pub(crate) enum FenceState {
 /// What the two boards share.
 #[derive(Default)]
 pub(crate) struct Chassis {
-    pub(crate) sides: [Side; 2],
+    pub(crate) boards: [BoardState; 2],
     pub(crate) disk: RefCell<Vec<u8>>,
     pub(crate) is_cable_dead: Cell<bool>,
     pub(crate) blocks_read: Cell<u64>,
@@ -67,12 +66,12 @@ pub(crate) struct Hardware {
 }
 
 impl Hardware {
-    pub(crate) fn own(&self) -> &Side {
-        &self.chassis.sides[self.slot]
+    pub(crate) fn own(&self) -> &BoardState {
+        &self.chassis.boards[self.slot]
     }
 
-    fn peer(&self) -> &Side {
-        &self.chassis.sides[1 - self.slot]
+    fn peer(&self) -> &BoardState {
+        &self.chassis.boards[1 - self.slot]
     }
 
     /// When a sleep that begins now ends, unless an interrupt comes.
@@ -208,21 +207,16 @@ impl ErrorType for Hardware {
 
 impl ReadReady for Hardware {
     fn read_ready(&mut self) -> Result<bool, Infallible> {
-        Ok(self
-            .own()
-            .incoming
-            .borrow()
-            .front()
-            .is_some_and(|&(at, _)| at <= self.now()))
+        Ok(self.own().incoming.borrow().next_arrival() <= self.now())
     }
 }
 
 impl Read for Hardware {
     fn read(&mut self, bytes: &mut [u8]) -> Result<usize, Infallible> {
         let mut line = self.own().incoming.borrow_mut();
-        let length = line.partition_point(|&(at, _)| at <= self.now()).min(bytes.len());
-        for (place, (_, byte)) in bytes.iter_mut().zip(line.drain(..length)) {
-            *place = byte;
+        let mut length: usize = 0;
+        while let count @ 1.. = line.receive(self.now(), &mut bytes[length..]) {
+            length += count;
         }
         Ok(length)
     }
@@ -238,10 +232,10 @@ impl Write for Hardware {
     fn write(&mut self, bytes: &[u8]) -> Result<usize, Infallible> {
         let is_listening: bool = self.peer().is_on.get() && self.peer().boots_at.get() <= self.now();
         if is_listening && !self.chassis.is_cable_dead.get() {
-            let mut line = self.peer().incoming.borrow_mut();
-            let free_at = line.back().map_or(self.now(), |&(at, _)| at.max(self.now()));
-            let arrival = free_at + BYTE_TIME.times(bytes.len() as u64);
-            line.extend(bytes.iter().map(|&byte| (arrival, byte)));
+            self.peer()
+                .incoming
+                .borrow_mut()
+                .send(self.now(), bytes, BITS_PER_SECOND);
         }
         Ok(bytes.len())
     }

@@ -9,16 +9,14 @@ mod tests;
 
 use std::rc::Rc;
 
-use hardware::{BITS_PER_SECOND, Chassis, Hardware, Side};
+use hardware::{BITS_PER_SECOND, BoardState, Chassis, Hardware};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum;
-use ostrakon_core::{
-    BlockNo, Config, Duration, Elector, FenceOutcome, Geometry, Instant, NewVolume, SuperBlock, VolumeId,
-    VolumeKey,
-};
+use ostrakon_core::{Config, Duration, Elector, FenceOutcome, Instant};
+use ostrakon_fakes::format_volume;
 use ostrakon_kit::kv::{self, Node, Options, Slot};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{BlockingDisk, Clock, Driver, Kit};
+use ostrakon_kit::{BlockingDisk, Clock, Kit};
 
 /// What the boards run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -209,13 +207,13 @@ impl Controller {
     }
 
     fn power_off(&self) {
-        let side: &Side = self.hardware.own();
-        [&side.is_on, &side.leads, &side.serves]
+        let state: &BoardState = self.hardware.own();
+        [&state.is_on, &state.leads, &state.serves]
             .iter()
             .for_each(|flag| flag.set(false));
-        side.incoming.take();
-        side.events.take();
-        side.warning.take();
+        state.incoming.take();
+        state.events.take();
+        state.warning.take();
     }
 
     fn reboot(&mut self, at: Instant) {
@@ -233,13 +231,7 @@ impl Controller {
         if !self.hardware.own().is_on.get() {
             return Instant::NEVER;
         }
-        let arrival = self
-            .hardware
-            .own()
-            .incoming
-            .borrow()
-            .front()
-            .map_or(Instant::NEVER, |&(at, _)| at);
+        let arrival: Instant = self.hardware.own().incoming.borrow().next_arrival();
         self.wake_at.min(arrival).max(self.hardware.now())
     }
 
@@ -293,7 +285,7 @@ impl Pair {
             random: random.fork(),
         });
         if setup.role == Role::Electors {
-            format(&mut first);
+            format_volume(&mut first, 0);
         }
         let mut leader = Controller::boot(first);
         leader.serve();
@@ -410,13 +402,4 @@ impl Pair {
             blocks_read: self.chassis.blocks_read.get(),
         }
     }
-}
-
-fn format(disk: &mut Hardware) {
-    let geometry = Geometry::plan(disk.sectors(), 0).expect("room for a volume");
-    let state = SuperBlock::of_new_volume(VolumeId([1; 16]), VolumeKey([2; 32]), 1, geometry);
-    let write = |at: BlockNo, block: &[u8]| disk.write(at.0, block, Duration::ZERO);
-    NewVolume { state }
-        .lay_out(checksum::portable, &mut [0; BLOCK_BYTES], write)
-        .expect("a disk without faults");
 }

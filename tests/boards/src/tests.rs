@@ -21,7 +21,7 @@ fn pair_on(role: Role, medium: Medium) -> Pair {
 }
 
 fn count_events(pair: &Pair, slot: usize, matches: fn(&Event) -> bool) -> usize {
-    pair.chassis.sides[slot]
+    pair.chassis.boards[slot]
         .events
         .borrow()
         .iter()
@@ -84,7 +84,7 @@ fn after_boot_with_dead_cable_one_board_stays_active_and_both_warn() {
             leaderships
         );
         assert_eq!(
-            pair.chassis.sides[slot].warning.get(),
+            pair.chassis.boards[slot].warning.get(),
             Some(ostrakon_kit::Error::LinkDown)
         );
     }

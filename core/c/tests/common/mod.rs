@@ -103,11 +103,15 @@ pub(crate) fn assert_only_the_mount_has_cryptography(mount: &str, elector: &str)
     }
 }
 
+/// A formatted image of 1 MiB.
+pub(crate) fn new_volume(clients_max: u32) -> Vec<u8> {
+    format_image(256, clients_max)
+}
+
 /// Formats an image in memory, with a quorum of one.
 #[allow(unsafe_code, reason = "this calls the interface as C does")]
-pub(crate) fn new_volume(clients_max: u32) -> Vec<u8> {
+pub(crate) fn format_image(blocks: usize, clients_max: u32) -> Vec<u8> {
     const BLOCK: usize = ostrakon_c::OSTRAKON_BLOCK_BYTES;
-    const BLOCKS: usize = 256;
     unsafe extern "C" fn write(image: *mut std::ffi::c_void, at: u64, block: *const u8) -> u32 {
         // SAFETY: the context is the image, and `block` has a block.
         let (image, block) = unsafe { (&mut *image.cast::<Vec<u8>>(), &*block.cast::<[u8; BLOCK]>()) };
@@ -117,12 +121,12 @@ pub(crate) fn new_volume(clients_max: u32) -> Vec<u8> {
     let volume = ostrakon_c::ostrakon_new_volume {
         id: [1; _],
         key: [2; _],
-        device_blocks: BLOCKS as u64,
+        device_blocks: blocks as u64,
         clients_max,
         quorum_count: 1,
         reserved: 0,
     };
-    let (mut image, mut block) = (vec![0; BLOCKS * BLOCK], [0; BLOCK]);
+    let (mut image, mut block) = (vec![0; blocks * BLOCK], [0; BLOCK]);
     // SAFETY: all pointers are valid during the call.
     let error = unsafe {
         ostrakon_c::ostrakon_format(&volume, block.as_mut_ptr(), (&raw mut image).cast(), Some(write))

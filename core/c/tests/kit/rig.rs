@@ -47,7 +47,7 @@ pub(crate) struct Hardware {
     pub(crate) remains: Cell<ostrakon_remains>,
     pub(crate) leads: Cell<bool>,
     pub(crate) fence: Cell<Option<ostrakon_fence_request>>,
-    pub(crate) heard: Cell<ostrakon_ballot>,
+    pub(crate) known_leader: Cell<ostrakon_ballot>,
     /// The remaining time last passed to the watchdog.
     pub(crate) watchdog_us: Cell<u64>,
     /// The result of the call that `follow` made to the kit.
@@ -138,7 +138,7 @@ extern "C" fn warn(context: *mut c_void, error: i32) {
 }
 
 extern "C" fn hear(context: *mut c_void, leader: ostrakon_ballot) {
-    hardware(context).heard.set(leader);
+    hardware(context).known_leader.set(leader);
 }
 
 extern "C" fn link_read(context: *mut c_void, bytes: *mut u8, length: usize) -> i32 {
@@ -186,7 +186,7 @@ pub(crate) struct Controller {
     due_us: u64,
     /// The last result of a turn, and how the run has ended.
     pub(crate) result: i32,
-    pub(crate) how: ostrakon_detail,
+    pub(crate) exit_reason: ostrakon_detail,
 }
 
 impl Controller {
@@ -201,7 +201,7 @@ impl Controller {
             remains: Cell::new(ostrakon_remains::Nothing),
             leads: Cell::new(false),
             fence: Cell::new(None),
-            heard: Cell::default(),
+            known_leader: Cell::default(),
             watchdog_us: Cell::new(0),
             reentry: Cell::new(0),
             events: RefCell::default(),
@@ -270,7 +270,7 @@ impl Controller {
             is_on: false,
             due_us: 0,
             result: 0,
-            how: ostrakon_detail::None,
+            exit_reason: ostrakon_detail::None,
         }
     }
 
@@ -308,7 +308,7 @@ impl Controller {
     pub(crate) fn turn(&mut self) -> i32 {
         let mut sleep_us = 0;
         // SAFETY: the kit is null or alive.
-        self.result = unsafe { ostrakon_kit_turn(self.kit(), &mut sleep_us, &mut self.how) };
+        self.result = unsafe { ostrakon_kit_turn(self.kit(), &mut sleep_us, &mut self.exit_reason) };
         self.due_us = self.hardware.world.now_us.get() + sleep_us;
         self.result
     }

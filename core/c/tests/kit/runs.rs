@@ -21,7 +21,7 @@ fn standby_fences_then_takes_over_after_counter_wrap() {
         assert_eq!(unsafe { ostrakon_kit_now(pair.a.kit(), &mut now_us) }, 0);
         assert_eq!(now_us, pair.world.now_us.get());
         match kind {
-            Kind::Elector => assert_eq!(b.heard.get().term, 1),
+            Kind::Elector => assert_eq!(b.known_leader.get().term, 1),
             Kind::Mount => assert!(b.events.borrow().contains(&ostrakon_event_kind::Connected)),
         }
 
@@ -90,7 +90,7 @@ fn rejects_restart_after_failed_step_down() {
     // SAFETY: the kit is alive.
     unsafe { ostrakon_kit_unmount(pair.a.kit()) };
     pair.run_until(|pair| pair.a.result == NOTHING);
-    assert_eq!(pair.a.how, ostrakon_detail::NotSteppedDown);
+    assert_eq!(pair.a.exit_reason, ostrakon_detail::NotSteppedDown);
     assert_eq!(pair.a.start(), ostrakon_kit_error::StillLeads as i32);
 }
 
@@ -152,14 +152,14 @@ fn only_sleep_callback_may_reenter_kit() {
         a.board.sleep = Some(sleep);
         a.switch_on();
         // SAFETY: the kit is alive.
-        assert_eq!(unsafe { ostrakon_kit_run(a.kit(), &mut a.how) }, 0);
+        assert_eq!(unsafe { ostrakon_kit_run(a.kit(), &mut a.exit_reason) }, 0);
         assert!(
             a.hardware
                 .events
                 .borrow()
                 .contains(&ostrakon_event_kind::Unmounted)
         );
-        assert_ne!(a.how, ostrakon_detail::None);
+        assert_ne!(a.exit_reason, ostrakon_detail::None);
         assert_eq!(a.hardware.reentry.get(), ostrakon_error::Reentered as i32);
     }
 }

@@ -6,6 +6,8 @@ use std::ptr;
 use ostrakon_c::*;
 use ostrakon_error as E;
 
+use crate::common::format_image;
+
 /// The volume's client capacity.
 pub(crate) const CLIENTS: u32 = 8;
 const BYTES: usize = OSTRAKON_MOUNT_BASE_BYTES + CLIENTS as usize * OSTRAKON_MOUNT_CLIENT_BYTES;
@@ -65,7 +67,7 @@ pub(crate) struct Board {
     pub(crate) now: u64,
     pub(crate) device: Vec<u8>,
     buffer: Vec<u8>,
-    asked: Option<ostrakon_disk_request>,
+    pending_request: Option<ostrakon_disk_request>,
     pub(crate) events: Vec<ostrakon_event>,
     /// The fences that were requested. The board does not answer them.
     pub(crate) victims: Vec<ostrakon_ballot>,
@@ -79,7 +81,7 @@ pub(crate) struct Board {
     pub(crate) leaves: bool,
     /// The mount that `tell` re-enters, and the result of that call.
     pub(crate) calls_back: *mut ostrakon_mount,
-    pub(crate) answered: Option<E>,
+    pub(crate) reentry_result: Option<E>,
 }
 
 impl Board {
@@ -89,11 +91,11 @@ impl Board {
     }
 
     pub(crate) fn for_clients(clients_max: u32) -> Self {
-        let mut board = Self {
+        Self {
             now: 1,
-            device: vec![0; DEVICE_BLOCKS * OSTRAKON_BLOCK_BYTES],
+            device: format_image(DEVICE_BLOCKS, clients_max),
             buffer: vec![0; OSTRAKON_BLOCK_BYTES],
-            asked: None,
+            pending_request: None,
             events: Vec::new(),
             victims: Vec::new(),
             leadership: None,
@@ -102,22 +104,8 @@ impl Board {
             remains: ostrakon_remains::Nothing as u32,
             leaves: false,
             calls_back: ptr::null_mut(),
-            answered: None,
-        };
-        let volume = ostrakon_new_volume {
-            id: [1; 16],
-            key: [2; 32],
-            device_blocks: DEVICE_BLOCKS as u64,
-            clients_max,
-            quorum_count: 1,
-            reserved: 0,
-        };
-        let mut block = vec![0; OSTRAKON_BLOCK_BYTES];
-        let context = (&raw mut board).cast();
-        // SAFETY: our own memory, as large as it must be.
-        let error = unsafe { ostrakon_format(&volume, block.as_mut_ptr(), context, Some(write_block)) };
-        assert_eq!(error, E::None);
-        board
+            reentry_result: None,
+        }
     }
 
     /// The functions of this board. It must not be touched while one of them may be called.
@@ -153,13 +141,13 @@ impl Board {
         }
     }
 
-    pub(crate) fn has_told(&self, kind: ostrakon_event_kind) -> bool {
+    pub(crate) fn has_event(&self, kind: ostrakon_event_kind) -> bool {
         self.events.iter().any(|event| event.kind == kind)
     }
 
-    /// Executes the disk request, if there is one. `answer` takes its id and the bytes read.
-    pub(crate) fn carry_out(&mut self, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
-        let Some(request) = self.asked.take() else {
+    /// Executes the disk request, if there is one. `complete` takes its id and the bytes read.
+    pub(crate) fn execute_request(&mut self, complete: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
+        let Some(request) = self.pending_request.take() else {
             return false;
         };
         let first = request.first_block as usize * OSTRAKON_BLOCK_BYTES;
@@ -170,21 +158,18 @@ impl Board {
             ostrakon_disk_kind::Write => blocks.copy_from_slice(&self.buffer),
             ostrakon_disk_kind::Flush => {}
         }
-        assert_eq!(answer(request.id, read, bytes), E::None);
+        assert_eq!(complete(request.id, read, bytes), E::None);
         true
     }
 
     /// Executes the disk request, or waits until the deadline. Returns whether to leave.
-    fn pass(&mut self, deadline: u64, answer: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
-        if self.carry_out(answer) {
+    fn advance(&mut self, deadline: u64, complete: impl FnOnce(u32, *const u8, usize) -> E) -> bool {
+        if self.execute_request(complete) {
             self.now += 100;
         } else {
             self.now = deadline.clamp(self.now + 1, self.now + 1_000_000);
         }
-        assert!(
-            self.now < 600_000_000,
-            "alone on its volume it needs no ten minutes"
-        );
+        assert!(self.now < 600_000_000, "a single node ran for ten minutes");
         self.leaves
             && self
                 .leadership
@@ -218,18 +203,6 @@ unsafe fn board<'a>(context: *mut c_void) -> &'a mut Board {
     unsafe { &mut *context.cast() }
 }
 
-unsafe extern "C" fn write_block(context: *mut c_void, at: u64, block: *const u8) -> u32 {
-    // SAFETY: see `board`; the block is whole.
-    let (board, block) = unsafe {
-        (
-            board(context),
-            std::slice::from_raw_parts(block, OSTRAKON_BLOCK_BYTES),
-        )
-    };
-    board.device[at as usize * OSTRAKON_BLOCK_BYTES..][..OSTRAKON_BLOCK_BYTES].copy_from_slice(block);
-    0
-}
-
 unsafe extern "C" fn now(context: *mut c_void) -> u64 {
     // SAFETY: see `board`.
     unsafe { board(context) }.now
@@ -240,7 +213,7 @@ unsafe extern "C" fn wait(context: *mut c_void, mount: *mut ostrakon_mount, dead
     unsafe {
         let board = board(context);
         let now = board.now;
-        if board.pass(deadline, |id, bytes, length| {
+        if board.advance(deadline, |id, bytes, length| {
             ostrakon_handle_disk(mount, now, id, 0, bytes, length)
         }) {
             assert_eq!(ostrakon_unmount(mount, board.now), E::None);
@@ -253,7 +226,7 @@ unsafe extern "C" fn wait_as_elector(context: *mut c_void, elector: *mut ostrako
     unsafe {
         let board = board(context);
         let now = board.now;
-        if board.pass(deadline, |id, bytes, length| {
+        if board.advance(deadline, |id, bytes, length| {
             ostrakon_elector_handle_disk(elector, now, id, 0, bytes, length)
         }) {
             assert_eq!(ostrakon_elector_unmount(elector, board.now), E::None);
@@ -279,7 +252,7 @@ unsafe extern "C" fn tell(context: *mut c_void, event: *const ostrakon_event) {
     unsafe {
         let board = board(context);
         board.events.push(*event);
-        board.answered = Some(ostrakon_resign(board.calls_back, board.now));
+        board.reentry_result = Some(ostrakon_resign(board.calls_back, board.now));
     }
 }
 
@@ -288,7 +261,7 @@ unsafe extern "C" fn net(_: *mut c_void, _: *const ostrakon_net_request) -> u32 
 }
 
 unsafe extern "C" fn send(_: *mut c_void, _: u32, _: *const u8, _: usize) -> u32 {
-    panic!("it is alone")
+    panic!("a single node must not send")
 }
 
 unsafe extern "C" fn fence(context: *mut c_void, request: *const ostrakon_fence_request) -> u32 {
@@ -300,7 +273,7 @@ unsafe extern "C" fn fence(context: *mut c_void, request: *const ostrakon_fence_
 unsafe extern "C" fn disk_buffer(context: *mut c_void) -> *mut u8 {
     // SAFETY: see `board`.
     let board = unsafe { board(context) };
-    match board.asked {
+    match board.pending_request {
         None => board.buffer.as_mut_ptr(),
         Some(_) => ptr::null_mut(),
     }
@@ -308,5 +281,5 @@ unsafe extern "C" fn disk_buffer(context: *mut c_void) -> *mut u8 {
 
 unsafe extern "C" fn disk(context: *mut c_void, request: *const ostrakon_disk_request) {
     // SAFETY: see `board`; the request pointer is valid.
-    unsafe { board(context).asked = Some(*request) }
+    unsafe { board(context).pending_request = Some(*request) }
 }

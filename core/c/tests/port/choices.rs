@@ -49,7 +49,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
         let (now, mount) = (board.now, mounts[index]);
         // SAFETY: the mount is alive, and the board is not touched during the turn.
         unsafe {
-            board.carry_out(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
+            board.execute_request(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
             ostrakon_turn(mount, &board.platform(), &mut 0);
         }
     });
@@ -82,7 +82,7 @@ fn useful_alone_flag_keeps_isolated_leader_serving() {
         run([&mut first], 10);
         assert!(first.leads());
         run([&mut first, &mut second], 40);
-        assert_eq!(first.board.has_told(Kind::StoppedServing), useful == 0);
+        assert_eq!(first.board.has_event(Kind::StoppedServing), useful == 0);
     }
 }
 

@@ -69,7 +69,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
         let (now, elector) = (board.now, electors[index]);
         // SAFETY: the elector is alive, and the board is not touched during the turn.
         unsafe {
-            board.carry_out(|id, bytes, length| {
+            board.execute_request(|id, bytes, length| {
                 ostrakon_elector_handle_disk(elector, now, id, 0, bytes, length)
             });
             ostrakon_elector_turn(elector, &board.elector_platform(), &mut 0);
@@ -126,17 +126,20 @@ fn leader_that_resigns_hands_over_only_to_a_willing_elector() {
 fn elector_memory_is_wiped_on_release() {
     let mut host = Host::new(1);
     host.board.leaves = true;
-    let mut how = ostrakon_detail::None;
+    let mut exit_reason = ostrakon_detail::None;
     // SAFETY: the elector is alive, and its memory is read only after the release.
     unsafe {
         assert_eq!(ostrakon_elector_release(host.elector), E::NotEnded);
         assert_eq!(
-            ostrakon_elector_run(host.elector, &host.board.elector_platform(), &mut how),
+            ostrakon_elector_run(host.elector, &host.board.elector_platform(), &mut exit_reason),
             E::None
         );
         assert_eq!(ostrakon_elector_release(host.elector), E::None);
     }
-    assert_eq!((how, host.board.steps_down), (ostrakon_detail::Farewell, 1));
+    assert_eq!(
+        (exit_reason, host.board.steps_down),
+        (ostrakon_detail::Farewell, 1)
+    );
     assert!(host.memory.iter().all(|&word| word == 0));
 }
 
@@ -184,16 +187,16 @@ fn reports_wrong_volume_kind() {
 
 #[test]
 fn duplicate_node_id_or_backward_clock_stops_elector() {
-    let has_told = |host: &Host, fault| {
+    let has_event = |host: &Host, fault| {
         let mut events = host.board.events.iter();
         events.any(|event| (event.detail, event.count) == (ostrakon_detail::OtherFault, fault))
     };
     let (mut first, mut twin) = (Host::new(1), Host::new(1));
     run([&mut first], 10);
     run([&mut first, &mut twin], 5);
-    assert!(has_told(&twin, OSTRAKON_FAULT_RID_IN_USE) && first.leads() && !twin.leads());
+    assert!(has_event(&twin, OSTRAKON_FAULT_RID_IN_USE) && first.leads() && !twin.leads());
     first.board.now = 0;
     run([&mut first], 1);
-    assert!(has_told(&first, OSTRAKON_FAULT_CLOCK_WENT_BACK));
+    assert!(has_event(&first, OSTRAKON_FAULT_CLOCK_WENT_BACK));
     assert_eq!((first.board.steps_down, first.status().ended), (1, 1));
 }

@@ -4,6 +4,8 @@
 
 mod board;
 mod choices;
+#[path = "../common/mod.rs"]
+mod common;
 mod electors;
 mod misuse;
 mod platform;

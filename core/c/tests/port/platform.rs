@@ -55,10 +55,10 @@ fn mount_memory_is_wiped_on_release() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     board.leaves = true;
     let (_, mount) = memory.start(&voter());
-    let mut how = ostrakon_detail::None;
+    let mut exit_reason = ostrakon_detail::None;
     // SAFETY: the mount is alive, and its memory is read only after the release.
     unsafe {
-        assert_eq!(ostrakon_run(mount, &board.platform(), &mut how), E::None);
+        assert_eq!(ostrakon_run(mount, &board.platform(), &mut exit_reason), E::None);
         assert_eq!(ostrakon_release(mount), E::None);
     }
     assert_eq!(memory.0.iter().position(|&word| word != 0), None);
@@ -69,15 +69,15 @@ fn leader_unmount_completes_after_step_down() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     (board.leaves, board.stepped_down_after) = (true, 5);
     let (_, mount) = memory.start(&voter());
-    let mut how = ostrakon_detail::None;
+    let mut exit_reason = ostrakon_detail::None;
     // SAFETY: the mount is alive, and the board is touched again when the mount has ended.
     unsafe {
-        assert_eq!(ostrakon_run(mount, &board.platform(), &mut how), E::None);
+        assert_eq!(ostrakon_run(mount, &board.platform(), &mut exit_reason), E::None);
         assert_eq!(ostrakon_release(mount), E::None);
     }
     assert!(
-        matches!(how, ostrakon_detail::Farewell | ostrakon_detail::Barrier),
-        "{how:?}"
+        matches!(exit_reason, ostrakon_detail::Farewell | ostrakon_detail::Barrier),
+        "{exit_reason:?}"
     );
     assert_eq!(board.steps_down, 5);
     let stopped = |event: &&ostrakon_event| event.kind == ostrakon_event_kind::StoppedServing;
@@ -97,10 +97,10 @@ fn incomplete_step_down_is_reported() {
     let (mut memory, mut board) = (Memory::new(), Board::new());
     (board.leaves, board.remains) = (true, ostrakon_remains::Something as u32);
     let (_, mount) = memory.start(&voter());
-    let mut how = ostrakon_detail::None;
+    let mut exit_reason = ostrakon_detail::None;
     // SAFETY: as above.
-    let error = unsafe { ostrakon_run(mount, &board.platform(), &mut how) };
-    assert_eq!((error, how), (E::None, ostrakon_detail::NotSteppedDown));
+    let error = unsafe { ostrakon_run(mount, &board.platform(), &mut exit_reason) };
+    assert_eq!((error, exit_reason), (E::None, ostrakon_detail::NotSteppedDown));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn only_wait_callback_may_reenter_mount() {
     (board.leaves, board.calls_back) = (true, mount);
     // SAFETY: as above.
     let error = unsafe { ostrakon_run(mount, &board.platform(), ptr::null_mut()) };
-    assert_eq!((error, board.answered), (E::None, Some(E::Reentered)));
+    assert_eq!((error, board.reentry_result), (E::None, Some(E::Reentered)));
 }
 
 /// A device with one fault or none.

@@ -24,7 +24,7 @@ const REQUEST_BYTES: usize = 4096;
 
 /// The client's board, and all that its functions share with the leader. It is the context of both.
 #[repr(C)]
-struct Bench {
+struct Fixture {
     board: Board,
     wants_connection: bool,
     /// The leader's ID for the connection.
@@ -38,17 +38,17 @@ struct Bench {
     /// The leader's buffer, and its disk request.
     buffer: Vec<u8>,
     message: Vec<u8>,
-    asked: Option<DiskRequest>,
+    pending_request: Option<DiskRequest>,
 }
 
-impl Platform for Bench {
+impl Platform for Fixture {
     fn now(&self) -> Instant {
         Instant(self.board.now)
     }
 
     fn wait<M: ostrakon_core::Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, _: Option<Instant>) {
         let (now, device) = (self.now(), &mut self.board.device);
-        match self.asked.take() {
+        match self.pending_request.take() {
             Some(DiskRequest::Read { id, first, .. }) => {
                 let block = &device[first.0 as usize * BLOCK..][..BLOCK];
                 mount.handle_disk(now, id, DiskOutcome::Read(block));
@@ -90,17 +90,17 @@ impl Platform for Bench {
     }
 
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
-        self.asked.is_none().then_some(&mut self.buffer)
+        self.pending_request.is_none().then_some(&mut self.buffer)
     }
 
     fn disk(&mut self, request: DiskRequest) {
-        self.asked = Some(request);
+        self.pending_request = Some(request);
     }
 }
 
-/// SAFETY of all functions below: the context is the bench, which nobody else touches during the
+/// SAFETY of all functions below: the context is the fixture, which nobody else touches during the
 /// call.
-unsafe fn bench<'a>(context: *mut c_void) -> &'a mut Bench {
+unsafe fn fixture<'a>(context: *mut c_void) -> &'a mut Fixture {
     // SAFETY: see above.
     unsafe { &mut *context.cast() }
 }
@@ -111,37 +111,37 @@ unsafe fn copy(bytes: *const u8, length: usize) -> Vec<u8> {
 }
 
 unsafe extern "C" fn net(context: *mut c_void, request: *const ostrakon_net_request) -> u32 {
-    // SAFETY: see `bench`.
-    unsafe { bench(context).wants_connection = (*request).kind == ostrakon_net_kind::Connect };
+    // SAFETY: see `fixture`.
+    unsafe { fixture(context).wants_connection = (*request).kind == ostrakon_net_kind::Connect };
     0
 }
 
 unsafe extern "C" fn send(context: *mut c_void, _: u32, message: *const u8, length: usize) -> u32 {
-    // SAFETY: see `bench`.
-    unsafe { bench(context).up.extend(copy(message, length)) };
+    // SAFETY: see `fixture`.
+    unsafe { fixture(context).up.extend(copy(message, length)) };
     0
 }
 
 unsafe extern "C" fn piece(context: *mut c_void, lane: u32, piece: *const ostrakon_store_piece) {
-    // SAFETY: see `bench`.
+    // SAFETY: see `fixture`.
     unsafe {
         let piece = *piece;
         let (key, value) = (
             copy(piece.key, piece.key_length),
             copy(piece.value, piece.value_length),
         );
-        bench(context).pieces.push((lane, piece, key, value));
+        fixture(context).pieces.push((lane, piece, key, value));
     }
 }
 
 unsafe extern "C" fn ended(context: *mut c_void, lane: u32, end: End, number: u64) {
-    // SAFETY: see `bench`.
-    unsafe { bench(context).ends.push((lane, end, number)) };
+    // SAFETY: see `fixture`.
+    unsafe { fixture(context).ends.push((lane, end, number)) };
 }
 
 unsafe extern "C" fn has_room(context: *mut c_void, _: u32) -> u32 {
-    // SAFETY: see `bench`.
-    unsafe { bench(context).has_room.into() }
+    // SAFETY: see `fixture`.
+    unsafe { fixture(context).has_room.into() }
 }
 
 fn board_with_store() -> Board {
@@ -196,7 +196,7 @@ fn leader() -> Leader {
 struct Pair {
     leader: Leader,
     /// Lives as long as the test.
-    bench: *mut Bench,
+    fixture: *mut Fixture,
     mount: *mut ostrakon_mount,
     _memory: Memory,
 }
@@ -207,7 +207,7 @@ impl Pair {
         let config = ostrakon_config { voter: 0, ..voter() };
         let (error, mount) = memory.start_with(Memory::BYTES, 0, &config);
         assert_eq!(error, E::None);
-        let bench = Box::new(Bench {
+        let fixture = Box::new(Fixture {
             board: board_with_store(),
             wants_connection: false,
             conn: None,
@@ -218,23 +218,23 @@ impl Pair {
             ends: Vec::new(),
             buffer: vec![0; BLOCK],
             message: vec![0; OSTRAKON_MESSAGE_BYTES],
-            asked: None,
+            pending_request: None,
         });
         Self {
             leader: leader(),
-            bench: Box::into_raw(bench),
+            fixture: Box::into_raw(fixture),
             mount,
             _memory: memory,
         }
     }
 
-    fn bench(&mut self) -> &mut Bench {
+    fn fixture(&mut self) -> &mut Fixture {
         // SAFETY: no library call is in progress.
-        unsafe { &mut *self.bench }
+        unsafe { &mut *self.fixture }
     }
 
     fn attach(&mut self) {
-        let context = self.bench.cast();
+        let context = self.fixture.cast();
         let user = ostrakon_store_user {
             context,
             piece,
@@ -249,29 +249,29 @@ impl Pair {
     fn run(&mut self, time_ms: u64) {
         for _ in 0..time_ms {
             // SAFETY: no library call is in progress.
-            let bench = unsafe { &mut *self.bench };
-            bench.board.now += 1000;
-            bench.wait(&mut self.leader, None);
-            assert_eq!(self.leader.turn(bench), None);
+            let fixture = unsafe { &mut *self.fixture };
+            fixture.board.now += 1000;
+            fixture.wait(&mut self.leader, None);
+            assert_eq!(self.leader.turn(fixture), None);
             self.turn_client();
         }
     }
 
     fn turn_client(&mut self) {
-        let (mount, now, conn) = (self.mount, self.bench().board.now, OSTRAKON_CONN_CLIENT);
+        let (mount, now, conn) = (self.mount, self.fixture().board.now, OSTRAKON_CONN_CLIENT);
         let platform = ostrakon_platform {
-            context: self.bench.cast(),
+            context: self.fixture.cast(),
             net,
             send,
-            ..self.bench().board.platform()
+            ..self.fixture().board.platform()
         };
-        let (mut down, mut consumed) = (std::mem::take(&mut self.bench().down), 0);
+        let (mut down, mut consumed) = (std::mem::take(&mut self.fixture().down), 0);
         // SAFETY: the mount is alive, and the bench is not borrowed while its functions are called.
         unsafe {
-            let board = &mut self.bench().board;
-            board.carry_out(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
-            if std::mem::take(&mut self.bench().wants_connection) {
-                self.bench().conn = self.leader.handle_accept(Instant(now));
+            let board = &mut self.fixture().board;
+            board.execute_request(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
+            if std::mem::take(&mut self.fixture().wants_connection) {
+                self.fixture().conn = self.leader.handle_accept(Instant(now));
                 assert_eq!(ostrakon_handle_connected(mount, now, conn), E::None);
             }
             if !down.is_empty() {
@@ -281,7 +281,7 @@ impl Pair {
             }
             assert_eq!(ostrakon_turn(mount, &platform, &mut 0), E::None);
         }
-        self.bench().down = down.split_off(consumed);
+        self.fixture().down = down.split_off(consumed);
     }
 
     fn begin(&mut self, lane: u32, request: &'static [u8]) -> E {
@@ -290,18 +290,18 @@ impl Pair {
     }
 
     /// Sends a request on lane 0, and returns how it has ended.
-    fn ask(&mut self, request: &'static [u8]) -> (End, u64) {
-        self.bench().pieces.clear();
+    fn call(&mut self, request: &'static [u8]) -> (End, u64) {
+        self.fixture().pieces.clear();
         assert_eq!(self.begin(0, request), E::None);
         self.run(200);
-        let (lane, end, number) = self.bench().ends.pop().expect("an answer");
-        assert_eq!((lane, self.bench().ends.len()), (0, 0));
+        let (lane, end, number) = self.fixture().ends.pop().expect("an answer");
+        assert_eq!((lane, self.fixture().ends.len()), (0, 0));
         (end, number)
     }
 
     /// The pieces of a lane since the last request, without THROUGH.
     fn pieces(&mut self, lane: u32) -> Vec<ostrakon_store_piece> {
-        let pieces = self.bench().pieces.iter().filter(|of| of.0 == lane);
+        let pieces = self.fixture().pieces.iter().filter(|of| of.0 == lane);
         pieces
             .map(|of| of.1)
             .filter(|piece| piece.kind != Kind::Through)
@@ -391,20 +391,20 @@ fn c_client_locks_reads_and_watches() {
     );
     assert_eq!(pair.begin(1, watch(b"lo")), E::None);
     assert_eq!(pair.begin(1, watch(b"lo")), E::NotNow);
-    pair.bench().has_room = false;
+    pair.fixture().has_room = false;
     pair.run(15_000);
-    assert!(pair.bench().conn.is_some() && pair.bench().pieces.is_empty());
-    pair.bench().has_room = true;
+    assert!(pair.fixture().conn.is_some() && pair.fixture().pieces.is_empty());
+    pair.fixture().has_room = true;
     pair.run(200);
-    assert_eq!(pair.bench().pieces[0].1.kind, Kind::Through);
+    assert_eq!(pair.fixture().pieces[0].1.kind, Kind::Through);
 
     assert_eq!(
-        pair.ask(control(ostrakon_store_control::Grant, 60_000)),
+        pair.call(control(ostrakon_store_control::Grant, 60_000)),
         (End::Complete, 0)
     );
     let lease = pair.pieces(0)[1].lease;
     let value = Vec::from_iter((0..3000).map(|at| (at % 251) as u8));
-    assert_eq!(pair.ask(lock(lease, &value)), (End::Complete, 0));
+    assert_eq!(pair.call(lock(lease, &value)), (End::Complete, 0));
     let taken = pair.pieces(0)[0];
     assert_eq!((taken.kind, taken.flag), (Kind::Outcome, 1));
     assert_eq!(kinds(&pair.pieces(1)), [Kind::Put, Kind::Value]);
@@ -413,7 +413,7 @@ fn c_client_locks_reads_and_watches() {
     // SAFETY: the mount is alive.
     let error = unsafe { ostrakon_store_mount_lease(pair.mount, &mut own) };
     assert_eq!(error, E::None);
-    assert_eq!(pair.ask(lock(own, b"")), (End::Complete, 0));
+    assert_eq!(pair.call(lock(own, b"")), (End::Complete, 0));
     let pieces = pair.pieces(0);
     assert_eq!(
         kinds(&pieces),
@@ -426,33 +426,33 @@ fn c_client_locks_reads_and_watches() {
         pieces[1].number,
     );
     assert_eq!(held, (0, taken.revision, lease, 3000));
-    let answer = Vec::from_iter(pair.bench().pieces.iter().filter(|of| of.0 == 0));
-    assert_eq!(answer[1].2, b"lock");
-    assert_eq!(Vec::from_iter(answer.iter().flat_map(|of| of.3.clone())), value);
+    let response = Vec::from_iter(pair.fixture().pieces.iter().filter(|of| of.0 == 0));
+    assert_eq!(response[1].2, b"lock");
+    assert_eq!(Vec::from_iter(response.iter().flat_map(|of| of.3.clone())), value);
 
-    pair.ask(lock_or(ostrakon_store_op_kind::Keys, own, b""));
+    pair.call(lock_or(ostrakon_store_op_kind::Keys, own, b""));
     assert_eq!(kinds(&pair.pieces(0)), [Kind::Outcome, Kind::Found, Kind::Done]);
-    pair.ask(lock_or(ostrakon_store_op_kind::Count, own, b""));
+    pair.call(lock_or(ostrakon_store_op_kind::Count, own, b""));
     assert_eq!(
         (pair.pieces(0)[1].kind, pair.pieces(0)[1].number),
         (Kind::Done, 1)
     );
-    pair.ask(control(ostrakon_store_control::Leases, 0));
+    pair.call(control(ostrakon_store_control::Leases, 0));
     assert_eq!(kinds(&pair.pieces(0)), [Kind::Outcome, Kind::Lease, Kind::Done]);
 
     assert_eq!(
-        pair.ask(control(ostrakon_store_control::Revoke, lease)),
+        pair.call(control(ostrakon_store_control::Revoke, lease)),
         (End::Complete, 0)
     );
     assert_eq!(kinds(&pair.pieces(1)), [Kind::Deleted]);
-    assert_eq!(pair.ask(lock(lease, b"")), (End::NoSuchLease, 0));
+    assert_eq!(pair.call(lock(lease, b"")), (End::NoSuchLease, 0));
     assert_eq!(
-        pair.ask(lock(own, &[0; REQUEST_BYTES])),
+        pair.call(lock(own, &[0; REQUEST_BYTES])),
         (End::TooLong, REQUEST_BYTES as u64)
     );
 
     // SAFETY: the mount is alive.
     assert_eq!(unsafe { ostrakon_store_cancel(pair.mount, 1) }, E::None);
-    assert_eq!(pair.ask(lock(own, b"")), (End::Complete, 0));
+    assert_eq!(pair.call(lock(own, b"")), (End::Complete, 0));
     assert_eq!((pair.pieces(0)[0].flag, pair.pieces(1).len()), (1, 0));
 }

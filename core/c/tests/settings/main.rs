@@ -117,7 +117,7 @@ fn run_tasks(folder: &Path) {
 }
 
 /// The compiler's diagnostics, if any.
-fn complaint(code: &str) -> Option<String> {
+fn diagnostics(code: &str) -> Option<String> {
     let folder = tempdir().unwrap();
     let source = folder.path().join("code.c");
     std::fs::write(&source, code).unwrap();
@@ -138,7 +138,7 @@ fn invalid_memory_declaration_does_not_compile() {
         ("2 << 20, 256, 5, OSTRAKON_KV_SERIAL", "watches_must"),
         ("2 << 20, 256, 1, OSTRAKON_KV_TCP(2)", "network_must"),
     ] {
-        let found = complaint(&format!(
+        let found = diagnostics(&format!(
             "#include \"ostrakon.h\"\nOSTRAKON_KV_MEMORY(memory, {sizes});\n"
         ));
         assert!(
@@ -157,7 +157,7 @@ fn guide_code() -> String {
 #[test]
 #[ignore = "needs an idle machine"]
 fn guide_c_code_compiles() {
-    assert_eq!(complaint(&guide_code()), None);
+    assert_eq!(diagnostics(&guide_code()), None);
 }
 
 #[test]

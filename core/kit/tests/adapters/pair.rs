@@ -4,10 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::mem::MaybeUninit;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::task::{Context, Waker};
 
 use ostrakon_core::volume::Slot;
 use ostrakon_core::{Elector, Instant};
+use ostrakon_fakes::poll_once;
 use ostrakon_kit::pins::{Arbiter, Lines, PinBoard};
 use ostrakon_kit::shared_memory::{Area, AsyncSharedMemory, BUFFER_BYTES, MemoryDisk, SharedMemory};
 use ostrakon_kit::{Clock, Kit};
@@ -177,11 +177,7 @@ impl Pair {
                 if !self.boards[board].is_running.replace(true) {
                     boots[board].set(self.firmware(board, on_edge));
                 }
-                let poll = || {
-                    boots[board]
-                        .as_mut()
-                        .poll(&mut Context::from_waker(Waker::noop()))
-                };
+                let poll = || poll_once(boots[board].as_mut());
                 match catch_unwind(AssertUnwindSafe(poll)) {
                     Err(panic) if !panic.is::<Reset>() => resume_unwind(panic),
                     _ => {}

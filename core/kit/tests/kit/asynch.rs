@@ -1,57 +1,35 @@
 //! Electors and mounts as futures, on an async disk and an async port.
 
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::Poll;
 
 use embedded_io::{ErrorKind, ErrorType, ReadReady, WriteReady};
 use ostrakon_core::platform::checksum;
 use ostrakon_core::*;
-use ostrakon_kit::asynch::{AsyncDisk, AsyncDriver, AsyncPort, embedded_io_async};
+use ostrakon_fakes::{
+    AsyncRamDisk, DiskCall, MockBoard, RamDisk, VirtualClock, WakeFlag, fence_param, until,
+};
+use ostrakon_kit::asynch::{AsyncDisk, AsyncPort, embedded_io_async};
 use ostrakon_kit::link::{Link, LinkMemory};
-use ostrakon_kit::{Board, Clock, Driver, Error, Kit, LinkState, Order};
+use ostrakon_kit::{Board, Clock, Error, Kit, LinkState, Order};
 
-use crate::hardware::{Call, Medium, Played, Time, plug};
 use crate::line::{Port, line};
 
-pub(crate) async fn until(mut holds: impl FnMut() -> bool) {
-    poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
-}
-
 /// The parts of a running controller that a test reads and changes.
-struct Inside {
-    board: RefCell<Played>,
+struct TaskState {
+    board: RefCell<MockBoard>,
     turns: Cell<u32>,
-    /// The driver's writes end only after this time.
-    stalls_until: Cell<Instant>,
-    /// The writes in flight.
-    open_writes: Cell<u32>,
-    /// Reads of the port end at once, without a byte.
-    port_has_ended: Cell<bool>,
-    medium: Medium,
+    port_at_eof: Rc<Cell<bool>>,
+    disk: AsyncRamDisk,
 }
 
+/// Lets the test reach the board while a future owns the kit.
 #[derive(Clone)]
-pub(crate) struct Part(Rc<Inside>);
+struct SharedBoard(Rc<TaskState>);
 
-impl Part {
-    pub(crate) fn new(medium: &Medium, number: u8) -> Self {
-        Self(Rc::new(Inside {
-            board: RefCell::new(Played::new(number, number.into())),
-            turns: Cell::new(0),
-            stalls_until: Cell::new(Instant(0)),
-            open_writes: Cell::new(0),
-            port_has_ended: Cell::new(false),
-            medium: medium.clone(),
-        }))
-    }
-}
-
-impl Board for Part {
+impl Board for SharedBoard {
     fn random(&mut self, bytes: &mut [u8]) -> bool {
         self.0.board.borrow_mut().random(bytes)
     }
@@ -76,117 +54,108 @@ impl Board for Part {
     }
 }
 
-impl AsyncDriver for Part {
-    fn sector_bytes(&self) -> u32 {
-        512
-    }
-    fn sectors(&self) -> u64 {
-        self.0.medium.sectors()
-    }
-    async fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        self.0.medium.clone().read(sector, bytes, limit)
-    }
-    async fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
-        self.0.medium.read_error.get().map_or(Ok(()), Err)?;
-        self.0.open_writes.set(self.0.open_writes.get() + 1);
-        until(|| self.0.medium.time.now() >= self.0.stalls_until.get()).await;
-        self.0.open_writes.set(self.0.open_writes.get() - 1);
-        self.0.medium.clone().write(sector, bytes, limit)
-    }
-    async fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
-        self.0.medium.clone().flush(limit)
-    }
+/// A half of a port. Like a driver with DMA, it loses a byte if its read is dropped.
+#[derive(Clone)]
+pub(crate) struct PortHalf {
+    port: Port,
+    /// Reads complete at once, without a byte.
+    at_eof: Rc<Cell<bool>>,
 }
 
-/// A half of a port. Like a driver with DMA, it loses a byte if its read is dropped.
-pub(crate) struct Half(pub(crate) Port, pub(crate) Part);
+pub(crate) fn async_port(port: Port, at_eof: Rc<Cell<bool>>) -> AsyncPort<PortHalf, PortHalf> {
+    let half: PortHalf = PortHalf { port, at_eof };
+    AsyncPort::new(half.clone(), half)
+}
 
-impl ErrorType for Half {
+impl ErrorType for PortHalf {
     type Error = ErrorKind;
 }
 
-impl embedded_io_async::Read for Half {
+impl embedded_io_async::Read for PortHalf {
     async fn read(&mut self, bytes: &mut [u8]) -> Result<usize, ErrorKind> {
-        if self.1.0.port_has_ended.get() {
+        if self.at_eof.get() {
             return Ok(0);
         }
-        until(|| self.0.read_ready().unwrap()).await;
-        let length = embedded_io::Read::read(&mut self.0, bytes);
+        until(|| self.port.read_ready().unwrap()).await;
+        let length = embedded_io::Read::read(&mut self.port, bytes);
         embassy_futures::yield_now().await;
         length
     }
 }
 
-impl embedded_io_async::Write for Half {
+impl embedded_io_async::Write for PortHalf {
     async fn write(&mut self, bytes: &[u8]) -> Result<usize, ErrorKind> {
         // A full buffer is sent without a flush.
-        if !self.0.write_ready()? {
-            embedded_io::Write::flush(&mut self.0)?;
+        if !self.port.write_ready()? {
+            embedded_io::Write::flush(&mut self.port)?;
         }
-        embedded_io::Write::write(&mut self.0, bytes)
+        embedded_io::Write::write(&mut self.port, bytes)
     }
     async fn flush(&mut self) -> Result<(), ErrorKind> {
-        embedded_io::Write::flush(&mut self.0)
-    }
-}
-
-pub(crate) struct Woken(pub(crate) AtomicBool);
-
-impl Wake for Woken {
-    fn wake(self: Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
+        embedded_io::Write::flush(&mut self.port)
     }
 }
 
 type Outcome = Result<Unmounted, Error>;
 
 struct Task {
-    inside: Rc<Inside>,
+    state: Rc<TaskState>,
     future: Pin<Box<dyn Future<Output = Outcome>>>,
     ended: Option<Outcome>,
 }
 
 impl Task {
     /// A voter if it has a port, and an elector otherwise.
-    fn start(medium: &Medium, number: u8, port: Option<&Port>) -> Self {
-        let inside = Part::new(medium, number).0;
-        let future = Box::pin(firmware(Part(inside.clone()), number, port.cloned()));
+    fn start(medium: &RamDisk, number: u8, port: Option<&Port>) -> Self {
+        let state = Rc::new(TaskState {
+            board: RefCell::new(MockBoard::new(number, number.into())),
+            turns: Cell::new(0),
+            port_at_eof: Rc::default(),
+            disk: AsyncRamDisk::new(medium),
+        });
+        let future = Box::pin(firmware(
+            medium.time.clone(),
+            SharedBoard(state.clone()),
+            number,
+            port.cloned(),
+        ));
         Self {
-            inside,
+            state,
             future,
             ended: None,
         }
     }
 
     fn leads(&self) -> bool {
-        self.inside.board.borrow().leads
+        self.state.board.borrow().leads
     }
 
     fn stall(&self, seconds: u64) {
-        self.inside
-            .stalls_until
-            .set(self.inside.medium.time.now() + Duration::from_secs(seconds));
+        self.state.disk.stall(Duration::from_secs(seconds));
     }
 }
 
-async fn firmware(part: Part, number: u8, port: Option<Port>) -> Outcome {
-    let (time, mut buffer) = (part.0.medium.time.clone(), vec![0; 64 * 4096]);
-    let disk = AsyncDisk::new(part.clone(), &mut buffer)?;
+async fn firmware(time: VirtualClock, shared: SharedBoard, number: u8, port: Option<Port>) -> Outcome {
+    let mut buffer = vec![0; 64 * 4096];
+    let disk = AsyncDisk::new(shared.0.disk.clone(), &mut buffer)?;
     let sleep = async |span| {
         let end = time.now() + span;
-        until(|| time.now() >= end || !part.0.board.borrow().orders.is_empty()).await;
+        until(|| time.now() >= end || !shared.0.board.borrow().orders.is_empty()).await;
     };
     let Some(port) = port else {
-        let (mut kit, mut place) = (Kit::new(time.clone(), disk, part.clone(), ()), Box::new_uninit());
+        let (mut kit, mut place) = (
+            Kit::new(time.clone(), disk, shared.clone(), ()),
+            Box::new_uninit(),
+        );
         let elector = kit.start_elector(&mut place, |config| config.checksum = checksum::portable)?;
         return kit.run_elector_async(elector, sleep).await;
     };
-    let port = AsyncPort::new(Half(port.clone(), part.clone()), Half(port, part.clone()));
+    let port = async_port(port, shared.0.port_at_eof.clone());
     let mut memory = LinkMemory::EMPTY;
     let mut kit = Kit::new(
         time.clone(),
         disk,
-        part.clone(),
+        shared.clone(),
         Link::new(port, 115_200, &mut memory)?,
     );
     let mut place = Box::<Mount<FixedMemory<8, 12>, NoService>>::new_uninit();
@@ -203,27 +172,26 @@ async fn firmware(part: Part, number: u8, port: Option<Port>) -> Outcome {
     }
 }
 
-fn run(medium: &Medium, seconds: u64, tasks: &mut [&mut Task]) {
-    let woken = Arc::new(Woken(AtomicBool::new(false)));
-    let waker = Waker::from(woken.clone());
+fn run(medium: &RamDisk, seconds: u64, tasks: &mut [&mut Task]) {
+    let woken = WakeFlag::new(false);
     for _ in 0..seconds * 500 {
-        medium.time.pass(Duration::from_millis(2));
+        medium.time.advance(Duration::from_millis(2));
         for task in tasks.iter_mut().filter(|task| task.ended.is_none()) {
-            let rests = (0..10_000).any(|_| {
-                if let Poll::Ready(outcome) = task.future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            let is_idle = (0..10_000).any(|_| {
+                if let Poll::Ready(outcome) = woken.poll(task.future.as_mut()) {
                     task.ended = Some(outcome);
                 }
-                !woken.0.swap(false, Ordering::Relaxed) || task.ended.is_some()
+                !woken.replace(false) || task.ended.is_some()
             });
-            assert!(rests, "the task spins");
+            assert!(is_idle, "the task spins");
         }
         assert!(tasks.iter().filter(|task| task.leads()).count() <= 1);
     }
 }
 
 /// A leader and its standby. The voters' ports transmit only when flushed.
-fn pair(has_line: bool) -> (Medium, [Port; 2], [Task; 2]) {
-    let medium = Medium::formatted(&Time::default(), if has_line { 8 } else { 0 });
+fn pair(has_line: bool) -> (RamDisk, [Port; 2], [Task; 2]) {
+    let medium = RamDisk::formatted(&VirtualClock::default(), if has_line { 8 } else { 0 });
     let ports = line(&medium.time, 115_200, None, 1);
     ports
         .iter()
@@ -234,7 +202,7 @@ fn pair(has_line: bool) -> (Medium, [Port; 2], [Task; 2]) {
     let mut second = Task::start(&medium, 2, has_line.then_some(&ports[1]));
     run(&medium, 12, &mut [&mut first, &mut second]);
     let has_spare = |event: &Event| matches!(event, Event::Spares(spares) if spares.suffice());
-    assert!(first.leads() && first.inside.board.borrow().events.iter().any(has_spare));
+    assert!(first.leads() && first.state.board.borrow().events.iter().any(has_spare));
     (medium, ports, [first, second])
 }
 
@@ -244,8 +212,8 @@ fn electors_and_voters_fail_over_and_flush_each_write() {
         let (medium, _, [_, mut second]) = pair(has_line);
         run(&medium, 5, &mut [&mut second]);
         assert!(second.leads());
-        assert_eq!(second.inside.board.borrow().fenced, [plug(1)]);
-        assert!(medium.calls.take().contains(&Call::Flush));
+        assert_eq!(second.state.board.borrow().fenced, [fence_param(1)]);
+        assert!(medium.calls.take().contains(&DiskCall::Flush));
     }
 }
 
@@ -253,13 +221,13 @@ fn electors_and_voters_fail_over_and_flush_each_write() {
 fn unmount_command_hands_over_without_fence() {
     for has_line in [false, true] {
         let (medium, _, mut tasks) = pair(has_line);
-        tasks[0].inside.board.borrow_mut().orders.push(Order::Unmount);
+        tasks[0].state.board.borrow_mut().orders.push(Order::Unmount);
         run(&medium, 6, &mut tasks.each_mut());
         assert!(matches!(
             tasks[0].ended,
             Some(Ok(Unmounted::Farewell | Unmounted::Barrier))
         ));
-        assert!(tasks[1].leads() && tasks[1].inside.board.borrow().fenced.is_empty());
+        assert!(tasks[1].leads() && tasks[1].state.board.borrow().fenced.is_empty());
     }
 }
 
@@ -267,7 +235,7 @@ fn unmount_command_hands_over_without_fence() {
 fn dropping_the_future_steps_down() {
     let (_, _, [first, _]) = pair(false);
     drop(first.future);
-    assert!(!first.inside.board.borrow().leads);
+    assert!(!first.state.board.borrow().leads);
 }
 
 #[test]
@@ -275,11 +243,11 @@ fn shutdown_waits_for_in_flight_write() {
     let (medium, _, [mut first, _]) = pair(false);
     first.stall(3);
     run(&medium, 1, &mut [&mut first]);
-    first.inside.board.borrow_mut().orders.push(Order::Force);
+    first.state.board.borrow_mut().orders.push(Order::Force);
     run(&medium, 1, &mut [&mut first]);
     assert_eq!((first.leads(), first.ended), (false, None));
     run(&medium, 2, &mut [&mut first]);
-    assert!(matches!(first.ended, Some(Ok(_))) && first.inside.open_writes.get() == 0);
+    assert!(matches!(first.ended, Some(Ok(_))) && first.state.disk.writes_in_flight.get() == 0);
 }
 
 #[test]
@@ -288,13 +256,16 @@ fn hung_write_blocks_requests_until_disk_is_declared_lost() {
     first.stall(100);
     run(&medium, 1, &mut [&mut first]);
     medium.calls.take();
-    let turns = first.inside.turns.get();
+    let turns = first.state.turns.get();
     run(&medium, 6, &mut [&mut first]);
-    assert!(first.inside.turns.get() - turns < 600);
+    assert!(first.state.turns.get() - turns < 600);
     assert_eq!(first.ended, None);
     run(&medium, 2, &mut [&mut first]);
     assert_eq!((first.leads(), first.ended), (false, Some(Err(Error::DiskLost))));
-    assert_eq!((medium.calls.take(), first.inside.open_writes.get()), (vec![], 1));
+    assert_eq!(
+        (medium.calls.take(), first.state.disk.writes_in_flight.get()),
+        (vec![], 1)
+    );
 }
 
 #[test]
@@ -308,13 +279,13 @@ fn persistent_read_errors_report_disk_lost() {
 #[test]
 fn port_eof_does_not_spin_or_break_next_mount() {
     let (medium, ports, mut tasks) = pair(true);
-    tasks[1].inside.port_has_ended.set(true);
+    tasks[1].state.port_at_eof.set(true);
     run(&medium, 20, &mut tasks.each_mut());
-    assert!(tasks[1].inside.board.borrow().events.contains(&Event::Evicted));
+    assert!(tasks[1].state.board.borrow().events.contains(&Event::Evicted));
     ports[1].incoming.borrow_mut().bytes.clear();
-    tasks[1].inside.port_has_ended.set(false);
+    tasks[1].state.port_at_eof.set(false);
     run(&medium, 10, &mut tasks.each_mut());
-    let board = tasks[1].inside.board.borrow();
+    let board = tasks[1].state.board.borrow();
     assert_eq!(board.links, [LinkState::Up, LinkState::Down, LinkState::Up]);
     assert!(
         matches!(board.events.last(), Some(Event::Connected { .. })),

@@ -1,15 +1,15 @@
 //! Two voters whose serial cable is dead, or echoes.
 
 use ostrakon_core::*;
+use ostrakon_fakes::{DISK_BLOCKS, RamDisk, VirtualClock};
 use ostrakon_kit::link::Link;
 use ostrakon_kit::{Clock, Error, LinkState};
 
-use crate::hardware::{DISK_BLOCKS, Medium, Time};
 use crate::line::{Port, line};
 use crate::mounts::{Voter, run, step};
 
 struct Pair {
-    medium: Medium,
+    medium: RamDisk,
     ports: [Port; 2],
     voters: [Voter<Link<'static, Port>>; 2],
 }
@@ -17,7 +17,7 @@ struct Pair {
 impl Pair {
     /// Voter 0 leads.
     fn new() -> Self {
-        let medium = Medium::formatted(&Time::default(), 8);
+        let medium = RamDisk::formatted(&VirtualClock::default(), 8);
         let ports = line(&medium.time, 115_200, None, 1);
         let mut first = Voter::start(&medium, 1, 1, ports[0].link(0));
         run(&medium, 2, &mut [&mut first]);
@@ -31,9 +31,9 @@ impl Pair {
         }
     }
 
-    fn set_deaf(&self, deaf: [bool; 2]) {
-        for (port, is_deaf) in self.ports.iter().zip(deaf) {
-            port.incoming.borrow_mut().room = if is_deaf { 0 } else { usize::MAX };
+    fn drop_input(&self, drops_input: [bool; 2]) {
+        for (port, drops) in self.ports.iter().zip(drops_input) {
+            port.incoming.borrow_mut().receive_capacity = if drops { 0 } else { usize::MAX };
         }
     }
 
@@ -47,13 +47,13 @@ impl Pair {
                 .take_if(|ended| *ended == Ok(Unmounted::Evicted))
                 .is_some()
             {
-                self.voters[1].start_again(2);
+                self.voters[1].restart(2);
             }
         }
         self.medium.time.now().since(start)
     }
 
-    fn pass(&mut self, milliseconds: u64) {
+    fn run_for(&mut self, milliseconds: u64) {
         self.until(0, Duration::from_millis(milliseconds), |_| false);
     }
 
@@ -76,14 +76,16 @@ fn dead_cable_delays_failover_by_at_most_5s() {
     let times = [1_000, 4_000, 9_000, 40_000]
         .into_iter()
         .chain((12_500..18_000).step_by(700));
-    for (milliseconds, deaf) in times.zip([[true, true], [true, false], [false, true]].into_iter().cycle()) {
+    for (milliseconds, drops_input) in
+        times.zip([[true, true], [true, false], [false, true]].into_iter().cycle())
+    {
         let mut pair = Pair::new();
-        pair.set_deaf(deaf);
-        pair.pass(milliseconds);
+        pair.drop_input(drops_input);
+        pair.run_for(milliseconds);
         let time = pair.fail_over();
         assert!(
             time <= usual + Duration::from_secs(5),
-            "{time:?} after {milliseconds} ms of {deaf:?}, {usual:?} with the cable"
+            "{time:?} after {milliseconds} ms of {drops_input:?}, {usual:?} with the cable"
         );
     }
 }
@@ -93,8 +95,8 @@ fn standby_detects_eviction_from_disk_despite_read_errors() {
     let geometry = Geometry::plan(DISK_BLOCKS, 8).unwrap();
     for copy in 0..2 {
         let mut pair = Pair::new();
-        pair.set_deaf([true, true]);
-        pair.pass(11_000);
+        pair.drop_input([true, true]);
+        pair.run_for(11_000);
         pair.medium.read_error.set(Some(DiskError::Failed));
         pair.until(1, Duration::from_millis(400), |_| false);
         pair.medium.read_error.set(None);
@@ -117,30 +119,30 @@ fn standby_detects_eviction_from_disk_despite_read_errors() {
 #[test]
 fn disconnected_leader_is_not_fenced_for_tolerable_stall() {
     let mut pair = Pair::new();
-    pair.set_deaf([true, true]);
+    pair.drop_input([true, true]);
     for phase in 0..20 {
-        pair.pass(3_000 + 37 * phase);
+        pair.run_for(3_000 + 37 * phase);
         // At W itself a pending write fails, which silences the leader for another W (R2).
         pair.until(1, Duration::from_millis(3_990), |_| false);
     }
-    pair.pass(2_000);
+    pair.run_for(2_000);
     assert!(pair.voters[0].leads() && pair.voters[1].kit.board().fenced.is_empty());
 }
 
 #[test]
 fn both_boards_report_link_down_and_up_once() {
-    for deaf in [[true, true], [true, false], [false, true]] {
+    for drops_input in [[true, true], [true, false], [false, true]] {
         let mut pair = Pair::new();
-        pair.pass(5_000);
+        pair.run_for(5_000);
         assert_eq!(pair.links(), [[LinkState::Up]; 2]);
-        pair.set_deaf(deaf);
-        pair.pass(if deaf == [true, true] { 5_000 } else { 9_000 });
-        assert_eq!(pair.links(), [[LinkState::Down]; 2], "{deaf:?}");
+        pair.drop_input(drops_input);
+        pair.run_for(if drops_input == [true, true] { 5_000 } else { 9_000 });
+        assert_eq!(pair.links(), [[LinkState::Down]; 2], "{drops_input:?}");
         assert_eq!(pair.voters[0].kit.board().warning, Some(Error::LinkDown));
-        pair.pass(15_000);
-        pair.set_deaf([false, false]);
-        pair.pass(4_000);
-        assert_eq!(pair.links(), [[LinkState::Up]; 2], "{deaf:?}");
+        pair.run_for(15_000);
+        pair.drop_input([false, false]);
+        pair.run_for(4_000);
+        assert_eq!(pair.links(), [[LinkState::Up]; 2], "{drops_input:?}");
         assert!(pair.voters[1].is_client());
     }
 }
@@ -151,9 +153,9 @@ fn detects_echoing_line() {
     for (voter, port) in pair.voters.iter_mut().zip(&pair.ports) {
         voter.kit.network().port().outgoing = port.incoming.clone();
     }
-    pair.pass(100);
+    pair.run_for(100);
     let before = pair.voters.each_mut().map(|voter| voter.kit.network().counters());
-    pair.pass(20_000);
+    pair.run_for(20_000);
     assert_eq!(pair.links(), [[LinkState::Up, LinkState::Echoes]; 2]);
     for (voter, before) in pair.voters.iter_mut().zip(before) {
         let counters = voter.kit.network().counters();
@@ -167,9 +169,11 @@ fn detects_echoing_line() {
 
 #[test]
 fn leader_stays_if_its_cable_has_never_worked() {
-    let medium: Medium = Medium::formatted(&Time::default(), 8);
+    let medium: RamDisk = RamDisk::formatted(&VirtualClock::default(), 8);
     let ports: [Port; 2] = line(&medium.time, 115_200, None, 1);
-    ports.iter().for_each(|port| port.incoming.borrow_mut().room = 0);
+    ports
+        .iter()
+        .for_each(|port| port.incoming.borrow_mut().receive_capacity = 0);
     let mut first: Voter<Link<'static, Port>> = Voter::start(&medium, 1, 1, ports[0].link(0));
     run(&medium, 2, &mut [&mut first]);
     let mut second: Voter<Link<'static, Port>> = Voter::start(&medium, 2, 2, ports[1].link(0));

@@ -5,9 +5,8 @@ use std::cell::Cell;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::conformance::{Conformance, Side};
 use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Geometry, Instant, IoId};
+use ostrakon_fakes::{DISK_BLOCKS, DiskCall, RamDisk, VirtualClock};
 use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Disk, Error};
-
-use crate::hardware::{Call, DISK_BLOCKS, Medium, Time};
 
 const LIMIT: Duration = Duration::from_secs(1);
 
@@ -22,11 +21,11 @@ fn write(first: u64, count: u32, durable: bool) -> DiskRequest {
 }
 
 /// Executes a request after a delay. Returns its error, and the calls of the driver.
-fn outcome(medium: &Medium, request: DiskRequest, delay: Duration) -> (Option<DiskError>, Vec<Call>) {
+fn outcome(medium: &RamDisk, request: DiskRequest, delay: Duration) -> (Option<DiskError>, Vec<DiskCall>) {
     let (mut disk, mut errors) = (medium.disk(2), Vec::new());
     disk.submit(medium.time.now(), request);
     assert!(disk.buffer().is_none() && disk.next_deadline() <= Some(medium.time.now()));
-    medium.time.pass(delay);
+    medium.time.advance(delay);
     disk.complete(&medium.time, |_, outcome| {
         errors.push(if let DiskOutcome::Failed(error) = outcome {
             Some(error)
@@ -41,7 +40,7 @@ fn outcome(medium: &Medium, request: DiskRequest, delay: Duration) -> (Option<Di
 #[test]
 fn both_sector_sizes_pass_conformance_test() {
     for sector_bytes in [512, 4096] {
-        let medium = Medium::new(&Time::default(), sector_bytes);
+        let medium = RamDisk::new(&VirtualClock::default(), sector_bytes);
         let (time, mut sides) = (&medium.time, [medium.disk(4), medium.disk(4)]);
         let mut test = Conformance::new(BlockNo(DISK_BLOCKS - 4), 4, LIMIT, 7);
         let mut bytes = [0; 4 * BLOCK_BYTES];
@@ -57,40 +56,40 @@ fn both_sector_sizes_pass_conformance_test() {
 
 #[test]
 fn durable_write_requires_successful_flush() {
-    let mut medium = Medium::new(&Time::default(), 512);
-    let at_once = |medium: &Medium, request| outcome(medium, request, Duration::ZERO);
+    let mut medium = RamDisk::new(&VirtualClock::default(), 512);
+    let at_once = |medium: &RamDisk, request| outcome(medium, request, Duration::ZERO);
     assert_eq!(
         at_once(&medium, write(3, 1, true)),
-        (None, vec![Call::Write(24), Call::Flush])
+        (None, vec![DiskCall::Write(24), DiskCall::Flush])
     );
     assert_eq!(
         at_once(&medium, write(3, 1, false)),
-        (None, vec![Call::Write(24)])
+        (None, vec![DiskCall::Write(24)])
     );
     let flush = DiskRequest::Flush {
         id: IoId(1),
         limit: LIMIT,
     };
-    assert_eq!(at_once(&medium, flush), (None, vec![Call::Flush]));
+    assert_eq!(at_once(&medium, flush), (None, vec![DiskCall::Flush]));
     medium.flush_error = Some(DiskError::Medium);
     assert_eq!(at_once(&medium, write(3, 1, true)).0, Some(DiskError::Medium));
 }
 
 #[test]
 fn write_past_its_deadline_times_out() {
-    let mut medium = Medium::new(&Time::default(), 4096);
+    let mut medium = RamDisk::new(&VirtualClock::default(), 4096);
     let late = Some(DiskError::TimedOut);
     assert_eq!(outcome(&medium, write(3, 1, true), LIMIT), (late, vec![]));
-    medium.takes = LIMIT;
+    medium.latency = LIMIT;
     assert_eq!(
         outcome(&medium, write(3, 1, false), Duration::ZERO),
-        (late, vec![Call::Write(3)])
+        (late, vec![DiskCall::Write(3)])
     );
 }
 
 #[test]
 fn no_write_starts_after_freeze_beyond_counter_range() {
-    let (medium, counter) = (Medium::new(&Time::default(), 512), Cell::new(0));
+    let (medium, counter) = (RamDisk::new(&VirtualClock::default(), 512), Cell::new(0));
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let (mut disk, mut has_timed_out) = (medium.disk(1), false);
     disk.submit(clock.now(), write(3, 1, true));
@@ -101,7 +100,7 @@ fn no_write_starts_after_freeze_beyond_counter_range() {
     assert_eq!((has_timed_out, medium.calls.take()), (true, vec![]));
 }
 
-fn read(disk: &mut impl Disk, time: &Time) {
+fn read(disk: &mut impl Disk, time: &VirtualClock) {
     let (id, first, count, limit) = (IoId(2), BlockNo(0), 1, LIMIT.times(3));
     disk.submit(
         time.now(),
@@ -117,27 +116,32 @@ fn read(disk: &mut impl Disk, time: &Time) {
 
 #[test]
 fn deferred_flush_precedes_next_request() {
-    let mut medium = Medium::new(&Time::default(), 4096);
-    medium.takes = LIMIT;
+    let mut medium = RamDisk::new(&VirtualClock::default(), 4096);
+    medium.latency = LIMIT;
     let mut disk = medium.disk(1);
     disk.submit(medium.time.now(), write(3, 1, true));
     disk.complete(&medium.time, |_, _| {});
     (0..2).for_each(|_| read(&mut disk, &medium.time));
     assert_eq!(
         medium.calls.take(),
-        [Call::Write(3), Call::Flush, Call::Read(0), Call::Read(0)]
+        [
+            DiskCall::Write(3),
+            DiskCall::Flush,
+            DiskCall::Read(0),
+            DiskCall::Read(0)
+        ]
     );
 }
 
 #[test]
 fn disk_is_lost_after_failing_for_write_timeout() {
-    let medium = Medium::new(&Time::default(), 512);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
     let mut disk = medium.disk(1);
     disk.restart(LIMIT.times(4));
     let mut is_lost_after = |seconds, error| {
         medium.read_error.set(error);
         for _ in 0..seconds {
-            medium.time.pass(LIMIT);
+            medium.time.advance(LIMIT);
             read(&mut disk, &medium.time);
         }
         disk.is_lost(&medium.time)
@@ -153,9 +157,9 @@ fn disk_is_lost_after_failing_for_write_timeout() {
 #[test]
 fn read_retries_are_bounded() {
     for (failures, attempt_ms, expected) in [(7, 1, (8, true)), (99, 1, (8, false)), (99, 100, (2, false))] {
-        let mut medium: Medium = Medium::new(&Time::default(), 512);
-        medium.takes = Duration::from_millis(attempt_ms);
-        let (mut disk, mut succeeded): (BlockingDisk<'_, Medium>, bool) = (medium.disk(1), false);
+        let mut medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+        medium.latency = Duration::from_millis(attempt_ms);
+        let (mut disk, mut succeeded): (BlockingDisk<'_, RamDisk>, bool) = (medium.disk(1), false);
         medium.read_error.set(Some(DiskError::Failed));
         read(&mut disk, &medium.time);
         while disk.next_deadline().is_some() {
@@ -172,14 +176,14 @@ fn read_retries_are_bounded() {
 
 #[test]
 fn pauses_between_attempts_only_after_a_failed_request() {
-    let medium: Medium = Medium::new(&Time::default(), 512);
-    let mut disk: BlockingDisk<'_, Medium> = medium.disk(1);
+    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+    let mut disk: BlockingDisk<'_, RamDisk> = medium.disk(1);
     for (fails, took_ms) in [(true, 0), (true, 185), (true, 185), (false, 0), (true, 0)] {
         let end: Instant = medium.time.now() + Duration::from_millis(took_ms);
         medium.read_error.set(fails.then_some(DiskError::Failed));
         read(&mut disk, &medium.time);
         for _ in 0..100 {
-            medium.time.pass(
+            medium.time.advance(
                 disk.next_deadline()
                     .unwrap_or(Instant(0))
                     .since(medium.time.now()),
@@ -192,17 +196,17 @@ fn pauses_between_attempts_only_after_a_failed_request() {
 
 #[test]
 fn never_repeats_a_write() {
-    let mut medium: Medium = Medium::new(&Time::default(), 4096);
+    let mut medium: RamDisk = RamDisk::new(&VirtualClock::default(), 4096);
     medium.flush_error = Some(DiskError::Failed);
     assert_eq!(
         outcome(&medium, write(3, 1, true), Duration::ZERO),
-        (Some(DiskError::Failed), vec![Call::Write(3), Call::Flush])
+        (Some(DiskError::Failed), vec![DiskCall::Write(3), DiskCall::Flush])
     );
 }
 
 #[test]
 fn request_beyond_disk_or_buffer_never_reaches_driver() {
-    let medium = Medium::new(&Time::default(), 512);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
     for (first, count) in [
         (DISK_BLOCKS - 1, 2),
         (u64::MAX, 1),
@@ -218,7 +222,11 @@ fn request_beyond_disk_or_buffer_never_reaches_driver() {
 #[test]
 fn rejects_unsupported_sector_size_and_short_buffer() {
     let error = |sector_bytes, bytes| {
-        BlockingDisk::new(Medium::new(&Time::default(), sector_bytes), &mut vec![0; bytes]).err()
+        BlockingDisk::new(
+            RamDisk::new(&VirtualClock::default(), sector_bytes),
+            &mut vec![0; bytes],
+        )
+        .err()
     };
     assert_eq!(error(520, 4096), Some(Error::SectorBytes(520)));
     assert_eq!(error(512, 4095), Some(Error::Buffer));
@@ -229,7 +237,7 @@ fn rejects_disk_too_small_for_a_volume() {
     let smallest = Geometry::plan(0, 0).unwrap_err() as usize;
     for sector_bytes in [512, 4096] {
         for (blocks, error) in [(smallest, None), (smallest - 1, Some(Error::SmallDisk))] {
-            let medium = Medium::new(&Time::default(), sector_bytes);
+            let medium = RamDisk::new(&VirtualClock::default(), sector_bytes);
             medium.bytes.borrow_mut().truncate(blocks * BLOCK_BYTES);
             assert_eq!(BlockingDisk::new(medium, &mut [0; BLOCK_BYTES]).err(), error);
         }

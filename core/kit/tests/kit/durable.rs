@@ -2,19 +2,17 @@
 
 use std::cell::RefCell;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::{Context, Waker};
+use std::rc::Rc;
 
 use ostrakon_core::durable::{Application, Buffer, Client, Error, Request, Server, Spec};
 use ostrakon_core::server::stream::WithStreams;
 use ostrakon_core::{Config, Duration, FixedMemory, Instant, Mount, NoService, Rid, platform};
-use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
+use ostrakon_fakes::{AsyncRamDisk, MockBoard, RamDisk, VirtualClock, WakeFlag, until};
+use ostrakon_kit::asynch::AsyncDisk;
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::{Clock, Kit};
 
-use crate::asynch::{Half, Part, Woken, until};
-use crate::hardware::{Medium, Played, Time};
+use crate::asynch::async_port;
 use crate::line::line;
 
 const SPEC: Spec = Spec::new("counter", 1, 1, 1);
@@ -44,14 +42,14 @@ fn service<C>(config: &mut Config, caller: C) -> Service<C> {
 
 #[test]
 fn counter_continues_after_a_failover() {
-    let (time, ids): (Time, RefCell<Vec<u8>>) = Default::default();
-    let medium: Medium = Medium::formatted(&time, 8);
+    let (time, ids): (VirtualClock, RefCell<Vec<u8>>) = Default::default();
+    let medium: RamDisk = RamDisk::formatted(&time, 8);
     let ([near, far], [mut near_memory, mut far_memory]) =
         (line(&time, 115_200, None, 1), [LinkMemory::EMPTY; 2]);
     let mut kit = Kit::new(
         time.clone(),
         medium.disk(1),
-        Played::new(1, 1),
+        MockBoard::new(1, 1),
         Link::new(near, 115_200, &mut near_memory).unwrap(),
     );
     let mut place = Box::<Node<Client>>::new_uninit();
@@ -63,18 +61,14 @@ fn counter_continues_after_a_failover() {
     first.service().caller.send(b"").unwrap();
 
     let mut second = pin!(async {
-        let (part, mut buffer, client) = (
-            Part::new(&medium, 2),
-            vec![0; 64 * 4096],
-            RefCell::new(Client::new(SPEC)),
-        );
+        let (mut buffer, client) = (vec![0; 64 * 4096], RefCell::new(Client::new(SPEC)));
         far.incoming.borrow_mut().bytes.clear();
         far.outgoing.borrow_mut().unflushed = Some(Vec::new());
-        let port = AsyncPort::new(Half(far.clone(), part.clone()), Half(far, part.clone()));
+        let port = async_port(far, Rc::default());
         let mut kit = Kit::new(
             time.clone(),
-            AsyncDisk::new(part.clone(), &mut buffer)?,
-            part,
+            AsyncDisk::new(AsyncRamDisk::new(&medium), &mut buffer)?,
+            MockBoard::new(2, 2),
             Link::new(port, 115_200, &mut far_memory)?,
         );
         let mut place = Box::<Node<&RefCell<Client>>>::new_uninit();
@@ -96,10 +90,9 @@ fn counter_continues_after_a_failover() {
         };
         kit.run_mount_async(mount, sleep).await
     });
-    let woken: Arc<Woken> = Arc::new(Woken(false.into()));
-    let waker: Waker = Waker::from(woken.clone());
+    let woken: WakeFlag = WakeFlag::new(false);
     while ids.borrow().len() < 20 {
-        time.pass(Duration::from_millis(1));
+        time.advance(Duration::from_millis(1));
         assert!(time.now() < Instant(60_000_000), "{ids:?}");
         if ids.borrow().len() < 10 {
             assert!(kit.poll_mount(first).is_continue());
@@ -111,9 +104,9 @@ fn counter_continues_after_a_failover() {
                     .map(|response| response.unwrap()[0]),
             );
         }
-        woken.0.store(!ids.borrow().is_empty(), Ordering::Relaxed);
-        while woken.0.swap(false, Ordering::Relaxed) {
-            let progress = second.as_mut().poll(&mut Context::from_waker(&waker));
+        woken.replace(!ids.borrow().is_empty());
+        while woken.replace(false) {
+            let progress = woken.poll(second.as_mut());
             assert!(progress.is_pending(), "{progress:?}, {ids:?}, {:?}", time.now());
         }
     }

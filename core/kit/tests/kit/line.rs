@@ -6,12 +6,11 @@ use std::rc::Rc;
 
 use embedded_io::{ErrorKind, ErrorType, Read, ReadReady, Write, WriteReady};
 use ostrakon_core::{Duration, Instant};
+use ostrakon_fakes::VirtualClock;
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::{Clock, Network};
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
-
-use crate::hardware::Time;
 
 const DELAY_MAX: Duration = Duration::from_millis(200);
 const PACKET_BYTES: usize = 64;
@@ -23,7 +22,7 @@ pub(crate) struct Wire {
     /// One in this many bytes has a fault.
     pub(crate) noise: Option<u32>,
     /// The receive buffer's capacity. Excess bytes are dropped.
-    pub(crate) room: usize,
+    pub(crate) receive_capacity: usize,
     pub(crate) overflowed: usize,
     /// The capacity of the sender's transmit queue.
     pub(crate) queue_bytes: u64,
@@ -40,16 +39,16 @@ pub(crate) struct Port {
     pub(crate) incoming: Rc<RefCell<Wire>>,
     pub(crate) outgoing: Rc<RefCell<Wire>>,
     bits_per_second: u32,
-    time: Time,
+    time: VirtualClock,
 }
 
 /// The two ends of a line.
-pub(crate) fn line(time: &Time, bits_per_second: u32, noise: Option<u32>, seed: u64) -> [Port; 2] {
+pub(crate) fn line(time: &VirtualClock, bits_per_second: u32, noise: Option<u32>, seed: u64) -> [Port; 2] {
     let wires = [0, 1].map(|end| {
         Rc::new(RefCell::new(Wire {
             bytes: VecDeque::new(),
             noise,
-            room: usize::MAX,
+            receive_capacity: usize::MAX,
             overflowed: 0,
             queue_bytes: 16,
             unflushed: None,
@@ -93,8 +92,12 @@ impl ErrorType for Port {
 impl ReadReady for Port {
     fn read_ready(&mut self) -> Result<bool, ErrorKind> {
         let (wire, now) = (&mut *self.incoming.borrow_mut(), self.time.now());
-        while wire.bytes.get(wire.room).is_some_and(|&(at, _)| at <= now) {
-            wire.bytes.remove(wire.room);
+        while wire
+            .bytes
+            .get(wire.receive_capacity)
+            .is_some_and(|&(at, _)| at <= now)
+        {
+            wire.bytes.remove(wire.receive_capacity);
             wire.overflowed += 1;
         }
         Ok(wire.bytes.front().is_some_and(|&(at, _)| at <= now))

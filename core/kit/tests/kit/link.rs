@@ -6,12 +6,12 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
 use ostrakon_core::platform::net::NetSink;
 use ostrakon_core::{Closed, ConnId, Duration, Instant, NetRequest};
+use ostrakon_fakes::VirtualClock;
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::{Clock, Error, LinkState, Network};
 use rand_core::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use crate::hardware::Time;
 use crate::line::{Port, line};
 
 const ADDR: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
@@ -19,15 +19,15 @@ const CLIENT: ConnId = ConnId::CLIENT;
 const SERVED: ConnId = ConnId(0);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum News {
+pub(crate) enum NetEvent {
     Accepted,
     Connected,
-    Gone(ConnId),
+    Closed(ConnId),
 }
 
 /// Stands for core. It consumes only whole messages, and all have the same length.
 pub(crate) struct Sink {
-    pub(crate) news: Vec<News>,
+    pub(crate) events: Vec<NetEvent>,
     pub(crate) input: BTreeMap<ConnId, Vec<u8>>,
     message_bytes: usize,
     may_accept: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Sink {
 impl Sink {
     pub(crate) const fn new() -> Self {
         Self {
-            news: Vec::new(),
+            events: Vec::new(),
             input: BTreeMap::new(),
             message_bytes: 1,
             may_accept: true,
@@ -50,14 +50,14 @@ impl NetSink for Sink {
     }
     fn others_wait(&mut self) {}
     fn accept(&mut self, _: Instant) -> Option<ConnId> {
-        self.news.push(News::Accepted);
+        self.events.push(NetEvent::Accepted);
         Some(SERVED)
     }
     fn connected(&mut self, _: Instant, _: ConnId) {
-        self.news.push(News::Connected);
+        self.events.push(NetEvent::Connected);
     }
     fn closed(&mut self, _: Instant, conn: ConnId) {
-        self.news.push(News::Gone(conn));
+        self.events.push(NetEvent::Closed(conn));
     }
     fn bytes(&mut self, _: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         let message = bytes.get(..self.message_bytes).unwrap_or_default();
@@ -81,7 +81,7 @@ impl End {
         }
     }
 
-    fn ask(&mut self, request: NetRequest) {
+    fn request(&mut self, request: NetRequest) {
         self.link.request(request).unwrap();
     }
 
@@ -96,13 +96,13 @@ impl End {
 }
 
 struct Pair {
-    time: Time,
+    time: VirtualClock,
     ends: [End; 2],
 }
 
 impl Pair {
     fn new(noise: Option<u32>, seed: u64) -> Self {
-        let time = Time::default();
+        let time = VirtualClock::default();
         let ends = line(&time, 115_200, noise, seed).map(|port| End::new(port, seed));
         Self { time, ends }
     }
@@ -115,10 +115,12 @@ impl Pair {
     }
 
     fn connect(&mut self, client: usize) {
-        self.ends[1 - client].ask(NetRequest::Listen(ADDR));
-        self.ends[client].ask(NetRequest::Connect(CLIENT, ADDR));
-        assert!(self.until(5, |ends| ends[client].sink.news.ends_with(&[News::Connected])));
-        self.ends.iter_mut().for_each(|end| end.sink.news.clear());
+        self.ends[1 - client].request(NetRequest::Listen(ADDR));
+        self.ends[client].request(NetRequest::Connect(CLIENT, ADDR));
+        assert!(self.until(5, |ends| {
+            ends[client].sink.events.ends_with(&[NetEvent::Connected])
+        }));
+        self.ends.iter_mut().for_each(|end| end.sink.events.clear());
     }
 
     /// Returns whether `is_done` came true in time.
@@ -138,7 +140,7 @@ impl Pair {
             });
             // Some bytes at once, as a port with a queue delivers them.
             let sleep = due.into_iter().flatten().fold(limit, Instant::min).since(now);
-            self.time.pass(sleep.max(Duration(1_000)));
+            self.time.advance(sleep.max(Duration(1_000)));
             for (end, due) in self.ends.iter_mut().zip(due) {
                 if due.is_some_and(|due| due <= self.time.now()) {
                     end.link.receive(self.time.now(), &mut end.sink);
@@ -148,7 +150,7 @@ impl Pair {
         true
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn run_for(&mut self, seconds: u64) {
         self.until(seconds, |_| false);
     }
 }
@@ -190,7 +192,7 @@ fn exchange(noise: Option<u32>, seed: u64, message_bytes: usize, messages: usize
             pair.ends[1 - from].input(conn) == bytes,
             "seed {seed}: other bytes arrived"
         );
-        assert_eq!(pair.ends[from].sink.news, [], "seed {seed}");
+        assert_eq!(pair.ends[from].sink.events, [], "seed {seed}");
     }
     pair
 }
@@ -214,12 +216,12 @@ fn delivers_bytes_once_and_in_order_on_noisy_line() {
 #[test]
 fn retransmits_after_receiver_overflow() {
     let (mut pair, bytes) = (Pair::connected(None, 1), random_bytes(1, 1_000));
-    pair.ends[1].port.incoming.borrow_mut().room = 128;
+    pair.ends[1].port.incoming.borrow_mut().receive_capacity = 128;
     pair.ends[0].port.outgoing.borrow_mut().queue_bytes = 1_024;
     pair.ends[0].send(CLIENT, &bytes).unwrap();
     for _ in 0..100 {
         // Both ends wait for a disk.
-        pair.time.pass(Duration::from_millis(50));
+        pair.time.advance(Duration::from_millis(50));
         for end in &mut pair.ends {
             end.link.receive(pair.time.now(), &mut end.sink);
             end.link.flush(pair.time.now());
@@ -233,7 +235,7 @@ fn retransmits_after_receiver_overflow() {
 fn clean_line_needs_no_retransmission() {
     let mut pair = Pair::connected(None, 1);
     (0..4).for_each(|_| pair.ends[0].send(CLIENT, &[1; MESSAGE_BYTES_MAX]).unwrap());
-    pair.pass(2);
+    pair.run_for(2);
     assert_eq!(
         (
             pair.ends[1].input(SERVED).len(),
@@ -261,12 +263,12 @@ fn restart_of_either_end_resets_connection() {
             .unwrap();
         pair.ends[lost] = End::new(pair.ends[lost].port.clone(), 1_000 + seed);
         assert!(
-            pair.until(3, |ends| ends[1 - lost].sink.news == [News::Gone(conn)]),
+            pair.until(3, |ends| ends[1 - lost].sink.events == [NetEvent::Closed(conn)]),
             "seed {seed}"
         );
         pair.connect(0);
         pair.ends[0].send(CLIENT, b"new").unwrap();
-        pair.pass(2);
+        pair.run_for(2);
         assert_eq!(
             (pair.ends[1].input(SERVED), pair.ends[0].input(CLIENT)),
             (&b"new"[..], &[][..])
@@ -278,9 +280,12 @@ fn restart_of_either_end_resets_connection() {
 fn restarted_client_replaces_its_old_connection() {
     let mut pair = Pair::connected(None, 1);
     pair.ends[0] = End::new(pair.ends[0].port.clone(), 77);
-    pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
-    pair.pass(1);
-    assert_eq!(pair.ends[1].sink.news, [News::Gone(SERVED), News::Accepted]);
+    pair.ends[0].request(NetRequest::Connect(CLIENT, ADDR));
+    pair.run_for(1);
+    assert_eq!(
+        pair.ends[1].sink.events,
+        [NetEvent::Closed(SERVED), NetEvent::Accepted]
+    );
 }
 
 #[test]
@@ -288,13 +293,13 @@ fn delivers_data_sent_before_close() {
     for seed in 0..10 {
         let (mut pair, bytes) = (Pair::connected(Some(500), seed), random_bytes(seed, 1_000));
         pair.ends[1].send(SERVED, &bytes).unwrap();
-        pair.ends[1].ask(NetRequest::Close(SERVED));
+        pair.ends[1].request(NetRequest::Close(SERVED));
         assert!(
-            pair.until(10, |ends| ends[0].sink.news == [News::Gone(CLIENT)]),
+            pair.until(10, |ends| ends[0].sink.events == [NetEvent::Closed(CLIENT)]),
             "seed {seed}"
         );
         assert_eq!(pair.ends[0].input(CLIENT), bytes, "seed {seed}");
-        assert_eq!(pair.ends[1].sink.news, []);
+        assert_eq!(pair.ends[1].sink.events, []);
     }
 }
 
@@ -304,13 +309,16 @@ fn reconnect_waits_for_unsent_data() {
     pair.ends[0].send(CLIENT, b"goodbye").unwrap();
     // The first try is given up while it waits.
     for _ in 0..2 {
-        pair.ends[0].ask(NetRequest::Close(CLIENT));
-        pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
+        pair.ends[0].request(NetRequest::Close(CLIENT));
+        pair.ends[0].request(NetRequest::Connect(CLIENT, ADDR));
     }
-    pair.pass(1);
+    pair.run_for(1);
     assert_eq!(pair.ends[1].input(SERVED), b"goodbye");
-    assert_eq!(pair.ends[1].sink.news, [News::Gone(SERVED), News::Accepted]);
-    assert_eq!(pair.ends[0].sink.news, [News::Connected]);
+    assert_eq!(
+        pair.ends[1].sink.events,
+        [NetEvent::Closed(SERVED), NetEvent::Accepted]
+    );
+    assert_eq!(pair.ends[0].sink.events, [NetEvent::Connected]);
 }
 
 #[test]
@@ -331,12 +339,12 @@ fn stalled_port_reports_link_down_without_busy_loop() {
     let mut pair = Pair::connected(None, 1);
     let end = &mut pair.ends[0];
     end.port.outgoing.borrow_mut().queue_bytes = 0;
-    end.port.incoming.borrow_mut().room = 0;
+    end.port.incoming.borrow_mut().receive_capacity = 0;
     let (until, mut turns) = (pair.time.now() + Duration::from_secs(5), 0);
     while pair.time.now() < until {
         end.link.receive(pair.time.now(), &mut end.sink);
         pair.time
-            .pass(end.link.flush(pair.time.now()).unwrap().since(pair.time.now()));
+            .advance(end.link.flush(pair.time.now()).unwrap().since(pair.time.now()));
         turns += 1;
         assert!(turns < 1_000);
     }
@@ -358,7 +366,7 @@ fn buffered_port_delivers_all_data_despite_flush_errors() {
 
 #[test]
 fn without_flush_option_skips_port_flush() {
-    let [port, _] = line(&Time::default(), 115_200, None, 1);
+    let [port, _] = line(&VirtualClock::default(), 115_200, None, 1);
     port.outgoing.borrow_mut().flush_errors = 1;
     let mut link = port.link(1).without_flush();
     link.request(NetRequest::Connect(CLIENT, ADDR)).unwrap();
@@ -370,14 +378,14 @@ fn without_flush_option_skips_port_flush() {
 #[test]
 fn connection_needs_a_listener_and_waits_until_core_accepts() {
     let mut pair = Pair::new(None, 1);
-    pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
-    assert!(pair.until(1, |ends| ends[0].sink.news == [News::Gone(CLIENT)]));
-    pair.ends[1].ask(NetRequest::Listen(ADDR));
+    pair.ends[0].request(NetRequest::Connect(CLIENT, ADDR));
+    assert!(pair.until(1, |ends| ends[0].sink.events == [NetEvent::Closed(CLIENT)]));
+    pair.ends[1].request(NetRequest::Listen(ADDR));
     pair.ends[1].sink.may_accept = false;
-    pair.ends[0].ask(NetRequest::Connect(CLIENT, ADDR));
-    assert!(!pair.until(1, |ends| ends[0].sink.news.len() > 1));
+    pair.ends[0].request(NetRequest::Connect(CLIENT, ADDR));
+    assert!(!pair.until(1, |ends| ends[0].sink.events.len() > 1));
     pair.ends[1].sink.may_accept = true;
-    assert!(pair.until(1, |ends| ends[0].sink.news.ends_with(&[News::Connected])));
+    assert!(pair.until(1, |ends| ends[0].sink.events.ends_with(&[NetEvent::Connected])));
 }
 
 #[test]
@@ -388,13 +396,13 @@ fn output_backlog_pauses_input_and_overflow_closes_connection() {
     let message = [1; MESSAGE_BYTES_MAX];
     (0..4).for_each(|_| pair.ends[1].send(SERVED, &message).unwrap());
     pair.ends[0].send(CLIENT, b"more").unwrap();
-    pair.pass(1);
+    pair.run_for(1);
     assert!(pair.ends[1].input(SERVED).is_empty() && !pair.ends[1].link.has_room(SERVED));
     assert_eq!(
         [0, 1].map(|_| pair.ends[1].send(SERVED, &message)),
         [Ok(()), Err(Closed)]
     );
-    assert!(pair.until(1, |ends| ends[0].sink.news == [News::Gone(CLIENT)]));
+    assert!(pair.until(1, |ends| ends[0].sink.events == [NetEvent::Closed(CLIENT)]));
 }
 
 #[test]
@@ -407,11 +415,11 @@ fn noise_flood_takes_bounded_work_and_keeps_connection() {
     assert!(end.port.arrival().is_some() && end.link.flush(now) == Some(now));
     pair.ends[0].send(CLIENT, b"after").unwrap();
     assert!(pair.until(1, |ends| ends[1].input(SERVED) == b"after"));
-    assert_eq!(pair.ends[1].sink.news, []);
+    assert_eq!(pair.ends[1].sink.events, []);
 }
 
 #[test]
 fn rejects_too_low_baud_rate() {
-    let ([port, _], mut memory) = (line(&Time::default(), 9_600, None, 1), LinkMemory::EMPTY);
+    let ([port, _], mut memory) = (line(&VirtualClock::default(), 9_600, None, 1), LinkMemory::EMPTY);
     assert_eq!(Link::new(port, 0, &mut memory).err(), Some(Error::LineSpeed(0)));
 }

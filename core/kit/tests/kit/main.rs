@@ -7,7 +7,6 @@ mod cable;
 mod clock;
 mod disk;
 mod durable;
-mod hardware;
 mod kv;
 mod line;
 mod link;

@@ -6,20 +6,20 @@ use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 use ostrakon_core::*;
+use ostrakon_fakes::{DiskCall, MockBoard, RamDisk, VirtualClock, fence_param};
 use ostrakon_kit::tcp::{Ethernet, Tcp, TcpMemory};
 use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Error, Kit, Network, Order};
 use smoltcp::phy::{self, Device, DeviceCapabilities};
 use smoltcp::time::Instant as NetTime;
 
-use crate::hardware::{Call, Medium, Played, Time, plug};
 use crate::line::line;
-use crate::link::{News, Sink};
+use crate::link::{NetEvent, Sink};
 
-type Parts<N> = Kit<Time, BlockingDisk<'static, Medium>, Played, N>;
+type TestKit<N> = Kit<VirtualClock, BlockingDisk<'static, RamDisk>, MockBoard, N>;
 type Node = &'static mut Mount<FixedMemory<8, 12>, NoService>;
 
 pub(crate) struct Voter<N> {
-    pub(crate) kit: Parts<N>,
+    pub(crate) kit: TestKit<N>,
     mount: Node,
     pub(crate) ended: Option<Result<Unmounted, Error>>,
 }
@@ -28,7 +28,7 @@ pub(crate) fn ip(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, number)
 }
 
-fn mount(kit: &mut Parts<impl Network>, number: u8) -> Node {
+fn mount(kit: &mut TestKit<impl Network>, number: u8) -> Node {
     let (place, addr) = (Box::leak(Box::new_uninit()), (ip(number), 7000).into());
     let mount = kit.start_mount(place, Some(addr), |config| {
         // The same checksums as the kit's default, in less time.
@@ -39,11 +39,11 @@ fn mount(kit: &mut Parts<impl Network>, number: u8) -> Node {
 }
 
 impl<N: Network> Voter<N> {
-    pub(crate) fn start(medium: &Medium, number: u8, seed: u64, network: N) -> Self {
+    pub(crate) fn start(medium: &RamDisk, number: u8, seed: u64, network: N) -> Self {
         let mut kit = Kit::new(
             medium.time.clone(),
             medium.disk(64),
-            Played::new(number, seed),
+            MockBoard::new(number, seed),
             network,
         );
         let mount = mount(&mut kit, number);
@@ -54,7 +54,7 @@ impl<N: Network> Voter<N> {
         }
     }
 
-    pub(crate) fn start_again(&mut self, number: u8) {
+    pub(crate) fn restart(&mut self, number: u8) {
         self.mount = mount(&mut self.kit, number);
     }
 
@@ -67,15 +67,15 @@ impl<N: Network> Voter<N> {
     }
 }
 
-pub(crate) fn run<N: Network>(medium: &Medium, seconds: u64, voters: &mut [&mut Voter<N>]) {
+pub(crate) fn run<N: Network>(medium: &RamDisk, seconds: u64, voters: &mut [&mut Voter<N>]) {
     let end = medium.time.now() + Duration::from_secs(seconds);
     while medium.time.now() < end {
         step(medium, voters);
     }
 }
 
-pub(crate) fn step<N: Network>(medium: &Medium, voters: &mut [&mut Voter<N>]) {
-    medium.time.pass(Duration::from_millis(2));
+pub(crate) fn step<N: Network>(medium: &RamDisk, voters: &mut [&mut Voter<N>]) {
+    medium.time.advance(Duration::from_millis(2));
     for voter in voters.iter_mut().filter(|voter| voter.ended.is_none()) {
         voter.kit.wait(voter.mount, None);
         voter.ended = voter.kit.turn_mount(voter.mount);
@@ -85,7 +85,7 @@ pub(crate) fn step<N: Network>(medium: &Medium, voters: &mut [&mut Voter<N>]) {
 }
 
 /// `network` gives the network of controller 1 or 2 after power-on.
-pub(crate) fn fail_over<N: Network>(medium: &Medium, seed: u64, network: impl Fn(u8) -> N) {
+pub(crate) fn fail_over<N: Network>(medium: &RamDisk, seed: u64, network: impl Fn(u8) -> N) {
     let mut first = Voter::start(medium, 1, 3 * seed, network(1));
     run(medium, 3, &mut [&mut first]);
     let mut second = Voter::start(medium, 2, 3 * seed + 1, network(2));
@@ -97,7 +97,7 @@ pub(crate) fn fail_over<N: Network>(medium: &Medium, seed: u64, network: impl Fn
     );
     run(medium, 12, &mut [&mut second]);
     assert!(second.leads(), "seed {seed}");
-    assert_eq!(second.kit.board().fenced, [plug(1)]);
+    assert_eq!(second.kit.board().fenced, [fence_param(1)]);
     let mut first = Voter::start(medium, 1, 3 * seed + 2, network(1));
     run(medium, 8, &mut [&mut first, &mut second]);
     assert!(first.is_client(), "seed {seed}");
@@ -117,11 +117,11 @@ pub(crate) fn fail_over<N: Network>(medium: &Medium, seed: u64, network: impl Fn
 fn voters_fail_over_on_a_noisy_line_of_any_speed() {
     for seed in 0..4 {
         let (time, (speed, noise)) = (
-            Time::default(),
+            VirtualClock::default(),
             [(9_600, 2_000), (115_200, 300)][seed as usize % 2],
         );
         let ports = line(&time, speed, Some(noise), seed);
-        fail_over(&Medium::formatted(&time, 8), seed, |number| {
+        fail_over(&RamDisk::formatted(&time, 8), seed, |number| {
             ports[usize::from(number) - 1].link(0)
         });
     }
@@ -129,24 +129,24 @@ fn voters_fail_over_on_a_noisy_line_of_any_speed() {
 
 #[test]
 fn voters_fail_over_with_slow_disk_and_small_queues() {
-    let mut medium = Medium::formatted(&Time::default(), 8);
-    medium.takes = Duration::from_millis(20);
+    let mut medium = RamDisk::formatted(&VirtualClock::default(), 8);
+    medium.latency = Duration::from_millis(20);
     let ports = line(&medium.time, 115_200, None, 1);
     for port in &ports {
         let mut wire = port.incoming.borrow_mut();
-        (wire.room, wire.queue_bytes) = (1_024, 1_024);
+        (wire.receive_capacity, wire.queue_bytes) = (1_024, 1_024);
     }
     fail_over(&medium, 1, |number| ports[usize::from(number) - 1].link(0));
     assert_eq!(ports.map(|port| port.incoming.borrow().overflowed), [0, 0]);
 }
 
-/// A leader with plug 1, and its client with this plug.
-fn leader_and_client(plug: u8) -> (Medium, [Voter<impl Network>; 2]) {
-    let medium = Medium::formatted(&Time::default(), 8);
+/// A leader with fence parameter 1, and its client with fence parameter `number`.
+fn leader_and_client(number: u8) -> (RamDisk, [Voter<impl Network>; 2]) {
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
     let ports = line(&medium.time, 115_200, None, 1);
     let mut first = Voter::start(&medium, 1, 1, ports[0].link(0));
     run(&medium, 3, &mut [&mut first]);
-    let mut second = Voter::start(&medium, plug, 2, ports[1].link(0));
+    let mut second = Voter::start(&medium, number, 2, ports[1].link(0));
     run(&medium, 10, &mut [&mut first, &mut second]);
     assert!(second.is_client());
     (medium, [first, second])
@@ -163,7 +163,7 @@ fn idle_voters_write_nothing() {
             .calls
             .take()
             .iter()
-            .all(|call| matches!(call, Call::Read(_)))
+            .all(|call| matches!(call, DiskCall::Read(_)))
     );
 }
 
@@ -176,10 +176,10 @@ fn duplicate_fence_parameter_is_not_mistaken_for_own_restart() {
 
 #[test]
 fn no_message_is_sent_after_clock_failure() {
-    let (medium, counter) = (Medium::formatted(&Time::default(), 8), Cell::new(1));
+    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 8), Cell::new(1));
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let link = line(&medium.time, 115_200, None, 1)[0].link(0);
-    let mut kit = Kit::new(clock, medium.disk(1), Played::new(1, 1), link);
+    let mut kit = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), link);
     kit.net(NetRequest::Connect(ConnId::CLIENT, (ip(2), 7000).into()))
         .unwrap();
     counter.set(0);
@@ -194,11 +194,11 @@ pub(crate) type Frames = Rc<RefCell<VecDeque<Vec<u8>>>>;
 pub(crate) const RING_FRAMES: usize = 1_000;
 
 /// One end of an Ethernet cable: its incoming and outgoing frames.
-pub(crate) struct Card(Frames, Frames);
-pub(crate) struct Received(Vec<u8>);
-pub(crate) struct ToSend(Frames);
+pub(crate) struct Nic(Frames, Frames);
+pub(crate) struct RxFrame(Vec<u8>);
+pub(crate) struct TxSlot(Frames);
 
-impl Card {
+impl Nic {
     /// The card of controller 1 or 2 after power-on.
     pub(crate) fn at(cable: &[Frames; 2], number: u8) -> Self {
         let end = usize::from(number) - 1;
@@ -207,16 +207,16 @@ impl Card {
     }
 }
 
-impl Device for Card {
-    type RxToken<'a> = Received;
-    type TxToken<'a> = ToSend;
+impl Device for Nic {
+    type RxToken<'a> = RxFrame;
+    type TxToken<'a> = TxSlot;
 
-    fn receive(&mut self, _: NetTime) -> Option<(Received, ToSend)> {
-        Some((Received(self.0.borrow_mut().pop_front()?), ToSend(self.1.clone())))
+    fn receive(&mut self, _: NetTime) -> Option<(RxFrame, TxSlot)> {
+        Some((RxFrame(self.0.borrow_mut().pop_front()?), TxSlot(self.1.clone())))
     }
 
-    fn transmit(&mut self, _: NetTime) -> Option<ToSend> {
-        (self.1.borrow().len() < RING_FRAMES).then(|| ToSend(self.1.clone()))
+    fn transmit(&mut self, _: NetTime) -> Option<TxSlot> {
+        (self.1.borrow().len() < RING_FRAMES).then(|| TxSlot(self.1.clone()))
     }
 
     fn capabilities(&self) -> DeviceCapabilities {
@@ -226,13 +226,13 @@ impl Device for Card {
     }
 }
 
-impl phy::RxToken for Received {
+impl phy::RxToken for RxFrame {
     fn consume<R, F: FnOnce(&[u8]) -> R>(self, take: F) -> R {
         take(&self.0)
     }
 }
 
-impl phy::TxToken for ToSend {
+impl phy::TxToken for TxSlot {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, fill: F) -> R {
         let mut frame = vec![0; length];
         let result = fill(&mut frame);
@@ -241,8 +241,8 @@ impl phy::TxToken for ToSend {
     }
 }
 
-fn tcp<const SOCKETS: usize>(cable: &[Frames; 2], number: u8) -> Tcp<Card, SOCKETS> {
-    let mut card = Card::at(cable, number);
+fn tcp<const SOCKETS: usize>(cable: &[Frames; 2], number: u8) -> Tcp<Nic, SOCKETS> {
+    let mut card = Nic::at(cable, number);
     let addresses = Ethernet::new([2, 0, 0, 0, 0, number], ip(number), 24, None);
     let interface = addresses.interface(&mut card, Instant(0), number.into()).unwrap();
     Tcp::new(card, interface, Box::leak(Box::new(TcpMemory::EMPTY)))
@@ -251,18 +251,18 @@ fn tcp<const SOCKETS: usize>(cable: &[Frames; 2], number: u8) -> Tcp<Card, SOCKE
 #[test]
 fn voters_fail_over_on_smoltcp_device() {
     let cable = Default::default();
-    fail_over(&Medium::formatted(&Time::default(), 8), 1, |number| {
+    fail_over(&RamDisk::formatted(&VirtualClock::default(), 8), 1, |number| {
         tcp::<10>(&cable, number)
     });
 }
 
 #[test]
 fn small_socket_pool_connects_and_delivers_data_before_close() {
-    let (cable, time) = (Default::default(), Time::default());
+    let (cable, time) = (Default::default(), VirtualClock::default());
     let mut ends = [1, 2].map(|number| (tcp::<4>(&cable, number), Sink::new()));
-    let pass = |ends: &mut [(Tcp<Card, 4>, Sink); 2]| {
+    let exchange_frames = |ends: &mut [(Tcp<Nic, 4>, Sink); 2]| {
         for _ in 0..100 {
-            time.pass(Duration::from_millis(2));
+            time.advance(Duration::from_millis(2));
             for (tcp, sink) in ends.iter_mut() {
                 tcp.receive(time.now(), sink);
                 tcp.flush(time.now());
@@ -277,19 +277,22 @@ fn small_socket_pool_connects_and_delivers_data_before_close() {
         .0
         .request(NetRequest::Connect(ConnId::CLIENT, addr))
         .unwrap();
-    pass(&mut ends);
+    exchange_frames(&mut ends);
     // These bytes need several frames.
     let (server, served) = (&mut ends[1].0, ConnId(0));
     (0..4).for_each(|_| server.send(served, 1_000).unwrap());
     server.request(NetRequest::Close(served)).unwrap();
-    pass(&mut ends);
+    exchange_frames(&mut ends);
     assert_eq!(ends[0].1.input[&ConnId::CLIENT].len(), 4_000);
-    assert_eq!(ends[0].1.news, [News::Connected, News::Gone(ConnId::CLIENT)]);
+    assert_eq!(
+        ends[0].1.events,
+        [NetEvent::Connected, NetEvent::Closed(ConnId::CLIENT)]
+    );
 }
 
 #[test]
 fn leader_with_dead_nic_steps_down_and_exits() {
-    let medium = Medium::formatted(&Time::default(), 8);
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
     let mut voter = Voter::start(&medium, 1, 1, tcp::<10>(&Default::default(), 1));
     voter.kit.network().watch(|_| false, Duration::from_secs(4));
     run(&medium, 3, &mut [&mut voter]);
@@ -304,12 +307,15 @@ fn leader_with_dead_nic_steps_down_and_exits() {
 #[test]
 fn leader_hands_over_on_link_loss_from_nic_or_board() {
     for by_card in [true, false] {
-        let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
+        let (medium, cable) = (
+            RamDisk::formatted(&VirtualClock::default(), 8),
+            Default::default(),
+        );
         let mut first = Voter::start(&medium, 1, 1, tcp::<10>(&cable, 1));
         run(&medium, 3, &mut [&mut first]);
         let mut second = Voter::start(&medium, 2, 2, tcp::<10>(&cable, 2));
         run(&medium, 3, &mut [&mut first, &mut second]);
-        *first.kit.network().device() = Card(Frames::default(), Frames::default());
+        *first.kit.network().device() = Nic(Frames::default(), Frames::default());
         match by_card {
             true => first.kit.network().watch(|_| false, Duration::from_secs(60)),
             false => first.kit.board().orders.push(Order::Reachable(false)),
@@ -331,7 +337,7 @@ fn full_transmit_ring_does_not_cause_busy_loop() {
 
 #[test]
 fn one_flush_sends_all_frames_of_a_connection() {
-    let (cable, time) = (Default::default(), Time::default());
+    let (cable, time) = (Default::default(), VirtualClock::default());
     let mut ends = [1, 2].map(|number| (tcp::<4>(&cable, number), Sink::new()));
     let addr = (ip(2), 7000).into();
     ends[1].0.request(NetRequest::Listen(addr)).unwrap();
@@ -340,7 +346,7 @@ fn one_flush_sends_all_frames_of_a_connection() {
         .request(NetRequest::Connect(ConnId::CLIENT, addr))
         .unwrap();
     for _ in 0..100 {
-        time.pass(Duration::from_millis(2));
+        time.advance(Duration::from_millis(2));
         ends.iter_mut()
             .for_each(|(tcp, sink)| tcp.receive(time.now(), sink));
     }
@@ -360,7 +366,7 @@ fn addresses_at_which_smoltcp_would_panic_are_rejected() {
         Ethernet::new([2; 6], ip(1), 33, None),
         Ethernet::new([2; 6], ip(1), 24, Some(Ipv4Addr::UNSPECIFIED)),
     ] {
-        let made = addresses.interface(&mut Card(Frames::default(), Frames::default()), Instant(0), 1);
+        let made = addresses.interface(&mut Nic(Frames::default(), Frames::default()), Instant(0), 1);
         assert_eq!(made.err(), Some(Error::Address), "{addresses:?}");
     }
 }

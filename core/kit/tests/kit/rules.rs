@@ -4,37 +4,42 @@ use std::cell::Cell;
 use std::mem::MaybeUninit;
 
 use ostrakon_core::*;
+use ostrakon_fakes::{DISK_BLOCKS, DiskCall, MockBoard, RamDisk, VirtualClock, fence_param};
 use ostrakon_kit::{BlockingDisk, Clock, CounterClock, Disk, Driver, Error, Kit, Order};
 
-use crate::hardware::{Call, DISK_BLOCKS, Medium, Played, Time, plug};
-
-type Parts<C = Time> = Kit<C, BlockingDisk<'static, Medium>, Played>;
+type TestKit<C = VirtualClock> = Kit<C, BlockingDisk<'static, RamDisk>, MockBoard>;
 
 struct Controller {
-    kit: Parts,
+    kit: TestKit,
     elector: &'static mut Elector,
 }
 
-fn place() -> &'static mut MaybeUninit<Elector> {
+fn elector_memory() -> &'static mut MaybeUninit<Elector> {
     Box::leak(Box::new_uninit())
 }
 
-fn kit(medium: &Medium, board: Played) -> Parts {
+fn kit(medium: &RamDisk, board: MockBoard) -> TestKit {
     Kit::new(medium.time.clone(), medium.disk(64), board, ())
 }
 
-fn start(medium: &Medium, plug: u8, seed: u64) -> Controller {
-    let mut kit = kit(medium, Played::new(plug, seed));
-    let elector = kit.start_elector(place(), |_| {}).unwrap();
+/// 16 bits at 4,096 Hz. The box lets all tests share one instantiation of the kit.
+fn counter_clock<'a>(read: impl Fn() -> u64 + 'a) -> CounterClock<Box<dyn Fn() -> u64 + 'a>> {
+    let read: Box<dyn Fn() -> u64 + 'a> = Box::new(read);
+    CounterClock::new(read, 16, 4_096).unwrap()
+}
+
+fn start(medium: &RamDisk, number: u8, seed: u64) -> Controller {
+    let mut kit = kit(medium, MockBoard::new(number, seed));
+    let elector = kit.start_elector(elector_memory(), |_| {}).unwrap();
     Controller { kit, elector }
 }
 
-fn run(medium: &Medium, seconds: u64, controllers: &mut [&mut Controller]) {
+fn run(medium: &RamDisk, seconds: u64, controllers: &mut [&mut Controller]) {
     (0..seconds * 500).for_each(|_| step(medium, controllers));
 }
 
-fn step(medium: &Medium, controllers: &mut [&mut Controller]) {
-    medium.time.pass(Duration::from_millis(2));
+fn step(medium: &RamDisk, controllers: &mut [&mut Controller]) {
+    medium.time.advance(Duration::from_millis(2));
     for Controller { kit, elector } in controllers.iter_mut() {
         elector.turn(kit);
         let deadline = elector.next_deadline();
@@ -42,9 +47,9 @@ fn step(medium: &Medium, controllers: &mut [&mut Controller]) {
     }
 }
 
-/// A volume, and a controller with plug 1 that leads.
-fn led() -> (Medium, Controller) {
-    let medium = Medium::formatted(&Time::default(), 0);
+/// A volume, and a controller with fence parameter 1 that leads.
+fn start_leader() -> (RamDisk, Controller) {
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
     let mut first = start(&medium, 1, 1);
     run(&medium, 3, &mut [&mut first]);
     assert!(first.kit.board().leads);
@@ -53,20 +58,20 @@ fn led() -> (Medium, Controller) {
 
 #[test]
 fn board_fences_another_controller_and_then_leads() {
-    let (medium, mut first) = led();
+    let (medium, mut first) = start_leader();
     let mut second = start(&medium, 2, 2);
     run(&medium, 2, &mut [&mut first, &mut second]);
     assert!(!second.kit.board().leads);
     run(&medium, 3, &mut [&mut second]);
     assert_eq!(
         (second.kit.board().leads, second.kit.board().fenced.clone()),
-        (true, vec![plug(1)])
+        (true, vec![fence_param(1)])
     );
 }
 
 #[test]
 fn restarted_controller_waits_instead_of_fencing_itself() {
-    let (medium, _) = led();
+    let (medium, _) = start_leader();
     let mut again = start(&medium, 1, 2);
     run(&medium, 4, &mut [&mut again]);
     assert!(!again.kit.board().leads);
@@ -76,7 +81,7 @@ fn restarted_controller_waits_instead_of_fencing_itself() {
 
 #[test]
 fn late_heartbeat_after_reset_is_not_mistaken_for_duplicate_node() {
-    let (medium, mut first) = led();
+    let (medium, mut first) = start_leader();
     let before = medium.bytes.borrow().clone();
     while *medium.bytes.borrow() == before {
         step(&medium, &mut [&mut first]);
@@ -93,7 +98,7 @@ fn late_heartbeat_after_reset_is_not_mistaken_for_duplicate_node() {
 
 #[test]
 fn duplicate_fence_parameter_warns_and_blocks_takeover() {
-    let (medium, mut first) = led();
+    let (medium, mut first) = start_leader();
     let mut twin = start(&medium, 1, 2);
     run(&medium, 2, &mut [&mut first, &mut twin]);
     run(&medium, 10, &mut [&mut twin]);
@@ -108,33 +113,43 @@ fn restart_requires_completed_step_down() {
         (Some(Remains::Something), Some(Error::StillLeads)),
         (None, Some(Error::StillLeads)),
     ] {
-        let (_, Controller { mut kit, elector }) = led();
+        let (_, Controller { mut kit, elector }) = start_leader();
         kit.board().remains = remains;
         kit.board().orders.push(Order::Force);
         assert_eq!(kit.run_elector(elector), Ok(Unmounted::Forced));
         assert!(!kit.board().leads);
-        assert_eq!(kit.start_elector(place(), |_| {}).err(), error);
+        assert_eq!(kit.start_elector(elector_memory(), |_| {}).err(), error);
     }
 }
 
 #[test]
 fn restart_uses_new_node_id_and_drops_stale_completions() {
-    let medium = Medium::formatted(&Time::default(), 0);
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
     let Controller { mut kit, elector } = start(&medium, 1, 1);
     elector.turn(&mut kit);
     assert!(kit.disk_buffer().is_none());
-    assert_ne!(kit.start_elector(place(), |_| {}).unwrap().rid(), elector.rid());
+    assert_ne!(
+        kit.start_elector(elector_memory(), |_| {}).unwrap().rid(),
+        elector.rid()
+    );
     assert!(kit.disk_buffer().is_some());
 }
 
 #[test]
 fn lease_arms_watchdog() {
-    let medium = Medium::formatted(&Time::default(), 0);
-    let mut kit = kit(&medium, Played::new(0, 1));
-    let elector = kit.start_elector(place(), |config| lease(config, 2)).unwrap();
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let mut kit = kit(&medium, MockBoard::new(0, 1));
+    let elector = kit
+        .start_elector(elector_memory(), |config| lease(config, 2))
+        .unwrap();
     let mut controller = Controller { kit, elector };
     run(&medium, 3, &mut [&mut controller]);
-    let left = controller.kit.board().guarded.unwrap().since(medium.time.now());
+    let left = controller
+        .kit
+        .board()
+        .watchdog_deadline
+        .unwrap()
+        .since(medium.time.now());
     assert!(Duration::ZERO < left && left <= Duration::from_secs(2));
 }
 
@@ -144,12 +159,13 @@ fn lease(config: &mut Config, seconds: u64) {
 
 #[test]
 fn invalid_setup_fails_without_panic() {
-    let medium = Medium::formatted(&Time::default(), 0);
-    let error = |board, adjust: fn(&mut Config)| kit(&medium, board).start_elector(place(), adjust).err();
-    let good = || Played::new(1, 1);
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let error =
+        |board, adjust: fn(&mut Config)| kit(&medium, board).start_elector(elector_memory(), adjust).err();
+    let good = || MockBoard::new(1, 1);
     assert_eq!(
         error(
-            Played {
+            MockBoard {
                 random: None,
                 ..good()
             },
@@ -159,7 +175,7 @@ fn invalid_setup_fails_without_panic() {
     );
     assert_eq!(
         error(
-            Played {
+            MockBoard {
                 has_entropy: false,
                 ..good()
             },
@@ -167,8 +183,8 @@ fn invalid_setup_fails_without_panic() {
         ),
         Some(Error::Entropy)
     );
-    assert_eq!(error(Played::new(0, 1), |_| {}), Some(Error::FenceParam));
-    let other_param = |config: &mut Config| config.voter.as_mut().unwrap().fence_param = plug(2);
+    assert_eq!(error(MockBoard::new(0, 1), |_| {}), Some(Error::FenceParam));
+    let other_param = |config: &mut Config| config.voter.as_mut().unwrap().fence_param = fence_param(2);
     assert_eq!(error(good(), other_param), Some(Error::FenceParam));
     assert_eq!(error(good(), |config| config.voter = None), Some(Error::NoVoter));
     assert_eq!(
@@ -181,36 +197,43 @@ fn invalid_setup_fails_without_panic() {
 
 #[test]
 fn narrow_counter_limits_lease_and_failed_counter_blocks_start() {
-    let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(0));
+    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 0), Cell::new(0));
     // It wraps after 16 s, and W is 4 s.
-    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
-    let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
-    let too_long = kit.start_elector(place(), |config| lease(config, 4));
+    let clock = counter_clock(|| counter.get());
+    let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
+    let too_long = kit.start_elector(elector_memory(), |config| lease(config, 4));
     assert_eq!(too_long.err(), Some(Error::ClockWrapsTooSoon));
-    let elector = kit.start_elector(place(), |config| lease(config, 3)).unwrap();
+    let elector = kit
+        .start_elector(elector_memory(), |config| lease(config, 3))
+        .unwrap();
     kit.wait(elector, None);
     assert_eq!(kit.board().longest_sleep.as_millis_ceil(), 4_000);
     counter.set(100);
     elector.turn(&mut kit);
     counter.set(99);
     assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
-    assert_eq!(kit.start_elector(place(), |_| {}).err(), Some(Error::ClockLost));
+    assert_eq!(
+        kit.start_elector(elector_memory(), |_| {}).err(),
+        Some(Error::ClockLost)
+    );
 }
 
 #[test]
 fn freeze_beyond_counter_range_ends_lease() {
     // A turn that writes a heartbeat, and the wait after it, read the clock more often than this.
     for freeze_at in 1..=9 {
-        let medium = Medium::formatted(&Time::default(), 0);
+        let medium = RamDisk::formatted(&VirtualClock::default(), 0);
         let (counter, readings_left) = (Cell::new(0), Cell::new(u32::MAX));
         let read = || {
             readings_left.set(readings_left.get().wrapping_sub(1));
             counter.set(counter.get() + if readings_left.get() == 0 { 9 * 4_096 } else { 0 });
             counter.get()
         };
-        let clock = CounterClock::new(read, 16, 4_096).unwrap();
-        let mut kit: Parts<_> = Kit::new(clock, medium.disk(64), Played::new(0, 1), ());
-        let elector = kit.start_elector(place(), |config| lease(config, 2)).unwrap();
+        let clock = counter_clock(read);
+        let mut kit: TestKit<_> = Kit::new(clock, medium.disk(64), MockBoard::new(0, 1), ());
+        let elector = kit
+            .start_elector(elector_memory(), |config| lease(config, 2))
+            .unwrap();
         for _ in 0..2_000 {
             counter.set(counter.get() + 8);
             elector.turn(&mut kit);
@@ -218,17 +241,17 @@ fn freeze_beyond_counter_range_ends_lease() {
         }
         assert!(kit.board().leads);
         medium.calls.take();
-        kit.board().longest_right = Duration::ZERO;
+        kit.board().longest_grant = Duration::ZERO;
         counter.set(counter.get() + 512);
         readings_left.set(freeze_at);
         elector.turn(&mut kit);
         kit.wait(elector, None);
         assert_eq!(kit.now(), Instant(0), "reading {freeze_at}");
-        assert_eq!(medium.calls.take(), [] as [Call; 0], "reading {freeze_at}");
+        assert_eq!(medium.calls.take(), [] as [DiskCall; 0], "reading {freeze_at}");
         assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
         let board = kit.board();
         assert!(
-            !board.leads && board.longest_right <= Duration::from_secs(2),
+            !board.leads && board.longest_grant <= Duration::from_secs(2),
             "reading {freeze_at}"
         );
     }
@@ -236,10 +259,10 @@ fn freeze_beyond_counter_range_ends_lease() {
 
 #[test]
 fn backward_counter_reports_clock_lost() {
-    let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(1));
-    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
-    let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
-    let elector = kit.start_elector(place(), |_| {}).unwrap();
+    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 0), Cell::new(1));
+    let clock = counter_clock(|| counter.get());
+    let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
+    let elector = kit.start_elector(elector_memory(), |_| {}).unwrap();
     counter.set(0);
     kit.board().orders.push(Order::Force);
     assert_eq!(kit.run_elector(elector), Err(Error::ClockLost));
@@ -247,9 +270,9 @@ fn backward_counter_reports_clock_lost() {
 
 #[test]
 fn no_disk_request_is_issued_after_clock_failure() {
-    let (medium, counter) = (Medium::formatted(&Time::default(), 0), Cell::new(1));
-    let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
-    let mut kit: Parts<_> = Kit::new(clock, medium.disk(1), Played::new(1, 1), ());
+    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 0), Cell::new(1));
+    let clock = counter_clock(|| counter.get());
+    let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
     counter.set(0);
     let (id, limit) = (IoId(1), Duration::from_secs(4));
     kit.disk(DiskRequest::Flush { id, limit });
@@ -257,16 +280,16 @@ fn no_disk_request_is_issued_after_clock_failure() {
 }
 
 /// A disk, and another medium for the two blocks of the heartbeat.
-struct Split([Medium; 2]);
+struct SplitDisk([RamDisk; 2]);
 
-impl Split {
-    fn at(&mut self, sector: u64) -> &mut Medium {
+impl SplitDisk {
+    fn at(&mut self, sector: u64) -> &mut RamDisk {
         let first = 8 * Geometry::plan(DISK_BLOCKS, 0).unwrap().doorbell.0;
         &mut self.0[usize::from((first..first + 16).contains(&sector))]
     }
 }
 
-impl Driver for Split {
+impl Driver for SplitDisk {
     fn sector_bytes(&self) -> u32 {
         512
     }
@@ -286,28 +309,28 @@ impl Driver for Split {
 
 #[test]
 fn electors_fail_over_with_heartbeat_on_separate_medium() {
-    let time = Time::default();
-    let media = [Medium::formatted(&time, 0), Medium::new(&time, 512)];
+    let time = VirtualClock::default();
+    let media = [RamDisk::formatted(&time, 0), RamDisk::new(&time, 512)];
     let mut pair = [1, 2].map(|number| {
-        let disk = BlockingDisk::new(Split(media.clone()), vec![0; 64 * 4_096].leak()).unwrap();
-        let mut kit = Kit::new(time.clone(), disk, Played::new(number, number.into()), ());
-        (kit.start_elector(place(), |_| {}).unwrap(), kit)
+        let disk = BlockingDisk::new(SplitDisk(media.clone()), vec![0; 64 * 4_096].leak()).unwrap();
+        let mut kit = Kit::new(time.clone(), disk, MockBoard::new(number, number.into()), ());
+        (kit.start_elector(elector_memory(), |_| {}).unwrap(), kit)
     });
     // Returns which of these controllers leads after 5 s, and whether each medium was written.
     let mut run = |from: usize, to: usize| {
         for _ in 0..2_500 {
-            time.pass(Duration::from_millis(2));
+            time.advance(Duration::from_millis(2));
             for (elector, kit) in &mut pair[from..to] {
                 elector.turn(kit);
                 kit.wait(elector, None);
             }
         }
-        let is_written = |medium: &Medium| {
+        let is_written = |medium: &RamDisk| {
             medium
                 .calls
                 .take()
                 .iter()
-                .any(|call| matches!(call, Call::Write(_)))
+                .any(|call| matches!(call, DiskCall::Write(_)))
         };
         (
             (from..to).find(|&at| pair[at].1.board().leads),
@@ -320,9 +343,9 @@ fn electors_fail_over_with_heartbeat_on_separate_medium() {
 }
 
 /// A disk that no longer accepts requests.
-struct Lost;
+struct LostDisk;
 
-impl Disk for Lost {
+impl Disk for LostDisk {
     fn transfer_blocks(&self) -> u32 {
         1
     }
@@ -342,18 +365,18 @@ impl Disk for Lost {
 
 #[test]
 fn disk_loss_stops_elector() {
-    let mut kit = Kit::new(Time::default(), Lost, Played::new(1, 1), ());
-    let elector = kit.start_elector(place(), |_| {}).unwrap();
+    let mut kit = Kit::new(VirtualClock::default(), LostDisk, MockBoard::new(1, 1), ());
+    let elector = kit.start_elector(elector_memory(), |_| {}).unwrap();
     kit.board().orders.push(Order::Force);
     assert_eq!(kit.run_elector(elector), Err(Error::DiskLost));
 }
 
 #[test]
 fn custom_event_loop_steps_down_on_disk_loss() {
-    let (medium, Controller { mut kit, elector }) = led();
+    let (medium, Controller { mut kit, elector }) = start_leader();
     medium.read_error.set(Some(DiskError::Failed));
     let ended = (0..10_000).find_map(|_| {
-        medium.time.pass(Duration::from_millis(2));
+        medium.time.advance(Duration::from_millis(2));
         kit.wait(elector, None);
         kit.turn_elector(elector)
     });
@@ -362,7 +385,7 @@ fn custom_event_loop_steps_down_on_disk_loss() {
 
 #[test]
 fn leader_survives_read_error_burst() {
-    let (medium, mut leader): (Medium, Controller) = led();
+    let (medium, mut leader): (RamDisk, Controller) = start_leader();
     for burst_ms in [30, 300, 400, 500] {
         for elapsed_ms in (0..3_000).step_by(2) {
             medium

@@ -3,16 +3,15 @@
 use std::mem::MaybeUninit;
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Waker};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::*;
+use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock, poll_once};
 use ostrakon_kit::asynch::AsyncDisk;
 use ostrakon_kit::sdmmc::Sdmmc;
 use ostrakon_kit::sdmmc::embedded_sdmmc::SdCard;
 use ostrakon_kit::{BlockingDisk, Clock, Disk, Driver, Kit};
 
-use crate::hardware::{Medium, Played, Time};
 use crate::sd_model::SpiCard;
 
 const LIMIT: Duration = Duration::from_secs(4);
@@ -21,7 +20,7 @@ const DATA: [u8; BLOCK_BYTES] = [0x5a; _];
 type CardDriver = Sdmmc<SdCard<SpiCard, SpiCard>>;
 
 fn card(program_ms: u64, is_multi_block: bool) -> (SpiCard, CardDriver) {
-    let card: SpiCard = SpiCard(Medium::formatted(&Time::default(), 0), Rc::default());
+    let card: SpiCard = SpiCard(RamDisk::formatted(&VirtualClock::default(), 0), Rc::default());
     card.1.borrow_mut().program_time = Duration::from_millis(program_ms);
     let driver: CardDriver = Sdmmc::new(SdCard::new(card.clone(), card.clone())).unwrap();
     match is_multi_block {
@@ -95,21 +94,17 @@ fn starts_no_sector_write_after_deadline() {
 fn run_async(card: &SpiCard, driver: CardDriver, is_done: impl Fn() -> bool) {
     let disk: AsyncDisk<'_, _> = AsyncDisk::blocking(driver, vec![0; 2 * BLOCK_BYTES].leak()).unwrap();
     assert_eq!(disk.transfer_blocks(), 1);
-    let time: &Time = &card.0.time;
-    let mut kit: Kit<_, _, _> = Kit::new(time.clone(), disk, Played::new(1, 1), ());
+    let time: &VirtualClock = &card.0.time;
+    let mut kit: Kit<_, _, _> = Kit::new(time.clone(), disk, MockBoard::new(1, 1), ());
     let mut place: MaybeUninit<Elector> = MaybeUninit::uninit();
     let elector: &mut Elector = kit
         .start_elector(&mut place, |config| {
             config.write_time_max = Duration::from_millis(250)
         })
         .unwrap();
-    let mut run = pin!(kit.run_elector_async(elector, async |_| time.pass(Duration(500))));
+    let mut run = pin!(kit.run_elector_async(elector, async |_| time.advance(Duration(500))));
     while !is_done() {
-        assert!(
-            run.as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_pending()
-        );
+        assert!(poll_once(run.as_mut()).is_pending());
         assert!(time.now() < Instant(120_000_000));
     }
 }

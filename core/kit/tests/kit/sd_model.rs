@@ -10,9 +10,8 @@ use std::rc::Rc;
 use embedded_hal::delay::DelayNs;
 use embedded_hal::spi::{ErrorType, Operation, SpiDevice};
 use ostrakon_core::{Duration, Instant};
+use ostrakon_fakes::RamDisk;
 use ostrakon_kit::Clock;
-
-use crate::hardware::Medium;
 
 const SECTOR: usize = 512;
 const COMMAND_BYTES: usize = 6;
@@ -49,7 +48,7 @@ pub(crate) struct State {
 
 /// Its clones are the same card.
 #[derive(Clone)]
-pub(crate) struct SpiCard(pub(crate) Medium, pub(crate) Rc<RefCell<State>>);
+pub(crate) struct SpiCard(pub(crate) RamDisk, pub(crate) Rc<RefCell<State>>);
 
 /// A CRC of `width` bits with an initial value of zero.
 fn crc(bytes: &[u8], width: u32, polynomial: u32) -> u32 {
@@ -124,7 +123,7 @@ impl State {
 
 impl SpiCard {
     fn exchange(&self, byte: u8) -> u8 {
-        self.0.time.pass(Duration(1));
+        self.0.time.advance(Duration(1));
         let now: Instant = self.0.time.now();
         let (state, flash): (&mut State, &mut [u8]) =
             (&mut self.1.borrow_mut(), &mut self.0.bytes.borrow_mut());
@@ -175,6 +174,6 @@ impl SpiDevice for SpiCard {
 
 impl DelayNs for SpiCard {
     fn delay_ns(&mut self, time_ns: u32) {
-        self.0.time.pass(Duration(time_ns.div_ceil(1000).into()));
+        self.0.time.advance(Duration(time_ns.div_ceil(1000).into()));
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use ostrakon_core::*;
+use ostrakon_fakes::{RamDisk, VirtualClock};
 use ostrakon_kit::tcp::{Ethernet, SharedTcp, Stack, TcpMemory};
 use ostrakon_kit::{Clock, LinkState, Network};
 use smoltcp::iface::{Interface, SocketHandle, SocketSet, SocketStorage};
@@ -10,13 +11,12 @@ use smoltcp::socket::{dhcpv4, tcp};
 use smoltcp::time::Instant as NetTime;
 use smoltcp::wire::IpCidr;
 
-use crate::hardware::{Medium, Time};
-use crate::link::{News, Sink};
-use crate::mounts::{Card, Frames, RING_FRAMES, Voter, fail_over, ip, run};
+use crate::link::{NetEvent, Sink};
+use crate::mounts::{Frames, Nic, RING_FRAMES, Voter, fail_over, ip, run};
 
 struct Firmware {
-    time: Time,
-    card: Card,
+    time: VirtualClock,
+    card: Nic,
     interface: Interface,
     sockets: SocketSet<'static>,
     management: SocketHandle,
@@ -40,8 +40,8 @@ impl Stack<'static> for Firmware {
     }
 }
 
-fn firmware(time: &Time, cable: &[Frames; 2], number: u8) -> Firmware {
-    let mut card = Card::at(cable, number);
+fn firmware(time: &VirtualClock, cable: &[Frames; 2], number: u8) -> Firmware {
+    let mut card = Nic::at(cable, number);
     let addresses = Ethernet::new([2, 0, 0, 0, 0, number], ip(number), 24, None);
     let interface = addresses.interface(&mut card, Instant(0), number.into()).unwrap();
     let mut sockets = SocketSet::new(&mut Box::leak(Box::new([SocketStorage::EMPTY; 12]))[..]);
@@ -63,7 +63,10 @@ fn network<S: Stack<'static>>(stack: S) -> SharedTcp<'static, S, 10> {
 
 #[test]
 fn voters_fail_over_on_firmware_network_stack() {
-    let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
+    let (medium, cable) = (
+        RamDisk::formatted(&VirtualClock::default(), 8),
+        Default::default(),
+    );
     fail_over(&medium, 1, |number| {
         network(firmware(&medium.time, &cable, number))
     });
@@ -71,7 +74,10 @@ fn voters_fail_over_on_firmware_network_stack() {
 
 #[test]
 fn management_connection_survives_remount() {
-    let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
+    let (medium, cable) = (
+        RamDisk::formatted(&VirtualClock::default(), 8),
+        Default::default(),
+    );
     let stacks = [1, 2].map(|number| RefCell::new(firmware(&medium.time, &cable, number)));
     let manage = |end: usize, work: &mut dyn FnMut(&mut tcp::Socket<'_>, &mut Interface)| {
         let stack = &mut *stacks[end].borrow_mut();
@@ -84,7 +90,7 @@ fn management_connection_survives_remount() {
     let mut voters = [1, 2].map(|n| Voter::start(&medium, n, n.into(), network(&stacks[usize::from(n) - 1])));
     run(&medium, 5, &mut voters.each_mut());
     assert!(voters.iter().any(Voter::is_client));
-    voters[0].start_again(1);
+    voters[0].restart(1);
     manage(1, &mut |socket, _| {
         assert_eq!(socket.send_slice(b"status"), Ok(6))
     });
@@ -98,7 +104,10 @@ fn management_connection_survives_remount() {
 fn flapping_link_hands_over_only_to_stable_controller() {
     // Milliseconds down in every 1.5 s, the number of drops, and how many controllers they hit.
     for (down_ms, drops, victims, moves) in [(1_200, 6, 1, true), (300, 3, 1, false), (1_200, 6, 2, false)] {
-        let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
+        let (medium, cable) = (
+            RamDisk::formatted(&VirtualClock::default(), 8),
+            Default::default(),
+        );
         let start = |number: u8| {
             let network = network(firmware(&medium.time, &cable, number));
             Voter::start(&medium, number, number.into(), network)
@@ -123,7 +132,10 @@ fn flapping_link_hands_over_only_to_stable_controller() {
 #[test]
 fn leader_hands_over_on_address_or_carrier_loss() {
     for loses_address in [true, false] {
-        let (medium, cable) = (Medium::formatted(&Time::default(), 8), Default::default());
+        let (medium, cable) = (
+            RamDisk::formatted(&VirtualClock::default(), 8),
+            Default::default(),
+        );
         let start = |number| {
             Voter::start(
                 &medium,
@@ -160,7 +172,7 @@ fn leader_hands_over_on_address_or_carrier_loss() {
 
 #[test]
 fn input_received_during_flush_prevents_sleep() {
-    let (time, cable) = (Time::default(), Default::default());
+    let (time, cable) = (VirtualClock::default(), Default::default());
     let mut ends = [1, 2].map(|number| (network(firmware(&time, &cable, number)), Sink::new()));
     let addr = (ip(2), 7000).into();
     ends[1].0.request(NetRequest::Listen(addr)).unwrap();
@@ -169,11 +181,11 @@ fn input_received_during_flush_prevents_sleep() {
         .request(NetRequest::Connect(ConnId::CLIENT, addr))
         .unwrap();
     for _ in 0..1_000 {
-        time.pass(Duration::from_millis(2));
+        time.advance(Duration::from_millis(2));
         ends.iter_mut()
             .for_each(|(network, sink)| network.receive(time.now(), sink));
     }
-    assert_eq!(ends[0].1.news, [News::Connected]);
+    assert_eq!(ends[0].1.events, [NetEvent::Connected]);
     let now = time.now();
     assert!(ends[1].0.flush(now).is_none_or(|due| due > now));
     ends[0].0.send(ConnId::CLIENT, 10).unwrap();
@@ -183,7 +195,7 @@ fn input_received_during_flush_prevents_sleep() {
 
 #[test]
 fn full_transmit_ring_does_not_cause_busy_loop() {
-    let (time, cable): (_, [Frames; 2]) = (Time::default(), Default::default());
+    let (time, cable): (_, [Frames; 2]) = (VirtualClock::default(), Default::default());
     let mut network = network(firmware(&time, &cable, 1));
     cable[1].borrow_mut().resize(RING_FRAMES, Vec::new());
     network

@@ -6,21 +6,20 @@ use std::fmt;
 use std::mem::MaybeUninit;
 
 use ostrakon_core::*;
+use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock};
 use ostrakon_kit::sdmmc::Sdmmc;
 use ostrakon_kit::sdmmc::embedded_sdmmc::{Block, BlockCount, BlockDevice, BlockIdx};
 use ostrakon_kit::{BlockingDisk, Board, Disk, Driver, Error, Kit, WithRng};
 use rand_core::{SeedableRng, TryCryptoRng, TryRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use crate::hardware::{Medium, Played, Time};
-
 struct Card {
-    medium: Medium,
+    medium: RamDisk,
     /// Reads of these sectors fail, as often as the count says.
     bad: (std::ops::Range<u32>, Cell<u32>),
 }
 
-fn card(medium: &Medium, bad: std::ops::Range<u32>, times: u32) -> Sdmmc<Card> {
+fn card(medium: &RamDisk, bad: std::ops::Range<u32>, times: u32) -> Sdmmc<Card> {
     Sdmmc::new(Card {
         medium: medium.clone(),
         bad: (bad, Cell::new(times)),
@@ -80,10 +79,10 @@ impl TryCryptoRng for Generator {}
 
 #[test]
 fn elector_leads_with_sd_card_and_rng_adapters() {
-    let medium = Medium::formatted(&Time::default(), 0);
-    let board = Played {
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let board = MockBoard {
         has_entropy: false,
-        ..Played::new(1, 1)
+        ..MockBoard::new(1, 1)
     };
     let board = WithRng::new(board, Generator(Xoshiro256PlusPlus::seed_from_u64(1)));
     let (mut buffer, mut place) = (vec![0; 8 * 4096], MaybeUninit::uninit());
@@ -92,7 +91,7 @@ fn elector_leads_with_sd_card_and_rng_adapters() {
     let mut kit = Kit::new(medium.time.clone(), disk, board, ());
     let elector = kit.start_elector(&mut place, |_| {}).unwrap();
     for _ in 0..5_000 {
-        medium.time.pass(Duration::from_millis(2));
+        medium.time.advance(Duration::from_millis(2));
         assert_eq!(kit.turn_elector(elector), None);
         kit.wait(elector, None);
     }
@@ -104,7 +103,7 @@ fn board_without_any_source_of_random_bytes_does_not_start() {
     struct Bare;
     impl Board for Bare {
         fn fence_param(&self) -> FenceParam {
-            crate::hardware::plug(1)
+            ostrakon_fakes::fence_param(1)
         }
         fn fence(&mut self, _: Instant, _: &FenceRequest) -> Option<FenceOutcome> {
             None
@@ -113,7 +112,7 @@ fn board_without_any_source_of_random_bytes_does_not_start() {
             None
         }
     }
-    let medium = Medium::formatted(&Time::default(), 0);
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
     let mut kit = Kit::new(medium.time.clone(), medium.disk(1), Bare, ());
     assert_eq!(
         kit.start_elector(&mut MaybeUninit::uninit(), |_| {}).err(),
@@ -123,7 +122,7 @@ fn board_without_any_source_of_random_bytes_does_not_start() {
 
 #[test]
 fn multi_sector_requests_round_trip_within_card_bounds() {
-    let (medium, limit) = (Medium::new(&Time::default(), 512), Duration::ZERO);
+    let (medium, limit) = (RamDisk::new(&VirtualClock::default(), 512), Duration::ZERO);
     let bytes: Vec<u8> = (0..19 * 512).map(|at| (at % 251) as u8).collect();
     let (mut card, mut read) = (card(&medium, 0..0, 0), vec![0; bytes.len()]);
     card.write(5, &bytes, limit).unwrap();
@@ -136,7 +135,7 @@ fn multi_sector_requests_round_trip_within_card_bounds() {
 
 #[test]
 fn distinguishes_bad_sectors_from_lost_card() {
-    let medium = Medium::new(&Time::default(), 512);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
     for (bad, times, sector, result) in [
         (9..10, 1, 8, Ok(())),
         (9..10, 9, 8, Err(DiskError::Medium)),

@@ -6,10 +6,9 @@ use std::rc::Rc;
 
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{DiskError, Duration, Elector};
+use ostrakon_fakes::{MockBoard, VirtualClock};
 use ostrakon_kit::Kit;
 use ostrakon_kit::shared_memory::{Area, BUFFER_BYTES, Error, MemoryDisk, SharedMemory, TRANSFER_BYTES_MAX};
-
-use crate::hardware::{Played, Time};
 
 pub(crate) const CHIP_BYTES: u32 = 32 << 10;
 pub(crate) const RANGE: Range<u32> = 256..CHIP_BYTES;
@@ -128,16 +127,20 @@ impl SharedMemory for Chip {
 
 /// A board whose time passes only in `leader`, so that its elector is otherwise idle.
 pub(crate) struct Node {
-    pub(crate) kit: Kit<Time, MemoryDisk<'static, Chip>, Played>,
+    pub(crate) kit: Kit<VirtualClock, MemoryDisk<'static, Chip>, MockBoard>,
     pub(crate) elector: &'static mut Elector,
-    pub(crate) time: Time,
+    pub(crate) time: VirtualClock,
 }
 
 impl Node {
     pub(crate) fn new(chip: &Chip, number: u8) -> Self {
-        let time: Time = Time::default();
-        let mut kit: Kit<_, _, _> =
-            Kit::new(time.clone(), chip.disk(), Played::new(number, number.into()), ());
+        let time: VirtualClock = VirtualClock::default();
+        let mut kit: Kit<_, _, _> = Kit::new(
+            time.clone(),
+            chip.disk(),
+            MockBoard::new(number, number.into()),
+            (),
+        );
         let elector: &mut Elector = kit
             .start_elector(Box::leak(Box::new_uninit()), |config| {
                 config.checksum = checksum::portable
@@ -153,7 +156,7 @@ impl Node {
                 ControlFlow::Continue(time) if time > Duration::ZERO && node.kit.board().leads => {
                     return node;
                 }
-                ControlFlow::Continue(time) => node.time.pass(time.clamp(Duration(200), Duration(10_000))),
+                ControlFlow::Continue(time) => node.time.advance(time.clamp(Duration(200), Duration(10_000))),
                 ControlFlow::Break(_) => break,
             }
         }

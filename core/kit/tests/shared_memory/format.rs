@@ -6,11 +6,11 @@ use std::ops::Range;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::{BlockNo, Config, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId};
+use ostrakon_fakes::{MockBoard, VirtualClock, fence_param};
 use ostrakon_kit::shared_memory::{AREA_BYTES_MIN, Area, Error};
 use ostrakon_kit::{Disk, Kit};
 
 use crate::chip::{CHIP_BYTES, Chip, Node, RANGE};
-use crate::hardware::{Played, Time, plug};
 
 pub(crate) const LABELS: [usize; 2] = [256, 32_744];
 
@@ -51,7 +51,7 @@ fn torn_markers_do_not_corrupt_used_frames() {
         chip.0.borrow_mut().bytes[at] ^= 1;
     }
     let mut node: Node = Node::leader(&chip, 2);
-    assert_eq!(node.kit.board().fenced, [plug(1)]);
+    assert_eq!(node.kit.board().fenced, [fence_param(1)]);
     assert_eq!(node.load(), Ok(Some(b"kept".to_vec())));
 }
 
@@ -62,7 +62,7 @@ fn format_that_stalls_does_not_harm_the_peer() {
         let peer: Chip = chip.clone();
         chip.interrupt_after(transfers, move || Node::leader(&peer, 1).save(b"kept").unwrap());
         let mut node: Node = Node::leader(&chip, 2);
-        assert_eq!(node.kit.board().fenced, [plug(1)]);
+        assert_eq!(node.kit.board().fenced, [fence_param(1)]);
         assert_eq!(node.load(), Ok(Some(b"kept".to_vec())));
     }
 }
@@ -132,7 +132,7 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
         // A torn header must not look like a failed transfer now.
         chip.cut_after(10, || leader.save(b"torn")).unwrap_err();
         let mut successor: Node = Node::leader(&chip, 2);
-        assert_eq!(successor.kit.board().fenced, [plug(1)]);
+        assert_eq!(successor.kit.board().fenced, [fence_param(1)]);
         assert_eq!(successor.load(), Ok(Some(b"old".to_vec())));
         successor.save(b"new").unwrap();
         assert_eq!(Node::new(&chip, 1).load(), Ok(Some(b"new".to_vec())));
@@ -202,9 +202,9 @@ fn small_or_protected_chip_is_rejected() {
 #[test]
 fn configuration_that_could_overflow_a_frame_is_rejected() {
     let start = |param_bytes: usize, adjust: fn(&mut Config)| -> Option<ostrakon_kit::Error> {
-        let mut board: Played = Played::new(1, 1);
+        let mut board: MockBoard = MockBoard::new(1, 1);
         board.param.0[param_bytes - 1] = 1;
-        Kit::new(Time::default(), Chip::blank(0).disk(), board, ())
+        Kit::new(VirtualClock::default(), Chip::blank(0).disk(), board, ())
             .start_elector(&mut MaybeUninit::uninit(), adjust)
             .err()
     };
@@ -249,7 +249,7 @@ pub(crate) fn transfer(disk: &mut impl Disk, block: u64, data: Option<&[u8]>) ->
         ),
     );
     let mut result: Result<Vec<u8>, DiskError> = Ok(Vec::new());
-    disk.complete(&Time::default(), |_, outcome| match outcome {
+    disk.complete(&VirtualClock::default(), |_, outcome| match outcome {
         DiskOutcome::Read(bytes) => result = Ok(bytes.to_vec()),
         DiskOutcome::Failed(error) => result = Err(error),
         DiskOutcome::Done => {}
@@ -294,7 +294,7 @@ fn recovers_from_election_log_overflow() {
         transfer(disk, at, Some(&block)).unwrap();
     }
     let mut node: Node = Node::leader(&chip, 99);
-    let board: &Played = node.kit.board();
+    let board: &MockBoard = node.kit.board();
     assert!(board.events.contains(&Event::Fault(Fault::LogFull)));
     assert!((1..=BALLOTS).all(|number| board.fenced.iter().any(|param| param.0[7] == number)));
 }
@@ -329,7 +329,7 @@ fn golden() -> Vec<u8> {
 #[test]
 fn chip_of_layout_1_keeps_its_leader_and_its_settings() {
     let mut node: Node = Node::leader(&Chip::with(golden()), 2);
-    assert_eq!(node.kit.board().fenced, [plug(1)]);
+    assert_eq!(node.kit.board().fenced, [fence_param(1)]);
     assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
 }
 

@@ -5,9 +5,6 @@
 
 mod chip;
 mod format;
-#[allow(dead_code, reason = "these tests use a part")]
-#[path = "../kit/hardware.rs"]
-mod hardware;
 mod noise;
 mod ordinary_disk;
 mod outage;

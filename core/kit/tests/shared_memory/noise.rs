@@ -55,7 +55,7 @@ fn run(node: &mut Node, seconds: u64) -> Option<ostrakon_kit::Error> {
     let end: ostrakon_core::Instant = node.time.now() + Duration::from_secs(seconds);
     while node.time.now() < end {
         match node.kit.poll_elector(node.elector) {
-            ControlFlow::Continue(time) => node.time.pass(time.max(Duration(200))),
+            ControlFlow::Continue(time) => node.time.advance(time.max(Duration(200))),
             ControlFlow::Break(outcome) => return Some(outcome.unwrap_err()),
         }
     }
@@ -206,7 +206,7 @@ fn swapped_chip_stops_both_boards() {
     assert!((0..5).all(|_| standby.kit.poll_elector(standby.elector).is_continue()));
     chip.0.borrow_mut().bytes = other.bytes();
     for mut node in [leader, standby] {
-        node.time.pass(Duration::from_millis(50));
+        node.time.advance(Duration::from_millis(50));
         assert_eq!(run(&mut node, 1), Some(ostrakon_kit::Error::DiskLost));
         assert!(
             node.kit

@@ -2,32 +2,31 @@
 
 use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
 use ostrakon_core::volume::{OpenError, Opened, Opener, Slot};
-use ostrakon_core::{BlockNo, DiskError, Duration, Instant};
-use ostrakon_kit::asynch::{AsyncDisk, AsyncDriver};
-use ostrakon_kit::{Clock, Driver, Kit, Order, StartError};
-
-use crate::hardware::{Call, Medium, Played, Time, plug};
+use ostrakon_core::{BlockNo, Duration, Instant};
+use ostrakon_fakes::{AsyncRamDisk, DiskCall, MockBoard, RamDisk, VirtualClock, fence_param, poll_once};
+use ostrakon_kit::asynch::AsyncDisk;
+use ostrakon_kit::{Clock, Kit, Order, StartError};
 
 /// A clock that advances with each reading.
-fn ticking(time: &Time) -> impl Fn() -> Instant {
+fn ticking(time: &VirtualClock) -> impl Fn() -> Instant {
     || {
-        time.pass(Duration(500));
+        time.advance(Duration(500));
         time.now()
     }
 }
 
 #[test]
 fn two_boards_that_start_together_format_one_volume() {
-    let medium: Medium = Medium::new(&Time::default(), 512);
+    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
     let mut boards: [(Kit<_, _, _>, Opener); 2] =
         [(1, Slot::First), (2, Slot::Second)].map(|(number, slot)| {
             let mut kit: Kit<_, _, _> = Kit::new(
                 ticking(&medium.time),
                 medium.disk(1),
-                Played::new(number, number.into()),
+                MockBoard::new(number, number.into()),
                 (),
             );
             let opener: Opener = kit.start_opener(slot, |_| {}).unwrap();
@@ -47,54 +46,34 @@ fn two_boards_that_start_together_format_one_volume() {
 
 #[test]
 fn peer_that_stalls_in_its_format_is_fenced() {
-    let medium: Medium = Medium::new(&Time::default(), 4096);
+    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 4096);
     let [mut stalled, mut kit]: [Kit<_, _, _>; 2] = [1, 2].map(|number| {
         Kit::new(
             ticking(&medium.time),
             medium.disk(1),
-            Played::new(number, number.into()),
+            MockBoard::new(number, number.into()),
             (),
         )
     });
     let mut opener: Opener = stalled.start_opener(Slot::First, |_| {}).unwrap();
-    while !medium.calls.take().contains(&Call::Write(70)) {
+    while !medium.calls.take().contains(&DiskCall::Write(70)) {
         assert!(stalled.poll_opener(&mut opener).is_continue());
     }
     assert!(kit.open_or_format(Slot::Second, |_| {}).unwrap().was_formatted);
-    assert_eq!(kit.board().fenced, [plug(1)]);
+    assert_eq!(kit.board().fenced, [fence_param(1)]);
     kit.board().orders.push(Order::Unmount);
     assert_eq!(kit.open_or_format(Slot::Second, |_| {}), Err(StartError::Stopped));
 }
 
-struct AsyncMedium(Medium);
-
-impl AsyncDriver for AsyncMedium {
-    fn sector_bytes(&self) -> u32 {
-        self.0.sector_bytes
-    }
-    fn sectors(&self) -> u64 {
-        self.0.sectors()
-    }
-    async fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        self.0.read(sector, bytes, limit)
-    }
-    async fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
-        self.0.write(sector, bytes, limit)
-    }
-    async fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
-        self.0.flush(limit)
-    }
-}
-
 #[test]
 fn async_board_refuses_foreign_data_and_formats_blank_disk_once() {
-    let medium: Medium = Medium::new(&Time::default(), 512);
-    let disk: AsyncDisk<'_, _> = AsyncDisk::new(AsyncMedium(medium.clone()), vec![0; 4096].leak()).unwrap();
-    let mut kit: Kit<_, _, _> = Kit::new(ticking(&medium.time), disk, Played::new(1, 1), ());
+    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+    let disk: AsyncDisk<'_, _> = AsyncDisk::new(AsyncRamDisk::new(&medium), vec![0; 4096].leak()).unwrap();
+    let mut kit: Kit<_, _, _> = Kit::new(ticking(&medium.time), disk, MockBoard::new(1, 1), ());
     let mut open = || -> Result<Opened, StartError> {
         let mut future: Pin<&mut _> = pin!(kit.open_or_format_async(Slot::First, |_| {}, async |_| {}));
         for _ in 0..100_000 {
-            if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            if let Poll::Ready(result) = poll_once(future.as_mut()) {
                 return result;
             }
         }
@@ -107,7 +86,7 @@ fn async_board_refuses_foreign_data_and_formats_blank_disk_once() {
             .calls
             .take()
             .iter()
-            .all(|call| matches!(call, Call::Read(_)))
+            .all(|call| matches!(call, DiskCall::Read(_)))
     );
     medium.bytes.borrow_mut().fill(0);
     assert!(open().unwrap().was_formatted);

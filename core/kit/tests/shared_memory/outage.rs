@@ -99,7 +99,7 @@ fn chip_loss_during_load_stops_elector() {
     let chip: Chip = Chip::blank(0);
     let mut node: Node = Node::leader(&chip, 1);
     assert!(with_outage(&chip, (0, usize::MAX), || (0..1_000).any(|_| {
-        node.time.pass(Duration::from_millis(20));
+        node.time.advance(Duration::from_millis(20));
         node.load() == Err(Error::Kit(DiskLost))
     })));
     for _ in 0..3 {

@@ -116,17 +116,19 @@ pub(super) enum Observation {
 }
 
 /// The start of a key or a value, for the trace.
-fn brief(bytes: &[u8]) -> std::slice::EscapeAscii<'_> {
+fn abbreviate(bytes: &[u8]) -> std::slice::EscapeAscii<'_> {
     bytes[..bytes.len().min(9)].escape_ascii()
 }
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Get(key) => write!(f, "get {}", brief(key)),
-            Self::List(prefix) => write!(f, "list {}", brief(prefix)),
-            Self::Put(key, value) => write!(f, "put {} {}", brief(key), brief(value)),
-            Self::PutIfChanged(key, value) => write!(f, "put if changed {} {}", brief(key), brief(value)),
+            Self::Get(key) => write!(f, "get {}", abbreviate(key)),
+            Self::List(prefix) => write!(f, "list {}", abbreviate(prefix)),
+            Self::Put(key, value) => write!(f, "put {} {}", abbreviate(key), abbreviate(value)),
+            Self::PutIfChanged(key, value) => {
+                write!(f, "put if changed {} {}", abbreviate(key), abbreviate(value))
+            }
             Self::Transaction(conditions, writes) => {
                 f.write_str("transaction")?;
                 for (verb, states) in [("if", conditions), ("set", writes)] {
@@ -134,18 +136,18 @@ impl fmt::Display for Call {
                         write!(
                             f,
                             " {verb} {}={}",
-                            brief(key),
-                            brief(value.as_deref().unwrap_or(b"none"))
+                            abbreviate(key),
+                            abbreviate(value.as_deref().unwrap_or(b"none"))
                         )?;
                     }
                 }
                 Ok(())
             }
-            Self::Delete(key) => write!(f, "delete {}", brief(key)),
-            Self::DeletePrefix(prefix) => write!(f, "delete prefix {}", brief(prefix)),
+            Self::Delete(key) => write!(f, "delete {}", abbreviate(key)),
+            Self::DeletePrefix(prefix) => write!(f, "delete prefix {}", abbreviate(prefix)),
             Self::CompareAndSwap(key, old, new) => {
-                let [old, new] = [old, new].map(|value| brief(value.as_deref().unwrap_or(b"none")));
-                write!(f, "swap {} from {old} to {new}", brief(key))
+                let [old, new] = [old, new].map(|value| abbreviate(value.as_deref().unwrap_or(b"none")));
+                write!(f, "swap {} from {old} to {new}", abbreviate(key))
             }
             other => write!(f, "{other:?}"),
         }
@@ -159,8 +161,8 @@ impl fmt::Display for Observation {
                 write!(
                     f,
                     "{} is {}",
-                    brief(key),
-                    brief(value.as_deref().unwrap_or(b"deleted"))
+                    abbreviate(key),
+                    abbreviate(value.as_deref().unwrap_or(b"deleted"))
                 )
             }
             other => write!(f, "{other:?}"),

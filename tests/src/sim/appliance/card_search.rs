@@ -64,13 +64,13 @@ pub fn random_run(seed: u64, listen: Listen) -> (Verdict, BTreeSet<&'static str>
         conditions: BTreeSet::new(),
     };
     run.rig.chassis().is_verbose = listen == Listen::Print;
-    let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.play()))
+    let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
         .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Fine);
     (verdict, run.conditions)
 }
 
 impl Run {
-    fn play(&mut self) {
+    fn execute(&mut self) {
         self.formatted_as = self.draw_declaration();
         self.declare_both(self.formatted_as);
         let mut chassis: RefMut<'_, Chassis> = self.rig.chassis();
@@ -215,7 +215,7 @@ impl Run {
 
     /// Reformats from one board or both, perhaps through a power cut or a freeze.
     fn reformat(&mut self, declaration: Declaration) {
-        self.rig.chassis().condemn_volume();
+        self.rig.chassis().allow_reformat();
         let board: usize = self.dice.below(2) as usize;
         let mut calls: Vec<CallId> = vec![self.rig.chassis().begin(board, Call::Reformat)];
         if self.dice.one_in(2) {

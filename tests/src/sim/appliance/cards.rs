@@ -15,7 +15,7 @@ use super::{BLOCKS, Chassis, Medium, VALUE_BYTES};
 pub const CARD_BYTES: usize = 4 << 20;
 
 /// A host that no board can fence.
-pub(super) const STRANGER: FenceParam = FenceParam([9; _]);
+pub(super) const FOREIGN_FENCE_PARAM: FenceParam = FenceParam([9; _]);
 
 /// The offsets of the format version in any block, and of the store's format in its label.
 const VERSION_AT: usize = 8;
@@ -143,7 +143,7 @@ impl ForeignCard {
                 Self::NewerVolume | Self::TornNewerVolume => patch(card.block(at.0), VERSION_AT, 2),
                 Self::NewerFlag => patch(card.block(at.0), FLAGS_AT, 2),
                 Self::StrangeLeader => {
-                    let leader: LogEntry = stranger();
+                    let leader: LogEntry = foreign_node();
                     state.server = Some(leader.ballot);
                     state.encode_led(Some(&(&leader).into()), at, crc32c::crc32c, card.block(at.0));
                 }
@@ -202,7 +202,7 @@ impl ForeignCard {
     }
 }
 
-fn stranger() -> LogEntry {
+fn foreign_node() -> LogEntry {
     LogEntry {
         ballot: Ballot {
             term: Term(1),
@@ -213,7 +213,7 @@ fn stranger() -> LogEntry {
         addr: ([10, 0, 0, 9], 7000).into(),
         quiet_ms: 0,
         fence_confirmed: false,
-        fence_param: STRANGER,
+        fence_param: FOREIGN_FENCE_PARAM,
     }
 }
 
@@ -231,15 +231,15 @@ impl Chassis {
         self.disk.late.clear();
         self.disk.unreadable.clear();
         image.clone_into(&mut self.disk.bytes);
-        (self.volume, self.condemned) = (self.disk.volume(), None);
+        (self.volume, self.erasable_volume) = (self.disk.volume(), None);
     }
 
     /// Writes the client table as a leader does that has admitted a third node.
-    pub fn list_stranger_as_client(&mut self) {
+    pub fn add_foreign_client(&mut self) {
         let at: BlockNo = SUPER_COPIES[0];
         let state: SuperBlock =
             SuperBlock::decode(self.disk.block(at.0), at, None, crc32c::crc32c).expect("a volume");
-        let (node, at): (LogEntry, BlockNo) = (stranger(), state.geometry.clients);
+        let (node, at): (LogEntry, BlockNo) = (foreign_node(), state.geometry.clients);
         let client: ClientRecord = ClientRecord {
             rid: node.ballot.rid,
             barrier: state.unmount_barrier,
@@ -261,7 +261,7 @@ impl Chassis {
     }
 
     /// Allows a reformat to erase the present volume.
-    pub fn condemn_volume(&mut self) {
-        (self.volume, self.condemned) = (None, self.disk.volume());
+    pub fn allow_reformat(&mut self) {
+        (self.volume, self.erasable_volume) = (None, self.disk.volume());
     }
 }

@@ -5,16 +5,19 @@ use std::fmt;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{DiskError, Duration, FenceOutcome, Geometry, Instant, VolumeId};
+use ostrakon_fakes::Wire;
 use ostrakon_kit::Order;
 use ostrakon_kit::kv::{self, Change, PairState, Role, Slot};
 
 use super::call::{Bytes, Call, CallId, End, Observation, Record};
 use super::cards::Declaration;
-use super::line::Wire;
 use super::medium::{Medium, ReadDriver, Write};
 use super::noise::Noise;
 use super::{BLOCKS, BOOT_TIME, WRITE_TIME};
 use crate::sim::dice::Dice;
+
+/// A serial port that has this many bursts waiting drops further ones.
+const BURSTS_MAX: usize = 32;
 
 /// What a board runs from its next boot on.
 #[derive(Clone, Copy, Debug)]
@@ -119,7 +122,7 @@ pub struct Chassis {
     /// The volume that a board has opened.
     pub volume: Option<VolumeId>,
     /// A volume that a reformat may erase, even after a board has opened it.
-    pub(super) condemned: Option<VolumeId>,
+    pub(super) erasable_volume: Option<VolumeId>,
     /// The writes that formats have made to the blocks of the election and of the store.
     pub format_writes: u64,
     /// A board learns the outcome of its fence after this time.
@@ -185,7 +188,7 @@ impl Chassis {
             noise: None,
             stall: None,
             volume: None,
-            condemned: None,
+            erasable_volume: None,
             format_writes: 0,
             fence_time: Duration::ZERO,
             disk_latency: Duration::from_millis(1),
@@ -378,11 +381,21 @@ impl Chassis {
             .map_or(Instant::NEVER, |order| order.0)
     }
 
+    /// `line_error_percent` of the writes are truncated, or have a flipped bit.
     pub(super) fn send(&mut self, board: usize, bytes: &[u8]) {
         let peer: &mut Boot = &mut self.boards[1 - board].boot;
-        if peer.is_running && !self.is_line_cut {
-            let (speed, errors): (u32, u64) = (self.bits_per_second, self.line_error_percent);
-            peer.input.send(self.now, bytes, speed, errors, &mut self.dice);
+        if peer.is_running
+            && !self.is_line_cut
+            && peer.input.backlog() < BURSTS_MAX
+            && let Some(burst) = peer.input.send(self.now, bytes, self.bits_per_second)
+            && self.line_error_percent > 0
+            && self.dice.below(100) < self.line_error_percent
+        {
+            let at: usize = self.dice.below(burst.len() as u64) as usize;
+            match self.dice.one_in(2) {
+                true => burst.truncate(at + 1),
+                false => burst[at] ^= 1 << self.dice.below(8),
+            }
         }
     }
 
@@ -396,11 +409,11 @@ impl Chassis {
 
     /// A board has opened the volume.
     pub(super) fn note_mount(&mut self, board: usize) {
-        if self.condemned.is_some()
+        if self.erasable_volume.is_some()
             && self
                 .disk
                 .volume()
-                .is_none_or(|found| Some(found) == self.condemned)
+                .is_none_or(|found| Some(found) == self.erasable_volume)
         {
             return;
         }

@@ -4,12 +4,11 @@ use std::cell::Cell;
 use std::future::{pending, poll_fn};
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::{Config, Duration, FenceParam, FixedMemory, Instant, Mount, NoService};
+use ostrakon_fakes::WakeFlag;
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
 use ostrakon_kit::kv::{
     self, AsyncWatch, Damage, Found, Handle, Node, Options, PairState, Request, Step, Watch,
@@ -213,36 +212,21 @@ fn run_blocking(
 
 /// A task is polled only if it was woken, so a lost wakeup in the kit stops it.
 struct Task {
-    is_woken: Arc<WakeFlag>,
-    waker: Waker,
+    woken: WakeFlag,
     /// The timer of this task.
     alarm: Cell<Instant>,
 }
 
-struct WakeFlag(AtomicBool);
-
-impl Wake for WakeFlag {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 impl Task {
     fn new() -> Self {
-        let is_woken: Arc<WakeFlag> = Arc::new(WakeFlag(AtomicBool::new(true)));
         Self {
-            waker: is_woken.clone().into(),
-            is_woken,
+            woken: WakeFlag::new(true),
             alarm: Cell::new(Instant::NEVER),
         }
     }
 
     fn due(&self) -> Instant {
-        match self.is_woken.0.load(Ordering::Relaxed) {
+        match self.woken.is_set() {
             true => Instant(0),
             false => self.alarm.get(),
         }
@@ -257,9 +241,9 @@ impl Task {
         if !has_interrupt && now < self.due() {
             return Poll::Pending;
         }
-        self.is_woken.0.store(false, Ordering::Relaxed);
+        self.woken.replace(false);
         self.alarm.set(Instant::NEVER);
-        future.poll(&mut Context::from_waker(&self.waker))
+        self.woken.poll(future)
     }
 }
 

@@ -39,13 +39,13 @@ pub fn random_run(seed: u64, listen: Listen) -> (Verdict, BTreeSet<&'static str>
         conditions: BTreeSet::new(),
     };
     run.rig.chassis().is_verbose = listen == Listen::Print;
-    let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.play()))
+    let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
         .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Fine);
     (verdict, run.conditions)
 }
 
 impl Run {
-    fn play(&mut self) {
+    fn execute(&mut self) {
         let is_tight: bool = self.dice.one_in(2);
         let mut chassis: RefMut<'_, Chassis> = self.rig.chassis();
         search::preformat(&mut chassis);

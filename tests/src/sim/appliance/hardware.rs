@@ -148,7 +148,7 @@ impl Board for Hardware<'_> {
     }
 
     fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        if request.victim.fence_param == super::cards::STRANGER {
+        if request.victim.fence_param == super::cards::FOREIGN_FENCE_PARAM {
             return Some(FenceOutcome::Failed);
         }
         let mut chassis: RefMut<'_, Chassis> = self.chassis();

@@ -24,10 +24,10 @@ enum Operation {
     /// A `put_if_changed` that reports an unchanged value. Any other is a `Write`.
     Differs(usize, ValueId),
     /// The conditions, and the writes.
-    Transaction(SomeKeys, SomeKeys),
+    Transaction(KeySubset, KeySubset),
 }
 
-type SomeKeys = [Option<ValueId>; KEYS];
+type KeySubset = [Option<ValueId>; KEYS];
 
 impl Operation {
     /// `None` for a call that neither reads nor changes a key.
@@ -42,8 +42,8 @@ impl Operation {
                 .map(|key| 1 << key)
                 .sum()
         };
-        let some_keys = |states: &[KeyState]| -> SomeKeys {
-            let mut values: SomeKeys = [None; KEYS];
+        let some_keys = |states: &[KeyState]| -> KeySubset {
+            let mut values: KeySubset = [None; KEYS];
             states
                 .iter()
                 .for_each(|(key, value)| values[index(key)] = Some(id(value.as_ref())));

@@ -21,7 +21,6 @@ pub mod glitch_search;
 mod hardware;
 mod history;
 mod keys;
-mod line;
 mod medium;
 mod network;
 pub mod noise;

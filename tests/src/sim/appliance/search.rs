@@ -103,7 +103,7 @@ pub fn run_with_split_transactions(seed: u64) -> Outcome {
 }
 
 fn outcome_of(mut run: Run) -> Outcome {
-    let verdict: Verdict = match catch_unwind(AssertUnwindSafe(|| run.play())) {
+    let verdict: Verdict = match catch_unwind(AssertUnwindSafe(|| run.execute())) {
         Ok(result) => result.map_or_else(Verdict::Wrong, |()| Verdict::Fine),
         Err(_) => Verdict::Panic(last_panic()),
     };
@@ -229,8 +229,8 @@ impl Run {
         self.appliance.chassis().now
     }
 
-    fn play(&mut self) -> Result<(), Wrong> {
-        let played: Result<(), Wrong> = self.play_faults().and_then(|()| self.recover());
+    fn execute(&mut self) -> Result<(), Wrong> {
+        let played: Result<(), Wrong> = self.inject_faults().and_then(|()| self.recover());
         // A wrong result explains more than the stall that follows from it.
         let chassis: RefMut<'_, Chassis> = self.appliance.chassis();
         if !matches!(played, Err(Wrong::Safety(_))) {
@@ -246,7 +246,7 @@ impl Run {
         played
     }
 
-    fn play_faults(&mut self) -> Result<(), Wrong> {
+    fn inject_faults(&mut self) -> Result<(), Wrong> {
         self.conditions.extend(self.is_first_boot.then_some("first boot"));
         for _ in 0..self.dice.between(1, 8) {
             let end: Instant = self.now() + Duration(self.dice.scattered(100_000, 12 * SECOND_US));
@@ -434,7 +434,11 @@ impl Run {
     }
 
     /// Repeats a call until it succeeds.
-    fn insist(&mut self, board: usize, mut draw: impl FnMut(&mut Self) -> Call) -> Result<Record, Wrong> {
+    fn retry_until_success(
+        &mut self,
+        board: usize,
+        mut draw: impl FnMut(&mut Self) -> Call,
+    ) -> Result<Record, Wrong> {
         let deadline: Instant = self.now() + RECOVERY_TIME;
         loop {
             let call: Call = draw(self);
@@ -457,7 +461,7 @@ impl Run {
     /// Follows the guide: a repair, and a factory reset if the damage is beyond it.
     fn repair(&mut self) -> Result<(), Wrong> {
         let first: CallId = self.appliance.chassis().calls.len();
-        self.insist(0, |run| {
+        self.retry_until_success(0, |run| {
             let is_damaged = |record: &Record| record.end == Some(End::Failed(Error::Damaged));
             let is_beyond_repair: bool = run.appliance.chassis().calls[first..].iter().any(is_damaged);
             if is_beyond_repair {
@@ -466,7 +470,7 @@ impl Run {
                 Call::Repair
             }
         })?;
-        self.insist(1, |_| Call::Verify).map(drop)
+        self.retry_until_success(1, |_| Call::Verify).map(drop)
     }
 
     fn recover(&mut self) -> Result<(), Wrong> {
@@ -481,18 +485,20 @@ impl Run {
         })?;
         self.check_format()?;
         if self.has_operator && self.appliance.chassis().volume.is_none() {
-            self.insist(0, |_| Call::Reformat)?;
+            self.retry_until_success(0, |_| Call::Reformat)?;
         }
         self.expect("the boards form no pair", &Chassis::is_pair)?;
         if self.corrupted_after.is_some() || self.dice.one_in(4) {
             self.repair()?;
         }
         for board in 0..2 {
-            self.insist(board, |_| Call::List(Vec::new()))?;
-            self.insist(board, |run| Call::Put(keys::key(board), run.new_value(board)))?;
+            self.retry_until_success(board, |_| Call::List(Vec::new()))?;
+            self.retry_until_success(board, |run| Call::Put(keys::key(board), run.new_value(board)))?;
         }
-        let stored: BTreeMap<Bytes, Bytes> =
-            BTreeMap::from_iter(self.insist(0, |_| Call::List(WATCHED.into()))?.entries);
+        let stored: BTreeMap<Bytes, Bytes> = BTreeMap::from_iter(
+            self.retry_until_success(0, |_| Call::List(WATCHED.into()))?
+                .entries,
+        );
         self.expect("a watch stays out of date", &|chassis| {
             let mut watchers = chassis
                 .boards
@@ -503,7 +509,7 @@ impl Run {
         // The last listing then comes from the disk.
         if self.dice.one_in(3) {
             self.appliance.chassis().power_cycle();
-            self.insist(1, |_| Call::List(Vec::new()))?;
+            self.retry_until_success(1, |_| Call::List(Vec::new()))?;
         }
         Ok(())
     }

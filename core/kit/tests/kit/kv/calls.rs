@@ -94,7 +94,7 @@ fn compare_and_swap_applies_once_across_leader_crash() {
                 .compare_and_swap(b"n", Some(&[steps]), Some(&[steps + 1])),
             Ok(true)
         );
-        while !chassis.node(standby).board().0.leads {
+        while !chassis.node(standby).board().leads {
             chassis.run(standby, 1);
         }
         standby = 1 - standby;
@@ -118,7 +118,7 @@ fn listing_keeps_its_snapshot_across_a_write_and_a_failover() {
     };
     chassis.node(standby).list(b"", visit).unwrap();
     assert_eq!(found, Vec::from_iter((0..50).map(|key| (key, true))));
-    assert!(chassis.node(standby).board().0.leads);
+    assert!(chassis.node(standby).board().leads);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn switchover_and_unmount_need_no_fence() {
     chassis.fence_works.set(false);
     chassis.node(active).resign();
     chassis.run(active, 10);
-    assert!(chassis.node(standby).board().0.leads);
+    assert!(chassis.node(standby).board().leads);
     let how = chassis.node(standby).unmount().unwrap();
     assert_eq!(chassis.get(standby, b"k"), Err(Error::Stopped(how)));
     assert_eq!(chassis.node(active).put(b"k", b""), Ok(()));

@@ -1,27 +1,22 @@
 //! Async tasks share the handle of a standby. A task runs only when it was woken.
 
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
-use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
+use ostrakon_fakes::{AsyncRamDisk, WakeFlag, poll_once, until};
+use ostrakon_kit::asynch::AsyncDisk;
 use ostrakon_kit::kv::{Handle, WAITING_CALLS_MAX};
 use ostrakon_kit::link::LinkMemory;
 use ostrakon_kit::link::embedded_io::{Read, ReadReady};
 
 use super::*;
-use crate::asynch::{Half, Part, Woken, until};
+use crate::asynch::async_port;
 
 type Task<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 struct Executor {
     chassis: Rc<Chassis>,
     runner: Task<'static, Result<Unmounted, Error>>,
-}
-
-fn poll_once<T>(future: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Poll<T> {
-    future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
 fn after_yield<T>(future: impl Future<Output = T>) -> T {
@@ -41,15 +36,14 @@ impl Executor {
         let chassis = Chassis::blank();
         chassis.boot(0);
         chassis.node(0).put(b"cfg/a", b"1").unwrap();
-        let (part, time) = (Part::new(&chassis.medium, 2), chassis.medium.time.clone());
+        let time = chassis.medium.time.clone();
         chassis.ports[1].outgoing.borrow_mut().unflushed = Some(Vec::new());
-        let half = || Half(chassis.ports[1].clone(), part.clone());
         let link = Link::new(
-            AsyncPort::new(half(), half()),
+            async_port(chassis.ports[1].clone(), Rc::default()),
             115_200,
             Box::leak(Box::new(LinkMemory::EMPTY)),
         );
-        let disk = AsyncDisk::new(part, vec![0; 4096].leak()).unwrap();
+        let disk = AsyncDisk::new(AsyncRamDisk::new(&chassis.medium), vec![0; 4096].leak()).unwrap();
         let kit = Kit::new(time.clone(), disk, chassis.controller(1), link.unwrap());
         let (store, runner) = Node::new(kit, memory(), options(1)).unwrap().split();
         let runner = Box::pin(runner.run(async move |span| {
@@ -60,30 +54,15 @@ impl Executor {
     }
 
     fn finish<'a>(&mut self, tasks: impl IntoIterator<Item = Task<'a>>) {
-        let woken = || Arc::new(Woken(AtomicBool::new(true)));
-        let (mut tasks, runner) = (
-            Vec::from_iter(tasks.into_iter().map(|task| (task, woken()))),
-            woken(),
-        );
-        let waker = Waker::from(runner.clone());
+        let mut tasks = Vec::from_iter(tasks.into_iter().map(|task| (task, WakeFlag::new(true))));
+        let runner = WakeFlag::new(true);
         while !tasks.is_empty() {
-            tasks.retain_mut(|(task, woken)| {
-                !woken.0.swap(false, Ordering::Relaxed)
-                    || task
-                        .as_mut()
-                        .poll(&mut Context::from_waker(&woken.clone().into()))
-                        .is_pending()
+            tasks.retain_mut(|(task, woken)| !woken.replace(false) || woken.poll(task.as_mut()).is_pending());
+            let is_idle = (0..10_000).any(|_| {
+                assert!(runner.poll(self.runner.as_mut()).is_pending());
+                !runner.replace(false)
             });
-            let rests = (0..10_000).any(|_| {
-                assert!(
-                    self.runner
-                        .as_mut()
-                        .poll(&mut Context::from_waker(&waker))
-                        .is_pending()
-                );
-                !runner.0.swap(false, Ordering::Relaxed)
-            });
-            assert!(rests, "the runner spins");
+            assert!(is_idle, "the runner spins");
             self.chassis.step(STEP);
         }
     }

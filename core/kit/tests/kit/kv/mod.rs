@@ -13,11 +13,11 @@ use std::rc::Rc;
 
 use ostrakon_core::platform::checksum;
 use ostrakon_core::*;
+use ostrakon_fakes::{MockBoard, RamDisk, VirtualClock};
 use ostrakon_kit::kv::{self, Change, Error, Node, Options, Slot, Watch};
 use ostrakon_kit::link::Link;
-use ostrakon_kit::{BlockingDisk, Board, Clock, Kit, Order};
+use ostrakon_kit::{BlockingDisk, Clock, Kit};
 
-use crate::hardware::{Medium, Played, Time};
 use crate::line::{Port, line};
 
 const VOLUME_BYTES: usize = 2 << 20;
@@ -26,7 +26,7 @@ const STEP: Duration = Duration::from_millis(2);
 
 type Entry = (Vec<u8>, Vec<u8>);
 type TestMemory = kv::memory!(volume_bytes: VOLUME_BYTES as u64, value_bytes: VALUE_BYTES, watches: 2);
-type TestNode = Node<Time, BlockingDisk<'static, Medium>, Controller, Link<'static, Port>>;
+type TestNode = Node<VirtualClock, BlockingDisk<'static, RamDisk>, MockBoard, Link<'static, Port>>;
 
 fn memory() -> &'static mut TestMemory {
     Box::leak(Box::new(kv::Memory::EMPTY))
@@ -38,7 +38,7 @@ fn options(slot: usize) -> Options {
 
 /// While a call of one board sleeps, the other board runs.
 struct Chassis {
-    medium: Medium,
+    medium: RamDisk,
     ports: [Port; 2],
     nodes: [RefCell<Option<TestNode>>; 2],
     boots: Cell<u64>,
@@ -49,42 +49,9 @@ struct Chassis {
     fence_works: Cell<bool>,
 }
 
-struct Controller(Played, Rc<Chassis>);
-
-impl Board for Controller {
-    fn random(&mut self, bytes: &mut [u8]) -> bool {
-        self.0.random(bytes)
-    }
-    fn fence_param(&self) -> FenceParam {
-        self.0.param
-    }
-    fn fence(&mut self, now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        if !self.1.fence_works.get() {
-            return Some(FenceOutcome::Failed);
-        }
-        self.1.nodes[usize::from(request.victim.fence_param.0[0] - 1)].take();
-        self.0.fence(now, request)
-    }
-    fn follow(&mut self, now: Instant, leadership: Leadership) -> Option<Remains> {
-        self.0.follow(now, leadership)
-    }
-    fn next_order(&mut self, now: Instant) -> Option<Order> {
-        self.0.next_order(now)
-    }
-    fn tell(&mut self, event: &Event) {
-        self.0.tell(event);
-    }
-    fn warn(&mut self, error: ostrakon_kit::Error) {
-        self.0.warn(error);
-    }
-    fn sleep(&mut self, time_max: Duration) {
-        self.1.step(time_max);
-    }
-}
-
 impl Chassis {
     fn blank() -> Rc<Self> {
-        let medium = Medium::new(&Time::default(), 512);
+        let medium = RamDisk::new(&VirtualClock::default(), 512);
         medium.bytes.borrow_mut().resize(VOLUME_BYTES, 0);
         let ports = line(&medium.time, 1_000_000, None, 1);
         ports
@@ -106,14 +73,26 @@ impl Chassis {
         let chassis = Self::blank();
         (0..2).for_each(|slot| chassis.boot(slot));
         (0..2).for_each(|slot| assert_eq!(chassis.get(slot, b"none"), Ok(None)));
-        let active = usize::from(chassis.node(1).board().0.leads);
-        assert_ne!(chassis.node(0).board().0.leads, active == 1);
+        let active = usize::from(chassis.node(1).board().leads);
+        assert_ne!(chassis.node(0).board().leads, active == 1);
         (chassis, active, 1 - active)
     }
 
-    fn controller(self: &Rc<Self>, slot: usize) -> Controller {
+    fn controller(self: &Rc<Self>, slot: usize) -> MockBoard {
         self.boots.set(self.boots.get() + 1);
-        Controller(Played::new(slot as u8 + 1, self.boots.get()), self.clone())
+        let (fencer, sleeper): (Rc<Self>, Rc<Self>) = (self.clone(), self.clone());
+        MockBoard {
+            on_fence: Box::new(move |victim| fencer.fence(victim)),
+            on_sleep: Box::new(move |time_max| sleeper.step(time_max)),
+            ..MockBoard::new(slot as u8 + 1, self.boots.get())
+        }
+    }
+
+    fn fence(&self, victim: FenceParam) -> bool {
+        if self.fence_works.get() {
+            self.nodes[usize::from(victim.0[0] - 1)].take();
+        }
+        self.fence_works.get()
     }
 
     fn boot_with(self: &Rc<Self>, slot: usize, options: Options) -> Result<(), Error> {
@@ -144,7 +123,7 @@ impl Chassis {
                 time = time.min(node.poll().unwrap_or(STEP));
             }
         }
-        self.medium.time.pass(time.clamp(Duration(200), STEP));
+        self.medium.time.advance(time.clamp(Duration(200), STEP));
         assert!(self.medium.time.now() < Instant(1_000_000_000), "a call hangs");
     }
 

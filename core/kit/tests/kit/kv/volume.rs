@@ -1,12 +1,12 @@
 //! Disks that must not be formatted, the factory reset, and the repair.
 
+use ostrakon_fakes::fence_param;
 use ostrakon_kit::kv::{Damage, OpenError};
 
 use super::*;
-use crate::hardware::plug;
 
 /// Where the disk has this text.
-fn places(chassis: &Chassis, text: &[u8]) -> Vec<usize> {
+fn find_on_disk(chassis: &Chassis, text: &[u8]) -> Vec<usize> {
     let bytes = chassis.medium.bytes.borrow();
     Vec::from_iter((0..bytes.len()).filter(|&at| bytes[at] == text[0] && bytes[at..].starts_with(text)))
 }
@@ -24,11 +24,11 @@ fn disk_that_is_not_ready_keeps_its_data() {
         Err(Error::Volume(OpenError::Unreadable(..)))
     ));
     assert_eq!(
-        chassis.node(0).board().0.warning,
+        chassis.node(0).board().warning,
         Some(ostrakon_kit::Error::NoVolume)
     );
     chassis.medium.read_error.set(None);
-    chassis.node(0).reformat(plug(2)).unwrap();
+    chassis.node(0).reformat(fence_param(2)).unwrap();
     assert_eq!(chassis.get(0, b"k"), Ok(Some(b"1".to_vec())));
 }
 
@@ -43,11 +43,14 @@ fn foreign_disk_is_erased_only_on_request() {
         Err(Error::Volume(OpenError::Foreign(BlockNo(0))))
     );
     for wrong in [0, 1] {
-        assert_eq!(chassis.node(0).reformat(plug(wrong)), Err(Error::PeerParam));
+        assert_eq!(
+            chassis.node(0).reformat(fence_param(wrong)),
+            Err(Error::PeerParam)
+        );
     }
     assert!(*chassis.medium.bytes.borrow() == before);
-    chassis.node(0).reformat(plug(2)).unwrap();
-    assert_eq!(chassis.node(0).board().0.fenced, [plug(2)]);
+    chassis.node(0).reformat(fence_param(2)).unwrap();
+    assert_eq!(chassis.node(0).board().fenced, [fence_param(2)]);
     chassis.boot(1);
     assert_eq!(chassis.node(1).put(b"k", b""), Ok(()));
 }
@@ -58,7 +61,7 @@ fn rejects_disk_or_volume_that_mismatches_declared_size() {
     chassis
         .medium
         .bytes
-        .replace(Medium::formatted(&chassis.medium.time, 64).bytes.take());
+        .replace(RamDisk::formatted(&chassis.medium.time, 64).bytes.take());
     assert_eq!(chassis.boot_with(0, options(0)), Err(Error::DiskTooSmall));
     chassis.medium.bytes.borrow_mut().resize(VOLUME_BYTES, 0);
     chassis.boot(0);
@@ -71,10 +74,10 @@ fn either_board_can_factory_reset() {
     let watches = [0, 1].map(|slot| chassis.node(slot).watch(b"").unwrap());
     for resetter in 0..2 {
         (0..2).for_each(|slot| chassis.node(slot).put(b"password", b"swordfish").unwrap());
-        assert_ne!(places(&chassis, b"swordfish"), []);
+        assert_ne!(find_on_disk(&chassis, b"swordfish"), []);
         (0..2).for_each(|slot| drop(chassis.changes_until(slot, &watches[slot], "password=swordfish")));
         chassis.node(resetter).factory_reset().unwrap();
-        assert_eq!(places(&chassis, b"swordfish"), []);
+        assert_eq!(find_on_disk(&chassis, b"swordfish"), []);
         for (slot, watch) in watches.iter().enumerate() {
             chassis.changes_until(slot, watch, "Reset");
             assert_eq!(chassis.changes_until(slot, watch, "Synced"), ["Synced"]);
@@ -103,13 +106,13 @@ fn repair_reports_exactly_the_keys_that_it_drops() {
     (0..100).for_each(|_| chassis.node(0).put(b"z", &[0; VALUE_BYTES]).unwrap());
     assert_eq!(chassis.node(0).verify(|damage| panic!("{damage:?}")), Ok(true));
     chassis.node(0).unmount().unwrap();
-    for at in places(&chassis, &keys[50]) {
+    for at in find_on_disk(&chassis, &keys[50]) {
         chassis.medium.bytes.borrow_mut()[at] ^= 1;
     }
     chassis.boot(0);
     assert_eq!(chassis.get(0, &keys[50]), Err(Error::Damaged));
     assert_eq!(
-        chassis.node(0).board().0.warning,
+        chassis.node(0).board().warning,
         Some(ostrakon_kit::Error::StoreDamaged)
     );
     chassis.boot(1);
@@ -140,12 +143,12 @@ fn reformat_continues_past_call_timeout() {
     // The shorter timeout ends before the election that follows the format.
     for (timeout_ms, result) in [(10_000, Ok(())), (10, Err(Error::OutcomeUnknown))] {
         let mut chassis = Chassis::blank();
-        Rc::get_mut(&mut chassis).unwrap().medium.takes = Duration::from_millis(2);
+        Rc::get_mut(&mut chassis).unwrap().medium.latency = Duration::from_millis(2);
         chassis.medium.bytes.borrow_mut()[3..8].copy_from_slice(b"FAT32");
         let options = options(0).with_timeout(Duration::from_millis(timeout_ms));
         chassis.boot_with(0, options).unwrap();
-        assert_eq!(chassis.node(0).reformat(plug(2)), result);
+        assert_eq!(chassis.node(0).reformat(fence_param(2)), result);
         assert!(chassis.medium.time.now() > Instant(timeout_ms * 1000));
-        assert_eq!(places(&chassis, b"FAT32"), []);
+        assert_eq!(find_on_disk(&chassis, b"FAT32"), []);
     }
 }

@@ -69,7 +69,7 @@ fn evicted_standby_remounts_and_reloads() {
         chassis.changes_until(standby, &watch, "Synced"),
         ["Reset", "k=1", "Synced"]
     );
-    assert!(chassis.node(standby).board().0.events.contains(&Event::Evicted));
+    assert!(chassis.node(standby).board().events.contains(&Event::Evicted));
     assert_eq!(chassis.node(standby).delete(b"k"), Ok(true));
 }
 
@@ -96,7 +96,8 @@ fn watch_count_is_limited_per_board() {
 fn value_above_lowered_limit_blocks_neither_listings_nor_watches() {
     let (chassis, active, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     chassis.medium.bytes.borrow_mut().resize(2 * VOLUME_BYTES, 0);
-    let (time, link): (Time, Link<'_, Port>) = (chassis.medium.time.clone(), chassis.ports[standby].link(0));
+    let (time, link): (VirtualClock, Link<'_, Port>) =
+        (chassis.medium.time.clone(), chassis.ports[standby].link(0));
     let kit: Kit<_, _, _, _> = Kit::new(time, chassis.medium.disk(1), chassis.controller(standby), link);
     let memory: Box<kv::memory!(volume_bytes: 2 * VOLUME_BYTES as u64)> = Box::new(kv::Memory::EMPTY);
     chassis.nodes[standby].replace(Node::new(kit, Box::leak(memory), options(standby)).ok());

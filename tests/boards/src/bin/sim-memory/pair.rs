@@ -5,9 +5,9 @@ use std::mem::MaybeUninit;
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Waker};
 
 use ostrakon_core::{Duration, Elector};
+use ostrakon_fakes::poll_once;
 use ostrakon_kit::shared_memory::{Area, Async, BUFFER_BYTES, Error, MemoryDisk, SETTINGS_BYTES_MAX};
 use ostrakon_kit::{Clock, Kit};
 
@@ -131,11 +131,7 @@ impl Pair {
             }
             drop(chassis);
             let running: &mut Firmware = self.firmware[board].as_mut().expect("the board has booted");
-            if running
-                .as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_ready()
-            {
+            if poll_once(running.as_mut()).is_ready() {
                 self.chassis().reset(board, BOOT_US);
             }
         }

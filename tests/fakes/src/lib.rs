@@ -1,0 +1,17 @@
+//! Fake board hardware in virtual time, for the kit's tests and the board simulators.
+//!
+//! Timing and fault models stay with each simulator, because its seeded results depend on them.
+
+#![forbid(unsafe_code)]
+
+mod board;
+mod clock;
+mod disk;
+mod task;
+mod wire;
+
+pub use board::{MockBoard, fence_param};
+pub use clock::VirtualClock;
+pub use disk::{AsyncRamDisk, DISK_BLOCKS, DiskCall, RamDisk, format_volume};
+pub use task::{WakeFlag, poll_once, until};
+pub use wire::Wire;
