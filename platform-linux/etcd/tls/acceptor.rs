@@ -233,7 +233,7 @@ impl Acceptor {
         let mut found: Certificates = content.inspect(UnixTime::now().as_secs() as i64);
         if let Some(why) = error {
             found.risk = Some(format!(
-                "the etcd gateway could not restart with its current files: {why}"
+                "the etcd gateway would fail to restart with its current TLS files: {why}"
             ));
         }
         found
@@ -261,7 +261,7 @@ impl Acceptor {
             _ => &NO_HANDSHAKE,
         };
         kind.log(format_args!(
-            "no TLS session with the client at {peer}: {}",
+            "TLS handshake with the client at {peer} failed: {}",
             explain(refusal)
         ));
         None

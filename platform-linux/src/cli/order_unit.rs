@@ -38,7 +38,7 @@ pub(super) fn run(args: &Args) -> Exit {
     match order(&Root::default(), args) {
         Ok(()) => Exit::Done,
         Err(why) => Exit::Failed.because(format_args!(
-            "a shutdown may remove the storage of {} before it stops: {why}",
+            "at shutdown, systemd may detach the storage before it stops {}: {why}",
             args.unit
         )),
     }

@@ -40,15 +40,17 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     }
     match CloneRecord::find(&volume) {
         None => Ok(print_line(&format!(
-            "{device}: nothing to do, because this user has no clone record on this host"
+            "{device}: nothing to do, because no voter of this user on this host has recorded it as a clone"
         ))),
         Some(CloneRecord::Proven) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
-            "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If that is \
-             permanently lost, add --accept-loss to give up all writes since it was cloned"
+            "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If \
+             that is permanently lost, run `ostrakon trust-disk NAME --accept-loss` on this host. All \
+             writes since the disk was cloned are then lost"
         ))),
-Some(CloneRecord::Unexplained) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
-"{device} may be a proven clone: its record names no cause. Add --accept-loss if you are sure that it is \
-             the original disk, or that the original is permanently lost"))),
+        Some(CloneRecord::Unexplained) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
+            "{device} was recorded as a clone, for an unknown reason. Trusting a clone loses all writes \
+             since it was cloned. If this is the original disk, or the original is permanently lost, run \
+             `ostrakon trust-disk NAME --accept-loss` on this host"))),
         Some(_) => {
             StateDir::set_trusted(volume.state().volume, Some(volume.state().seq))
                 .and_then(|()| StateDir::all(volume.state().volume).try_for_each(|it| it.set_clone_record(None)))

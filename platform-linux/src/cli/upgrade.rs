@@ -68,7 +68,8 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     {
         let why: &str = match layout.is_for_small_caches() {
             true => {
-                "was made for firmware, and stays in format 3. Import its keys into a volume that is formatted with --store-for-linux"
+                "was formatted for firmware, and stays in format 3. Import its keys into a volume that is \
+                 formatted with --store-for-linux"
             }
             false => {
                 "has a request limit of 32K or less, which keeps it in format 3. Raise that first, with `ostrakon grow --store-request-max 64K`"

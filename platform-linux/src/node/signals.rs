@@ -19,9 +19,9 @@ const EXIT_TIME: std::time::Duration = std::time::Duration::from_secs(3);
 pub(crate) fn explain_blocked_exit() {
     for device in devices_blocking_exit(EXIT_TIME) {
         log_error(format_args!(
-            "a request to {} hangs, and this process cannot exit until the kernel completes or fails it, even \
-             after another signal. A voter's restart waits too, so that no late write overwrites newer data. \
-             Restore the path to the device",
+            "a request to {} hangs, and this process cannot exit until the kernel completes or fails it, \
+             even after another signal. A restarted voter also waits for it, so that no late write \
+             overwrites newer data. Restore the path to the device",
             device.display()
         ));
     }

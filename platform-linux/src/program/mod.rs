@@ -59,11 +59,11 @@ const WITH_BLOCK_DEVICES: &str = "block-devices";
 /// The action when the program ends by itself, or fails its checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum OnExit {
-    /// This host resigns, and another one takes over. It stays mounted and may be elected again
+    /// This host resigns, and another one takes over. It stays in the cluster and may be elected again
     Resign,
-    /// This host starts the program again, after a pause that doubles from 1 s to 30 s
+    /// This host restarts the program, after a delay that doubles from 1 s to 30 s
     Restart,
-    /// This host leaves the volume, and the exit code is the program's, or 1 if its start or a check failed
+    /// This host leaves the cluster, and the exit code is the program's, or 1 if its start or a check failed
     Leave,
 }
 

@@ -16,14 +16,14 @@ use crate::sys::netlink::Link;
 const PINGS: u32 = 10;
 const PING_PAUSE: Duration = Duration::from_millis(150);
 
-/// Refuses an address that this process cannot ping, or that would always answer.
+/// Refuses an address that this process cannot ping, or that would always respond.
 pub(super) fn may_ping(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::Network);
     for &ip in &options.must_reach {
         if ip.is_loopback() || options.server_addr.is_some_and(|own| own.ip() == ip) {
             about.refuse(
                 Cause::Options,
-                format!("--must-reach {ip}: this host has that address itself, so it would always answer"),
+                format!("--must-reach {ip}: this host has that address itself, so it would always respond"),
                 "Specify a machine that is not a voter, such as the router",
             );
         } else if let Err(error) = Echo::open(ip) {

@@ -151,8 +151,9 @@ fn by_replica(head: Head) -> String {
              host can confirm that this replica is up to date. If that host is permanently lost, {PROMOTE}"
         ),
         Standing::Paired => format!(
-            "Start any stopped voter. This host can lead when the previous witness or the other host confirms that \
-             its replica is up to date. A new witness does not help. If both are permanently lost, {PROMOTE}"
+            "Start any stopped voter. This host can lead when the previous witness or the other host \
+             confirms that its replica is up to date. A new witness cannot confirm that. If the previous \
+             witness and the other host are both permanently lost, {PROMOTE}"
         ),
         Standing::Behind => format!(
             "Only the other host has the up-to-date replica. Start its voter. If that replica is permanently \

@@ -63,9 +63,9 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
             ),
             format!(
                 "Correct --copy, or mount its filesystem. If its disk is now in the other host, use --seat \
-                 {seat} there and --seat {} here. If it is permanently lost, stop the other host's voter, \
-                 and run `mirror promote --accept-loss` there, with that host's configuration name or \
-                 paths. Writes that only this replica had are then lost",
+                 {seat} there and --seat {} here. If it is permanently lost, power off this host, stop the \
+                 other host's voter, and run `ostrakon mirror promote WITNESS --copy REPLICA --accept-loss` \
+                 there, with that host's paths. Writes that only this replica had are then lost",
                 other(seat)
             ),
         );
@@ -126,8 +126,8 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
     if is_copy_on_write(replica) {
         about.risk(
             format!("the replica {path} is a copy-on-write file, so its writes fail when btrfs is full"),
-            "While both replicas are in sync, stop this voter. Once the other host serves, delete the file and start \
-             the voter, which recreates it without copy-on-write",
+            "While both replicas are in sync, stop this voter. Once the other host serves, delete the file \
+             on this host and start the voter, which resyncs it without copy-on-write",
         );
     }
     let undo = UndoFile::of(replica, codec(identity), seat);

@@ -156,7 +156,8 @@ impl fmt::Display for AccessGap<'_> {
         match self.cause {
             GapCause::Scheme(scheme) => write!(
                 f,
-                "it has no {scheme} URL for them. Give all hosts the same kinds of listen-client-urls"
+                "it has no {scheme} URL for them. Use the same URL schemes in listen-client-urls on all \
+                 hosts"
             ),
 GapCause::Name(name) if !name.contains(['.', ':']) && name != "localhost" => write!(f, "its certificate is not valid for {name}. Reissue it with that subjectAltName, in the domain that \
                  clients use"),
@@ -170,7 +171,7 @@ GapCause::Name(name) => write!(
             GapCause::ClientCa => f.write_str(
                 "it requires client certificates that they may not have. Use the same trusted-ca-file on all hosts",
             ),
-            GapCause::Restriction(option) => write!(f, "its {option} differs. Use the same on all hosts"),
+            GapCause::Restriction(option) => write!(f, "its {option} differs. Use the same value on all hosts"),
         }
     }
 }

@@ -58,7 +58,7 @@ impl<'a> ClusterView<'a> {
         if is_older(self.leader()?) {
             Some("ports, the leader's gateway, and risky or differing settings, until the leader is upgraded")
         } else if self.followers().any(is_older) {
-            Some("the gateways and settings of hosts before 0.7.0")
+            Some("the gateways and settings of hosts that run a release before 0.7.0")
         } else {
             self.unchecked_tls()
         }
@@ -86,7 +86,7 @@ impl<'a> ClusterView<'a> {
                     .gateway
                     .as_ref()?
                     .get("client-tls")
-                    .map(|_| "whether all gateways admit the same TLS clients, until all hosts run 0.8.0"),
+                    .map(|_| "whether all gateways accept the same TLS clients, until all hosts run 0.8.0"),
                 Some(access) => access
                     .tls
                     .as_ref()?

@@ -145,7 +145,7 @@ impl fmt::Display for Blocker<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoSeat => f.write_str("it has no seat"),
-            Self::NoService => f.write_str("it is a voter without the service"),
+            Self::NoService => f.write_str("its voter is not configured for the service"),
             Self::Unreported | Self::Checking => {
                 f.write_str("its self-check is still running. Retry in a few seconds")
             }

@@ -260,7 +260,7 @@ fn infers_unreported_release_from_capabilities() {
 #[test]
 fn lists_checks_unavailable_on_older_releases() {
     let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 2]);
-    for (host, words) in [(0, "until the leader is upgraded"), (1, "hosts before 0.7.0")] {
+    for (host, words) in [(0, "until the leader is upgraded"), (1, "a release before 0.7.0")] {
         assert!(reports.view(1).unchecked().unwrap().ends_with(words));
         reports.voter(host).release = Some("0.7.0".to_owned());
     }

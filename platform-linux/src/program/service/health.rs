@@ -92,7 +92,7 @@ fn monitor(service: &Service) -> Result<(), String> {
     let action = Action::Monitor(service.health.interval);
     let ended = run_action(service, action, || false);
     let result = ended.and_then(|status| service.launch.check_status(action, status));
-    result.map_err(|why| format!("the program does not run: its monitor {why}"))
+    result.map_err(|why| format!("the program is not running: its monitor action {why}"))
 }
 
 /// Runs the operator's health check command, if there is one.

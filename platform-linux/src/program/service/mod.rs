@@ -121,7 +121,7 @@ impl Default for Health {
 /// The sign that a service is ready.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, Serialize, Deserialize)]
 pub enum Ready {
-    /// The first good check. Without a check, the start of the program
+    /// The first successful check. Without a check, the start of the program
     Check,
     /// The program sends READY=1 to NOTIFY_SOCKET, as for a systemd unit of Type=notify
     Notify,

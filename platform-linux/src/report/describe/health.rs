@@ -38,9 +38,9 @@ pub(super) fn fill(fill: Option<Fill>) -> Description {
 
 pub(super) fn history_dropped(revisions: u64) -> Description {
     let text: String = format!(
-        "the store has dropped history younger than five minutes for lack of space (revisions: {revisions}), so \
-         paged lists and lagging watches may fail as compacted. Expand the store, or raise --store-history if it \
-         is set: see docs/store.md#history"
+        "the store has dropped history less than five minutes old for lack of space (revisions: \
+         {revisions}), so paged lists and lagging watches may fail as compacted. Expand the store, or raise \
+         --store-history if it is set: see docs/store.md#history"
     );
     new_description("history_dropped", json!({ "revisions": revisions }), text)
 }

@@ -36,7 +36,7 @@ pub(super) fn describe(notice: &Notice) -> Description {
                     "io-timeout is {own} ms on this host, but {longest} ms on another voter. The longer one \
                      applies after a fence. Set the same value on all hosts"
                 ),
-                false => format!("no voter of this leader has an io-timeout above {own} ms"),
+                false => format!("no other voter has an io-timeout above {own} ms"),
             };
             new_description(
                 "io_timeout",

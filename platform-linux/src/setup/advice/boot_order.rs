@@ -98,7 +98,7 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
         .chain(records.values("node.conn[0].startup"));
     if records.value("node.startup") == "manual" && startups.all(|it| it == "manual") {
         about.warn(
-            format!("this host does not log in at {target} at boot"),
+            format!("this host does not log in to {target} at boot"),
             update("node.startup", "automatic"),
         );
     }
@@ -106,11 +106,11 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
     let attempt: u64 = least("node.conn[0].timeo.login_timeout").unwrap_or(LOGIN_SECONDS_DEFAULT);
     match least(LOGIN_RETRIES).map(|retries| retries.saturating_mul(attempt)) {
         Some(seconds @ ..RETRY_SECONDS_MIN) => about.warn(
-            format!("the login at {target} is not retried if the target boots over {seconds} s late"),
-            update(LOGIN_RETRIES, "1000000") + ", and log in in the background: see docs/storage.md#iscsi",
+            format!("the login to {target} is not retried if the target boots over {seconds} s late"),
+            update(LOGIN_RETRIES, "1000000") + ", and run the login in the background: see docs/storage.md#iscsi",
         ),
         Some(_) => about.good(format!(
-            "the login at {target} is retried if the target boots late"
+            "the login to {target} is retried if the target boots late"
         )),
         None => {}
     }

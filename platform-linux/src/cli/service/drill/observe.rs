@@ -32,9 +32,9 @@ fn find_failure(view: &ClusterView<'_>, name: &str, started_ms: &mut Option<u64>
         let failure: Option<&str> = (view.hosts.iter().find(|host| host.is_called(name)))
             .and_then(|host| host.report?.last_failure.as_deref());
         return Some(format!(
-            "it has lost the leadership to {}: {}",
+            "it has lost leadership to {}: {}",
             view.name_of(leader),
-            failure.unwrap_or("`status` or its log has the cause")
+            failure.unwrap_or("see `status` or its log for the cause")
         ));
     } else if let Some((_, why)) = leader
         .faults()
@@ -64,7 +64,7 @@ impl Drill {
                 .run_session(None, time, |view| {
                     find_failure(view, name, &mut started_ms).map_or(Progress::Wait, Progress::Done)
                 })?;
-            let reply: LeaderReply = reply.ok_or("the new leader has stopped answering")?;
+            let reply: LeaderReply = reply.ok_or("the new leader has stopped responding")?;
             if let Some(why) = failure.or_else(|| find_failure(&reply.view(), name, &mut started_ms)) {
                 return Err(why);
             }

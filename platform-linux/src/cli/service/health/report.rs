@@ -287,11 +287,13 @@ impl Health<'_> {
                 report.failures > 0
                     && report.activity == Activity::Running
                     && clock::unix_ms().abs_diff(report.since_ms) < RECOVERED_MS,
-                "the service has just restarted after a failure, and no check shows that it works. See its log",
+                "the service has just restarted after a failure, and no health check has confirmed that it \
+                 works. See its log",
             ),
             (
                 report.failures > 0 && !host.leads && report.obstacle.is_none(),
-                "the service has failed there, and may do so after a failover. Repair the cause, and run `ostrakon cleanup NAME`",
+                "the service has failed there, and may fail again after a failover. Fix the cause, and run \
+                 `ostrakon cleanup NAME`",
             ),
         ];
         lines.extend(warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));

@@ -101,9 +101,9 @@ impl Health<'_> {
             return match &self.leader {
                 LeaderStatus::Answers(addr, reply) if !reply.lacks_admin => {
                     format!(
-                        "stopped, because the leader at {addr} runs no service. It hands over when a host with \
-                         the service can lead, and none has mounted the data by hand. If that voter is older than 0.8.0, \
-                         restart it"
+                        "stopped, because the leader at {addr} runs no service. It hands over once a host \
+                         that is configured for the service can lead, unless the data is mounted outside \
+                         ostrakon. If that voter is older than 0.8.0, restart it"
                     )
                 }
                 _ => self.leader_summary(),
