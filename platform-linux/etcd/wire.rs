@@ -294,7 +294,7 @@ mod tests {
     use crate::proto::{KeyValue, RangeResponse};
 
     #[test]
-    fn message_in_parts_equals_the_whole_across_each_growth() {
+    fn incremental_encoding_matches_one_shot_encoding() {
         let response = |count: usize| RangeResponse {
             kvs: vec![
                 KeyValue {

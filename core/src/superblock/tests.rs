@@ -77,7 +77,7 @@ impl Device {
         panic!("the reader never ends");
     }
 
-    fn look(&mut self) -> Result<SuperView, SuperError> {
+    fn read_view(&mut self) -> Result<SuperView, SuperError> {
         self.read(|_, _| {})
     }
 }
@@ -90,14 +90,16 @@ fn newer_of_two_valid_copies_wins() {
         ((5, 4), Copies::Newer(0), 5),
         ((4, 5), Copies::Newer(1), 5),
     ] {
-        let view = Device::holding(&state(seqs.0), &state(seqs.1)).look().unwrap();
+        let view = Device::holding(&state(seqs.0), &state(seqs.1))
+            .read_view()
+            .unwrap();
         assert_eq!((view.copies, view.state.seq), (copies, seq));
     }
 }
 
 #[test]
 fn torn_copy_is_ignored_and_other_copy_reread() {
-    let view = Device::holding(&state(5), &state(4)).tear(0).look().unwrap();
+    let view = Device::holding(&state(5), &state(4)).tear(0).read_view().unwrap();
     assert_eq!((view.copies, view.state.seq), (Copies::Only(1), 4));
 
     // One pass that finds one valid copy is not enough: this one is being overwritten while it is read.
@@ -188,19 +190,19 @@ fn reports_error_of_each_copy_in_any_completion_order() {
 
 #[test]
 fn distinguishes_corruption_from_io_errors() {
-    let torn = Device::holding(&state(5), &state(5)).tear(0).tear(1).look();
+    let torn = Device::holding(&state(5), &state(5)).tear(0).tear(1).read_view();
     assert!(matches!(torn, Err(SuperError::Invalid(_))), "{torn:?}");
     let mut device = Device::holding(&state(5), &state(5));
     device.0[1] = Err(DiskError::TimedOut);
-    assert_eq!(device.look(), Err(SuperError::Io(DiskError::TimedOut)));
+    assert_eq!(device.read_view(), Err(SuperError::Io(DiskError::TimedOut)));
     device.0[1] = Err(DiskError::Medium);
     assert_eq!(
-        device.look().map(|view| view.copies),
+        device.read_view().map(|view| view.copies),
         Ok(Copies::Only(0)),
         "bad medium under one copy"
     );
     device.0[0] = Err(DiskError::Medium);
-    assert_eq!(device.look(), Err(SuperError::Medium));
+    assert_eq!(device.read_view(), Err(SuperError::Medium));
 }
 
 #[test]
@@ -249,7 +251,7 @@ fn rejects_differing_copies_with_same_sequence() {
         ..state(5)
     };
     assert_eq!(
-        Device::holding(&state(5), &other).look(),
+        Device::holding(&state(5), &other).read_view(),
         Err(SuperError::Unsettled)
     );
 }
@@ -267,7 +269,7 @@ fn clean_stop_requires_both_copies() {
         silent_up_to: Mark::below(ballot(3)),
         ..state(7)
     };
-    let silent_up_to = |mut device: Device| device.look().unwrap().silent_up_to();
+    let silent_up_to = |mut device: Device| device.read_view().unwrap().silent_up_to();
     assert_eq!(
         silent_up_to(Device::holding(&stopped, &stopped)),
         Mark::at(ballot(3))
@@ -319,7 +321,7 @@ fn update_writes_older_copy_first() {
         (Device::holding(&state(5), &state(4)).tear(1), [1, 0]),
     ] {
         let mut device = device;
-        let view = device.look().unwrap();
+        let view = device.read_view().unwrap();
         let mut writer = SuperWriter::new(&view);
         let done = writes(&mut writer, |state| state.unmount_barrier += 1);
         assert_eq!(done.iter().map(|(copy, _)| *copy).collect::<Vec<_>>(), order);
@@ -336,7 +338,7 @@ fn superblock_update_is_atomic_across_crashes() {
     for torn in [false, true] {
         for writes_done in 0..=2 {
             let mut device = Device::holding(&state(5), &state(5));
-            let view = device.look().unwrap();
+            let view = device.read_view().unwrap();
             let done = writes(&mut SuperWriter::new(&view), |state| state.unmount_barrier = 9);
             for (index, (copy, state)) in done.into_iter().enumerate().take(writes_done + usize::from(torn)) {
                 let mut bytes = encoded(&state, copy);
@@ -345,7 +347,7 @@ fn superblock_update_is_atomic_across_crashes() {
                 }
                 device.0[copy] = Ok(bytes);
             }
-            let seen = device.look().unwrap();
+            let seen = device.read_view().unwrap();
             let expected = if writes_done == 0 { 5 } else { 6 };
             assert_eq!(
                 seen.state.seq, expected,
@@ -357,7 +359,7 @@ fn superblock_update_is_atomic_across_crashes() {
 
 #[test]
 fn failed_write_aborts_update() {
-    let view = Device::holding(&state(5), &state(5)).look().unwrap();
+    let view = Device::holding(&state(5), &state(5)).read_view().unwrap();
     let mut writer = SuperWriter::new(&view);
     assert!(!writer.is_writing() && !writer.is_due());
     writer.start(|state| state.unmount_barrier = 1);
@@ -394,14 +396,14 @@ fn update_succeeds_with_one_unwritable_copy() {
                 device.0[copy] = Ok(encoded(&state, copy));
             }
         };
-        let mut writer = SuperWriter::new(&device.look().unwrap());
+        let mut writer = SuperWriter::new(&device.read_view().unwrap());
         writer.leave_out(bad);
         update(&mut device, &mut writer);
-        let view = device.look().unwrap();
+        let view = device.read_view().unwrap();
         assert_eq!((view, view.is_complete()), (writer.view(), true));
         assert_eq!(view.copies, Copies::Newer(1 - bad));
         update(&mut device, &mut writer);
-        let mut next = SuperWriter::new(&device.look().unwrap());
+        let mut next = SuperWriter::new(&device.read_view().unwrap());
         let order = writes(&mut next, |state| state.alone = false);
         let order: Vec<_> = order.iter().map(|(copy, _)| *copy).collect();
         assert_eq!(
@@ -421,14 +423,14 @@ fn successor_claim_outranks_late_predecessor_write() {
         ..state(seq)
     };
     for (late, claim) in [(of(3, 6), of(4, 6)), (of(3, 7), of(4, 6))] {
-        let view = Device::holding(&late, &claim).look().unwrap();
+        let view = Device::holding(&late, &claim).read_view().unwrap();
         assert_eq!((view.state, view.copies), (claim, Copies::Newer(1)));
     }
 }
 
 /// A writer that has written state 6, and has begun a reading since.
 fn watching_writer() -> SuperWriter {
-    let mut writer = SuperWriter::new(&Device::holding(&state(5), &state(5)).look().unwrap());
+    let mut writer = SuperWriter::new(&Device::holding(&state(5), &state(5)).read_view().unwrap());
     writes(&mut writer, |state| state.unmount_barrier = 1);
     writer.reading_begins();
     writer
@@ -439,7 +441,11 @@ fn watching_writer() -> SuperWriter {
 fn undone_update_rewrites_older_copy_first() {
     for (seqs, first) in [((5, 4), 1), ((4, 5), 0)] {
         let mut writer = watching_writer();
-        writer.compare(&Device::holding(&state(seqs.0), &state(seqs.1)).look().unwrap());
+        writer.compare(
+            &Device::holding(&state(seqs.0), &state(seqs.1))
+                .read_view()
+                .unwrap(),
+        );
         assert!(writer.is_undone());
         assert_eq!(writes(&mut writer, |_| {})[0].0, first);
         assert!(!writer.is_undone());
@@ -449,7 +455,7 @@ fn undone_update_rewrites_older_copy_first() {
 #[test]
 fn read_overlapping_update_is_not_mistaken_for_rollback() {
     let mut writer = watching_writer();
-    let read = Device::holding(writer.current(), writer.current()).look();
+    let read = Device::holding(writer.current(), writer.current()).read_view();
     writes(&mut writer, |_| {});
     writer.compare(&read.unwrap());
     assert!(!writer.is_undone());
@@ -457,7 +463,7 @@ fn read_overlapping_update_is_not_mistaken_for_rollback() {
 
 #[test]
 fn clean_stop_restores_barrier_undone_by_late_writes() {
-    let mut stop = SuperWriter::new(&Device::holding(&state(4), &state(4)).look().unwrap());
+    let mut stop = SuperWriter::new(&Device::holding(&state(4), &state(4)).read_view().unwrap());
     stop.continue_after(watching_writer().current());
     let (_, written) = writes(&mut stop, |_| {})[0];
     assert_eq!((written.seq, written.unmount_barrier), (7, 1));

@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    fn wish(key: &'static str, version: u64) -> GetKey {
+    fn get_key(key: &'static str, version: u64) -> GetKey {
         let (mount, version) = (LeaseId(1), Some(version));
         (key.into(), Some(MetadataStamp { mount, version }))
     }
@@ -171,19 +171,19 @@ mod tests {
     #[test]
     fn get_coalesces_only_with_matching_unsent_get() {
         let gets = Gets::default();
-        let follows = |wish| matches!(gets.join(wish), Role::Follower(_));
-        let Role::First(mut first) = gets.join(wish("a", 1)) else {
+        let follows = |get_key| matches!(gets.join(get_key), Role::Follower(_));
+        let Role::First(mut first) = gets.join(get_key("a", 1)) else {
             panic!("nobody came before");
         };
         assert_eq!(
-            [wish("a", 1), wish("b", 1), wish("a", 2)].map(follows),
+            [get_key("a", 1), get_key("b", 1), get_key("a", 2)].map(follows),
             [true, false, false]
         );
         assert_eq!(first.close().len(), 1);
         // The end of the sent one must not touch the next one.
-        let next = gets.join(wish("a", 1));
+        let next = gets.join(get_key("a", 1));
         drop(first);
-        assert!(matches!(next, Role::First(_)) && follows(wish("a", 1)));
+        assert!(matches!(next, Role::First(_)) && follows(get_key("a", 1)));
     }
 
     #[test]
@@ -205,12 +205,12 @@ mod tests {
     #[test]
     fn cancelled_gets_release_waiters_without_leaking() {
         let gets = Gets::default();
-        let first = gets.join(wish("a", 1));
-        let Role::Follower(mut follower) = gets.join(wish("a", 1)) else {
+        let first = gets.join(get_key("a", 1));
+        let Role::Follower(mut follower) = gets.join(get_key("a", 1)) else {
             panic!("the first is not sent");
         };
-        (0..10_000).for_each(|_| drop(gets.join(wish("a", 1))));
-        assert!(gets.unsent()[&wish("a", 1)].len() < 10);
+        (0..10_000).for_each(|_| drop(gets.join(get_key("a", 1))));
+        assert!(gets.unsent()[&get_key("a", 1)].len() < 10);
         drop(first);
         assert_eq!(follower.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         assert!(gets.unsent().is_empty());

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn severity_grows_towards_the_expiry() {
+    fn severity_rises_as_certificate_nears_expiry() {
         for (lifetime_days, day, expected) in [
             (365, -1, [true, false, false]),
             (365, 300, [false; 3]),

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_stops_before_its_own_mounts_and_does_not_wait_for_the_witness() {
+    fn voter_stops_before_its_mounts_and_does_not_wait_for_witness() {
         let (target, calls) = ordered("--seat 1 /mnt/my-nas/witness --copy /.data/replica");
         let expected: &str =
             "Before=ostrakon@a.service\nAfter=remote-fs-pre.target \\x2edata.mount mnt-my\\x2dnas.mount";
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_on_a_shared_disk_waits_for_the_iscsi_login() {
+    fn shared_disk_node_waits_for_iscsi_login() {
         let (target, calls) = ordered("/dev/disk/by-id/a -- program --copy x");
         assert!(target.ends_with("After=remote-fs-pre.target"), "{target}");
         assert!(calls.starts_with("start ostrakon-storage-"), "{calls}");

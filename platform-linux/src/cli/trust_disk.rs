@@ -50,12 +50,17 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         Some(CloneRecord::Unexplained) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
             "{device} was recorded as a clone, for an unknown reason. Trusting a clone loses all writes \
              since it was cloned. If this is the original disk, or the original is permanently lost, run \
-             `ostrakon trust-disk NAME --accept-loss` on this host"))),
+             `ostrakon trust-disk NAME --accept-loss` on this host"
+        ))),
         Some(_) => {
             StateDir::set_trusted(volume.state().volume, Some(volume.state().seq))
-                .and_then(|()| StateDir::all(volume.state().volume).try_for_each(|it| it.set_clone_record(None)))
+                .and_then(|()| {
+                    StateDir::all(volume.state().volume).try_for_each(|it| it.set_clone_record(None))
+                })
                 .map_err(|error| Exit::Failed.because(error))?;
-            Ok(print_line(&format!("{device}: the clone record is cleared, so this host may lead")))
+            Ok(print_line(&format!(
+                "{device}: the clone record is cleared, so this host may lead"
+            )))
         }
     }
 }

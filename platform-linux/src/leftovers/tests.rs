@@ -20,7 +20,7 @@ const W: Duration = Duration::from_secs(3600);
 const VOLUME: VolumeId = VolumeId([1; 16]);
 
 /// A host with one leftover resource.
-struct Scene {
+struct FakeHost {
     fault: &'static str,
     asked: RefCell<Vec<&'static str>>,
     added: Added,
@@ -38,7 +38,7 @@ fn device(number: &str) -> BTreeSet<Device> {
     [devices::number(number).unwrap()].into()
 }
 
-impl Scene {
+impl FakeHost {
     fn with(fault: &'static str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let runtime = RuntimeDir::at(folder.path());
@@ -105,7 +105,7 @@ impl Scene {
     }
 }
 
-impl Probes for Scene {
+impl Probes for FakeHost {
     fn held(&self, devices: &BTreeSet<Device>) -> Option<String> {
         let all = [
             ("4095:1", "mount"),
@@ -168,7 +168,7 @@ impl Probes for Scene {
     }
 }
 
-impl Units for Scene {
+impl Units for FakeHost {
     fn uppermost(&self) -> BTreeSet<Device> {
         device("4095:3")
     }
@@ -202,7 +202,7 @@ fn each_stop_scenario_detects_its_leftovers() {
         ("socket", "PDMR"),
         ("path", "PD.."),
     ] {
-        let scene = Scene::with(fault);
+        let scene = FakeHost::with(fault);
         for (occasion, cell) in OCCASIONS.into_iter().zip(cells.chars()) {
             let result = scene.prove(occasion, |_| {});
             assert_eq!(result.is_ok(), cell == '.', "{fault}, {occasion:?}: {result:?}");
@@ -213,7 +213,7 @@ fn each_stop_scenario_detects_its_leftovers() {
 #[test]
 fn leftover_checks_run_in_order_when_applicable() {
     let expect = |occasion, change, asked: &str| {
-        let scene = Scene::with("nothing");
+        let scene = FakeHost::with("nothing");
         assert_eq!(scene.prove(occasion, change), Ok(()));
         assert_eq!(scene.asked.borrow().join(", "), asked);
     };
@@ -240,7 +240,7 @@ fn leftover_checks_run_in_order_when_applicable() {
     expect(DeadNode, |it| it.had_service = false, &format!("{undoing}, W"));
     expect(DeadNode, |it| it.is_alone_on_host = false, &format!("{disks}, W"));
     expect(Registering, |_| {}, "unit, user, cache, socket, W, unit, user");
-    let scene = Scene::with("unreadable");
+    let scene = FakeHost::with("unreadable");
     assert_eq!(scene.prove(ProgramEnded, |_| {}), Ok(()));
     assert_eq!(scene.asked.borrow().last(), Some(&"W"));
 }
@@ -266,7 +266,7 @@ fn leftovers_are_recorded_for_next_start() {
         ),
     ] {
         for fault in faults {
-            let scene = Scene::with(fault);
+            let scene = FakeHost::with(fault);
             scene.lock.set_note(Note::Addresses, true);
             let _ = scene.prove(ProgramEnded, |_| {});
             let has_lock = !matches!(scene.runtime.look(VOLUME, rid()), Found::Unknown);
@@ -282,7 +282,7 @@ fn leftovers_are_recorded_for_next_start() {
 
 #[test]
 fn dead_node_footprint_is_restored_from_state_files() {
-    let scene = Scene::with("nothing");
+    let scene = FakeHost::with("nothing");
     let read = || Footprint::on(Path::new(""), &Disks::All, W).with_notes_of(&scene.runtime, VOLUME, rid());
     assert!(read().mounted.is_empty() && read().not_stopped.is_none() && !read().had_service);
     notes::mounted(&scene.lock, &device("7:1"));
@@ -295,7 +295,7 @@ fn dead_node_footprint_is_restored_from_state_files() {
 
 #[test]
 fn dead_nodes_hook_is_retried_until_success() {
-    let scene = Scene::with("nothing");
+    let scene = FakeHost::with("nothing");
     let hooked = scene.runtime.hooked(VOLUME, rid());
     fs::write(&hooked, "").unwrap();
     let run = |command| {

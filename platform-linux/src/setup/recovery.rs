@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_witness_is_advised_only_if_the_replica_may_claim_there() {
+    fn advice_mentions_witness_only_if_it_can_confirm_replica() {
         for witness in [None, Some(std::num::NonZeroU64::MIN)] {
             let advice: String = by_replica(Head {
                 witness,

@@ -12,13 +12,13 @@ use super::requests::{Device, Requests, Transfer};
 const W: Duration = Duration::from_secs(1);
 const BLOCKS: u64 = 100;
 
-struct Played {
+struct FakeDevice {
     buffer: [u8; BLOCK_BYTES],
     begun: Vec<usize>,
     ended: Option<(usize, bool)>,
 }
 
-impl Device for Played {
+impl Device for FakeDevice {
     fn blocks(&self) -> u64 {
         BLOCKS
     }
@@ -40,8 +40,8 @@ impl Device for Played {
     }
 }
 
-fn disk() -> Requests<Played> {
-    let mut disk = Requests::new(Played {
+fn disk() -> Requests<FakeDevice> {
+    let mut disk = Requests::new(FakeDevice {
         buffer: [0; BLOCK_BYTES],
         begun: Vec::new(),
         ended: None,
@@ -75,7 +75,11 @@ fn write() -> DiskRequest {
 }
 
 /// Completes a slot on the device, and returns the error of each completion.
-fn answers(disk: &mut Requests<Played>, ms: u64, ended: Option<(usize, bool)>) -> Vec<Option<DiskError>> {
+fn completions(
+    disk: &mut Requests<FakeDevice>,
+    ms: u64,
+    ended: Option<(usize, bool)>,
+) -> Vec<Option<DiskError>> {
     let mut errors = Vec::new();
     disk.device.ended = ended;
     disk.complete(at(ms), |_, outcome| {
@@ -92,14 +96,14 @@ fn timed_out_request_completes_once_and_keeps_its_buffer() {
     let mut disk = disk();
     disk.submit(at(0), read(0, 1));
     assert_eq!(
-        (answers(&mut disk, 999, None).len(), disk.next_deadline()),
+        (completions(&mut disk, 999, None).len(), disk.next_deadline()),
         (0, Some(at(1_000)))
     );
-    assert_eq!(answers(&mut disk, 1_000, None), [Some(DiskError::TimedOut)]);
+    assert_eq!(completions(&mut disk, 1_000, None), [Some(DiskError::TimedOut)]);
     disk.submit(at(1_000), read(0, 1));
     assert_eq!(disk.device.begun, [0, 1]);
     assert!(disk.buffer().is_none());
-    assert_eq!(answers(&mut disk, 1_001, Some((0, true))), []);
+    assert_eq!(completions(&mut disk, 1_001, Some((0, true))), []);
     assert!(disk.buffer().is_some());
 }
 
@@ -108,10 +112,10 @@ fn timed_out_write_blocks_later_requests() {
     let mut disk = disk();
     disk.submit(at(0), write());
     assert!(disk.buffer().is_some());
-    assert_eq!(answers(&mut disk, 1_000, None), [Some(DiskError::TimedOut)]);
+    assert_eq!(completions(&mut disk, 1_000, None), [Some(DiskError::TimedOut)]);
     assert!(disk.buffer().is_none());
     assert!(!disk.is_lost(at(1_999)) && disk.is_lost(at(2_000)));
-    answers(&mut disk, 1_500, Some((0, true)));
+    completions(&mut disk, 1_500, Some((0, true)));
     assert!(disk.buffer().is_some() && !disk.is_lost(at(2_000)));
 }
 
@@ -127,7 +131,7 @@ fn restart_discards_stale_completions() {
         },
     );
     disk.restart(W);
-    assert_eq!(answers(&mut disk, 1, Some((0, true))), []);
+    assert_eq!(completions(&mut disk, 1, Some((0, true))), []);
 }
 
 #[test]
@@ -142,7 +146,11 @@ fn distinguishes_bad_block_from_lost_disk() {
     ] {
         assert!(!disk.is_lost(at(ms)));
         disk.submit(at(ms), read(0, 1));
-        assert_eq!(answers(&mut disk, ms, Some((0, succeeds))), [error], "at {ms} ms");
+        assert_eq!(
+            completions(&mut disk, ms, Some((0, succeeds))),
+            [error],
+            "at {ms} ms"
+        );
     }
     assert!(disk.is_lost(at(1_109)));
 }
@@ -152,7 +160,7 @@ fn request_beyond_disk_or_buffer_never_reaches_device() {
     let mut disk = disk();
     for request in [read(BLOCKS, 1), read(u64::MAX, 1), read(0, 2), read(0, 0)] {
         disk.submit(at(0), request);
-        assert_eq!(answers(&mut disk, 0, None), [Some(DiskError::Failed)]);
+        assert_eq!(completions(&mut disk, 0, None), [Some(DiskError::Failed)]);
     }
     assert_eq!(disk.device.begun, []);
 }

@@ -42,22 +42,22 @@ impl Pair {
     /// The server of this term begins, and the client greets it.
     fn begin(&mut self, term: u64) -> Greeting {
         self.client.set_local_server(self.now, Some(ballot(term)));
-        self.come()
+        self.connect()
     }
 
     /// The client connects, and greets.
-    fn come(&mut self) -> Greeting {
+    fn connect(&mut self) -> Greeting {
         self.client.poll(self.now);
         let asked = core::iter::from_fn(|| self.client.poll_net()).last();
         assert_eq!(asked, Some(NetRequest::Connect(ConnId::LOCAL, addr(0))));
         self.client.handle_connected(self.now, ConnId::LOCAL);
-        let (command, _, body) = self.hear().expect("it greets");
+        let (command, _, body) = self.receive().expect("it greets");
         assert_eq!(command, Command::GREETING);
         Greeting::decode(&body).unwrap()
     }
 
     /// The client's next message.
-    fn hear(&mut self) -> Option<(Command, RequestId, Vec<u8>)> {
+    fn receive(&mut self) -> Option<(Command, RequestId, Vec<u8>)> {
         let mut buffer = [0; MESSAGE_BYTES_MAX];
         let (conn, length) = self.client.poll_transmit(self.now, &mut buffer)?;
         assert_eq!(conn, ConnId::LOCAL);
@@ -65,7 +65,7 @@ impl Pair {
         Some((message.command, message.id, message.body.to_vec()))
     }
 
-    fn say(&mut self, conn: ConnId, message: &Message<'_>) {
+    fn send(&mut self, conn: ConnId, message: &Message<'_>) {
         let mut bytes = [0; MESSAGE_BYTES_MAX];
         let length = message.encode(&mut bytes).unwrap();
         let used = self.client.handle_bytes(self.now, conn, &mut bytes[..length]);
@@ -73,7 +73,7 @@ impl Pair {
     }
 
     fn answer(&mut self, command: Command, status: Status, id: u64, body: &[u8]) {
-        self.say(
+        self.send(
             ConnId::LOCAL,
             &Message {
                 command,
@@ -104,17 +104,17 @@ impl Pair {
         let mut pair = Self::new();
         pair.begin(1);
         pair.welcome(ballot(1), true);
-        assert_eq!(pair.news().len(), 1);
+        assert_eq!(pair.drain_events().len(), 1);
         pair
     }
 
-    fn news(&mut self) -> Vec<Event> {
+    fn drain_events(&mut self) -> Vec<Event> {
         core::iter::from_fn(|| self.client.poll_event()).collect()
     }
 
     /// Starts and ends servers from this term on. They cause twice as many events as a client
     /// holds.
-    fn servers_come_and_go(&mut self, from: u64) {
+    fn cycle_servers(&mut self, from: u64) {
         for term in from..from + EVENTS_MAX as u64 {
             self.begin(term);
             self.welcome(ballot(term), true);
@@ -143,11 +143,11 @@ fn answered(id: u64) -> Event {
 #[test]
 fn event_overflow_drops_oldest_events() {
     let mut pair = Pair::new();
-    pair.servers_come_and_go(1);
-    let news = pair.news();
-    assert_eq!(news.len(), EVENTS_MAX);
+    pair.cycle_servers(1);
+    let drain_events = pair.drain_events();
+    assert_eq!(drain_events.len(), EVENTS_MAX);
     let server = ballot(EVENTS_MAX as u64);
-    assert_eq!(news.last(), Some(&Event::Disconnected { server }));
+    assert_eq!(drain_events.last(), Some(&Event::Disconnected { server }));
 }
 
 #[test]
@@ -155,18 +155,18 @@ fn dropped_response_event_does_not_block_requests_or_unmount() {
     let mut pair = Pair::welcomed();
     assert_eq!(pair.client.submit(ADD, &[]), Some(RequestId(1)));
     pair.answer(ADD, Status::Ok, 1, &[7]);
-    pair.servers_come_and_go(2);
-    assert!(!pair.news().contains(&answered(1)), "the case is made");
+    pair.cycle_servers(2);
+    assert!(!pair.drain_events().contains(&answered(1)), "the case is made");
     pair.begin(20);
     pair.welcome(ballot(20), true);
     for id in 2..2 + REQUESTS_IN_FLIGHT_MAX as u64 {
         assert_eq!(pair.client.submit(ADD, &[]), Some(RequestId(id)));
         pair.answer(ADD, Status::Ok, id, &[7]);
-        pair.news();
+        pair.drain_events();
     }
     pair.client.unmount(pair.now);
     pair.client.poll(pair.now);
-    assert_eq!(pair.hear().map(|said| said.0), Some(Command::FAREWELL));
+    assert_eq!(pair.receive().map(|said| said.0), Some(Command::FAREWELL));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn duplicate_response_is_reported_once() {
     assert_eq!(pair.client.submit(ADD, &[]), Some(RequestId(1)));
     pair.answer(ADD, Status::Ok, 1, &[7]);
     pair.answer(ADD, Status::Ok, 1, &[8]);
-    assert_eq!(pair.news(), [answered(1)]);
+    assert_eq!(pair.drain_events(), [answered(1)]);
     assert_eq!(pair.client.answer(RequestId(1)), [7]);
 }
 
@@ -187,7 +187,7 @@ fn eviction_discards_unread_response() {
     pair.begin(2);
     pair.answer(Command::GREETING, Status::Evicted, 0, &[]);
     let disconnected = Event::Disconnected { server: ballot(1) };
-    assert_eq!(pair.news(), [answered(1), disconnected, Event::Evicted]);
+    assert_eq!(pair.drain_events(), [answered(1), disconnected, Event::Evicted]);
     assert!(pair.client.answer(RequestId(1)).is_empty());
 }
 
@@ -203,8 +203,8 @@ fn repeated_welcome_reports_only_promotion_to_voter() {
         },
         Event::PlainClient,
     ];
-    assert_eq!(pair.news(), turned_down);
-    for (server, voter, news) in [
+    assert_eq!(pair.drain_events(), turned_down);
+    for (server, voter, drain_events) in [
         (1, false, None),
         (2, true, None),
         (1, true, Some(Event::VoterAfterAll)),
@@ -212,7 +212,11 @@ fn repeated_welcome_reports_only_promotion_to_voter() {
         (1, false, None),
     ] {
         pair.welcome(ballot(server), voter);
-        assert_eq!(pair.news(), Vec::from_iter(news), "{server} {voter}");
+        assert_eq!(
+            pair.drain_events(),
+            Vec::from_iter(drain_events),
+            "{server} {voter}"
+        );
     }
     assert_eq!(
         pair.client.connected_to(),
@@ -226,12 +230,12 @@ fn promotion_to_voter_is_reported_after_reconnect() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.welcome(ballot(1), false);
-    assert!(pair.news().contains(&Event::PlainClient));
+    assert!(pair.drain_events().contains(&Event::PlainClient));
     // The client got the voter slot while it was disconnected.
     pair.client.handle_closed(pair.now, ConnId::LOCAL);
-    pair.come();
+    pair.connect();
     pair.welcome(ballot(1), true);
-    assert!(pair.news().contains(&Event::VoterAfterAll));
+    assert!(pair.drain_events().contains(&Event::VoterAfterAll));
 }
 
 #[test]
@@ -288,7 +292,7 @@ fn plain_client_event_is_not_sent_to_nonvoter_or_unmounting_node() {
         server: ballot(1),
         addr,
     };
-    assert_eq!(pair.news(), [connected(None)]);
+    assert_eq!(pair.drain_events(), [connected(None)]);
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -300,12 +304,12 @@ fn duplicate_eviction_is_reported_once_and_keeps_deadline() {
     let mut pair = Pair::new();
     pair.begin(1);
     pair.answer(Command::GREETING, Status::Evicted, 0, &[]);
-    assert_eq!(pair.news(), [Event::Evicted]);
+    assert_eq!(pair.drain_events(), [Event::Evicted]);
     let evicted_at = pair.now;
     pair.now += Duration::from_secs(2);
-    assert!(pair.come().farewell, "all that is left is to leave");
+    assert!(pair.connect().farewell, "all that is left is to leave");
     pair.answer(Command::GREETING, Status::Evicted, 0, &[]);
-    assert_eq!(pair.news(), []);
+    assert_eq!(pair.drain_events(), []);
     pair.client
         .poll(evicted_at + (EVICTED_FAREWELL_TIME - Duration::from_millis(1)));
     assert_eq!(pair.client.ended(), None);
@@ -323,7 +327,7 @@ fn rejected_client_unmounts_without_leave_request() {
         let mut pair = Pair::new();
         pair.begin(1);
         pair.answer(Command::GREETING, status, 0, &[]);
-        assert_eq!(pair.news(), [Event::Fault(Fault::Refused(status))]);
+        assert_eq!(pair.drain_events(), [Event::Fault(Fault::Refused(status))]);
         pair.client.unmount(pair.now);
         pair.client.poll(pair.now);
         assert_eq!(pair.client.ended(), ended, "{status:?}");
@@ -356,9 +360,9 @@ fn client_follows_server_ping_interval_and_answers_pings() {
     assert_eq!(pair.client.next_deadline(), Some(due));
     pair.now = due;
     pair.client.poll(due);
-    assert_eq!(pair.hear().map(|said| said.0), Some(Command::PING));
-    assert_eq!(pair.hear(), None);
-    pair.say(
+    assert_eq!(pair.receive().map(|said| said.0), Some(Command::PING));
+    assert_eq!(pair.receive(), None);
+    pair.send(
         ConnId::LOCAL,
         &Message {
             command: Command::PING,
@@ -369,16 +373,16 @@ fn client_follows_server_ping_interval_and_answers_pings() {
             body: &[],
         },
     );
-    assert_eq!(pair.hear().map(|said| said.0), Some(Command::PING));
+    assert_eq!(pair.receive().map(|said| said.0), Some(Command::PING));
     assert_eq!(
         pair.client.heard(),
         from,
         "a ping may have been held back on its way"
     );
-    assert_eq!(pair.news(), []);
+    assert_eq!(pair.drain_events(), []);
     // A response without the ping interval violates the protocol.
     pair.answer(Command::PING, Status::Ok, 0, &[]);
-    assert_eq!(pair.news(), [Event::Disconnected { server: ballot(1) }]);
+    assert_eq!(pair.drain_events(), [Event::Disconnected { server: ballot(1) }]);
 }
 
 #[test]
@@ -388,7 +392,7 @@ fn only_expected_leave_response_completes_unmount() {
     assert_eq!(pair.client.ended(), None, "it has not asked to leave");
     pair.client.unmount(pair.now);
     pair.client.poll(pair.now);
-    let (command, id, _) = pair.hear().unwrap();
+    let (command, id, _) = pair.receive().unwrap();
     assert_eq!((command, id), (Command::FAREWELL, RequestId(1)));
     assert_eq!(
         pair.client.submit(ADD, &[]),

@@ -185,12 +185,12 @@ fn leader_with_slow_disk_is_not_fenced() {
 #[test]
 fn earlier_voter_loss_does_not_slow_doorbell_response() {
     for sooner in [0, 2, 5, 10, 20, 40, 120, 160, 300, 1_000] {
-        lose_one_after_the_other(Duration::from_millis(sooner));
+        lose_leader_staggered(Duration::from_millis(sooner));
     }
 }
 
 /// Two voters lose a living leader, four seconds apart. The leader notices each loss `sooner`.
-fn lose_one_after_the_other(sooner: Duration) {
+fn lose_leader_staggered(sooner: Duration) {
     let mut world = World::voters(1, 3);
     let leader = world.establish_leader();
     let server = world.nodes[leader].served.expect("it serves");

@@ -174,11 +174,11 @@ fn higher_ballot_prevents_claim() {
 
 #[test]
 fn failed_leadership_check_prevents_claim() {
-    (0..15).for_each(|tenths| claim_after_failed_looks(Duration::from_millis(100 * tenths)));
+    (0..15).for_each(|tenths| claim_after_failed_checks(Duration::from_millis(100 * tenths)));
 }
 
 /// A fence is confirmed `before` the end of the leases that a successor waits for.
-fn claim_after_failed_looks(before: Duration) {
+fn claim_after_failed_checks(before: Duration) {
     let mut world = leased();
     world.add(|voter| voter.lease = Some(SECOND.times(2)));
     let (dead, successor, fences) = (0, 1, 2);

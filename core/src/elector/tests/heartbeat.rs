@@ -11,7 +11,7 @@ const MS: Duration = Duration::from_millis(1);
 
 /// Whether the follower wrongly declares the leader dead within 20 s. `write` says when a write to a doorbell
 /// ends, and whether it fails. The follower starts `late`.
-fn is_taken_for_dead(
+fn is_declared_dead(
     silence_ms: u64,
     late: Duration,
     write: impl Fn(Instant, usize) -> (Instant, bool),
@@ -64,11 +64,11 @@ fn is_taken_for_dead(
 }
 
 /// Whether that happens with any of several timeouts and starts of the follower.
-fn is_ever_taken_for_dead(write: impl Fn(Instant, usize) -> (Instant, bool)) -> bool {
+fn is_ever_declared_dead(write: impl Fn(Instant, usize) -> (Instant, bool)) -> bool {
     let mut cases = [600, 700]
         .into_iter()
         .flat_map(|ms| (0..6).map(move |late| (ms, MS.times(late * 37))));
-    cases.any(|(silence_ms, late)| is_taken_for_dead(silence_ms, late, &write))
+    cases.any(|(silence_ms, late)| is_declared_dead(silence_ms, late, &write))
 }
 
 #[test]
@@ -81,14 +81,14 @@ fn hung_doorbell_write_does_not_trigger_failure_detection() {
                 (now, false)
             }
         };
-        assert!(!is_ever_taken_for_dead(write), "doorbell {bad}");
+        assert!(!is_ever_declared_dead(write), "doorbell {bad}");
     }
 }
 
 #[test]
 fn shared_write_stall_does_not_trigger_failure_detection() {
     let stall = Instant(0) + SECOND..Instant(0) + SECOND.times(4);
-    assert!(!is_ever_taken_for_dead(|now, _| (
+    assert!(!is_ever_declared_dead(|now, _| (
         if stall.contains(&now) { stall.end } else { now },
         false
     )));
@@ -109,7 +109,7 @@ fn slow_writes_after_stall_do_not_trigger_failure_detection() {
                 false,
             )
         };
-        assert!(!is_ever_taken_for_dead(write), "phase {phase}");
+        assert!(!is_ever_declared_dead(write), "phase {phase}");
     }
 }
 
@@ -117,5 +117,5 @@ fn slow_writes_after_stall_do_not_trigger_failure_detection() {
 fn leader_only_write_stall_triggers_failure_detection() {
     let first = core::cell::Cell::new(true);
     let write = |now: Instant, _| (now + SECOND.times(first.replace(false).into()), false);
-    assert!(is_taken_for_dead(600, Duration::ZERO, write));
+    assert!(is_declared_dead(600, Duration::ZERO, write));
 }

@@ -20,7 +20,7 @@ fn with_lease(config: &mut Config) {
     config.voter.as_mut().expect("it votes").lease = Some(SECOND);
 }
 
-fn is_beat(io: &Io) -> bool {
+fn is_heartbeat(io: &Io) -> bool {
     let doorbell = Disk::geometry(0).doorbell;
     io.writes(doorbell) || io.writes(BlockNo(doorbell.0 + 1))
 }
@@ -114,7 +114,7 @@ fn replaced_leader_must_step_down_before_running_again() {
 fn replaced_leader_stops_heartbeats() {
     let mut world = leader(|_| {});
     world.fail_disk_under_busy_platform();
-    let beats = |world: &World| world.hosts[0].ios.iter().any(is_beat);
+    let beats = |world: &World| world.hosts[0].ios.iter().any(is_heartbeat);
     assert!(world.run_until(SECOND, beats));
     world.replace_leader();
     world.pass(MS.times(300));
@@ -236,7 +236,7 @@ fn immediate_fence_failure_blocks_leadership() {
 fn elector_exit_waits_for_doorbell_write() {
     let mut world = World::electors(1, 1, |_| {});
     world.replace_leader();
-    assert!(world.run_until(SECOND, |world| world.hosts[0].ios.iter().any(is_beat)));
+    assert!(world.run_until(SECOND, |world| world.hosts[0].ios.iter().any(is_heartbeat)));
     world.disk.hung = true;
     world.nodes[0].elector.unmount(world.now);
     world.pass(SECOND);
@@ -251,7 +251,7 @@ fn heartbeat_waits_for_at_most_one_election_request() {
     let mut world = leader(with_lease);
     world.latency = MS.times(6);
     for _ in 0..20 {
-        let beats = |world: &World| world.hosts[0].ios.iter().any(is_beat);
+        let beats = |world: &World| world.hosts[0].ios.iter().any(is_heartbeat);
         // The leader also reads the second doorbell before it writes there.
         assert!(world.run_until(BEAT_INTERVAL + world.latency.times(2), beats));
         world.run_until(SECOND, |world| !beats(world));

@@ -16,12 +16,12 @@ fn rejects_any_corrupted_byte() {
         for offset in 0..BLOCK_BYTES {
             for change in [1 << (offset % 8), 0xff] {
                 bytes[offset] ^= change;
-                let verdict = (sample.judge)(&bytes, sample.at, VOLUME);
+                let verdict = (sample.validate)(&bytes, sample.at, VOLUME);
                 assert!(verdict.is_err(), "{} with byte {offset} changed", sample.name);
                 bytes[offset] ^= change;
             }
         }
-        assert_eq!((sample.judge)(&bytes, sample.at, VOLUME), Ok(()));
+        assert_eq!((sample.validate)(&bytes, sample.at, VOLUME), Ok(()));
     }
 }
 
@@ -34,7 +34,7 @@ fn torn_block_is_rejected() {
             let mut torn = older.clone();
             torn[..sectors * 512].copy_from_slice(&sample.bytes[..sectors * 512]);
             if torn != sample.bytes {
-                let verdict = (sample.judge)(&torn, sample.at, VOLUME);
+                let verdict = (sample.validate)(&torn, sample.at, VOLUME);
                 assert!(
                     matches!(verdict, Err(BlockError::Checksum { .. })),
                     "{}: {verdict:?}",
@@ -48,10 +48,10 @@ fn torn_block_is_rejected() {
 #[test]
 fn header_checks_run_in_documented_order() {
     for sample in samples() {
-        let judge = |bytes: &[u8]| (sample.judge)(bytes, sample.at, VOLUME);
+        let validate = |bytes: &[u8]| (sample.validate)(bytes, sample.at, VOLUME);
         for found in [0, 1, 512, BLOCK_BYTES - 1] {
             assert_eq!(
-                judge(&sample.bytes[..found]),
+                validate(&sample.bytes[..found]),
                 Err(BlockError::Length { found }),
                 "{}",
                 sample.name
@@ -59,7 +59,7 @@ fn header_checks_run_in_documented_order() {
         }
         let long = vec![0; BLOCK_BYTES + 1];
         assert_eq!(
-            judge(&long),
+            validate(&long),
             Err(BlockError::Length {
                 found: BLOCK_BYTES + 1
             })
@@ -70,7 +70,7 @@ fn header_checks_run_in_documented_order() {
         bytes[12] = 1;
         correct_checksum(&mut bytes);
         let name = Field::Reserved12;
-        assert_eq!(judge(&bytes), Err(BlockError::Field { name, found: 1 }));
+        assert_eq!(validate(&bytes), Err(BlockError::Field { name, found: 1 }));
 
         bytes[32..40].copy_from_slice(&7777_u64.to_le_bytes());
         correct_checksum(&mut bytes);
@@ -78,36 +78,36 @@ fn header_checks_run_in_documented_order() {
             found: BlockNo(7777),
             expected: sample.at,
         };
-        assert_eq!(judge(&bytes), Err(misplaced));
+        assert_eq!(validate(&bytes), Err(misplaced));
 
         bytes[16] ^= 0xff;
         correct_checksum(&mut bytes);
         let mut found = VOLUME;
         found.0[0] ^= 0xff;
-        assert_eq!(judge(&bytes), Err(BlockError::Volume { found }));
+        assert_eq!(validate(&bytes), Err(BlockError::Volume { found }));
 
         bytes[10..12].copy_from_slice(&9_u16.to_le_bytes());
         correct_checksum(&mut bytes);
-        assert!(matches!(judge(&bytes), Err(BlockError::Kind { found: 9, .. })));
+        assert!(matches!(validate(&bytes), Err(BlockError::Kind { found: 9, .. })));
 
         bytes[0] ^= 1;
         assert!(
-            matches!(judge(&bytes), Err(BlockError::Checksum { found, computed }) if found ^ computed == 1)
+            matches!(validate(&bytes), Err(BlockError::Checksum { found, computed }) if found ^ computed == 1)
         );
 
         bytes[8..10].copy_from_slice(&(VERSION + 1).to_le_bytes());
-        assert_eq!(judge(&bytes), Err(BlockError::Version { found: VERSION + 1 }));
+        assert_eq!(validate(&bytes), Err(BlockError::Version { found: VERSION + 1 }));
 
         bytes[4..8].copy_from_slice(b"XFSB");
         let found = u32::from_le_bytes(*b"XFSB");
-        assert_eq!(judge(&bytes), Err(BlockError::Magic { found }));
+        assert_eq!(validate(&bytes), Err(BlockError::Magic { found }));
     }
 }
 
 #[test]
 fn rejects_all_zero_block() {
     for sample in samples() {
-        let verdict = (sample.judge)(&[0; BLOCK_BYTES], sample.at, VOLUME);
+        let verdict = (sample.validate)(&[0; BLOCK_BYTES], sample.at, VOLUME);
         assert_eq!(verdict, Err(BlockError::Magic { found: 0 }), "{}", sample.name);
     }
 }
@@ -122,9 +122,9 @@ fn rejects_wrong_block_kind() {
         Kind::Clients,
     ];
     for (sample, found) in samples().into_iter().zip(kinds) {
-        for (judge, expected) in samples().into_iter().zip(kinds) {
+        for (validate, expected) in samples().into_iter().zip(kinds) {
             if found != expected {
-                let verdict = (judge.judge)(&sample.bytes, sample.at, VOLUME);
+                let verdict = (validate.validate)(&sample.bytes, sample.at, VOLUME);
                 let found = found as u16;
                 assert_eq!(verdict, Err(BlockError::Kind { found, expected }));
             }
@@ -159,7 +159,7 @@ fn identifies_volume_from_one_superblock_copy() {
 /// Offset, what is written there, and the field and value that the error names.
 type Impossible<'a> = (usize, &'a [u8], &'a str, u64);
 
-fn each_is_refused(sample: &Sample, table: &[Impossible<'_>]) {
+fn assert_each_rejected(sample: &Sample, table: &[Impossible<'_>]) {
     for &(offset, replacement, field, value) in table {
         let verdict = sample.tampered(offset, replacement);
         let Err(BlockError::Field { name, found }) = verdict else {
@@ -180,7 +180,7 @@ const ZERO: [u8; 8] = [0; 8];
 #[test]
 fn rejects_invalid_superblock_fields() {
     let absurd = TERM_MAX + 1;
-    each_is_refused(
+    assert_each_rejected(
         &super_sample(),
         &[
             (63, &[3], "reserved_40", 3),
@@ -223,7 +223,7 @@ fn rejects_invalid_superblock_fields() {
 fn rejects_invalid_quorum_block_fields() {
     let absurd = TERM_MAX + 1;
     let full = LOG_ENTRIES_MAX as u64 + 1;
-    each_is_refused(
+    assert_each_rejected(
         &quorum_sample(),
         &[
             (64, &ZERO, "head", 0x77),
@@ -252,7 +252,7 @@ fn rejects_invalid_quorum_block_fields() {
             (BLOCK_BYTES - 1, &[1], "log", 1),
         ],
     );
-    each_is_refused(
+    assert_each_rejected(
         &empty_sample(),
         &[
             (160, &[1], "head", 1),
@@ -264,7 +264,7 @@ fn rejects_invalid_quorum_block_fields() {
 
 #[test]
 fn rejects_invalid_doorbell_fields() {
-    each_is_refused(
+    assert_each_rejected(
         &bell_sample(),
         &[
             (64, &ZERO, "ring", 0x21),
@@ -278,7 +278,7 @@ fn rejects_invalid_doorbell_fields() {
 
 #[test]
 fn rejects_invalid_client_table_fields() {
-    each_is_refused(
+    assert_each_rejected(
         &clients_sample(),
         &[
             (72, &[1], "reserved_72", 1),

@@ -46,14 +46,14 @@ fn elector_volume_has_two_doorbells_and_no_client_table() {
     let geometry = Geometry::plan(130, 0).expect("it fits");
     assert!(geometry.is_for_electors());
     assert_eq!((geometry.doorbells(), geometry.clients_blocks), (2, 0));
-    assert_eq!(judge(geometry), Ok(geometry));
+    assert_eq!(validate(geometry), Ok(geometry));
     assert_eq!(Geometry::plan(129, 0), Err(130));
     let overlaps = Geometry {
         clients: BlockNo(129),
         ..geometry
     };
     let (name, found) = (Field::Clients, 129);
-    assert_eq!(judge(overlaps), Err(BlockError::Field { name, found }));
+    assert_eq!(validate(overlaps), Err(BlockError::Field { name, found }));
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn planning_too_many_clients_panics() {
     let _ = Geometry::plan(u64::MAX, CLIENTS_LIMIT + 1);
 }
 
-fn judge(geometry: Geometry) -> Result<Geometry, BlockError> {
+fn validate(geometry: Geometry) -> Result<Geometry, BlockError> {
     let mut block = [0; BLOCK_BYTES];
     let written = SuperBlock {
         geometry,
@@ -108,7 +108,7 @@ fn rejects_invalid_geometry() {
         let mut bad = good;
         set(&mut bad, found);
         assert_eq!(
-            judge(bad),
+            validate(bad),
             Err(BlockError::Field { name, found }),
             "{name} {found}"
         );
@@ -121,7 +121,7 @@ fn rejects_client_table_overlapping_reserved_area() {
     bad.clients_blocks += 1;
     let found = bad.reserved.0;
     let name = Field::Reserved;
-    assert_eq!(judge(bad), Err(BlockError::Field { name, found }));
+    assert_eq!(validate(bad), Err(BlockError::Field { name, found }));
 }
 
 #[test]
@@ -133,6 +133,6 @@ fn accepts_gaps_between_areas() {
     roomy.clients_blocks = 100;
     roomy.reserved.0 = 1 << 40;
     roomy.reserved_blocks = DEVICE_BLOCKS_LIMIT - (1 << 40);
-    assert_eq!(judge(roomy), Ok(roomy));
+    assert_eq!(validate(roomy), Ok(roomy));
     assert_eq!(roomy.total_blocks(), DEVICE_BLOCKS_LIMIT);
 }

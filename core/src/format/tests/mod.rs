@@ -177,7 +177,7 @@ struct Sample {
     name: &'static str,
     at: BlockNo,
     bytes: Vec<u8>,
-    judge: fn(&[u8], BlockNo, VolumeId) -> Result<(), BlockError>,
+    validate: fn(&[u8], BlockNo, VolumeId) -> Result<(), BlockError>,
 }
 
 impl Sample {
@@ -185,7 +185,7 @@ impl Sample {
         name: &'static str,
         at: u64,
         encode: impl FnOnce(BlockNo, &mut [u8]),
-        judge: fn(&[u8], BlockNo, VolumeId) -> Result<(), BlockError>,
+        validate: fn(&[u8], BlockNo, VolumeId) -> Result<(), BlockError>,
     ) -> Self {
         // Not zeros, so that an encoder that leaves bytes untouched is detected.
         let mut bytes = vec![0xa5; BLOCK_BYTES];
@@ -194,7 +194,7 @@ impl Sample {
             name,
             at: BlockNo(at),
             bytes,
-            judge,
+            validate,
         }
     }
 
@@ -203,7 +203,7 @@ impl Sample {
         let mut bytes = self.bytes.clone();
         bytes[offset..offset + replacement.len()].copy_from_slice(replacement);
         correct_checksum(&mut bytes);
-        (self.judge)(&bytes, self.at, VOLUME)
+        (self.validate)(&bytes, self.at, VOLUME)
     }
 }
 
@@ -221,7 +221,7 @@ fn super_sample() -> Sample {
     )
 }
 
-fn judge_quorum(bytes: &[u8], at: BlockNo, volume: VolumeId) -> Result<(), BlockError> {
+fn validate_quorum(bytes: &[u8], at: BlockNo, volume: VolumeId) -> Result<(), BlockError> {
     RegionBlock::decode(bytes, at, volume, hardware).map(drop)
 }
 
@@ -230,7 +230,7 @@ fn quorum_sample() -> Sample {
         "quorum",
         70,
         |at, block| encode_quorum(&sample_head(), &sample_log(), at, VOLUME, hardware, block),
-        judge_quorum,
+        validate_quorum,
     )
 }
 
@@ -239,7 +239,7 @@ fn empty_sample() -> Sample {
         "empty",
         64,
         |at, block| encode_empty(at, VOLUME, hardware, block),
-        judge_quorum,
+        validate_quorum,
     )
 }
 

@@ -134,7 +134,7 @@ fn pongs_and_offers_round_trip() {
 }
 
 /// Damages a few bytes among the first `within`, where the fields are.
-fn damage(u: &mut Unstructured<'_>, bytes: &mut [u8], within: usize) -> Result<()> {
+fn corrupt_bytes(u: &mut Unstructured<'_>, bytes: &mut [u8], within: usize) -> Result<()> {
     for _ in 0..u.int_in_range(1..=4)? {
         let offset = u.int_in_range(0..=within - 1)?;
         bytes[offset] = u.arbitrary()?;
@@ -144,7 +144,7 @@ fn damage(u: &mut Unstructured<'_>, bytes: &mut [u8], within: usize) -> Result<(
 
 /// Decodes a block of any kind and re-encodes it; `None` if it is rejected. Decoding drops entries with
 /// implausible terms, so those cannot round-trip.
-fn read_and_write_again(sample: &Sample, bytes: &[u8]) -> Option<[u8; BLOCK_BYTES]> {
+fn reencode(sample: &Sample, bytes: &[u8]) -> Option<[u8; BLOCK_BYTES]> {
     let at = sample.at;
     let mut again = [0xa5; BLOCK_BYTES];
     match sample.name {
@@ -188,9 +188,9 @@ fn accepted_blocks_reencode_identically() {
         arbtest(|u| {
             let sample = u.choose(&samples)?;
             let mut bytes = sample.bytes.clone();
-            damage(u, &mut bytes, 512)?;
+            corrupt_bytes(u, &mut bytes, 512)?;
             correct_checksum(&mut bytes);
-            if let Some(again) = read_and_write_again(sample, &bytes) {
+            if let Some(again) = reencode(sample, &bytes) {
                 assert!(bytes == again, "{} was read as something else", sample.name);
                 believed += 1;
             }
@@ -211,7 +211,7 @@ fn decoders_handle_garbage_without_panic() {
     arbtest(|u| {
         let garbage = u.bytes(u.len())?;
         for sample in &samples {
-            assert!((sample.judge)(garbage, sample.at, VOLUME).is_err());
+            assert!((sample.validate)(garbage, sample.at, VOLUME).is_err());
         }
         // These have no checksum of their own; they may succeed, but must not panic or hang.
         let _ = frame_length(garbage);
@@ -228,7 +228,7 @@ fn mutated_bodies_are_rejected_or_reencode_identically() {
     arbtest(|u| {
         let mut body = [0; Greeting::BYTES];
         super::wire::sample_greeting().encode(&mut body);
-        damage(u, &mut body, Greeting::BYTES)?;
+        corrupt_bytes(u, &mut body, Greeting::BYTES)?;
         if let Ok(greeting) = Greeting::decode(&body) {
             let mut again = [0xa5; Greeting::BYTES];
             greeting.encode(&mut again);
@@ -236,7 +236,7 @@ fn mutated_bodies_are_rejected_or_reencode_identically() {
         }
         let mut body = [0; Welcome::BYTES];
         super::wire::sample_welcome().encode(&mut body);
-        damage(u, &mut body, Welcome::BYTES)?;
+        corrupt_bytes(u, &mut body, Welcome::BYTES)?;
         if let Ok(welcome) = Welcome::decode(&body) {
             let mut again = [0xa5; Welcome::BYTES];
             welcome.encode(&mut again);

@@ -6,7 +6,7 @@ use crate::testing::{SECOND, rid};
 use crate::{Event, Unmounted};
 
 #[test]
-fn leader_whose_clock_goes_back_steps_down_and_writes_no_more() {
+fn leader_steps_down_and_stops_writing_if_clock_goes_backwards() {
     for (busy, how) in [(false, Unmounted::Superseded), (true, Unmounted::NotSteppedDown)] {
         let mut world = World::with_voters(1, 1);
         world.hosts[0].busy = busy;

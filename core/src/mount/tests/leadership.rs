@@ -193,7 +193,7 @@ fn deposed_leader_gets_shorter_step_down_deadline() {
 }
 
 #[test]
-fn controller_whose_port_is_taken_is_never_told_to_lead() {
+fn node_never_leads_if_its_port_is_in_use() {
     let mut world = World::alone(1, |_| {});
     world.hosts[0].can_listen = false;
     let end = world.now + SECOND.times(60);

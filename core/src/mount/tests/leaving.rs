@@ -263,7 +263,7 @@ fn resignation_completes_once_clients_disconnect() {
 }
 
 /// A lone, connected voter whose unmount may take this long.
-fn impatient(time: Duration) -> World {
+fn with_unmount_timeout(time: Duration) -> World {
     let mut world = World::alone(1, |config| config.unmount_time_max = Some(time));
     world.until(0, SECOND.times(3), connected);
     world
@@ -272,7 +272,7 @@ fn impatient(time: Duration) -> World {
 #[test]
 fn unmount_with_hung_device_honors_timeout() {
     let time = SECOND.times(2);
-    let mut world = impatient(time);
+    let mut world = with_unmount_timeout(time);
     world.disk.hung = true;
     let began = world.now;
     world.nodes[0].unmount(world.now);
@@ -285,7 +285,7 @@ fn unmount_with_hung_device_honors_timeout() {
 #[test]
 fn timed_out_stop_is_not_reported_as_clean() {
     let time = SECOND.times(2);
-    let mut world = impatient(time);
+    let mut world = with_unmount_timeout(time);
     world.nodes[0].unmount(world.now);
     world.run_until(time, |world| world.nodes[0].lifecycle != Lifecycle::Mounted);
     assert!(
@@ -303,7 +303,7 @@ fn timed_out_stop_is_not_reported_as_clean() {
 
 #[test]
 fn force_during_clean_stop_reports_forced() {
-    let mut world = impatient(SECOND.times(20));
+    let mut world = with_unmount_timeout(SECOND.times(20));
     world.nodes[0].unmount(world.now);
     let stops =
         |world: &World| world.nodes[0].lifecycle != Lifecycle::Mounted && world.nodes[0].served.is_none();

@@ -75,7 +75,7 @@ fn unreachable_leader_yields_to_new_voter() {
 
 /// Evicted voters hold all slots but one, and the leader holds the last. A second voter has joined and found
 /// no free slot.
-fn crowded(change: impl Fn(&mut Config)) -> World {
+fn with_full_voter_slots(change: impl Fn(&mut Config)) -> World {
     let mut world = World::new(1);
     let evicted = |at: usize| ClientRecord {
         rid: Rid::new(100 + at as u64).unwrap(),
@@ -101,7 +101,7 @@ fn crowded(change: impl Fn(&mut Config)) -> World {
 #[test]
 fn new_voter_gets_evicted_voters_slot_after_timeout() {
     for change in [(|_| {}) as fn(&mut Config), leased] {
-        let mut world = crowded(change);
+        let mut world = with_full_voter_slots(change);
         let began = world.now;
         let given = world.until(1, EVICTED_SILENT_TIME.times(2), |event| {
             *event == Event::VoterAfterAll

@@ -4,7 +4,7 @@ extern crate std;
 
 use std::vec::Vec;
 
-use super::hostile::{frame, greeting, undisturbed, world};
+use super::hostile::{assert_still_serving, frame, greeting, world};
 use crate::bounds::{EVENTS_MAX, MESSAGE_BYTES_MAX};
 use crate::format::hello::{CHALLENGE_BYTES, Offer};
 use crate::format::wire::Command;
@@ -35,7 +35,7 @@ fn record(world: &mut World) -> (usize, Vec<Vec<u8>>) {
     (raw, messages)
 }
 
-fn closed_without_a_word(world: &mut World, raw: usize, what: &str) {
+fn assert_closed_silently(world: &mut World, raw: usize, what: &str) {
     world.settle();
     assert!(world.wires[raw].is_closed(), "{what}");
     assert!(
@@ -44,7 +44,7 @@ fn closed_without_a_word(world: &mut World, raw: usize, what: &str) {
     );
     let executed = world.server(0).service().executed;
     assert_eq!(executed, 2, "{what}: nothing was done again");
-    undisturbed(world);
+    assert_still_serving(world);
     world.server(0).service().executed = 2;
 }
 
@@ -56,12 +56,12 @@ fn rejects_replay_on_another_connection() {
         let raw = world.raw(0).unwrap();
         world.settle();
         world.say_raw(raw, message);
-        closed_without_a_word(&mut world, raw, &std::format!("message {at} alone"));
+        assert_closed_silently(&mut world, raw, &std::format!("message {at} alone"));
     }
     let raw = world.raw(0).unwrap();
     world.settle();
     messages.iter().for_each(|message| world.say_raw(raw, message));
-    closed_without_a_word(&mut world, raw, "the whole session");
+    assert_closed_silently(&mut world, raw, "the whole session");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn tampered_frames_close_only_their_session() {
             "{what}: an answer would have no way"
         );
         assert!(world.recorded().contains(&99), "{what}: it is still mounted");
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }
 
@@ -159,7 +159,7 @@ fn version_mismatch_is_reported_to_both_sides() {
     world.settle();
     assert!(world.wires[raw].is_closed(), "nothing else is heard from it");
     assert_eq!(world.recorded(), [1, 2]);
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn version_mismatch_flood_does_not_displace_other_events() {
     // All attempts came at the same instant.
     let faults = world.hosts[0].events[told..].len();
     assert_eq!(faults, EVENTS_MAX - EVENTS_RESERVED);
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
 }
 
 #[test]

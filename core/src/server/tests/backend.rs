@@ -13,9 +13,9 @@ use crate::testing::sessions::Counter;
 use crate::{DiskOutcome, Duration, Instant, Rid};
 
 /// Records whether this client was ever reported as gone. The store then deletes its keys.
-struct Mourner(Rid, Rc<Cell<bool>>);
+struct DepartureRecorder(Rid, Rc<Cell<bool>>);
 
-impl Backend for Mourner {
+impl Backend for DepartureRecorder {
     fn poll(&mut self, _: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
         if is_mounted.is_some_and(|is_mounted| !is_mounted(self.0)) {
             self.1.set(true);
@@ -50,7 +50,7 @@ fn client_with_lost_record_is_gone_only_after_recovery_time() {
         let mut world = with_lost_records();
         let is_gone = Rc::new(Cell::new(false));
         let service = Counter {
-            backend: Some(Box::new(Mourner(rid(2), Rc::clone(&is_gone)))),
+            backend: Some(Box::new(DepartureRecorder(rid(2), Rc::clone(&is_gone)))),
             ..Counter::default()
         };
         world.serve_with(0, 2, service);

@@ -24,7 +24,7 @@ const CROWD: usize = CLIENTS - 10;
 const SILENCE: Duration = Duration::from_millis(90);
 
 /// A server, and many clients that connect at once.
-fn crowded() -> World {
+fn with_many_clients() -> World {
     let mut world = World::new(1);
     world.plain_with(|config| {
         config.voter = Some(VoterConfig::fencing(addr(0), FenceParam::default()));
@@ -42,7 +42,7 @@ fn crowded() -> World {
 
 #[test]
 fn many_idle_clients_ping_less_often_without_eviction() {
-    let mut world = crowded();
+    let mut world = with_many_clients();
     let told: Vec<_> = world.hosts.iter().map(|host| host.events.len()).collect();
     world.pass(Duration::from_secs(5));
     let share = PING_INTERVAL_PER_CLIENT.times(CROWD as u64);
@@ -63,7 +63,7 @@ fn many_idle_clients_ping_less_often_without_eviction() {
 
 #[test]
 fn frozen_client_among_many_is_evicted() {
-    let mut world = crowded();
+    let mut world = with_many_clients();
     world.hosts[5].frozen = true;
     world.pass(Duration::from_secs(12));
     assert!(world.told(0, &Event::ClientEvicted(rid(5))));
@@ -72,7 +72,7 @@ fn frozen_client_among_many_is_evicted() {
 
 #[test]
 fn recovery_time_grows_with_client_count() {
-    let mut world = crowded();
+    let mut world = with_many_clients();
     world.kill_server(0);
     for node in 1..=CROWD {
         world.kill(node);

@@ -44,7 +44,7 @@ fn with_evicted(evicted: &[usize]) -> World {
     world
 }
 
-fn has_place(world: &World, node: usize) -> bool {
+fn has_voter_slot(world: &World, node: usize) -> bool {
     world.nodes[node]
         .client
         .welcome()
@@ -55,7 +55,7 @@ fn has_place(world: &World, node: usize) -> bool {
 fn reboot_frees_evicted_voters_slot_immediately() {
     let mut world = with_evicted(&[3]);
     let reborn = voter_on(&mut world, 3, 2);
-    assert!(has_place(&world, reborn));
+    assert!(has_voter_slot(&world, reborn));
     assert!(!world.recorded().contains(&rid(3).value()));
 }
 
@@ -68,10 +68,10 @@ fn claimed_reboot_frees_no_slot_for_other_hosts() {
         (config.host, config.boot) = (HostId(3), BootId([2; 16]));
     });
     world.pass(Duration::from_secs(10));
-    assert!(world.is_connected(plain) && !has_place(&world, waits));
+    assert!(world.is_connected(plain) && !has_voter_slot(&world, waits));
     let voter = voter_on(&mut world, 3, 2);
     world.pass(Duration::from_secs(10));
-    assert!(has_place(&world, voter) && !has_place(&world, waits));
+    assert!(has_voter_slot(&world, voter) && !has_voter_slot(&world, waits));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn same_boot_id_keeps_evicted_voters_slot() {
     let mut world = with_evicted(&[3]);
     let neighbour = voter_on(&mut world, 3, 1);
     world.pass(Duration::from_secs(60));
-    assert!(world.is_connected(neighbour) && !has_place(&world, neighbour));
+    assert!(world.is_connected(neighbour) && !has_voter_slot(&world, neighbour));
     assert!(world.recorded().contains(&rid(3).value()));
 }
 
@@ -92,7 +92,7 @@ fn missing_boot_id_does_not_prove_reboot() {
         world.kill(last);
         world.pass(EVICTED_BY);
         let neighbour = voter_on(&mut world, VOTERS_MAX as u64 - 1, new_boot);
-        assert!(world.is_connected(neighbour) && !has_place(&world, neighbour));
+        assert!(world.is_connected(neighbour) && !has_voter_slot(&world, neighbour));
     }
 }
 
@@ -106,7 +106,7 @@ fn missing_host_id_does_not_prove_reboot() {
     world.pass(EVICTED_BY);
     let other = voter_on(&mut world, 0, 2);
     world.pass(Duration::from_secs(60));
-    assert!(!has_place(&world, other));
+    assert!(!has_voter_slot(&world, other));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn evicted_voters_slot_is_freed_after_inactivity() {
     assert!(recorded(&world), "it writes to the region");
     silent(&mut world, false);
     assert!(!recorded(&world));
-    assert!(has_place(&world, newcomer));
+    assert!(has_voter_slot(&world, newcomer));
     assert!((1..VOTERS_MAX).all(|node| node == 3 || world.is_connected(node)));
 }
 
@@ -227,7 +227,7 @@ fn new_leaders_get_voter_slots_while_available() {
         world.serve(leader, leader as u64 + 1);
         world.settle();
         assert_eq!(world.server(leader).state(), State::Serving);
-        assert_eq!(has_place(&world, leader), leader < PLACES_MAX, "{leader}");
+        assert_eq!(has_voter_slot(&world, leader), leader < PLACES_MAX, "{leader}");
         world.kill(leader);
     }
 }

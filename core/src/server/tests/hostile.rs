@@ -64,7 +64,7 @@ pub(super) fn world() -> World {
     world
 }
 
-pub(super) fn undisturbed(world: &mut World) {
+pub(super) fn assert_still_serving(world: &mut World) {
     let before = world.server(0).service().executed;
     world.submit(1, ADD, &[0]);
     world.settle();
@@ -86,7 +86,7 @@ fn port_scan_does_not_disturb_clients() {
             .count()
     };
     assert_eq!(open(&world), STRANGERS, "the oldest made room");
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
     let late = world.plain();
     world.settle();
     assert!(world.is_connected(late), "a client gets through");
@@ -94,7 +94,7 @@ fn port_scan_does_not_disturb_clients() {
     assert!(open(&world) > 0);
     world.pass(Duration::from_millis(1));
     assert_eq!(open(&world), 0);
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn authenticated_peer_without_join_request_times_out() {
     assert!(insiders.iter().all(|&raw| !world.wires[raw].is_closed()));
     world.pass(Duration::from_secs(1));
     assert!(insiders.iter().all(|&raw| world.wires[raw].is_closed()));
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn unauthenticated_garbage_closes_only_its_connection() {
         assert!(world.wires[raw].is_closed(), "{what}");
         assert!(world.heard(raw).is_empty(), "{what}: no word about why");
         assert_eq!(world.recorded(), [1, 2], "{what}");
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }
 
@@ -253,7 +253,7 @@ fn authenticated_garbage_closes_only_its_connection() {
         world.settle();
         assert!(world.wires[raw].is_closed(), "{what}");
         assert_eq!(world.recorded(), [1, 2], "{what}");
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
     let lengths: [&[u8]; 4] = [&[0xff, 0xff], &[0, 0], &[23, 0], &[1, 4]];
     for length in lengths {
@@ -262,7 +262,7 @@ fn authenticated_garbage_closes_only_its_connection() {
         world.say_raw(raw, length);
         world.settle();
         assert!(world.wires[raw].is_closed(), "length {length:?}");
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }
 
@@ -304,7 +304,7 @@ fn protocol_violation_closes_connection_but_keeps_membership() {
         assert!(world.wires[raw].is_closed(), "{what}");
         assert!(world.recorded().contains(&99), "{what}: it is still mounted");
         assert_eq!(world.server(0).service().executed, 0, "{what}");
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }
 
@@ -376,7 +376,7 @@ fn ping_flood_responses_are_coalesced() {
     }
     world.settle();
     assert_eq!(world.heard(raw).len(), ping.len() + PONG_BYTES);
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
 }
 
 #[test]

@@ -4,7 +4,7 @@ extern crate std;
 
 use std::vec::Vec;
 
-use super::hostile::{frame, greeting, status, undisturbed, world};
+use super::hostile::{assert_still_serving, frame, greeting, status, world};
 use crate::format::ClientRecord;
 use crate::format::ids::{Ballot, Term};
 use crate::format::wire::{Command, Greeting, Status};
@@ -41,7 +41,7 @@ fn record(world: &World, node: usize) -> Option<ClientRecord> {
 }
 
 /// Claims the rid of a mount at a server in every way, and tries to leave in its name.
-fn is_claimed_in_vain(world: &mut World, server: usize, victim: usize) {
+fn assert_impersonation_fails(world: &mut World, server: usize, victim: usize) {
     let before = record(world, victim);
     let told = Event::Fault(Fault::Impostor(rid(victim)));
     for change in claims() {
@@ -62,8 +62,8 @@ fn is_claimed_in_vain(world: &mut World, server: usize, victim: usize) {
 #[test]
 fn connected_client_cannot_be_impersonated() {
     let mut world = world();
-    is_claimed_in_vain(&mut world, 0, 1);
-    undisturbed(&mut world);
+    assert_impersonation_fails(&mut world, 0, 1);
+    assert_still_serving(&mut world);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn disconnected_client_cannot_be_impersonated() {
     let mut world = world();
     world.hosts[1].frozen = true;
     world.cut(1);
-    is_claimed_in_vain(&mut world, 0, 1);
+    assert_impersonation_fails(&mut world, 0, 1);
     world.hosts[1].frozen = false;
     world.pass(Duration::from_secs(2));
     assert!(world.is_connected(1));
@@ -81,8 +81,8 @@ fn disconnected_client_cannot_be_impersonated() {
 #[test]
 fn leaders_local_client_cannot_be_impersonated() {
     let mut world = world();
-    is_claimed_in_vain(&mut world, 0, 0);
-    undisturbed(&mut world);
+    assert_impersonation_fails(&mut world, 0, 0);
+    assert_still_serving(&mut world);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn leaders_node_id_cannot_be_claimed_before_it_connects() {
     world.nodes[server].client.force();
     world.settle();
     assert_eq!(record(&world, server), None);
-    is_claimed_in_vain(&mut world, server, server);
+    assert_impersonation_fails(&mut world, server, server);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn new_server_verifies_identities_from_client_table() {
     world.serve(1, 2);
     world.settle();
     for node in [0, victim] {
-        is_claimed_in_vain(&mut world, 1, node);
+        assert_impersonation_fails(&mut world, 1, node);
         world.hosts[node].frozen = false;
     }
     world.pass(EVICTED_BY);
@@ -131,7 +131,7 @@ fn only_evicted_voter_can_release_its_slot() {
     world.cut(1);
     world.pass(EVICTED_BY);
     assert!(record(&world, 1).is_some_and(|record| record.evicted));
-    is_claimed_in_vain(&mut world, 0, 1);
+    assert_impersonation_fails(&mut world, 0, 1);
     world.hosts[1].frozen = false;
     world.pass(Duration::from_secs(2));
     assert_eq!(record(&world, 1), None, "its own farewell is heard");

@@ -2,7 +2,7 @@
 
 extern crate std;
 
-use super::hostile::{frame, greeting, undisturbed, world};
+use super::hostile::{assert_still_serving, frame, greeting, world};
 use crate::bounds::{BLOCK_BYTES, LOAD_RETRY_WAIT, LOAD_TRIES_MAX, MESSAGE_BYTES_MAX};
 use crate::format::FenceParam;
 use crate::format::ids::{Ballot, Fingerprint, Term};
@@ -209,7 +209,7 @@ fn answer(command: Command, id: u64) -> std::vec::Vec<u8> {
 fn unsolicited_response_closes_connection() {
     let nonsense = [
         answer(Command::GREETING, 0),
-        disguised(Command::GREETING, true),
+        misframed_greeting(Command::GREETING, true),
         answer(ADD, 1),
         answer(Command::FAREWELL, 1),
         frame(ADD, 0, &[1]),
@@ -226,12 +226,12 @@ fn unsolicited_response_closes_connection() {
         assert!(world.wires[insider].is_closed());
         assert_eq!(world.server(0).service().executed, executed);
         assert!(world.recorded().contains(&77), "it is away, and may return");
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }
 
 /// The body of a greeting, in another frame.
-fn disguised(command: Command, answer: bool) -> std::vec::Vec<u8> {
+fn misframed_greeting(command: Command, answer: bool) -> std::vec::Vec<u8> {
     let greeting = greeting(77, |_| {});
     let message = Message::decode(&greeting).unwrap();
     let mut bytes = std::vec![0; MESSAGE_BYTES_MAX];
@@ -249,9 +249,9 @@ fn disguised(command: Command, answer: bool) -> std::vec::Vec<u8> {
 fn first_message_must_be_join_request() {
     for said in [
         answer(Command::GREETING, 0),
-        disguised(Command::GREETING, true),
-        disguised(ADD, false),
-        disguised(Command::PING, false),
+        misframed_greeting(Command::GREETING, true),
+        misframed_greeting(ADD, false),
+        misframed_greeting(Command::PING, false),
     ] {
         let mut world = world();
         let insider = world.insider(0);
@@ -259,7 +259,7 @@ fn first_message_must_be_join_request() {
         world.settle();
         assert!(world.wires[insider].is_closed());
         assert!(!world.recorded().contains(&77));
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }
 
@@ -327,7 +327,7 @@ fn reserved_commands_never_reach_service() {
             (command, RequestId(1), Status::UnknownCommand)
         );
         assert_eq!(world.server(0).service().executed, 0);
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
     let mut world = world();
     let insider = world.insider(0);
@@ -366,7 +366,7 @@ fn duplicate_join_request_and_leave_request_are_idempotent() {
     }
     world.settle();
     assert!(!world.recorded().contains(&77));
-    undisturbed(&mut world);
+    assert_still_serving(&mut world);
 }
 
 /// A client without a record asks to leave.
@@ -407,6 +407,6 @@ fn departed_client_may_only_ping_or_send_leave_request() {
         assert_eq!(world.wires[insider].is_closed(), closed);
         assert_eq!(!world.heard(insider).is_empty(), answered);
         assert!(!world.recorded().contains(&78));
-        undisturbed(&mut world);
+        assert_still_serving(&mut world);
     }
 }

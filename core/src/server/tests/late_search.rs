@@ -45,7 +45,7 @@ fn fence_during_a_change(world: &mut World, case: Case) -> (Io, usize) {
 }
 
 /// Returns whether the write landed before the end of W.
-fn play(case: Case, lands_after: u32) -> bool {
+fn run_case(case: Case, lands_after: u32) -> bool {
     let mut world = World::with_voters(1, 2);
     let (late, client) = fence_during_a_change(&mut world, case);
     let geometry = world.disk.super_block().geometry;
@@ -102,7 +102,7 @@ fn admitted_client_survives_any_late_write_and_crash_order() {
                     bad_copy,
                     has_newcomer,
                 };
-                let steps = (0..).take_while(|&step| play(case, step)).count();
+                let steps = (0..).take_while(|&step| run_case(case, step)).count();
                 assert!(steps > 4, "{case:?}: only {steps} steps");
             }
         }

@@ -14,7 +14,7 @@ use crate::testing::{FAILS, Io, VOLUME, rid};
 
 /// The late write has the record of a client that the next server has put into another block. That
 /// server dies `lives` after the write has landed.
-fn a_second_record_costs_no_client_its_place(lives: Duration) {
+fn duplicate_record_does_not_displace_a_client(lives: Duration) {
     let mut world = World::with_voters(1, 2);
     world.crowd(35);
     assert_eq!(world.recorded().len(), 37, "the first block is full");
@@ -58,12 +58,12 @@ fn a_second_record_costs_no_client_its_place(lives: Duration) {
 
 #[test]
 fn late_duplicate_record_is_overwritten_after_write_timeout() {
-    a_second_record_costs_no_client_its_place(Duration::from_secs(60));
+    duplicate_record_does_not_displace_a_client(Duration::from_secs(60));
 }
 
 #[test]
 fn server_that_loads_two_records_of_a_client_deletes_one() {
-    a_second_record_costs_no_client_its_place(Duration::ZERO);
+    duplicate_record_does_not_displace_a_client(Duration::ZERO);
 }
 
 /// The server of node 0 was fenced, and node 1 serves while one write may still land.
@@ -98,7 +98,7 @@ fn late_eviction_does_not_remove_readmitted_client() {
 }
 
 /// The number of the table after a server has started in this term, after a fence.
-fn number_in(term: u64) -> u64 {
+fn table_sequence_in_term(term: u64) -> u64 {
     let mut world = World::with_voters(1, 2);
     world.kill(0);
     world.serve(1, term);
@@ -113,7 +113,7 @@ fn number_in(term: u64) -> u64 {
 /// The fenced server may have skipped ahead too, although none of its writes has reached the device.
 #[test]
 fn table_sequence_jumps_ahead_each_term() {
-    assert!(number_in(3) > number_in(2) + 1_000_000);
+    assert!(table_sequence_in_term(3) > table_sequence_in_term(2) + 1_000_000);
 }
 
 #[test]

@@ -397,7 +397,7 @@ fn tracks_whether_remote_client_has_connected() {
 }
 
 /// A client asks a server whose address is in one copy of the superblock, and not in the other yet.
-fn asked_before_the_service_begins() -> (World, usize, RequestId) {
+fn with_request_before_service_start() -> (World, usize, RequestId) {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -417,7 +417,7 @@ fn asked_before_the_service_begins() -> (World, usize, RequestId) {
 
 #[test]
 fn requests_wait_until_the_service_has_begun() {
-    let (mut world, plain, id) = asked_before_the_service_begins();
+    let (mut world, plain, id) = with_request_before_service_start();
     assert_eq!(world.server(0).state(), State::Starting);
     assert_eq!(world.server(0).service().executed, 0);
     world.disk.mend();
@@ -428,7 +428,7 @@ fn requests_wait_until_the_service_has_begun() {
 
 #[test]
 fn disconnected_clients_request_waits_for_reconnect() {
-    let (mut world, plain, id) = asked_before_the_service_begins();
+    let (mut world, plain, id) = with_request_before_service_start();
     world.hosts[plain].frozen = true;
     world.cut(plain);
     world.disk.mend();

@@ -256,18 +256,18 @@ fn excess_voter_gets_next_free_slot() {
     assert!(world.told(turned_down, &Event::VoterAfterAll));
     let welcome = world.nodes[turned_down].client.welcome();
     assert!(welcome.is_some_and(|welcome| welcome.voter));
-    assert!(has_place(&world, turned_down));
+    assert!(has_voter_slot(&world, turned_down));
 }
 
 /// Whether the next server would treat this node as a voter.
-fn has_place(world: &World, node: usize) -> bool {
+fn has_voter_slot(world: &World, node: usize) -> bool {
     let records = world.disk.records();
     let record = records.iter().find(|record| record.rid == rid(node));
     record.is_some_and(|record| record.voter)
 }
 
 /// A voter found no slot, and then another voter left. The server is handing over the free slot.
-fn with_a_place_under_way() -> (World, usize) {
+fn with_pending_slot_grant() -> (World, usize) {
     let mut world = World::with_voters(2, VOTERS_MAX + 1);
     let turned_down = (0..=VOTERS_MAX).find(|&node| world.told(node, &Event::PlainClient));
     let turned_down = turned_down.expect("one too many");
@@ -281,16 +281,16 @@ fn with_a_place_under_way() -> (World, usize) {
 
 #[test]
 fn voter_slot_is_not_granted_before_durable() {
-    let (mut world, turned_down) = with_a_place_under_way();
+    let (mut world, turned_down) = with_pending_slot_grant();
     world.cut(turned_down);
     world.settle();
     let welcome = *world.nodes[turned_down].client.welcome().unwrap();
     assert!(world.is_connected(turned_down) && welcome.known);
     // The power may fail, and the next server give the slot to somebody else.
-    assert!(!has_place(&world, turned_down) && !welcome.voter);
+    assert!(!has_voter_slot(&world, turned_down) && !welcome.voter);
     world.disk.mend();
     world.settle();
-    assert!(has_place(&world, turned_down));
+    assert!(has_voter_slot(&world, turned_down));
     assert!(world.told(turned_down, &Event::VoterAfterAll));
 }
 
@@ -316,17 +316,17 @@ fn voter_slot_is_not_offered_during_admission_write() {
     assert!(!world.told(newcomer, &Event::VoterAfterAll));
     world.pass(Duration::from_secs(2));
     assert!(world.told(newcomer, &Event::VoterAfterAll));
-    assert!(has_place(&world, newcomer));
+    assert!(has_voter_slot(&world, newcomer));
 }
 
 #[test]
 fn slot_granted_while_disconnected_is_kept_on_reconnect() {
-    let (mut world, turned_down) = with_a_place_under_way();
+    let (mut world, turned_down) = with_pending_slot_grant();
     world.hosts[turned_down].frozen = true;
     world.cut(turned_down);
     world.disk.mend();
     world.settle();
-    assert!(has_place(&world, turned_down));
+    assert!(has_voter_slot(&world, turned_down));
     world.hosts[turned_down].frozen = false;
     world.pass(Duration::from_secs(1));
     assert!(world.is_connected(turned_down));

@@ -77,10 +77,10 @@ fn handshake_matches_snow_test_vector() {
         initiator.get_hash(),
         hex::<32>("b1b098137de2590fa1e149e79d0f2fa3e28a53a240ca35d91a91bf26979cc9dc")
     );
-    sealed_alike(&initiator, &responder);
+    assert_same_ciphertext(&initiator, &responder);
 }
 
-fn sealed_alike(initiator: &Handshake, responder: &Handshake) {
+fn assert_same_ciphertext(initiator: &Handshake, responder: &Handshake) {
     use noise_protocol::Cipher;
     let (up, down) = split(initiator);
     let theirs = split(responder);
@@ -151,7 +151,7 @@ struct Pair {
 }
 
 impl Pair {
-    fn meet(seed: u8) -> Self {
+    fn connected(seed: u8) -> Self {
         let mut entropy = (Entropy::new([seed; 32]), Entropy::new([seed ^ 0xff; 32]));
         let mut pair = Self {
             initiator: Initiator::new(Offer::OURS),
@@ -199,7 +199,7 @@ impl Pair {
     }
 
     /// The client's next frame.
-    fn say(&mut self, id: u64) -> ([u8; MESSAGE_BYTES_MAX], usize) {
+    fn next_frame(&mut self, id: u64) -> ([u8; MESSAGE_BYTES_MAX], usize) {
         let mut bytes = [0; MESSAGE_BYTES_MAX];
         let length = message(id).encode(&mut bytes).unwrap();
         let length = self.initiator.encrypt(&mut bytes, length).unwrap();
@@ -227,9 +227,9 @@ fn opened(responder: &mut Responder, bytes: &mut [u8]) -> Result<u64, Broken> {
 
 #[test]
 fn messages_round_trip_encrypted_in_both_directions() {
-    let mut pair = Pair::meet(1);
+    let mut pair = Pair::connected(1);
     for id in 1..4 {
-        let (mut bytes, length) = pair.say(id);
+        let (mut bytes, length) = pair.next_frame(id);
         assert!(!bytes.windows(8).any(|window| window == b"the body"));
         assert_eq!(opened(&mut pair.responder, &mut bytes[..length]), Ok(id));
         let mut bytes = [0; MESSAGE_BYTES_MAX];
@@ -249,7 +249,7 @@ fn messages_round_trip_encrypted_in_both_directions() {
 
 #[test]
 fn any_corrupted_byte_fails_handshake() {
-    let pair = Pair::meet(1);
+    let pair = Pair::connected(1);
     for at in 0..HELLO_BYTES {
         let mut bytes = pair.hello;
         bytes[at] ^= 1 << (at % 8);
@@ -278,7 +278,7 @@ fn any_corrupted_byte_fails_handshake() {
 
 #[test]
 fn hello_is_bound_to_challenge_volume_key_and_server() {
-    let pair = Pair::meet(1);
+    let pair = Pair::connected(1);
     let good = |secret: &Secret<'_>, challenge| {
         let mut hello = pair.hello;
         pair.challenged(challenge).take(secret, &mut hello).is_ok()
@@ -307,7 +307,7 @@ fn out_of_order_message_closes_connection() {
     let mut silent = Responder::default();
     assert!(silent.take(secret, &mut [0]).is_err(), "before the challenge");
     assert!(silent.take(secret, &mut []).is_ok());
-    let pair = Pair::meet(1);
+    let pair = Pair::connected(1);
     let mut proven = pair.challenged(pair.challenge);
     let mut hello = pair.hello;
     assert!(proven.take(secret, &mut hello).is_ok());
@@ -333,7 +333,7 @@ fn out_of_order_message_closes_connection() {
 
 #[test]
 fn partial_handshake_message_is_not_consumed() {
-    let pair = Pair::meet(1);
+    let pair = Pair::connected(1);
     for have in 0..HELLO_BYTES {
         let mut hello = pair.hello;
         let mut responder = pair.challenged(pair.challenge);
@@ -350,8 +350,8 @@ fn partial_handshake_message_is_not_consumed() {
 
 #[test]
 fn every_changed_byte_of_a_frame_is_rejected() {
-    let mut pair = Pair::meet(1);
-    let (bytes, length) = pair.say(1);
+    let mut pair = Pair::connected(1);
+    let (bytes, length) = pair.next_frame(1);
     for at in 0..length {
         for change in [1 << (at % 8), 0xff] {
             let mut bytes = bytes;
@@ -366,9 +366,9 @@ fn every_changed_byte_of_a_frame_is_rejected() {
 
 #[test]
 fn rejects_reordered_reflected_and_replayed_frames() {
-    let mut pair = Pair::meet(1);
-    let (first, length) = pair.say(1);
-    let (second, _) = pair.say(2);
+    let mut pair = Pair::connected(1);
+    let (first, length) = pair.next_frame(1);
+    let (second, _) = pair.next_frame(2);
     let take = |responder: &Responder, frame: [u8; MESSAGE_BYTES_MAX]| {
         let mut frame = frame;
         opened(&mut responder.clone(), &mut frame[..length])
@@ -382,7 +382,7 @@ fn rejects_reordered_reflected_and_replayed_frames() {
     let heard = pair.initiator.take(&SECRET, &identity(), &mut back[..length]);
     assert!(heard.is_err(), "thrown back at who said it");
     assert_eq!(
-        take(&Pair::meet(2).responder, first),
+        take(&Pair::connected(2).responder, first),
         Err(Broken),
         "of a past session"
     );
@@ -390,7 +390,7 @@ fn rejects_reordered_reflected_and_replayed_frames() {
 
 #[test]
 fn frame_too_short_for_its_tag_is_rejected() {
-    let pair = Pair::meet(1);
+    let pair = Pair::connected(1);
     for length in 24..24 + TAG_BYTES {
         let mut bytes = [0; 64];
         bytes[0] = length as u8;
@@ -460,7 +460,7 @@ fn encryption_requires_space_for_tag() {
 
 #[test]
 fn crash_notice_is_bound_to_connection_and_unforgeable() {
-    let (mut pair, other) = (Pair::meet(1), Pair::meet(2));
+    let (mut pair, other) = (Pair::connected(1), Pair::connected(2));
     let proves = |initiator: &Initiator, frame: &mut [u8]| {
         let taken = initiator.clone().take(&SECRET, &identity(), frame);
         matches!(taken, Ok((Heard::Death, FRAME_BYTES)))

@@ -160,7 +160,7 @@ impl Records {
 mod tests {
     use super::*;
 
-    fn front(host: u32, listening: &str) -> Record {
+    fn gateway(host: u32, listening: &str) -> Record {
         Record {
             id: host.into(),
             name: "db".to_owned(),
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn loopback_url_is_advertised_only_to_local_clients() {
         let [first, second] =
-            [1, 2].map(|host| front(host, "http://localhost:1 https://0.0.0.0:2 unix:///s"));
+            [1, 2].map(|host| gateway(host, "http://localhost:1 https://0.0.0.0:2 unix:///s"));
         let tcp = |peer: &str, reached: &str| Origin::Tcp {
             peer: peer.parse().unwrap(),
             reached: reached.parse().unwrap(),
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn new_seat_holder_replaces_old_member_and_names_are_stable() {
-        let (first, second) = (front(1, ""), front(2, ""));
+        let (first, second) = (gateway(1, ""), gateway(2, ""));
         let names = |records: &Records| Vec::from_iter(records.all.iter().map(|record| record.name.clone()));
         let both = Records::default().with(&first, true).with(&second, true);
         assert_eq!(names(&both), ["db", "db-0002"]);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_blocks_the_exit_only_during_a_call() {
+    fn device_blocks_exit_only_during_io() {
         let device: Descriptor = mock_block_device("hung");
         let is_named = || devices_blocking_exit(Duration::ZERO).contains(Path::new("hung"));
         assert!(device.blocking(is_named));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn abandonable_transfers_have_the_results_of_system_calls() {
+    fn abandonable_transfers_match_system_call_results() {
         let (device, mut bytes) = (mock_block_device("witness"), [1; 8]);
         device.abandon_reads_at_exit();
         device.abandon_writes_at_exit();

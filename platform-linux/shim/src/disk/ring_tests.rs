@@ -89,7 +89,7 @@ fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
 }
 
 /// `None` if the job is left to a thread.
-fn carry_out(ring: &mut Ring, job: Job) -> Option<Finished> {
+fn run_job(ring: &mut Ring, job: Job) -> Option<Finished> {
     assert!(ring.offer(job).is_none() && ring.begin(clock::now()).is_empty());
     until(|| ring.reap()).ok()
 }
@@ -112,15 +112,15 @@ fn write_round_trips_and_short_read_falls_back_to_thread() {
         device
             .write_at(BlockNo(2), AlignedBuffer::blocks(1).bytes(), false)
             .unwrap();
-        carry_out(&mut ring, job(2, true))
+        run_job(&mut ring, job(2, true))
     });
     let Some(written) = written else {
         return skipped::note("io_uring", "the temporary folder takes no write without a wait");
     };
     assert_eq!(written.result, Some(Ok(())));
-    let read = carry_out(&mut ring, job(2, false)).unwrap();
+    let read = run_job(&mut ring, job(2, false)).unwrap();
     assert_eq!(read.buffer.bytes(), [1; BLOCK_BYTES]);
-    assert!(carry_out(&mut ring, job(3, false)).is_none());
+    assert!(run_job(&mut ring, job(3, false)).is_none());
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn failed_write_is_not_retried_and_expired_write_not_started() {
     let Some(mut ring) = ring(read_only(), [read_only(), read_only()]) else {
         return;
     };
-    let failed = carry_out(&mut ring, job(0, true)).unwrap();
+    let failed = run_job(&mut ring, job(0, true)).unwrap();
     assert_eq!(failed.result, Some(Err(IoError::Os(Errno::BADF))));
     assert!(ring.offer(job(0, true)).is_none());
     assert_eq!((ring.begin(clock::now() + LIMIT).len(), ring.len()), (1, 0));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_up_on_a_fault_that_follows_the_leader() {
+    fn stops_handing_over_if_fault_recurs_on_each_leader() {
         let mut timer: HandoverTimer = HandoverTimer::default();
         let attempt = |second: u64| -> Option<Successor> {
             timer.poll(
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_back_off() {
+    fn handover_attempts_back_off() {
         let mut timer: HandoverTimer = HandoverTimer::default();
         let is_due = |&second: &u64| -> bool {
             let now: Instant = Instant(0) + Duration::from_secs(second);

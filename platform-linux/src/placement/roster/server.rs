@@ -129,24 +129,24 @@ mod tests {
 
     const NOW: Instant = Instant(1);
 
-    fn desk() -> RosterServer {
-        let mut desk = RosterServer::of(1);
+    fn roster_server() -> RosterServer {
+        let mut roster_server = RosterServer::of(1);
         for (id, node) in [(1, "a"), (2, "b")] {
             let voter = Voter::new(node.to_owned(), ([10, 0, 0, id as u8], 340).into(), Role::Server);
-            desk.handle_message(NOW, id, Message::Voter(Box::new(voter)));
+            roster_server.handle_message(NOW, id, Message::Voter(Box::new(voter)));
         }
-        desk
+        roster_server
     }
 
-    fn confirm(desk: &mut RosterServer, now: Instant, id: MountId) {
-        let Published { text, version } = &desk.published;
+    fn confirm(roster_server: &mut RosterServer, now: Instant, id: MountId) {
+        let Published { text, version } = &roster_server.published;
         let body = [&version.to_le_bytes()[..], &(text.len() as u16).to_le_bytes()].concat();
-        desk.get(now, id, &body).unwrap();
+        roster_server.get(now, id, &body).unwrap();
     }
 
     #[test]
     fn report_with_many_long_texts_still_fits_into_a_message() {
-        let mut voter: Voter = desk().roster.voters[&2].clone();
+        let mut voter: Voter = roster_server().roster.voters[&2].clone();
         voter.impaired = Part::WATCHED.map(|part| (part, "ä".repeat(300))).into();
         voter.risks = vec!["\"".repeat(400); 3];
         let text: Vec<u8> = serde_json::to_vec(&voter.to_message()).unwrap();
@@ -155,25 +155,28 @@ mod tests {
 
     #[test]
     fn handover_waits_for_target_and_cancels_if_impaired() {
-        let mut desk = desk();
-        desk.handle_message(NOW, 9, Message::HandOver(2));
-        assert_eq!(desk.take_target(), None);
-        confirm(&mut desk, NOW, 2);
-        assert_eq!(desk.take_target().as_deref(), Some("b"));
-        let mut voter = desk.roster.voters[&2].clone();
+        let mut roster_server = roster_server();
+        roster_server.handle_message(NOW, 9, Message::HandOver(2));
+        assert_eq!(roster_server.take_target(), None);
+        confirm(&mut roster_server, NOW, 2);
+        assert_eq!(roster_server.take_target().as_deref(), Some("b"));
+        let mut voter = roster_server.roster.voters[&2].clone();
         voter.impaired.insert(Part::Disk, String::new());
-        desk.handle_message(NOW, 2, Message::Voter(Box::new(voter)));
-        assert_eq!(desk.roster.target, None);
+        roster_server.handle_message(NOW, 2, Message::Voter(Box::new(voter)));
+        assert_eq!(roster_server.roster.target, None);
     }
 
     #[test]
     fn voter_that_stops_polling_is_not_a_successor() {
-        let mut desk = desk();
-        assert_eq!(ClusterView::new(1, Some(&desk.roster), None).successors(), ["b"]);
-        confirm(&mut desk, NOW + ABSENT_TIME, 1);
+        let mut roster_server = roster_server();
+        assert_eq!(
+            ClusterView::new(1, Some(&roster_server.roster), None).successors(),
+            ["b"]
+        );
+        confirm(&mut roster_server, NOW + ABSENT_TIME, 1);
         assert!(
-            desk.roster.leading().is_some()
-                && ClusterView::new(1, Some(&desk.roster), None)
+            roster_server.roster.leading().is_some()
+                && ClusterView::new(1, Some(&roster_server.roster), None)
                     .successors()
                     .is_empty()
         );

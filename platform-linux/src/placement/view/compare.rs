@@ -82,11 +82,11 @@ impl<'a> ClusterView<'a> {
             .iter()
             .filter_map(|host| host.voter)
             .find_map(|voter| match &voter.access {
-                None => voter
-                    .gateway
-                    .as_ref()?
-                    .get("client-tls")
-                    .map(|_| "whether all gateways accept the same TLS clients, until all hosts run 0.8.0"),
+                None => {
+                    voter.gateway.as_ref()?.get("client-tls").map(
+                        |_| "whether all gateways accept the same TLS clients, until all hosts run 0.8.0",
+                    )
+                }
                 Some(access) => access
                     .tls
                     .as_ref()?

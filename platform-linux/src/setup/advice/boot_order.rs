@@ -107,7 +107,8 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
     match least(LOGIN_RETRIES).map(|retries| retries.saturating_mul(attempt)) {
         Some(seconds @ ..RETRY_SECONDS_MIN) => about.warn(
             format!("the login to {target} is not retried if the target boots over {seconds} s late"),
-            update(LOGIN_RETRIES, "1000000") + ", and run the login in the background: see docs/storage.md#iscsi",
+            update(LOGIN_RETRIES, "1000000")
+                + ", and run the login in the background: see docs/storage.md#iscsi",
         ),
         Some(_) => about.good(format!(
             "the login to {target} is retried if the target boots late"

@@ -277,7 +277,7 @@ fn lease_fencing_checks_data_disk_drivers() {
 }
 
 #[test]
-fn a_share_that_is_not_retried() {
+fn reports_nfs_mount_without_boot_retry() {
     let host: Host = Host::new();
     let fstab = |rest: &str| format!("put etc/fstab \"nas:/a $R/dev {rest}\\nnas:/b /other nfs nofail\"");
     for (bad, good) in [
@@ -312,7 +312,7 @@ fn a_share_that_is_not_retried() {
 }
 
 #[test]
-fn an_iscsi_login_that_is_not_retried() {
+fn reports_iscsi_login_without_boot_retry() {
     let host: Host = Host::new();
     host.sh("session targetname iqn.a");
     for (words, key, bad, good) in [
@@ -335,7 +335,7 @@ fn an_iscsi_login_that_is_not_retried() {
 }
 
 #[test]
-fn the_port_of_a_local_voter_is_not_refused_while_the_volume_is_unreadable() {
+fn accepts_local_voters_port_while_volume_is_unreadable() {
     let host: Host = Host::new();
     let _port = std::net::TcpListener::bind(&host.addr).unwrap();
     host.sh("mv dev/sda away")

@@ -73,8 +73,10 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let done = prepare(&store, &mut content, args.force, layout)?;
     let (keys, left_out, has_leases) = (content.index.count(), content.left_out, content.origin.has_leases);
     let expired = loader::put_all(&store, content, done, layout).inspect_err(|_| {
-        log_error("the import is incomplete: fix the cause, and repeat the import with --force, which overwrites \
-             keys of the same name");
+        log_error(
+            "the import is incomplete: fix the cause, and repeat the import with --force, which overwrites \
+             keys of the same name",
+        );
     })?;
     let (keys, leased) = (keys - expired, left_out + expired);
     Ok(print_line(&match args.target.json {
