@@ -58,7 +58,7 @@ impl<'a> ClusterView<'a> {
         if is_older(self.leader()?) {
             Some("ports, the leader's gateway, and risky or differing settings, until the leader is upgraded")
         } else if self.followers().any(is_older) {
-            Some("the gateways and settings of hosts before 0.7.0")
+            Some("the gateways and settings of hosts that run a release before 0.7.0")
         } else {
             self.unchecked_tls()
         }
@@ -82,11 +82,11 @@ impl<'a> ClusterView<'a> {
             .iter()
             .filter_map(|host| host.voter)
             .find_map(|voter| match &voter.access {
-                None => voter
-                    .gateway
-                    .as_ref()?
-                    .get("client-tls")
-                    .map(|_| "whether all gateways admit the same TLS clients, until all hosts run 0.8.0"),
+                None => {
+                    voter.gateway.as_ref()?.get("client-tls").map(
+                        |_| "whether all gateways accept the same TLS clients, until all hosts run 0.8.0",
+                    )
+                }
                 Some(access) => access
                     .tls
                     .as_ref()?
