@@ -5,9 +5,9 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-use ostrakon_harness::cargo::{cargo, target_folder};
+use ostrakon_harness::cargo::{cargo, target_dir};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
-use ostrakon_harness::processes::{is_there, output, succeed};
+use ostrakon_harness::processes::{is_installed, output, succeed};
 use ostrakon_harness::skipped::without_target;
 use ostrakon_harness::wait::retry;
 
@@ -122,7 +122,7 @@ impl Target {
             return Err(Failure::new(reason));
         }
         for tool in [self.compiler, self.launcher[0]] {
-            ensure(is_there(tool), || format!("{tool} is missing\n\n{HELP}"))?;
+            ensure(is_installed(tool), || format!("{tool} is missing\n\n{HELP}"))?;
         }
         let linker = format!(
             "CARGO_TARGET_{}_LINKER",
@@ -133,11 +133,11 @@ impl Target {
         // The runs are short, and the optimizations of the tests would take most of the time.
         command.args(["--config", "profile.dev.package.ostrakon-core.opt-level=0"]);
         succeed(command.env(linker, self.compiler).env("TARGET_CC", self.compiler))?;
-        Ok(target_folder().join(self.name).join("debug/ostrakon"))
+        Ok(target_dir().join(self.name).join("debug/ostrakon"))
     }
 
     fn keeps_a_key(&self, program: &Path) -> Result<()> {
-        let scratch = tempfile::tempdir_in(target_folder()).during("making a folder")?;
+        let scratch = tempfile::tempdir_in(target_dir()).during("making a folder")?;
         let folder = scratch.path();
         let ostrakon = |host: &str, line: &str| {
             let mut command = Command::new(self.launcher[0]);

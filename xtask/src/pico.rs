@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::cargo::{cargo, target_folder, workspace};
+use ostrakon_harness::cargo::{cargo, target_dir, workspace};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
-use ostrakon_harness::processes::{is_there, succeed};
+use ostrakon_harness::processes::{is_installed, succeed};
 use ostrakon_harness::skipped::without_target;
 
 pub(crate) const HELP: &str = "\
@@ -52,14 +52,14 @@ pub(crate) fn check() -> Result<Vec<String>> {
 
 fn missing_tools() -> Result<Vec<String>> {
     let mut missing: Vec<String> = Vec::from_iter(without_target(TARGET)?);
-    if !is_there("node") || !is_there("npm") {
+    if !is_installed("node") || !is_installed("npm") {
         missing.push("Node.js or npm is not installed (Debian: apt-get install nodejs npm)".to_owned());
     }
     Ok(missing)
 }
 
 fn build_directory() -> PathBuf {
-    workspace().join(target_folder()).join("pico")
+    workspace().join(target_dir()).join("pico")
 }
 
 fn project_cargo(arguments: &str) -> Command {

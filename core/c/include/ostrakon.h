@@ -3222,7 +3222,7 @@ ostrakon_error ostrakon_store_attach(struct ostrakon_mount *mount,
 #endif
 
 #if defined(OSTRAKON_STORE)
-// Sends an encoded request on a free lane. The store executes it exactly once, even across failovers.
+// Sends an encoded request on a free lane. The store executes it at most once, even across failovers.
 // Run a turn right afterwards. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION before
 // `ostrakon_store_attach`.
 //

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use common::{SOURCE, assert_exports_only_the_interface, cargo_folder, from_guide, has_programs, succeed};
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 
 /// An election takes a second. The rest is margin for a slow machine.
@@ -176,8 +176,8 @@ fn cross_built_example_runs_under_qemu() {
     }
     let emulator = ["qemu-s390x-static", "qemu-s390x"]
         .into_iter()
-        .find(|name| is_there(name));
-    let Some(emulator) = emulator.filter(|_| is_there("s390x-linux-gnu-gcc") && has_tools(test)) else {
+        .find(|name| is_installed(name));
+    let Some(emulator) = emulator.filter(|_| is_installed("s390x-linux-gnu-gcc") && has_tools(test)) else {
         return skipped::note(test, "apt-get install qemu-user-static gcc-s390x-linux-gnu");
     };
     let folder = tempfile::tempdir().unwrap();

@@ -173,7 +173,7 @@ fn controller_at(name: &'static str, program: &Path, image: &Path, port: &str) -
 #[test]
 #[ignore = "needs an idle machine"]
 fn controller_that_leaves_hands_over_without_a_fence() {
-    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::dir()).expect("a scratch folder");
     let Some(program) = build(
         scratch.path(),
         "controller_that_leaves_hands_over_without_a_fence",
@@ -202,7 +202,7 @@ fn controller_that_leaves_hands_over_without_a_fence() {
 #[ignore = "needs an idle machine"]
 fn successor_waits_for_cache_drain() {
     let test = "successor_waits_for_cache_drain";
-    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::dir()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), test) else {
         return;
     };
@@ -229,7 +229,7 @@ fn successor_waits_for_cache_drain() {
 #[test]
 #[ignore = "needs an idle machine"]
 fn controller_whose_port_is_taken_is_never_active() {
-    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::dir()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), "controller_whose_port_is_taken_is_never_active") else {
         return;
     };
@@ -285,7 +285,7 @@ fn fence_does_not_kill_process_with_reused_pid() {
         skipped::note(test, "no right to make a pid namespace and choose its ids");
         return;
     }
-    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::dir()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), test) else {
         return;
     };
@@ -306,7 +306,7 @@ fn fence_does_not_kill_process_with_reused_pid() {
 #[test]
 #[ignore = "needs an idle machine"]
 fn c_controllers_serve_linux_client_and_fail_over() {
-    let scratch = tempfile::tempdir_in(scratch::folder()).expect("a scratch folder");
+    let scratch = tempfile::tempdir_in(scratch::dir()).expect("a scratch folder");
     let Some(program) = build(scratch.path(), "c_controllers_serve_linux_client_and_fail_over") else {
         return;
     };

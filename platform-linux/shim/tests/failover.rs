@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
-use ostrakon_harness::bench::free_addr;
+use ostrakon_harness::fixture::free_addr;
 use ostrakon_harness::wait;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tempfile::TempDir;

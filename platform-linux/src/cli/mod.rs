@@ -57,7 +57,7 @@ use target::advice;
 
 pub use crate::report::{Description, Narrator};
 #[doc(hidden)]
-pub use etcd::front;
+pub use etcd::gateway as front;
 pub use exit::Exit;
 
 /// Exit codes, at the end of each help text that has no list of its own.

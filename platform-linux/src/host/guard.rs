@@ -226,7 +226,7 @@ mod tests {
     use std::path::Path;
     use std::sync::mpsc;
 
-    use ostrakon_harness::cluster::PATIENCE;
+    use ostrakon_harness::cluster::TEST_TIMEOUT;
 
     use super::*;
     use crate::host::watchdog::WatchdogError;
@@ -336,7 +336,7 @@ mod tests {
         assert!(aborted.recv_timeout(pause).is_err(), "it stops what it ran");
         let until = clock::now() + lease;
         guard.acting(Some(until));
-        aborted.recv_timeout(PATIENCE).expect("it is stalled");
+        aborted.recv_timeout(TEST_TIMEOUT).expect("it is stalled");
         assert!(clock::now() >= until);
     }
 

@@ -54,7 +54,7 @@ pub(super) fn mirror_options(
             scrub_period: SCRUB_PERIOD,
             rules: Rules::ALL,
         },
-        copy: options.replica.clone()?,
+        replica: options.replica.clone()?,
         witness: options.device.clone(),
         // The election's blocks. If they are unreadable, the election starts as if nobody were mounted.
         first_blocks: mirror::read(volume.device(), BlockNo(0), state.geometry.reserved.0)

@@ -86,7 +86,7 @@ pub(crate) fn explain(error: &OpenError) -> String {
             shell_word(&mount.directory)
         ),
         None if path.starts_with("/dev/disk") => format!(
-            "{error}. Check the login at its target. If `lsblk` shows the disk, run `udevadm trigger \
+            "{error}. Check the login to its target. If `lsblk` shows the disk, run `udevadm trigger \
              --subsystem-match=block`"
         ),
         None => error.to_string(),

@@ -369,7 +369,7 @@ mod tests {
         assert!(metrics.text().contains("01010101\"} 0\n"));
         let begun = std::time::Instant::now();
         while std::fs::read_to_string(&path).unwrap() != metrics.text() {
-            assert!(begun.elapsed() < ostrakon_harness::cluster::PATIENCE);
+            assert!(begun.elapsed() < ostrakon_harness::cluster::TEST_TIMEOUT);
             std::thread::sleep(Duration::from_millis(2));
         }
         metrics.count(&serving(5), "serving");

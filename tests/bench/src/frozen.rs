@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::cluster::{Cluster, NodeId};
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::children;
@@ -124,7 +124,7 @@ fn ostrakon(bench: &Bench, label: &str) -> Result<(Duration, usize)> {
     } else {
         "agent:ostrakon fence-kill"
     };
-    let mut cluster = Cluster::format(&bench.binary, &target_folder(), "bench", 1)?;
+    let mut cluster = Cluster::format(&bench.binary, &target_dir(), "bench", 1)?;
     two_hosts(&mut cluster, |cluster, script| {
         let addr = cluster.free_addr()?.to_string();
         let mut command = cluster

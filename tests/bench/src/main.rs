@@ -16,7 +16,7 @@ use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use ostrakon_harness::cargo::{build_with_front, target_folder, workspace};
+use ostrakon_harness::cargo::{build_with_gateway, target_dir, workspace};
 use ostrakon_harness::cluster::{Cluster, Fence, NodeId, Options};
 use ostrakon_harness::failure::{During, Result, ensure, exit};
 use ostrakon_harness::processes::output;
@@ -89,11 +89,11 @@ fn main() -> ExitCode {
 fn run(mut bench: Bench) -> Result<()> {
     bench.binary = match &bench.program {
         Some(program) => std::path::absolute(program).during(program.display())?,
-        None => build_with_front(!cfg!(debug_assertions))?,
+        None => build_with_gateway(!cfg!(debug_assertions))?,
     };
     let only = bench.only.clone();
     let file = match bench.quick || !only.is_empty() || bench.before.is_some() {
-        true => target_folder().join("bench.md"),
+        true => target_dir().join("bench.md"),
         false => workspace().join("docs/benchmarks.md"),
     };
     let version = output(Command::new(&bench.binary).arg("--version"))?;
@@ -128,13 +128,13 @@ impl Bench {
 
     /// A directory for the processes of other systems.
     fn sandbox(&self, name: &str) -> Result<Cluster> {
-        Cluster::unformatted(&self.binary, &target_folder(), &format!("bench-{name}"))
+        Cluster::unformatted(&self.binary, &target_dir(), &format!("bench-{name}"))
     }
 
     /// Starts three voters and a non-voting client with these arguments, and waits until all are
     /// connected.
     fn cluster(&self, binary: &Path, fence: &Fence, arguments: &[&str]) -> Result<(Cluster, NodeId)> {
-        let mut cluster = Cluster::format(binary, &target_folder(), "bench", 2)?;
+        let mut cluster = Cluster::format(binary, &target_dir(), "bench", 2)?;
         let client = cluster.mount("client", Options::client().with(arguments))?;
         let mut all = vec![client];
         for number in 0..3 {
@@ -158,7 +158,7 @@ fn voter(cluster: &mut Cluster, name: &str, fence: &Fence, arguments: &[&str]) -
 
 /// A fence that gives only a confirmation, like a power switch.
 fn switch() -> Result<Fence> {
-    let script = target_folder().join("bench-switch");
+    let script = target_dir().join("bench-switch");
     let text = "kill -KILL \"$(cat \"$1/$OSTRAKON_VICTIM_PARAM/pid\")\" 2>/dev/null\nexit 0\n";
     std::fs::write(&script, text).during("writing a script")?;
     Ok(Fence::Other(format!("script:sh {}", script.display())))

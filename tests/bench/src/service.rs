@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::lan::signal;
 use ostrakon_harness::processes::is_installed;
@@ -75,7 +75,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
 }
 
 fn started(bench: &Bench, recipe: &Recipe) -> Result<Site> {
-    let mut site = recipe.site(&bench.binary, &target_folder())?;
+    let mut site = recipe.site(&bench.binary, &target_dir())?;
     recipe.start(&mut site)?;
     Ok(site)
 }
@@ -138,7 +138,7 @@ fn reach(_: u32) -> io::Result<()> {
 }
 
 fn address(bench: &Bench, rounds: usize) -> Result<Vec<Duration>> {
-    let mut site = Site::new(&bench.binary, &target_folder(), "address")?;
+    let mut site = Site::new(&bench.binary, &target_dir(), "address")?;
     site.install(ADDRESS_ONLY)?;
     site.start_both()?;
     waits(&mut site, reach, switch_over, rounds)
@@ -148,7 +148,7 @@ fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Durati
     ensure(is_installed("keepalived"), || {
         "keepalived is not installed".to_owned()
     })?;
-    let site = Site::new(&bench.binary, &target_folder(), "keepalived")?;
+    let site = Site::new(&bench.binary, &target_dir(), "keepalived")?;
     let file = site.dir().join("keepalived.conf");
     let instance = format!("interface eth0\nvirtual_router_id 7\nnopreempt\nadvert_int {interval}");
     let text = format!(

@@ -1,6 +1,6 @@
 //! `cargo xtask demo --etcd`: shows an etcd client through two failovers.
 
-use ostrakon_harness::cargo::{build_with_front, target_folder};
+use ostrakon_harness::cargo::{build_with_gateway, target_dir};
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::gateways::{Fault, Gateways, Role};
@@ -16,8 +16,8 @@ const STEPS: [(Fault, &str, [&str; 2]); 2] = [
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     let mut gateways = Gateways::on(Cluster::unformatted(
-        &build_with_front(false)?,
-        &target_folder(),
+        &build_with_gateway(false)?,
+        &target_dir(),
         "demo",
     )?);
     options.begin(&mut gateways.cluster);

@@ -1,6 +1,6 @@
 //! `cargo xtask demo --copies`: shows each host losing its disk, and coming back.
 
-use ostrakon_harness::cargo::build_with_front;
+use ostrakon_harness::cargo::build_with_gateway;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
@@ -12,7 +12,7 @@ use super::demo_client::Client;
 const STEPS: [[&str; 2]; 2] = [["Athens", "Delphi"], ["Sparta", "Olympia"]];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let mut hosts = Mirrored::new(&build_with_front(false)?, None)?;
+    let mut hosts = Mirrored::new(&build_with_gateway(false)?, None)?;
     options.begin(&mut hosts.cluster);
     let outcome = play(&mut hosts, &mut Client::new());
     options.end(&hosts.cluster);

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ostrakon_clusters::{faults, torture};
-use ostrakon_harness::cargo::{BINARY_VARIABLE, build, build_with_front, target_folder};
+use ostrakon_harness::cargo::{BINARY_VARIABLE, build, build_with_gateway, target_dir};
 use ostrakon_harness::failure::exit;
 
 #[derive(Parser)]
@@ -44,13 +44,14 @@ fn main() -> ExitCode {
         Command::Demo(options) if options.copies => demo_replicas::run(&options),
         Command::Demo(options) => demo::run(&options),
         Command::Faults(options) => std::env::var_os(BINARY_VARIABLE)
-            .map_or_else(|| build_with_front(!options.debug), |path| Ok(path.into()))
+            .map_or_else(|| build_with_gateway(!options.debug), |path| Ok(path.into()))
             .and_then(|binary| faults::run(&binary, &options)),
         Command::RunQemu(options) => run_qemu::run(options),
         Command::Firmware { check } => run_qemu::firmware(check),
         Command::Guests(options) => guests::run(&options),
         Command::Scsi(options) => scsi::run(options),
-        Command::Torture(options) => build("ostrakon", !options.debug)
-            .and_then(|binary| torture::run(&binary, &target_folder(), options)),
+        Command::Torture(options) => {
+            build("ostrakon", !options.debug).and_then(|binary| torture::run(&binary, &target_dir(), options))
+        }
     })
 }

@@ -533,9 +533,9 @@ impl Scenario {
         ensure(right && status.server_addr == addr && addr.is_some(), || {
             format!("expected {name} ({rid}) as leader after {silent:?}; the device shows {status:?}")
         })?;
-        let (term, silent) = (serving.event.term.unwrap_or_default(), status.silent_up_to.term);
+        let term: u64 = serving.event.term.unwrap_or_default();
         self.verified(&format!(
-            "{name} is the leader of term {term}; leaders up to term {silent} can no longer write"
+            "{name} is the leader of term {term}; no earlier leader can write"
         ));
         Ok(())
     }

@@ -5,14 +5,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::processes::{run, succeed};
 
 const SYSTEM_PYTHON: &str = "/usr/bin/python3";
 
 pub(crate) fn kubernetes(chosen: Option<PathBuf>) -> Result<PathBuf> {
-    let prefix = target_folder().join("kubernetes");
+    let prefix = target_dir().join("kubernetes");
     find(chosen, &["kube-apiserver", "kubectl"], prefix.join("bin"), || {
         let mut command = Command::new("micromamba");
         command.args([
@@ -30,7 +30,7 @@ pub(crate) fn kubernetes(chosen: Option<PathBuf>) -> Result<PathBuf> {
 }
 
 pub(crate) fn patroni(chosen: Option<PathBuf>) -> Result<PathBuf> {
-    let prefix = target_folder().join("patroni");
+    let prefix = target_dir().join("patroni");
     find(chosen, &["patroni"], prefix.join("bin"), || {
         // The Python in PATH may lie in a home directory, where the user postgres cannot run it.
         let python = if Path::new(SYSTEM_PYTHON).exists() {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use ostrakon_etcd_tests::real::{self, Etcd};
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::cluster::{Cluster, NodeId, Options};
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::gateways::{Fault, Gateways, Role};
@@ -23,7 +23,7 @@ const OBJECTS: usize = 5;
 
 /// Each host has a voter, a gateway and an API server. kubectl uses the host that survives.
 pub(crate) fn run(binary: &Path, bin: &Path) -> Result<()> {
-    let mut gateways = Gateways::start(binary, &target_folder(), "256M", &[Role::Both, Role::Both])?;
+    let mut gateways = Gateways::start(binary, &target_dir(), "256M", &[Role::Both, Role::Both])?;
     let played = play(&mut gateways, bin);
     gateways.with_logs(played)
 }
@@ -94,7 +94,7 @@ fn make_secrets(dir: &Path) -> Result<String> {
 
 /// Takes the objects of an API server from etcd to the gateway and back, by snapshots.
 pub(crate) fn move_in_and_out(binary: &Path, bin: &Path) -> Result<()> {
-    let mut gateways = Gateways::start(binary, &target_folder(), "256M", &[Role::Both])?;
+    let mut gateways = Gateways::start(binary, &target_dir(), "256M", &[Role::Both])?;
     let moved = migrate(&mut gateways, bin);
     gateways.with_logs(moved)
 }

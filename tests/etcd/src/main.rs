@@ -14,7 +14,7 @@ use clap::{Parser, Subcommand};
 use ostrakon_etcd_tests::compare::{self, Mix};
 use ostrakon_etcd_tests::history::{self, Faults, Freeze, Injection, Plan};
 use ostrakon_etcd_tests::steady;
-use ostrakon_harness::cargo::{build_with_front, target_folder};
+use ostrakon_harness::cargo::{build_with_gateway, target_dir};
 use ostrakon_harness::failure::{During, Result, exit};
 use ostrakon_harness::gateways::Fault;
 
@@ -122,7 +122,7 @@ fn main() -> ExitCode {
 fn run(arguments: Arguments) -> Result<()> {
     let binary = match &arguments.program {
         Some(program) => std::path::absolute(program).during(program.display())?,
-        None => build_with_front(!cfg!(debug_assertions))?,
+        None => build_with_gateway(!cfg!(debug_assertions))?,
     };
     match arguments.test {
         Test::Compare { seed, seeds, mix } => {
@@ -152,7 +152,7 @@ fn run(arguments: Arguments) -> Result<()> {
             };
             println!(
                 "linearizable through {fail_overs} failovers: {}",
-                history::run(&binary, &target_folder(), &plan)?
+                history::run(&binary, &target_dir(), &plan)?
             );
         }
         Test::Freezes { count, seed } => {
@@ -168,7 +168,7 @@ fn run(arguments: Arguments) -> Result<()> {
                 workers: 2,
                 late_watchers: 1,
             };
-            let stats = history::run(&binary, &target_folder(), &plan)?;
+            let stats = history::run(&binary, &target_dir(), &plan)?;
             println!(
                 "linearizable through {count} freezes with {leaders} further leaders, and {short} short ones: {stats}"
             );
@@ -182,7 +182,7 @@ fn run(arguments: Arguments) -> Result<()> {
             };
             println!(
                 "linearizable through {count} faults: {}",
-                history::run(&binary, &target_folder(), &plan)?
+                history::run(&binary, &target_dir(), &plan)?
             );
         }
         Test::Steady { minutes } => {

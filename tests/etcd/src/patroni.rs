@@ -12,7 +12,7 @@ use std::time::Duration;
 use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::messages::KeyValue;
 use ostrakon_etcd_tests::requests::get;
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::cluster::{Cluster, NodeId, Options, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::gateways::{Fault, Gateways, Role};
@@ -30,7 +30,7 @@ const STATUS_KEY: &str = "/service/test/status";
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub(crate) fn run(binary: &Path, patroni_bin: &Path, postgres_bin: &Path) -> Result<()> {
-    let mut gateways = Gateways::start(binary, &target_folder(), "64M", &[Role::Both, Role::Both])?;
+    let mut gateways = Gateways::start(binary, &target_dir(), "64M", &[Role::Both, Role::Both])?;
     let mut databases = Databases::new(binary, patroni_bin, postgres_bin)?;
     let played = play(&mut gateways, &mut databases);
     gateways.with_logs(played.map_err(|failure| databases.cluster.failed(&failure.to_string())))

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::gateways::{Gateways, Role};
 
@@ -19,7 +19,7 @@ const VALUE_BYTES: usize = 256;
 /// Returns the number of responses, and the longest wait for one. Fails at the first error of a
 /// client, or if a voter has lost its server or was elected.
 pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
-    let hosts = Gateways::start_with_seats(binary, &target_folder(), "1G", &ROLES, &[])?;
+    let hosts = Gateways::start_with_seats(binary, &target_dir(), "1G", &ROLES, &[])?;
     let (mark, until) = (hosts.cluster.log().mark(), Instant::now() + time);
     let outcomes = std::thread::scope(|scope| {
         let addrs = (0..CLIENTS).map(|client| hosts.addr(client % ROLES.len()));

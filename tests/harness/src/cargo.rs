@@ -16,7 +16,7 @@ pub fn workspace() -> PathBuf {
 }
 
 /// The directory for builds.
-pub fn target_folder() -> PathBuf {
+pub fn target_dir() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace().join("target"), PathBuf::from)
 }
 
@@ -67,7 +67,7 @@ pub fn binary_under_test() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os(BINARY_VARIABLE) {
         Some(path) => path.into(),
-        None => build_with_front(!cfg!(debug_assertions)).expect("ostrakon builds"),
+        None => build_with_gateway(!cfg!(debug_assertions)).expect("ostrakon builds"),
     })
 }
 
@@ -80,13 +80,13 @@ pub fn without_protoc() -> Option<&'static str> {
 
 /// Builds the user of the crate etcd-client. It is a separate workspace.
 pub fn build_etcd_client() -> Result<PathBuf> {
-    let folder = target_folder().join("etcd-client");
+    let folder = target_dir().join("etcd-client");
     output(cargo("build --locked --manifest-path tests/etcd/client/Cargo.toml --target-dir").arg(&folder))?;
     Ok(folder.join("debug/ostrakon-etcd-client"))
 }
 
 /// Builds `ostrakon`, and beside it the program that `ostrakon etcd` starts. Returns the first.
-pub fn build_with_front(release: bool) -> Result<PathBuf> {
+pub fn build_with_gateway(release: bool) -> Result<PathBuf> {
     build("ostrakon-etcd", release)?;
     build("ostrakon", release)
 }

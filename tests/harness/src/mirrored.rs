@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::cargo::target_folder;
+use crate::cargo::target_dir;
 use crate::cluster::event::{Kind, Record};
 use crate::cluster::log::Mark;
 use crate::cluster::{Cluster, Node, NodeId, Options, TEST_TIMEOUT};
@@ -59,7 +59,7 @@ pub struct Mirrored {
 impl Mirrored {
     /// Makes no device, and starts no host. A LAN needs three hosts.
     pub fn new(binary: &Path, lan: Option<Lan>) -> Result<Self> {
-        Self::below(binary, &target_folder(), lan)
+        Self::below(binary, &target_dir(), lan)
     }
 
     /// The same, with the devices in a new directory below `parent`.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::cargo::{target_folder, workspace};
+use crate::cargo::{target_dir, workspace};
 use crate::failure::{During, Result, ensure};
 use crate::processes::output;
 
@@ -59,7 +59,7 @@ pub fn stored(name: &str) -> Result<Vec<u8>> {
 
 /// Unpacks a commit from the repository's history into the target directory, and returns its directory.
 pub fn sources(commit: &str) -> Result<PathBuf> {
-    let dir = target_folder().join("released").join(commit);
+    let dir = target_dir().join("released").join(commit);
     fs::create_dir_all(&dir).during(format!("creating {}", dir.display()))?;
     let archive = dir.with_extension("tar");
     let mut git = Command::new("git");

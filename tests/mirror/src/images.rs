@@ -81,7 +81,7 @@ impl World {
         commands: impl FnOnce(&mut Self, &Images) -> T,
     ) -> T {
         let directory: TempDir =
-            TempDir::new_in(ostrakon_harness::scratch::folder()).expect("the scratch directory is writable");
+            TempDir::new_in(ostrakon_harness::scratch::dir()).expect("the scratch directory is writable");
         let [witness, replica, undo] =
             ["witness", "replica", "replica.undo"].map(|name| directory.path().join(name));
         let images: Images = Images {

@@ -9,7 +9,7 @@ use ostrakon_core::format::is_whole;
 use ostrakon_mirror::blocks::{LABELS, store};
 use ostrakon_mirror::rules::{Rules, WitnessId};
 use ostrakon_mirror::{Device, Redundancy, Report};
-use ostrakon_tests::sim::store::Ask;
+use ostrakon_tests::sim::store::Operation;
 use ostrakon_tests::sim::store::ledger::KEYS;
 
 use crate::disk::{Disk, PathState};
@@ -29,19 +29,24 @@ pub(crate) const RECOVERY_TIME: Time = 60 * SECOND;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Episode {
     /// Overlapping transient faults.
+    #[value(alias = "storm")]
     FaultBurst,
     /// A host is lost. It returns with its replica, with a blank one, or with an old one.
     LostHost,
     /// A replica fails, hangs or is wiped while its host runs.
+    #[value(alias = "lost-copy")]
     LostReplica,
     /// The witness is lost, and the leader changes. The witness returns, is new, or is old.
     LostWitness,
     /// One host loses its network, or the hosts are partitioned.
+    #[value(alias = "cut")]
     NetworkFailure,
     /// Blocks of one replica are corrupted.
+    #[value(alias = "damage")]
     Corruption,
     /// Devices are destroyed during a fault burst. The store may stop until a promotion, but never responds
     /// incorrectly.
+    #[value(alias = "ruin")]
     PermanentLoss,
     /// A resync is interrupted at any step, and its target must be promotable without the leader's disk.
     InterruptedResync,
@@ -535,7 +540,7 @@ impl World {
             self.expect("all responses", RECOVERY_TIME, |world| {
                 world.has_all_responses(host)
             });
-            self.begin_request(host, Ask::Read(key));
+            self.begin_request(host, Operation::Read(key));
         }
         let is_client_done =
             |world: &Self| world.hosts[HOSTS - 1].process.is_none() || world.has_all_responses(HOSTS - 1);

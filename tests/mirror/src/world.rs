@@ -8,8 +8,8 @@ use ostrakon_mirror::blocks::{Codec, Label};
 use ostrakon_mirror::rules::{Head, Rules, Standing, WitnessId};
 use ostrakon_mirror::{Device, Report};
 use ostrakon_tests::sim::dice::Dice;
-use ostrakon_tests::sim::store::Ask;
-use ostrakon_tests::sim::store::ends::Heard;
+use ostrakon_tests::sim::store::Operation;
+use ostrakon_tests::sim::store::ends::ResponsePart;
 use ostrakon_tests::sim::store::ledger::{KEYS, Ledger};
 
 use crate::disk::{Disk, PathState, PendingIo};
@@ -415,10 +415,10 @@ impl World {
                 self.dice.below(KEYS.into()) as u8,
             );
             let ask = match self.dice.below(10) {
-                0..=3 => Ask::Put(key),
-                4..=5 => Ask::Count(key),
-                6..=8 => Ask::Read(key),
-                _ => Ask::Watch,
+                0..=3 => Operation::Put(key),
+                4..=5 => Operation::Count(key),
+                6..=8 => Operation::Read(key),
+                _ => Operation::Watch,
             };
             self.begin_request(host, ask);
         }
@@ -429,19 +429,19 @@ impl World {
     }
 
     /// Returns whether the request has begun.
-    pub(crate) fn begin_request(&mut self, host: usize, ask: Ask) -> bool {
+    pub(crate) fn begin_request(&mut self, host: usize, ask: Operation) -> bool {
         let is_frozen = self.hosts[host].is_frozen;
         let Some(process) = self.hosts[host].process.as_mut().filter(|_| !is_frozen) else {
             return false;
         };
         let (rid, ends) = (process.mount.rid(), &mut process.mount.service().0);
-        let lanes = if ask == Ask::Watch { 3..4 } else { 0..3 };
+        let lanes = if ask == Operation::Watch { 3..4 } else { 0..3 };
         let Some(lane) = lanes.map(Lane).find(|&lane| !ends.client.is_busy(lane)) else {
             return false;
         };
         ends.begin(lane, self.ledger.begin((rid, lane), ask));
         process.requested_at[usize::from(lane.0)] = self.now;
-        process.is_put[usize::from(lane.0)] = matches!(ask, Ask::Put(_));
+        process.is_put[usize::from(lane.0)] = matches!(ask, Operation::Put(_));
         self.poll(host);
         true
     }
@@ -458,8 +458,10 @@ impl World {
             match heard {
                 _ if !self.checks_responses => {}
                 // A late write of the election may make a leader forget a node.
-                Heard::Ended(Err(Failure::NoStore)) => self.ledger.forget((rid, lane)),
-                Heard::Ended(Err(Failure::Damaged(_) | Failure::Stuck { .. })) if self.has_corruption => {
+                ResponsePart::Ended(Err(Failure::NoStore)) => self.ledger.forget((rid, lane)),
+                ResponsePart::Ended(Err(Failure::Damaged(_) | Failure::Stuck { .. }))
+                    if self.has_corruption =>
+                {
                     self.ledger.forget((rid, lane))
                 }
                 _ => {
@@ -468,14 +470,14 @@ impl World {
                     }
                 }
             }
-            if heard == Heard::Ended(Ok(())) {
+            if heard == ResponsePart::Ended(Ok(())) {
                 self.last_served_request_at = self
                     .last_served_request_at
                     .max(process.requested_at[usize::from(lane.0)]);
                 self.stats.responses += 1;
                 self.stats.puts += u64::from(process.is_put[usize::from(lane.0)]);
             }
-            if let Heard::Outcome(revision, _) = heard {
+            if let ResponsePart::Outcome(revision, _) = heard {
                 self.histories.note_revision(revision);
             }
         }

@@ -72,7 +72,7 @@ fn ids_and_locks_survive_a_kill_and_a_freeze() {
 mod slow {
     use std::fs;
 
-    use ostrakon_harness::cargo::{cargo, target_folder, workspace};
+    use ostrakon_harness::cargo::{cargo, target_dir, workspace};
     use ostrakon_harness::processes::output;
 
     use super::{GUIDE, PathBuf, kill_and_freeze};
@@ -88,7 +88,7 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn guide_works_as_an_outside_crate() {
-        let directory: PathBuf = target_folder().join("own-service");
+        let directory: PathBuf = target_dir().join("own-service");
         let manifest: String = code_block("toml").replace("../ostrakon", workspace().to_str().unwrap());
         fs::create_dir_all(directory.join("src")).unwrap();
         fs::write(directory.join("Cargo.toml"), manifest + "[workspace]\n").unwrap();

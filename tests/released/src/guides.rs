@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use ostrakon_harness::cargo::{binary_under_test, cargo, target_folder, workspace};
+use ostrakon_harness::cargo::{binary_under_test, cargo, target_dir, workspace};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::{output, succeed};
 use ostrakon_harness::released;
@@ -141,7 +141,7 @@ fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnD
 
 /// A package of its own, because the workspace would enable `store-large`.
 fn build_firmware(commits: &[&str]) -> Result<Vec<Firmware>> {
-    let (directory, today): (PathBuf, PathBuf) = (target_folder().join("guides"), workspace());
+    let (directory, today): (PathBuf, PathBuf) = (target_dir().join("guides"), workspace());
     let mut manifest: String = format!(
         "[workspace]\n[package]\nname = 'guides'\nedition = '2024'\n[dependencies]\n\
          ostrakon-core.path = '{0}/core'\n\

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::cargo::{cargo, target_folder, workspace};
+use ostrakon_harness::cargo::{cargo, target_dir, workspace};
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::{run, succeed};
 use ostrakon_released::Trial;
@@ -38,7 +38,7 @@ fn cargo_in(dir: &Path, arguments: &str) -> Command {
     let mut command = cargo(arguments);
     command
         .current_dir(dir)
-        .env("CARGO_TARGET_DIR", target_folder().join("installs"));
+        .env("CARGO_TARGET_DIR", target_dir().join("installs"));
     command
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn from_git(dir: &Path) -> Result<PathBuf> {
 pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
     succeed(cargo("package --locked").args(CRATES.map(|name| format!("--package={name}"))))?;
     for name in CRATES.map(|name| format!("{name}-{VERSION}")) {
-        let archive = target_folder().join(format!("package/{name}.crate"));
+        let archive = target_dir().join(format!("package/{name}.crate"));
         succeed(Command::new("tar").arg("-xf").arg(archive).current_dir(dir))?;
         has_files(&dir.join(&name), &["README.md", "LICENSE-MIT", "LICENSE-APACHE"])?;
         let manifest = std::fs::read_to_string(dir.join(&name).join("Cargo.toml")).during(&name)?;

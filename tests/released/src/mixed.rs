@@ -5,7 +5,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use ostrakon_harness::cargo::{build_with_front, cargo, target_folder};
+use ostrakon_harness::cargo::{build_with_gateway, cargo, target_dir};
 use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::failure::{During, Result, ensure};
@@ -20,7 +20,7 @@ use ostrakon_harness::wait::retry;
 use ostrakon_released::Trial;
 
 pub(crate) fn check() -> Result<()> {
-    let new = build_with_front(false)?;
+    let new = build_with_gateway(false)?;
     for commit in [
         VERSION_0_7_0,
         VERSION_0_6_0,
@@ -47,7 +47,7 @@ pub(crate) fn check() -> Result<()> {
 
 /// Returns the program `ostrakon` of a commit. A commit never changes, so it is built only once.
 fn build_commit(commit: &str) -> Result<PathBuf> {
-    let dir = target_folder().join("released");
+    let dir = target_dir().join("released");
     let (built, kept) = (dir.join("build"), dir.join(format!("{commit}-programs")));
     if !kept.exists() {
         let mut build = cargo("install --debug --locked --path platform-linux --target-dir");

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::cargo::{cargo, target_folder, workspace};
+use ostrakon_harness::cargo::{cargo, target_dir, workspace};
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::{is_installed, output, succeed};
 use ostrakon_harness::released;
@@ -88,7 +88,7 @@ fn libraries(sources: &Path) -> Result<Vec<(String, Vec<String>)>> {
 }
 
 fn build_dir() -> PathBuf {
-    target_folder().join("api")
+    target_dir().join("api")
 }
 
 /// All builds of this check share their dependencies. Only nightly features give rustdoc's JSON.

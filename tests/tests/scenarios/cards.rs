@@ -124,7 +124,7 @@ fn reformat_erases_foreign_cards_except_from_newer_release() {
             println!("{card:?}, board {board}");
             let image: Vec<u8> = card.image();
             let mut rig: Appliance = with_card(&image);
-            rig.chassis().condemn_volume();
+            rig.chassis().allow_reformat();
             rig.chassis().power_cycle();
             assert_eq!(
                 rig.call(board, Call::Get(b"a".into())).end,
@@ -266,7 +266,7 @@ fn put_right_after_unnoticed_swap_does_not_reach_new_card() {
 /// Both boards are blocking, and may erase the card. Neither runs yet.
 fn with_foreign(card: ForeignCard) -> Appliance {
     let rig: Appliance = with_card(&card.image());
-    rig.chassis().condemn_volume();
+    rig.chassis().allow_reformat();
     rig.chassis().boards[1].setup.is_async = false;
     rig
 }
@@ -318,7 +318,7 @@ fn reformat_preserves_volume_on_which_peer_leads_third_node() {
     let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
     install(&mut rig, 1, Declaration::DEFAULT);
     rig.run(SECOND.times(20));
-    rig.chassis().list_stranger_as_client();
+    rig.chassis().add_foreign_client();
     install(&mut rig, 0, Declaration::DEFAULT);
     assert_eq!(rig.call(0, Call::Reformat).end, MISMATCH);
     assert_eq!(rig.chassis().fences, 0);

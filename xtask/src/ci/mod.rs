@@ -11,9 +11,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use ostrakon_harness::cargo::{build, cargo, target_folder, without_protoc};
+use ostrakon_harness::cargo::{build, cargo, target_dir, without_protoc};
 use ostrakon_harness::failure::{Failure, Result, ensure};
-use ostrakon_harness::processes::{beside, follow, is_there, output, succeed};
+use ostrakon_harness::processes::{follow, is_installed, output, succeed, with_background};
 use ostrakon_harness::skipped::without_target;
 
 use crate::program;
@@ -207,7 +207,7 @@ fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
         if others.is_empty() {
             report += &run(&computing);
         } else {
-            let (others, computing) = beside(|| run(&others), || run(&computing));
+            let (others, computing) = with_background(|| run(&others), || run(&computing));
             report += &(computing + &others);
         }
     }
@@ -246,7 +246,7 @@ fn all(command: &mut Command) -> Result<Vec<String>> {
 /// Cargo with a build directory of its own. The tests run cargo too, and must not wait for its lock.
 fn cargo_for_checks(arguments: &str) -> Command {
     let mut command = cargo(arguments);
-    command.env("CARGO_TARGET_DIR", target_folder().join("checks"));
+    command.env("CARGO_TARGET_DIR", target_dir().join("checks"));
     command
 }
 
@@ -273,7 +273,8 @@ fn tests_and_searches() -> Result<Vec<String>> {
         (build("model", false)?, &[]),
     ];
     let search = |(program, arguments): &(PathBuf, &[&str])| succeed(Command::new(program).args(*arguments));
-    let (tested, searched) = beside(|| test::run(Extent::All), || searches.iter().try_for_each(search));
+    let (tested, searched) =
+        with_background(|| test::run(Extent::All), || searches.iter().try_for_each(search));
     let report = tested?;
     println!("\n{}", report.totals);
     report.outcome.and(searched)?;
@@ -291,7 +292,7 @@ fn clippy() -> Result<Vec<String>> {
     let mut command = cargo(&format!(
         "clippy --locked --manifest-path {ETCD_CLIENT}/Cargo.toml -- -D warnings"
     ));
-    all(command.env("CARGO_TARGET_DIR", target_folder().join("etcd-client")))
+    all(command.env("CARGO_TARGET_DIR", target_dir().join("etcd-client")))
 }
 
 /// Shares the build directory of the tests, and replaces their `sim`. The next [`build`] restores it.
@@ -301,7 +302,7 @@ fn rules_off() -> Result<Vec<String>> {
 
 /// `deny.toml` has the rules.
 fn deny() -> Result<Vec<String>> {
-    if !is_there("cargo-deny") {
+    if !is_installed("cargo-deny") {
         return Ok(vec!["everything (cargo install --locked cargo-deny)".to_owned()]);
     }
     let deny = |folder: &str, verb: &str| {
@@ -353,7 +354,7 @@ fn bare_targets() -> Result<Vec<String>> {
 fn big_endian() -> Result<Vec<String>> {
     let (target, linker) = ("s390x-unknown-linux-gnu", "s390x-linux-gnu-gcc");
     let mut emulators = ["qemu-s390x-static", "qemu-s390x"].into_iter();
-    let (Some(emulator), true) = (emulators.find(|name| is_there(name)), is_there(linker)) else {
+    let (Some(emulator), true) = (emulators.find(|name| is_installed(name)), is_installed(linker)) else {
         let packages = "qemu-user-static gcc-s390x-linux-gnu libc6-dev-s390x-cross";
         return Ok(vec![format!("everything (apt-get install {packages})")]);
     };

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use ostrakon_harness::cargo::{BINARY_VARIABLE, build_with_front, cargo, target_folder, workspace};
+use ostrakon_harness::cargo::{BINARY_VARIABLE, build_with_gateway, cargo, target_dir, workspace};
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::{Wrapper, output, run};
 use ostrakon_harness::skipped;
@@ -132,7 +132,7 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
         None,
     ));
     // `cargo test` builds a package's programs only if it has integration tests, and theirs has none.
-    Ok((build_with_front(false)?, suites))
+    Ok((build_with_gateway(false)?, suites))
 }
 
 impl Suite {
@@ -224,7 +224,7 @@ impl Suite {
     /// The file with the output of its last run.
     pub(super) fn log(&self) -> PathBuf {
         let name = self.name.replace(' ', "").replace(['/', ':', ','], "-");
-        target_folder().join(format!("test-logs/{name}.log"))
+        target_dir().join(format!("test-logs/{name}.log"))
     }
 
     /// Runs the tests. Returns stdout and stderr as one text.

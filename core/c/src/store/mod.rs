@@ -161,7 +161,7 @@ pub unsafe extern "C" fn ostrakon_store_attach(
     }
 }
 
-/// Sends an encoded request on a free lane. The store executes it exactly once, even across failovers.
+/// Sends an encoded request on a free lane. The store executes it at most once, even across failovers.
 /// Run a turn right afterwards. Returns NOT_NOW if the lane is busy, and PLATFORM_FUNCTION before
 /// `ostrakon_store_attach`.
 ///

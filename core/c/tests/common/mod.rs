@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ostrakon_harness::cargo::{target_folder, workspace};
-use ostrakon_harness::processes::is_there;
+use ostrakon_harness::cargo::{target_dir, workspace};
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 
 pub(crate) const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
@@ -24,7 +24,7 @@ pub(crate) fn succeed(command: &mut Command) -> String {
 
 /// Notes the test as skipped if a program is missing.
 pub(crate) fn has_programs(test: &str, programs: &[&str], packages: &str) -> bool {
-    let missing = programs.iter().find(|program| !is_there(program));
+    let missing = programs.iter().find(|program| !is_installed(program));
     let reason = missing.map(|program| format!("no {program} here (on Debian: apt-get install {packages})"));
     reason.inspect(|reason| skipped::note(test, reason)).is_none()
 }
@@ -37,7 +37,7 @@ pub(crate) fn has_target(test: &str, target: &str) -> bool {
 
 /// The option of CMake by which all tests share their builds.
 pub(crate) fn cargo_folder() -> String {
-    format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_folder().display())
+    format!("-DOSTRAKON_CARGO_TARGET_DIR={}", target_dir().display())
 }
 
 /// The guide's first block of code in this language that has these words.

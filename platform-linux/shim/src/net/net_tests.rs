@@ -6,7 +6,7 @@ use std::time::Duration as StdDuration;
 
 use mio::{Events, Poll};
 use ostrakon_core::bounds::MESSAGE_BYTES_MAX;
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 use super::*;
@@ -90,7 +90,7 @@ impl Bench {
     /// Runs turns until this event arrives.
     fn expect(&mut self, news: &str) {
         let begun = std::time::Instant::now();
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TEST_TIMEOUT {
             if self.sink.news.iter().any(|told| told == news) {
                 return;
             }
@@ -113,7 +113,7 @@ impl Bench {
     fn accepted(&mut self) -> StdStream {
         let addr = self.listen();
         let peer = StdStream::connect(addr).unwrap();
-        peer.set_read_timeout(Some(PATIENCE)).unwrap();
+        peer.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         self.expect("accept Some(ConnId(1))");
         peer
     }

@@ -224,7 +224,7 @@ fn environment_of(unit: &OwnUnit, conf: Option<UnitFile>) -> Result<EnvironmentF
         .environment_files()
         .filter(|(path, _)| *path != unit.configuration.with_extension("conf"))
     {
-        match etcd::front::read_bytes(path) {
+        match etcd::gateway::read_bytes(path) {
             Ok(bytes) => files.push(EnvironmentFile::parse(path, &bytes)?),
             Err(_) if is_optional => {}
             Err(error) => {

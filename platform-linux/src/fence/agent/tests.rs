@@ -2,7 +2,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
-use ostrakon_harness::cluster::PATIENCE;
+use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::wait::until;
 
 use super::*;
@@ -142,7 +142,7 @@ fn hung_agent_is_killed_despite_blocked_stdin() {
         .run(&"x".repeat(1 << 20), Duration::from_millis(200))
         .unwrap_err();
     assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
-    assert!(begun.elapsed() < PATIENCE, "the agent was waited for");
+    assert!(begun.elapsed() < TEST_TIMEOUT, "the agent was waited for");
 }
 
 #[test]
@@ -164,7 +164,7 @@ mod timed {
         let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
         let (begun, limit) = (Instant::now(), Duration::from_secs(1));
         let error = script.agent().run("", limit).unwrap_err();
-        assert!(begun.elapsed() < PATIENCE, "the agent was waited for");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "the agent was waited for");
         assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");
         assert!(error.to_string().contains("working"), "{error}");
         let pid = script.read("grandchild").trim().to_owned();

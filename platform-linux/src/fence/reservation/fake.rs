@@ -223,7 +223,7 @@ pub(super) fn register_after(
         units: disks.iter().map(|disk| disk.layout()).collect(),
     };
     let paths = disks.iter().map(|disk| disk.paths(paths)).collect();
-    let dir = tempfile::tempdir_in(ostrakon_harness::scratch::folder()).unwrap();
+    let dir = tempfile::tempdir_in(ostrakon_harness::scratch::dir()).unwrap();
     let reservation = Reservation::take_on(
         covered,
         paths,

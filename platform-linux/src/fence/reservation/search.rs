@@ -144,7 +144,7 @@ fn run(seed: u64) -> usize {
     let cluster = Arc::new(Cluster {
         seed,
         disk: Disk::new("data"),
-        notes: tempfile::tempdir_in(ostrakon_harness::scratch::folder()).unwrap(),
+        notes: tempfile::tempdir_in(ostrakon_harness::scratch::dir()).unwrap(),
         mounts: Mutex::default(),
     });
     cluster.disk.state().is_lio = rng.bool();

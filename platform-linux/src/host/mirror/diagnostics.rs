@@ -158,8 +158,9 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver) -> String {
         (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
         (ReplicaTrouble::Foreign, _) => {
             format!(
-                "something has overwritten the replica {path}. If the other replica is up to date, delete \
-                 this one on its host: its contents are lost, and the voter resyncs a new one"
+                "something has overwritten the replica {path}. If the other replica is up to date, discard \
+                 this one's contents: on its host, stop the voter, run `rm REPLICA` (block device: \
+                 `blkdiscard -zf REPLICA`), and start the voter"
             )
         }
         (_, error) => format!(

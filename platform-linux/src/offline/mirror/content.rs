@@ -103,8 +103,9 @@ impl Content {
 
     /// Why the voter of this seat cannot use a path with this content as its replica.
     pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
-        const REPLACE: &str = "If its data is not needed, delete the file or zero the device on this \
-            host. The voter then creates a new replica there";
+        const REPLACE: &str = "If its data is not needed, erase it on this host: stop the voter, and run \
+            `rm REPLICA` (block device: `blkdiscard -zf REPLICA`). At its next start, the voter creates a \
+            new replica there";
         let path = path.display();
         match *self {
             Self::Missing | Self::Blank => None,

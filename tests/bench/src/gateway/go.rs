@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use ostrakon_harness::cargo::{target_folder, workspace};
+use ostrakon_harness::cargo::{target_dir, workspace};
 use ostrakon_harness::failure::{During, Failure, Result};
 use ostrakon_harness::processes::output;
 
@@ -62,7 +62,7 @@ pub(super) struct Client(PathBuf);
 
 impl Client {
     pub(super) fn build() -> Result<Self> {
-        let (program, mut go) = (target_folder().join("bench-load"), Command::new("go"));
+        let (program, mut go) = (target_dir().join("bench-load"), Command::new("go"));
         go.args(["build", "-o"]).arg(&program);
         go.arg(workspace().join("tests/bench/go/load.go"));
         output(go.env("GOPATH", LIBRARIES).env("GO111MODULE", "off"))

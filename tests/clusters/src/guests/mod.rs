@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use clap::ValueEnum as _;
-use ostrakon_harness::cargo::{build_with_front, target_folder};
+use ostrakon_harness::cargo::{build_with_gateway, target_dir};
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result, ensure};
@@ -48,9 +48,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let manual: Manual = Manual::read()?;
     let ostrakon: PathBuf = match &options.binary {
         Some(path) => path.canonicalize().during(path.display())?,
-        None => build_with_front(true)?,
+        None => build_with_gateway(true)?,
     };
-    let dir: PathBuf = std::path::absolute(target_folder().join("guests")).during("finding target/guests")?;
+    let dir: PathBuf = std::path::absolute(target_dir().join("guests")).during("finding target/guests")?;
     let scratch: Sandbox = Sandbox::create(&dir, "package")?;
     let _reaper: Reaper = Reaper::start(scratch.dir())?;
     let image: Image = Image::prepare(&dir.join("image"), scratch.dir(), &ostrakon)?;

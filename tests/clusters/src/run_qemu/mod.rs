@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use clap::Parser;
-use ostrakon_harness::cargo::{build, cargo, target_folder, workspace};
+use ostrakon_harness::cargo::{build, cargo, target_dir, workspace};
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::{Cluster, TEST_TIMEOUT};
 use ostrakon_harness::failure::{During, Failure, Result, ensure, ensure_usage};
@@ -157,7 +157,7 @@ impl Bare {
         command
             .current_dir(workspace().join("platform-qemu"))
             .arg("--target-dir")
-            .arg(target_folder().join("qemu"))
+            .arg(target_dir().join("qemu"))
             // The host's compiler flags do not apply to this target.
             .env_remove("RUSTFLAGS")
             .env_remove("CARGO_ENCODED_RUSTFLAGS");
@@ -166,7 +166,7 @@ impl Bare {
 
     fn build(&self) -> Result<PathBuf> {
         succeed(&mut self.cargo("build"))?;
-        Ok(target_folder()
+        Ok(target_dir()
             .join("qemu")
             .join(self.target)
             .join("release")
@@ -289,7 +289,7 @@ fn settings() -> Result<()> {
     let missing = SETTINGS.prepare()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
     let program = SETTINGS.build()?;
-    let dir = tempfile::tempdir_in(target_folder()).during("creating a directory")?;
+    let dir = tempfile::tempdir_in(target_dir()).during("creating a directory")?;
     ostrakon_harness::settings::play(dir.path(), &|slot| guest::settings_board(&program, slot))
 }
 
@@ -297,7 +297,7 @@ fn fram() -> Result<()> {
     let missing: Vec<String> = FRAM.prepare()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
     let program: PathBuf = FRAM.build()?;
-    let dir: tempfile::TempDir = tempfile::tempdir_in(target_folder()).during("creating a directory")?;
+    let dir: tempfile::TempDir = tempfile::tempdir_in(target_dir()).during("creating a directory")?;
     ostrakon_harness::settings::fram::play(dir.path(), &|slot| guest::fram_board(&program, slot))
 }
 
@@ -308,7 +308,7 @@ fn new_volume(options: Options, image: &Path) -> Result<Cluster> {
     // without that program.
     let ostrakon = (!options.is_live() || !only_images).then(|| build("ostrakon", false));
     let ostrakon = ostrakon.transpose()?.unwrap_or_default();
-    let mut cluster = Cluster::unformatted(&ostrakon, &target_folder(), "run-qemu")?;
+    let mut cluster = Cluster::unformatted(&ostrakon, &target_dir(), "run-qemu")?;
     if options.keep {
         println!("Files are kept in {}", cluster.keep_dir().display());
     }
@@ -493,7 +493,7 @@ fn lint(bare: &Bare, verbs: &[&str]) -> Result<bool> {
 /// Core's conformance test must pass with one disk in both slots, and fail with two disks. Then the
 /// image must refuse command lines that cannot work.
 fn conformance(image: &Path) -> Result<()> {
-    let dir = target_folder().join("qemu");
+    let dir = target_dir().join("qemu");
     let disks = ["one.img", "another.img"].map(|name| dir.join(name));
     for disk in &disks {
         std::fs::write(disk, vec![0; SMALL_DISK_BYTES]).during("creating a disk")?;

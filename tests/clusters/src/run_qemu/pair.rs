@@ -132,9 +132,9 @@ fn verify_leader(scenario: &Scenario, predecessor: Option<&Ballot>) -> Result<()
     ensure(in_order, || {
         format!("{ballot:?} leads after {predecessor:?}, fenced up to {silent:?}")
     })?;
-    let (name, term, silent) = (&scenario.hosts[host].name, ballot.term, silent.term);
+    let (name, term) = (&scenario.hosts[host].name, ballot.term);
     scenario.verified(&format!(
-        "{name} is the leader of term {term}; leaders up to term {silent} can no longer write"
+        "{name} is the leader of term {term}; no earlier leader can write"
     ));
     one_leads_at_a_time(&scenario.cluster.log().since(Mark::START))?;
     println!("      verified in the event log: {name} led only when no other board could lead");

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use ostrakon_harness::cargo::target_folder;
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::cluster::sandbox::Sandbox;
 use ostrakon_harness::failure::{During, Result, ensure};
@@ -88,7 +88,7 @@ impl Lab {
 
 /// Starts the target with a data disk of this size, and packs what the guests boot.
 pub(super) fn world(kernel: &Kernel, ostrakon: &Path, data_bytes: u64, verbose: bool) -> Result<World> {
-    let sandbox = Sandbox::create(&target_folder(), "scsi")?;
+    let sandbox = Sandbox::create(&target_dir(), "scsi")?;
     let reaper = Reaper::start(sandbox.dir())?;
     let port = free_port()?;
     Ok(World {

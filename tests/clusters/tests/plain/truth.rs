@@ -12,7 +12,7 @@ use ostrakon_tests::sim::host::ProcId;
 use ostrakon_tests::sim::machine::Rules;
 use ostrakon_tests::sim::power_cut::{Cut, CutAt};
 use ostrakon_tests::sim::run::random_world;
-use ostrakon_tests::sim::trace::Listen;
+use ostrakon_tests::sim::trace::TraceMode;
 use ostrakon_tests::sim::world::World;
 use serde_json::Value;
 
@@ -26,7 +26,7 @@ fn status_matches_simulated_cluster_state() {
     let fixture = Fixture::empty();
     let mut seen = Seen::default();
     for seed in FIRST_SEED..FIRST_SEED + SEEDS {
-        let mut world = random_world(Rules::Ours, seed, Listen::Nobody);
+        let mut world = random_world(Rules::Ours, seed, TraceMode::Off);
         world.begin_chaos();
         for check in 1..=CHECKS {
             let (after, before) = (check - 1, check);
@@ -35,8 +35,8 @@ fn status_matches_simulated_cluster_state() {
             while world.now < end && !is_between_two_copies(&world) && world.step() {}
             StatusCheck::at(&world, &fixture, seed).holds(&mut seen);
         }
-        world.end_well();
-        assert_eq!(world.wrong, None, "seed {seed}");
+        world.recover_and_shut_down();
+        assert_eq!(world.failure, None, "seed {seed}");
         StatusCheck::at(&world, &fixture, seed).holds(&mut seen);
     }
     // Without this, the test would show nothing.
@@ -59,7 +59,7 @@ fn status_matches_simulated_state_after_power_cut() {
     let (mut seen, mut cuts) = (Seen::default(), 0);
     let kinds = [Cut::Lost, Cut::Whole, Cut::Torn, Cut::Mixed];
     for (seed, &cut) in (1_000..1_000 + CUT_SEEDS).zip(kinds.iter().cycle()) {
-        let mut world = random_world(Rules::Ours, seed, Listen::Nobody);
+        let mut world = random_world(Rules::Ours, seed, TraceMode::Off);
         world.begin_chaos();
         // Late enough for most worlds to have a server. Faults continue for this long.
         let write = 100 + seed * 53 % 400;
@@ -70,8 +70,8 @@ fn status_matches_simulated_state_after_power_cut() {
         let check = StatusCheck::at(&world, &fixture, seed);
         check.holds(&mut seen);
         check.check_records();
-        world.end_well();
-        assert_eq!(world.wrong, None, "seed {seed}, {cut:?} at write {write}");
+        world.recover_and_shut_down();
+        assert_eq!(world.failure, None, "seed {seed}, {cut:?} at write {write}");
         StatusCheck::at(&world, &fixture, seed).holds(&mut seen);
     }
     assert!(cuts > CUT_SEEDS / 2 && seen.sealed > 4, "{cuts} cuts, {seen:?}");

@@ -226,7 +226,7 @@ fn check_accepts_gateway_options() {
     seats.expect_output(
         2,
         &["check", &seats.unit_file("--must-reach 127.0.0.1")],
-        "would always answer",
+        "would always respond",
     );
 }
 

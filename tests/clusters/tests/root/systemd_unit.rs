@@ -259,7 +259,11 @@ fn unit_stops_with_leadership_even_after_kill() {
 
     let mut host = start();
     assert!(systemd.succeeds("systemctl stop demo"));
-    assert!(host.wait("service_failed").to_string().contains("does not run"));
+    assert!(
+        host.wait("service_failed")
+            .to_string()
+            .contains("program is not running")
+    );
     host.wait("program_ready");
     if systemd.succeeds("command -v fuser") {
         assert!(systemd.succeeds(&format!(

@@ -366,7 +366,7 @@ fn store_that_is_upgraded_for_firmware_stays_in_format_3() {
     trial.run("upgrade IMAGE --store-for-firmware").unwrap();
     assert!(refusal(&trial, "upgrade IMAGE", 0).contains("already"));
     assert_eq!(trial.status().unwrap()["store"]["label"]["version"], 3);
-    assert!(refusal(&trial, "upgrade IMAGE --store-for-linux", 3).contains("made for firmware"));
+    assert!(refusal(&trial, "upgrade IMAGE --store-for-linux", 3).contains("formatted for firmware"));
     let trial = open("0.2.0/store");
     trial.run("upgrade IMAGE --store-for-linux").unwrap();
     assert!(refusal(&trial, "upgrade IMAGE --store-for-firmware", 3).contains("format 4"));

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::sim::dice::Dice;
 use crate::sim::run::{Outcome, Verdict, last_panic};
-use crate::sim::trace::Listen;
+use crate::sim::trace::TraceMode;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -40,12 +40,12 @@ struct Run {
 }
 
 /// The runs of [`search`] and [`glitch_search`], and for some seeds also that of this module.
-pub fn combined_run(seed: u64, listen: Listen) -> Outcome {
-    let mut outcome: Outcome = search::random_run(seed, listen);
+pub fn combined_run(seed: u64, trace_mode: TraceMode) -> Outcome {
+    let mut outcome: Outcome = search::random_run(seed, trace_mode);
     let count: usize = 1 + usize::from(seed.is_multiple_of(SEED_STEP));
     for run in &[glitch_search::random_run, random_run][..count] {
-        if outcome.verdict == Verdict::Fine {
-            let (verdict, conditions): (Verdict, BTreeSet<&str>) = run(seed, listen);
+        if outcome.verdict == Verdict::Passed {
+            let (verdict, conditions): (Verdict, BTreeSet<&str>) = run(seed, trace_mode);
             outcome.verdict = verdict;
             outcome.conditions.extend(conditions);
         }
@@ -54,7 +54,7 @@ pub fn combined_run(seed: u64, listen: Listen) -> Outcome {
 }
 
 /// Runs this seed. Also returns what has happened in the run.
-pub fn random_run(seed: u64, listen: Listen) -> (Verdict, BTreeSet<&'static str>) {
+pub fn random_run(seed: u64, trace_mode: TraceMode) -> (Verdict, BTreeSet<&'static str>) {
     let mut run: Run = Run {
         rig: Appliance::new(seed),
         dice: Dice::new(!seed),
@@ -63,9 +63,9 @@ pub fn random_run(seed: u64, listen: Listen) -> (Verdict, BTreeSet<&'static str>
         pulled: None,
         conditions: BTreeSet::new(),
     };
-    run.rig.chassis().is_verbose = listen == Listen::Print;
+    run.rig.chassis().is_verbose = trace_mode == TraceMode::Print;
     let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
-        .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Fine);
+        .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Passed);
     (verdict, run.conditions)
 }
 

@@ -13,7 +13,7 @@ use super::noise::{Noise, ReadError};
 use super::{Appliance, Bytes, Call, CallId, Chassis, End, Record, keys, search};
 use crate::sim::dice::Dice;
 use crate::sim::run::{Verdict, last_panic};
-use crate::sim::trace::Listen;
+use crate::sim::trace::TraceMode;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,16 +31,16 @@ struct Run {
 }
 
 /// Runs this seed. Also returns what has happened in the run.
-pub fn random_run(seed: u64, listen: Listen) -> (Verdict, BTreeSet<&'static str>) {
+pub fn random_run(seed: u64, trace_mode: TraceMode) -> (Verdict, BTreeSet<&'static str>) {
     let mut run: Run = Run {
         rig: Appliance::new(seed),
         dice: Dice::new(!seed),
         last_value: 0,
         conditions: BTreeSet::new(),
     };
-    run.rig.chassis().is_verbose = listen == Listen::Print;
+    run.rig.chassis().is_verbose = trace_mode == TraceMode::Print;
     let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
-        .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Fine);
+        .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Passed);
     (verdict, run.conditions)
 }
 

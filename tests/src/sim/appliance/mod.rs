@@ -39,7 +39,7 @@ pub use medium::{BadRead, Frequency, Medium, ReadDriver};
 use ostrakon_core::{Duration, Instant};
 use ostrakon_kit::kv;
 
-use super::world::Wrong;
+use super::world::RunFailure;
 
 /// W of both boards.
 pub const WRITE_TIME: Duration = Duration::from_secs(2);
@@ -124,12 +124,12 @@ impl Appliance {
     }
 
     /// Runs until the condition holds or until `limit`. Returns whether it holds.
-    fn advance(&mut self, limit: Instant, holds: &dyn Fn(&Chassis) -> bool) -> Result<bool, Wrong> {
+    fn advance(&mut self, limit: Instant, holds: &dyn Fn(&Chassis) -> bool) -> Result<bool, RunFailure> {
         loop {
             let mut guard: RefMut<'_, Chassis> = self.chassis();
             let chassis: &mut Chassis = &mut guard;
             if let Some(violation) = chassis.violation.take() {
-                return Err(Wrong::Safety(violation));
+                return Err(RunFailure::Safety(violation));
             } else if holds(chassis) {
                 return Ok(true);
             } else if chassis.now >= limit {

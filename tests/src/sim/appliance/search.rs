@@ -15,8 +15,8 @@ use super::keys::{self, KEYS, PREFIXES, ValueId};
 use super::{Appliance, BLOCKS, Chassis, WATCHED, WRITE_TIME, history, watches};
 use crate::sim::dice::Dice;
 use crate::sim::run::{Outcome, Verdict, last_panic};
-use crate::sim::trace::Listen;
-use crate::sim::world::Wrong;
+use crate::sim::trace::TraceMode;
+use crate::sim::world::RunFailure;
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -89,13 +89,13 @@ pub fn replay_line(seed: u64) -> String {
 }
 
 /// Runs this seed. The conditions of the outcome name what has happened in the run.
-pub fn random_run(seed: u64, listen: Listen) -> Outcome {
-    outcome_of(Run::new(seed, listen))
+pub fn random_run(seed: u64, trace_mode: TraceMode) -> Outcome {
+    outcome_of(Run::new(seed, trace_mode))
 }
 
 /// Runs this seed with firmware whose transactions are not atomic, which the checker should notice.
 pub fn run_with_split_transactions(seed: u64) -> Outcome {
-    let run: Run = Run::new(seed, Listen::Nobody);
+    let run: Run = Run::new(seed, TraceMode::Off);
     for board in &mut run.appliance.chassis().boards {
         (board.setup.splits_transactions, board.setup.is_superloop) = (true, false);
     }
@@ -104,7 +104,7 @@ pub fn run_with_split_transactions(seed: u64) -> Outcome {
 
 fn outcome_of(mut run: Run) -> Outcome {
     let verdict: Verdict = match catch_unwind(AssertUnwindSafe(|| run.execute())) {
-        Ok(result) => result.map_or_else(Verdict::Wrong, |()| Verdict::Fine),
+        Ok(result) => result.map_or_else(Verdict::Failed, |()| Verdict::Passed),
         Err(_) => Verdict::Panic(last_panic()),
     };
     let chassis: RefMut<'_, Chassis> = run.appliance.chassis();
@@ -112,7 +112,7 @@ fn outcome_of(mut run: Run) -> Outcome {
     Outcome {
         verdict,
         counts: Default::default(),
-        course: Default::default(),
+        stats: Default::default(),
         conditions: Vec::from_iter(run.conditions),
         time: chassis.now.0,
         steps: chassis.calls.len() as u64,
@@ -170,13 +170,13 @@ fn conditions(chassis: &Chassis) -> impl Iterator<Item = &'static str> {
 }
 
 impl Run {
-    fn new(seed: u64, listen: Listen) -> Self {
+    fn new(seed: u64, trace_mode: TraceMode) -> Self {
         let (appliance, mut dice): (Appliance, Dice) = (Appliance::new(seed), Dice::new(!seed));
         let is_first_boot: bool = dice.one_in(2);
         let (is_foreign, forbids_formatting): (bool, bool) =
             (is_first_boot && dice.one_in(8), is_first_boot && dice.one_in(8));
         let mut chassis: RefMut<'_, Chassis> = appliance.chassis();
-        chassis.is_verbose = listen == Listen::Print;
+        chassis.is_verbose = trace_mode == TraceMode::Print;
         chassis.disk.has_write_cache = dice.one_in(3);
         chassis.disk_latency = Duration(dice.scattered(200, 4_000));
         chassis.bits_per_second = if dice.one_in(2) { 115_200 } else { 1_000_000 };
@@ -229,24 +229,24 @@ impl Run {
         self.appliance.chassis().now
     }
 
-    fn execute(&mut self) -> Result<(), Wrong> {
-        let played: Result<(), Wrong> = self.inject_faults().and_then(|()| self.recover());
+    fn execute(&mut self) -> Result<(), RunFailure> {
+        let played: Result<(), RunFailure> = self.inject_faults().and_then(|()| self.recover());
         // A wrong result explains more than the stall that follows from it.
         let chassis: RefMut<'_, Chassis> = self.appliance.chassis();
-        if !matches!(played, Err(Wrong::Safety(_))) {
+        if !matches!(played, Err(RunFailure::Safety(_))) {
             let count: usize = self.corrupted_after.unwrap_or(chassis.observations.len());
             let reads_fail: bool = self
                 .faults
                 .iter()
                 .any(|(fault, _)| matches!(fault, Fault::DiskErrors | Fault::BadReads));
             history::check(&chassis.calls, &chassis.observations[..count], reads_fail)
-                .map_err(Wrong::Safety)?;
-            watches::check(&chassis.calls, &chassis.observations[..count]).map_err(Wrong::Safety)?;
+                .map_err(RunFailure::Safety)?;
+            watches::check(&chassis.calls, &chassis.observations[..count]).map_err(RunFailure::Safety)?;
         }
         played
     }
 
-    fn inject_faults(&mut self) -> Result<(), Wrong> {
+    fn inject_faults(&mut self) -> Result<(), RunFailure> {
         self.conditions.extend(self.is_first_boot.then_some("first boot"));
         for _ in 0..self.dice.between(1, 8) {
             let end: Instant = self.now() + Duration(self.dice.scattered(100_000, 12 * SECOND_US));
@@ -289,7 +289,7 @@ impl Run {
     }
 
     /// Makes calls and ends lasting faults, until `end` or until `is_over`.
-    fn work(&mut self, end: Instant, is_over: &dyn Fn(&Chassis) -> bool) -> Result<(), Wrong> {
+    fn work(&mut self, end: Instant, is_over: &dyn Fn(&Chassis) -> bool) -> Result<(), RunFailure> {
         while self.now() < end && !is_over(&self.appliance.chassis()) {
             let now: Instant = self.now();
             for (_, fault) in self.lasting.extract_if(.., |lasting| lasting.0 <= now) {
@@ -309,7 +309,7 @@ impl Run {
         Ok(())
     }
 
-    fn check_format(&mut self) -> Result<(), Wrong> {
+    fn check_format(&mut self) -> Result<(), RunFailure> {
         let mut chassis: RefMut<'_, Chassis> = self.appliance.chassis();
         if self.is_commissioned_later && chassis.volume.is_some() {
             chassis
@@ -318,7 +318,7 @@ impl Run {
                 .for_each(|board| board.setup.may_format = false);
         }
         match self.needs_reformat && chassis.format_writes > 0 {
-            true => Err(Wrong::Safety(
+            true => Err(RunFailure::Safety(
                 "the disk was formatted without the order that it needs".into(),
             )),
             false => Ok(()),
@@ -426,11 +426,11 @@ impl Run {
         }
     }
 
-    fn expect(&mut self, what: &str, holds: &dyn Fn(&Chassis) -> bool) -> Result<(), Wrong> {
+    fn expect(&mut self, what: &str, holds: &dyn Fn(&Chassis) -> bool) -> Result<(), RunFailure> {
         let holds: bool = self.appliance.advance(self.now() + RECOVERY_TIME, holds)?;
         holds
             .then_some(())
-            .ok_or_else(|| Wrong::NoProgress(format!("after the faults, {what}")))
+            .ok_or_else(|| RunFailure::NoProgress(format!("after the faults, {what}")))
     }
 
     /// Repeats a call until it succeeds.
@@ -438,7 +438,7 @@ impl Run {
         &mut self,
         board: usize,
         mut draw: impl FnMut(&mut Self) -> Call,
-    ) -> Result<Record, Wrong> {
+    ) -> Result<Record, RunFailure> {
         let deadline: Instant = self.now() + RECOVERY_TIME;
         loop {
             let call: Call = draw(self);
@@ -449,7 +449,7 @@ impl Run {
                 return Ok(record);
             } else if self.now() >= deadline {
                 let (call, end): (Call, Option<End>) = (record.call, record.end);
-                return Err(Wrong::NoProgress(format!(
+                return Err(RunFailure::NoProgress(format!(
                     "after the faults, {call} of board {board} keeps ending with {end:?}"
                 )));
             }
@@ -459,7 +459,7 @@ impl Run {
     }
 
     /// Follows the guide: a repair, and a factory reset if the damage is beyond it.
-    fn repair(&mut self) -> Result<(), Wrong> {
+    fn repair(&mut self) -> Result<(), RunFailure> {
         let first: CallId = self.appliance.chassis().calls.len();
         self.retry_until_success(0, |run| {
             let is_damaged = |record: &Record| record.end == Some(End::Failed(Error::Damaged));
@@ -473,7 +473,7 @@ impl Run {
         self.retry_until_success(1, |_| Call::Verify).map(drop)
     }
 
-    fn recover(&mut self) -> Result<(), Wrong> {
+    fn recover(&mut self) -> Result<(), RunFailure> {
         self.appliance
             .chassis()
             .trace(0, format_args!("END of all faults"));

@@ -9,7 +9,7 @@ use super::input::Input;
 use super::reader::Origin;
 use super::spool::LeaseAttachment;
 use crate::cli::Exit;
-use crate::cli::etcd::front::Copied;
+use crate::cli::etcd::gateway::Copied;
 use crate::cli::etcd::{cannot_start, gateway_program};
 use crate::cli::kv::session::CommandError;
 use crate::cli::kv::users::Users;

@@ -89,7 +89,7 @@ fn stray_character(text: &str, offset: usize) -> Option<&'static str> {
         })
 }
 
-/// A boolean in TOML or systemd syntax.
+/// A TOML boolean, or one of the strings yes, no, true, false, on and off, in any case.
 fn parse_bool(value: &DeValue<'_>) -> Option<bool> {
     value
         .as_bool()

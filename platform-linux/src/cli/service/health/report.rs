@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
-use crate::cli::front::format_date;
+use crate::cli::etcd::gateway::format_date;
 use crate::clock;
 use crate::host::{Copies, CopyStanding, Part};
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};

@@ -124,7 +124,7 @@ mod slow {
         hosts.delete(lost, Device::Copy)?;
         let (other_shell, _, check): (Shell, String, String) = operator(&hosts, lost);
         let text: String = other_shell.attempt(&check).1;
-        assert!(text.contains("`mirror promote --accept-loss` there"), "{text}");
+        assert!(text.contains("--copy REPLICA --accept-loss` there"), "{text}");
         shell.follow(&status, PROMOTE);
         hosts.boot(1 - lost)?;
         replace_and_fail_over(&mut hosts, lost)

@@ -101,7 +101,7 @@ fn port_in_use_causes_no_election() {
     );
     let (events, error) = fixture.expect(1, &Vec::from_iter(line.split(' ')));
     assert!(
-        events.is_empty() && error.contains("Stop the program that has this port"),
+        events.is_empty() && error.contains("Stop the program that is using this port"),
         "{events}{error}"
     );
 }
