@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rule_names_are_unique() {
+    fn safety_rule_names_are_unique() {
         for (index, rule) in Rule::ALL.iter().enumerate() {
             assert!(
                 Rule::ALL[..index].iter().all(|other| other.name() != rule.name()),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn production_build_cannot_disable_rules() {
+    fn production_build_cannot_disable_safety_rules() {
         assert!(FOR_TESTS_ONLY || Rule::ALL.iter().all(|&rule| holds(rule)));
     }
 }

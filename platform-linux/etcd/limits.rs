@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn only_response_that_is_ready_counts_against_slow_reader() {
+    fn only_unsent_responses_count_toward_slow_reader_limit() {
         let account: Arc<Account> = Account::new(Arc::default());
         let claims: [Claim; 3] = [
             Resource::RequestBytes,
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_queue_behind_unread_response_count_against_its_client() {
+    fn requests_queued_behind_unread_response_count_toward_slow_reader_limit() {
         let account: Arc<Account> = Account::new(Arc::default());
         let _queued: Claim = account.claim(Resource::StreamBytes, MIB).unwrap();
         assert!(!account.holds_much(Direction::ToClient));

@@ -26,7 +26,7 @@ fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
 }
 
 #[test]
-fn search_fails_without_the_wait_for_late_writes() {
+fn simulation_detects_violation_when_wait_for_late_writes_is_disabled() {
     let failure = |seed: u64| -> Option<(u64, String)> {
         let mut world: World = random_world(Rules::Durable, seed, TraceMode::Off);
         world.options.durable.as_mut()?.waits = false;

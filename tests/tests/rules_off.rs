@@ -61,7 +61,7 @@ fn failure_without(rule: Rule) -> Option<RunFailure> {
 /// Storms need no scenario: most of them overflow the log. Odd seeds have electors.
 /// Covers safety rule R12.
 #[test]
-fn election_stalls_without_overflow_recovery() {
+fn election_stalls_when_log_overflow_recovery_is_disabled() {
     let _turn = TURN.lock();
     switch_off(Rule::OverflowRecovery);
     let stalls = |seed: u64| {
@@ -84,7 +84,7 @@ macro_rules! rules_off {
         })*
 
         #[test]
-        fn every_rule_has_a_disabled_rule_test() {
+        fn every_safety_rule_has_a_negative_control() {
             let left_out = [$(Rule::$rule,)* Rule::OverflowRecovery];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();
             assert_eq!(kept, BY_EXHAUSTIVE_SEARCH);

@@ -228,9 +228,9 @@ fn successor_waits_for_cache_drain() {
 
 #[test]
 #[ignore = "needs an idle machine"]
-fn controller_whose_port_is_taken_is_never_active() {
+fn controller_with_port_in_use_is_never_active() {
     let scratch = tempfile::tempdir_in(scratch::dir()).expect("a scratch folder");
-    let Some(program) = build(scratch.path(), "controller_whose_port_is_taken_is_never_active") else {
+    let Some(program) = build(scratch.path(), "controller_with_port_in_use_is_never_active") else {
         return;
     };
     let image = new_volume(&program);

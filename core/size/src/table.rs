@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn other_compiler_skips_code_growth_check_only() {
+    fn compiler_version_change_skips_only_code_size_regression_check() {
         let kept = [row(10_000, 20_000)];
         let other = |text, ram| Row {
             compiler: "1.91.0".to_owned(),

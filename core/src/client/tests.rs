@@ -337,7 +337,7 @@ fn trusts_newer_ballot_only_from_superblock() {
 }
 
 #[test]
-fn rejects_old_server_at_successors_address() {
+fn rejects_old_server_at_address_of_successor() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.disk.change_super(|state| {

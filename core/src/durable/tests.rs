@@ -321,7 +321,7 @@ fn departed_client_is_reclaimed_once_even_if_leader_dies() {
 }
 
 #[test]
-fn overflowing_reclaim_changes_nothing_and_waits_for_higher_limits() {
+fn client_cleanup_exceeding_state_size_limit_waits_for_higher_limit() {
     let mut rig: Rig = Rig::new();
     rig.call(0, "fill").unwrap();
     (rig.gone, rig.writes) = (Some(rid(0)), 0);
@@ -335,7 +335,7 @@ fn overflowing_reclaim_changes_nothing_and_waits_for_higher_limits() {
 }
 
 #[test]
-fn requests_wait_while_leader_is_unfit() {
+fn requests_wait_while_leader_is_incompatible_with_stored_state() {
     for (spec, problem) in [
         (Spec::new("other", 3, 9_000, 16), Problem::OtherApplication),
         (Spec::new("log", 2, 9_000, 16), Problem::OtherApplication),

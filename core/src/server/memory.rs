@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn voter_joins_elections_even_without_slot() {
+    fn voter_joins_elections_even_without_voter_slot() {
         // Wants to vote, has a place => takes part.
         for (wants, voter, elects) in [
             (false, false, false),

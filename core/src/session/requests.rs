@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn unreported_response_keeps_its_slot() {
+    fn undelivered_response_keeps_its_request_slot() {
         let mut requests = Requests::default();
         for body in [b"a", b"b", b"c", b"d"] {
             assert!(requests.submit(Command::SERVICE, body).is_some());

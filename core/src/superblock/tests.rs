@@ -206,7 +206,7 @@ fn distinguishes_corruption_from_io_errors() {
 }
 
 #[test]
-fn rejects_superblock_of_other_volume() {
+fn rejects_superblock_of_foreign_volume() {
     let blocks = [encoded(&state(5), 0), encoded(&state(5), 1)];
     for (volume, found) in [(state(5).volume, true), (VolumeId([4; 16]), false)] {
         let mut reader = SuperReader::new(Some(volume));
@@ -224,7 +224,7 @@ fn rejects_superblock_of_other_volume() {
 }
 
 #[test]
-fn named_server_is_live_until_fenced_or_stopped() {
+fn leader_in_superblock_is_live_until_fenced_or_stopped() {
     let live = |server, silent_up_to| {
         let state = SuperBlock {
             server,
@@ -416,7 +416,7 @@ fn update_succeeds_with_one_unwritable_copy() {
 
 /// Covers safety rule R8.
 #[test]
-fn successor_claim_outranks_late_predecessor_write() {
+fn superblock_of_successor_supersedes_late_write_of_predecessor() {
     let of = |term, seq| SuperBlock {
         server: Some(ballot(term)),
         silent_up_to: Mark::below(ballot(term)),
@@ -470,7 +470,7 @@ fn clean_stop_restores_barrier_undone_by_late_writes() {
 }
 
 #[test]
-fn ignores_the_other_completion_after_a_failed_read() {
+fn ignores_completion_for_remaining_copy_after_failed_read() {
     let mut reader: SuperReader = SuperReader::new(None);
     let blocks: [Vec<u8>; 2] = [0, 1].map(|copy| encoded(&state(1), copy));
     let mut read = |first: DiskOutcome<'_>| -> [Option<bool>; 2] {

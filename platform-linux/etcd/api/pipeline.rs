@@ -85,7 +85,7 @@ mod tests {
     use crate::proto::LeaseName;
 
     #[test]
-    fn batch_is_charged_by_its_length_and_precedes_a_malformed_request() {
+    fn batch_reserves_memory_by_length_and_is_delivered_before_parse_error() {
         let account: Arc<Account> = Account::new(Arc::default());
         let requests: [&[u8]; 4] = [b"\x08\x01", b"\x08\x02", b"\x08", b"\x08\x03"];
         let requests = requests.map(|bytes| Ok(Incoming::Protobuf(Bytes::from_static(bytes))));

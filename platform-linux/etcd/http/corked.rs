@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn writer_that_fails_does_not_wait_for_its_client() {
+    fn response_writer_error_is_returned_without_waiting_for_client() {
         let cork = Corked::new(Box::new(Socket::default()), Account::new(Arc::default()));
         cork.inner().unsent.push(1);
         let writer = pin!(async { Err(io::Error::other("broken")) });
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_client_gets_all_bytes_in_order_before_the_end() {
+    fn slow_client_gets_all_bytes_in_order_before_close() {
         let answers = Vec::from_iter((0..9).map(|number| vec![number; 50_001]));
         assert!(writes(&answers, 7_000).concat() == answers.concat());
     }

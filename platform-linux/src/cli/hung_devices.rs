@@ -48,7 +48,7 @@ pub(super) fn refuse(device: &Path, limit: Duration) -> Result<(), Exit> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn each_bounded_command_exists() {
+    fn each_command_with_a_hung_device_timeout_exists() {
         let command: clap::Command = crate::cli::command();
         assert!(
             super::BOUNDED_COMMANDS

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn voter_stops_before_its_mounts_and_does_not_wait_for_witness() {
+    fn voter_unit_stops_before_its_filesystems_and_starts_without_witness() {
         let (target, calls) = ordered("--seat 1 /mnt/my-nas/witness --copy /.data/replica");
         let expected: &str =
             "Before=ostrakon@a.service\nAfter=remote-fs-pre.target \\x2edata.mount mnt-my\\x2dnas.mount";

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_boot_requires_same_machine() {
+    fn victim_counts_as_earlier_boot_only_on_same_machine() {
         let own = LogEntry {
             boot: BootId([9; 16]),
             ..victim("10.0.0.1:7", "")

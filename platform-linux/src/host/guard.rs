@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn hung_write_stops_watchdog_feeding_and_quiescence() {
+    fn hung_write_stops_watchdog_feeding_and_keeps_leader_from_quiescing() {
         let guard = without_thread(None);
         assert!(guard.writing().is_none(), "who does not lead is not judged");
         guard.acting(Some(clock::now() + Duration::from_secs(60)));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn iteration_outlasting_lease_aborts_but_idle_wait_does_not() {
+    fn event_loop_iteration_outlasting_lease_aborts_but_idle_wait_does_not() {
         let (told, aborted) = mpsc::channel();
         let lease = Duration::from_millis(200);
         let guard = Guard::start_with(lease, W, None, move |_| {
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn iteration_must_finish_within_its_starting_lease() {
+    fn event_loop_iteration_counts_as_stalled_after_lease_and_grace_period() {
         let (guard, until) = (without_thread(None), clock::now() + Duration::from_secs(600));
         guard.acting(Some(until));
         guard.begin_round();

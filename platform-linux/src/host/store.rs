@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cache_size_follows_store_host_and_setting() {
+    fn cache_size_depends_on_store_size_host_memory_and_setting() {
         let automatic = |gib: u64| CacheSize::Automatic {
             memory_bytes: gib << 30,
         };
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn heap_serves_smallest_and_largest_store_of_format_4() {
+    fn heap_is_large_enough_for_smallest_and_largest_format_4_store() {
         for blocks in [1024, u64::MAX >> 16] {
             let (layout, mut heap) = (Layout::plan_large(blocks, None).unwrap(), StoreHeap::default());
             heap.prepare_for(&layout, &Needs::of(&layout, 100));

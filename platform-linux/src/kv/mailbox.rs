@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn reader_is_woken_once_and_gets_parts_in_order() {
+    fn reader_is_woken_once_and_gets_response_parts_in_order() {
         let (mailbox, wakes) = (Mailbox::default(), Arc::<Wakes>::default());
         let reader = Waker::from(Arc::clone(&wakes));
         assert_eq!(mailbox.take(&reader), Poll::Pending);

@@ -456,7 +456,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finished_cache_steps_release_thread_stacks() {
+    fn finished_cache_operations_release_their_thread_stacks() {
         let reserved_mib = || {
             let status = fs::read_to_string("/proc/self/status").unwrap();
             let kib = status.lines().find_map(|line| line.strip_prefix("VmData:"));
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn cache_step_is_retried_until_done() {
+    fn cache_purge_is_retried_until_success_or_deadline() {
         static WAS_TRIED: AtomicBool = AtomicBool::new(false);
         let run = |run, time| {
             run_all(

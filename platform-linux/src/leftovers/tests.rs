@@ -281,7 +281,7 @@ fn leftovers_are_recorded_for_next_start() {
 }
 
 #[test]
-fn dead_node_footprint_is_restored_from_state_files() {
+fn resources_used_by_dead_node_are_read_from_its_state_files() {
     let scene = FakeHost::with("nothing");
     let read = || Footprint::on(Path::new(""), &Disks::All, W).with_notes_of(&scene.runtime, VOLUME, rid());
     assert!(read().mounted.is_empty() && read().not_stopped.is_none() && !read().had_service);
@@ -294,7 +294,7 @@ fn dead_node_footprint_is_restored_from_state_files() {
 }
 
 #[test]
-fn dead_nodes_hook_is_retried_until_success() {
+fn hook_of_dead_node_is_retried_until_success() {
     let scene = FakeHost::with("nothing");
     let hooked = scene.runtime.hooked(VOLUME, rid());
     fs::write(&hooked, "").unwrap();

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn hang_requires_long_gap_after_first_heartbeat() {
+    fn gateway_counts_as_hung_only_after_long_gap_between_heartbeats() {
         let (short, long) = (".".repeat(14), ".".repeat(15));
         for (line, hangs) in [
             (format!("+{long}"), true),

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stall_watch_fires_unless_dropped() {
+    fn stall_timer_fires_unless_dropped() {
         for (has_returned, expected) in [(false, Ok(())), (true, Err(RecvTimeoutError::Disconnected))] {
             let (end, ended) = mpsc::channel();
             let mut watch = Some(StallWatch::with(Duration::from_millis(100), move || {

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_link_stops_service_and_flapping_one_only_moves_it() {
+    fn dead_link_stops_service_but_flapping_link_only_causes_handover() {
         assert_eq!(losses("-..-----...", STEP_MAX), "D......DRR.");
         assert_eq!(losses(".--.--.--.--.", STEP_MAX), "......RRFRFFR");
     }

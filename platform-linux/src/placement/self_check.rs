@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn only_standby_checks_data_disks_and_fixed_risks_clear() {
+    fn only_standby_checks_data_disks_and_resolved_warnings_clear() {
         let reasons: Arc<Mutex<Vec<Reason>>> = Arc::new(Mutex::new(vec!["risk".to_owned().into()]));
         let mut check: SelfCheck = finding(&reasons);
         let mut count_at = |seconds: u64, is_standby: bool| -> usize {

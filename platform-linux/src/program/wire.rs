@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn deadline_yields_warn_and_kill_times() {
+    fn warning_and_kill_times_are_derived_from_deadline() {
         let right = RunDeadline {
             until: Instant(1_000),
             warn: Duration(300),

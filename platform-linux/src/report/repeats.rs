@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_each_text_separately_and_resumes_after_the_window() {
+    fn rate_limits_each_message_separately_and_resumes_after_the_window() {
         let (mut limiter, mut logged): (RepeatLimiter, Vec<String>) = Default::default();
         for step in 0..=200_usize {
             let mut text: String = ["a", "b"][step % 2].to_owned();

@@ -180,7 +180,7 @@ fn every_decoder_has_a_fuzz_target() {
 }
 
 #[test]
-fn call_detection_ignores_lookalikes() {
+fn decoder_call_scan_ignores_comments_definitions_and_similar_names() {
     let called = |decoder: &Decoder, text: &str| decoder.is_called(&code(text));
     let hello = function("hello");
     assert!(called(&hello, "let said = hello(&bytes);") && called(&hello, "drop(hello(&bytes))"));

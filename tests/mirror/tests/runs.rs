@@ -69,7 +69,7 @@ fn runs_with_offline_tools_are_deterministic() {
 
 /// The model shows this for each rule. These runs show that the code obeys the decisions.
 #[test]
-fn simulation_fails_with_rules_disabled() {
+fn simulation_detects_violation_when_a_replication_safety_rule_is_disabled() {
     for (rule, episode, first) in RULES {
         let fails = |seed| run(&config(seed, episode, Rules::ALL.without(rule))).is_err();
         assert!((first..first + SEEDS_MAX).chain(0..first).any(fails), "{rule:?}");
@@ -78,7 +78,7 @@ fn simulation_fails_with_rules_disabled() {
 
 /// The sync point after a resync flushes too, and would hide nearly all of these failures.
 #[test]
-fn simulation_fails_without_final_resync_flush() {
+fn simulation_detects_violation_when_final_resync_flush_is_disabled() {
     let rules: Rules = Rules::ALL.without(Rule::FlushSyncPoint);
     let passes = |seed: u64, rules: Rules| run(&config(seed, Episode::InterruptedResync, rules)).is_ok();
     assert!(

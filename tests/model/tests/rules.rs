@@ -42,7 +42,7 @@ macro_rules! rules_off {
         }
 
         #[test]
-        fn every_rule_case_has_a_test() {
+        fn every_safety_rule_case_has_a_test() {
             let tested = [$($name,)* $($slow_name,)*];
             let missed: Vec<_> = rows().iter().map(|row| row.name).filter(|name| !tested.contains(name)).collect();
             assert!(missed.is_empty(), "{missed:?}");
@@ -122,7 +122,7 @@ fn rule_names_match_core() {
 }
 
 #[test]
-fn every_rule_is_tested_or_known_redundant() {
+fn every_safety_rule_is_tested_or_known_redundant() {
     let left_out = |name: &str| {
         rows()
             .iter()

@@ -10,7 +10,7 @@ fn assert_safe(world: &World) {
 }
 
 #[test]
-fn each_rule_model_is_safe_with_rule_enabled() {
+fn model_for_each_safety_rule_passes_with_that_rule_enabled() {
     for rule in rules() {
         assert_safe(&world_needing(rule).0);
     }
@@ -32,7 +32,7 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn model_fails_without_any_one_rule_or_assumption() {
+    fn model_finds_violation_when_any_safety_rule_or_assumption_is_removed() {
         for case in cases().iter().filter(|case| case.expected.is_some()) {
             let found = case.world.search(usize::MAX).violation;
             assert_eq!(found.map(|found| found.0), case.expected, "{}", case.name);

@@ -174,7 +174,7 @@ fn voter_without_the_application_hands_over() {
 }
 
 #[test]
-fn state_is_replaced_only_with_force() {
+fn application_state_is_replaced_only_with_force() {
     let fixture: Fixture = Fixture::formatted("1");
     let mut leader: Node = voter(&fixture);
     assert_eq!(call(&connect(&fixture), "next"), "1");
@@ -225,7 +225,7 @@ fn overwrite(fixture: &Fixture, at: u64, bytes: &[u8]) {
 }
 
 #[test]
-fn erased_area_is_corrupt_and_keeps_its_owner() {
+fn erased_application_area_is_reported_corrupt_and_stays_reserved() {
     let fixture: Fixture = Fixture::formatted("1");
     let mut first: Node = voter(&fixture);
     assert_eq!(call(&connect(&fixture), "next"), "1");

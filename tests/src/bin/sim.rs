@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn disabled_rule_plays_its_scenario_unless_runs_are_requested() {
+    fn rules_off_option_runs_scripted_scenario_unless_random_runs_are_requested() {
         let runs = |args: &[&str]| {
             let args = ["--rules-off", "r4-seal"].iter().chain(args).copied();
             parse(&args.collect::<Vec<_>>()).map(|arguments| arguments.asks_for_runs())
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn disabled_rule_defaults_to_one_failure() {
+    fn rules_off_option_stops_at_first_failure_by_default() {
         let failures = |args: &[&str]| parse(args).map(|arguments| arguments.plan().failures_max);
         assert_eq!(failures(&[]), Ok(10));
         assert_eq!(failures(&["--rules-off", "r4-seal"]), Ok(1));

@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn exhaustive_cuts_cover_every_kind_and_write() {
+    fn exhaustive_power_cuts_cover_every_failure_mode_at_every_write() {
         let all: Vec<CutAt> = sample(3, u64::MAX).collect();
         assert_eq!(all.len(), 12);
         for write in 1..=3 {
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn sampled_cuts_are_spread_and_cover_every_kind() {
+    fn sampled_power_cuts_hit_distinct_writes_and_cover_every_failure_mode() {
         let some: Vec<CutAt> = sample(1_000, 8).collect();
         assert_eq!(some.len(), 8);
         assert!(some.windows(2).all(|pair| pair[0].write < pair[1].write));

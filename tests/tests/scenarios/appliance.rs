@@ -59,7 +59,7 @@ pub(crate) fn strike(chassis: &mut Chassis) {
 }
 
 #[test]
-fn random_kit_runs_pass_and_cover_all_conditions() {
+fn random_kit_runs_pass_and_meet_coverage_goals() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=60 {
         let outcome: Outcome = search::random_run(seed, TraceMode::Off);

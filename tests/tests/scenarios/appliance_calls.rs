@@ -44,7 +44,7 @@ fn pair_of(style: Style, work: Duration) -> (Appliance, usize, usize) {
 }
 
 #[test]
-fn other_work_at_most_doubles_failover_time() {
+fn other_work_between_polls_at_most_doubles_failover_time() {
     for style in STYLES {
         let times: [Duration; 5] = [0, 1, 5, 20, 100].map(|work_ms| {
             let (mut rig, leader, standby): (Appliance, usize, usize) =
@@ -120,7 +120,7 @@ fn power_cut_can_split_puts_but_not_transaction() {
 }
 
 #[test]
-fn search_finds_transactions_that_are_not_atomic() {
+fn simulation_detects_deliberately_non_atomic_transactions() {
     assert!((1..=200).any(|seed| {
         let failure: String = format!(
             "{:?}",

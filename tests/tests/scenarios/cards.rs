@@ -67,7 +67,7 @@ fn expect_data_after_rollback(rig: &mut Appliance) {
 }
 
 #[test]
-fn random_card_lifecycles_pass_and_cover_all_conditions() {
+fn random_card_lifecycles_pass_and_meet_coverage_goals() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in (1..=12).map(|index| index * card_search::SEED_STEP) {
         let (verdict, reached): (Verdict, BTreeSet<&str>) = card_search::random_run(seed, TraceMode::Off);
@@ -78,7 +78,7 @@ fn random_card_lifecycles_pass_and_cover_all_conditions() {
 }
 
 #[test]
-fn changed_size_declaration_works_or_fails_immediately() {
+fn firmware_with_changed_size_limits_serves_existing_card_or_fails_immediately() {
     for (index, (old, new, serves)) in [
         (declared(4, 256), declared(4, 2048), true),
         (declared(4, 256), declared(4, 64), true),
@@ -244,7 +244,7 @@ fn reads_that_stop_working_do_not_make_a_store_look_absent() {
 }
 
 #[test]
-fn put_right_after_unnoticed_swap_does_not_reach_new_card() {
+fn put_right_after_undetected_card_swap_does_not_reach_new_card() {
     let mut other: Appliance = pair(2);
     put(&mut other, 0, b"other", b"pair");
     let used: Vec<u8> = other.chassis().disk.bytes.clone();
@@ -383,7 +383,7 @@ fn no_standby_is_ready_until_the_volume_has_a_store() {
 }
 
 #[test]
-fn transaction_must_fit_both_the_declaration_and_the_volume() {
+fn transaction_must_fit_size_limits_of_both_firmware_and_volume() {
     let puts = |count: u8| -> Call {
         Call::Transaction(
             Vec::new(),
@@ -474,7 +474,7 @@ impl Driver for HangingSuperblock<'_> {
 }
 
 #[test]
-fn swap_guard_skips_block_that_times_out() {
+fn card_swap_detection_skips_block_that_times_out() {
     let (now, mut buffer): (Cell<Instant>, [u8; BLOCK_BYTES]) = (Cell::new(Instant(1)), [0; _]);
     let mut disk: BlockingDisk<'_, _> = BlockingDisk::new(HangingSuperblock(&now), &mut buffer).unwrap();
     disk.bind_volume(VolumeId([7; _]));

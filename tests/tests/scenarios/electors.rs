@@ -156,7 +156,7 @@ fn shared_disk_stall_causes_no_failover() {
 }
 
 #[test]
-fn one_bad_doorbell_neither_ends_leader_nor_prevents_takeover() {
+fn one_bad_doorbell_block_neither_deposes_leader_nor_prevents_takeover() {
     for bell in DOORBELLS {
         electors(2).run(|world| {
             let leader = settled(world);
@@ -274,7 +274,7 @@ fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
 }
 
 #[test]
-fn resigning_leader_hands_over_to_willing_elector() {
+fn resigning_leader_hands_over_to_eligible_elector() {
     electors(3).run(|world| {
         let leader = settled(world);
         let (unwilling, heir) = ((leader + 1) % 3, (leader + 2) % 3);

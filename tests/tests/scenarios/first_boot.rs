@@ -98,7 +98,7 @@ fn format_survives_faults_at_any_write() {
 }
 
 #[test]
-fn either_board_completes_dead_peers_format() {
+fn either_board_completes_format_started_by_dead_peer() {
     for seed in 0..32 {
         let (mut rig, dead) = (Appliance::new(seed), seed as usize % 2);
         rig.chassis().reset(dead, Some(SECOND));
@@ -155,7 +155,7 @@ fn simultaneous_boot_with_same_slot_pairs_or_reports_conflict() {
 }
 
 #[test]
-fn classifies_disk_states_and_never_formats_data() {
+fn classifies_disk_states_and_never_formats_over_data() {
     let mut rig = Appliance::new(1);
     let blank = rig.chassis().disk.clone();
     rig.chassis().power_cycle();
@@ -308,7 +308,7 @@ fn standby_with_broken_driver_never_formats_live_volume() {
 
 /// The lock block is read once more right before the format. That read alone would prove nothing.
 #[test]
-fn recovering_reads_never_trigger_format() {
+fn transient_bad_reads_at_boot_never_trigger_format() {
     let mut rig: Appliance = pair(1);
     put(&mut rig, 0, b"a", b"b");
     let standby: usize = 1 - rig.chassis().leader().unwrap();

@@ -217,7 +217,7 @@ fn newer_term_wins_regardless_of_write_numbers() {
 }
 
 #[test]
-fn terms_continue_from_superblock_after_region_loss() {
+fn term_numbers_keep_increasing_after_quorum_region_is_erased() {
     voters(2).quorum(1).run(|world| {
         let first = world.expect_leader();
         world.expect_connected_all();
@@ -236,7 +236,7 @@ fn terms_continue_from_superblock_after_region_loss() {
 }
 
 #[test]
-fn first_serving_leader_silences_all_dead_candidates() {
+fn first_serving_leader_records_all_crashed_candidates_as_quiesced() {
     let seals = |world: &World| world.count_all_events(|event| matches!(event, Event::Sealed(_)));
     let leftover = |world: &World| world.check.region.iter().map(|block| block.carries.len()).max();
     voters(2).quorum(1).seeds(3).run(|world| {
@@ -265,7 +265,7 @@ fn first_serving_leader_silences_all_dead_candidates() {
 }
 
 #[test]
-fn dead_leaders_do_not_permanently_fill_log() {
+fn dead_leaders_do_not_permanently_fill_election_log() {
     voters(2).quorum(1).seeds(3).run(|world| {
         for _ in 0..60 {
             let server = world.expect_leader();

@@ -195,7 +195,7 @@ fn all_hosts_rejoin_full_client_table_after_power_cut() {
 /// A stop takes W if one superblock copy is unwritable. That is longer than the first pauses of a
 /// voter that cannot serve.
 #[test]
-fn slow_stopping_unfit_voters_do_not_starve_others() {
+fn slowly_stopping_voters_that_cannot_serve_do_not_starve_healthy_voter() {
     voters(5)
         .with(|options| options.write_time_max_ms = 4_000)
         .seeds(4)

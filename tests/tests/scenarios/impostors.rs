@@ -65,7 +65,7 @@ fn client_ignores_impostor_closing_mid_handshake() {
 /// The server dies, and an impostor takes its address. The voters that dial it must still elect
 /// another server.
 #[test]
-fn impostor_at_dead_leaders_address_does_not_block_election() {
+fn impostor_at_address_of_dead_leader_does_not_block_election() {
     for behavior in ImpostorKind::ALL {
         voters(3).clients(1).seeds(3).run(|world| {
             let first = world.expect_leader();

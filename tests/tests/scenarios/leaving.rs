@@ -176,7 +176,7 @@ fn unmount_does_not_wait_for_dead_voter() {
 }
 
 #[test]
-fn leader_whose_clean_stop_stalls_between_two_copies_is_not_fenced() {
+fn leader_whose_clean_stop_stalls_between_superblock_copies_is_not_fenced() {
     voters(3).seeds(3).run(|world| {
         let leader = world.expect_leader();
         world.expect_connected_all();

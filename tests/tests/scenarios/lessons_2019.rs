@@ -282,7 +282,7 @@ fn host_without_slot(world: &World) -> Option<usize> {
 }
 
 #[test]
-fn dead_voters_slot_is_reassigned_after_timeout() {
+fn client_slot_of_dead_voter_is_reassigned_after_timeout() {
     voters(17).quorum(3).seeds(3).run(|world| {
         let server = world.expect_leader();
         world.expect_connected_all();

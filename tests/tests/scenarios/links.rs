@@ -94,7 +94,7 @@ fn star_topology_converges_within_two_elections_per_voter() {
 /// The leader's first write after a ring has no response yet. Voters that then stop ringing for one election
 /// timeout never get the response, because a slow leader makes this timeout long.
 #[test]
-fn leader_with_a_slow_disk_that_is_cut_off_is_replaced() {
+fn partitioned_leader_with_slow_disk_is_replaced() {
     let by_block = |options: &mut Options| (options.transfer_blocks, options.write_time_max_ms) = (1, 4_000);
     voters(3)
         .disk_latency(100, 100)

@@ -28,7 +28,7 @@ fn expect_stable_leader(world: &mut World, ms: u64) {
 }
 
 #[test]
-fn voter_whose_port_is_taken_votes_for_another() {
+fn voter_whose_port_is_in_use_votes_for_another_candidate() {
     voters(3).quorum(2).run(|world| {
         let server = world.expect_leader();
         world.expect_connected_all();
@@ -83,7 +83,7 @@ fn full_partition_causes_few_elections() {
 }
 
 #[test]
-fn voter_that_cannot_fence_yields_to_another() {
+fn voter_that_cannot_fence_yields_to_another_candidate() {
     voters(3)
         .quorum(2)
         .with(|options| options.fence_time_max_ms = 30_000)
@@ -169,7 +169,7 @@ fn slow_voter_does_not_block_failover() {
 }
 
 #[test]
-fn formerly_isolated_leader_helps_replace_next_one() {
+fn failover_succeeds_when_successive_leaders_are_isolated() {
     voters(3).quorum(2).seeds(6).run(|world| {
         let mut server = world.expect_leader();
         for _ in 0..3 {
@@ -187,7 +187,7 @@ fn formerly_isolated_leader_helps_replace_next_one() {
 /// Each dead process keeps its record, because its host did not reboot. So nobody has a slot, not even the
 /// leader, and one of the others cannot reach it.
 #[test]
-fn leader_with_full_table_stays_until_slots_free_up() {
+fn leader_with_full_client_table_keeps_leading_until_slots_free_up() {
     let full = |options: &mut Options| options.clients_max = 3;
     voters(3).quorum(2).lease(2_000).with(full).seeds(3).run(|world| {
         world.expect_leader();
@@ -293,7 +293,7 @@ fn slow_voter_can_vote_and_be_elected() {
 
 /// The records of dead voters are freed only by a leader that stays for two minutes.
 #[test]
-fn full_table_causes_no_leader_flapping() {
+fn full_client_table_causes_no_leader_flapping() {
     let small = |options: &mut Options| options.clients_max = 4;
     voters(4).quorum(2).with(small).seeds(4).run(|world| {
         world.expect_leader();
@@ -358,7 +358,7 @@ fn thawed_candidate_does_not_fence_rebooted_host() {
 }
 
 #[test]
-fn failed_write_to_the_region_is_reported_with_its_block() {
+fn failed_quorum_region_write_is_reported_with_its_block() {
     voters(3).seeds(2).run(|world| {
         let server = world.expect_leader();
         world.expect_connected_all();
@@ -499,7 +499,7 @@ fn leader_that_answers_doorbell_avoids_unwritable_block() {
 
 /// Under the lease, the leader must also renew while it may not write (R2).
 #[test]
-fn leader_keeps_serving_after_region_write_failure() {
+fn leader_keeps_serving_after_quorum_region_write_failure() {
     let usual = |options: &mut Options| options.write_time_max_ms = 4_000;
     voters(3).lease(2_500).with(usual).seeds(3).run(|world| {
         let server = world.expect_leader();

@@ -20,7 +20,7 @@ fn single_board(is_async: bool, write_time: Duration) -> Appliance {
 }
 
 #[test]
-fn random_glitches_cause_no_switchover_and_cover_all_conditions() {
+fn random_bus_glitches_cause_no_switchover_and_meet_coverage_goals() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=40 {
         let (verdict, reached): (Verdict, BTreeSet<&str>) = glitch_search::random_run(seed, TraceMode::Off);

@@ -108,7 +108,7 @@ fn leader_does_not_rewrite_intact_superblock() {
 
 /// The simulator checks each number. Either failed write could land long after W.
 #[test]
-fn failed_claim_does_not_reuse_sequence_numbers() {
+fn failed_superblock_claim_does_not_reuse_sequence_numbers() {
     voters(1).seeds(4).no_autostart().run(|world| {
         SUPER_COPIES
             .into_iter()
@@ -127,7 +127,7 @@ fn failed_claim_does_not_reuse_sequence_numbers() {
 }
 
 #[test]
-fn single_writable_table_copy_delays_serving_after_fence() {
+fn unwritable_client_table_copy_delays_serving_after_fence() {
     for copy in 0..2 {
         voters(3).fence(FenceKind::PowerOff).seeds(4).run(|world| {
             let old = world.expect_leader();

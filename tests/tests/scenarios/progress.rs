@@ -525,7 +525,7 @@ fn lone_host_does_not_serve_after_failed_program_cleanup() {
 /// Reading a lost region takes longer than the lease. Without a new region, the leader would lose its lease
 /// repeatedly.
 #[test]
-fn leader_under_a_lease_repairs_a_region_that_was_lost() {
+fn leader_with_lease_repairs_lost_quorum_region() {
     let slow = |options: &mut ostrakon_tests::sim::Options| options.write_time_max_ms = 1_780;
     let scenario = voters(3).lease(2_045).disk_latency(4_000, 32_000);
     scenario.with(slow).seeds(4).run(|world| {

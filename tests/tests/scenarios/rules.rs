@@ -25,7 +25,7 @@ macro_rules! rule_tests {
         })*
 
         #[test]
-        fn every_rule_scenario_has_a_test() {
+        fn every_safety_rule_scenario_has_a_test() {
             let covered = [$(Rule::$rule),*];
             assert!(rule_scenarios().iter().all(|case| covered.contains(&case.rule)));
         }
@@ -61,7 +61,7 @@ rule_tests! {
 /// stays live, and the candidate retries.
 /// Covers safety rule R3.
 #[test]
-fn failed_claim_is_retried() {
+fn failed_superblock_claim_is_retried() {
     let no_fence = |options: &mut Options| options.fence.refuse_ppm = 1_000_000;
     voters(2).quorum(1).with(no_fence).run(|world| {
         SUPER_COPIES
@@ -158,7 +158,7 @@ fn late_clean_stop_write_is_harmless() {
 /// One superblock copy is unwritable. The leader's stop is in flight to the other one when the leader
 /// is fenced, and lands after its successor has claimed that copy.
 #[test]
-fn late_stop_write_to_only_good_copy_is_harmless() {
+fn late_clean_stop_write_to_only_good_superblock_copy_is_harmless() {
     let late = |options: &mut Options| {
         options.write_time_max_ms = 9_000;
         options.fence.late_ppm = 1_000_000;

@@ -113,7 +113,7 @@ fn start_in_order(world: &mut World) {
 }
 
 #[test]
-fn standby_honors_leaders_longer_detection_time() {
+fn standby_honors_longer_failure_detection_time_of_leader() {
     for (leader_ms, pause_ms) in [(30_000, 4_000), (3_000, 1_000), (450, 180)] {
         for pair in pairs([leader_ms, 40], false) {
             run(&pair, 0, |world, seed| {
@@ -144,7 +144,7 @@ fn loose_signal_wire_causes_no_fence_and_few_elections() {
 }
 
 #[test]
-fn stuck_signal_delays_failover_by_at_most_13s() {
+fn stuck_peer_liveness_signal_delays_failover_by_at_most_13_s() {
     for stuck in [PeerSignal::Alive, PeerSignal::Down, PeerSignal::Unknown] {
         let [_, electors] = pairs([200, 200], true);
         electors.seeds(3).run(|world| {

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_failure_has_its_own_output_and_command() {
+    fn each_test_failure_has_its_own_output_and_rerun_command() {
         let output = "test fine ... ok\n\nfailures:\n\n---- a::one stdout ----\nOSTRAKON_SEED=7\n\
             thread 'a::one' panicked at a.rs:1:\nboom\n\n---- b.rs - two (line 3) stdout ----\nError: late\n\n\
             failures:\n    a::one\n    b.rs - two (line 3)\n\ntest result: FAILED. 1 passed; 2 failed\n";

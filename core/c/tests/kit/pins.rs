@@ -190,7 +190,7 @@ fn pin_board_arbitrates_only_disk_callbacks() {
 }
 
 #[test]
-fn fence_confirms_only_reset_of_peer() {
+fn fence_succeeds_only_if_victim_is_peer_and_reset_takes_effect() {
     use ostrakon_fence_outcome::{Done, Drained, Failed};
     for (victim, is_drained, is_shorted, expected) in [
         (b'B', 0, false, Done),
@@ -233,7 +233,7 @@ fn i2c_driver_clears_the_bus_and_reports_a_refused_write() {
 }
 
 #[test]
-fn spi_driver_enables_each_write() {
+fn spi_driver_sends_write_enable_before_each_write() {
     let port: Port = Port::new();
     assert_eq!(port.init(), 0);
     // SAFETY: all pointers are valid forever.

@@ -56,7 +56,7 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
 }
 
 #[test]
-fn unwilling_voter_leads_only_after_eagerness_is_restored() {
+fn voter_with_candidacy_disabled_leads_only_once_reenabled() {
     let mut host = Host::new(1);
     let mount = host.mount;
     // SAFETY: the mount is alive.

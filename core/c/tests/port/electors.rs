@@ -105,7 +105,7 @@ fn elector_leads_after_fence_is_confirmed() {
 }
 
 #[test]
-fn leader_that_resigns_hands_over_only_to_a_willing_elector() {
+fn resigning_leader_hands_over_unless_peer_has_candidacy_disabled() {
     for eagerness in [ostrakon_eagerness::Invited, ostrakon_eagerness::Unwilling] {
         let (mut first, mut second) = pair();
         // SAFETY: the electors live.

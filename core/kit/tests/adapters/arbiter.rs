@@ -81,7 +81,7 @@ fn never_takes_the_bus_if_the_reset_has_no_effect() {
 }
 
 #[test]
-fn stuck_input_does_not_block_the_peer() {
+fn stuck_input_pin_does_not_block_peer() {
     let plane: Backplane = Backplane {
         is_reset_broken: true,
         ..Backplane::default()
@@ -96,7 +96,7 @@ fn stuck_input_does_not_block_the_peer() {
 }
 
 #[test]
-fn enables_the_buffer_after_a_dead_time() {
+fn enables_bus_buffer_after_dead_time() {
     let (plane, enabled_at_us): (Backplane, Cell<u64>) = Default::default();
     let enable: Pin<'_> = Pin::new(|level| level.inspect(|_| enabled_at_us.set(plane.now_us.get())));
     plane
@@ -124,7 +124,7 @@ fn short_bus_waits_accumulate_only_while_peer_is_hung() {
 }
 
 #[test]
-fn starts_no_transfer_after_its_limit_or_a_clock_failure() {
+fn arbiter_starts_no_transfer_after_timeout_or_clock_failure() {
     let plane: Backplane = Backplane::default();
     assert_eq!(
         plane.arbiter(0).acquire(&plane.clock(), Duration(1)),
@@ -195,7 +195,7 @@ fn connects_an_sd_card_only_during_calls() {
 }
 
 #[test]
-fn pin_board_rejects_a_lease_on_a_card() {
+fn pin_board_with_sd_card_rejects_leader_lease() {
     let mut buffer: [u8; 4096] = [0; _];
     let card = Sdmmc::new(Card(RefCell::default(), || true)).unwrap();
     let board = WithRng::from_fn(PinBoard::new(Slot::First, || true, |_| false, |_| {}), |bytes| {
@@ -248,7 +248,7 @@ impl AsyncDriver for SlowDisk<'_> {
 }
 
 #[test]
-fn busy_async_boards_alternate() {
+fn busy_async_boards_alternate_bus_access() {
     let (plane, calls): (Backplane, RefCell<Vec<usize>>) = Default::default();
     let run = async |board: usize| {
         let mut disk = plane.arbiter(board).wrap(SlowDisk(board, &calls), plane.clock());

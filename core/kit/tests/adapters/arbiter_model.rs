@@ -225,7 +225,7 @@ fn arbiter_is_exclusive_and_starvation_free() {
 }
 
 #[test]
-fn equal_slots_can_deadlock_but_stay_exclusive() {
+fn boards_with_same_slot_can_deadlock_but_keep_mutual_exclusion() {
     let model: Model = Model::explore([Slot::First; 2]);
     assert!(!model.has_state_with_transfers([true, true]));
     assert!(model.can_starve(0));

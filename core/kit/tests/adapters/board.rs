@@ -53,7 +53,7 @@ fn fences_only_its_peer_and_drains_only_on_request() {
 }
 
 #[test]
-fn fence_fails_unless_the_line_reads_low() {
+fn fence_fails_unless_reset_line_reads_low() {
     for level in [Some(true), None] {
         let line = ResetLine::new(Pin::new(|_| level), Delay::new(drop));
         assert!(!(&line).reset_peer());

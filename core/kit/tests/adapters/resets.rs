@@ -105,7 +105,7 @@ fn first_boot_survives_reset_at_every_clock_edge() {
 
 /// A board can be reset while it repeats a format that its peer has finished. Nothing repairs that marker.
 #[test]
-fn torn_markers_do_not_corrupt_unused_frames() {
+fn torn_format_markers_do_not_corrupt_unused_frames() {
     let chip: RefCell<Chip> = Chip::new(vec![0; CHIP_BYTES]);
     MemoryDisk::open_or_format(driver(&chip, || {}), area(), &mut [0; _]).unwrap();
     let mut memory: Vec<u8> = chip.take().memory;

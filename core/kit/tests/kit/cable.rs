@@ -168,7 +168,7 @@ fn detects_echoing_line() {
 }
 
 #[test]
-fn leader_stays_if_its_cable_has_never_worked() {
+fn leader_keeps_leadership_if_serial_link_never_came_up() {
     let medium: RamDisk = RamDisk::formatted(&VirtualClock::default(), 8);
     let ports: [Port; 2] = line(&medium.time, 115_200, None, 1);
     ports

@@ -43,7 +43,7 @@ fn interrupted_format_completes_on_next_open() {
 
 /// A reset of a late formatter can flip the lowest bit of a marker.
 #[test]
-fn torn_markers_do_not_corrupt_used_frames() {
+fn torn_format_markers_do_not_corrupt_used_frames() {
     let chip: Chip = formatted(0);
     let empty: Vec<u8> = chip.bytes();
     Node::leader(&chip, 1).save(b"kept").unwrap();
@@ -85,7 +85,7 @@ fn one_foreign_byte_anywhere_in_the_area_is_rejected() {
 }
 
 #[test]
-fn rejects_second_area_even_without_overlap() {
+fn rejects_second_volume_on_chip_even_without_overlap() {
     let chip: Chip = Chip::with(vec![0; 128 << 10]);
     let (start, end): (u32, u32) = (40_000, 70_000);
     chip.open(start..end).unwrap();
@@ -141,7 +141,7 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
 }
 
 #[test]
-fn opens_with_one_label_and_flipped_bit_in_inner_marker() {
+fn volume_opens_with_one_label_lost_and_bit_flip_in_doorbell_marker() {
     const DOORBELL_MARKER: usize = 24_350;
     let chip: Chip = formatted(0);
     Node::leader(&chip, 1).save(b"kept").unwrap();

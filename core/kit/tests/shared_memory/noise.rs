@@ -147,7 +147,7 @@ fn inconsistent_reads_fail_load_and_save() {
 }
 
 #[test]
-fn retry_of_a_clean_stop_does_not_undo_the_successors_claim() {
+fn retried_clean_stop_does_not_overwrite_superblock_of_successor() {
     let chip: Chip = Chip::blank(0);
     let mut leader: Node = Node::leader(&chip, 1);
     let disk: &mut _ = &mut chip.disk();
@@ -181,7 +181,7 @@ fn write_protection_is_reported_once_and_is_not_fatal() {
 }
 
 #[test]
-fn dead_bus_after_failed_writes_is_not_write_protection() {
+fn dead_bus_after_failed_writes_is_not_reported_as_write_protection() {
     let chip: Chip = Chip::blank(0);
     let mut leader: Node = Node::leader(&chip, 1);
     assert_eq!(chip.cut_after(0, || run(&mut leader, 1)), None);

@@ -38,7 +38,7 @@ fn only_a_corrupt_frame_is_a_medium_error() {
 }
 
 #[test]
-fn bus_outage_does_not_overwrite_only_valid_superblock() {
+fn bus_outage_does_not_overwrite_sole_valid_superblock() {
     let chip: Chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     transfer(disk, 16, Some(&[1; 40])).unwrap();
@@ -63,7 +63,7 @@ fn bus_outage_does_not_commit_torn_all_ones_record() {
 }
 
 #[test]
-fn outage_is_not_corruption_even_with_one_label() {
+fn bus_outage_is_not_reported_as_corruption_even_with_one_label() {
     for at in LABELS {
         let chip: Chip = Chip::blank(0);
         let mut leader: Node = Node::leader(&chip, 1);
@@ -80,7 +80,7 @@ fn outage_is_not_corruption_even_with_one_label() {
 }
 
 #[test]
-fn outage_and_a_save_during_one_load_are_not_corruption() {
+fn load_overlapping_bus_outage_and_save_reports_no_corruption() {
     let chip: Chip = Chip::blank(0);
     let (mut leader, mut standby): (Node, Node) = (Node::leader(&chip, 1), Node::new(&chip, 2));
     leader.save(b"old").unwrap();

@@ -49,7 +49,7 @@ fn leader_saves_and_both_boards_load_settings() {
 }
 
 #[test]
-fn successor_must_load_before_it_saves() {
+fn successor_must_load_settings_before_saving() {
     let (chip, mut leader, _): (Chip, Node, Node) = pair();
     leader.save(b"old").unwrap();
     let mut successor: Node = Node::leader(&chip, 2);

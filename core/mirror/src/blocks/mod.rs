@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn version_3_has_the_documented_bytes() {
+    fn format_version_3_matches_documented_bytes() {
         let label: Block = CODEC.label(LABELS[0], &replica_label(1, ""));
         assert_eq!(label[8..12], [2, 0, 1, 0]);
         assert_eq!(label[144..153], [3, 1, 255, 255, 255, 255, 255, 255, 10]);

@@ -196,7 +196,7 @@ fn refused_until(world: &mut World, plain: usize) -> Instant {
 }
 
 #[test]
-fn slow_refusal_is_retried_after_half_its_duration() {
+fn slowly_refused_connect_is_retried_after_half_the_attempt_duration() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();
@@ -212,7 +212,7 @@ fn slow_refusal_is_retried_after_half_its_duration() {
 }
 
 #[test]
-fn long_lost_server_uses_normal_discovery_backoff() {
+fn client_uses_normal_discovery_backoff_after_long_server_outage() {
     let mut world = World::with_voters(1, 1);
     let plain = world.plain();
     world.settle();

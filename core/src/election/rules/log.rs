@@ -293,7 +293,7 @@ mod tests {
 
     /// Covers safety rule R1.
     #[test]
-    fn log_drops_silenced_and_void_ballots() {
+    fn log_drops_quiesced_and_void_ballots() {
         let mut log = Log::new();
         [(1, 9), (2, 3), (2, 4), (6, 5)]
             .iter()

@@ -240,7 +240,7 @@ mod tests {
 
     /// Covers safety rule R7.
     #[test]
-    fn ballot_is_silent_only_if_void_stopped_fenced_or_expired() {
+    fn ballot_is_quiesced_only_if_void_stopped_fenced_or_expired() {
         let (at, below) = (Mark::at(ballot(4, 5)), Mark::below(ballot(4, 5)));
         let second = Duration::from_secs(1);
         for ((quiet_ms, fence_confirmed), void_term, silent_up_to, waited, silent) in [
@@ -298,7 +298,7 @@ mod tests {
 
     /// Covers safety rule R3.
     #[test]
-    fn voiding_a_claim_requires_two_reads_without_it() {
+    fn leadership_claim_is_voided_only_if_absent_from_two_reads() {
         assert!(may_void(false, 0));
         let mut unnamed = 0;
         for (copies, may) in [
@@ -326,7 +326,7 @@ mod tests {
 
     /// Covers safety rules R8 and R9.
     #[test]
-    fn claim_and_stop_advance_silence_mark() {
+    fn leadership_claim_and_clean_stop_advance_quiesced_watermark() {
         let own = ballot(4, 5);
         let mut state = view(None, Mark::NONE, Copies::Equal).state;
         claim(&mut state, own);

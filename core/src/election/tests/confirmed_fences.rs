@@ -89,7 +89,7 @@ fn fenced_leader_stops_writing() {
 }
 
 #[test]
-fn fenced_candidate_gives_up() {
+fn fenced_candidate_abandons_candidacy() {
     let (mut world, _, candidate) = dead_leader_and_candidate();
     let own = world.nodes[candidate].election.own().expect("it has won");
     world.nodes[candidate].election.voter.seen.log.confirm_fence(own);
@@ -101,7 +101,7 @@ fn fenced_candidate_gives_up() {
 }
 
 #[test]
-fn fenced_candidate_abandons_failed_claim() {
+fn fenced_candidate_abandons_failed_leadership_claim() {
     let (mut world, _, candidate) = dead_leader_and_candidate();
     world.fence = Some(FenceOutcome::Done);
     let claims = |world: &World| world.nodes[candidate].election.stage.is_claimed();

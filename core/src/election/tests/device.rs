@@ -328,7 +328,7 @@ fn candidate_retries_after_log_overflow_and_fences_all_leaders() {
 /// Covers safety rule R12.
 #[test]
 #[cfg(all(feature = "store", feature = "voter"))]
-fn seated_winner_leads_despite_full_log() {
+fn elected_voter_with_seat_leads_despite_full_election_log() {
     for count in [LOG_ENTRIES_MAX as u64, LOG_ENTRIES_MAX as u64 + 1] {
         let mut world = World::voters(1, 1);
         world
@@ -358,7 +358,7 @@ fn partial_scan_does_not_renew_lease() {
 }
 
 #[test]
-fn candidate_with_full_log_rereads_silence_mark() {
+fn candidate_with_full_log_rereads_quiesced_watermark() {
     let mut world = World::voters(1, 1);
     world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
     let seals = |world: &World| matches!(world.nodes[0].election.stage, VoterStage::Seal(_));
@@ -394,7 +394,7 @@ fn full_log_is_propagated_but_blocks_candidates_without_fencing() {
 }
 
 #[test]
-fn late_voter_waits_while_election_is_full() {
+fn joining_voter_waits_while_voter_limit_is_reached() {
     let mut world = World::voters(1, 1);
     world.hosts[0].frozen = true;
     let busy = |world: &mut World, write_nr| {

@@ -53,7 +53,7 @@ fn clean_stop_waits_for_server_shutdown() {
 
 /// Covers safety rule R9.
 #[test]
-fn clean_stop_waits_for_predecessors_late_writes() {
+fn clean_stop_waits_for_late_writes_of_previous_leader() {
     for (fence, waits) in [(FenceOutcome::Done, true), (FenceOutcome::Drained, false)] {
         let mut world = World::voters(1, 2);
         world.fence = Some(fence);
@@ -153,7 +153,7 @@ fn stopping_leader_keeps_writing_heartbeats() {
 }
 
 #[test]
-fn higher_ballot_prevents_claim() {
+fn higher_ballot_prevents_leadership_claim() {
     let mut world = leased();
     world.nodes[1].election.set_wanted(world.now, false, None);
     world.expect(SECOND.times(5), |world| {
@@ -318,7 +318,7 @@ fn voter_can_leave_with_unreadable_device() {
 }
 
 #[test]
-fn candidate_gives_up_on_unmount() {
+fn candidate_abandons_candidacy_on_unmount() {
     let mut world = World::voters(2, 2);
     let standing = |world: &World| (0..2).find(|&n| world.nodes[n].election.own().is_some());
     world.expect(SECOND.times(5), |world| standing(world).is_some());
@@ -357,7 +357,7 @@ fn candidate_leaves_only_after_voiding_its_ballot() {
 }
 
 #[test]
-fn claim_that_landed_despite_write_error_is_completed() {
+fn leadership_claim_persisted_despite_write_error_is_completed() {
     for copy in SUPER_COPIES {
         let mut world = World::voters(1, 1);
         world.hosts[0].fault = Trouble::LandsUnheard.on(move |io| io.writes(copy));
@@ -429,7 +429,7 @@ fn thawed_candidate_votes_again_after_missed_term() {
 
 /// W is longer than the lease. The failed claim may land until W has passed.
 #[test]
-fn failed_claim_is_not_voided_before_write_timeout() {
+fn failed_leadership_claim_is_voided_only_after_write_timeout() {
     let mut world = World::voters(1, 0);
     let leased = |voter: &mut VoterConfig| voter.lease = Some(SECOND.times(2));
     let (leader, other) = (world.add(leased), world.add(leased));

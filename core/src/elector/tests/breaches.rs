@@ -41,7 +41,7 @@ fn clock_crosses_32_bit_boundary_without_events() {
 }
 
 #[test]
-fn node_with_leaders_node_id_writes_nothing() {
+fn node_with_same_id_as_leader_writes_nothing() {
     let mut world = World::electors(1, 2, |_| {});
     world.hosts[1].frozen = true;
     world.expect_lead(SECOND.times(9));

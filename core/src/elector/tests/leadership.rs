@@ -94,7 +94,7 @@ fn steps_down_if_lease_expires_before_watchdog_is_armed() {
 }
 
 #[test]
-fn replaced_leader_must_step_down_before_running_again() {
+fn replaced_leader_must_step_down_before_next_candidacy() {
     let mut world = leader(with_lease);
     world.hosts[0].busy = true;
     world.replace_leader();
@@ -128,7 +128,7 @@ fn replaced_leader_stops_heartbeats() {
 }
 
 #[test]
-fn unanswered_step_down_times_out_without_clean_stop() {
+fn unconfirmed_step_down_times_out_without_clean_stop() {
     let config = Config::elector(rid(0), FenceParam::default());
     type Cause = fn(&mut World);
     let causes: [(Cause, Duration); 3] = [

@@ -159,7 +159,7 @@ fn electors_fence_all_leaders_of_nearly_full_log() {
 
 /// A5. The superblock names a leader, but its heartbeat was never heard.
 #[test]
-fn late_elector_does_not_vote_while_election_is_full() {
+fn joining_elector_does_not_vote_while_voter_limit_is_reached() {
     let mut world = World::electors(1, 1, |_| {});
     let leader = leftovers(1).pop();
     world.disk.change_super(|state| state.server = leader);

@@ -20,7 +20,7 @@ fn leader_steps_down_and_stops_writing_if_clock_goes_backwards() {
 }
 
 #[test]
-fn voter_with_unreachable_leaders_node_id_does_not_serve() {
+fn voter_with_same_id_as_unreachable_leader_does_not_serve() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].frozen = true;
     let twin = world.voter(|config| config.rid = rid(0));

@@ -10,7 +10,7 @@ fn leader(world: &World) -> Option<usize> {
 }
 
 #[test]
-fn invited_voter_takes_over_immediately_even_after_resigning() {
+fn preferred_successor_takes_over_immediately_even_after_resigning() {
     let mut world = World::with_voters(2, 3);
     for heir in [1, 0, 1, 2, 1, 0, 2, 0] {
         let Some(leader) = leader(&world).filter(|&leader| leader != heir) else {
@@ -31,7 +31,7 @@ fn invited_voter_takes_over_immediately_even_after_resigning() {
 }
 
 #[test]
-fn invited_voter_skips_pause_between_election_cycles() {
+fn preferred_successor_skips_pause_between_election_cycles() {
     let mut world = World::with_voters(1, 2);
     for _ in 0..4 {
         let (leader, heir) = (world.leader(), world.followers()[0]);
@@ -48,7 +48,7 @@ fn invited_voter_skips_pause_between_election_cycles() {
 }
 
 #[test]
-fn reluctant_voter_leads_late_and_unwilling_one_only_votes() {
+fn low_priority_voter_leads_after_delay_and_non_candidate_only_votes() {
     let mut world = World::with_voters(2, 3);
     let first = leader(&world).unwrap();
     let (reluctant, unwilling) = ((first + 1) % 3, (first + 2) % 3);
@@ -71,7 +71,7 @@ fn reluctant_voter_leads_late_and_unwilling_one_only_votes() {
 }
 
 #[test]
-fn voter_turned_unwilling_is_not_elected() {
+fn voter_is_not_elected_after_disabling_its_candidacy() {
     let mut world = World::with_voters(2, 3);
     let first = leader(&world).unwrap();
     let last = (first + 1) % 3;

@@ -43,7 +43,7 @@ fn voter_can_lead_after_switching_to_shared_disk() {
 }
 
 #[test]
-fn disk_is_trusted_again_after_write_by_other_leader() {
+fn suspected_disk_clone_is_confirmed_shared_by_write_from_remote_leader() {
     let mut world = World::with_voters(1, 1);
     let second = world.voter(|_| {});
     world.nodes[second].distrust_disk();

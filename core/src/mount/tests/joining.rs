@@ -151,7 +151,7 @@ fn leader_with_failed_device_stops_without_announcement() {
 }
 
 #[test]
-fn proven_crash_fails_over_faster_than_timeout() {
+fn confirmed_leader_crash_fails_over_faster_than_timeout() {
     let took = |port| {
         let mut world = World::with_voters(2, 3);
         let (leader, others) = (world.leader(), world.followers());
@@ -173,7 +173,7 @@ fn proven_crash_fails_over_faster_than_timeout() {
 }
 
 #[test]
-fn resigned_voter_runs_again_after_holdoff() {
+fn resigned_voter_becomes_candidate_again_after_holdoff() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].resign(world.now);
     let over = world.now + HOLDOFF_MIN;

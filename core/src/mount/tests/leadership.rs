@@ -55,7 +55,7 @@ fn clean_stop_waits_for_platform_step_down() {
 }
 
 #[test]
-fn unanswered_step_down_times_out_and_leaves_ballot_live() {
+fn unconfirmed_step_down_times_out_without_recording_clean_stop() {
     for unmount in [false, true] {
         let (mut world, ballot) = leads();
         let began = world.now;
@@ -81,7 +81,7 @@ fn unanswered_step_down_times_out_and_leaves_ballot_live() {
 }
 
 #[test]
-fn failed_step_down_ends_node_and_leaves_ballot_live() {
+fn failed_step_down_stops_node_without_recording_clean_stop() {
     let (mut world, ballot) = leads();
     world.nodes[0].unmount(world.now);
     world.pass(SECOND);
@@ -107,7 +107,7 @@ fn ignores_unsolicited_or_mismatched_step_down() {
 }
 
 #[test]
-fn unmount_waits_for_the_platform_and_force_does_not() {
+fn unmount_waits_for_platform_step_down_unless_forced() {
     for force in [false, true] {
         let (mut world, _) = leads();
         world.nodes[0].unmount(world.now);
@@ -309,7 +309,7 @@ fn no_leadership_if_lease_expires_before_watchdog_is_armed() {
 }
 
 #[test]
-fn work_remaining_after_lease_expiry_ends_node() {
+fn node_stops_if_leader_work_still_runs_after_lease_expiry() {
     let mut world = World::alone(1, leased);
     world.until(0, SECOND.times(3), serving);
     let ballot = world.begins_to_lead();

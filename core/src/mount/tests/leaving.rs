@@ -187,7 +187,7 @@ fn no_quorum_warning_while_quorum_waits_for_fence() {
 }
 
 #[test]
-fn force_during_shutdown_keeps_exit_reason() {
+fn forced_unmount_during_shutdown_keeps_exit_reason() {
     let mut world = World::new(2);
     let at = world.voter(|_| {});
     world.until(at, SECOND, |event| matches!(event, Event::Asking { .. }));
@@ -302,7 +302,7 @@ fn timed_out_stop_is_not_reported_as_clean() {
 }
 
 #[test]
-fn force_during_clean_stop_reports_forced() {
+fn forced_unmount_during_clean_stop_is_reported_as_forced() {
     let mut world = with_unmount_timeout(SECOND.times(20));
     world.nodes[0].unmount(world.now);
     let stops =

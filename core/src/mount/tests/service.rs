@@ -50,7 +50,7 @@ fn departures_are_delivered_after_delayed_service_start() {
 }
 
 #[test]
-fn resigning_during_the_delay_never_starts_the_service() {
+fn service_never_starts_if_leader_resigns_during_post_fence_delay() {
     let mut world: World = after_fence(false);
     world.nodes[1].resign(world.now);
     world.until(1, SECOND.times(9), stopped);

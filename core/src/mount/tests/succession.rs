@@ -99,7 +99,7 @@ fn with_full_voter_slots(change: impl Fn(&mut Config)) -> World {
 }
 
 #[test]
-fn new_voter_gets_evicted_voters_slot_after_timeout() {
+fn new_voter_gets_slot_of_evicted_voter_after_timeout() {
     for change in [(|_| {}) as fn(&mut Config), leased] {
         let mut world = with_full_voter_slots(change);
         let began = world.now;

@@ -45,7 +45,7 @@ impl Backend for DepartureRecorder {
 }
 
 #[test]
-fn client_with_lost_record_is_gone_only_after_recovery_time() {
+fn client_with_lost_record_is_reported_departed_only_after_recovery_time() {
     for returns in [true, false] {
         let mut world = with_lost_records();
         let is_gone = Rc::new(Cell::new(false));

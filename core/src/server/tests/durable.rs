@@ -93,7 +93,7 @@ fn cut_after(writes: u32, loss: Loss) -> bool {
 }
 
 #[test]
-fn only_valid_table_copy_is_overwritten_last() {
+fn sole_valid_table_copy_is_overwritten_last() {
     for &loss in LOSSES {
         let mut world = World::with_voters(1, 1);
         // With this many clients, the next record lies beyond the first sector.

@@ -52,7 +52,7 @@ fn has_voter_slot(world: &World, node: usize) -> bool {
 }
 
 #[test]
-fn reboot_frees_evicted_voters_slot_immediately() {
+fn reboot_frees_slot_of_evicted_voter_immediately() {
     let mut world = with_evicted(&[3]);
     let reborn = voter_on(&mut world, 3, 2);
     assert!(has_voter_slot(&world, reborn));
@@ -61,7 +61,7 @@ fn reboot_frees_evicted_voters_slot_immediately() {
 
 /// A client can lie about its boot id. Even then the region must not get more voters than slots.
 #[test]
-fn claimed_reboot_frees_no_slot_for_other_hosts() {
+fn spoofed_boot_id_frees_no_voter_slot_for_other_hosts() {
     let mut world = with_evicted(&[3]);
     let waits = voter_on(&mut world, 50, 1);
     let plain = world.plain_with(|config: &mut Config| {
@@ -75,7 +75,7 @@ fn claimed_reboot_frees_no_slot_for_other_hosts() {
 }
 
 #[test]
-fn same_boot_id_keeps_evicted_voters_slot() {
+fn slot_of_evicted_voter_stays_reserved_if_boot_id_is_unchanged() {
     let mut world = with_evicted(&[3]);
     let neighbour = voter_on(&mut world, 3, 1);
     world.pass(Duration::from_secs(60));
@@ -110,7 +110,7 @@ fn missing_host_id_does_not_prove_reboot() {
 }
 
 #[test]
-fn evicted_voters_slot_is_freed_after_inactivity() {
+fn slot_of_evicted_voter_is_freed_after_inactivity() {
     let mut world = with_evicted(&[]);
     // The server has run long enough to have noticed any write.
     let silence = EVICTED_SILENT_TIME + world.nodes[0].config.write_time_max;

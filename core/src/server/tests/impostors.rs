@@ -79,14 +79,14 @@ fn disconnected_client_cannot_be_impersonated() {
 }
 
 #[test]
-fn leaders_local_client_cannot_be_impersonated() {
+fn local_client_of_leader_cannot_be_impersonated() {
     let mut world = world();
     assert_impersonation_fails(&mut world, 0, 0);
     assert_still_serving(&mut world);
 }
 
 #[test]
-fn leaders_node_id_cannot_be_claimed_before_it_connects() {
+fn leader_cannot_be_impersonated_before_its_local_client_connects() {
     let mut world = World::new(1);
     let server = world.voter();
     world.serve(server, 1);
@@ -154,7 +154,7 @@ fn client_record_stores_fingerprint() {
 }
 
 #[test]
-fn leave_request_closes_only_that_clients_connections() {
+fn leave_request_closes_only_connections_of_leaving_client() {
     let mut world = world();
     let [abandoned, used, foreign] = [1, 1, 2].map(|seed| world.insider_with(0, identity(seed)));
     world.say(used, &greeting(77, |_| {}));

@@ -280,7 +280,7 @@ fn pong_gets_no_response() {
 }
 
 #[test]
-fn released_request_is_ignored() {
+fn duplicate_of_acknowledged_request_is_ignored() {
     let mut world = world();
     let insider = world.insider(0);
     world.say(insider, &greeting(77, |_| {}));

@@ -219,7 +219,7 @@ fn leaves_after_eviction(voter: bool) -> (World, usize, u32) {
 }
 
 #[test]
-fn evicted_clients_requests_are_not_executed() {
+fn requests_from_evicted_client_are_not_executed() {
     let (mut world, _, before) = leaves_after_eviction(true);
     assert_eq!(world.server(0).service().executed, before);
 }
@@ -270,7 +270,7 @@ fn one_unwritable_table_copy_causes_no_outage() {
 
 /// The first rewrite of the table fails for one block, and succeeds for the others.
 #[test]
-fn late_write_is_repaired_despite_other_unwritable_block() {
+fn late_write_is_repaired_despite_unrelated_unwritable_block() {
     let mut world = World::with_voters(1, 2);
     world.crowd(35);
     let x = world.plain();
@@ -338,7 +338,7 @@ fn admission_waits_while_stale_writes_may_hit_both_copies() {
 
 /// The table is rewritten every minute while one copy is unwritable.
 #[test]
-fn only_writable_copy_is_not_rewritten_without_change() {
+fn sole_writable_table_copy_is_rewritten_only_on_change() {
     let mut world = World::with_voters(1, 2);
     let first = world.disk.super_block().geometry.clients;
     world.fault = FAILS.on(move |io| io.writes(first));

@@ -8,7 +8,7 @@ use crate::testing::{Loss, rid};
 const FAREWELL: Option<Unmounted> = Some(Unmounted::Farewell);
 
 #[test]
-fn voter_leaves_while_a_quorum_stays() {
+fn voter_unmounts_if_quorum_remains() {
     let mut world = World::with_voters(2, 3);
     world.unmount(2);
     world.settle();

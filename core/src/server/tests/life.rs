@@ -110,7 +110,7 @@ fn resigning_server_waits_only_for_admitted_clients() {
 }
 
 #[test]
-fn server_is_off_only_after_listener_closes() {
+fn server_stop_completes_only_after_listener_closes() {
     let mut world = World::with_voters(1, 1);
     world.nodes[0].client.force();
     world.settle();
@@ -416,7 +416,7 @@ fn with_request_before_service_start() -> (World, usize, RequestId) {
 }
 
 #[test]
-fn requests_wait_until_the_service_has_begun() {
+fn requests_wait_until_service_has_started() {
     let (mut world, plain, id) = with_request_before_service_start();
     assert_eq!(world.server(0).state(), State::Starting);
     assert_eq!(world.server(0).service().executed, 0);
@@ -427,7 +427,7 @@ fn requests_wait_until_the_service_has_begun() {
 }
 
 #[test]
-fn disconnected_clients_request_waits_for_reconnect() {
+fn request_from_disconnected_client_waits_for_reconnect() {
     let (mut world, plain, id) = with_request_before_service_start();
     world.hosts[plain].frozen = true;
     world.cut(plain);

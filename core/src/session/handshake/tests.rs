@@ -489,7 +489,7 @@ fn crash_notice_is_bound_to_connection_and_unforgeable() {
 }
 
 #[test]
-fn incompatible_peers_learn_each_others_versions() {
+fn incompatible_peers_still_exchange_versions() {
     let newer = Offer {
         oldest: 8,
         newest: 9,

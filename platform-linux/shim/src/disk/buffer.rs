@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn every_buffer_is_aligned_and_as_long_as_asked() {
+    fn every_buffer_is_aligned_and_has_requested_length() {
         for count in [1, 2, 3, 64] {
             let mut buffer = AlignedBuffer::blocks(count);
             assert_eq!(buffer.bytes().as_ptr().align_offset(BLOCK_BYTES), 0);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn device_blocks_exit_only_during_io() {
+    fn device_is_reported_as_blocking_process_exit_only_during_io() {
         let device: Descriptor = mock_block_device("hung");
         let is_named = || devices_blocking_exit(Duration::ZERO).contains(Path::new("hung"));
         assert!(device.blocking(is_named));

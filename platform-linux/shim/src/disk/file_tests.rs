@@ -11,7 +11,7 @@ fn image(blocks: u64) -> tempfile::NamedTempFile {
 }
 
 #[test]
-fn durable_write_is_read_through_another_open_file() {
+fn durable_write_is_visible_through_second_file_descriptor() {
     let image = image(8);
     let writer = DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
     let reader = DeviceFile::open(image.path(), Access::Read).unwrap();
@@ -41,7 +41,7 @@ fn reads_bypass_page_cache() {
 }
 
 #[test]
-fn without_direct_io_two_processes_still_see_each_others_writes() {
+fn writes_are_visible_across_processes_without_direct_io() {
     let image = image(4);
     let open = || {
         let flags = OFlags::RDWR | OFlags::CLOEXEC;
@@ -75,7 +75,7 @@ fn read_past_device_end_fails() {
 }
 
 #[test]
-fn block_is_bad_if_it_fails_while_others_can_be_read() {
+fn read_error_counts_as_bad_block_if_other_blocks_are_readable() {
     const EIO: Result<(), IoError> = Err(IoError::Os(Errno::IO));
     let bad_block = [EIO, Ok(()), EIO];
     let disk_gone = [EIO, EIO, EIO];

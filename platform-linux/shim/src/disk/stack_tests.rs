@@ -235,7 +235,7 @@ fn write_time_adds_across_paths_but_not_mirrors() {
 }
 
 #[test]
-fn advice_covers_all_paths_without_duplicates() {
+fn timeout_advice_covers_all_paths_without_duplicates() {
     let sys = Sys::new();
     let device = sys.dm(1, "mpath-36001405", &sys.scsi("pci/sda", "sda"));
     for disk in ["sdb", "sdc", "sdd"] {

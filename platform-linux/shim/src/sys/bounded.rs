@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn real_time_caller_does_not_spin() {
+    fn caller_with_real_time_priority_does_not_busy_wait() {
         let caller = || {
             let mut cpu: CpuSet = CpuSet::new();
             cpu.set(sched_getcpu());

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_kept_although_a_grandchild_holds_it_open() {
+    fn child_output_is_captured_although_grandchild_holds_pipe_open() {
         let output = run(shell("cat; seq 1000 >&2; sleep 1 &"), "in", LONG).unwrap();
         assert!(output.is_success());
         assert_eq!(output.stdout, b"in");

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_each_way_to_reject_the_leaders_clients() {
+    fn reports_tls_differences_that_would_reject_clients_after_failover() {
         for (found, expected) in [
             (
                 gap(TLS, |it| it.names[0] = "10.0.0.1".into()),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_harmless_differences() {
+    fn accepts_harmless_tls_differences_between_hosts() {
         assert_eq!(gap(TLS, |_| {}), "");
         assert_eq!(gap(TLS, |it| it.names[1] = "*.example".into()), "");
         assert_eq!(gap(TLS, |it| it.names[1] = "alias.example".into()), "");

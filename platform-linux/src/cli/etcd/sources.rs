@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn precedence_is_flag_file_environment() {
+    fn flags_override_config_file_which_overrides_environment() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(
             &file,

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn interrupted_fence_distrust_is_per_victim_and_expires() {
+    fn already_off_reply_is_rejected_temporarily_after_interrupted_fence_of_same_host() {
         let (tries, start, need) = (
             InterruptedAttempts::default(),
             Instant::now(),

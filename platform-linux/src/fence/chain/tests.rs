@@ -139,7 +139,7 @@ fn each_agent_gets_only_its_section() {
 }
 
 #[test]
-fn agent_never_gets_another_agents_device_address() {
+fn device_address_of_one_agent_is_never_passed_to_other_agents() {
     let rack = Rack::new("* password=1\n10.0.0.2 ip=bmc plug=2");
     let rack = rack.agent("bmc", "", "false").agent("pdu,ipaddr=pdu", "", "");
     rack.expect_refusal("Add [pdu]");

@@ -40,7 +40,7 @@ fn panicking_fence_thread_reports_failure() {
 }
 
 #[test]
-fn no_agent_is_asked_to_switch_off_this_host() {
+fn no_agent_is_asked_to_power_off_the_local_host() {
     let folder = tempfile::tempdir().unwrap();
     let asks = |means: &Means, victim: LogEntry| {
         let report = fence(means.clone(), &FenceRequest { victim, attempt: 1 });
@@ -165,7 +165,7 @@ fn failed_agent_falls_back_to_local_process_exit() {
 }
 
 #[test]
-fn earlier_boot_claim_requires_disk_check() {
+fn fencing_earlier_boot_of_local_host_fails_if_volume_is_unreadable() {
     let folder = tempfile::tempdir().unwrap();
     let means = means(&["touch asked"], folder.path());
     let victim = LogEntry {
@@ -220,7 +220,7 @@ fn rebooted(folder: &std::path::Path) -> (Means, FenceRequest) {
 }
 
 #[test]
-fn earlier_boot_is_fenced_only_once_its_key_is_removed() {
+fn earlier_boot_is_fenced_only_once_its_reservation_key_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let (mut means, mut request) = rebooted(folder.path());
     let (reservation, disk) = fake::register_beside(means.own, &mut request.victim);
@@ -233,7 +233,7 @@ fn earlier_boot_is_fenced_only_once_its_key_is_removed() {
 }
 
 #[test]
-fn reservation_fence_reports_done_not_drained() {
+fn reservation_fence_does_not_report_in_flight_writes_as_drained() {
     let folder = tempfile::tempdir().unwrap();
     let mut means = means(&[], folder.path());
     let mut request = request();
@@ -243,7 +243,7 @@ fn reservation_fence_reports_done_not_drained() {
 }
 
 #[test]
-fn unreadable_region_does_not_confirm_earlier_boot_fence() {
+fn unreadable_quorum_region_leaves_fence_of_earlier_boot_unconfirmed() {
     let folder = tempfile::tempdir().unwrap();
     let (mut means, request) = rebooted(folder.path());
     means.write_time_max = Duration::from_secs(5);

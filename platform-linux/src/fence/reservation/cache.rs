@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_later_write_cache_without_repeating_failed_command() {
+    fn detects_newly_enabled_write_cache_using_only_supported_mode_sense() {
         for known in [None, Some(ModeSense::Six), Some(ModeSense::Ten)] {
             let sys = sysfs("through", "through");
             std::fs::create_dir(sys.path().join("sda/device")).unwrap();

@@ -224,7 +224,7 @@ mod tests {
 
     /// Otherwise a mount would take the disk for one without APTPL, and switch APTPL off for all hosts.
     #[test]
-    fn missing_lun_is_not_an_unknown_command() {
+    fn missing_lun_is_not_mistaken_for_unsupported_command() {
         const INVALID_FIELD: u8 = 0x24;
         const NO_SUCH_LUN: u8 = 0x25;
         for (format, key_at, code_at) in [(0x70, 2, 12), (0x72, 1, 2)] {

@@ -161,7 +161,7 @@ fn fence_blocks_returning_path_with_unknown_key() {
 
 /// LIO refuses a host's preempts once it has lost a key, unless that host is the holder.
 #[test]
-fn lio_fence_survives_removing_own_hosts_unknown_key() {
+fn lio_fence_succeeds_despite_unknown_key_on_fencing_host() {
     let san = San::new();
     san.data().state().is_lio = true;
     register(&mut entry(2), &[san.data()], &[30]).unwrap();
@@ -194,7 +194,7 @@ fn failed_fence_does_not_block_third_voter() {
 }
 
 #[test]
-fn read_only_lio_check_detects_new_path_and_fence() {
+fn lio_registration_check_is_read_only_and_detects_new_path_or_lost_key() {
     let san = San::new();
     san.data().state().is_lio = true;
     let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
@@ -213,7 +213,7 @@ fn read_only_lio_check_detects_new_path_and_fence() {
 }
 
 #[test]
-fn lio_gets_no_abort_and_counts_as_volatile() {
+fn lio_is_preempted_without_abort_and_its_reservations_count_as_volatile() {
     for (is_lio, barred) in [(false, PreemptOutcome::Aborted), (true, PreemptOutcome::Removed)] {
         let san = San::new();
         san.data().state().is_lio = is_lio;
@@ -385,7 +385,7 @@ fn lost_reservation_is_reported_and_restored_by_fence() {
 }
 
 #[test]
-fn holder_keeps_persistent_keys_when_voter_leaves() {
+fn reservation_holder_keeps_its_persistent_keys_when_voters_leave() {
     let san = San::new();
     let ((_, holder), (_, other)) = (san.mount(0), san.mount(1));
     holder.leave();
@@ -397,7 +397,7 @@ fn holder_keeps_persistent_keys_when_voter_leaves() {
 /// The host is paused before each of its commands in turn. Two other hosts mount meanwhile, and one
 /// bars the other. The paused host then loses a path.
 #[test]
-fn failed_first_registration_undoes_no_fence() {
+fn failed_first_registration_does_not_unfence_another_host() {
     for lost in [30, 31] {
         let is_interrupted = |&commands: &usize| {
             let san = San::new();
@@ -515,7 +515,7 @@ fn unit_of(device: &Path) -> Layout {
 /// A frozen mount in another container has the claim, and its lock cannot be seen.
 #[test]
 #[ignore = "needs root"]
-fn host_does_not_register_while_another_process_has_claimed_volume() {
+fn host_does_not_register_while_another_process_has_volume_open_exclusively() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(1 << 20).unwrap();
     let Ok(disk) = LoopDevice::attach(file.path(), &[]) else {

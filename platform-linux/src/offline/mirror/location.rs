@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_device_is_not_in_memory() {
+    fn missing_device_is_not_reported_as_volatile_storage() {
         assert_eq!(
             Location::of("/dev/disk/by-id/missing".as_ref()).volatile_medium(),
             None

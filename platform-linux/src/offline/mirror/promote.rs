@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn each_promotion_outranks_earlier_ones() {
+    fn each_promotion_supersedes_earlier_promotions() {
         // An import can bring any revision.
         for first in [500, 5_300_000_000_000].map(in_sync) {
             explore([first; 2], 0, first, true, 6);

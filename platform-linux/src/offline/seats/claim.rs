@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn seat_claim_has_at_most_one_winner_and_needs_every_step() {
+    fn seat_claim_has_at_most_one_winner_unless_a_protocol_step_is_skipped() {
         assert_eq!(Claim::run(&mut Access(&mut Device::default(), 0)), Ok(true));
         assert_eq!(most_winners(None), 1);
         for skipped in [

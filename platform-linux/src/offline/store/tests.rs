@@ -174,7 +174,7 @@ fn repair_survives_a_power_cut_at_any_write() {
 }
 
 #[test]
-fn completes_leaders_interrupted_repair() {
+fn offline_repair_completes_interrupted_online_repair() {
     let file = stored("0.2.0/store");
     let (content, volume) = (
         read(file.path()).0,

@@ -92,7 +92,7 @@ fn cut_at_each_write(name: &str, idle: Idle, cut_write: CutWrite) {
 }
 
 #[test]
-fn voter_that_starts_during_an_upgrade_stops_it() {
+fn upgrade_aborts_if_a_voter_starts() {
     let file = image("5e30c49/clean.img");
     let outcome = upgrade_by(file.path(), Idle::ShownByDevice, &mut |device, at, block| {
         write_durably(device, BlockNo(64), block)?;

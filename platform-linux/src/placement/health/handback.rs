@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unreachable_move_target_hands_back_within_time_limit() {
+    fn unreachable_move_target_returns_leadership_within_time_limit() {
         for (mut state, is_reached, expected) in [
             (Handback::Invited, false, true),
             (Handback::Invited, true, false),

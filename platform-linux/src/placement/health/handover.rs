@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_gateway_or_store_needs_a_better_standby() {
+    fn gateway_or_store_failure_causes_handover_only_to_healthier_standby() {
         for (faults, expected) in [
             ([Some(Part::Gateway), None], Some(Successor::Voter(1))),
             ([Some(Part::Store), None], Some(Successor::Voter(1))),

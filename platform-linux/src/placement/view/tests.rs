@@ -268,7 +268,7 @@ fn lists_checks_unavailable_on_older_releases() {
 }
 
 #[test]
-fn handback_message_cites_target_fault_or_log() {
+fn failed_move_message_names_fault_of_target_or_refers_to_its_log() {
     for (fault, words) in [
         (Fault::Setup, "back leadership: unfit"),
         (Fault::Checking, "See its log"),
@@ -300,7 +300,7 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn successor_view_agrees_with_core_for_all_combinations() {
+    fn reported_successor_agrees_with_core_for_all_roles_and_faults() {
         assert!(
             Part::WATCHED
                 .iter()

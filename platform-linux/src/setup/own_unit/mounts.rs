@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deepest_mount_decides_unless_one_above_it_is_inaccessible() {
+    fn deepest_sandbox_mount_determines_access_unless_parent_is_inaccessible() {
         for (settings, path, expected) in [
             ("ProtectSystem=full", "/etc/a.sock", Protected),
             ("ProtectSystem=yes", "/etc/a.sock", Writable),

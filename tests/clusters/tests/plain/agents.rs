@@ -349,7 +349,7 @@ fn restarted_leader_does_not_power_off_its_own_host() {
 }
 
 #[test]
-fn idle_earlier_boot_is_fenced_without_agent() {
+fn earlier_boot_that_no_longer_writes_is_fenced_without_agent() {
     let fixture = Fixture::formatted("1");
     let addr = free_addr();
     let options = ["--io-timeout-ms", "1500"];
@@ -570,7 +570,7 @@ mod timed {
     /// Its successor would start its program at once.
     #[test]
     #[ignore = "needs an idle machine"]
-    fn clean_stop_waits_for_fenced_leaders_late_writes() {
+    fn clean_stop_waits_for_late_writes_of_fenced_leader() {
         let (mut second, fenced) = settling(&Fixture::formatted("1"));
         second.signal(Signal::TERM);
         let stopped = second.wait("stopped_serving")["at_ms"].as_u64().unwrap();
@@ -580,7 +580,7 @@ mod timed {
 
     #[test]
     #[ignore = "needs an idle machine"]
-    fn hooks_wait_for_fenced_leaders_late_writes() {
+    fn hooks_wait_for_late_writes_of_fenced_leader() {
         let (mut second, fenced) = settling(&Fixture::formatted("1"));
         let started = second.wait("hook")["at_ms"].as_u64().unwrap();
         assert!(started >= fenced + 1000, "started after {} ms", started - fenced);

@@ -113,7 +113,7 @@ fn clear_log_keeps_terms_and_keys() {
 }
 
 #[test]
-fn clear_log_refuses_leader_without_lease() {
+fn clear_log_is_refused_if_a_logged_leader_has_no_lease() {
     let fixture = Fixture::formatted("1");
     fill_log(&fixture, 0, 0);
     let before = std::fs::read(fixture.image()).unwrap();

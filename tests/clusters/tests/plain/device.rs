@@ -81,7 +81,7 @@ fn rejects_lease_until_disk_timeouts_are_lowered() {
 }
 
 #[test]
-fn lease_rejects_unbounded_driver_and_warns_on_unknown_one() {
+fn lease_fencing_rejects_driver_without_io_timeout_and_warns_on_unknown_driver() {
     let fixture = Fixture::formatted("1");
     let addr = format!("--server-addr={}", free_addr());
     let on = |disk| {

@@ -128,7 +128,7 @@ mod timed {
     /// The kernel lets nobody open a watchdog that is open, so `wdctl` cannot stop it.
     #[test]
     #[ignore = "needs an idle machine"]
-    fn watchdog_stays_open_after_crash_but_not_clean_stop() {
+    fn watchdog_device_is_held_open_to_keep_it_armed_only_after_crash() {
         let fixture = Fixture::formatted("1");
         let path = fixture.image().with_file_name("watchdog");
         fs::write(&path, "").unwrap();

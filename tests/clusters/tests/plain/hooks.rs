@@ -297,7 +297,7 @@ fn systemd_watchdog_is_fed_while_device_hangs() {
 
 /// The killed leader may have been waiting for the last write of its own victim.
 #[test]
-fn kill_skips_late_write_wait_unless_another_fence_confirmed() {
+fn fence_kill_skips_wait_for_late_writes_unless_other_fence_methods_are_used() {
     let waits = |more: &[&str], by_operator: bool| {
         let fixture = Fixture::formatted("1");
         let hooks = ["--on-elected", "true", "--on-deposed", "true"];

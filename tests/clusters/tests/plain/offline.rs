@@ -339,7 +339,7 @@ fn status_and_dump_list_corrupt_blocks_with_reasons() {
 }
 
 #[test]
-fn garbage_region_causes_no_panic() {
+fn garbage_in_quorum_region_causes_no_panic() {
     let fixture = Fixture::formatted("1");
     let mut noise = 0x9e37_79b9_7f4a_7c15_u64;
     let garbage: Vec<u8> = std::iter::repeat_with(|| {

@@ -112,7 +112,7 @@ impl Pair {
 }
 
 #[test]
-fn successor_honors_victims_longer_io_timeout_after_restart() {
+fn successor_honors_longer_io_timeout_of_fenced_leader_after_restart() {
     let pair = Pair::new(["io-timeout = '4s'", "io-timeout = '1s'"]);
     let [mut a, mut b] = pair.start();
     assert_eq!(b.wait("io_timeout")["longest_ms"], 4_000);
@@ -136,7 +136,7 @@ fn successor_honors_victims_longer_io_timeout_after_restart() {
 }
 
 #[test]
-fn handover_keeps_successors_longer_io_timeout() {
+fn handover_keeps_longer_io_timeout_of_successor() {
     let pair = Pair::new(["io-timeout = '2s'", "io-timeout = '3s'"]);
     let [mut a, _b] = pair.start();
     a.wait("io_timeout");

@@ -289,7 +289,7 @@ fn disk_clone_from_earlier_term_is_detected() {
 }
 
 #[test]
-fn other_volume_at_the_leaders_address_blocks_until_identified_or_cleared() {
+fn other_volume_at_leader_address_blocks_election_until_identified_or_cleared() {
     for is_on_this_host in [true, false] {
         let seats: Seats = Seats::new();
         seats.leader().expect_clean_stop();

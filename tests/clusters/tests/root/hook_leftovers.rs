@@ -364,7 +364,7 @@ fn file_server_error_prevents_clean_stop() {
 
 #[test]
 #[ignore = "needs root"]
-fn share_that_is_hidden_from_the_service_is_not_checked() {
+fn network_share_hidden_from_the_service_is_not_checked() {
     let Some((host, share)) = with_failing_share("a hidden share") else {
         return;
     };
@@ -375,7 +375,7 @@ fn share_that_is_hidden_from_the_service_is_not_checked() {
 
 #[test]
 #[ignore = "needs root"]
-fn share_delays_takeover_only_if_dead_process_had_hooks() {
+fn network_share_delays_takeover_only_if_dead_process_had_hooks() {
     for hooks in [&[][..], &["--on-deposed", "true"]] {
         let Some((host, share)) = with_failing_share("a share and a dead process") else {
             return;

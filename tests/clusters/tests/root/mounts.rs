@@ -234,7 +234,7 @@ fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
 /// A failed thaw leaves no error in the superblock. The formats place their journals in different ways.
 #[test]
 #[ignore = "needs root"]
-fn rescue_saves_unflagged_journal_and_skips_empty_one() {
+fn rescue_journal_saves_journal_without_error_flag_and_skips_empty_journal() {
     for format in [
         "-t ext4 -b 4096",
         "-t ext3",
@@ -360,7 +360,7 @@ fn nothing_starts_while_another_namespace_has_named_disk_mounted() {
 /// was one.
 #[test]
 #[ignore = "needs root"]
-fn cache_is_not_purged_after_the_hook_or_the_first_run() {
+fn page_cache_is_not_purged_once_hook_or_program_has_run() {
     let waits = "echo waits >>$W; until grep -q go $W; do sleep 0.01; done";
     let script =
         format!("if grep -q go $W; then head -n 1 $DISK >>$W; echo read >>$W; sleep 300; fi; {waits}");

@@ -124,7 +124,7 @@ fn replica_requires_mounted_disk_and_adopts_new_one() -> Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn fstab_protects_a_mount_point_that_was_never_used() -> Result<()> {
+fn unmounted_fstab_mount_point_is_rejected_for_replica_and_witness() -> Result<()> {
     let Some(pair) = Pair::new()? else { return Ok(()) };
     pair.sh("echo \"LABEL=data $(pwd -P)/data ext4 nofail\" >fstab; mount --bind fstab /etc/fstab")?;
     for (code, line) in [

@@ -184,7 +184,7 @@ fn clients_reconnect_quickly_during_flood_from_other_address() {
 
 #[test]
 #[ignore = "needs an idle machine"]
-fn flood_from_clients_own_address_causes_no_eviction() {
+fn flood_from_same_address_as_client_causes_no_eviction() {
     reconnect_during_flood(Vec::new());
 }
 

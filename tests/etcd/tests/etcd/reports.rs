@@ -28,7 +28,7 @@ pub(crate) fn on(roles: &[Role], test: impl FnOnce(&mut Gateways) -> Result<()>)
 
 /// <https://github.com/k3s-io/k3s/issues/5969>. `cargo xtask etcd kubernetes` does this with kubectl.
 #[test]
-fn either_host_can_crash_without_client_errors_on_other() -> Result<()> {
+fn either_host_can_crash_without_client_errors_on_surviving_host() -> Result<()> {
     on(&[Role::Both, Role::Both], |gateways| {
         let mut modified = 0;
         for targets_leader in [true, false] {

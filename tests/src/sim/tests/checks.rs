@@ -68,7 +68,7 @@ fn detects_takeover_before_predecessor_is_fenced() {
 }
 
 #[test]
-fn clean_stop_in_one_copy_does_not_permit_takeover() {
+fn clean_stop_in_one_superblock_copy_does_not_permit_takeover() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -80,7 +80,7 @@ fn clean_stop_in_one_copy_does_not_permit_takeover() {
 }
 
 #[test]
-fn clean_stop_counts_before_trailing_zeros_land() {
+fn clean_stop_record_is_valid_before_its_zero_padding_is_written() {
     for dies in [false, true] {
         let mut world = world(1);
         let first = lead(&mut world, 1, 0);
@@ -103,7 +103,7 @@ fn clean_stop_counts_before_trailing_zeros_land() {
 }
 
 #[test]
-fn clean_stop_does_not_count_if_only_zeros_landed() {
+fn clean_stop_record_is_invalid_if_only_its_zero_padding_is_written() {
     let mut world = world(1);
     lead(&mut world, 1, 0);
     let stopped = stops(&world);
@@ -252,7 +252,7 @@ fn detects_wrong_server_address() {
 }
 
 #[test]
-fn detects_table_write_before_leadership() {
+fn detects_client_table_write_before_leadership() {
     let mut world = world(1);
     let leader = seal(&mut world, 1, 0);
     let state = takes_over(&world, leader);
@@ -278,7 +278,7 @@ fn detects_vote_by_plain_client() {
 }
 
 #[test]
-fn detects_concurrent_region_writes() {
+fn detects_concurrent_quorum_region_writes() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 3, &[]);
     write(&mut world, 0, at, &block);
@@ -288,7 +288,7 @@ fn detects_concurrent_region_writes() {
 }
 
 #[test]
-fn detects_region_block_with_wrong_writer() {
+fn detects_quorum_block_with_wrong_writer() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 3, &[]);
     write(&mut world, 1, at, &block);
@@ -345,7 +345,7 @@ fn detects_ballot_reuse() {
 }
 
 #[test]
-fn detects_giving_up_after_claim() {
+fn detects_candidate_withdrawing_after_superblock_claim() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     world.gave_up(leader);
@@ -403,7 +403,7 @@ fn detects_incorrect_log_entry() {
 }
 
 #[test]
-fn detects_admission_without_record() {
+fn detects_admission_without_client_record() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     world.client_connected(4, leader);
@@ -424,7 +424,7 @@ fn detects_admission_after_record_removal() {
 }
 
 #[test]
-fn detects_barrier_releasing_active_client() {
+fn detects_unmount_barrier_releasing_active_client() {
     let mut world = world(1);
     let leader = lead(&mut world, 1, 0);
     write_table(&mut world, 0, 1, &[0, 4]);
@@ -465,7 +465,7 @@ fn detects_unrequested_unmount() {
 }
 
 #[test]
-fn void_ballot_may_vanish_from_region() {
+fn void_ballot_may_vanish_from_quorum_region() {
     let mut world = world(1);
     let leader = seal(&mut world, 1, 0);
     world.gave_up(leader);

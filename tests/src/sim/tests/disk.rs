@@ -91,7 +91,7 @@ fn write_counts_as_landed_once_device_matches_it() {
 }
 
 #[test]
-fn outstanding_region_write_may_land_again() {
+fn outstanding_quorum_region_write_may_land_again() {
     let mut world = world(1);
     let (at, block) = region_block(&world, 0, 7, &[]);
     let mut pending = PendingIo::write(0, ostrakon_core::platform::disk::IoId(1), at.0, 1, Ok(()));
@@ -147,7 +147,7 @@ fn fault_budget_is_finite_while_ballot_is_unsealed() {
 }
 
 #[test]
-fn sealed_region_renews_fault_budget() {
+fn torn_write_budget_is_renewed_while_ballot_stays_sealed() {
     let mut world = world(3);
     seal(&mut world, 1, 0);
     let torn = (0..100).filter(|_| world.spend_torn()).count();
@@ -169,7 +169,7 @@ fn write_lands_within_timeout_or_never() {
 }
 
 #[test]
-fn fence_cancels_victims_in_flight_writes() {
+fn fence_cancels_in_flight_writes_of_victim() {
     for seed in 0..60 {
         let mut world = world(seed);
         world.options.disk.error_ppm = 1_000_000;

@@ -246,7 +246,7 @@ fn previously_evicted_voter_may_release_its_slot() {
 }
 
 #[test]
-fn region_write_means_cluster_is_not_settled() {
+fn quorum_region_write_means_cluster_is_not_settled() {
     let (mut world, server) = healed_world(&voters(3));
     world.run_for(60_000);
     assert!(world.is_settled());

@@ -58,7 +58,7 @@ fn cancelled_call_does_not_make_next_call_execute_twice() {
 }
 
 #[test]
-fn paused_call_releases_granted_memory() {
+fn backpressured_request_does_not_hold_leader_request_buffer() {
     let mut world = world(1000, Machine::SMALLEST);
     let lane = await_resend_request(&mut world);
     world.nodes[1].client.hold(lane, true);
@@ -69,7 +69,7 @@ fn paused_call_releases_granted_memory() {
 
 /// The refusal is from a moment before the store began to run.
 #[test]
-fn late_refusal_frees_the_slot_of_a_watch() {
+fn watch_slot_is_freed_when_client_receives_stale_rejection() {
     let mut world = world(1000, Machine::SMALLEST);
     let watch = Request::Watch(Watch {
         keys: Keys::One(b"k"),
@@ -86,7 +86,7 @@ fn late_refusal_frees_the_slot_of_a_watch() {
 }
 
 #[test]
-fn request_lanes_share_scarce_slots_fairly() {
+fn concurrent_requests_share_scarce_server_slots_fairly() {
     let mut world = world(1000, Machine::SMALLEST);
     let watch = Watch {
         keys: Keys::One(b"k"),

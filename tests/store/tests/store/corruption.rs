@@ -259,7 +259,7 @@ fn compaction_frees_the_history_around_corrupt_pages() {
 }
 
 #[test]
-fn departed_clients_keys_are_deleted_once_page_is_readable() {
+fn keys_of_departed_client_are_deleted_once_page_is_readable() {
     let mut world = world(2000, Machine::SMALLEST);
     assert_eq!(
         put_with(&mut world, 1, b"a lock", LeaseId::of_mount(rid(1))),
@@ -359,7 +359,7 @@ fn volume_without_a_label_has_no_store_and_is_not_written() {
 }
 
 #[test]
-fn unreadable_label_reports_back_off() {
+fn unreadable_label_is_reported_with_exponential_backoff() {
     let mut world = world(1000, Machine::SMALLEST);
     world.device.unreadable.extend([0, 21]);
     world.run_for(Duration::from_secs(20));

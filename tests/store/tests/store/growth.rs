@@ -128,7 +128,7 @@ fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
 }
 
 #[test]
-fn crash_at_any_step_loses_no_request_and_repeats_none() {
+fn crash_at_any_growth_step_neither_loses_nor_repeats_requests() {
     for has_seats in [false, true] {
         let steps: Option<u64> = (0..2_000)
             .step_by(2)
@@ -173,7 +173,7 @@ fn leader_that_is_paused_across_two_growths_overwrites_no_page() {
 }
 
 #[test]
-fn growth_corrupts_store_with_rules_disabled() {
+fn online_growth_scenario_detects_each_disabled_growth_safety_rule() {
     for (rule, kind) in [
         (Rule::AnnounceGrowth, Kind::StoreMap),
         (Rule::KeepPlan, Kind::StoreMap),
@@ -188,7 +188,7 @@ fn growth_corrupts_store_with_rules_disabled() {
 }
 
 #[test]
-fn labels_from_before_a_growth_are_overruled_and_rewritten() {
+fn stale_labels_from_before_growth_are_ignored_and_rewritten() {
     let mut world = world(3, false, Rules::ALL);
     let labels = |world: &mut World| tools::Codec::LABELS.map(|at| (at, world.device.block(at).clone()));
     let old = labels(&mut world);
@@ -217,7 +217,7 @@ fn growth_waits_for_late_writes_of_fenced_predecessor() {
 }
 
 #[test]
-fn online_growth_cannot_reuse_blocks_until_offline_growth() {
+fn online_growth_count_is_limited_and_reset_by_offline_growth() {
     let mut world = world(5, false, Rules::ALL);
     assert_eq!(plan(BLOCKS).in_third_format().grown_online(700, &plan(700)), None);
     for count in 1..=ONLINE_GROWTHS_MAX as u64 {

@@ -47,7 +47,7 @@ fn puts_shrink_history_but_fragmentation_does_not() {
 }
 
 #[test]
-fn old_or_compacted_history_is_not_counted_as_recent_drop() {
+fn dropped_revision_count_excludes_old_and_compacted_history() {
     for (seconds, compacts, is_counted) in [(270, false, true), (300, false, false), (0, true, false)] {
         let mut world: World = large(900);
         let revision: u64 = churn(&mut world, 70);

@@ -105,7 +105,7 @@ fn lease_key_listing_is_paginated() {
 }
 
 #[test]
-fn advance_durably_raises_revisions_and_ids() {
+fn advance_request_durably_raises_revision_and_lease_ids() {
     let mut world = world(1000, Machine::SMALLEST);
     put(&mut world, b"k", b"");
     for revision in [1000, 500] {

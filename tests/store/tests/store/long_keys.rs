@@ -380,7 +380,7 @@ fn request_past_the_limits_of_its_volume_is_rejected() {
 }
 
 #[test]
-fn no_corrupt_page_changes_a_long_key_or_stops_the_store() {
+fn page_corruption_never_alters_long_key_or_stops_store() {
     let mut world: World = world(1000, 10_000, Machine::LARGE);
     forking_keys(2, 30)
         .iter()

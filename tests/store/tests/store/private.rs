@@ -85,7 +85,7 @@ fn private_value_is_atomic_across_leader_crash() {
 }
 
 #[test]
-fn request_with_an_old_version_changes_nothing() {
+fn request_with_stale_private_value_version_changes_nothing() {
     let mut world = world(1000, Machine::LARGE);
     let put_if = |world: &mut World, version| {
         let request = bytes_of(version, |bytes| Request::of(&[Op::put(b"k", b"")]).encode(bytes));
@@ -120,7 +120,7 @@ fn read_never_mixes_two_private_value_versions() {
 }
 
 #[test]
-fn guarded_store_refuses_older_clients_and_ends_their_watches() {
+fn store_guard_flag_rejects_legacy_clients_and_cancels_their_watches() {
     let mut world = world(1000, Machine::LARGE);
     world.legacy_node = Some(1);
     let old_get = |world: &mut World| world.execute(1, &Request::of(&[Op::get(b"k")])).result.unwrap();

@@ -266,7 +266,7 @@ fn full_store_for_firmware_is_restored_to_the_same_layout() {
 }
 
 #[test]
-fn densest_store_of_format_3_is_restored_with_the_reserve() {
+fn fully_packed_format_3_store_is_restored_using_reserved_space() {
     for shape in [
         Shape::sorted(20, 300),
         Shape::sorted(20, 1024),

@@ -479,7 +479,7 @@ fn power_cut_at_any_write_loses_nothing() {
 /// covers: they need a ring that wraps within a record, or a long race with an unfenced leader. `KeepZones`
 /// and `GenerationFirst` have scenarios.
 #[test]
-fn simulation_fails_with_rules_disabled() {
+fn simulation_detects_violation_when_a_store_safety_rule_is_disabled() {
     let is_rare = |rule: &Rule| {
         matches!(
             rule,

@@ -107,7 +107,7 @@ fn corrupt_leaves_with(world: &mut World, part: &[u8]) {
 }
 
 #[test]
-fn single_block_repair_loses_keys_only_for_leaves() {
+fn repair_of_one_corrupt_block_loses_keys_only_if_block_is_a_leaf() {
     for (keys, prefix_bytes) in [(1, 0), (150, 0), (50, 500)] {
         let (mut world, content) = filled(keys, prefix_bytes);
         let (intact, mut losses) = (world.device.clone(), 0);
@@ -238,7 +238,7 @@ fn corrupt_metadata_is_detected_and_repaired_online() {
 }
 
 #[test]
-fn repair_reports_losses_before_dropping_keys_and_ending_watches() {
+fn repair_reports_losses_before_dropping_keys_and_cancelling_watches() {
     let (mut world, _) = filled(150, 0);
     world.stop_cleanly();
     corrupt_leaves_with(&mut world, b"\x02key000070");
@@ -359,7 +359,7 @@ fn requests_during_verify_or_repair_execute_once() {
 }
 
 #[test]
-fn leaf_that_fails_after_its_check_is_reported_too() {
+fn repair_reports_leaf_corrupted_after_verification() {
     let (mut world, content) = filled(150, 0);
     world.stop_cleanly();
     corrupt_leaves_with(&mut world, b"\x02key000120");

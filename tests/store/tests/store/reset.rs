@@ -52,7 +52,7 @@ fn expect_new_store(world: &mut World) {
 }
 
 #[test]
-fn reset_ends_watches_and_keeps_revisions_increasing() {
+fn factory_reset_cancels_watches_and_keeps_revisions_increasing() {
     for layout in [
         layout(),
         layout().in_second_format(),
@@ -80,7 +80,7 @@ fn reset_ends_watches_and_keeps_revisions_increasing() {
 
 /// Nobody repeats the request, and a second cut hits the leader that resumes.
 #[test]
-fn reset_is_atomic_across_power_cuts() {
+fn factory_reset_is_atomic_across_power_cuts() {
     let (mut old, mut new) = (0, 0);
     for seed in 0..200 {
         let mut world = used(seed, layout(), Machine::LARGE);
@@ -111,7 +111,7 @@ fn reset_is_atomic_across_power_cuts() {
 }
 
 #[test]
-fn reset_overwrites_predecessors_late_write() {
+fn factory_reset_overwrites_late_write_of_previous_leader() {
     let mut world = used(1, layout(), Machine::LARGE);
     let call = world.begin(0, &Request::of(&[Op::put(b"late", SECRET)]));
     let mut late = loop {
@@ -135,7 +135,7 @@ fn reset_overwrites_predecessors_late_write() {
 }
 
 #[test]
-fn reset_succeeds_despite_any_corruption() {
+fn factory_reset_succeeds_despite_any_corruption() {
     let kinds = [
         Kind::StoreLabel,
         Kind::StoreRoot,
@@ -182,7 +182,7 @@ fn block_that_cannot_be_overwritten_is_reported() {
 }
 
 #[test]
-fn write_interrupted_by_reset_is_not_repeated() {
+fn write_interrupted_by_factory_reset_is_not_repeated() {
     let mut world = used(1, layout(), Machine::LARGE);
     world.nodes[0].is_receive_paused = true;
     let call = world.begin(0, &Request::of(&[Op::put(b"once", SECRET)]));
@@ -194,7 +194,7 @@ fn write_interrupted_by_reset_is_not_repeated() {
 }
 
 #[test]
-fn reset_with_lost_response_is_not_repeated() {
+fn factory_reset_with_lost_response_is_not_repeated() {
     let mut world = used(1, layout(), Machine::LARGE);
     world.nodes[1].is_receive_paused = true;
     let reset = begin(&mut world, Maintenance::FactoryReset);
@@ -207,7 +207,7 @@ fn reset_with_lost_response_is_not_repeated() {
 }
 
 #[test]
-fn reset_requires_maintenance_and_fencing() {
+fn factory_reset_requires_maintenance_support_and_fencing() {
     let world = |layout| World::new(1, layout, Machine::SMALLEST, 2);
     for mut world in [world(layout()), world(layout().with_seats()).maintained()] {
         put(&mut world, b"k", b"");

@@ -97,7 +97,7 @@ fn responses_match_reference_map() {
 }
 
 #[test]
-fn simulation_fails_with_rules_disabled() {
+fn simulation_detects_violation_when_a_seat_safety_rule_is_disabled() {
     for rule in [Rule::OtherTurn, Rule::LookAtAll, Rule::LookForSuccessor] {
         let fails = |seed| catch_unwind(|| run_with_seats(seed, Rules::without(rule))).is_err();
         assert!((0..600).any(fails), "{rule:?}");
@@ -220,7 +220,7 @@ fn host_stops_serving_once_seat_is_reassigned() {
 }
 
 #[test]
-fn new_leader_keeps_unknown_clients_locks_for_one_second() {
+fn new_leader_keeps_locks_of_unknown_clients_for_one_second() {
     let mut world = world(Rules::ALL);
     lead(&mut world, ONE);
     let lock = Op::Put {

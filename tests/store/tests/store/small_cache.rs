@@ -53,7 +53,7 @@ fn longest_keys_fill_and_empty_store_with_smallest_cache() {
 }
 
 #[test]
-fn delete_larger_than_history_succeeds() {
+fn range_delete_exceeding_history_capacity_succeeds() {
     for before in [None, Some(Op::put(b"a", b""))] {
         let mut world = World::new(1, smallest(), Machine::SMALLEST, 1);
         (0..1000).for_each(|number| _ = put(&mut world, &key(number), &[1; 160]));

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn catch_up_turns_scale_with_delay_up_to_a_limit() {
+    fn catch_up_iterations_scale_with_delay_up_to_a_limit() {
         for (delay_us, expected) in [(0, 1), (999, 1), (20_000, 40), (100_000, 200), (9_000_000, 200)] {
             assert_eq!(turns(Duration(delay_us), Duration(1_000)), expected);
         }

@@ -88,7 +88,7 @@ fn put_if_changed_distinguishes_missing_empty_and_long_values() {
 }
 
 #[test]
-fn pending_call_blocks_others_until_result_is_taken() {
+fn pending_call_blocks_new_calls_until_result_is_taken() {
     let (chassis, active, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
     chassis.node(active).put(b"a", b"1").unwrap();
     chassis.node(standby).begin(Request::Get(b"a")).unwrap();

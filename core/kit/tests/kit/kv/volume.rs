@@ -86,7 +86,7 @@ fn either_board_can_factory_reset() {
 }
 
 #[test]
-fn maintenance_needs_the_option_on_both_boards() {
+fn maintenance_must_be_enabled_on_both_boards() {
     let chassis = Chassis::blank();
     chassis.boot_with(0, Options::serial(Slot::First)).unwrap();
     chassis.node(0).put(b"k", b"").unwrap();

@@ -25,7 +25,7 @@ fn in_sync(logged: u64) -> History {
 }
 
 #[test]
-fn version_4_has_the_documented_bytes() {
+fn format_version_4_matches_documented_bytes() {
     let histories: ReplicaHistories = ReplicaHistories {
         own: Some(History::standalone(
             Some(&in_sync(10)),

@@ -157,7 +157,7 @@ fn promoted_replica_does_not_yield_to_independent_promotion() {
 }
 
 #[test]
-fn restored_promoted_replica_does_not_adopt_its_lost_rank() {
+fn promoted_replica_restored_to_older_epoch_reports_split_brain() {
     let epoch: u64 = 2_049;
     let mut rig: Rig = Rig::new(Rules::ALL, [protected(2_048), Head { epoch, ..OUTRANKED }]);
     rig.hosts[1].mirror.node.highest_rank = Rank {
@@ -173,7 +173,7 @@ fn restored_promoted_replica_does_not_adopt_its_lost_rank() {
 }
 
 #[test]
-fn outranked_promoted_replica_waits_for_the_witness() {
+fn promoted_replica_with_lower_epoch_waits_for_witness() {
     let mut rig: Rig = Rig::new(Rules::ALL, [2_048, 4_096].map(protected));
     rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
     rig.link();

@@ -307,7 +307,7 @@ fn scenario(rule: Rule) -> Option<Scenario> {
 }
 
 #[test]
-fn each_mirror_rule_is_necessary() {
+fn each_replication_safety_rule_is_necessary() {
     let behaves = |&rule: &Rule| Some((rule, [Rules::ALL, Rules::ALL.without(rule)].map(scenario(rule)?)));
     let failures = Rule::ALL
         .iter()

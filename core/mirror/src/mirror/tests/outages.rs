@@ -34,7 +34,7 @@ fn survivor_of_resync(leader: Head, peer: Head, is_interrupted: bool) -> Rig {
 }
 
 #[test]
-fn the_survivor_leads_with_a_witness_that_the_previous_pairing_has_proven() {
+fn surviving_replica_leads_with_witness_verified_in_previous_pairing() {
     for is_interrupted in [false, true] {
         let mut rig: Rig = survivor_of_resync(header(Alone), header(Behind), is_interrupted);
         let read: IoId = rig.elect(1, 2);
@@ -44,7 +44,7 @@ fn the_survivor_leads_with_a_witness_that_the_previous_pairing_has_proven() {
 
 /// A leader names the witness without proof, so one header does not suffice.
 #[test]
-fn the_survivor_needs_its_peer_unless_both_headers_of_a_pairing_named_the_witness() {
+fn surviving_replica_needs_peer_unless_both_replicas_recorded_the_witness() {
     let unnamed = |replica_state: Standing| Head {
         witness: None,
         ..header(replica_state)
@@ -66,7 +66,7 @@ fn the_survivor_needs_its_peer_unless_both_headers_of_a_pairing_named_the_witnes
 }
 
 #[test]
-fn a_proof_is_not_inherited_after_a_probe_has_found_a_clone() {
+fn detecting_cloned_witness_invalidates_earlier_witness_verification() {
     let mut rig: Rig = Rig::new(Rules::ALL, [header(Alone), header(Behind)]);
     rig.hosts[1].own_witness = Some(rig.witness.clone());
     rig.link();
@@ -80,7 +80,7 @@ fn a_proof_is_not_inherited_after_a_probe_has_found_a_clone() {
 }
 
 #[test]
-fn a_raised_silence_rides_out_a_longer_stall_of_the_peer() {
+fn raised_peer_timeout_keeps_replicas_paired_through_longer_stall() {
     let mut rig: Rig = before_resync(Rules::ALL);
     rig.notify_recovered(0);
     rig.settle();

@@ -335,7 +335,7 @@ fn reports_iscsi_login_without_boot_retry() {
 }
 
 #[test]
-fn accepts_local_voters_port_while_volume_is_unreadable() {
+fn accepts_port_used_by_local_voter_while_volume_is_unreadable() {
     let host: Host = Host::new();
     let _port = std::net::TcpListener::bind(&host.addr).unwrap();
     host.sh("mv dev/sda away")

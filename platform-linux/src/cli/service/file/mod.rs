@@ -564,7 +564,7 @@ fall = 2
     }
 
     #[test]
-    fn config_keys_determine_daemon() {
+    fn config_keys_select_run_mount_or_etcd_daemon() {
         let shared =
             b"device = '/dev/v'\ncors = ['a', 'b']\nenable-grpc-gateway = false\nsnapshot-count = 1_000";
         let (_folder, path) = written(shared, "seat = 2");

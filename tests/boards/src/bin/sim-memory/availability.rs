@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_stays_through_failed_transfers_bursts_and_write_protection() {
+    fn bus_errors_and_write_protection_cause_no_failover() {
         let noise: Noise = Noise {
             failure_percent: 10,
             ..Noise::default()

@@ -128,7 +128,7 @@ fn leader_is_fenced_despite_tolerable_corruption() -> Result<()> {
 
 /// The region is as large as a chunk of a RAID. The superblock still names the leader.
 #[test]
-fn frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
+fn frozen_leader_is_fenced_even_if_quorum_region_is_lost() -> Result<()> {
     let (cluster, ids) = voters("lost-region", 3, 2)?;
     fences_frozen_leader(cluster, &ids, |cluster| {
         let mut region = region(cluster)?.into_iter();
@@ -138,7 +138,7 @@ fn frozen_leader_is_fenced_though_the_region_is_lost() -> Result<()> {
 
 /// The disk returns old blocks (A1): the whole region is as it was under the leader before.
 #[test]
-fn frozen_leader_is_fenced_after_region_rollback() -> Result<()> {
+fn frozen_leader_is_fenced_after_quorum_region_rollback() -> Result<()> {
     let (mut cluster, ids) = voters("old-region", 4, 2)?;
     let blocks = region(&cluster)?.into_iter();
     let old: Vec<_> = blocks.map(|block| (block, read_block(&cluster, block))).collect();

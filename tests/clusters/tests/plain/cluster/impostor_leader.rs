@@ -130,7 +130,7 @@ fn impersonate(
 }
 
 #[test]
-fn impostor_at_dead_leaders_address_does_not_block_election() -> Result<()> {
+fn impostor_at_address_of_dead_leader_does_not_block_election() -> Result<()> {
     let (mut cluster, ids) = voters("false-server", 3, 2)?;
     let first = leader(&cluster)?;
     let port = cluster

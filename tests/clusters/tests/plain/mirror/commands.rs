@@ -176,7 +176,7 @@ fn refuses_commands_that_modify_only_one_mirror_device() -> Result<()> {
 }
 
 #[test]
-fn rejects_foreign_file_and_other_seats_replica() -> Result<()> {
+fn rejects_foreign_file_and_replica_of_other_seat() -> Result<()> {
     let (mut hosts, _) = paired()?;
     (0..2).try_for_each(|host| hosts.stop(host))?;
     let [first, second] = [0, 1].map(|host| hosts.path(host, Device::Copy));

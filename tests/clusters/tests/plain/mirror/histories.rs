@@ -66,7 +66,7 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn returned_disk_leaves_leader_serving_and_can_be_deleted() -> Result<()> {
+    fn reattached_diverged_replica_does_not_stop_leader_and_can_be_deleted() -> Result<()> {
         let (mut hosts, _) = paired()?;
         hosts.stop(1)?;
         hosts.stop(0)?;

@@ -60,7 +60,7 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn unwitnessed_promotions_do_not_override_later_promotion() -> Result<()> {
+    fn promotions_after_witness_loss_do_not_override_later_promotion() -> Result<()> {
         let (mut hosts, _) = paired()?;
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;
         (0..2).try_for_each(|host| hosts.kill(host))?;

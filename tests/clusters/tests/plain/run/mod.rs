@@ -171,7 +171,7 @@ fn frozen_host_is_fenced_even_with_frozen_supervisor() {
 
 /// Only the supervisor ends the program, also when the lease runs out.
 #[test]
-fn stopped_supervisor_still_ends_its_program() {
+fn stopped_supervisor_still_terminates_its_program() {
     let rig = DiskRig::new();
     let mut host = rig.host(LEASE, WITNESS);
     let supervisor = Pid::from_raw(pid_of(&host.wait("program_started")) as i32).unwrap();
@@ -257,7 +257,7 @@ fn program_that_ignores_sigterm_is_killed() {
 }
 
 #[test]
-fn leave_policy_propagates_exit_code() {
+fn on_exit_leave_propagates_exit_code_of_program() {
     let rig = DiskRig::new();
     for (script, code) in [("exit 7", 7), ("kill -9 $$", 137), ("exit 0", 0)] {
         let mut host = rig.host(&[AGENT, &["--on-exit", "leave"]].concat(), script);
@@ -417,7 +417,7 @@ fn rejects_invalid_run_options() {
 }
 
 #[test]
-fn rejects_filesystem_invisible_to_programs_daemon() {
+fn rejects_filesystem_invisible_to_daemon_that_program_uses() {
     let fixture = Fixture::formatted("1");
     for (program, code) in [
         ("/bin/docker run", 2),
@@ -467,7 +467,7 @@ mod timed {
 
     #[test]
     #[ignore = "needs an idle machine"]
-    fn under_lease_supervisor_ends_program_of_frozen_host_in_time() {
+    fn supervisor_stops_program_of_frozen_host_before_lease_expires() {
         let rig = DiskRig::new();
         let mut first = rig.host(SHORT_LEASE, WITNESS);
         let started = first.wait("program_started");
@@ -557,7 +557,7 @@ mod timed {
     /// The disk responds so late that the program is told to stop. The next renewal then restores the lease.
     #[test]
     #[ignore = "needs an idle machine"]
-    fn program_restarts_after_near_lease_expiry() {
+    fn program_stopped_for_expiring_lease_restarts_once_lease_is_renewed() {
         for script in [
             "trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.01; done",
             "exec sleep 1000",

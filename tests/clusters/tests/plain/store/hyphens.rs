@@ -3,7 +3,7 @@
 use super::Site;
 
 #[test]
-fn hyphenated_key_or_value_is_never_silently_an_option() {
+fn key_or_value_with_leading_hyphen_is_never_silently_parsed_as_option() {
     let site = Site::of_size("8M");
     for word in [
         "-V",

@@ -56,7 +56,7 @@ fn repair_recovers_puts_after_checkpoint_record_loss() {
 }
 
 #[test]
-fn repair_keeps_guard_and_reports_incomplete_private_value() {
+fn repair_keeps_access_guard_and_reports_incomplete_private_value() {
     let mut site = Site::of_size("4M");
     let (store, long) = (
         site.connect(),

@@ -182,7 +182,7 @@ mod slow {
 
     #[test]
     #[ignore = "slow"]
-    fn import_either_fits_or_is_rejected_up_gateway() {
+    fn import_either_fits_or_is_rejected_up_front() {
         for value_bytes in [250, 1000, 20_000] {
             let site = Site::of_size("4M");
             let room = site.connect().usage().unwrap().used_bytes_max;

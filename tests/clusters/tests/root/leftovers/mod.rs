@@ -383,7 +383,7 @@ fn mount_in_copied_namespace_prevents_clean_stop() {
 
 #[test]
 #[ignore = "needs root"]
-fn claiming_unrelated_disk_does_not_prevent_clean_stop() {
+fn exclusive_open_of_unrelated_disk_does_not_prevent_clean_stop() {
     let Some(rig) = DiskRig::new("a program that claims a disk") else {
         return;
     };

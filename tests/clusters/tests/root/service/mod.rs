@@ -453,7 +453,7 @@ fn program_runs_only_while_its_filesystem_is_mounted() {
 /// ostrakon may be frozen while the filesystem is mounted, and so never hear of the mount.
 #[test]
 #[ignore = "needs root"]
-fn unreported_filesystem_is_checked_after_kill() {
+fn filesystem_with_unconfirmed_mount_is_checked_after_node_is_killed() {
     let parts = PARTS.replace("directory =", "type = \"unknown\"\ndirectory =");
     let program = "[program]\nexec = [\"true\"]\non-exit = \"restart\"";
     let Some(mut site) = site_of(&format!("{parts}{program}")) else {

@@ -125,7 +125,7 @@ fn unfinished_ocf_start_prevents_clean_stop() {
 
 #[test]
 #[ignore = "needs root"]
-fn contained_agent_gets_filesystems_and_times_out_without_fence() {
+fn contained_ocf_agent_may_use_filesystems_and_times_out_without_fence() {
     let Some(open) = site_with_ocf(PARTS, "") else {
         return;
     };

@@ -179,7 +179,7 @@ async fn nospace_alarm_clears_when_space_is_freed() {
 }
 
 #[tokio::test]
-async fn compaction_succeeds_once_after_size_based_trimming() {
+async fn compaction_of_already_trimmed_revision_succeeds_only_once() {
     let fixture = store("8M");
     let (first, second) = (
         Gateway::with_voter(&fixture, &[]),

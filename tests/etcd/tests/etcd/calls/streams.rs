@@ -35,7 +35,7 @@ fn wait_for_metric(gateway: &Gateway, line: &str) {
 }
 
 #[test]
-fn stalled_stream_executes_requests_and_then_merges_revisions() -> Result<()> {
+fn stalled_watch_stream_still_executes_requests_and_then_batches_revisions() -> Result<()> {
     const BUSY: i64 = 100;
     const PUTS: usize = 40;
     let fixture: Fixture = store("16M");
@@ -111,7 +111,7 @@ async fn root_and_app(gateway: &Gateway) -> (Client, Client) {
 }
 
 #[tokio::test]
-async fn refused_keep_alive_follows_earlier_responses_and_renews_no_later_lease() {
+async fn refused_keepalive_is_answered_in_order_and_discards_rest_of_batch() {
     let fixture: Fixture = store("8M");
     let gateway: Gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
     let (root, app): (Client, Client) = root_and_app(&gateway).await;

@@ -178,7 +178,7 @@ mod slow {
 
     #[tokio::test]
     #[ignore = "slow"]
-    async fn delete_larger_than_history_reaches_current_watches() {
+    async fn range_delete_exceeding_history_capacity_reaches_up_to_date_watches() {
         let fixture = Fixture::empty();
         let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
         fixture.expect(0, &Vec::from_iter(format.split(' ')));
