@@ -66,7 +66,7 @@ pub(crate) async fn run(mut settings: Settings, target: Target) -> Result<(), St
 fn cannot_listen(url: &Url, error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            ". Stop the program that is using this port, such as etcd, or choose another"
+            ". Stop the program that is using this port, such as etcd, or choose another port"
         }
         io::ErrorKind::AddrNotAvailable => ". Choose an address from `ip address`",
         _ => "",

@@ -32,7 +32,7 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
         let read = disk.read_blocks((at * SECTORS_PER_BLOCK) as usize, &mut block);
         if read.is_err() || block.iter().any(|&byte| byte != 0) {
             error!(
-                "block {} of the disk is not empty or not readable; expected zeros. Use a new disk",
+                "block {} of the disk holds data or is unreadable; expected zeros. Use a new disk",
                 at
             );
             return Err(Exit::NoDevice);

@@ -81,7 +81,7 @@ impl ostrakon_error {
             5 => c"no node in this memory: it was never started, or was moved or released",
             6 => c"this memory already holds a node: release it first",
             7 => c"called from a callback of the same node, or from a second task",
-            8 => c"the node is still running: unmount or force it, and wait for its last event",
+            8 => c"the node is still running: unmount it or force a stop, and wait for its last event",
             9 => c"wrong configuration size: the header and library versions differ",
             10 => c"rid is 0",
             11 => c"invalid server address: expected family 4 or 6 and a nonzero port",

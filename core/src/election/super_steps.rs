@@ -106,7 +106,7 @@ impl Election {
         supers.update(reading, refused, |state| match &self.stage {
             VoterStage::Claim(claim) => succession::claim(state, claim.ballot),
             VoterStage::Stop(stop) => succession::stop(state, stop.ballot),
-            _ => unreachable!("no other stage writes the super block"),
+            _ => unreachable!("no other stage writes the superblock"),
         });
     }
 

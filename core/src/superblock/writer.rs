@@ -118,7 +118,7 @@ impl SuperWriter {
 
     /// The part of [`start`](Self::start) that is not generic.
     fn begin(&mut self, seq: u64) {
-        assert!(self.update.is_none(), "one super block update at a time");
+        assert!(self.update.is_none(), "one superblock update at a time");
         (self.state.seq, self.idle_since_read, self.undone) = (seq, false, false);
         self.state.alone |= self.first_failed;
         self.second_due = !self.state.alone;

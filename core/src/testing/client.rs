@@ -1,4 +1,4 @@
-//! A client with the store of the super block that its mount would have.
+//! A client with the store of the superblock that its mount would have.
 
 use core::ops::{Deref, DerefMut};
 

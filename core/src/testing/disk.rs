@@ -147,18 +147,18 @@ impl Disk {
         &self.bytes[at.0 as usize * BLOCK_BYTES..][..BLOCK_BYTES]
     }
 
-    /// Both copies of the super block. An invalid copy is `None`.
+    /// Both copies of the superblock. An invalid copy is `None`.
     pub fn supers(&self) -> [Option<SuperBlock>; 2] {
         SUPER_COPIES.map(|at| SuperBlock::decode(self.view(at), at, None, portable).ok())
     }
 
-    /// The newest valid copy of the super block.
+    /// The newest valid copy of the superblock.
     pub fn super_block(&self) -> SuperBlock {
         let valid = self.supers().into_iter().flatten();
         valid.max_by_key(|state| state.seq).expect("one copy is valid")
     }
 
-    /// Updates both copies of the super block, as a leader does.
+    /// Updates both copies of the superblock, as a leader does.
     pub fn change_super(&mut self, change: impl FnOnce(&mut SuperBlock)) {
         let mut state = self.super_block();
         change(&mut state);

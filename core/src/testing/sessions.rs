@@ -100,7 +100,7 @@ pub(crate) struct Pair {
     pub(crate) client: TestClient,
     pub(crate) may_act: bool,
     server: Option<Box<TestServer>>,
-    /// The writer of the super block that the server borrows.
+    /// The writer of the superblock that the server borrows.
     writer: Option<SuperWriter>,
 }
 
@@ -263,14 +263,14 @@ impl World {
         }
     }
 
-    /// Adds a plain client that knows the super block without reading it.
+    /// Adds a plain client that knows the superblock without reading it.
     pub(crate) fn informed(&mut self) -> usize {
         let n = self.plain();
         self.inform(n);
         n
     }
 
-    /// Shows a client the current super block.
+    /// Shows a client the current superblock.
     pub(crate) fn inform(&mut self, n: usize) {
         let view = self.view();
         self.nodes[n].client.see_super(self.now, &view);
@@ -281,7 +281,7 @@ impl World {
         SuperView { state, copies }
     }
 
-    /// Claims the super block for a node, as the election does (R8), and starts its server.
+    /// Claims the superblock for a node, as the election does (R8), and starts its server.
     pub(crate) fn serve(&mut self, n: usize, term: u64) {
         self.serve_with(n, term, Counter::default());
     }

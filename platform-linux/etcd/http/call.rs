@@ -44,8 +44,13 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 impl ClientTimeout {
     fn of(headers: &HeaderMap) -> Result<Self> {
-        let malformed =
-            || Error::Malformed("grpc-timeout: expected digits and a unit, such as 5S".to_owned());
+        let malformed = || {
+            Error::Malformed(
+                "grpc-timeout: invalid header value, expected digits and a unit, such as \
+                5S"
+                .to_owned(),
+            )
+        };
         let deadline = text(headers, "grpc-timeout").map(|time| parse_timeout(time).ok_or_else(malformed));
         Ok(Self {
             deadline: deadline.transpose()?,

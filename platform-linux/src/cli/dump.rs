@@ -108,7 +108,7 @@ fn exit_status(args: &Args, printed: Exit, error: Option<OfflineError>) -> Exit 
     match error {
         Some(error) => Exit::of(&error).because(match args.part {
             Some(Part::Super) => error.to_string(),
-            _ => format!("{error}: the rest of the volume cannot be located without it"),
+            _ => format!("{error}: the rest of the volume cannot be located without a usable superblock"),
         }),
         None => printed,
     }

@@ -60,7 +60,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "S", value_parser = parse_size,
           conflicts_with_all = ["clients_max", "no_fence", "store_size", "store_request_max", "store_history", "store_for_linux"])]
     kv_volume_bytes: Option<u64>,
-    /// The value_bytes of that declaration [default: 256]
+    /// The value_bytes that the firmware declares, for --kv-volume-bytes [default: 256]
     #[arg(long, value_name = "S", value_parser = parse_size, requires = "kv_volume_bytes")]
     kv_value_bytes: Option<u64>,
 }

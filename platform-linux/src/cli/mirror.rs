@@ -12,7 +12,7 @@ use super::show::print_line;
 use super::size::parse_size;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
-use crate::offline::mirror::{self, CreateOptions, Location, MirrorError, Promotion};
+use crate::offline::mirror::{self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Promotion};
 use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
@@ -171,18 +171,18 @@ impl Paths {
              check that the other voter has stopped. Keep that host powered off until this voter has found \
              the witness. If the witness is lost, run `ostrakon mirror witness`"
         )));
-        lines.push(String::from(match done.was_informed {
-            true => {
+        lines.push(match done.was_informed {
+            true => String::from(
                 "Note: revisions may go backwards if the witness was restored from a backup, or has \
-                missed a promotion"
-            }
-            false => {
-                "Warning: no witness shows whether the other replica has served standalone or was \
-                promoted earlier. If so, revisions may go backwards, and the hosts report split brain \
-                when they reconnect. To avoid split brain, delete the replica on the other host before \
-                its voter starts. Writes that only that replica has are then lost"
-            }
-        }));
+                missed a promotion",
+            ),
+            false => format!(
+                "Warning: no witness shows whether the other replica has served standalone or was promoted \
+                 earlier. If so, revisions may go backwards, and the hosts report split brain when they \
+                 reconnect. To avoid split brain, erase the other host's replica before its voter starts: on \
+                 that host, run {ERASE_REPLICA}. Writes that only that replica has are then lost"
+            ),
+        });
         lines.join("\n")
     }
 
@@ -253,16 +253,18 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
             let [witness, copy] = [&paths.witness, &paths.copy].map(|path| path.display());
             Ok(match (onto_witness, had_witness) {
                 (true, _) => format!(
-                    "{witness} is now an ordinary volume with unassigned seats, and holds all data. Delete \
-                     the obsolete replicas on both hosts"
+                    "{witness} is now an ordinary volume with unassigned seats, and holds all data. Erase \
+                     the obsolete replicas, which loses no data: on each host, run {ERASE_REPLICA}"
                 ),
                 (false, true) => format!(
-                    "{copy} is now an ordinary volume with unassigned seats, and {witness} is erased. \
-                     Delete the obsolete replica on the other host"
+                    "{copy} is now an ordinary volume with unassigned seats, and {witness} is erased. The \
+                     other host's replica holds only obsolete data. To erase it, run {ERASE_REPLICA} on that \
+                     host"
                 ),
                 (false, false) => format!(
-                    "{copy} is now an ordinary volume with unassigned seats. Delete the witness, and the \
-                     obsolete replica on the other host"
+                    "{copy} is now an ordinary volume with unassigned seats. Delete the witness, which holds \
+                     no keys. The other host's replica holds only obsolete data. To erase it, run \
+                     {ERASE_REPLICA} on that host"
                 ),
             })
         }

@@ -271,7 +271,8 @@ fn options_of(service: &std::ffi::OsStr) -> Result<crate::setup::Options, Exit> 
     match Cli::try_parse_from(arguments).map(|cli| cli.command) {
         Ok(Command::Run(args)) if file.name().is_some() => args.options(&file),
         _ => Err(Exit::Usage.because(format_args!(
-            "{}: expected a service with a valid configuration file: run `ostrakon check`",
+            "{} is not a service with a valid configuration file, which a fencing drill needs. Specify the \
+             service's name, and run `ostrakon check NAME` to find errors in its file",
             service.display()
         ))),
     }

@@ -121,7 +121,7 @@ pub(super) struct Args {
     fence_map: Option<PathBuf>,
     /// Timeout for all fence agents together [default: what they declare, at least 30000]
     ///
-    /// The candidate then gives up and lets another one try.
+    /// The candidate then gives up and lets another voter try.
     #[arg(long, help_heading = help::FENCING, value_name = "MS", value_parser = milliseconds(100))]
     fence_timeout_ms: Option<u64>,
     /// How long the leader may act after each lease renewal

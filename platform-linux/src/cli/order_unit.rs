@@ -29,7 +29,7 @@ const RESOLVE_TIME: Duration = Duration::from_millis(500);
 pub(super) struct Args {
     /// The unit's full name
     unit: String,
-    /// The arguments of its `mount`, `run` or `etcd`
+    /// The arguments of the unit's `mount`, `run` or `etcd` command
     #[arg(last = true)]
     arguments: Vec<OsString>,
 }

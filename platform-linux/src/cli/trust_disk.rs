@@ -43,8 +43,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
             "{device}: nothing to do, because no voter of this user on this host has recorded it as a clone"
         ))),
         Some(CloneRecord::Proven) if !args.accept_loss => Err(Exit::Refused.because(format_args!(
-            "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If \
-             that is permanently lost, run `ostrakon trust-disk NAME --accept-loss` on this host. All \
+            "{device} is a clone: it lacks writes of this volume's leader. Attach the original disk. If the \
+             original is permanently lost, run `ostrakon trust-disk NAME --accept-loss` on this host. All \
              writes since the disk was cloned are then lost"
         ))),
         Some(CloneRecord::Unexplained) if !args.accept_loss => Err(Exit::Refused.because(format_args!(

@@ -72,7 +72,8 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
                  formatted with --store-for-linux"
             }
             false => {
-                "has a request limit of 32K or less, which keeps it in format 3. Raise that first, with `ostrakon grow --store-request-max 64K`"
+                "has a request limit of 32K or less, which keeps it in format 3. Raise the limit first, with \
+                 `ostrakon grow --store-request-max 64K`"
             }
         };
         return Err(Exit::Refused.because(format_args!("{name}: this store {why}")));

@@ -99,7 +99,7 @@ impl fmt::Display for WatchdogError {
             Self::Harmless(path) => write!(
                 f,
                 "watchdog {}: it cannot reset the host, because it stops when its process exits, or only \
-                 warns; use another one, such as the softdog kernel module",
+                 warns; use another watchdog, such as the softdog kernel module",
                 path.display()
             ),
             Self::StopsOnReboot(path, found) => write!(
@@ -112,15 +112,15 @@ impl fmt::Display for WatchdogError {
             Self::ResetDue(note) => write!(
                 f,
                 "a former leader on this host exited and may have left its service running, so the watchdog \
-                 has to reset this host. If it does not, reboot the host, or make sure that the service has \
-                 stopped completely and remove {}",
+                 has to reset this host. If no reset occurs, reboot the host, or make sure that the service \
+                 has stopped completely and remove {}",
                 note.display()
             ),
             Self::Unexplained { state, found } => write!(
                 f,
                 "the watchdog may have to reset this host, so ostrakon does not feed it: {} is {found}, \
                  expected inactive. No other program may use the watchdog. In a container, mount the host's \
-                 /run/ostrakon. If the file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
+                 /run/ostrakon. If the sysfs file is missing, the kernel needs CONFIG_WATCHDOG_SYSFS",
                 state.display()
             ),
             Self::Note(error) => write!(f, "cannot write the watchdog state file: {error}"),

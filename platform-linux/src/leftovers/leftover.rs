@@ -99,8 +99,8 @@ impl Leftover {
             _ => "Stop whatever uses them, or reboot this host".to_owned(),
         };
         format!(
-            "{self}; this host cannot register its key while anything on it could write to the disks. \
-             {remedy}"
+            "{self}; this host cannot register its reservation key while anything on this host could write \
+             to the disks. {remedy}"
         )
     }
 }

@@ -265,7 +265,7 @@ impl Node {
         let mut host = Host::start(host, service).map_err(|error| Cause::Host.because(error))?;
         if let Some(mirror) = mirror {
             host.use_mirror(mirror)
-                .map_err(failed("cannot listen for the other replica"))?;
+                .map_err(failed("cannot listen for the other replica's connection"))?;
         }
         if seat.is_some_and(HeldSeat::is_quiet) {
             host.skip_seat_wait();

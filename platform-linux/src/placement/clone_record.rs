@@ -51,10 +51,11 @@ impl fmt::Display for CloneRecord {
         };
         write!(
             f,
-            "this host does not lead, because it found a leader{place} that its disk does not show: either the \
-             disk is an outdated clone, or that leader serves another volume. Compare the volume IDs as in \
-             docs/faults.md#a-copied-disk, because trusting a clone causes split brain. If they are equal, attach \
-             the leader's disk. If they differ, run `ostrakon trust-disk NAME{flag}` on this host"
+            "this host does not lead, because it found a leader{place} that its disk does not show: either \
+             the disk is an outdated clone, or that leader serves another volume. Compare the volume IDs as \
+             in docs/faults.md#a-copied-disk, because trusting a clone causes split brain. If the IDs are \
+             equal, attach the leader's disk. If they differ, run `ostrakon trust-disk NAME{flag}` on this \
+             host"
         )
     }
 }

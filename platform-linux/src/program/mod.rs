@@ -133,7 +133,7 @@ fn reenter_working_dir() -> Result<(), String> {
     };
     match std::env::set_current_dir(&dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(format!(
-            "a mounted filesystem hides the working directory {}. Start ostrakon in another one",
+            "a mounted filesystem hides the working directory {}. Start ostrakon in another directory",
             dir.display()
         )),
         // The user may lack permission to traverse the working directory's parents.

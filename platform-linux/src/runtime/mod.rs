@@ -153,8 +153,12 @@ impl RuntimeDir {
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)
             .map_err(|errno| named(errno.into()))?;
         let pid = std::process::id() as i32;
-        let started =
-            start_ticks(pid).ok_or_else(|| named(io::Error::other("/proc does not show this process")))?;
+        let started = start_ticks(pid).ok_or_else(|| {
+            named(io::Error::other(
+                "cannot read this process's start time: \
+                check that /proc is mounted",
+            ))
+        })?;
         let text = format!("{pid}\n{}\n{started}\n{}\n", pid_namespace(), machine::boot_id());
         file.write_all(text.as_bytes()).map_err(named)?;
         let own_bytes = text.len() as u64;
@@ -410,7 +414,12 @@ fn open_device_note() -> String {
 /// # Errors
 /// If the child is gone, or the file cannot be written.
 pub(crate) fn note_process(path: &Path, pid: u32) -> io::Result<()> {
-    let started = start_ticks(pid as i32).ok_or_else(|| io::Error::other("the process is not in /proc"))?;
+    let started = start_ticks(pid as i32).ok_or_else(|| {
+        io::Error::other(
+            "cannot track the child process: \
+        it has exited, or /proc is unreadable",
+        )
+    })?;
     fs::write(path, format!("{pid} {started}"))
         .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }

@@ -164,8 +164,8 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
             disk.display(),
             mount.path.display()
         );
-        let remedy = "Unmount it. If another host has run the service since, power off this host \
-            instead, to avoid stale writes";
+        let remedy = "Unmount it. If another host has run the service since it was mounted, power off this \
+            host instead, to avoid stale writes";
         if options.is_scsi() {
             about.refuse(Cause::Unusable, text, remedy);
         } else if options.has_workload() && !runtime.has_hooked() {

@@ -102,8 +102,8 @@ impl GatewaySetup {
         let runs_here = dry_run::runs_here(options, volume.map(|volume| volume.state().volume));
         for (option, addr) in &self.listeners {
             let taken = format!("{option}: another program listens at {addr}");
-            let end_it =
-                "Unless that is this gateway, stop it or choose another port. `ss -tanp` shows the program";
+            let end_it = "Unless that program is this host's gateway, stop it or choose another port. `ss -tanp` \
+                 shows the program";
             match TcpListener::bind(addr) {
                 Ok(_) => about.good(format!("the gateway can listen at {addr}")),
                 Err(error) if error.kind() != ErrorKind::AddrInUse => about.refuse(

@@ -145,7 +145,7 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
             .is_some_and(|directory| options.awaits_directory(directory))
     {
         return findings.about(Topic::Copy).good(format!(
-            "systemd will create the directory of {}, and a resync will fill it",
+            "systemd will create the directory of {}, and a resync will fill the replica",
             path.display()
         ));
     }

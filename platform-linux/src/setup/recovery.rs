@@ -118,7 +118,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
         (Label::Witness(_), _) if are_both_out_of_date(&view) => format!(
             "The witness shows no up-to-date replica, as after a restore or a disk failure. Start both \
              voters, and read their logs. If the newest data is permanently lost, stop both, and choose one \
-             replica to keep. Writes that only the other one has are then lost{}",
+             replica to keep. Writes that only the discarded replica has are then lost{}",
             split_brain::choices(volume.device().path(), &view, &local)
         ),
         (Label::Witness(_), _) => match local[..] {

@@ -63,9 +63,10 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
             ),
             format!(
                 "Correct --copy, or mount its filesystem. If its disk is now in the other host, use --seat \
-                 {seat} there and --seat {} here. If it is permanently lost, power off this host, stop the \
-                 other host's voter, and run `ostrakon mirror promote WITNESS --copy REPLICA --accept-loss` \
-                 there, with that host's paths. Writes that only this replica had are then lost",
+                 {seat} there and --seat {} here. If this replica is permanently lost, power off this host, \
+                 stop the other host's voter, and run `ostrakon mirror promote WITNESS --copy REPLICA \
+                 --accept-loss` there, with that host's paths. Writes that only this replica had are then \
+                 lost",
                 other(seat)
             ),
         );
@@ -114,7 +115,8 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
     if directory.is_dir() && location.require_configured_mount().is_err() {
         about.no_failover(
             format!("the replica {path} is below a mount point that is not mounted, so the next mount will hide it"),
-            "Stop this voter, and move the replica onto that filesystem. Or remove its fstab entry or mount unit",
+            "Stop this voter, and move the replica onto that filesystem. Or remove that filesystem's fstab \
+             entry or mount unit",
         );
     }
     if let Some(medium) = location.volatile_medium().filter(|_| directory.is_dir()) {
@@ -126,8 +128,9 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
     if is_copy_on_write(replica) {
         about.risk(
             format!("the replica {path} is a copy-on-write file, so its writes fail when btrfs is full"),
-            "While both replicas are in sync, stop this voter. Once the other host serves, delete the file \
-             on this host and start the voter, which resyncs it without copy-on-write",
+            "While both replicas are in sync, stop this replica's voter. Once the other host serves, run \
+             `rm REPLICA` on the stopped voter's host, and start the voter. It resyncs without \
+             copy-on-write, and the other host has the only copy until then",
         );
     }
     let undo = UndoFile::of(replica, codec(identity), seat);

@@ -82,7 +82,7 @@ impl Rules<'_> {
                     "--filesystem with {client}: its daemon would not see the filesystem, and would write \
                      to the local disk"
                 ),
-                "Start it in a systemd unit, and use --unit. See docs/services.md#containers",
+                "Start the service in a systemd unit, and use --unit. See docs/services.md#containers",
             );
         }
     }
@@ -152,7 +152,7 @@ impl Rules<'_> {
             |addr: SocketAddr| matches!(addr.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
         self.refuse_if(
             options.replica_addr().is_some_and(is_link_local),
-            "the other replica cannot reach this one at a link-local address",
+            "the other replica cannot reach this host at a link-local address",
             "Set --copy-addr to another address of this host, such as one from fd00::/8",
         );
     }

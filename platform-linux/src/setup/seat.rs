@@ -41,9 +41,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         (false, true) => {
             return about.refuse(
                 Cause::Options,
-                format!(
-                    "--seat is for a volume without a fence, but {device} was formatted without --no-fence"
-                ),
+                format!("--seat needs a volume formatted with --no-fence, but {device} requires fencing"),
                 "Use --fence instead of --seat, or move the keys to a new volume: see docs/backup.md",
             );
         }
@@ -79,7 +77,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
                 holder.addr
             ),
             format!(
-                "To bind it to this machine, stop this voter and run `{}`",
+                "To bind the seat to this machine, stop this voter and run `{}`",
                 seat_command(options, seat, holder)
             ),
         ),

@@ -43,7 +43,7 @@ const CONFIRMED: Config = Config {
 
 /// One write to the superblock lands after the fence of its process was confirmed.
 const OUTLIVES: Config = Config {
-    name: "two copies of the super block, a write lands after the fence, calm",
+    name: "two copies of the superblock, a write lands after the fence, calm",
     copies: 2,
     outlives_fence: true,
     calm: true,
@@ -62,7 +62,7 @@ const OUTLIVES_MARKED: Config = Config {
 };
 
 const PURGES: Config = Config {
-    name: "two copies of the super block, fenced ballots leave the log, a write lands after the fence, calm",
+    name: "two copies of the superblock, fenced ballots leave the log, a write lands after the fence, calm",
     confirmed: true,
     fences_first: true,
     purges: true,
@@ -126,7 +126,7 @@ pub const QUICK: &[Config] = &[
         ..TWO_BLOCKS
     },
     Config {
-        name: "two blocks, a failing update of the super block",
+        name: "two blocks, a failing update of the superblock",
         failing_updates: 1,
         watch_seals: true,
         ..TWO_BLOCKS
@@ -144,7 +144,7 @@ pub const QUICK: &[Config] = &[
         ..TWO_BLOCKS
     },
     Config {
-        name: "two blocks, two copies of the super block",
+        name: "two blocks, two copies of the superblock",
         copies: 2,
         calm: true,
         watch_seals: true,

@@ -307,7 +307,7 @@ impl World {
         note!(
             self,
             "disk",
-            "an overdue write lands on copy {copy} of the super block"
+            "an overdue write lands on copy {copy} of the superblock"
         );
         self.device.write_sectors(SUPER_COPIES[copy].0, 0, bytes);
         if self.options.has_seats() {

@@ -80,7 +80,7 @@ impl World {
         if !stopped && !left_behind {
             violate!(
                 self,
-                "all have left, and the super block says {first:?} and {second:?}"
+                "all have left, and the superblock says {first:?} and {second:?}"
             );
         }
         let forgotten = self.check.records.values().find(|record| {

@@ -223,7 +223,7 @@ impl World {
         if !held {
             violate!(
                 self,
-                "after the power cut the super block is {found:?}, expected {server:?}, fenced {fenced}, barrier {barrier}"
+                "after the power cut the superblock is {found:?}, expected {server:?}, fenced {fenced}, barrier {barrier}"
             );
         }
         let records = &self.check.records;
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "after the power cut the super block is None")]
+    #[should_panic(expected = "after the power cut the superblock is None")]
     fn detects_lost_superblock() {
         cut_after(|world| {
             for at in ostrakon_core::format::SUPER_COPIES {

@@ -118,7 +118,7 @@ impl fmt::Display for Error {
                 "the volume does not fit the declared memory or this request: use the sizes it was formatted \
                  with, or see docs/firmware/cards.md"
             }
-            Self::TooManyWatches => "all watches are in use: end one, or declare more",
+            Self::TooManyWatches => "all watches are in use: cancel one, or raise watches in kv::memory!",
             Self::Busy => "too many pending calls: try again later",
             Self::Unavailable => "timed out waiting for a leader: check the link and the fence",
             Self::OutcomeUnknown => {

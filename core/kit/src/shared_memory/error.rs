@@ -124,9 +124,8 @@ impl fmt::Display for Error {
             ),
             Self::Foreign { offset } => write!(
                 f,
-                "byte {offset} holds foreign data, expected a blank or \
-                formatted area: check the chip's size, then use another range, or erase it and lose that \
-                data"
+                "byte {offset} holds foreign data, expected a blank or formatted area: check the chip's \
+                 size, then use another range, or erase this range and lose its data"
             ),
             Self::OtherArea { start, end } => write!(
                 f,

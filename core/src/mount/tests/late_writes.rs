@@ -30,7 +30,7 @@ fn server_shutdown_waits_for_failed_superblock_write() {
     assert!(world.nodes[0].has_ended());
     let next = world.voter(|_| {});
     world.pass(SECOND.times(10));
-    assert!(world.count(next, serving) > 0, "nobody can read the super block");
+    assert!(world.count(next, serving) > 0, "nobody can read the superblock");
 }
 
 /// Two late writes of a fenced leader roll both copies back, after a new voter has read them.

@@ -10,7 +10,7 @@ use crate::store::memory::Areas;
 // Garbage collection's buffer takes the space of the internal call's watch request, which never exists.
 const _: () = assert!(
     KEY_BUFFER_BYTES <= LONG_WATCH_BYTES,
-    "the sweep has the room of the chores' watch"
+    "garbage collection's key buffer must fit into a watch request"
 );
 
 /// The calls that have memory for long keys. 0 if the store has none.

@@ -56,7 +56,7 @@ async fn register(caller: &Caller) -> Result<()> {
     let next = with_this_gateway(caller, &registry.members);
     if next.all.len() > MEMBERS_MAX {
         return Err(Error::Invalid(format!(
-            "the list already has {MEMBERS_MAX} members. Remove some with `etcdctl member remove`"
+            "the member list already has {MEMBERS_MAX} members. Remove some with `etcdctl member remove`"
         )));
     } else if next != registry.members {
         caller

@@ -95,7 +95,7 @@ impl Subject {
         }
         for other in enabled.into_iter().filter(|&other| other != daemon) {
             unit.warn(format!(
-                "{} is enabled, but these settings are for {}. Disable it",
+                "{} is enabled, but these settings are for {}. Disable the first unit",
                 other.unit(&instance),
                 unit.name
             ));
@@ -107,7 +107,8 @@ impl Subject {
             .any(|word| etcd::option_name(word) == Some("server-addr"));
         if !is_voter && file.paths().count() == 1 {
             unit.warn(file.locate(
-                "there is no server-addr, so this host neither votes nor leads. Unless that is intended, set it in NAME.host.toml",
+                "there is no server-addr, so this host neither votes nor leads. Unless that is intended, set \
+                 server-addr in NAME.host.toml",
             ));
         }
         let variables = environment

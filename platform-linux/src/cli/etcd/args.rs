@@ -331,7 +331,8 @@ impl Settings {
         let is_unreachable = |url: &&Url| url.path().is_none() && url.port == 0;
         match self.advertise_client_urls.iter().find(is_unreachable) {
             Some(url) => Err(format!(
-                "--advertise-client-urls {url}: expected a URL by which clients reach this host"
+                "--advertise-client-urls {url}: clients cannot connect to port 0; expected a URL by which \
+                 clients reach this host"
             )),
             None => Ok(()),
         }

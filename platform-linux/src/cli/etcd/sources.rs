@@ -227,7 +227,7 @@ impl Joiner {
                 false if RESTRICTING.contains(&name) => {
                     return Err(format!("{conflict}, and restricts access. Remove one of them"));
                 }
-                false => format!("{conflict}, and the last one takes effect. Remove the other"),
+                false => format!("{conflict}, and the last one takes effect. Remove the earlier one"),
             });
         }
         self.joined

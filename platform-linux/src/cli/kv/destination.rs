@@ -35,7 +35,10 @@ impl Destination {
         // Replace the target of a symlink, not the link.
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
         if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
-            return Err(io::Error::other("expected a regular file, or a new name"));
+            return Err(io::Error::other(
+                "the output path is a directory or a special file; expected a \
+                regular file, or a new name",
+            ));
         } else if path.exists() && resolve(device).is_ok_and(|device| device == path) {
             return Err(io::Error::other(
                 "the output file is the volume itself: choose another file",

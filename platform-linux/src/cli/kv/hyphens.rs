@@ -11,8 +11,8 @@ use crate::cli::Exit;
 use crate::stderr_log::log_error;
 use crate::untrusted::printable;
 
-const REMEDY: &str =
-    "If it is a key or a value, put -- before the key, as in `ostrakon kv put DEVICE -- KEY -V`";
+const REMEDY: &str = "If a key or a value begins with a hyphen, put -- before the key, as in \
+     `ostrakon kv put DEVICE -- KEY -V`";
 
 /// Rejects a `kv` or `lock` command that has a help or version flag among other arguments, because it
 /// would do nothing and exit with 0. Call it when clap has found such a flag. `arguments` begin with the
@@ -32,7 +32,7 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
         return Ok(());
     }
     let remedy = match command.get_name() {
-        "txn" => "For such a value, use put-stdin",
+        "txn" => "For a value that begins with a hyphen, use put-stdin",
         "lock" => "A lock name cannot begin with a hyphen",
         _ => REMEDY,
     };

@@ -19,6 +19,7 @@ use crate::disk::Access;
 use crate::offline::Volume;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
+use crate::offline::mirror::ERASE_REPLICA;
 use crate::offline::store::online::{self, Verified};
 use crate::offline::store::rewrite::Voters;
 use crate::offline::store::{Draft, Flaw, FlawKind, Loss, Source, StoreError, Survey, rewrite};
@@ -134,9 +135,10 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
             Exit::Failed,
             format!(
                 "corrupt blocks: {damaged}. Keep both hosts running: the scrub repairs the blocks within a \
-                 day. If the other host's replica is intact and in sync, it is faster to stop this host's \
-                 voter, delete this replica, and restart the voter. If both replicas are corrupt, stop the \
-                 other host's voter and then this host's, and run `ostrakon mirror undo`, \
+                 day. If the other host's replica is intact and in sync, a resync is faster: on this host, \
+                 stop the voter, run {ERASE_REPLICA}, and restart the voter. This erases this host's \
+                 replica, so the other host has the only copy until the resync ends. If both replicas are \
+                 corrupt, stop the other host's voter and then this host's, and run `ostrakon mirror undo`, \
                  `ostrakon kv repair` and `ostrakon mirror convert` on this host. That repair discards any \
                  unrecoverable data listed above"
             ),

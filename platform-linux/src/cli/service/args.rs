@@ -34,7 +34,8 @@ pub(in crate::cli) struct Args {
     /// If the interface loses its link, another host takes over. May be repeated.
     #[arg(long, value_name = "IP/PREFIX@NIC")]
     address: Vec<Address>,
-    /// How long a link, this host's address or a --must-reach address may be down
+    /// How long a link, this host's address or a --must-reach address may be down before the leader
+    /// hands over to another host
     #[arg(long, value_name = "MS", default_value_t = ms(Address::CARRIER_DELAY), value_parser = milliseconds(0))]
     carrier_delay_ms: u64,
     /// Start, monitor and stop this OCF resource agent instead of PROGRAM

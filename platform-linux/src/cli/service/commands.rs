@@ -210,7 +210,7 @@ pub(super) fn find_host<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(Mount
     match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
         [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
-            "no host named {name} is connected to the leader; expected one of those above"
+            "no host named {name} is connected to the leader; expected one of the hosts listed above"
         )),
         _ => Err(format!(
             "several hosts are called {name}. Set a unique --node on each"

@@ -113,7 +113,8 @@ fn require_growth_support(roster: &Roster) -> Result<(), AttemptEnd> {
         .find(|voter| !voter.grows)
         .map_or(Ok(()), |old| {
             Err(AttemptEnd::Refused(format!(
-                "{} runs a release before 0.6.0, which does not support online growth. Upgrade it first",
+                "{} runs a release before 0.6.0, which does not support online growth. Upgrade that host \
+                 first",
                 roster.name_of(old)
             )))
         })

@@ -76,7 +76,8 @@ impl UnitFile {
                     {
                         Some(line) => line.message.clone(),
                         None => format!(
-                            "{name}: expected a line {ARGUMENTS}=DEVICE OPTIONS, or a file {}",
+                            "{name}: no arguments are configured; expected a line {ARGUMENTS}=DEVICE \
+                             OPTIONS, or a file {}",
                             toml.display()
                         ),
                     },

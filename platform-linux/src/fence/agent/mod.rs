@@ -174,8 +174,8 @@ impl FenceAgent {
         let parameters: Pairs = parts.map(pair_for_all).collect::<Result<_, _>>()?;
         if let Some((key, _)) = parameters.iter().find(|(key, _)| is_secret(key)) {
             return Err(format!(
-                "{key}=: every user of this host can read a command line. Put it in the --fence-map file, as \
-                 \"* {key}=...\""
+                "{key}=: every user of this host can read a command line. Put this parameter in the \
+                 --fence-map file, as \"* {key}=...\""
             ));
         }
         let arguments: Vec<String> = words.collect();

@@ -198,8 +198,9 @@ impl<'a> Chain<'a> {
                     name => format!("Add [{name}]"),
                 };
                 return Err(format!(
-                    "{agent} has its own {key}=, but shares another with {other} in the fence map; expected a section for \
-                     each fence device. {remedy} to the end of the map, followed by the lines for this agent"
+                    "{agent} has its own {key}=, but the fence map section shared with {other} sets a \
+                     different value; expected a section for each fence device. {remedy} to the end of the \
+                     map, followed by the lines for this agent"
                 ));
             }
         }

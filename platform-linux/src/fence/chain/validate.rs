@@ -188,7 +188,8 @@ impl Chain<'_> {
             let first = readers.next()?;
             let second = readers.find(|agent| agent.name() != first.name())?;
             Some(FenceWarning {
-                text: self.at_line(line, &format!("{first} and {second} get the same {key}=")),
+                text: self.at_line(line, &format!("{first} and {second} get the same {key}= from the fence \
+                    map")),
                 remedy: "If they use different devices, give each a section: see docs/fences.md#several-agents",
             })
         })

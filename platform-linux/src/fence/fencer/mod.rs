@@ -300,7 +300,7 @@ impl Fencer {
             }
             if let Some(Err(error)) = restart.map(|call| call.switch_on(means.time_max + SWITCH_ON_TIME)) {
                 log_error(format_args!(
-                    "the host at {} is fenced, but may stay off: {error}",
+                    "the host at {} is fenced, but may stay powered off: {error}",
                     victim.addr
                 ));
             }
@@ -409,7 +409,7 @@ fn preempt(means: &Means, victim: &LogEntry) -> MethodResult {
         }
         return MethodResult::failed(
             "the former leader ran on this host, which cannot fence itself: start another host, or reboot \
-             this one. If it ran elsewhere, give each host its own /etc/machine-id",
+             this one. If that leader ran elsewhere, give each host its own /etc/machine-id",
         );
     }
     if barred != PreemptOutcome::Aborted {

@@ -156,8 +156,8 @@ impl Sections {
         };
         let why = format!(
             "the same ip= and plug as in line {first}, for another host: an agent would power off the wrong \
-             one. Give each host its own. If it is one host, write its addresses on one line, separated by \
-             commas"
+             one. Give each host its own. If both lines are for one host, write its addresses on one line, \
+             separated by commas"
         );
         Err((second, why))
     }
@@ -214,7 +214,7 @@ impl Section {
         if let Some(earlier) = self.lines.iter().find(hides) {
             return Err(format!(
                 "this line would be ignored, because line {} is for the same host. Merge the two. If this \
-                 one is for another agent, put an [AGENT] line before it",
+                 line is for another agent, put an [AGENT] line before it",
                 earlier.number
             ));
         }

@@ -142,7 +142,7 @@ impl Unit {
             }
         }
         if !keys(path)?.contains(&self.key) {
-            return Err("the device did not keep the registration".to_owned());
+            return Err("the device did not keep the registration of this host's key".to_owned());
         }
         match held(path)? {
             Some(held) if has_our_type(&held) => Ok(()),

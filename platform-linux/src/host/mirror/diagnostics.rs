@@ -11,6 +11,7 @@ use ostrakon_mirror::{
 
 use super::device::DeviceDriver;
 use crate::host::{Copies, Part};
+use crate::offline::mirror::ERASE_REPLICA;
 use crate::untrusted::shell_word;
 
 /// How long a fault must last to be reported. A slow witness needs longer, because a single slow request
@@ -158,9 +159,8 @@ fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver) -> String {
         (_, Some(error)) if error.contains(". ") => format!("the replica cannot be used: {error}"),
         (ReplicaTrouble::Foreign, _) => {
             format!(
-                "something has overwritten the replica {path}. If the other replica is up to date, discard \
-                 this one's contents: on its host, stop the voter, run `rm REPLICA` (block device: \
-                 `blkdiscard -zf REPLICA`), and start the voter"
+                "the replica {path} was overwritten. If the other replica is up to date, erase the \
+                 overwritten replica: on its host, stop the voter, run {ERASE_REPLICA}, and start the voter"
             )
         }
         (_, error) => format!(
@@ -191,7 +191,7 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
         WitnessTrouble::Invalid => {
             format!(
                 "{path} is corrupt, or is not the witness of this replica. {RISK}. Check the path. {}",
-                replacement_advice("If it is correct, run `ostrakon mirror witness`")
+                replacement_advice("If the path is correct, run `ostrakon mirror witness`")
             )
         }
         WitnessTrouble::NotShared => format!(
@@ -203,7 +203,8 @@ fn describe_witness(fault: WitnessTrouble, driver: &DeviceDriver, obstacle: Opti
         }
         WitnessTrouble::Unnamed => {
             format!(
-                "the witness {path} cannot break a tie until both hosts have used it together. {RISK}. Check it on the other host"
+                "the witness {path} cannot break a tie until both hosts have used it together. {RISK}. Check \
+                 the witness on the other host"
             )
         }
     }
@@ -277,7 +278,7 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
             undo_error.map(|error| format!(" ({error})")).unwrap_or_default()
         ),
         Fallback::OldRelease => format!(
-            "{peer} runs release 0.5.0, so its replica cannot be promoted during a resync. Upgrade it"
+            "{peer} runs release 0.5.0, so its replica cannot be promoted during a resync. Upgrade that host"
         ),
     })
 }

@@ -23,6 +23,10 @@ use crate::offline::{OfflineError, checksum, content};
 use crate::stderr_log::log_error;
 use crate::sys::durable;
 
+/// The command in all advice to erase a replica. Unlike `blkdiscard -f`, it refuses a mounted device.
+pub(crate) const ERASE_REPLICA: &str =
+    "`rm REPLICA` (block device: `wipefs -a REPLICA && blkdiscard -z REPLICA`)";
+
 /// What a path holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Content {
@@ -103,9 +107,11 @@ impl Content {
 
     /// Why the voter of this seat cannot use a path with this content as its replica.
     pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
-        const REPLACE: &str = "If its data is not needed, erase it on this host: stop the voter, and run \
-            `rm REPLICA` (block device: `blkdiscard -zf REPLICA`). At its next start, the voter creates a \
-            new replica there";
+        // Other hosts show these texts too, so they must not say "this host".
+        let replace: String = format!(
+            "Check --copy. If the path is correct and its data is not needed, erase it on its host: stop \
+             that voter, and run {ERASE_REPLICA}. At its next start, the voter creates a new replica there"
+        );
         let path = path.display();
         match *self {
             Self::Missing | Self::Blank => None,
@@ -113,16 +119,17 @@ impl Content {
                 label.seat.filter(|&own| own != seat).map(|own| {
                     format!(
                         "{path} is the replica of seat {own}, but this voter has --seat {seat}. If the disks \
-                     were swapped, use --seat {own} here and --seat {seat} on the other host. If this is a \
-                     clone of the other host's replica, delete the file or zero the device on this host"
+                         were swapped, use --seat {own} here and --seat {seat} on the other host. If this \
+                         replica is a clone of the other host's replica, discard the clone's data: on its \
+                         host, run {ERASE_REPLICA}"
                     )
                 })
             }
             Self::Replica(found, _) if found.volume == identity.volume => Some(format!(
-                "the replica {path} and the witness come from different runs of `mirror convert`. {REPLACE}"
+                "the replica {path} and the witness come from different runs of `mirror convert`. {replace}"
             )),
             _ => Some(format!(
-                "{path} is {}; expected a replica of the volume {}, a blank device or no file. {REPLACE}",
+                "{path} is {}; expected a replica of the volume {}, a blank device or no file. {replace}",
                 self.description(),
                 identity.volume
             )),
@@ -257,7 +264,7 @@ pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, b
         }
         found if found < blocks => Err(MirrorError::Refused(format!(
             "{} was truncated to {found} of its {blocks} blocks. If the other host's replica is up to date, \
-             delete this file, and a resync recreates it",
+             discard the truncated file's data: run `rm REPLICA` on its host. A resync recreates the file",
             path.display()
         ))),
         _ => Ok(()),

@@ -17,8 +17,8 @@ use ostrakon_mirror::rules::{Standing, WitnessId};
 
 use super::content::{create_if_missing, open_exclusive, open_locked, preallocate, record_mount};
 use super::{
-    Content, Location, MirrorError, Result, codec, creation_error, device_error, flush, read, write,
-    write_labels,
+    Content, ERASE_REPLICA, Location, MirrorError, Result, codec, creation_error, device_error, flush, read,
+    write, write_labels,
 };
 use crate::disk::{Access, DeviceFile, DeviceKind};
 use crate::entropy;
@@ -353,16 +353,16 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     };
     let volume = Volume::on(DeviceFile::open(replica, Access::Read).map_err(OfflineError::Open)?)?;
     witness::probe(witness)?;
-    let why = match Content::of(witness, None)? {
-        Content::Witness(found, Some(_)) if found == identity => Some(
+    let why: Option<String> = match Content::of(witness, None)? {
+        Content::Witness(found, Some(_)) if found == identity => Some(String::from(
             "is already a witness of this replica. If `ostrakon status` reports it as corrupt, add --force \
              to recreate it",
-        ),
-        Content::Witness(found, Some(_)) if found.volume == identity.volume => Some(
-            "is a witness from a different run of `mirror convert` than this replica. If this host's \
-             replica is from the older run, delete it, which discards its data. Otherwise add --force to \
-             overwrite the witness",
-        ),
+        )),
+        Content::Witness(found, Some(_)) if found.volume == identity.volume => Some(format!(
+            "is a witness from a different run of `mirror convert` than this replica. If this host's replica \
+             is from the older run, discard all of that replica's data: on this host, stop the voter, and \
+             run {ERASE_REPLICA}. Otherwise add --force to overwrite the witness",
+        )),
         _ => None,
     };
     if let Some(why) = why.filter(|_| !force) {

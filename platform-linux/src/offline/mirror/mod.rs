@@ -34,7 +34,9 @@ use ostrakon_core::format::ids::BlockNo;
 use ostrakon_mirror::blocks::{Card, Codec, CopyLabel, Identity, LABELS, Label};
 use ostrakon_mirror::rules::Standing;
 
-pub(crate) use content::{Content, open_replica, require_capacity, require_locks, require_storage};
+pub(crate) use content::{
+    Content, ERASE_REPLICA, open_replica, require_capacity, require_locks, require_storage,
+};
 pub(crate) use growth::{extend_replica, publish_limits};
 pub(crate) use histories::Heartbeat;
 pub(crate) use location::Location;

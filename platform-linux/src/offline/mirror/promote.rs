@@ -126,7 +126,8 @@ fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
         Heartbeat::Absent => Ok(()),
         Heartbeat::Seen => Err(MirrorError::Refused(format!(
             "the voter of seat {seat}, at {}, is still running: it has just written to the witness. Restore \
-             the network between the hosts. To discard its replica instead, stop that voter first",
+             the network between the hosts. To discard that voter's replica instead, with any writes that \
+             only it has, stop that voter first",
             card.addr.ip()
         ))),
         Heartbeat::Unknown => Err(MirrorError::Refused(format!(

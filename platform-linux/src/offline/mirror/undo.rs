@@ -21,7 +21,9 @@ use ostrakon_mirror::rules::{Head, Reading, Rules, Slot, Standing};
 use super::content::{open_exclusive, open_locked, preallocate};
 use super::make::{copy_store, idle_superblock, new_id, not_a_replica, write_election, write_superblocks};
 use super::rollback::roll_back;
-use super::{Content, MirrorError, Result, codec, device_error, flush, read, write, write_labels};
+use super::{
+    Content, ERASE_REPLICA, MirrorError, Result, codec, device_error, flush, read, write, write_labels,
+};
 use crate::disk::{DeviceFile, SavedBlocks, UndoFile};
 use crate::offline::exclusive::write_durably;
 use crate::offline::seats::Seats;
@@ -313,7 +315,8 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
     if found == Some(Content::Volume(locked.identity.volume)) {
         return Err(MirrorError::Refused(format!(
             "{} already holds this volume in unreplicated form. If an interrupted `mirror undo` wrote it, \
-             the only remaining step is to delete the replicas on both hosts",
+             the only remaining step is to erase the obsolete replicas, which then loses no data: on each \
+             host, run {ERASE_REPLICA}",
             witness.display()
         )));
     } else if onto_witness && !is_own {

@@ -56,7 +56,7 @@ impl fmt::Display for Loss {
             }
             Self::LeaseTime(id) => write!(
                 f,
-                "the TTL of lease {:x}, which now never expires; end it with `kv lease revoke`",
+                "the TTL of lease {:x}, which now never expires; revoke it with `kv lease revoke`",
                 id.0
             ),
             Self::Leases => f.write_str("any leases in the corrupt page that have no remaining keys"),

@@ -94,7 +94,7 @@ impl ClonedDisk {
                     .and_then(|()| record.map_or(Ok(()), |_| StateDir::set_trusted(volume, None)));
                 if let Err(error) = saved {
                     log_error(format_args!(
-                        "cannot record whether this host's disk is a copy: {error}"
+                        "cannot record whether this host's disk is a clone: {error}"
                     ));
                 }
             });

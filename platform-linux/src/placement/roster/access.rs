@@ -169,7 +169,8 @@ GapCause::Name(name) => write!(
                 "its certificate chain leads to another CA. Use one CA, and include any intermediate in cert-file",
             ),
             GapCause::ClientCa => f.write_str(
-                "it requires client certificates that they may not have. Use the same trusted-ca-file on all hosts",
+                "it requires client certificates that those clients may not have. Use the same \
+                 trusted-ca-file on all hosts",
             ),
             GapCause::Restriction(option) => write!(f, "its {option} differs. Use the same value on all hosts"),
         }

@@ -149,9 +149,10 @@ impl fmt::Display for Blocker<'_> {
             Self::Unreported | Self::Checking => {
                 f.write_str("its self-check is still running. Retry in a few seconds")
             }
-            Self::Ineligible(Obstacle::Standby) => {
-                f.write_str("on standby. To end that, run `ostrakon standby SERVICE --off` there")
-            }
+            Self::Ineligible(Obstacle::Standby) => f.write_str(
+                "on standby. To make it eligible again, run `ostrakon standby SERVICE --off` \
+                    there",
+            ),
             Self::Ineligible(obstacle) => obstacle.fmt(f),
             Self::Faulty(why) | Self::NeedsConsent(why) => f.write_str(why),
             Self::Unreachable { addr, from } => write!(
@@ -159,7 +160,8 @@ impl fmt::Display for Blocker<'_> {
                 "{from} cannot connect to {addr}. Open that TCP port in the firewalls on and between the hosts"
             ),
             Self::Maintenance => f.write_str(
-                "the service is in maintenance. To end that, run `ostrakon maintenance SERVICE --off`",
+                "the service is in maintenance. To leave maintenance, run `ostrakon maintenance SERVICE \
+                 --off`",
             ),
             Self::ManualMount(node) => write!(
                 f,

@@ -133,7 +133,10 @@ fn rescue(device: &str) -> Result<(), String> {
     let real = Head::read(device, 0, OFlags::DIRECT)?;
     if !real.has(EXT4) {
         return match CONTAINERS.iter().find(|(_, signature)| real.has(*signature)) {
-            Some((name, _)) => Err(format!("found {name}; expected the device inside it")),
+            Some((name, _)) => Err(format!(
+                "found {name}; expected the device inside it that holds the \
+                filesystem"
+            )),
             None => Ok(()),
         };
     }

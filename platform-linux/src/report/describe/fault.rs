@@ -71,8 +71,9 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
         Fault::Impostor(rid) => (
             "impostor",
             format!(
-                "rejected a peer that has the volume's key and claimed to be node {rid}. Find out which host \
-                 it is. If it has only a clone of the device, it loses access when another leader is elected"
+                "rejected a peer that has the volume's key and claimed to be node {rid}. Identify that \
+                 peer's host. If it has only a clone of the device, it loses access when another leader is \
+                 elected"
             ),
         ),
         Fault::Unproven(addr) => (
@@ -84,8 +85,8 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
         ),
         Fault::LeaseRanOut => (
             "lease_ran_out",
-            "the lease expired because the device could not be read in time; requests wait until it is \
-             readable"
+            "the lease expired because the device could not be read in time; requests wait until the device \
+             is readable"
                 .to_owned(),
         ),
         Fault::ClockWentBack => (

@@ -414,7 +414,8 @@ fn describe_notice(notice: &Notice) -> Description {
                 "settings": disk.advice(*limit).0,
             }),
             format!(
-                "{}: {}, which is longer than --io-timeout-ms ({}); a lease alone does not cover this",
+                "{}: {}, which is longer than --io-timeout-ms ({}); with a lease alone, a delayed write \
+                 could corrupt data after a failover",
                 disk.name,
                 disk.patience(),
                 limit.as_millis_ceil()
@@ -439,12 +440,12 @@ fn describe_notice(notice: &Notice) -> Description {
         Notice::NotInMap(remedy) => new_description(
             "not_in_map",
             json!({ "message": remedy }),
-            format!("no host with the same --fence-map can fence this one: {remedy}"),
+            format!("no host with the same --fence-map can fence this host: {remedy}"),
         ),
         Notice::NotFenceable(why) => new_description(
             "not_fenceable",
             json!({ "message": why }),
-            format!("other hosts would be unable to fence this one: {why}"),
+            format!("other hosts would be unable to fence this host: {why}"),
         ),
         Notice::FenceForgotten(what) => {
             new_description("fence_forgotten", json!({ "message": what }), what.clone())

@@ -134,7 +134,7 @@ fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFinding
             about.risk(
                 format!("{node} has the feature {feature}, which can keep the service down after a crash"),
                 format!(
-                    "While no host has it mounted, run `{}`",
+                    "While no host has the filesystem mounted, run `{}`",
                     shell_line(&["tune2fs", "-O", &format!("^{feature}"), node])
                 ),
             );

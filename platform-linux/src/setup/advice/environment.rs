@@ -36,7 +36,7 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     if let Some(client) = service.and_then(|service| rules::daemon_client(&service.command)) {
         findings.about(Topic::Program).risk(
             format!("{client} starts the service through a daemon, so ostrakon cannot stop it"),
-            "Start it in a systemd unit, and use --unit. See docs/services.md#containers",
+            "Start the service in a systemd unit, and use --unit. See docs/services.md#containers",
         );
     }
 }
@@ -186,7 +186,8 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
     for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
         let path = share.path.display();
         let hide = format!(
-            "If the service does not use it, mount it read-only, or add TemporaryFileSystem={path}:ro to ostrakon's unit"
+            "If the service does not use the share, mount it read-only, or add \
+             TemporaryFileSystem={path}:ro to ostrakon's unit"
         );
         if options.is_lease_alone() {
             about.risk(

@@ -64,8 +64,8 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
     let (root, mut about) = (&options.root, findings.about(Topic::Machine));
     if host_id_from(&root.path("/etc/machine-id")) == HostId(0) {
         about.warn(
-            "/etc/machine-id contains no ID, so after a reboot this host cannot recognize a \
-            former leader as its own",
+            "/etc/machine-id contains no ID, so after a reboot this host cannot recognize that a former \
+             leader ran here",
             "Run `systemd-machine-id-setup`",
         );
     }
@@ -98,7 +98,7 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
                 }
             },
             format!(
-                "Start it with `--init --volume /run/ostrakon:{}`",
+                "Start the container with `--init --volume /run/ostrakon:{}`",
                 locks.display()
             ),
         );
@@ -179,7 +179,8 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
     for each in options.agents().iter().filter(is_for_hardware) {
         about.warn(
             format!(
-                "{each} controls the power of physical hosts, but {this}, and may migrate to another one"
+                "{each} controls the power of physical hosts, but {this}, and may migrate to another \
+                 physical host"
             ),
             format!("Unless the BMC is virtual too, use {agent}"),
         );

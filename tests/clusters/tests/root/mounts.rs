@@ -147,7 +147,7 @@ fn operator_mount_loses_nothing_after_journal_rescue() {
 #[ignore = "needs root"]
 fn rescue_journal_fails_while_cache_keeps_old_superblock() {
     for cached_before_mkfs in [false, true] {
-        let Some(rig) = DiskRig::new("an old super block") else {
+        let Some(rig) = DiskRig::new("an old superblock") else {
             return;
         };
         if cached_before_mkfs {

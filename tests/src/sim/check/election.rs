@@ -249,7 +249,7 @@ impl World {
         if issued && (named || self.writes_super(proc)) {
             violate!(
                 self,
-                "{ballot} was given up, but its first super block write stands or may still land (R3)"
+                "{ballot} was given up, but its first superblock write stands or may still land (R3)"
             );
         }
     }

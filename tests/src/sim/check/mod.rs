@@ -488,7 +488,7 @@ impl World {
         if !self.procs[proc].cut && newest != Some(ballot) {
             violate!(
                 self,
-                "{} serves under {ballot}, but the super block names {newest:?}",
+                "{} serves under {ballot}, but the superblock names {newest:?}",
                 self.procs[proc].name
             );
         }

@@ -41,7 +41,7 @@ impl World {
         self.check.silent_up_to.term = self.check.silent_up_to.term.max(Term(state.fenced_term));
         let name = self.procs[proc].name.clone();
         if back {
-            violate!(self, "{name} writes the super block backwards: {state:?}");
+            violate!(self, "{name} writes the superblock backwards: {state:?}");
         } else if let Some(live) = live {
             violate!(self, "{name} clears the address of the healthy server {live}");
         }

@@ -18,19 +18,16 @@ impl World {
         let name = self.procs[proc].name.clone();
         let state = match SuperBlock::decode(bytes, SUPER_COPIES[copy], Some(self.volume), checksum) {
             Ok(state) => state,
-            Err(error) => return violate!(self, "{name} writes an invalid super block: {error}"),
+            Err(error) => return violate!(self, "{name} writes an invalid superblock: {error}"),
         };
         let Some(ballot) = state.server.filter(|ballot| ballot.rid == self.procs[proc].rid) else {
-            return violate!(self, "{name} writes a super block that names {:?}", state.server);
+            return violate!(self, "{name} writes a superblock that names {:?}", state.server);
         };
         if state.silent_up_to.covers(ballot) {
             self.check_store_is_quiet(proc);
         }
         let Some(leader) = self.check.leaders.get_mut(&ballot) else {
-            return violate!(
-                self,
-                "{name} writes the super block, but never won under {ballot}"
-            );
+            return violate!(self, "{name} writes the superblock, but never won under {ballot}");
         };
         let (sealed, gave_up) = (leader.sealed, leader.gave_up);
         let last = leader.last_written.replace(state);
@@ -40,12 +37,12 @@ impl World {
         if let (Some(newer), false) = (newer, self.procs[proc].cut) {
             violate!(
                 self,
-                "{name} writes the super block under {ballot}, but {newer} has taken over"
+                "{name} writes the superblock under {ballot}, but {newer} has taken over"
             );
         } else if !sealed || gave_up {
             violate!(
                 self,
-                "{name} writes the super block under {ballot}: sealed {sealed}, given up {gave_up}"
+                "{name} writes the superblock under {ballot}: sealed {sealed}, given up {gave_up}"
             );
         } else if reuses {
             violate!(self, "{name} uses number {} again under {ballot}", state.seq);
@@ -79,7 +76,7 @@ impl World {
         }
         let Some(state) = self.check.supers[copy] else {
             if !damaged {
-                violate!(self, "{} left an invalid super block", self.procs[proc].name);
+                violate!(self, "{} left an invalid superblock", self.procs[proc].name);
             }
             return;
         };
@@ -139,7 +136,7 @@ impl World {
             let name = &self.procs[proc].name;
             violate!(
                 self,
-                "a write of {name} has lost state {least:?} of the super block: the newest is {newest:?} (R8)"
+                "a write of {name} has lost state {least:?} of the superblock: the newest is {newest:?} (R8)"
             );
         }
     }
@@ -192,7 +189,7 @@ impl World {
             let name = &self.procs[proc].name;
             violate!(
                 self,
-                "{name} wrote a super block: {failure}: {before:?}, now {state:?}"
+                "{name} wrote a superblock: {failure}: {before:?}, now {state:?}"
             );
         }
     }
@@ -238,7 +235,7 @@ impl World {
             let name = &self.procs[proc].name;
             violate!(
                 self,
-                "{name} writes {what}, but the super block is {:?}",
+                "{name} writes {what}, but the superblock is {:?}",
                 self.check.supers
             );
         }

@@ -347,7 +347,7 @@ impl Drawing<'_> {
                 (None, false) => "which does not listen yet".to_owned(),
             };
             let description = format!(
-                "{:.3} s  super block {}: server {name} of term {term}, {what}; silent up to {}; barrier {}",
+                "{:.3} s  superblock {}: leader {name} in term {term}, {what}; quiesced up to {}; barrier {}",
                 *at as f64 / 1e6,
                 state.seq,
                 state.silent_up_to,

@@ -56,7 +56,7 @@ impl Display for DiskProfile {
             &[
                 (self.stall_ppm, stall.as_str()),
                 (self.error_ppm, "fail"),
-                (self.super_error_ppm, "fail at the super block"),
+                (self.super_error_ppm, "fail at the superblock"),
                 (self.split_ppm, "go in pieces"),
                 (self.lost_ppm, "are acknowledged and lost"),
                 (self.misdirected_ppm, "land elsewhere"),

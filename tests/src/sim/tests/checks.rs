@@ -56,7 +56,7 @@ fn detects_takeover_with_foreign_ballot() {
     let other = seal(&mut world, 1, 0);
     let state = takes_over(&world, other);
     write_super(&mut world, 1, 0, &state);
-    expect_violation(&world, "writes a super block that names");
+    expect_violation(&world, "writes a superblock that names");
 }
 
 #[test]

@@ -95,7 +95,7 @@ impl ostrakon_kv_error {
             202 => c"a key must have 1 to 128 bytes",
             203 => c"the value is longer than value_bytes of OSTRAKON_KV_MEMORY",
             204 => c"the buffer is smaller than the value",
-            205 => c"all watches are in use: end one, or declare more",
+            205 => c"all watches are in use: cancel one, or raise watches in OSTRAKON_KV_MEMORY",
             206 => c"no such watch: pass a number from ostrakon_kv_watch",
             207 => c"another store call is in progress",
             208 => c"timed out waiting for a leader: check the link and the fence",

@@ -29,7 +29,7 @@ pub fn slot(mut strap: Peri<'_, impl Pin>) -> Slot {
         [false, false] => Slot::First,
         [true, true] => Slot::Second,
         _ => {
-            defmt::error!("the slot pin is open: tie it to GND on one board, and to 3V3 on the other");
+            defmt::error!("the slot pin is floating: tie it to GND on one board, and to 3V3 on the other");
             block_for(Duration::from_millis(500)); // Lets the probe read the log.
             reboot()
         }

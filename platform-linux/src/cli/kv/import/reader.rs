@@ -96,12 +96,16 @@ fn step(
                 Some((VERSION_WITHOUT_USERS, revision)) => Stage::export(revision, &origin.users),
                 Some((VERSION_WITH_USERS, revision)) => Stage::Users(revision),
                 _ => {
-                    return Err("expected an export header from this release or an earlier one".to_owned());
+                    return Err(
+                        "the export header is invalid or from a later release. Import it with the \
+                        release that wrote it"
+                            .to_owned(),
+                    );
                 }
             };
         }
         &mut Stage::Users(revision) => {
-            origin.users = users_of(object).ok_or("expected the users in the second line of this export")?;
+            origin.users = users_of(object).ok_or("the export's second line is not a valid user list")?;
             *stage = Stage::export(revision, &origin.users);
         }
         Stage::Start => {

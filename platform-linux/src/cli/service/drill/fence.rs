@@ -49,7 +49,7 @@ impl<'a> Target<'a> {
             .is_some_and(|own| own.policy.node == node)
         {
             return Err(refused(format!(
-                "{node} is this host. Run the drill on another one"
+                "{node} is this host. Run the drill on another host"
             )));
         }
         let effects = Vec::from_iter(options.agents().iter().map(|agent| agent.effect()));
@@ -63,7 +63,7 @@ impl<'a> Target<'a> {
         if !yes {
             print_progress(format!(
                 "This powers off {node}, and everything that runs on it. If plugs are swapped, another \
-                 machine loses power, possibly this one. Fence {node}? [y/N]"
+                 machine loses power, possibly this host. Fence {node}? [y/N]"
             ));
             let answer = std::io::stdin()
                 .lines()

@@ -217,7 +217,7 @@ impl ServiceFile {
     pub(in crate::cli) fn device(&self) -> Result<&str, String> {
         let missing = || {
             format!(
-                "{}: expected a line device = \"/dev/disk/by-id/...\"",
+                "{}: no device is configured; expected a line device = \"/dev/disk/by-id/...\"",
                 self.path.display()
             )
         };

@@ -198,7 +198,8 @@ impl Health<'_> {
         for (key, hosts) in view.disagreements() {
             let values = Vec::from_iter(hosts.iter().map(|(node, value)| format!("{node} has {value}")));
             advice.push(format!(
-                "the hosts need the same {key}, but {}. Change it, and restart that voter",
+                "the hosts need the same {key}, but {}. Set the same value on all hosts, and restart each \
+                 voter that you changed",
                 values.join(", ")
             ));
         }

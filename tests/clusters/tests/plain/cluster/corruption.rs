@@ -72,7 +72,7 @@ fn node_fails_with_both_superblocks_corrupt() -> Result<()> {
     for block in SUPER_COPIES {
         write_block(&cluster, block.0, &rng.bytes(BLOCK_BYTES))?;
     }
-    status_and_dump_do_not_panic(&cluster, "both super blocks overwritten")?;
+    status_and_dump_do_not_panic(&cluster, "both superblocks overwritten")?;
     ensure(cluster.status().is_err(), || {
         "status believed random bytes".to_owned()
     })?;

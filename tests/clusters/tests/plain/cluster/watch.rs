@@ -103,7 +103,7 @@ fn check_no_rollback(before: &Status, now: &Status) -> Result<()> {
             _ => true,
         };
     ensure(holds, || {
-        format!("the super block went back:\n{before:?}\n{now:?}")
+        format!("the superblock went back:\n{before:?}\n{now:?}")
     })
 }
 

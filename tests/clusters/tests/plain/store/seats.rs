@@ -105,7 +105,7 @@ fn fenceless_voters_reject_programs_hooks_and_fences() {
     pair.expect_output(
         2,
         "mount IMAGE --server-addr ADDR0 --seat 1",
-        "formatted without --no-fence",
+        "--seat needs a volume formatted with --no-fence",
     );
     pair.expect_output(2, "mount IMAGE --server-addr ADDR0", "a voter needs --fence");
     pair.expect_output(2, "seat IMAGE 1 --server-addr ADDR0", "has no seats");
