@@ -1,6 +1,6 @@
 //! `cargo xtask demo`: shows a cluster of real processes on one image file.
 
-use ostrakon_harness::cargo::{build, target_dir};
+use ostrakon_harness::cargo::{build_without_gateway, target_dir};
 use ostrakon_harness::cluster::Cluster;
 use ostrakon_harness::failure::Result;
 
@@ -46,7 +46,7 @@ impl Options {
 pub(crate) const TIMES: [&str; 2] = ["--silence-ms", "2000"];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let cluster = Cluster::format(&build("ostrakon", false)?, &target_dir(), "demo", 2)?;
+    let cluster = Cluster::format(&build_without_gateway()?, &target_dir(), "demo", 2)?;
     let mut scenario = Scenario::new(cluster, &TIMES);
     options.begin(&mut scenario.cluster);
     let outcome = play(&mut scenario);

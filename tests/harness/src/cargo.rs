@@ -45,8 +45,17 @@ pub fn cargo(arguments: &str) -> Command {
 /// Builds a program of the workspace. With the whole workspace selected, its crates have the
 /// features that they have in the tests, and are not built twice.
 pub fn build(name: &str, release: bool) -> Result<PathBuf> {
+    build_with_option(name, release.then_some("--release"))
+}
+
+/// Builds `ostrakon` without the dependencies of the etcd gateway, which shortens a first build.
+pub fn build_without_gateway() -> Result<PathBuf> {
+    build_with_option("ostrakon", Some("--no-default-features"))
+}
+
+fn build_with_option(name: &str, option: Option<&str>) -> Result<PathBuf> {
     let mut command = cargo("build --workspace --message-format=json-render-diagnostics --bin");
-    command.arg(name).args(release.then_some("--release"));
+    command.arg(name).args(option);
     let program = output(command.stderr(Stdio::inherit()))?
         .lines()
         .find_map(|line| {

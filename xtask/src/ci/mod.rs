@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use ostrakon_harness::cargo::{build, cargo, target_dir, without_protoc};
+use ostrakon_harness::cargo::{cargo, target_dir, without_protoc};
 use ostrakon_harness::failure::{Failure, Result, ensure};
 use ostrakon_harness::processes::{follow, is_installed, output, succeed, with_background};
 use ostrakon_harness::skipped::without_target;
@@ -267,10 +267,12 @@ fn with_skips(command: &mut Command) -> Result<Vec<String>> {
 /// The tests mostly wait, so the searches run in parallel, at the lowest priority.
 fn tests_and_searches() -> Result<Vec<String>> {
     // Reuse the test build: nothing else is compiled, and assertions are enabled.
+    succeed(&mut cargo("test --workspace --no-run --quiet"))?;
+    let programs: PathBuf = target_dir().join("debug");
     let searches = [
-        (build("sim", false)?, &SIM_ARGUMENTS[..]),
-        (build("sim", false)?, &HALF_DEAD_ARGUMENTS),
-        (build("model", false)?, &[]),
+        (programs.join("sim"), &SIM_ARGUMENTS[..]),
+        (programs.join("sim"), &HALF_DEAD_ARGUMENTS),
+        (programs.join("model"), &[]),
     ];
     let search = |(program, arguments): &(PathBuf, &[&str])| succeed(Command::new(program).args(*arguments));
     let (tested, searched) =
@@ -295,7 +297,7 @@ fn clippy() -> Result<Vec<String>> {
     all(command.env("CARGO_TARGET_DIR", target_dir().join("etcd-client")))
 }
 
-/// Shares the build directory of the tests, and replaces their `sim`. The next [`build`] restores it.
+/// Shares the build directory of the tests, and replaces their `sim`. The next test build restores it.
 fn rules_off() -> Result<Vec<String>> {
     all(cargo("test --workspace --test rules_off").arg("--features=ostrakon-tests/rules-off"))
 }
