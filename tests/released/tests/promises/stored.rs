@@ -261,7 +261,10 @@ fn stores_with_seats_open_unchanged_in_either_seat() {
 
 #[test]
 fn either_replica_opens_with_its_witness() {
-    for (release, seat) in [("0.5.0", 1), ("0.5.0", 2), ("0.6.0", 1), ("0.6.0", 2)] {
+    for (release, seat) in ["0.5.0", "0.6.0", "0.8.0"]
+        .into_iter()
+        .flat_map(|release| [(release, 1), (release, 2)])
+    {
         let mut trial = open(&format!("{release}/witness"));
         let cards = trial.status().unwrap()["mirror"]["copies"].take();
         assert!(
