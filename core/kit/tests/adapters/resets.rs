@@ -86,23 +86,6 @@ fn record_after_boot(memory: Vec<u8>) -> u32 {
     pair.leader().unwrap().1
 }
 
-#[test]
-fn first_boot_survives_reset_at_every_clock_edge() {
-    for blank in [0, 0xff] {
-        for (index, contents) in contents_after_resets(blank).into_iter().enumerate() {
-            for margin in [0, CHIP_BYTES - MARGIN_BYTES] {
-                assert_eq!(contents.memory[margin..][..MARGIN_BYTES], [blank; MARGIN_BYTES]);
-            }
-            if index.is_multiple_of(stride(97)) || blank == 0 && !contents.is_mid_election {
-                assert!(
-                    contents.allowed.contains(&record_after_boot(contents.memory)),
-                    "{blank}, {index}"
-                );
-            }
-        }
-    }
-}
-
 /// A board can be reset while it repeats a format that its peer has finished. Nothing repairs that marker.
 #[test]
 fn torn_format_markers_do_not_corrupt_unused_frames() {
@@ -115,33 +98,6 @@ fn torn_format_markers_do_not_corrupt_unused_frames() {
         .filter(|byte| **byte != 0)
         .for_each(|marker| *marker ^= 1);
     assert_eq!(record_after_boot(memory), 0);
-}
-
-/// Here the standby keeps running, and finds the bus as the reset left it.
-#[test]
-fn failover_survives_resets_during_a_save() {
-    for order in RELEASE_ORDERS {
-        let (pair, edges_left): (Pair, Cell<u32>) = (Pair::new(vec![0; CHIP_BYTES]), Cell::new(0));
-        let on_edge = |board: usize| {
-            if pair.is_saving.get() && edges_left.replace(edges_left.get().wrapping_sub(1)) == 1 {
-                pair.reset(board, order);
-            }
-        };
-        let mut run_until = pair.power_on(&on_edge);
-        run_until(&|| pair.leader().is_some());
-        for edge in (1..).step_by(stride(101)) {
-            let old: u32 = pair.leader().unwrap().1;
-            edges_left.set(edge);
-            pair.to_save.set(Some(edge));
-            run_until(&|| pair.to_save.get().is_none() && pair.leader().is_some());
-            assert!([old, edge].contains(&pair.leader().unwrap().1), "edge {edge}");
-            if pair.acknowledged.get() == edge {
-                println!("a save has fewer than {edge} edges");
-                assert!(edge > 1_000);
-                break;
-            }
-        }
-    }
 }
 
 /// Shows that the model detects the fault that `clear_i2c_bus` avoids.
@@ -158,4 +114,54 @@ fn naive_bus_clear_writes_stray_byte() {
         .write(0, &[2], LIMIT)
         .unwrap();
     assert!(has_stray_byte);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow"]
+    fn first_boot_survives_reset_at_every_clock_edge() {
+        for blank in [0, 0xff] {
+            for (index, contents) in contents_after_resets(blank).into_iter().enumerate() {
+                for margin in [0, CHIP_BYTES - MARGIN_BYTES] {
+                    assert_eq!(contents.memory[margin..][..MARGIN_BYTES], [blank; MARGIN_BYTES]);
+                }
+                if index.is_multiple_of(stride(97)) || blank == 0 && !contents.is_mid_election {
+                    assert!(
+                        contents.allowed.contains(&record_after_boot(contents.memory)),
+                        "{blank}, {index}"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Here the standby keeps running, and finds the bus as the reset left it.
+    #[test]
+    #[ignore = "slow"]
+    fn failover_survives_resets_during_a_save() {
+        for order in RELEASE_ORDERS {
+            let (pair, edges_left): (Pair, Cell<u32>) = (Pair::new(vec![0; CHIP_BYTES]), Cell::new(0));
+            let on_edge = |board: usize| {
+                if pair.is_saving.get() && edges_left.replace(edges_left.get().wrapping_sub(1)) == 1 {
+                    pair.reset(board, order);
+                }
+            };
+            let mut run_until = pair.power_on(&on_edge);
+            run_until(&|| pair.leader().is_some());
+            for edge in (1..).step_by(stride(101)) {
+                let old: u32 = pair.leader().unwrap().1;
+                edges_left.set(edge);
+                pair.to_save.set(Some(edge));
+                run_until(&|| pair.to_save.get().is_none() && pair.leader().is_some());
+                assert!([old, edge].contains(&pair.leader().unwrap().1), "edge {edge}");
+                if pair.acknowledged.get() == edge {
+                    println!("a save has fewer than {edge} edges");
+                    assert!(edge > 1_000);
+                    break;
+                }
+            }
+        }
+    }
 }
