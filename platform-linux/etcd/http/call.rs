@@ -46,9 +46,7 @@ impl ClientTimeout {
     fn of(headers: &HeaderMap) -> Result<Self> {
         let malformed = || {
             Error::Malformed(
-                "grpc-timeout: invalid header value, expected digits and a unit, such as \
-                5S"
-                .to_owned(),
+                "grpc-timeout: invalid header value, expected digits and a unit, such as 5S".to_owned(),
             )
         };
         let deadline = text(headers, "grpc-timeout").map(|time| parse_timeout(time).ok_or_else(malformed));

@@ -97,8 +97,8 @@ impl Server {
         };
         if tokio::time::timeout(DRAIN_TIME, drained).await.is_err() {
             log(format_args!(
-                "the shutdown timeout of {DRAIN_TIME:?} has expired: dropping the remaining connections \
-                 ({}) and requests ({})",
+                "the shutdown timeout of {DRAIN_TIME:?} has expired: dropping the remaining connections ({}) \
+                 and requests ({})",
                 self.open_connections(),
                 self.gateway.ledger.used(Resource::Requests)
             ));

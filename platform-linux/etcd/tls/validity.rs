@@ -92,8 +92,8 @@ fn check_period(
     };
     finding.get_or_insert(if now < period.start {
         format!(
-            "{what} is not valid until {start}, so TLS clients cannot connect. Check the clocks, or \
-            replace the certificate"
+            "{what} is not valid until {start}, so TLS clients cannot connect. Check the clocks, or replace \
+             the certificate"
         )
     } else if now >= period.end {
         format!("{what} expired at {end}, so TLS clients cannot connect. Renew it: no restart is needed")

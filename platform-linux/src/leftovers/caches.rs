@@ -233,8 +233,8 @@ impl Disks {
     pub fn blind_spot(&self) -> Option<&'static str> {
         let has_any = matches!(self, Self::Named(named) if !named.is_empty());
         (has_any && !writers::may_inspect_all()).then_some(
-            "ostrakon is not permitted to inspect other processes, so a stop cannot detect those that have \
-             a listed disk open for writing. Grant ostrakon CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or make \
+            "ostrakon is not permitted to inspect other processes, so a stop cannot detect those that have a \
+             listed disk open for writing. Grant ostrakon CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, or make \
              --on-deposed fail if a writer remains",
         )
     }

@@ -20,8 +20,8 @@ pub(crate) fn explain_blocked_exit() {
     for device in devices_blocking_exit(EXIT_TIME) {
         log_error(format_args!(
             "a request to {} hangs, and this process cannot exit until the kernel completes or fails it, \
-             even after another signal. A restarted voter also waits for that request, so that no late \
-             write overwrites newer data. Restore the path to the device",
+             even after another signal. A restarted voter also waits for that request, so that no late write \
+             overwrites newer data. Restore the path to the device",
             device.display()
         ));
     }

@@ -155,8 +155,7 @@ impl RuntimeDir {
         let pid = std::process::id() as i32;
         let started = start_ticks(pid).ok_or_else(|| {
             named(io::Error::other(
-                "cannot read this process's start time: \
-                check that /proc is mounted",
+                "cannot read this process's start time from /proc",
             ))
         })?;
         let text = format!("{pid}\n{}\n{started}\n{}\n", pid_namespace(), machine::boot_id());
@@ -414,12 +413,8 @@ fn open_device_note() -> String {
 /// # Errors
 /// If the child is gone, or the file cannot be written.
 pub(crate) fn note_process(path: &Path, pid: u32) -> io::Result<()> {
-    let started = start_ticks(pid as i32).ok_or_else(|| {
-        io::Error::other(
-            "cannot track the child process: \
-        it has exited, or /proc is unreadable",
-        )
-    })?;
+    let started = start_ticks(pid as i32)
+        .ok_or_else(|| io::Error::other("the child process has exited, or /proc is unreadable"))?;
     fs::write(path, format!("{pid} {started}"))
         .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }

@@ -128,9 +128,9 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
     if is_copy_on_write(replica) {
         about.risk(
             format!("the replica {path} is a copy-on-write file, so its writes fail when btrfs is full"),
-            "While both replicas are in sync, stop this replica's voter. Once the other host serves, run \
-             `rm REPLICA` on the stopped voter's host, and start the voter. It resyncs without \
-             copy-on-write, and the other host has the only copy until then",
+            "While both replicas are in sync, stop this replica's voter. Once the other host serves, run `rm \
+             REPLICA` on the stopped voter's host, and start the voter. It resyncs without copy-on-write, \
+             and the other host has the only copy until then",
         );
     }
     let undo = UndoFile::of(replica, codec(identity), seat);

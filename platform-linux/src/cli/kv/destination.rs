@@ -36,8 +36,7 @@ impl Destination {
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
         if fs::metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(io::Error::other(
-                "the output path is a directory or a special file; expected a \
-                regular file, or a new name",
+                "the output path is a directory or a special file; expected a regular file, or a new name",
             ));
         } else if path.exists() && resolve(device).is_ok_and(|device| device == path) {
             return Err(io::Error::other(

@@ -51,8 +51,8 @@ impl FenceAgent {
         }
         if self.kind() == AgentKind::Switch && keys::value(&pairs, "action") == Some("reboot") {
             return Err(format!(
-                "action=reboot: {self} would reconnect a fenced host that is still running. Omit action= \
-                 for this agent"
+                "action=reboot: {self} would reconnect a fenced host that is still running. Omit action= for \
+                 this agent"
             ));
         }
         let only_prints = |key: &&str| {

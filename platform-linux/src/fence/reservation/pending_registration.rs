@@ -33,9 +33,9 @@ impl PendingRegistration {
         };
         if !answering.contains(&path) {
             return Err(format!(
-                "an earlier registration on path {path} was not confirmed, and could undo a fence; that \
-                 path must respond first. Repair the path. If the target has closed that path's session, \
-                 remove {} instead",
+                "an earlier registration on path {path} was not confirmed, and could undo a fence; that path \
+                 must respond first. Repair the path. If the target has closed that path's session, remove \
+                 {} instead",
                 self.0.display()
             ));
         }

@@ -113,9 +113,9 @@ impl Unit {
         }
         if let Some(other) = held(first)?.filter(|held| !has_our_type(held)) {
             return Err(format!(
-                "the disk has a foreign reservation with scope and type {:#04x} and key {:016x}. Clearing \
-                 it removes every host's key and undoes every fence. Only if no other software uses the \
-                 disk, stop all voters, power off any fenced host, and on this host run `sg_persist --out \
+                "the disk has a foreign reservation with scope and type {:#04x} and key {:016x}. Clearing it \
+                 removes every host's key and undoes every fence. Only if no other software uses the disk, \
+                 stop all voters, power off any fenced host, and on this host run `sg_persist --out \
                  --register-ignore --param-sark=1 DISK`, then `sg_persist --out --clear --param-rk=1 DISK` \
                  (for NVMe, see docs/reservations.md#keys-by-hand)",
                 other.scope_and_type, other.key

@@ -150,8 +150,7 @@ impl fmt::Display for Blocker<'_> {
                 f.write_str("its self-check is still running. Retry in a few seconds")
             }
             Self::Ineligible(Obstacle::Standby) => f.write_str(
-                "on standby. To make it eligible again, run `ostrakon standby SERVICE --off` \
-                    there",
+                "on standby. To make it eligible again, run `ostrakon standby SERVICE --off` there",
             ),
             Self::Ineligible(obstacle) => obstacle.fmt(f),
             Self::Faulty(why) | Self::NeedsConsent(why) => f.write_str(why),

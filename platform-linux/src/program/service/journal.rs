@@ -134,8 +134,7 @@ fn rescue(device: &str) -> Result<(), String> {
     if !real.has(EXT4) {
         return match CONTAINERS.iter().find(|(_, signature)| real.has(*signature)) {
             Some((name, _)) => Err(format!(
-                "found {name}; expected the device inside it that holds the \
-                filesystem"
+                "found {name}; expected the device inside it that holds the filesystem"
             )),
             None => Ok(()),
         };

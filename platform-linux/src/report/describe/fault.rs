@@ -79,8 +79,8 @@ pub(in crate::report) fn kind_and_message(fault: &Fault) -> (&'static str, Strin
         Fault::Unproven(addr) => (
             "unproven",
             format!(
-                "the peer at {addr} did not authenticate with the volume's key: it is hung, is not \
-                 ostrakon, or serves another volume, or this host's disk is an outdated clone"
+                "the peer at {addr} did not authenticate with the volume's key: it is hung, is not ostrakon, \
+                 or serves another volume, or this host's disk is an outdated clone"
             ),
         ),
         Fault::LeaseRanOut => (

@@ -186,8 +186,8 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
     for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
         let path = share.path.display();
         let hide = format!(
-            "If the service does not use the share, mount it read-only, or add \
-             TemporaryFileSystem={path}:ro to ostrakon's unit"
+            "If the service does not use the share, mount it read-only, or add TemporaryFileSystem={path}:ro \
+             to ostrakon's unit"
         );
         if options.is_lease_alone() {
             about.risk(

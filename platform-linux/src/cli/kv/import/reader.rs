@@ -97,8 +97,8 @@ fn step(
                 Some((VERSION_WITH_USERS, revision)) => Stage::Users(revision),
                 _ => {
                     return Err(
-                        "the export header is invalid or from a later release. Import it with the \
-                        release that wrote it"
+                        "the export header is invalid or from a later release. Import it with the release \
+                         that wrote it"
                             .to_owned(),
                     );
                 }
