@@ -150,7 +150,10 @@ fn assemble(
 }
 
 fn missing_device(device: &str) -> Exit {
-    error!("this machine has no {}, or that device failed to initialize", device);
+    error!(
+        "this machine has no {}, or that device failed to initialize",
+        device
+    );
     Exit::NoDevice
 }
 

@@ -117,7 +117,7 @@ impl Voter {
 
 impl Target {
     /// Returns the program `ostrakon`.
-    fn build(&self, with_front: bool) -> Result<PathBuf> {
+    fn build(&self, with_gateway: bool) -> Result<PathBuf> {
         if let Some(reason) = without_target(self.name)? {
             return Err(Failure::new(reason));
         }
@@ -129,7 +129,7 @@ impl Target {
             self.name.to_uppercase().replace('-', "_")
         );
         let mut command = cargo("build --locked -p ostrakon-linux --target");
-        (command.arg(self.name)).args((!with_front).then_some("--no-default-features"));
+        (command.arg(self.name)).args((!with_gateway).then_some("--no-default-features"));
         // The runs are short, and the optimizations of the tests would take most of the time.
         command.args(["--config", "profile.dev.package.ostrakon-core.opt-level=0"]);
         succeed(command.env(linker, self.compiler).env("TARGET_CC", self.compiler))?;
