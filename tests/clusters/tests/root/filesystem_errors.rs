@@ -8,7 +8,7 @@ use rustix::process::Signal;
 const CAUSE_ERROR: &str = "echo test >/sys/fs/ext4/${DISK##*/}/trigger_fs_error";
 
 /// `EXT4_IOC_SHUTDOWN`, without a flush of the journal.
-const SHUT_DOWN: &str = r#"perl -e 'open F, $ENV{DIR}; ioctl F, 0x8004587d, $how = pack "L", 2'"#;
+const SHUT_DOWN: &str = r#"perl -e 'open F, $ENV{FOLDER}; ioctl F, 0x8004587d, $how = pack "L", 2'"#;
 
 /// ostrakon reports a failure only after this time.
 const REMOUNT_SECONDS: u32 = 3;

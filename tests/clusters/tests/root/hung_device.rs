@@ -107,46 +107,51 @@ impl Drop for Process {
     }
 }
 
-#[test]
-#[ignore = "needs root"]
-fn commands_and_a_voter_exit_while_the_witness_hangs() -> Result<()> {
-    let Some(mut lun) = Lun::new()? else {
-        return Ok(());
-    };
-    "--silence-ms 8000".clone_into(&mut lun.hosts.options);
-    lun.hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
-    lun.hosts.boot(0)?;
-    let mut standby: Process = lun.start(1, "mount WITNESS VOTER");
-    standby.logs("both replicas are in sync")?;
-    lun.hang();
-    standby.logs("it does not respond")?;
-    lun.start(0, "kv put WITNESS town Delphi").exits(0)?;
-    lun.start(0, "check WITNESS VOTER").exits(1)?;
-    standby.terminate();
-    standby.exits(0)?;
-    lun.start(1, "mount WITNESS VOTER")
-        .logs("both replicas are in sync")
-}
+/// These run alone, because a voter of another test flushes every disk when it stops, and would wait for this one.
+mod timed {
+    use super::*;
 
-#[test]
-#[ignore = "needs root"]
-fn status_and_blocked_voter_report_hung_shared_disk() -> Result<()> {
-    let Some(mut lun) = Lun::new()? else {
-        return Ok(());
-    };
-    lun.hosts
-        .run(0, "format WITNESS --quorum-count 1 --store --no-fence")?;
-    let addr: std::net::SocketAddr = lun.hosts.cluster.free_addr()?;
-    let voter: Process = lun.start(
-        0,
-        &format!("mount WITNESS --seat 1 --server-addr {addr} --unmount-timeout-ms 600000"),
-    );
-    lun.hosts.run(0, "kv put WITNESS town Delphi")?;
-    lun.hang();
-    let device: String = lun.hosts.path(0, Device::Witness).display().to_string();
-    let mut status: Process = lun.start(0, "status WITNESS");
-    status.exits(1)?;
-    status.logs(&format!("{device} does not respond"))?;
-    voter.terminate();
-    voter.logs(&format!("a request to {device} hangs"))
+    #[test]
+    #[ignore = "needs root"]
+    fn commands_and_a_voter_exit_while_the_witness_hangs() -> Result<()> {
+        let Some(mut lun) = Lun::new()? else {
+            return Ok(());
+        };
+        "--silence-ms 8000".clone_into(&mut lun.hosts.options);
+        lun.hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
+        lun.hosts.boot(0)?;
+        let mut standby: Process = lun.start(1, "mount WITNESS VOTER");
+        standby.logs("both replicas are in sync")?;
+        lun.hang();
+        standby.logs("it does not respond")?;
+        lun.start(0, "kv put WITNESS town Delphi").exits(0)?;
+        lun.start(0, "check WITNESS VOTER").exits(1)?;
+        standby.terminate();
+        standby.exits(0)?;
+        lun.start(1, "mount WITNESS VOTER")
+            .logs("both replicas are in sync")
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn status_and_blocked_voter_report_hung_shared_disk() -> Result<()> {
+        let Some(mut lun) = Lun::new()? else {
+            return Ok(());
+        };
+        lun.hosts
+            .run(0, "format WITNESS --quorum-count 1 --store --no-fence")?;
+        let addr: std::net::SocketAddr = lun.hosts.cluster.free_addr()?;
+        let voter: Process = lun.start(
+            0,
+            &format!("mount WITNESS --seat 1 --server-addr {addr} --unmount-timeout-ms 600000"),
+        );
+        lun.hosts.run(0, "kv put WITNESS town Delphi")?;
+        lun.hang();
+        let device: String = lun.hosts.path(0, Device::Witness).display().to_string();
+        let mut status: Process = lun.start(0, "status WITNESS");
+        status.exits(1)?;
+        status.logs(&format!("{device} does not respond"))?;
+        voter.terminate();
+        voter.logs(&format!("a request to {device} hangs"))
+    }
 }
