@@ -42,7 +42,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNKNOWN: &str = "an unacknowledged write may or may not have been applied";
+        const UNKNOWN: &str = "if the request was a write, it may or may not have been applied";
         match self {
             Self::Volume(error) => write!(f, "{error}"),
             Self::System(message) => f.write_str(message),

@@ -21,7 +21,7 @@ use crate::disk::{Access, DeviceFile};
 use crate::host::Part;
 use crate::offline::StoreHead;
 use crate::offline::Volume;
-use crate::offline::mirror::Location;
+use crate::offline::mirror::{ERASE_REPLICA, Location};
 use crate::offline::witness::{self, open};
 use crate::placement::roster::{AdminClient, Roster};
 use crate::sys::bounded;
@@ -213,8 +213,8 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
             Cause::Unusable,
             format!("--seat {seat}: the running voter at {addr} already has this seat"),
             format!(
-                "Use --seat {}, and delete this host's replica if it is a clone of that voter's. To replace that host \
-                 instead, stop its voter",
+                "Use --seat {}. If the rejected voter's replica is a clone, discard the clone first: on its \
+                 host, run {ERASE_REPLICA}. To replace the running voter's host instead, stop that voter",
                 other(seat)
             ),
         ),

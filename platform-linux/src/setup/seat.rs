@@ -52,12 +52,14 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         match Seats::owners(volume) {
             Ok(None) => {}
             Ok(Some(owners)) if !owners.contains(&SeatOwner::Nobody) => about.good(ONLY_VOTES),
-            Ok(Some([SeatOwner::Host(_), _])) => {
-                about.warn(ONLY_VOTES, "Use --seat 2, unless another host will use it")
-            }
-            Ok(Some([_, SeatOwner::Host(_)])) => {
-                about.warn(ONLY_VOTES, "Use --seat 1, unless another host will use it")
-            }
+            Ok(Some([SeatOwner::Host(_), _])) => about.warn(
+                ONLY_VOTES,
+                "Use --seat 1 if this host claimed it. Otherwise use --seat 2, unless another host needs it",
+            ),
+            Ok(Some([_, SeatOwner::Host(_)])) => about.warn(
+                ONLY_VOTES,
+                "Use --seat 2 if this host claimed it. Otherwise use --seat 1, unless another host needs it",
+            ),
             _ => about.warn(
                 ONLY_VOTES,
                 "Use --seat 1 or --seat 2, unless two other hosts will use them",

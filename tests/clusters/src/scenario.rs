@@ -220,7 +220,7 @@ impl Scenario {
         self.print_events(serving.node, from);
         self.print(connected, "all are connected");
         self.took(
-            &format!("until {} hosts are connected", nodes.len()),
+            &format!("until {} new hosts are connected", nodes.len()),
             connected - moment,
         );
         self.verify_server(&serving, None)?;
@@ -254,10 +254,7 @@ impl Scenario {
         let (serving, connected) = self.cluster.wait_settled(&self.running_nodes(), from)?;
         self.print_events(serving.node, from);
         self.print(connected, "all others are connected to it");
-        self.took(
-            &format!("failover after {fault:?}, until all are connected"),
-            connected - moment,
-        );
+        self.took(&format!("failover when the leader {done}"), connected - moment);
         let events = self.cluster.log().since(from);
         let known = |record: &Record| {
             let names = ["fenced", "silenced"].map(Some);

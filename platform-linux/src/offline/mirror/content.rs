@@ -128,6 +128,11 @@ impl Content {
             Self::Replica(found, _) if found.volume == identity.volume => Some(format!(
                 "the replica {path} and the witness come from different runs of `mirror convert`. {replace}"
             )),
+            Self::Witness(found, _) if found.volume == identity.volume => Some(format!(
+                "{path} is {}; expected a replica, a blank device or no file. Set --copy to a path on a \
+                 local disk",
+                self.description()
+            )),
             _ => Some(format!(
                 "{path} is {}; expected a replica of the volume {}, a blank device or no file. {replace}",
                 self.description(),

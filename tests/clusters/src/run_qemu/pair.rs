@@ -67,7 +67,10 @@ fn take_over(scenario: &mut Scenario, fault: Fault) -> Result<Lost> {
     print_since(scenario, from);
     let failover: Duration = leading.seen - moment;
     println!("      failover time: {} ms, with {TIMES}", failover.as_millis());
-    scenario.took(&format!("failover after {fault:?}"), failover);
+    scenario.took(
+        &format!("failover when the leader {}", fault.describe()[1]),
+        failover,
+    );
     verify_leader(scenario, Some(&ballot))?;
     Ok(Lost { host, node, ballot })
 }
