@@ -90,7 +90,7 @@ console.log('\nThe standby boots without its slot strap');
 const standby = third.peer;
 standby.isStrapOpen = true;
 standby.reset();
-waitFor('the refusal', () => standby.lines.some((line) => line.startsWith('the slot pin is open')));
+waitFor('the refusal', () => standby.lines.some((line) => line.startsWith('the slot pin is floating')));
 const refusedBoot = standby.boots;
 waitFor('a reboot', () => standby.boots > refusedBoot);
 console.log(`${standby.name} refuses to start`);

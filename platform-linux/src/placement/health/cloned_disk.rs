@@ -43,7 +43,7 @@ pub(crate) struct ClonedDisk {
     pub(super) unproven: Option<SocketAddr>,
     /// The record that was checked, and the result.
     recheck: Background<(Option<CloneRecord>, Option<Evidence>)>,
-    /// The superblock under which core was told to trust the disk. Core then looks for no clone, so this
+    /// The superblock under which core's clone check was overridden. Core then looks for no clone, so this
     /// monitor does until the superblock changes.
     trusted_seq: Option<u64>,
     recheck_at: Instant,
