@@ -187,6 +187,20 @@ fn rejects_foreign_file_and_replica_of_other_seat() -> Result<()> {
     expect_output(&hosts, 1, 3, "mount WITNESS VOTER", "is the replica of seat 1")
 }
 
+#[test]
+fn rejects_witness_as_replica_without_advice_to_erase_it() -> Result<()> {
+    let (mut hosts, _) = paired()?;
+    (0..2).try_for_each(|host| hosts.stop(host))?;
+    fs::copy(hosts.path(1, Device::Witness), hosts.path(1, Device::Copy)).unwrap();
+    expect_output(
+        &hosts,
+        1,
+        3,
+        "mount WITNESS VOTER",
+        "no file. Set --copy to a path",
+    )
+}
+
 mod slow {
     use super::*;
 
