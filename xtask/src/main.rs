@@ -82,16 +82,14 @@ fn run(words: &[&str]) -> Result<()> {
 fn program(name: &str, arguments: &[&str]) -> Result<Command> {
     let wants_help = arguments.contains(&"--help") || arguments.contains(&"-h");
     let mut command = match name {
-        "demo" | "run-qemu" | "firmware" | "scsi" | "guests" | "torture" | "faults" => {
-            let mut command = Command::new(build("ostrakon-clusters", false)?);
-            command.arg(name);
-            command
-        }
+        "demo" | "run-qemu" | "firmware" => subcommand("ostrakon-demos", name)?,
+        "scsi" | "guests" => subcommand("ostrakon-guests", name)?,
+        "torture" | "faults" => subcommand("ostrakon-clusters", name)?,
         // Rules can be disabled only if core is built with this feature.
         "sim" if arguments.iter().any(|word| word.starts_with("--rules-off")) => {
-            search("--package ostrakon-tests --features rules-off")
+            search("--package ostrakon-simulator --features rules-off")
         }
-        "sim" => search("--package ostrakon-tests"),
+        "sim" => search("--package ostrakon-simulator"),
         // It runs the offline tools of platform-linux, which refuses the flags of `search`.
         "sim-copies" => Command::new(build("sim-copies", !wants_help)?),
         "sim-memory" => search("--package ostrakon-boards --bin sim-memory"),
@@ -107,6 +105,12 @@ fn program(name: &str, arguments: &[&str]) -> Result<Command> {
         _ => return Err(Failure::usage(format!("unknown command {name}\n\n{HELP}"))),
     };
     command.args(arguments);
+    Ok(command)
+}
+
+fn subcommand(program: &str, name: &str) -> Result<Command> {
+    let mut command = Command::new(build(program, false)?);
+    command.arg(name);
     Ok(command)
 }
 

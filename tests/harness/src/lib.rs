@@ -10,8 +10,10 @@
 //! - [`lan`]: hosts as network namespaces.
 //! - [`loop_device`]: a file as a block device.
 //! - [`mirrored`]: hosts that keep a store in two replicas.
+//! - [`monitor`]: commands to a QEMU machine.
 //! - [`processes`]: runs other programs, and finds their children.
 //! - [`released`]: files and sources of earlier releases.
+//! - [`rng`]: random numbers from a seed.
 //! - [`scratch`]: a temporary directory, in memory if possible.
 //! - [`site`]: two hosts that run a service, and its clients.
 //! - [`skipped`]: how a test reports that it could not run.
@@ -29,8 +31,10 @@ pub mod http;
 pub mod lan;
 pub mod loop_device;
 pub mod mirrored;
+pub mod monitor;
 pub mod processes;
 pub mod released;
+pub mod rng;
 pub mod scratch;
 pub mod settings;
 pub mod site;

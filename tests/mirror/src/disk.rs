@@ -9,7 +9,7 @@ use ostrakon_core::store::tools::Origin;
 use ostrakon_core::{DiskError, DiskRequest};
 use ostrakon_mirror::Device;
 use ostrakon_mirror::blocks::UNDO_HEADER;
-use ostrakon_tests::sim::dice::Dice;
+use ostrakon_simulator::dice::Dice;
 
 use crate::losses::Contents;
 use crate::process::Input;

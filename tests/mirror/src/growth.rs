@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ostrakon_mirror::blocks::{Label, store};
-use ostrakon_tests::sim::store::growth::GROWN_BLOCKS_MAX;
+use ostrakon_simulator::store::growth::GROWN_BLOCKS_MAX;
 
 use crate::process::Process;
 use crate::volume;

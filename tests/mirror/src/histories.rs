@@ -7,7 +7,7 @@ use std::rc::Rc;
 use ostrakon_core::store::Block;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_mirror::rules::{Rank, Standing};
-use ostrakon_tests::sim::store::ledger::Ledger;
+use ostrakon_simulator::store::ledger::Ledger;
 
 use crate::world::World;
 

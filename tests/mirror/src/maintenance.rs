@@ -11,7 +11,7 @@ use ostrakon_linux::offline::in_process::{self, Failure};
 use ostrakon_linux::offline::{StoreHead, Volume};
 use ostrakon_mirror::blocks::{LABELS, identify};
 use ostrakon_mirror::rules::Standing;
-use ostrakon_tests::sim::store::growth::GROWN_BLOCKS_MAX;
+use ostrakon_simulator::store::growth::GROWN_BLOCKS_MAX;
 
 use crate::faults::Fault;
 use crate::growth::STEP_BLOCKS;

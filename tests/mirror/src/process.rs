@@ -15,9 +15,9 @@ use ostrakon_core::{
 use ostrakon_mirror::blocks::{holder, place};
 use ostrakon_mirror::rules::Rule;
 use ostrakon_mirror::{Device, Mirror, Output, Settings};
-use ostrakon_tests::sim::machine::Slots;
-use ostrakon_tests::sim::store::StoreProfile;
-use ostrakon_tests::sim::store::ends::Ends;
+use ostrakon_simulator::machine::Slots;
+use ostrakon_simulator::store::StoreProfile;
+use ostrakon_simulator::store::ends::Ends;
 
 use crate::net::{EndpointId, Packet, Port};
 use crate::volume::{CLIENTS, CODEC};

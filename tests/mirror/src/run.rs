@@ -9,8 +9,8 @@ use ostrakon_core::format::is_whole;
 use ostrakon_mirror::blocks::{LABELS, store};
 use ostrakon_mirror::rules::{Rules, WitnessId};
 use ostrakon_mirror::{Device, Redundancy, Report};
-use ostrakon_tests::sim::store::Operation;
-use ostrakon_tests::sim::store::ledger::KEYS;
+use ostrakon_simulator::store::Operation;
+use ostrakon_simulator::store::ledger::KEYS;
 
 use crate::disk::{Disk, PathState};
 use crate::faults::Fault;

@@ -8,8 +8,8 @@ use ostrakon_core::store::{Layout, NewStore, SeatNumber, tools};
 use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 use ostrakon_mirror::blocks::{self, Codec, CopyLabel, Identity, LABELS, Label};
 use ostrakon_mirror::rules::WitnessId;
-use ostrakon_tests::sim::store::growth::{GROWN_BLOCKS_MAX, growable_layout};
-use ostrakon_tests::sim::store::layout;
+use ostrakon_simulator::store::growth::{GROWN_BLOCKS_MAX, growable_layout};
+use ostrakon_simulator::store::layout;
 
 use crate::disk::Disk;
 

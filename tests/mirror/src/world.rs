@@ -7,10 +7,10 @@ use ostrakon_core::{Instant, SuperBlock};
 use ostrakon_mirror::blocks::{Codec, Label};
 use ostrakon_mirror::rules::{Head, Rules, Standing, WitnessId};
 use ostrakon_mirror::{Device, Report};
-use ostrakon_tests::sim::dice::Dice;
-use ostrakon_tests::sim::store::Operation;
-use ostrakon_tests::sim::store::ends::ResponsePart;
-use ostrakon_tests::sim::store::ledger::{KEYS, Ledger};
+use ostrakon_simulator::dice::Dice;
+use ostrakon_simulator::store::Operation;
+use ostrakon_simulator::store::ends::ResponsePart;
+use ostrakon_simulator::store::ledger::{KEYS, Ledger};
 
 use crate::disk::{Disk, PathState, PendingIo};
 use crate::faults::Fault;

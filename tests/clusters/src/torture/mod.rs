@@ -21,9 +21,9 @@ use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::lan::{self, Lan};
 use ostrakon_harness::loop_device::LoopDevice;
 use ostrakon_harness::processes;
+use ostrakon_harness::rng::Rng;
 use rustix::process::{Pid, Signal};
 
-use crate::rng::Rng;
 use host::{Host, POWER_SWITCH};
 use witness::Witness;
 

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use ostrakon_core::format::ids::{Ballot, Rid, Term};
 use ostrakon_core::platform::event::Unmounted;
 use ostrakon_harness::fixture::Fixture;
-use ostrakon_tests::sim::check::TableCopy;
-use ostrakon_tests::sim::host::ProcId;
-use ostrakon_tests::sim::machine::Rules;
-use ostrakon_tests::sim::power_cut::{Cut, CutAt};
-use ostrakon_tests::sim::run::random_world;
-use ostrakon_tests::sim::trace::TraceMode;
-use ostrakon_tests::sim::world::World;
+use ostrakon_simulator::check::TableCopy;
+use ostrakon_simulator::host::ProcId;
+use ostrakon_simulator::machine::Rules;
+use ostrakon_simulator::power_cut::{Cut, CutAt};
+use ostrakon_simulator::run::random_world;
+use ostrakon_simulator::trace::TraceMode;
+use ostrakon_simulator::world::World;
 use serde_json::Value;
 
 /// Number of worlds, and of status checks of each while faults happen.

@@ -6,8 +6,8 @@ use std::process::Command;
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::processes::output;
 use ostrakon_released::Trial;
-use ostrakon_tests::sim::appliance::cards::Declaration;
-use ostrakon_tests::sim::appliance::{Appliance, Call, Chassis};
+use ostrakon_simulator::appliance::cards::Declaration;
+use ostrakon_simulator::appliance::{Appliance, Call, Chassis};
 use serde_json::Value;
 
 const GUIDE: &str = include_str!("../../../../docs/firmware/cards.md");

@@ -1,0 +1,99 @@
+//! The faults that `search` draws.
+
+use ostrakon_core::{DiskError, Duration, FenceOutcome};
+
+use super::noise::{Noise, ReadError};
+use super::{BadRead, Chassis, Frequency};
+use crate::dice::Dice;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fault {
+    PowerCut,
+    Reset,
+    Freeze,
+    LineCut,
+    LineErrors,
+    DiskOutage,
+    DiskErrors,
+    BadReads,
+    FenceFails,
+    BusNoise,
+}
+
+impl Fault {
+    pub(super) const ALL: [(Self, &'static str); 10] = [
+        (Self::PowerCut, "power cut"),
+        (Self::Reset, "reset"),
+        (Self::Freeze, "freeze"),
+        (Self::LineCut, "line cut"),
+        (Self::LineErrors, "line errors"),
+        (Self::DiskOutage, "disk outage"),
+        (Self::DiskErrors, "disk errors"),
+        (Self::BadReads, "bad reads"),
+        (Self::FenceFails, "failing fence"),
+        (Self::BusNoise, "bus noise"),
+    ];
+
+    /// Ends the fault, if it lasts.
+    pub(super) fn end(self, chassis: &mut Chassis) {
+        match self {
+            Self::PowerCut | Self::Reset | Self::Freeze => {}
+            Self::LineCut => chassis.is_line_cut = false,
+            Self::LineErrors => chassis.line_error_percent = 0,
+            Self::DiskOutage => chassis.disk.outage = None,
+            Self::DiskErrors => chassis.disk_error_percent = 0,
+            Self::BadReads => chassis
+                .boards
+                .iter_mut()
+                .for_each(|board| board.driver.fault = None),
+            Self::FenceFails => chassis.fence = FenceOutcome::Done,
+            Self::BusNoise => chassis.noise = None,
+        }
+    }
+
+    pub(super) fn begin(self, chassis: &mut Chassis, time: Duration) {
+        let anyone: usize = chassis.dice.below(2) as usize;
+        let board: usize = chassis
+            .writer()
+            .or(chassis.leader())
+            .filter(|_| !chassis.dice.one_in(3))
+            .unwrap_or(anyone);
+        chassis.trace(board, format_args!("FAULT {self:?} for {time:?}"));
+        let dice: &mut Dice = &mut chassis.dice;
+        match self {
+            Self::PowerCut => chassis.power_cycle(),
+            Self::Reset => chassis.reset(board, Some(time)),
+            Self::Freeze => chassis.freeze(board, time),
+            Self::LineCut => chassis.is_line_cut = true,
+            Self::LineErrors => chassis.line_error_percent = dice.scattered(2, 60),
+            Self::DiskOutage => chassis.disk.outage = Some(DiskError::Failed),
+            Self::DiskErrors => chassis.disk_error_percent = dice.scattered(1, 30),
+            Self::FenceFails => chassis.fence = FenceOutcome::Failed,
+            Self::BusNoise => {
+                chassis.noise = dice
+                    .pick(&[ReadError::Fails, ReadError::FlipsBit])
+                    .map(|error| Noise {
+                        error,
+                        percent: dice.between(1, 10),
+                        until: chassis.now + time,
+                        reads_left: u64::MAX,
+                    })
+            }
+            Self::BadReads => {
+                let frequency: Frequency = match dice.below(4) {
+                    0 => Frequency::Percent(100),
+                    1 => Frequency::Percent(dice.between(1, 99)),
+                    2 => Frequency::AllButEach(dice.scattered(2, 200)),
+                    _ => Frequency::Next(dice.scattered(1, 2_000)),
+                };
+                let fault: Option<(BadRead, Frequency)> = dice.pick(&BadRead::ALL).zip(Some(frequency));
+                // A new driver comes with a boot.
+                if !dice.one_in(3) {
+                    chassis.reset(board, Some(Duration::ZERO));
+                }
+                chassis.trace(board, format_args!("reads with {fault:?}"));
+                chassis.boards[board].driver.fault = fault;
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Random runs with an application's own server. `src/sim/durable.rs` checks every response.
+
+#![forbid(unsafe_code)]
+
+use ostrakon_simulator::machine::Rules;
+use ostrakon_simulator::run::{random_run_under, random_world};
+use ostrakon_simulator::runner::replay_line;
+use ostrakon_simulator::trace::TraceMode;
+use ostrakon_simulator::{Outcome, World};
+
+#[test]
+fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
+    let (mut ids, mut evictions): (u64, u64) = (0, 0);
+    for seed in 0..100 {
+        let outcome: Outcome = random_run_under(Rules::Durable, seed, TraceMode::Off);
+        assert_eq!(
+            outcome.verdict.failure(),
+            None,
+            "{}",
+            replay_line(Rules::Durable, None, seed)
+        );
+        ids += outcome.counts.answered;
+        evictions += outcome.counts.evicted;
+    }
+    assert!(ids > 500 && evictions > 20, "{ids}, {evictions}");
+}
+
+#[test]
+fn simulation_detects_violation_when_wait_for_late_writes_is_disabled() {
+    let failure = |seed: u64| -> Option<(u64, String)> {
+        let mut world: World = random_world(Rules::Durable, seed, TraceMode::Off);
+        world.options.durable.as_mut()?.waits = false;
+        Some((seed, world.run_to_end().verdict.failure()?))
+    };
+    let (seed, failure): (u64, String) = (0..5_000).find_map(failure).expect("a run fails");
+    println!("seed {seed}: {failure}");
+    assert!(failure.contains("a late write may land"), "{seed}: {failure}");
+    assert_eq!(
+        random_run_under(Rules::Durable, seed, TraceMode::Off)
+            .verdict
+            .failure(),
+        None
+    );
+}
