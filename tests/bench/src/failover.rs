@@ -96,7 +96,7 @@ fn ostrakon(
         // Each operation on the critical path adds its delay to the total. A delay of 1 ms would be lost in
         // the noise.
         let operations = (median(&times.killed) - fast) / f64::from(delay);
-        row(rows, &label, &times, Some(operations).filter(|_| delay > 1));
+        row(rows, &label, &times, (delay > 1).then_some(operations));
     }
     let times = failovers(bench, binary, lease, &[], 1)?;
     row(rows, &format!("{build}, lease"), &times, None);

@@ -136,7 +136,9 @@ fn measure(
     results.slow_disk =
         Meter::at_leader(bench, client, &System::start(bench, setup, DISK_DELAY)?)?.rates(&SLOW_DISK)?;
     // Each member of etcd restores by itself, so three take as long as one.
-    if let Some(snapshot) = snapshot.filter(|_| setup != Setup::ThreeMembers) {
+    if let Some(snapshot) = snapshot
+        && setup != Setup::ThreeMembers
+    {
         let mut empty: System = System::start(bench, setup, Duration::ZERO)?;
         let time: Duration = empty.import(snapshot)?;
         client.expect_count(empty.addr(0), IMPORTED)?;

@@ -144,7 +144,8 @@ impl Etcd {
             etcd.members.push(member);
         }
         until("etcd to accept a write", || {
-            etcd.leader().filter(|_| first_put(&etcd.addrs).is_ok())
+            etcd.leader()?;
+            first_put(&etcd.addrs).ok()
         })?;
         Ok(etcd)
     }

@@ -67,8 +67,11 @@ impl Disk {
     pub(crate) fn lose_cache(&mut self, dice: &mut Dice) {
         for (at, old) in std::mem::take(&mut self.durable) {
             let sectors = (BLOCK_BYTES / SECTOR_BYTES) as u64;
-            let kept = dice.pick(&[0, 0, sectors]).filter(|_| !dice.one_in(4));
-            let kept = kept.unwrap_or_else(|| dice.below(sectors)) as usize * SECTOR_BYTES;
+            let kept_sectors = match dice.pick(&[0, 0, sectors]) {
+                Some(none_or_all) if !dice.one_in(4) => none_or_all,
+                _ => dice.below(sectors),
+            };
+            let kept = kept_sectors as usize * SECTOR_BYTES;
             Rc::make_mut(&mut self.blocks[at as usize])[kept..].copy_from_slice(&old[kept..]);
         }
     }
@@ -198,17 +201,15 @@ impl World {
             self.note_replica_write(io.host, first, &io.bytes);
         }
         // The disk may return corrupt data once, and correct data in the next read.
-        if let (Ok(Some(bytes)), true) = (
-            &mut outcome,
-            io.device == Device::Copy && self.hosts[io.host].corrupts_next_read,
-        ) {
-            self.hosts[io.host].corrupts_next_read = bytes.len() < 64 * BLOCK_BYTES;
-            bytes
-                .iter_mut()
-                .skip(99)
-                .step_by(BLOCK_BYTES)
-                .filter(|_| !self.hosts[io.host].corrupts_next_read)
-                .for_each(|byte| *byte ^= 1);
+        if let Ok(Some(bytes)) = &mut outcome
+            && io.device == Device::Copy
+            && self.hosts[io.host].corrupts_next_read
+            && bytes.len() >= 64 * BLOCK_BYTES
+        {
+            self.hosts[io.host].corrupts_next_read = false;
+            for byte in bytes.iter_mut().skip(99).step_by(BLOCK_BYTES) {
+                *byte ^= 1;
+            }
         }
         if matches!(io.request, DiskRequest::Write { first, .. } if io.device == Device::Copy && first.0 <= 32)
         {

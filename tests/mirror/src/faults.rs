@@ -86,11 +86,11 @@ impl World {
             Fault::CrashSoon { host, loses_power } => {
                 self.hosts[host].crash_countdown = Some((self.dice.scattered(1, 150), loses_power));
                 // Elections and resyncs have the most critical steps.
-                let next = self
-                    .dice
-                    .pick(&[Fault::Switchover, Fault::ResetConnections])
-                    .filter(|_| !self.dice.one_in(3));
-                next.inspect(|&next| self.inject(next));
+                if let Some(next) = self.dice.pick(&[Fault::Switchover, Fault::ResetConnections])
+                    && !self.dice.one_in(3)
+                {
+                    self.inject(next);
+                }
             }
             Fault::Freeze(host) => self.hosts[host].is_frozen = self.hosts[host].process.is_some(),
             Fault::Partition => self.is_partitioned = true,

@@ -78,9 +78,11 @@ impl Losses {
     }
 
     pub(crate) fn note_completion(&mut self, host: usize, id: IoId, is_ok: bool) {
-        let writes: Option<Vec<LogWrite>> = self.in_flight[host].remove(&id);
-        self.acknowledged
-            .extend(writes.filter(|_| is_ok).unwrap_or_default());
+        if let Some(writes) = self.in_flight[host].remove(&id)
+            && is_ok
+        {
+            self.acknowledged.extend(writes);
+        }
     }
 }
 

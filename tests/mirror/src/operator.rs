@@ -166,7 +166,7 @@ impl World {
             Action::RestoreWitness | Action::NewWitness => {
                 let index: usize = self.dice.below(operator.witnesses.len() as u64) as usize;
                 self.replace_witness(
-                    Some(&operator.witnesses[index]).filter(|_| matches!(action, Action::RestoreWitness)),
+                    matches!(action, Action::RestoreWitness).then_some(&operator.witnesses[index]),
                 );
                 operator.has_bypassed_witness = true;
             }
@@ -207,8 +207,11 @@ impl World {
 
     fn promote_carelessly(&mut self, operator: &mut Operator, host: usize) {
         self.power_off(host);
-        let (has_witness, limit): (bool, WriteLimit) = (!self.dice.one_in(3), self.draw_write_limit());
-        let limit: WriteLimit = limit.filter(|_| self.dice.one_in(3));
+        let has_witness = !self.dice.one_in(3);
+        let mut limit = self.draw_write_limit();
+        if limit.is_some() && !self.dice.one_in(3) {
+            limit = None;
+        }
         if self.is_promotable(host) && !(has_witness && self.sees_voter(1 - host)) {
             self.run_promote(operator, host, has_witness, limit);
         }
@@ -284,12 +287,11 @@ impl World {
             });
             trace!(self, "ADVICE: {advice:#?}");
             candidates.retain(|&host| advice[host].contains("mirror promote"));
-            let Some(host) = self
-                .dice
-                .pick(&candidates)
-                .filter(|_| promotions < ADVISED_PROMOTIONS_MAX)
-            else {
-                return self.report_violation(format!("the advice leads to no healthy pair: {advice:?}"));
+            let host = match self.dice.pick(&candidates) {
+                Some(host) if promotions < ADVISED_PROMOTIONS_MAX => host,
+                _ => {
+                    return self.report_violation(format!("the advice leads to no healthy pair: {advice:?}"));
+                }
             };
             self.stats.split_brains += u64::from(advice[host].contains("split brain"));
             self.stop_all();

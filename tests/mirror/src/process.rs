@@ -330,9 +330,8 @@ impl Process {
                     sockets.is_linked = false;
                 }
                 Output::Send(message) => {
-                    let end = link
-                        .filter(|_| sockets.is_linked)
-                        .expect("a message needs a link");
+                    assert!(sockets.is_linked, "a message needs a link");
+                    let end = link.expect("a link has a socket");
                     world.send(end, Packet::Message(message));
                 }
                 Output::Answer(id, result) => {

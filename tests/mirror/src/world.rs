@@ -305,8 +305,10 @@ impl World {
     }
 
     pub(crate) fn poll(&mut self, host: usize) {
-        let is_frozen = self.hosts[host].is_frozen;
-        let Some(mut process) = self.hosts[host].process.take_if(|_| !is_frozen) else {
+        if self.hosts[host].is_frozen {
+            return;
+        }
+        let Some(mut process) = self.hosts[host].process.take() else {
             return;
         };
         let has_ended = process.poll(self, host);
@@ -316,7 +318,9 @@ impl World {
             .as_ref()
             .map(|mirror| mirror.report(Instant(self.now)));
         let before = std::mem::replace(&mut self.hosts[host].report, report);
-        if let Some(report) = report.filter(|_| report != before) {
+        if let Some(report) = report
+            && Some(report) != before
+        {
             trace!(self, "host {host}: {report:?}");
             self.stats.repaired_blocks += report.healed - before.map_or(0, |before| before.healed);
         }
@@ -394,13 +398,10 @@ impl World {
             return;
         };
         self.hosts[host].incarnation += 1;
-        for (port, (end, _)) in process
-            .sockets
-            .open
-            .into_iter()
-            .filter(|_| self.hosts[host].has_power)
-            .collect::<Vec<_>>()
-        {
+        if !self.hosts[host].has_power {
+            return;
+        }
+        for (port, (end, _)) in process.sockets.open {
             if let Some(proof) = process.sockets.crash_notices.get(&port) {
                 self.send(end, Packet::Bytes(proof.0.to_vec()));
             }
@@ -430,8 +431,10 @@ impl World {
 
     /// Returns whether the request has begun.
     pub(crate) fn begin_request(&mut self, host: usize, ask: Operation) -> bool {
-        let is_frozen = self.hosts[host].is_frozen;
-        let Some(process) = self.hosts[host].process.as_mut().filter(|_| !is_frozen) else {
+        if self.hosts[host].is_frozen {
+            return false;
+        }
+        let Some(process) = &mut self.hosts[host].process else {
             return false;
         };
         let (rid, ends) = (process.mount.rid(), &mut process.mount.service().0);

@@ -39,8 +39,10 @@ impl World<'_> {
 
     /// The live server that the superblock names, as a set to merge into the log.
     pub(crate) fn named(&self, view: &SuperView) -> Ballots {
-        let named = view.live_server().filter(|_| self.config.rules.silence_named);
-        named.map_or(0, |server| 1 << self.converter.number(server))
+        match view.live_server() {
+            Some(server) if self.config.rules.silence_named => 1 << self.converter.number(server),
+            _ => 0,
+        }
     }
 
     fn log_of(&self, me: &Process) -> Log {
@@ -131,7 +133,9 @@ impl World<'_> {
             let late = &mut next.late_update;
             if late.at > 0 && self.state.rids[usize::from(late.ballot)] == rid {
                 late.fenced = true;
-            } else if let Some(updating) = updating.filter(|_| late.at == 0) {
+            } else if let Some(updating) = updating
+                && late.at == 0
+            {
                 *late = late_update(updating);
                 late.fenced = true;
             }
@@ -146,7 +150,9 @@ impl World<'_> {
             self.silenced(p, &mut next, false);
         }
         self.emit(Action::Fence(p as u8, victim, false), next);
-        if let Some(updating) = updating.filter(|_| self.state.torn_updates_left > 0) {
+        if let Some(updating) = updating
+            && self.state.torn_updates_left > 0
+        {
             next.torn_updates_left -= 1;
             next.supers[usize::from(updating.copy)] = Super::default();
             self.emit(Action::Fence(p as u8, victim, true), next);

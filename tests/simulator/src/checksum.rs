@@ -43,8 +43,10 @@ impl ActiveCache {
     /// block's end.
     fn block_of(&mut self, bytes: &[u8], from: usize) -> Option<&mut CachedSums> {
         let offset = (bytes.as_ptr() as usize).checked_sub(self.start)?;
-        let so = offset % BLOCK_BYTES == from && bytes.len() == BLOCK_BYTES - from;
-        self.known.get_mut(offset / BLOCK_BYTES).filter(|_| so)
+        if offset % BLOCK_BYTES != from || bytes.len() != BLOCK_BYTES - from {
+            return None;
+        }
+        self.known.get_mut(offset / BLOCK_BYTES)
     }
 }
 

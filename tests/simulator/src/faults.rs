@@ -551,8 +551,10 @@ impl World {
     }
 
     fn leader_or(&mut self, host: usize) -> usize {
-        let leader = self.server().filter(|_| self.dice.one_in(2));
-        leader.unwrap_or(host)
+        match self.server() {
+            Some(leader) if self.dice.one_in(2) => leader,
+            _ => host,
+        }
     }
 
     fn pause_for_a_while(&mut self, host: usize) -> bool {

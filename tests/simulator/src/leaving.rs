@@ -88,7 +88,9 @@ impl World {
             record.barrier >= self.check.barrier && !record.evicted && proc.ended.is_some() && !proc.gave_up
         });
         // With seats, a late write may have brought the record back.
-        if let Some(record) = forgotten.filter(|_| !self.options.has_seats()) {
+        if let Some(record) = forgotten
+            && !self.options.has_seats()
+        {
             let name = self.procs[self.by_rid[&record.rid]].name.clone();
             violate!(self, "all have left, and {name} is still in the table");
         }

@@ -85,7 +85,10 @@ impl World {
     /// Stops faults for one quorum and the plain clients, if the run has such a plan and there are other
     /// voters. They must elect a leader and connect to it within the time limit of a healthy cluster.
     pub(super) fn expect_quorum_recovery(&mut self) {
-        let Some(plan) = self.options.quorum_first.filter(|_| !self.uses_2019_rules()) else {
+        if self.uses_2019_rules() {
+            return;
+        }
+        let Some(plan) = self.options.quorum_first else {
             return;
         };
         let Some(core) = self.core(plan) else { return };

@@ -78,7 +78,10 @@ impl World {
         let Ok(RegionBlock::Written(head, _)) = block else {
             return;
         };
-        let Some(rid) = head.vote_for.filter(|_| head.kind == VoteKind::Vote) else {
+        if head.kind != VoteKind::Vote {
+            return;
+        }
+        let Some(rid) = head.vote_for else {
             return;
         };
         let (Some(&candidate), Some(recording)) = (self.by_rid.get(&rid), &mut self.recording) else {

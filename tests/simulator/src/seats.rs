@@ -94,9 +94,10 @@ impl Options {
 
     /// The seat of a host, and how the device names that host.
     pub(super) fn seat_of(&self, host: usize) -> Option<(SeatNumber, SeatHolder)> {
-        let number = SeatNumber::ALL
-            .get(host)
-            .filter(|_| self.has_seats() && host < self.voters)?;
+        if !self.has_seats() || host >= self.voters {
+            return None;
+        }
+        let number = SeatNumber::ALL.get(host)?;
         Some((*number, holder(host)))
     }
 

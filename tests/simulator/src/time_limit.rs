@@ -100,7 +100,9 @@ impl World {
 
     /// A process was told to leave. Starts its time limit.
     pub(super) fn expect_leaving_in_time(&mut self, proc: ProcId) {
-        if let Some(time) = self.options.time_to_leave().filter(|_| !self.uses_2019_rules()) {
+        if let Some(time) = self.options.time_to_leave()
+            && !self.uses_2019_rules()
+        {
             self.after(time, SimEvent::UnmountDeadline(proc));
         }
     }
@@ -121,7 +123,10 @@ impl World {
 
     /// Fails if a process has not ended within its time limit. Pauses do not count.
     pub(super) fn check_unmount_time(&mut self, proc: ProcId) {
-        let Some(time) = self.options.time_to_leave().filter(|_| !self.procs[proc].dead) else {
+        if self.procs[proc].dead {
+            return;
+        }
+        let Some(time) = self.options.time_to_leave() else {
             return;
         };
         let due = self.procs[proc].runs_since + time;

@@ -420,8 +420,10 @@ impl World {
     pub fn may_act(&self, proc: ProcId) -> Option<Ballot> {
         let host = &self.hosts[self.procs[proc].host];
         let process = host.process.as_ref().filter(|process| process.id == proc)?;
-        let right = process.mount.right(host.clock.local(self.now));
-        right.filter(|_| !self.procs[proc].cut)
+        if self.procs[proc].cut {
+            return None;
+        }
+        process.mount.right(host.clock.local(self.now))
     }
 
     /// The process with this rid.

@@ -41,7 +41,7 @@ impl BadReads {
                 is_bad = true;
             }
         }
-        self.error.filter(|_| is_bad)
+        if is_bad { self.error } else { None }
     }
 }
 
@@ -98,12 +98,13 @@ impl Device {
     }
 
     fn slow_error(&self, transfer: Transfer) -> Option<DiskError> {
+        if transfer.action != Action::Read {
+            return None;
+        }
         let mut slow = self
             .slow
             .range(transfer.first..transfer.first + u64::from(transfer.count));
-        slow.next()
-            .filter(|_| transfer.action == Action::Read)
-            .map(|(_, &error)| error)
+        slow.next().map(|(_, &error)| error)
     }
 
     /// Whether the disk is still at work on a transfer.
@@ -116,9 +117,8 @@ impl Device {
         let Transfer {
             action, first, count, ..
         } = io.transfer;
-        if let Some(error) = self
-            .slow_error(io.transfer)
-            .or(self.outage.filter(|_| action == Action::Read))
+        if action == Action::Read
+            && let Some(error) = self.slow_error(io.transfer).or(self.outage)
         {
             return DiskOutcome::Failed(error);
         }
@@ -183,7 +183,10 @@ impl Device {
 
     /// Loses some of the writes since the last flush.
     pub fn cut_power(&mut self, rng: &mut Rng) {
-        let unflushed = std::mem::take(&mut self.before_flush);
-        self.blocks.extend(unflushed.into_iter().filter(|_| rng.bool()));
+        for (at, old) in std::mem::take(&mut self.before_flush) {
+            if rng.bool() {
+                self.blocks.insert(at, old);
+            }
+        }
     }
 }

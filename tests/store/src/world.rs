@@ -450,11 +450,10 @@ impl World {
 
     fn move_frames(&mut self, index: usize) -> bool {
         let (node, mut frame) = (&mut self.nodes[index], [0; BODY_BYTES_MAX]);
-        let leader = self
-            .servers
-            .last()
-            .filter(|server| server.phase != Phase::Starting);
-        let leader = leader.map(|server| server.term).filter(|_| node.is_mounted);
+        let leader = match self.servers.last() {
+            Some(server) if node.is_mounted && server.phase != Phase::Starting => Some(server.term),
+            _ => None,
+        };
         let Some(server) = self
             .servers
             .iter_mut()

@@ -94,9 +94,11 @@ const EXEMPT_FILE: &str = "core/src/store/memory.rs";
 
 /// Returns the layering violations in one source file.
 pub(super) fn check(name: &str, text: &str) -> Vec<String> {
+    if name == EXEMPT_FILE {
+        return Vec::new();
+    }
     HIERARCHIES
         .iter()
-        .filter(|_| name != EXEMPT_FILE)
         .filter_map(|hierarchy| hierarchy.check(name, text))
         .flatten()
         .collect()

@@ -91,8 +91,8 @@ impl Client {
     fn print_events(&self, cluster: &Cluster, from: Mark) {
         let steps = [Kind::Elected, Kind::Fencing, Kind::Fenced, Kind::Serving];
         for record in cluster.log().since(from) {
-            if let Some(event) =
-                describe::event(cluster, &record).filter(|_| steps.contains(&record.event.kind))
+            if steps.contains(&record.event.kind)
+                && let Some(event) = describe::event(cluster, &record)
             {
                 let host = describe::host(cluster, record.node);
                 self.print_at(record.seen, &format!("{host} {event}"));

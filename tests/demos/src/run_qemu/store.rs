@@ -218,5 +218,5 @@ fn wait_line(scenario: &Scenario, host: usize, from: Mark, beginning: &str) -> R
 /// The line in this record, if it comes from this host's store client.
 fn line_of<'a>(scenario: &Scenario, host: usize, record: &'a Record) -> Option<&'a str> {
     let fits = Some(record.node) == scenario.hosts[host].node && record.event.text("event") == Some("store");
-    record.event.text("message").filter(|_| fits)
+    if fits { record.event.text("message") } else { None }
 }

@@ -151,7 +151,9 @@ fn checker_rejects_duplicate_write() {
         let corrupt = |history: &mut History| {
             history.operations.remove(0);
             history.operations[1].started = Duration::ZERO;
-            history.operations[1].response.take_if(|_| !is_acknowledged);
+            if !is_acknowledged {
+                history.operations[1].response = None;
+            }
         };
         assert_eq!(broken(&[PUT, PUT_AGAIN, PUT], corrupt), Some(Rule::Once));
     }

@@ -64,13 +64,10 @@ impl State {
 impl World<'_> {
     pub(super) fn hosts(&mut self, seats: Seats) {
         let (config, state) = (self.config, self.state);
-        for leader in state
-            .leaders
-            .iter()
-            .flatten()
-            .filter(|_| state.landings < config.late)
-        {
-            self.writes_in_part(leader);
+        if state.landings < config.late {
+            for leader in state.leaders.iter().flatten() {
+                self.writes_in_part(leader);
+            }
         }
         let next = seats.order.get(usize::from(state.terms));
         let may_begin = |host: Host| state.terms < config.leaders && next.is_none_or(|&next| next == host);

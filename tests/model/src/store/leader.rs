@@ -216,7 +216,7 @@ impl Leader {
         let fallback = others.iter().map(|root| u64::from(root.name.generation)).max();
         FoundRoots {
             newest: self.root.name.generation.into(),
-            fallback: fallback.filter(|_| copies.len() == 1),
+            fallback: if copies.len() == 1 { fallback } else { None },
         }
     }
 
@@ -355,13 +355,14 @@ impl Leader {
         self.apply(config, self.history.and(request));
     }
 
-    /// The `log_from` of each checkpoint that may begin. The last block may still be open.
+    pub(super) fn may_begin_checkpoint(&self) -> bool {
+        self.checkpoint == Checkpoint::Settled && self.applied > self.from && self.stage != Stage::Committing
+    }
+
+    /// Each `log_from` that the next checkpoint may have. The last block may still be open.
     pub(super) fn cuts(&self) -> impl Iterator<Item = u8> {
-        let is_due = self.checkpoint == Checkpoint::Settled
-            && self.applied > self.from
-            && self.stage != Stage::Committing;
         let first = self.applied.saturating_sub((self.durable < self.end).into());
-        (first..=self.applied).filter(move |_| is_due)
+        first..=self.applied
     }
 
     /// The zone gets the lowest free page, so that pages are reused as early as possible.

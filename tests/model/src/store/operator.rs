@@ -158,9 +158,11 @@ impl Cluster {
     }
 
     fn promote(&mut self, rules: Rules, host: usize, has_witness: bool) {
-        let (seen_epoch, seen) = Some(self.witness[1 - host].clone())
-            .filter(|_| has_witness)
-            .unwrap_or_default();
+        let (seen_epoch, seen) = if has_witness {
+            self.witness[1 - host].clone()
+        } else {
+            Default::default()
+        };
         let their_tip: Option<BranchId> = self.disks[1 - host].history.as_ref().map(|it| it.tip);
         if self.roles[1 - host] == Role::LeadsStandalone
             && seen.as_ref().is_some_and(|it| Some(it.tip) == their_tip)

@@ -288,11 +288,11 @@ impl World<'_> {
                 leader.settle(config, true)
             });
         }
+        if leader.stage != Stage::Serving {
+            return;
+        }
         let confirms = |back: &u8| rules.look_confirms(leader.durable.into(), (leader.end - back).into());
-        let Some(back) = (0..=leader.end)
-            .find(confirms)
-            .filter(|_| leader.stage == Stage::Serving)
-        else {
+        let Some(back) = (0..=leader.end).find(confirms) else {
             return;
         };
         let (mut next, shown) = (self.state.clone(), leader.history.without_last(back));
@@ -303,11 +303,13 @@ impl World<'_> {
 
     fn requests(&mut self, index: usize, leader: &Leader) {
         let (config, state) = (self.config, self.state);
-        for log_from in leader.cuts().filter(|_| state.checkpoints < config.checkpoints) {
-            self.act(index, Act::BeginsCheckpoint, |state, leader| {
-                state.checkpoints += 1;
-                leader.begin_checkpoint(config, log_from);
-            });
+        if leader.may_begin_checkpoint() && state.checkpoints < config.checkpoints {
+            for log_from in leader.cuts() {
+                self.act(index, Act::BeginsCheckpoint, |state, leader| {
+                    state.checkpoints += 1;
+                    leader.begin_checkpoint(config, log_from);
+                });
+            }
         }
         let has_request: bool = state.requests < config.requests && state.terms > config.idle_leaders;
         if leader.stage != Stage::Serving || !has_request || !leader.has_room(config) {
@@ -326,9 +328,8 @@ impl World<'_> {
 
     fn writes(&mut self, index: usize, leader: &Leader) {
         let config = self.config;
-        if let Some(write) = leader
-            .root_write(config)
-            .filter(|_| self.state.lost_writes < config.lost_writes)
+        if let Some(write) = leader.root_write(config)
+            && self.state.lost_writes < config.lost_writes
         {
             self.act(index, Act::LosesWrite(write.at), |state, leader| {
                 state.lost_writes += 1;

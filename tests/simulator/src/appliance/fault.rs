@@ -53,11 +53,10 @@ impl Fault {
 
     pub(super) fn begin(self, chassis: &mut Chassis, time: Duration) {
         let anyone: usize = chassis.dice.below(2) as usize;
-        let board: usize = chassis
-            .writer()
-            .or(chassis.leader())
-            .filter(|_| !chassis.dice.one_in(3))
-            .unwrap_or(anyone);
+        let board = match chassis.writer().or(chassis.leader()) {
+            Some(active) if !chassis.dice.one_in(3) => active,
+            _ => anyone,
+        };
         chassis.trace(board, format_args!("FAULT {self:?} for {time:?}"));
         let dice: &mut Dice = &mut chassis.dice;
         match self {

@@ -54,7 +54,9 @@ impl<'a> Hardware<'a> {
         let (now, controller): (Instant, &mut Controller) = (chassis.now, &mut chassis.boards[self.board]);
         let awake: Duration = now.since(*controller.boot.awake_since.get_or_insert(now));
         controller.awake_max = controller.awake_max.max(awake);
-        controller.boot.awake_since.take_if(|_| is_asleep && until > now);
+        if is_asleep && until > now {
+            controller.boot.awake_since = None;
+        }
         drop(chassis);
         self.scheduler.suspend(());
     }

@@ -112,9 +112,11 @@ impl Medium {
             0 => {}
             1 => {
                 let old = self.bytes[write.first as usize * BLOCK_BYTES..].chunks_mut(SECTOR_BYTES);
-                old.zip(write.bytes.chunks(SECTOR_BYTES))
-                    .filter(|_| dice.one_in(2))
-                    .for_each(|(old, new)| old.copy_from_slice(new));
+                for (old, new) in old.zip(write.bytes.chunks(SECTOR_BYTES)) {
+                    if dice.one_in(2) {
+                        old.copy_from_slice(new);
+                    }
+                }
             }
             2 => _ = self.unreadable.insert(write.first),
             _ => self.late.push((now + Duration(dice.below(write_time.0)), write)),

@@ -205,9 +205,15 @@ impl Run {
         (0..2).for_each(|board| chassis.trace(board, format_args!("{:?}", chassis.boards[board].setup)));
         chassis.power_cycle();
         drop(chassis);
+        let mut faults = Vec::new();
+        for fault in Fault::ALL {
+            if dice.one_in(2) {
+                faults.push(fault);
+            }
+        }
         Self {
             appliance,
-            faults: Vec::from_iter(Fault::ALL.into_iter().filter(|_| dice.one_in(2))),
+            faults,
             lasting: Vec::new(),
             callers: Default::default(),
             calls_left: dice.scattered(16, 160),

@@ -71,7 +71,7 @@ impl World {
         for (ballot, leader) in &mut self.check.leaders {
             let says = |view: &RegionView| view.writer == Some(ballot.rid) && view.void_term >= ballot.term;
             let void = leader.gave_up && region.iter().any(says);
-            leader.void_since = leader.void_since.or(Some(self.now)).filter(|_| void);
+            leader.void_since = void.then_some(leader.void_since.unwrap_or(self.now));
         }
     }
 
@@ -88,8 +88,8 @@ impl World {
             padded,
             None,
         );
-        let view = match decoded.ok().filter(|_| readable) {
-            Some(RegionBlock::Written(head, log)) => {
+        let view = match decoded {
+            Ok(RegionBlock::Written(head, log)) if readable => {
                 let mut view = RegionView {
                     valid: true,
                     writer: Some(head.writer),
@@ -105,11 +105,11 @@ impl World {
                 }
                 view
             }
-            Some(RegionBlock::Empty) => RegionView {
+            Ok(RegionBlock::Empty) if readable => RegionView {
                 valid: true,
                 ..RegionView::default()
             },
-            None => RegionView::default(),
+            _ => RegionView::default(),
         };
         drop(known);
         let before = std::mem::replace(&mut self.check.region[index], view);

@@ -573,13 +573,15 @@ impl World {
 
     /// Whether a superblock copy names this node as a server that did not stop.
     fn still_leads(&self, rid: Rid) -> bool {
-        let settled = self.check.settled_super();
-        let copies = self.check.supers.iter().flatten().filter(|_| settled.is_none());
         // A successor has silenced it already if only the older copy names it.
         let newest = self.check.super_block().and_then(|state| state.server);
-        copies
-            .chain(settled)
-            .filter_map(SuperBlock::live_server)
-            .any(|server| server.rid == rid && newest <= Some(server))
+        let names_node = |copy: &SuperBlock| {
+            copy.live_server()
+                .is_some_and(|server| server.rid == rid && newest <= Some(server))
+        };
+        match self.check.settled_super() {
+            Some(settled) => names_node(settled),
+            None => self.check.supers.iter().flatten().any(names_node),
+        }
     }
 }

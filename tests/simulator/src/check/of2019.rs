@@ -29,20 +29,18 @@ impl World {
             rid,
         });
         let back = server < self.check.server || state.fenced_term < self.check.silent_up_to.term.0;
-        let live = self
-            .check
-            .server
-            .filter(|_| state.addr.is_none())
-            .and_then(|newest| {
-                let leader = self.check.leaders.get(&newest)?;
-                (leader.serving && leader.proc != proc && self.may_serve(leader.proc)).then_some(newest)
-            });
+        let live = self.check.server.filter(|newest| {
+            let leader = self.check.leaders.get(newest);
+            leader.is_some_and(|leader| leader.serving && leader.proc != proc && self.may_serve(leader.proc))
+        });
         self.check.server = self.check.server.max(server);
         self.check.silent_up_to.term = self.check.silent_up_to.term.max(Term(state.fenced_term));
         let name = self.procs[proc].name.clone();
         if back {
             violate!(self, "{name} writes the superblock backwards: {state:?}");
-        } else if let Some(live) = live {
+        } else if state.addr.is_none()
+            && let Some(live) = live
+        {
             violate!(self, "{name} clears the address of the healthy server {live}");
         }
     }

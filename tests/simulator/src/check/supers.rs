@@ -150,7 +150,11 @@ impl World {
         let bytes = self.device.blocks(at.0, 1);
         let _known = self.device.use_checksum_cache();
         let decoded = SuperBlock::decode(bytes, at, Some(self.volume), checksum).ok();
-        self.check.supers[copy] = decoded.filter(|_| !self.device.is_bad(at.0, 1));
+        self.check.supers[copy] = if self.device.is_bad(at.0, 1) {
+            None
+        } else {
+            decoded
+        };
     }
 
     fn check_super_order(&mut self, proc: ProcId, before: [Option<SuperBlock>; 2], state: &SuperBlock) {

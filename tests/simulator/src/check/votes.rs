@@ -28,7 +28,7 @@ impl VoterState {
         let now = Self {
             write_nr: head.write_nr,
             term: head.term,
-            vote: head.vote_for.filter(|_| counts),
+            vote: if counts { head.vote_for } else { None },
             own: head.own,
             void_term: head.void_term,
         };
@@ -42,7 +42,11 @@ impl VoterState {
         if now.void_term < before.void_term {
             return Err("takes a void back (R3)");
         }
-        let vote = before.vote.filter(|_| now.term == before.term);
+        let vote = if now.term == before.term {
+            before.vote
+        } else {
+            None
+        };
         if vote.is_some() && now.vote.is_some() && vote != now.vote {
             return Err("votes twice in one term");
         }
@@ -63,8 +67,9 @@ impl World {
         match VoterState::after(before, head) {
             Ok(now) => {
                 self.check.voter_states.insert(head.writer, now);
-                let own = before.and_then(|before| before.own);
-                if let Some(left) = own.filter(|_| own != now.own) {
+                if let Some(left) = before.and_then(|before| before.own)
+                    && now.own != Some(left)
+                {
                     self.check_left(left, now.void_term);
                 }
             }

@@ -287,7 +287,11 @@ impl World {
         let pending = self.in_flight.add(pending);
         for piece in 0..pieces {
             let within = plan.land_within.unwrap_or(0);
-            let later = plan.rest_later.filter(|_| piece > 0).unwrap_or(0);
+            let later = if piece > 0 {
+                plan.rest_later.unwrap_or(0)
+            } else {
+                0
+            };
             let after = self.dice.between(plan.land_from, within) + later;
             self.after(after, SimEvent::Disk(DiskStep::Piece(pending, piece)));
         }

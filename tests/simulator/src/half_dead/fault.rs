@@ -131,7 +131,9 @@ impl ActiveFault {
     /// Makes the part fail, or work again.
     fn turn(&mut self, world: &mut World, fails: bool) {
         let (host, Case { part, way, .. }) = (self.host, self.case);
-        if let Some(since) = self.since.filter(|_| world.hosts[host].path != Path::Hanging) {
+        if let Some(since) = self.since
+            && world.hosts[host].path != Path::Hanging
+        {
             self.longest_outage = self.longest_outage.max(world.now - since);
         }
         self.since = fails.then_some(world.now);

@@ -420,7 +420,9 @@ impl Mount {
     }
 
     fn end(&mut self) {
-        if let Some(how) = self.leaving.filter(|_| !matches!(self.task, Task::Ended)) {
+        if let Some(how) = self.leaving
+            && !matches!(self.task, Task::Ended)
+        {
             self.network.stop();
             self.network.disconnect();
             self.events.push_back(Event::Unmounted(how));

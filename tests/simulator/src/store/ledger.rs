@@ -263,7 +263,7 @@ impl Ledger {
 
     fn end_lock(&mut self, rid: Rid, call: &Call, succeeded: bool) -> Checked {
         let owner = call.found.map(|found| found.lease);
-        self.refused_by = owner.filter(|_| !succeeded);
+        self.refused_by = if succeeded { None } else { owner };
         let has_lock = call.ask == Operation::Lock && owner == Some(LeaseId::of_mount(rid));
         if has_lock {
             self.holders.insert(rid);

@@ -121,10 +121,13 @@ impl World {
 
     /// One burst of requests.
     pub(super) fn work(&mut self) {
-        if let Some(profile) = self.options.durable.filter(|_| self.workload.are_busy) {
+        if !self.workload.are_busy {
+            return;
+        }
+        if let Some(profile) = self.options.durable {
             return self.durable_work(profile);
         }
-        let Some(profile) = self.options.store.filter(|_| self.workload.are_busy) else {
+        let Some(profile) = self.options.store else {
             return;
         };
         for _ in 0..self.dice.scattered(1, 6) {
@@ -287,7 +290,10 @@ impl World {
             let mut mounted = world.by_rid.keys().copied().filter(is_mounted);
             let is_stale = owner.is_some_and(|owner| !mounted.any(|rid| LeaseId::of_mount(rid) == owner));
             let user = world.store_clients().next();
-            if let Some(host) = user.filter(|_| is_stale && world.is_store_idle()) {
+            if let Some(host) = user
+                && is_stale
+                && world.is_store_idle()
+            {
                 world.submit_to_store(host, Operation::Lock);
             }
             user.is_none() || !is_stale && world.is_store_idle()

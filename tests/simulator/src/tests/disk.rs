@@ -11,6 +11,11 @@ use super::stub::{
 use crate::checksum::{checksum, padded};
 use crate::disk::{Device, DiskStep, PendingIo, Piece};
 
+/// How many of 100 attempts a fault budget allows.
+fn count_granted(mut spend: impl FnMut() -> bool) -> usize {
+    (0..100).map(|_| usize::from(spend())).sum()
+}
+
 #[test]
 fn split_write_lands_piecewise_and_only_once() {
     let mut world = world(1);
@@ -141,8 +146,8 @@ fn fault_budget_is_finite_while_ballot_is_unsealed() {
     for index in 0..5 {
         write_region(&mut world, 0, index, &[few]);
     }
-    let torn = (0..100).filter(|_| world.spend_torn()).count();
-    let late = (0..100).filter(|_| world.spend_late()).count();
+    let torn = count_granted(|| world.spend_torn());
+    let late = count_granted(|| world.spend_late());
     assert_eq!((torn, late), (TORN_MAX, LATE_MAX));
 }
 
@@ -150,7 +155,7 @@ fn fault_budget_is_finite_while_ballot_is_unsealed() {
 fn torn_write_budget_is_renewed_while_ballot_stays_sealed() {
     let mut world = world(3);
     seal(&mut world, 1, 0);
-    let torn = (0..100).filter(|_| world.spend_torn()).count();
+    let torn = count_granted(|| world.spend_torn());
     assert_eq!(torn, 100, "N blocks carry the only ballot throughout");
 }
 

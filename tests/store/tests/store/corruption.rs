@@ -328,17 +328,19 @@ fn salvage_fails_if_corruption_differs_after_failover() {
         let mut world = world(2000, Machine::SMALLEST);
         (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
         let leaves = leaves_with(&world, b"\x02key000020");
-        world
-            .device
-            .unreadable
-            .extend(leaves.iter().filter(|_| is_corrupt_first));
+        if is_corrupt_first {
+            world.device.unreadable.extend(&leaves);
+        }
         let range = Range {
             salvage: true,
             ..Range::of(Keys::From(&[]))
         };
         let call = world.begin(0, &Request::of(&[Op::Range(range)]));
         world.run_until(|world| world.call(0, call).lines.len() > 100);
-        world.device.unreadable = leaves.into_iter().filter(|_| !is_corrupt_first).collect();
+        world.device.unreadable.clear();
+        if !is_corrupt_first {
+            world.device.unreadable.extend(&leaves);
+        }
         world.fail_over();
         world.run_until(|world| world.call(0, call).result.is_some());
         assert!(matches!(

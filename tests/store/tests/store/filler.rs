@@ -194,9 +194,8 @@ impl<'a> Filler<'a> {
             Some(Err(Failure::Full)) => true,
             Some(Err(failure)) => panic!("{failure}"),
         };
-        if let Some((lease, _)) = last
-            .and_then(|last| last.lease)
-            .filter(|_| self.pattern.has_lease)
+        if let Some((lease, _)) = last.and_then(|last| last.lease)
+            && self.pattern.has_lease
         {
             self.lease = lease;
         }

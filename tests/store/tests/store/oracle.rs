@@ -143,10 +143,11 @@ impl Oracle {
                     if limit > 0 && count > limit as usize {
                         (count, more) = (limit as usize, true);
                     }
-                    let shown = found[..count].iter().filter(|_| detail != Detail::Count);
-                    lines.extend(
-                        shown.map(|(key, version)| version.line(Role::Found, key, detail == Detail::Values)),
-                    );
+                    if detail != Detail::Count {
+                        for (key, version) in &found[..count] {
+                            lines.push(version.line(Role::Found, key, detail == Detail::Values));
+                        }
+                    }
                 }
                 Op::Put {
                     key, value, lease, ..

@@ -239,10 +239,10 @@ impl Observed {
     }
 
     fn lease(&self, rng: &mut Rng) -> LeaseId {
-        rng.choice(&self.leases)
-            .copied()
-            .filter(|_| rng.u8(..3) == 0)
-            .unwrap_or(LeaseId::NONE)
+        match rng.choice(&self.leases) {
+            Some(&lease) if rng.u8(..3) == 0 => lease,
+            _ => LeaseId::NONE,
+        }
     }
 }
 

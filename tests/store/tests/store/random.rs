@@ -60,7 +60,8 @@ fn machine(plan: &Plan, is_filling: bool, rng: &mut Rng) -> Machine {
 /// Begins the next growth, unless an earlier leader of a fenced store may still write (G5).
 fn grow(world: &mut World, plan: &Plan) {
     let is_quiet: bool = plan.layout.has_seats() || world.has_one_leader() && world.late.is_empty();
-    if let Some(present) = world.store().dimensions().filter(|_| is_quiet)
+    if let Some(present) = world.store().dimensions()
+        && is_quiet
         && let Some(&next) = plan.growths.get(present.layout.online_growths())
     {
         world.store().grow(next).unwrap();
@@ -196,7 +197,8 @@ fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Optio
             grow(&mut world, &plan);
         }
         if rng.u8(..50) == 0 {
-            let next = Some((node, Lane(rng.u8(..3)))).filter(|_| held.is_none());
+            let lane = Lane(rng.u8(..3));
+            let next = held.is_none().then_some((node, lane));
             for (holds, lane) in [(false, std::mem::replace(&mut held, next)), (true, next)] {
                 lane.inspect(|&(node, lane)| world.nodes[node].client.hold(lane, holds));
             }
@@ -288,12 +290,11 @@ fn delete_all(world: &mut World) -> u64 {
     };
     let call: Call = world.execute(0, &Request::of(&[everything]));
     assert_eq!(call.result, Some(Ok(())));
-    for slot in (0..PRIVATE_SLOTS)
-        .filter(|_| world.layout.has_private_values())
-        .collect::<Vec<u8>>()
-    {
-        let cleared: Call = extension(world, Extension::SetPrivate { slot, value: &[] });
-        assert_eq!(cleared.result, Some(Ok(())));
+    if world.layout.has_private_values() {
+        for slot in 0..PRIVATE_SLOTS {
+            let cleared: Call = extension(world, Extension::SetPrivate { slot, value: &[] });
+            assert_eq!(cleared.result, Some(Ok(())));
+        }
     }
     call.outcome.unwrap().0
 }

@@ -34,7 +34,9 @@ async fn firmware(hardware: Hardware) -> Result<(), Error> {
     while let ControlFlow::Continue(time) = kit.poll_elector_async(elector).await {
         if std::mem::take(&mut hardware.chassis().boards[hardware.board].must_resign) {
             elector.resign(hardware.now());
-        } else if let Some(bytes_max) = setup.settings_bytes.filter(|_| hardware.now().0 >= loads_at) {
+        } else if let Some(bytes_max) = setup.settings_bytes
+            && hardware.now().0 >= loads_at
+        {
             match load_and_save(&hardware, &mut kit, elector, bytes_max).await {
                 Ok(()) | Err(Error::NotLeader | Error::Deposed | Error::Stale | Error::Busy) => {}
                 Err(Error::Bus(_) | Error::Unwritable { .. } | Error::Kit(_)) => {}

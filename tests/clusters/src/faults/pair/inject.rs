@@ -150,16 +150,11 @@ impl Pair {
 
     /// Points the witness's path at its loop device, or at the file behind that.
     pub(in crate::faults) fn link_witness(&self, to_file: bool) -> Result<()> {
-        let device: Option<&str> = self
-            .witness
-            .as_ref()
-            .filter(|_| !to_file)
-            .map(|it| it.path.as_str());
-        processes::run(
-            "ln",
-            &["-sf", device.unwrap_or("witness.img"), &self.site.devices[LEADER]],
-        )
-        .map(drop)
+        let target = match &self.witness {
+            Some(device) if !to_file => device.path.as_str(),
+            _ => "witness.img",
+        };
+        processes::run("ln", &["-sf", target, &self.site.devices[LEADER]]).map(drop)
     }
 
     pub(in crate::faults) fn erase_witness(&self) -> Result<()> {

@@ -259,12 +259,11 @@ impl Pair {
         } else {
             &mut devices
         };
-        for device in disks.iter_mut().take(row.voters()).filter(|_| {
-            matches!(
-                row.fault,
-                Fault::DiskGone | Fault::DiskGoneOfThreeHosts | Fault::DiskFlaps
-            )
-        }) {
+        let removable_disks = match row.fault {
+            Fault::DiskGone | Fault::DiskGoneOfThreeHosts | Fault::DiskFlaps => row.voters(),
+            _ => 0,
+        };
+        for device in disks.iter_mut().take(removable_disks) {
             if is_replicated {
                 fs::write(&*device, vec![0; 8 << 20]).during("creating a replica's disk")?;
             }
@@ -302,9 +301,11 @@ impl Pair {
             taken_port: Mutex::default(),
             keeps_logs: AtomicBool::new(false),
         };
-        for host in (0..row.voters()).filter(|_| row.fault == Fault::SecondNetworkFlaps) {
-            pair.ip(host, "link add eth1 up type veth peer name port1")?;
-            pair.set_second_link(host, true)?;
+        if row.fault == Fault::SecondNetworkFlaps {
+            for host in 0..row.voters() {
+                pair.ip(host, "link add eth1 up type veth peer name port1")?;
+                pair.set_second_link(host, true)?;
+            }
         }
         if row.has_tls() {
             pair.create_certificates()?;
@@ -548,13 +549,13 @@ impl Pair {
 
     /// Reads all keys through each gateway.
     pub(super) fn has_every_key(&self) -> Result<()> {
+        if self.site.row.program == Program::Run {
+            return Ok(());
+        }
         let confirmed = self.confirmed.lock().expect("the lock is not poisoned").clone();
         let range =
             json!({ "key": BASE64_STANDARD.encode("key/"), "range_end": BASE64_STANDARD.encode("key0") });
-        for host in [LEADER, STANDBY]
-            .into_iter()
-            .filter(|_| self.site.row.program != Program::Run)
-        {
+        for host in [LEADER, STANDBY] {
             let mut response = Value::Null;
             within(WAIT_TIME, "each gateway", || {
                 self.call_gateway(host, "kv/range", &range)

@@ -85,12 +85,14 @@ impl Pair {
         text += &printed(&self.site.voter(host, "check").output().during("check")?);
         // That list is the same for every cluster, and no remedy for a fault.
         text.truncate(text.find("Only you can confirm:").unwrap_or(text.len()));
-        for verb in ["move", "drill"].into_iter().filter(|_| with_refusal) {
-            let output: Output = self.try_admin(host, verb, &[])?;
-            ensure(output.status.code() == Some(REFUSED), || {
-                format!("expected {verb} to refuse: {}", printed(&output))
-            })?;
-            text += &printed(&output);
+        if with_refusal {
+            for verb in ["move", "drill"] {
+                let output: Output = self.try_admin(host, verb, &[])?;
+                ensure(output.status.code() == Some(REFUSED), || {
+                    format!("expected {verb} to refuse: {}", printed(&output))
+                })?;
+                text += &printed(&output);
+            }
         }
         Ok(remedies(&text, self.site.row.fault == Fault::WitnessLost))
     }

@@ -37,8 +37,10 @@ fn impostor_leader(volume: &Volume, image: &[u8], absurd: bool) -> ImpostorLeade
         term: Term(TERM_MAX - 1),
         rid: Rid::new(666).expect("not 0"),
     };
-    let dead = volume.state().server.filter(|_| !absurd);
-    let ballot = dead.unwrap_or(elected);
+    let ballot = match volume.state().server {
+        Some(dead) if !absurd => dead,
+        _ => elected,
+    };
     let addr = ([127, 0, 0, 1], 1).into();
     let config = Config {
         voter: Some(VoterConfig::fencing(addr, FenceParam::default())),

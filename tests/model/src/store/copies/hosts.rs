@@ -48,7 +48,9 @@ impl State {
             self.give_up_claim(host);
         }
         let own = &mut self.hosts[host];
-        if let Some(write) = own.disk.write.take().filter(|_| world.has_caches) {
+        if let Some(write) = own.disk.write.take()
+            && world.has_caches
+        {
             own.disk.late_write = Some(write.value);
         }
         (own.leads, own.serves, own.is_newest, own.tasks) = Default::default();
@@ -175,7 +177,10 @@ impl Steps<'_> {
         if own.claim.is_some() {
             self.add("gives up its claim", |state| state.give_up_claim(host));
         }
-        for device in (0..2).filter(|_| host == seat(host)) {
+        if host != seat(host) {
+            return;
+        }
+        for device in 0..2 {
             for late in (0..=world.epochs).filter(|epoch| state.slots[device][host].late >> epoch & 1 == 1) {
                 self.add("has a claim that lands late", |state| {
                     let slots = &mut state.slots[device][host];

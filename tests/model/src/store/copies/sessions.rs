@@ -46,11 +46,13 @@ impl State {
         session.stage = Stage::Left;
         session.replies.clear();
         let [request, comparison] = &mut own.tasks;
-        comparison.take_if(|_| {
-            own.disk
-                .write
-                .is_none_or(|write| write.owner != Owner::Own(Lane::Comparison))
-        });
+        if own
+            .disk
+            .write
+            .is_none_or(|write| write.owner != Owner::Own(Lane::Comparison))
+        {
+            *comparison = None;
+        }
         for task in [request, comparison].into_iter().flatten() {
             if task.confirmation == Confirmation::Awaited {
                 task.confirmation = Confirmation::Unasked;
@@ -89,7 +91,7 @@ impl State {
         let (own, rules) = (&self.hosts[host], world.rules);
         let gives_way = rules.gives_way(own.leads.then_some(host), own.has_asked.then_some(host), leader);
         match opening {
-            Command::AskConsent(pair) => rules.consent(&own.head, pair).filter(|_| gives_way),
+            Command::AskConsent(pair) if gives_way => rules.consent(&own.head, pair),
             Command::Invite(invitation) => rules.accept(&own.head, invitation),
             _ => None,
         }
@@ -193,7 +195,9 @@ impl Steps<'_> {
         match order {
             Command::AskConsent(_) | Command::Invite(_) => {
                 let head = state.answer(world, host, leader, order);
-                if let Some(head) = head.filter(|_| state.may_take_role(world, host)) {
+                if let Some(head) = head
+                    && state.may_take_role(world, host)
+                {
                     take("reports that it is out of date", &|state| {
                         if !keeps_role {
                             state.end_role(world, host);

@@ -124,10 +124,10 @@ impl Steps<'_> {
     pub(super) fn task_steps(&mut self) {
         let (world, state, host) = (self.world, self.state, self.host);
         let own = &state.hosts[host];
-        for lane in [Lane::Request, Lane::Comparison]
-            .into_iter()
-            .filter(|_| own.serves)
-        {
+        if !own.serves {
+            return;
+        }
+        for lane in [Lane::Request, Lane::Comparison] {
             let writes = own
                 .disk
                 .write

@@ -95,16 +95,18 @@ impl Resync {
     fn leader_steps(&self, state: &State, add: AddStep<'_>) {
         let step = |what: &'static str, block: Option<usize>| Step(state.leader(), what, block);
         let is_idle: bool = state.replicas.iter().all(|replica| replica.write.is_none());
-        for block in (0..self.blocks).filter(|_| is_idle && state.phase != Phase::Undecided) {
-            if state.writes < self.writes {
-                add(step("begins a write of", Some(block)), &|state| {
-                    state.submit(block)
-                });
-            }
-            if state.phase == Phase::InSync || state.uncompared >> block & 1 == 1 {
-                add(step("compares", Some(block)), &|state| {
-                    state.compare(self.rules, block)
-                });
+        if is_idle && state.phase != Phase::Undecided {
+            for block in 0..self.blocks {
+                if state.writes < self.writes {
+                    add(step("begins a write of", Some(block)), &|state| {
+                        state.submit(block)
+                    });
+                }
+                if state.phase == Phase::InSync || state.uncompared >> block & 1 == 1 {
+                    add(step("compares", Some(block)), &|state| {
+                        state.compare(self.rules, block)
+                    });
+                }
             }
         }
         if state.has_session() {

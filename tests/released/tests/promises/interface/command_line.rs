@@ -44,10 +44,10 @@ fn add_options_of_etcd(facts: &mut Facts) {
     };
     assert!(!is_taken("--unheard-of=1") && !is_taken("--client-cert-auth=maybe"));
     for fact in include_str!("../../../interface/0.3.0.txt").lines() {
-        let option = fact
-            .strip_prefix("command ostrakon etcd ")
-            .filter(|_| !facts.holds(fact));
-        if option.is_some_and(|option| is_taken(&option.replace(" VALUE", "=1").replace(' ', "="))) {
+        if let Some(option) = fact.strip_prefix("command ostrakon etcd ")
+            && !facts.holds(fact)
+            && is_taken(&option.replace(" VALUE", "=1").replace(' ', "="))
+        {
             facts.add(fact.to_owned());
         }
     }
