@@ -233,8 +233,9 @@ impl Etcd {
             for kv in &page.kvs {
                 print(record_of_key(kv))?;
             }
-            let Some(last) = page.kvs.last().filter(|_| page.more) else {
-                return Ok(next.revision as u64);
+            let last = match page.kvs.last() {
+                Some(last) if page.more => last,
+                _ => return Ok(next.revision as u64),
             };
             next.key = [&last.key[..], &[0]].concat().into();
             let is_short = prost::Message::encoded_len(&page) < PAGE_BYTES;

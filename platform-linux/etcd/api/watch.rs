@@ -153,7 +153,9 @@ impl Stream<'_> {
 
     async fn respond(&mut self, response: WatchResponse) -> Result<()> {
         self.stalled += self.outbox.send_timed(response).await?;
-        self.baseline.take_if(|_| self.stalled >= STALL_TIME);
+        if self.stalled >= STALL_TIME {
+            self.baseline = None;
+        }
         Ok(())
     }
 

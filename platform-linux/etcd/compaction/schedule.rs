@@ -69,7 +69,10 @@ impl Schedule {
             (self.next_turn, self.last_target) = (now.time + self.interval(), now.oldest);
         }
         self.samples.push_back(now);
-        let target: u64 = self.target(now).filter(|_| now.time >= self.next_turn)?;
+        let target: u64 = self.target(now)?;
+        if now.time < self.next_turn {
+            return None;
+        }
         self.next_turn = now.time + self.interval();
         let previous: u64 = std::mem::replace(&mut self.last_target, target.max(now.oldest));
         (now.oldest <= previous && now.oldest < target).then_some(target)

@@ -110,7 +110,8 @@ impl Port {
         apis: ServedApis,
         tls: Option<&Arc<Acceptor>>,
     ) -> io::Result<Self> {
-        let (began, tls) = (Instant::now(), tls.filter(|_| url.scheme.has_tls()).cloned());
+        let began = Instant::now();
+        let tls = if url.scheme.has_tls() { tls.cloned() } else { None };
         loop {
             match Listener::open(url) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse && began.elapsed() < BIND_TIME => {

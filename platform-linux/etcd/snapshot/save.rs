@@ -119,8 +119,10 @@ impl Capture {
         }
         writer.end_bucket(schema::LEASES)?;
         // The snapshot has no history. A new etcd has the revision 1, and no compaction.
-        for key in schema::COMPACTIONS.into_iter().filter(|_| self.revision > 1) {
-            writer.put(key, &RevisionKey::first_of(self.revision).encode())?;
+        if self.revision > 1 {
+            for key in schema::COMPACTIONS {
+                writer.put(key, &RevisionKey::first_of(self.revision).encode())?;
+            }
         }
         writer.end_bucket(schema::META)?;
         write_users(&mut writer, &self.users)?;

@@ -228,14 +228,12 @@ impl Link {
                 self.follow_upgrade(leader.term.0);
             }
             self.set_leaderless(leaderless_for >= no_leader_time, no_leader_time);
-            let Some(ended) = self
-                .current()
-                .ended()
-                .cloned()
-                .filter(|_| Instant::now() >= remount_at)
-            else {
+            let Some(ended) = self.current().ended().cloned() else {
                 continue;
             };
+            if Instant::now() < remount_at {
+                continue;
+            }
             // Keep updating the no-leader state, because the remount may hang on the device.
             let mut remount = std::pin::pin!(self.remount());
             let remounted = loop {

@@ -43,9 +43,12 @@ impl Store {
             },
             None => None,
         };
-        let reply = match derived.filter(|_| self.link.epoch() == epoch) {
-            Some(reply) => reply,
-            None => self.read_and_count(requester, page, page.keys, 0).await?,
+        let reply = if let Some(reply) = derived
+            && self.link.epoch() == epoch
+        {
+            reply
+        } else {
+            self.read_and_count(requester, page, page.keys, 0).await?
         };
         if let (Some(epoch), [found, all]) = (epoch, &reply.results[..])
             && found.more

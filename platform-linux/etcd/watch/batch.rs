@@ -134,7 +134,7 @@ impl Batch {
         let event = Event {
             kind: event.kind,
             kv: event.kv.clone(),
-            prev_kv: event.prev_kv.as_ref().filter(|_| previous).cloned(),
+            prev_kv: if previous { event.prev_kv.clone() } else { None },
         };
         self.bytes += event.bytes();
         let more = self.bytes.saturating_sub(self.claim.amount());

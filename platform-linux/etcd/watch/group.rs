@@ -170,7 +170,9 @@ impl Group {
             };
             wasted_bytes = 0;
             let added = member.batch.add(event, member.previous);
-            if let Some(member) = slot.take_if(|_| !matches!(added, Ok(true))) {
+            if !matches!(added, Ok(true))
+                && let Some(member) = slot.take()
+            {
                 member.finish(added.map(drop));
                 self.unfinished -= 1;
             }

@@ -20,8 +20,10 @@ pub fn host_id() -> HostId {
 /// The base directory for state that must survive a reboot.
 #[doc(hidden)]
 pub fn state_dir() -> PathBuf {
-    let home = std::env::home_dir().filter(|_| !rustix::process::geteuid().is_root());
-    let default_dir = home.map_or("/var/lib".into(), |home| home.join(".local/state"));
+    let default_dir = match std::env::home_dir() {
+        Some(home) if !rustix::process::geteuid().is_root() => home.join(".local/state"),
+        _ => PathBuf::from("/var/lib"),
+    };
     std::env::var_os("OSTRAKON_STATE_DIR").map_or(default_dir, PathBuf::from)
 }
 

@@ -137,9 +137,10 @@ pub(super) fn parse_rid(text: &str) -> Result<Rid, String> {
 }
 
 fn parse_volume(text: &str) -> Result<VolumeId, String> {
-    let number = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
-    let volume = number.map(|number| VolumeId(number.to_be_bytes()));
-    volume.ok_or_else(|| format!("ostrakon_volume={text}: expected 32 hexadecimal digits"))
+    match u128::from_str_radix(text, 16) {
+        Ok(number) if text.len() == 32 => Ok(VolumeId(number.to_be_bytes())),
+        _ => Err(format!("ostrakon_volume={text}: expected 32 hexadecimal digits")),
+    }
 }
 
 fn read_input() -> Result<BTreeMap<String, String>, String> {

@@ -40,7 +40,9 @@ fn resolve_with(
     for word in words.iter_mut().take_while(|word| *word != "--") {
         let text: String = word.to_string_lossy().into_owned();
         let (option, value) = text.split_once('=').unwrap_or((&previous, &text));
-        if let Some((name, port)) = name_and_port(value).filter(|_| OPTIONS.contains(&option)) {
+        if let Some((name, port)) = name_and_port(value)
+            && OPTIONS.contains(&option)
+        {
             let ip: IpAddr = match name.eq_ignore_ascii_case("localhost") {
                 true => Ipv4Addr::LOCALHOST.into(),
                 false => only_address(name, look_up(name)).map_err(|why: String| {

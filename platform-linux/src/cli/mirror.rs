@@ -271,9 +271,10 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
         Command::Witness { paths, force } => {
             mirror::renew_witness(&paths.witness, &paths.copy, *force)?;
             let has_leader: bool = paths.refuse_leader().is_err();
-            let advice: Option<String> = (witness::open(&paths.copy, witness::TIMEOUT).ok())
-                .filter(|_| !has_leader)
-                .and_then(|replica| leaderless_advice(&replica, None));
+            let advice: Option<String> = match witness::open(&paths.copy, witness::TIMEOUT) {
+                Ok(replica) if !has_leader => leaderless_advice(&replica, None),
+                _ => None,
+            };
             Ok(format!(
                 "{} is the new witness. It takes effect once both voters have found it and resynced. Check \
                  the progress with `ostrakon status`{}",

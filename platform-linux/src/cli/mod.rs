@@ -172,12 +172,10 @@ fn parse(arguments: &[OsString], file: &ServiceFile) -> Result<Cli, Exit> {
 
 /// Gives paths to a command that takes no NAME itself, and notes the volume for its advice.
 fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
-    let Some((program, words)) = arguments
-        .split_at_checked(1)
-        .filter(|_| !asks_for_help(&arguments))
-    else {
+    if arguments.is_empty() || asks_for_help(&arguments) {
         return Ok(arguments);
-    };
+    }
+    let (program, words) = arguments.split_at(1);
     let (words, subject): (Vec<OsString>, Option<advice::Subject>) =
         target::expand(&Cli::command(), words).map_err(|why| Exit::Usage.because(why))?;
     subject.into_iter().for_each(advice::set_subject);

@@ -62,7 +62,8 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
     let leaders: Leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
     let store: &Path = replica.as_ref().unwrap_or(&device);
     let present: Option<(Layout, Geometry)> = layout_of(store);
-    if let Some((layout, _)) = present.filter(|_| leaders == Leaders::Linux)
+    if let Some((layout, _)) = present
+        && leaders == Leaders::Linux
         && layout.is_for_firmware()
         && !layout.is_large()
     {

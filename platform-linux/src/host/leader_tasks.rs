@@ -98,8 +98,9 @@ impl LeaderTasks {
             && let Some((event, failure)) = runner.next_event(now, is_left_alone)
         {
             let on_exit = runner.on_exit();
-            self.output_expander
-                .take_if(|_| matches!(event, RunnerEvent::Started(..)));
+            if matches!(event, RunnerEvent::Started(..)) {
+                self.output_expander = None;
+            }
             stops |= failure.is_some() || matches!(event, RunnerEvent::Stopping(_));
             if matches!(event, RunnerEvent::Started { .. }) && !self.has_lasting_leftover {
                 self.remains = Remains::Nothing;

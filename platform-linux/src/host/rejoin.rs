@@ -35,9 +35,10 @@ impl Rejoin {
 
     /// When to force the unmount.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.lost_at
-            .filter(|_| !self.is_elected)
-            .map(|at| at + LEAVE_TIMEOUT)
+        if self.is_elected {
+            return None;
+        }
+        self.lost_at.map(|at| at + LEAVE_TIMEOUT)
     }
 }
 

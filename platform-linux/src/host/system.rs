@@ -212,7 +212,7 @@ impl System {
     /// After a lost reservation key: when to force the unmount, so that the node can register again.
     fn rejoins_at(&self) -> Option<Instant> {
         let may_end = self.applied_command == Order::Stay && !self.tasks.is_active() && self.ended.is_none();
-        self.rejoin.deadline().filter(|_| may_end)
+        if may_end { self.rejoin.deadline() } else { None }
     }
 
     fn take_disk<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
@@ -239,7 +239,9 @@ impl System {
                 }
             };
             mount.handle_disk(clock::now(), completed.id(), completed.outcome());
-            if let Some(words) = message.clone().filter(|_| message != self.last_disk_error) {
+            if message != self.last_disk_error
+                && let Some(words) = message.clone()
+            {
                 let request = completed.request;
                 self.pending_events
                     .push(HostEvent::Notice(Notice::DiskError { request, words }));
@@ -262,8 +264,9 @@ impl System {
                 .push(HostEvent::Notice(Notice::FenceForgotten(what)));
         }
         let lost = self.fencer.as_ref().and_then(Fencer::lost_registration);
-        if let Some(why) =
-            lost.filter(|_| self.applied_command == Order::Stay && self.rejoin.begin(clock::now()))
+        if let Some(why) = lost
+            && self.applied_command == Order::Stay
+            && self.rejoin.begin(clock::now())
         {
             self.pending_events
                 .push(HostEvent::Notice(Notice::Unregistered(why.to_owned())));
@@ -325,7 +328,11 @@ impl System {
         // A leader that lost its reservation key can leave cleanly while one of its writes still hangs.
         // The lock must then stay, so that this host does not register again before that write ends.
         let is_quiesced = self.pool.stuck() == 0;
-        if let Some(lock) = self.device.lock.as_ref().filter(|_| over && clean && is_quiesced) {
+        if let Some(lock) = &self.device.lock
+            && over
+            && clean
+            && is_quiesced
+        {
             lock.remove();
         }
         over.then_some(how)

@@ -204,7 +204,7 @@ impl Connection {
     #[doc(alias = "leader")]
     pub fn server(&self) -> Option<Ballot> {
         let leader = *self.shared.leader.lock().unwrap_or_else(PoisonError::into_inner);
-        leader.filter(|_| self.ended().is_none())
+        if self.ended().is_none() { leader } else { None }
     }
 
     /// Why this connection has ended, if it has. Only a new connection can then make requests.

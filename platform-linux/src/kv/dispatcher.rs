@@ -230,7 +230,7 @@ impl Dispatcher {
     fn oldest_idle_since(now: Instant, calls: &mut Calls) -> Option<Instant> {
         let waiting = calls.0.iter_mut().flatten().filter_map(|call| {
             call.idle_since = (!call.is_paused).then(|| call.idle_since.unwrap_or(now));
-            call.idle_since.filter(|_| !call.is_watch)
+            if call.is_watch { None } else { call.idle_since }
         });
         waiting.min()
     }

@@ -144,7 +144,10 @@ impl Disks {
         let late = run_all(&disks.all, FLUSH, Instant::now() + REFRESH_TIME);
         // This host writes to a disk whose flush is slow. An unnamed one belongs to another
         // service.
-        late.filter(|_| *self != Self::All).map_or(Ok(()), Err)
+        match late {
+            Some(error) if *self != Self::All => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Like [`refresh`](Self::refresh), and also drops the pages of named disks that are in use.
@@ -197,9 +200,10 @@ impl Disks {
             is_related(device, &self.resolve())
                 || (self.devices().is_none() && !BlockDevice::of(device).underlies_any(&in_use()))
         };
-        Sysfs::default()
-            .numbers()
-            .find_map(|device| Requests::of(device).lost_connection().filter(|_| counts(device)))
+        Sysfs::default().numbers().find_map(|device| {
+            let lost = Requests::of(device).lost_connection()?;
+            counts(device).then_some(lost)
+        })
     }
 
     /// Whether a named disk has a partition, or another device is stacked on it.

@@ -93,8 +93,10 @@ pub(crate) fn run(
             .spawn()?;
         let noted = note.map_or(Ok(()), |note| runtime::note_process(note, shell.id()));
         let noted = if undoes { Ok(()) } else { noted };
-        let stdin = shell.stdin.take().filter(|_| noted.is_ok());
-        let released = stdin.map_or(Ok(()), |mut word| word.write_all(b"begin\n"));
+        let released = match shell.stdin.take() {
+            Some(mut stdin) if noted.is_ok() => stdin.write_all(b"begin\n"),
+            _ => Ok(()),
+        };
         let status = shell.wait()?;
         if !status.success() {
             // The hook counts as running until its group is gone. This delays the clean stop.
@@ -134,8 +136,10 @@ fn unmount_with(
         return Some(error);
     }
     let unmounted = &(&before - &mounted::mounted_here()) | &added.devices;
-    let note = hooked.filter(|_| !unmounted.is_empty());
-    let note = note.map(|hooked| hooked.with_extension(Note::Unmounted.extension()));
+    let note = match hooked {
+        Some(hooked) if !unmounted.is_empty() => Some(hooked.with_extension(Note::Unmounted.extension())),
+        _ => None,
+    };
     let devices = device_note::text(&unmounted);
     let noted = note.as_ref().map_or(Ok(()), |note| write_note(note, &devices));
     if noted.is_ok() {

@@ -78,7 +78,10 @@ fn living_thread(process: &Path) -> Option<PathBuf> {
 fn shared_mappings(thread: &Path) -> Vec<PathBuf> {
     let link = |line: &str| {
         let (range, rest) = line.split_once(' ')?;
-        let (start, end) = range.split_once('-').filter(|_| rest.get(3..4) == Some("s"))?;
+        if rest.get(3..4) != Some("s") {
+            return None;
+        }
+        let (start, end) = range.split_once('-')?;
         // The name of the link has no leading zeros.
         let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).ok());
         Some(thread.join(format!("map_files/{:x}-{:x}", start?, end?)))

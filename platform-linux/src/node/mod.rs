@@ -114,7 +114,9 @@ pub(crate) fn run(
 ) -> Result<Outcome, Failure> {
     let options = &setup.options;
     let printer = printer(options).map_err(failed("cannot write the event log"))?;
-    if let Some(warning) = options.disks().blind_spot().filter(|_| options.has_workload()) {
+    if let Some(warning) = options.disks().blind_spot()
+        && options.has_workload()
+    {
         log_error(warning);
     }
     let _port = options.server_addr.map(hold_port).transpose()?;

@@ -77,14 +77,14 @@ impl Node {
             None => claim(&options.device, || other_local_mount(id, rid).is_some()),
         };
         notices.extend(claim.as_ref().err().cloned());
-        let seat = match options
-            .seat()
-            .filter(|_| mirror.is_none())
-            .map(|seat| self.take_seat(seat, &volume, rid))
-            .transpose()?
-        {
-            Some(None) => return Ok(Unmounted::NeverMounted),
-            seat => seat.flatten(),
+        let seat = match options.seat() {
+            Some(seat) if mirror.is_none() => {
+                let Some(seat) = self.take_seat(seat, &volume, rid)? else {
+                    return Ok(Unmounted::NeverMounted);
+                };
+                Some(seat)
+            }
+            _ => None,
         };
         let replicated: Option<ReplicatedVolume> = ReplicatedVolume::of(&volume);
         let barrier = volume.state().unmount_barrier;
@@ -294,7 +294,9 @@ impl Node {
         let ended = host.run_steered(&mut StoreNews::new(&mut controller), on_event);
         self.carried.ending = host.program_ending().or(self.carried.ending);
         let how = ended.map_err(failed("cannot wait for events"))?;
-        if let Some(seat) = seat.filter(|_| !host.may_write_late()) {
+        if let Some(seat) = seat
+            && !host.may_write_late()
+        {
             seat.end_quietly();
         }
         if let Some(reservation) = &reservation {

@@ -52,9 +52,11 @@ pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
         gateway: options.gateway_settings.clone(),
         client_addr: options.client_addr,
         // Seat 2 opens the link, whichever host leads.
-        replication_addr: options
-            .replica_addr()
-            .filter(|_| options.seat == Some(SeatNumber::One)),
+        replication_addr: if options.seat == Some(SeatNumber::One) {
+            options.replica_addr()
+        } else {
+            None
+        },
         ..Voter::new(node, addr, role)
     }
 }

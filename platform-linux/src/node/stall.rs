@@ -63,10 +63,10 @@ mod tests {
     fn stall_timer_fires_unless_dropped() {
         for (has_returned, expected) in [(false, Ok(())), (true, Err(RecvTimeoutError::Disconnected))] {
             let (end, ended) = mpsc::channel();
-            let mut watch = Some(StallWatch::with(Duration::from_millis(100), move || {
-                end.send(()).unwrap()
-            }));
-            watch.take_if(|_| has_returned);
+            let watch = StallWatch::with(Duration::from_millis(100), move || end.send(()).unwrap());
+            if has_returned {
+                drop(watch);
+            }
             assert_eq!(ended.recv_timeout(Duration::from_secs(20)), expected);
         }
     }

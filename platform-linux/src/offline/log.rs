@@ -73,8 +73,9 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
         return Err(ChangeError::Damaged(what).into());
     }
     let mut entries = region.live_entries(view.silent_up_to());
-    let Some((highest, _)) = entries.pop_last().filter(|_| !entries.is_empty()) else {
-        return Ok(0);
+    let highest = match entries.pop_last() {
+        Some((highest, _)) if !entries.is_empty() => highest,
+        _ => return Ok(0),
     };
     // The leader that the superblock names must have one of these entries, or its lease is unknown.
     if let Some(named) = view.live_server().filter(|named| !entries.contains_key(named)) {

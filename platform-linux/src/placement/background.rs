@@ -42,8 +42,9 @@ impl<T: Send + 'static> Background<T> {
     /// The result of a job that has ended.
     pub(super) fn take(&mut self) -> Option<T> {
         let result = self.result.as_mut()?.get_mut().ok()?.try_recv();
-        self.result
-            .take_if(|_| !matches!(result, Err(TryRecvError::Empty)));
+        if !matches!(result, Err(TryRecvError::Empty)) {
+            self.result = None;
+        }
         result.ok()
     }
 }

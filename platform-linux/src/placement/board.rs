@@ -76,7 +76,10 @@ impl Board {
             .last_polls
             .values()
             .all(|poll| poll.version == self.published.version);
-        let target = self.bulletin.heir().filter(|_| all_know)?;
+        if !all_know {
+            return None;
+        }
+        let target = self.bulletin.heir()?;
         Some(&self.bulletin.hosts.get(&target)?.node)
     }
 

@@ -170,9 +170,14 @@ impl Bulletin {
     /// The host to which the leader should hand over now.
     #[doc(alias = "switchover target")]
     pub fn heir(&self) -> Option<MountId> {
+        if self.directives.maintenance || !self.has_successor() {
+            return None;
+        }
         let must_go = self.leading().is_some_and(|leader| leader.obstacle.is_some());
-        let heir = self.target.or(self.best_other().filter(|_| must_go));
-        heir.filter(|_| !self.directives.maintenance && self.has_successor())
+        match self.target {
+            None if must_go => self.best_other(),
+            target => target,
+        }
     }
 }
 

@@ -48,7 +48,10 @@ impl Inbox {
     pub(super) fn put(&mut self, from: MountId, body: &[u8]) -> Option<Arrival> {
         let (&[a, b, c, d], chunk) = body.split_first_chunk()?;
         let [offset, total] = [[a, b], [c, d]].map(|bytes| usize::from(u16::from_le_bytes(bytes)));
-        let mut message = self.0.remove(&from).filter(|_| offset > 0).unwrap_or_default();
+        let mut message = match self.0.remove(&from) {
+            Some(message) if offset > 0 => message,
+            _ => Vec::new(),
+        };
         if message.len() != offset || total > MESSAGE_BYTES_MAX {
             return None;
         }

@@ -211,7 +211,9 @@ impl Member {
             self.local_monitor.set_directives(bulletin.directives);
         }
         // Report again if the leader has dropped this host as absent.
-        self.posted.take_if(|_| !bulletin.hosts.contains_key(&id));
+        if !bulletin.hosts.contains_key(&id) {
+            self.posted = None;
+        }
         self.best_standby = ClusterView::new(0, None, Some(&snapshot)).best_successor();
         (self.snapshot, self.has_asked_to_move) = (Some(snapshot), false);
     }

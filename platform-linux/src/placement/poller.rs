@@ -196,7 +196,8 @@ impl Poller {
         let snapshot = snapshot.filter(|it| it.bulletin.leading().is_some());
         reply.snapshot = snapshot.or(reply.snapshot.take());
         let is_free = self.roster.is_free() && self.bulletin.is_free();
-        match self.outbox.take_if(|_| is_free) {
+        let message = if is_free { self.outbox.take() } else { None };
+        match message {
             Some(Message::Move(to)) if self.subject == Subject::Voters => {
                 self.roster.post(&roster::Message::HandOver(to));
                 reply.roster = None;
@@ -231,7 +232,9 @@ impl Poller {
         }
         let is_complete = self.receive(now, mount) == Some(true);
         let is_due = is_complete && self.has_update && self.outbox.is_none();
-        if let Some(reply) = self.reply.as_ref().filter(|_| is_due) {
+        if let Some(reply) = &self.reply
+            && is_due
+        {
             self.has_update = false;
             self.until = self.timeout.take().map_or(self.until, |timeout| now + timeout);
             match decide(&reply.view()) {

@@ -71,7 +71,11 @@ impl ProfileReporter {
     pub(super) fn copy_health(&mut self, voter: &Voter, is_standby: bool) {
         let profile = &mut self.profile;
         profile.impaired = voter.impaired.values().next().cloned();
-        let fault = profile.impaired.as_deref().filter(|_| is_standby);
+        let fault = if is_standby {
+            profile.impaired.as_deref()
+        } else {
+            None
+        };
         profile.examines = voter.examines;
         profile.cannot_run = voter.cannot_lead || fault.is_some();
         profile.unfit = fault.or(voter.unfit.as_deref()).map(truncate_reason);

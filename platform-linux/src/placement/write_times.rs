@@ -137,7 +137,8 @@ impl Steer<NodeService> for WriteTimes {
             }
             HostEvent::Mount(Event::Connected { .. }) => self.next_at = Instant(0),
             HostEvent::Mount(Event::Answered { id, status, .. }) if self.asked == Some(id) => {
-                self.answered = self.asked.take().filter(|_| status == Status::Ok);
+                self.asked = None;
+                self.answered = (status == Status::Ok).then_some(id);
                 if status != Status::Ok {
                     // This leader does not support the command. Try again with the next connection.
                     self.next_at = Instant::NEVER;
@@ -157,7 +158,10 @@ impl Steer<NodeService> for WriteTimes {
         let knows_voters = serves && mount.service().board().bulletin().leader == mount.rid().value();
         let table = mount.service().board().write_times();
         // If this leader dies while it waits for a predecessor's writes, the next one must wait too.
-        table.own = self.longer.filter(|_| awaits_drain).unwrap_or(self.own);
+        table.own = match self.longer {
+            Some(longer) if awaits_drain => longer,
+            _ => self.own,
+        };
         if let Some(longest) = knows_voters.then(|| table.longest()).or(answer) {
             self.longer = Some(longest).filter(|&time| time > self.own);
         }

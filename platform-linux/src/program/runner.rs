@@ -256,7 +256,10 @@ impl Runner {
 
     fn stuck_at(&self) -> Option<Instant> {
         let run = self.run.as_ref()?;
-        let stop_by = run.stop_by.filter(|_| !run.is_over.load(Ordering::SeqCst))?;
+        let stop_by = run.stop_by?;
+        if run.is_over.load(Ordering::SeqCst) {
+            return None;
+        }
         Some(stop_by + STUCK_TIME)
     }
 
@@ -341,7 +344,7 @@ impl Runner {
 
     /// The latest time for the next call of [`lead`](Self::lead).
     pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        let restart_at = Some(self.restart_at).filter(|_| self.is_idle());
+        let restart_at = self.is_idle().then_some(self.restart_at);
         restart_at.or(self.stuck_at()).filter(|&at| at > now)
     }
 

@@ -29,7 +29,11 @@ impl LogFile {
         let file = open(path, 0)?;
         let is_regular = file.metadata()?.is_file();
         Ok(Self {
-            path: path.canonicalize().ok().filter(|_| is_regular),
+            path: if is_regular {
+                path.canonicalize().ok()
+            } else {
+                None
+            },
             file,
             is_within_line: false,
         })

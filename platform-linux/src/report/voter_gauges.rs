@@ -52,7 +52,9 @@ impl VoterGauges {
                 self.fill.is_some_and(|fill| leads && fill.is_full).into(),
             ),
         ];
-        if let Some(fill) = self.fill.filter(|_| leads) {
+        if let Some(fill) = self.fill
+            && leads
+        {
             gauges.extend([
                 (
                     "store_used_bytes",

@@ -81,9 +81,9 @@ impl RuntimeDir {
             serde_json::from_slice::<(PathBuf, PathBuf)>(&text).ok()
         });
         let (mut witnesses, replicas): (Vec<_>, _) = notes.unzip();
-        match witnesses.pop().filter(|_| self.distrust().is_none()) {
-            Some(witness) => Some(MirrorPaths { witness, replicas }),
-            None => configured_mirror(path),
+        match witnesses.pop() {
+            Some(witness) if self.distrust().is_none() => Some(MirrorPaths { witness, replicas }),
+            _ => configured_mirror(path),
         }
     }
 }

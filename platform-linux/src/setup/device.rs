@@ -240,7 +240,9 @@ fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
 fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
     let (mut about, limit) = (findings.about(Topic::WriteTime), options.io_timeout);
     let Some(disk) = stack.slower_than(limit) else {
-        if let Some(disk) = stack.unknown_driver().filter(|_| options.is_lease_alone()) {
+        if let Some(disk) = stack.unknown_driver()
+            && options.is_lease_alone()
+        {
             about.warn(
                 format!(
                     "--fence lease may be unsafe on {}: {}",

@@ -49,10 +49,8 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
             ),
         }
     }
-    if let Some(path) = options
-        .watchdog
-        .as_ref()
-        .filter(|_| options.test_device.watchdog_timeout.is_none())
+    if let Some(path) = &options.watchdog
+        && options.test_device.watchdog_timeout.is_none()
     {
         let (mut about, runtime) = (findings.about(Topic::Watchdog), options.runtime());
         match Watchdog::preflight(
@@ -91,7 +89,8 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
             .about(Topic::Volume)
             .refuse(Cause::Host, text, "Run ostrakon as root");
     }
-    if let Some(program) = setup.program.as_ref().filter(|_| !runs_here)
+    if let Some(program) = &setup.program
+        && !runs_here
         && let Err(why) = program.service.probe(volume)
     {
         findings
@@ -100,18 +99,14 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
     }
     let nearest = runtime.path().ancestors().find(|directory| directory.exists());
     let unwritable = || {
-        nearest.and_then(|directory| {
-            Some(format!(
-                "{}: {}",
-                directory.display(),
-                may_write(directory).err()?
-            ))
-        })
+        let directory = nearest?;
+        let error = may_write(directory).err()?;
+        if runtime.path().join("ostrakon").exists() {
+            return None;
+        }
+        Some(format!("{}: {error}", directory.display()))
     };
-    if let Some(why) = runtime
-        .distrust()
-        .or_else(|| unwritable().filter(|_| !runtime.path().join("ostrakon").exists()))
-    {
+    if let Some(why) = runtime.distrust().or_else(unwritable) {
         findings.about(Topic::Files).refuse(
             Cause::Host,
             format!("the node cannot create its lock file: {why}"),

@@ -108,7 +108,9 @@ impl Setup {
         }
         // If the fence map failed to load, agents would contact their default devices.
         let has_map = options.fence_map.is_some() == setup.map.is_some();
-        if let Some(config) = setup.fence_config(id, entropy::rid()).filter(|_| has_map) {
+        if let Some(config) = setup.fence_config(id, entropy::rid())
+            && has_map
+        {
             power::query_all(options, &config, &mut findings);
             if let Some(leader) = leader {
                 power::is_in_map(options, &config, &leader, &mut findings);

@@ -27,13 +27,12 @@ pub(crate) struct GatewaySetup {
 /// Compares this host's files with the running gateways of the other hosts.
 fn access_gap(report: &GatewayReport, options: &Options) -> Option<String> {
     let may_lead: bool = !options.lacks_fence || options.seat.is_some();
+    if !may_lead {
+        return None;
+    }
     let own: Voter = Voter {
         access: Some(report.access.clone()),
-        ..Voter::new(
-            String::new(),
-            options.server_addr.filter(|_| may_lead)?,
-            Role::Server,
-        )
+        ..Voter::new(String::new(), options.server_addr?, Role::Server)
     };
     let roster: Roster = AdminClient::of(&options.device).query().ok()??.roster?;
     Some(roster.access_gap(&own)?.to_string())

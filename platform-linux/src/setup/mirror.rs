@@ -163,7 +163,10 @@ fn examine_replica(options: &Options, path: &Path, expected: Expected, findings:
 fn seat_conflict(volume: &Volume, seat: SeatNumber, own: Option<SocketAddr>) -> Option<SocketAddr> {
     let cards = volume.cards();
     let [last, peer] = [seat, other(seat)].map(|seat| cards[seat.index() as usize].map(|card| card.addr));
-    let addr = last.filter(|_| last != own)?;
+    if last == own {
+        return None;
+    }
+    let addr = last?;
     let stream = TcpStream::connect_timeout(&addr, CONNECT_TIME).ok()?;
     // After a disk swap, the last holder of this seat runs with the other one.
     let has_swapped = [last, own].contains(&peer) && seat_of_unlinked(stream) == Some(other(seat));
@@ -224,10 +227,11 @@ fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, finding
 
 pub(super) fn examine_witness_medium(options: &Options, about: &mut TopicFindings<'_>) {
     let path: std::path::Display<'_> = options.device.display();
-    if let Some(medium) = options
-        .inspect_device(|path| Location::of(path).volatile_medium().filter(|_| path.exists()))
-        .flatten()
-    {
+    let medium = options.inspect_device(|path| {
+        let medium = Location::of(path).volatile_medium()?;
+        path.exists().then_some(medium)
+    });
+    if let Some(medium) = medium.flatten() {
         about.risk(
             format!("the witness {path} is in memory ({medium}), so a reboot erases it"),
             "Create a witness on a third machine: see docs/two-copies.md#when-a-part-fails",

@@ -151,7 +151,9 @@ pub(super) fn examine_own_report(roster: &Roster, own: Option<SocketAddr>, findi
         for (part, topic) in [(Part::Port, Topic::Port), (Part::Gateway, Topic::Front)] {
             // `gateway` checks the files itself.
             let is_checked: bool = part == Part::Gateway && voter.has_invalid_certificate();
-            if let Some(why) = voter.impaired.get(&part).filter(|_| !is_checked) {
+            if let Some(why) = voter.impaired.get(&part)
+                && !is_checked
+            {
                 findings
                     .about(topic)
                     .no_failover_error(why, "See the voter's log");

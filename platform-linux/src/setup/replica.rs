@@ -119,7 +119,9 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
              entry or mount unit",
         );
     }
-    if let Some(medium) = location.volatile_medium().filter(|_| directory.is_dir()) {
+    if let Some(medium) = location.volatile_medium()
+        && directory.is_dir()
+    {
         about.no_failover(
             format!("the replica {path} is in memory ({medium}), so a reboot or power failure erases it"),
             "Stop this voter, move the replica to a persistent disk, and update --copy",
@@ -139,7 +141,9 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
         Ok(free) => Some(format!("can grow by only {} MiB", free >> 20)),
         Err(error) => Some(format!("cannot be created ({error})")),
     };
-    if let Some(shortage) = shortage.filter(|_| directory.is_dir()) {
+    if let Some(shortage) = shortage
+        && directory.is_dir()
+    {
         about.risk(
             format!(
                 "the undo file {} {shortage}, so this replica may not be promotable during a resync",

@@ -316,7 +316,11 @@ pub(crate) fn receive_with_sender(socket: &impl AsRawFd, bytes: &mut [u8]) -> io
     // SAFETY: the call writes only to the two buffers, which have these lengths and outlive it.
     let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &raw mut message, libc::MSG_DONTWAIT) };
     let length = usize::try_from(length).map_err(|_| io::Error::last_os_error())?;
-    let pid = Pid::from_raw(control.1.pid).filter(|_| control.0.cmsg_type == libc::SCM_CREDENTIALS);
+    let pid = if control.0.cmsg_type == libc::SCM_CREDENTIALS {
+        Pid::from_raw(control.1.pid)
+    } else {
+        None
+    };
     Ok((
         length,
         Sender {

@@ -12,7 +12,10 @@ pub(crate) fn groups_and_sessions() -> impl Iterator<Item = (i32, i32)> {
         let field = |number: usize| stat.split_whitespace().nth(number - 3);
         // The state is the main thread's, which may exit first, so check the thread count too.
         let has_ended = ["Z", "X"].contains(&field(3)?) && ["0", "1"].contains(&field(20)?);
-        Some((field(5)?.parse().ok()?, field(6)?.parse().ok()?)).filter(|_| !has_ended)
+        if has_ended {
+            return None;
+        }
+        Some((field(5)?.parse().ok()?, field(6)?.parse().ok()?))
     })
 }
 

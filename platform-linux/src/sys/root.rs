@@ -85,7 +85,10 @@ impl Root {
             return Some(Sysfs::at(self.path("/sys")).device(number));
         }
         // Only root can create device nodes, so tests use a regular file with the kernel's device name.
-        self.disk_named(node.file_name().filter(|_| self.0.parent().is_some())?)
+        match node.file_name() {
+            Some(name) if self.0.parent().is_some() => self.disk_named(name),
+            _ => None,
+        }
     }
 
     /// The block device with this kernel name, such as `sda`.

@@ -61,7 +61,10 @@ impl Read {
     fn candidates(&self) -> Option<u64> {
         let is_whole =
             self.span.is_one() || self.detail == Detail::Count || self.created != ANY || self.modified != ANY;
-        match (self.limit.filter(|_| !is_whole)?, self.order, self.target) {
+        if is_whole {
+            return None;
+        }
+        match (self.limit?, self.order, self.target) {
             // Without a sort order, etcd limits before it sorts. The extra key determines `more`.
             (limit, SortOrder::None, _) | (limit, SortOrder::Ascend, SortTarget::Key) => Some(limit + 1),
             _ => None,
@@ -77,7 +80,11 @@ impl Read {
             (Detail::Keys, SortTarget::Value) => Detail::Values,
             (detail, _) => detail,
         };
-        let limit = self.candidates().filter(|_| counting == Counting::Separate);
+        let limit = if counting == Counting::Separate {
+            self.candidates()
+        } else {
+            None
+        };
         let count = limit.map(|_| Range {
             detail: Detail::Count,
             ..all

@@ -105,7 +105,9 @@ async fn respond(
         reset = poll_fn(|context| reply.poll_reset(context)) => return reset.map(drop),
     };
     let mut has_ended: bool = body.is_end_stream();
-    if let Some(length) = body.size_hint().exact().filter(|_| !has_ended) {
+    if let Some(length) = body.size_hint().exact()
+        && !has_ended
+    {
         head.headers.insert(CONTENT_LENGTH, length.into());
     }
     has_ended |= is_head;

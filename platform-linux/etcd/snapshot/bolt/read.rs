@@ -60,9 +60,10 @@ impl<'a> Reader<'a> {
         let mut found = None;
         self.each(&Root::Page(self.meta.root), |item| {
             if item.key == name {
-                let (header, leaf) = (item.value.split_at_checked(UNIT_BYTES))
-                    .filter(|_| item.is_bucket)
-                    .ok_or_else(|| corrupt("a bucket has no root"))?;
+                let (header, leaf) = match item.value.split_at_checked(UNIT_BYTES) {
+                    Some(parts) if item.is_bucket => parts,
+                    _ => return Err(corrupt("a bucket has no root")),
+                };
                 found = Some(match u64_at(header, 0) {
                     0 => Root::Inline(item.offset + UNIT_BYTES as u64, leaf.to_vec()),
                     page => Root::Page(page),

@@ -156,7 +156,13 @@ fn each_watch_reads_exactly_its_events() {
         };
         for revision in 2..=400 {
             let first: usize = history.len();
-            for key in KEYS.into_iter().filter(|_| random.bool()).collect::<Vec<&str>>() {
+            let mut keys = Vec::new();
+            for key in KEYS {
+                if random.bool() {
+                    keys.push(key);
+                }
+            }
+            for key in keys {
                 let mut event: Event = event(
                     random.choice([EventType::Put, EventType::Delete]).unwrap(),
                     key,

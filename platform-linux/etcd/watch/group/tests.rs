@@ -119,7 +119,9 @@ fn watch_group_delivers_exact_events_across_split_scans() {
             let batch = result.try_recv().unwrap().unwrap();
             let mut expected = history.clone();
             expected.retain_mut(|event| {
-                event.prev_kv.take_if(|_| !from.is_multiple_of(2));
+                if !from.is_multiple_of(2) {
+                    event.prev_kv = None;
+                }
                 (from..=batch.through).contains(&event.revision()) && span.keys().contains(&event.kv.key)
             });
             assert!((from..=HORIZON).contains(&batch.through) && batch.events == expected);

@@ -255,7 +255,10 @@ fn descend(
 
 /// With `queue_if_no_path`, a multipath device without paths queues writes until one returns.
 fn multipath(device: &BlockDevice, table: DmTableReader<'_>) -> Option<KernelTimeout> {
-    let name = device.text("dm/name").filter(|_| device.is_multipath())?;
+    let name = device.text("dm/name")?;
+    if !device.is_multipath() {
+        return None;
+    }
     let instructions = match table(&name) {
         Some(table) if !table.contains("queue_if_no_path") => return None,
         Some(_) => format!(

@@ -134,7 +134,9 @@ impl UndoFile {
             return Ok(());
         }
         let path: PathBuf = self.path();
-        if let Some(directory) = path.parent().filter(|_| is_block_device(&self.replica)) {
+        if let Some(directory) = path.parent()
+            && is_block_device(&self.replica)
+        {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
         let file: File = self.open(File::options().write(true).create_new(true).mode(0o600))?;

@@ -41,11 +41,10 @@ impl NetSink for Lines {
         self.news.push(format!("closed {}", conn.0));
     }
     fn bytes(&mut self, _now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
-        let Some(end) = bytes
-            .iter()
-            .position(|&byte| byte == b'\n')
-            .filter(|_| self.room > 0)
-        else {
+        if self.room == 0 {
+            return 0;
+        }
+        let Some(end) = bytes.iter().position(|&byte| byte == b'\n') else {
             return 0;
         };
         self.room -= 1;

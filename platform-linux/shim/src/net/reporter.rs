@@ -76,7 +76,7 @@ pub(super) fn register(conn: BorrowedFd<'_>, proof: &ProofOfDeath) -> io::Result
     control.push(SendAncillaryMessage::ScmRights(&conns));
     let sent = rustix::net::sendmsg(channel, &[IoSlice::new(&proof.0)], &mut control, NO_WAIT);
     let killed = matches!(sent, Err(Errno::PIPE | Errno::CONNRESET));
-    if let Some(mut killed) = reporter.take_if(|_| killed) {
+    if killed && let Some(mut killed) = reporter.take() {
         // Reap it. The next call starts a new reporter.
         let _ = killed.process.wait();
     }

@@ -388,8 +388,9 @@ impl Net {
         self.accept_after = None;
         let mut turned_away = false;
         for _ in 0..ACCEPTS_PER_TURN {
-            let Some(listener) = self.listener.as_ref().filter(|_| self.backlog) else {
-                return turned_away;
+            let listener = match &self.listener {
+                Some(listener) if self.backlog => listener,
+                _ => return turned_away,
             };
             self.local_first ^= true;
             match accept(listener, self.local.as_ref(), self.local_first) {

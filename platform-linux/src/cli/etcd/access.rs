@@ -72,10 +72,13 @@ pub(super) fn report(
         risk: found.and_then(|it| it.risk.clone()),
         warnings: found.and_then(|it| it.warning.clone()).into_iter().collect(),
     };
-    let Some(found) = found.filter(|_| client_urls(settings).any(|url| url.scheme.has_tls())) else {
-        // At most the metrics are affected.
-        report.risk = report.fault.take().or(report.risk);
-        return report;
+    let found = match found {
+        Some(found) if client_urls(settings).any(|url| url.scheme.has_tls()) => found,
+        _ => {
+            // At most the metrics are affected.
+            report.risk = report.fault.take().or(report.risk);
+            return report;
+        }
     };
     let tls: TlsAccess = tls_access(settings, &own_names(settings, voter, &found.names), found);
     let not_valid = |name: &String| -> String {
@@ -151,13 +154,16 @@ fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certifica
         .iter()
         .map(|name| name.len() + r#""":false,"#.len())
         .sum();
+    let names = if name_bytes <= NAME_BYTES_MAX {
+        found.names.as_slice()
+    } else {
+        &[]
+    };
     TlsAccess {
         expires: found.expires,
         has_plain_url: client_urls(settings).any(|url| !url.scheme.has_tls()),
         uncovered,
-        names: (found.names.iter().filter(|_| name_bytes <= NAME_BYTES_MAX))
-            .map(|name| (name.clone(), is_own(name)))
-            .collect(),
+        names: names.iter().map(|name| (name.clone(), is_own(name))).collect(),
         issuers: found.issuers.clone(),
         trusts_issuer: found.trusts_issuer,
         client_cas: match found.client_cas.len() {

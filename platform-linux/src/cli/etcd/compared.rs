@@ -56,7 +56,8 @@ pub(super) fn changed_settings(settings: &Settings) -> roster::Settings {
 pub(super) fn client_addr(settings: &Settings, own: IpAddr) -> Option<SocketAddr> {
     let mut addr: SocketAddr = (settings.advertise_client_urls.iter())
         .chain(&settings.listen_client_urls)
-        .find_map(|url| url.addr().filter(|_| !url.is_local() && url.port != 0))?;
+        .filter(|url| !url.is_local() && url.port != 0)
+        .find_map(|url| url.addr())?;
     if addr.ip().is_unspecified() {
         addr.set_ip(own);
     }

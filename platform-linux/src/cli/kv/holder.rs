@@ -76,7 +76,13 @@ impl Drop for Holder {
     fn drop(&mut self) {
         // Scanning /proc for the session's other groups takes time, so kill the main group first.
         let _ = rustix::process::kill_process_group(self.group, Signal::KILL);
-        let own = |(group, session)| Pid::from_raw(group).filter(|_| session == self.group.as_raw_pid());
+        let own = |(group, session)| {
+            if session == self.group.as_raw_pid() {
+                Pid::from_raw(group)
+            } else {
+                None
+            }
+        };
         while let groups @ [_, ..] = &Vec::from_iter(processes::groups_and_sessions().filter_map(own))[..] {
             for &group in groups {
                 let _ = rustix::process::kill_process_group(group, Signal::KILL);

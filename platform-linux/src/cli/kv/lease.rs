@@ -77,12 +77,10 @@ fn parse_chosen(text: &str) -> Result<LeaseId, String> {
 fn parse_time(text: &str) -> Result<u64, String> {
     // M would mean months.
     let with_unit = || {
-        humantime::parse_duration(text)
-            .ok()
-            .filter(|_| !text.contains('M'))?
-            .as_millis()
-            .try_into()
-            .ok()
+        if text.contains('M') {
+            return None;
+        }
+        humantime::parse_duration(text).ok()?.as_millis().try_into().ok()
     };
     let time_ms = text
         .parse()

@@ -160,8 +160,11 @@ impl Coordinator<'_> {
             blocks: self.request.device_blocks.unwrap_or(smallest),
             options: self.request.options,
         };
-        let uneven: Option<AttemptEnd> =
-            shortfall(&sizes).filter(|_| self.request.device_blocks.is_none() && !self.has_sent_commit);
+        let uneven: Option<AttemptEnd> = if self.request.device_blocks.is_none() && !self.has_sent_commit {
+            shortfall(&sizes)
+        } else {
+            None
+        };
         // Replicas may differ in size, as long as the smaller one has space to grow into.
         let needed: u64 = match (self.run_step(GrowthStep::Plan(goal)), uneven) {
             (Err(AttemptEnd::Reached(_)), Some(refusal)) => return Err(refusal),

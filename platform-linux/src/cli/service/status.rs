@@ -57,9 +57,12 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
     };
     let names = files.iter().filter_map(|file| {
         let (path, name) = (file.path(), file.file_name());
-        let is_of_unit = || UnitFile::find(path.as_os_str()).is_ok();
-        let of_unit = name.to_str()?.strip_suffix(".conf").filter(|_| is_of_unit());
-        Some(of_unit.or(name.to_str()?.strip_suffix(".toml"))?.to_owned())
+        let name = name.to_str()?;
+        let stem = match name.strip_suffix(".conf") {
+            Some(stem) if UnitFile::find(path.as_os_str()).is_ok() => stem,
+            _ => name.strip_suffix(".toml")?,
+        };
+        Some(stem.to_owned())
     });
     let mut names = Vec::from_iter(names.filter(|name| !name.ends_with(".host") && !name.starts_with('.')));
     names.sort();

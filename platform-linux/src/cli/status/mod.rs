@@ -249,11 +249,9 @@ fn text(status: &Value) -> String {
     lines.extend(items(&status["seats"]).iter().map(|seat| seat_line(seat, status)));
     lines.extend(replicas::lines(&status["mirror"]));
     let has_store = status["mirror"]["device_is"] != "witness";
-    lines.extend(
-        store_line(&status["store"])
-            .filter(|_| has_store)
-            .map(|line| format!("store         {line}")),
-    );
+    if has_store && let Some(line) = store_line(&status["store"]) {
+        lines.push(format!("store         {line}"));
+    }
     lines.extend(usage_warning(&status["store"]));
     lines.push(format!(
         "disk          on-disk state read in {:.1} ms",

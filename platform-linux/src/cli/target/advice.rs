@@ -100,12 +100,9 @@ impl VolumeNames {
     /// A local voter's record leads from a witness to its replica, and back.
     fn of_device(path: PathBuf, given: Option<PathBuf>) -> Self {
         let absolute: PathBuf = std::path::absolute(&path).unwrap_or_default();
-        let (device, replica): (PathBuf, Option<PathBuf>) = match RuntimeDir::default_dir()
-            .mirror_of(&path)
-            .filter(|_| given.is_none())
-        {
-            Some(noted) if noted.witness != absolute => (noted.witness, Some(path)),
-            Some(mut noted) if noted.replicas.len() == 1 => (path, noted.replicas.pop()),
+        let (device, replica): (PathBuf, Option<PathBuf>) = match RuntimeDir::default_dir().mirror_of(&path) {
+            Some(noted) if given.is_none() && noted.witness != absolute => (noted.witness, Some(path)),
+            Some(mut noted) if given.is_none() && noted.replicas.len() == 1 => (path, noted.replicas.pop()),
             _ => (path, given),
         };
         Self {

@@ -129,7 +129,9 @@ impl FenceAgent {
         let is_bmc = kind::ignores_plug(self.metadata()?);
         let counts = |key: &str| self.reads(key) && !(is_bmc && self.key(key) == "plug");
         let name = if is_bmc { "ip" } else { "plug" };
-        keys::value(pairs, name).filter(|_| counts(name))?;
+        if keys::value(pairs, name).is_none() || !counts(name) {
+            return None;
+        }
         Some(Target::of(pairs.iter().filter(|(key, _)| counts(key))))
     }
 

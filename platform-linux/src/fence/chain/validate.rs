@@ -40,8 +40,9 @@ impl Chain<'_> {
             .iter()
             .filter(is_unread)
             .find(|section| section.first_line.is_some());
-        let Some(unread) = unread.filter(|_| !self.agents.is_empty()) else {
-            return Ok(());
+        let unread = match unread {
+            Some(unread) if !self.agents.is_empty() => unread,
+            _ => return Ok(()),
         };
         let lines = unread
             .name()
@@ -201,7 +202,9 @@ impl Chain<'_> {
         for (line, params) in section.all_params() {
             for (key, _) in params.pairs().filter(|(key, _)| seen.insert(key.clone())) {
                 let is_read = keys::names_machine(key) || readers().any(|agent| agent.reads(key));
-                if let Some(agent) = readers().next().filter(|_| !is_read) {
+                if let Some(agent) = readers().next()
+                    && !is_read
+                {
                     let why = format!("{agent} has no parameter {key}=, and ignores it");
                     warnings.push(FenceWarning {
                         text: self.at_line(line, &why),

@@ -43,7 +43,10 @@ pub(super) fn parse(line: &str) -> Result<Parsed, String> {
     }
     let (first, mut rest) = word(line);
     let name = first.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
-    if let Some(name) = name.filter(|_| addresses(first).is_none() && is_end_of_line(rest)) {
+    if let Some(name) = name
+        && addresses(first).is_none()
+        && is_end_of_line(rest)
+    {
         return Ok(Parsed::Section(name.to_owned()));
     }
     if first == "*" {
@@ -174,8 +177,11 @@ impl HostSelector {
         if let Some(addresses) = addresses(text) {
             return Ok(Self::Addresses(addresses));
         }
-        let rid = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-        rid.and_then(Rid::new).map(Self::Rid).ok_or_else(|| {
+        let rid = match u64::from_str_radix(text, 16) {
+            Ok(number) if text.len() == 16 => Rid::new(number),
+            _ => None,
+        };
+        rid.map(Self::Rid).ok_or_else(|| {
             // A word with = may be a password that slipped into this line.
             let found = text.split_once('=').map_or(text, |(key, _)| key);
             format!(

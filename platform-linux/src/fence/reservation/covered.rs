@@ -179,7 +179,11 @@ struct Unclaimed<'a> {
 
 impl Units for Unclaimed<'_> {
     fn uppermost(&self) -> BTreeSet<Device> {
-        let claimed = devices::block_device(&self.covered.devices[0]).filter(|_| self.has_claim);
+        let claimed = if self.has_claim {
+            devices::block_device(&self.covered.devices[0])
+        } else {
+            None
+        };
         let all = self.covered.units.iter().flat_map(Layout::uppermost);
         all.filter(|&device| Some(device) != claimed).collect()
     }

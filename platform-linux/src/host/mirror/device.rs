@@ -198,7 +198,9 @@ impl DeviceDriver {
 
     pub(super) fn set_missing_extent(&mut self, blocks: Option<u64>) {
         self.missing_extent.store(blocks.unwrap_or(0), Ordering::Relaxed);
-        self.extension_error.take_if(|_| blocks.is_none());
+        if blocks.is_none() {
+            self.extension_error = None;
+        }
     }
 
     pub(super) fn has_work(&self) -> bool {

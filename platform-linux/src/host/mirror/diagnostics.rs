@@ -99,33 +99,32 @@ impl Diagnostics {
         if self.last.replace((report, reportable)) == Some((report, reportable)) {
             return None;
         }
-        let impaired = [
-            (replica.extension_error.as_ref()).map(|reason| {
-                (
-                    Part::Copy,
-                    format!("the replica must grow with the store, but {reason}"),
-                )
-            }),
-            report
-                .mismatched
-                .filter(|_| reportable[0])
-                .map(|block| (Part::Copy, describe_mismatch(block))),
-            report
-                .corrupt
-                .filter(|_| reportable[0])
-                .map(|block| (Part::Copy, describe_corruption(block, replica))),
-            report
-                .replica
-                .filter(|_| reportable[0])
-                .map(|fault| (Part::Copy, describe_replica(fault, replica))),
-            report
-                .witness
-                .filter(|_| reportable[1])
-                .map(|fault| (Part::Witness, describe_witness(fault, witness, report.obstacle))),
-        ];
+        let mut impaired = BTreeMap::new();
+        if let Some(reason) = &replica.extension_error {
+            impaired.insert(
+                Part::Copy,
+                format!("the replica must grow with the store, but {reason}"),
+            );
+        }
+        if reportable[0] {
+            if let Some(block) = report.mismatched {
+                impaired.insert(Part::Copy, describe_mismatch(block));
+            }
+            if let Some(block) = report.corrupt {
+                impaired.insert(Part::Copy, describe_corruption(block, replica));
+            }
+            if let Some(fault) = report.replica {
+                impaired.insert(Part::Copy, describe_replica(fault, replica));
+            }
+        }
+        if reportable[1]
+            && let Some(fault) = report.witness
+        {
+            impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
+        }
         Some(MirrorHealth {
             copies: reportable[2].then(|| replication_status(&report, self.is_stopping, undo_error)),
-            impaired: impaired.into_iter().flatten().collect(),
+            impaired,
         })
     }
 }
@@ -303,6 +302,7 @@ fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&st
         Standing::Paired => crate::host::CopyStanding::Paired,
         Standing::Alone => crate::host::CopyStanding::Alone,
     });
+    let undo_error = if is_out_of_date { undo_error } else { None };
     Copies {
         count,
         standing,
@@ -314,6 +314,6 @@ fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&st
             .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),
         resync_risk: report
             .fallback
-            .and_then(|fallback| describe_fallback(fallback, &peer, undo_error.filter(|_| is_out_of_date))),
+            .and_then(|fallback| describe_fallback(fallback, &peer, undo_error)),
     }
 }

@@ -184,8 +184,12 @@ impl MirrorDriver {
                 .health
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = health;
-            self.replica.error.take_if(|_| report.replica.is_none());
-            self.witness.error.take_if(|_| report.witness.is_none());
+            if report.replica.is_none() {
+                self.replica.error = None;
+            }
+            if report.witness.is_none() {
+                self.witness.error = None;
+            }
         }
     }
 

@@ -26,10 +26,9 @@ pub(crate) fn extend_replica(path: &Path, blocks: u64) -> Result<()> {
 pub(crate) fn publish_limits(witness: &Path, id: VolumeId, layout: Layout) -> Result<()> {
     let volume = Volume::open(witness, Access::ReadWrite)?;
     let (state, device) = (volume.state(), volume.device());
-    let Some(codec) =
-        Codec::of_layout(state, checksum, layout).filter(|_| volume.is_witness() && state.volume == id)
-    else {
-        return Ok(());
+    let codec = match Codec::of_layout(state, checksum, layout) {
+        Some(codec) if volume.is_witness() && state.volume == id => codec,
+        _ => return Ok(()),
     };
     for (at, block) in Codec::LABELS.map(|at| codec.label(at, false)) {
         let at = BlockNo(state.geometry.reserved.0 + at);

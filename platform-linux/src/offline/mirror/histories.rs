@@ -47,10 +47,8 @@ impl Volume {
             history_blocks(label.seq).map(|at| read(self.device(), at, 1).unwrap_or_default());
         let mut histories: ReplicaHistories =
             codec(identity).read_replica_histories(&label, [&first, &second], new_id());
-        if let Some(own) = histories
-            .own
-            .as_mut()
-            .filter(|_| label.head.standing != Standing::Behind)
+        if let Some(own) = &mut histories.own
+            && label.head.standing != Standing::Behind
         {
             own.position = self.log_position().or_recorded(own.position);
         }
@@ -59,7 +57,10 @@ impl Volume {
 
     /// `None` unless this is a witness, and can be read.
     pub(crate) fn witness_view(&self) -> Option<WitnessView> {
-        let (identity, _) = self.mirror().filter(|_| self.is_witness())?;
+        let (identity, _) = self.mirror()?;
+        if !self.is_witness() {
+            return None;
+        }
         let (first, last): (BlockNo, BlockNo) =
             (card_block(SeatNumber::One), seat_history_block(SeatNumber::Two));
         let bytes: Vec<u8> = read(self.device(), first, last.0 + 1 - first.0).ok()?;

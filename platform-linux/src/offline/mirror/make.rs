@@ -187,11 +187,12 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
         .size()
         .map_err(|error| device_error(device, BlockNo(0), error))?
         / BLOCK_BYTES as u64;
-    for (first, count) in chunks(geometry.reserved.0..size.min(geometry.total_blocks())).filter(|_| had_store)
-    {
-        let zeros = vec![0; count as usize * BLOCK_BYTES];
-        if read(device, first, count).is_ok_and(|found| found != zeros) {
-            write(device, first, &zeros)?;
+    if had_store {
+        for (first, count) in chunks(geometry.reserved.0..size.min(geometry.total_blocks())) {
+            let zeros = vec![0; count as usize * BLOCK_BYTES];
+            if read(device, first, count).is_ok_and(|found| found != zeros) {
+                write(device, first, &zeros)?;
+            }
         }
     }
     write_election(device, *replica.state())?;
@@ -365,7 +366,9 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
         )),
         _ => None,
     };
-    if let Some(why) = why.filter(|_| !force) {
+    if let Some(why) = why
+        && !force
+    {
         return Err(MirrorError::Refused(format!("{} {why}", witness.display())));
     }
     write_witness(

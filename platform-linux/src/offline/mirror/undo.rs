@@ -242,15 +242,14 @@ impl LockedReplica {
     pub(super) fn write_label(&mut self) -> Result<()> {
         self.label.seq += 1;
         self.label.names_histories = self.histories.own.is_some();
-        for at in history_blocks(self.label.seq)
-            .into_iter()
-            .filter(|_| self.label.names_histories)
-        {
-            write(
-                self.volume.device(),
-                at,
-                &codec(self.identity).replica_histories(at, self.label.seq, &self.histories),
-            )?;
+        if self.label.names_histories {
+            for at in history_blocks(self.label.seq) {
+                write(
+                    self.volume.device(),
+                    at,
+                    &codec(self.identity).replica_histories(at, self.label.seq, &self.histories),
+                )?;
+            }
         }
         write_labels(self.volume.device(), self.identity, Label::Copy(self.label))
     }
@@ -331,7 +330,7 @@ pub(crate) fn undo(witness: &Path, replica: &Path, onto_witness: bool) -> Result
     let source = Source::open(&locked.volume)?;
     let state = idle_superblock(locked.volume.state(), &source.open_layout()?);
     let witness = is_own.then(|| open_locked(witness)).transpose()?;
-    let target = witness.as_ref().filter(|_| onto_witness);
+    let target = if onto_witness { witness.as_ref() } else { None };
     target
         .map(|device| preallocate(device, state.geometry.total_blocks()))
         .transpose()?;

@@ -28,7 +28,7 @@ fn interrupted_write(volume: &Volume, store: &NewStore) -> Option<BlockNo> {
         has_begun = true;
         Ok(())
     });
-    compared.err().filter(|_| has_begun)
+    if has_begun { compared.err() } else { None }
 }
 
 /// Fails if there is other data in any block into which the store could later grow.
@@ -53,9 +53,12 @@ pub(super) fn lay_out(volume: &Volume, store: &NewStore, write: &mut Write<'_>) 
         ..old
     };
     // If one copy stands alone, the other may be unwritable.
-    let mut copies = superblock_copies(volume, &state)
-        .into_iter()
-        .filter(|_| !old.alone);
+    let copies = if old.alone {
+        Vec::new()
+    } else {
+        Vec::from(superblock_copies(volume, &state))
+    };
+    let mut copies = copies.into_iter();
     write_all(volume, copies.next(), write)?;
     Ok(store.lay_out(&mut [0; _], |at, block| {
         write_all(volume, [(at, block)], write)?;

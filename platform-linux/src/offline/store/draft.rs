@@ -430,10 +430,10 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
                 "a row of a valid page fits into an empty one"
             );
             // The shortest separator between two leaves saves space in their parent.
-            let before = pages
-                .last()
-                .filter(|_| level == 0)
-                .and_then(|(_, leaf)| leaf.rows().last());
+            let before = match pages.last() {
+                Some((_, leaf)) if level == 0 => leaf.rows().last(),
+                _ => None,
+            };
             let shared: usize = before.map_or(key.len(), |(last, _)| {
                 last.iter()
                     .zip(&key)

@@ -122,7 +122,10 @@ fn plan_with_exact_limit(
     let may_hold_back: bool = mode == Mode::Online || is_held_back(present);
     let grown = |blocks: u64| -> Option<Layout> {
         let kept: Option<Layout> = grown_like(blocks, present);
-        let usual: Option<Layout> = grown_like(blocks, &new_store(blocks)?).or(kept.filter(|_| may_keep_log));
+        let usual: Option<Layout> = match grown_like(blocks, &new_store(blocks)?) {
+            None if may_keep_log => kept,
+            usual => usual,
+        };
         let percent = |new: &Layout| -> u64 { yield_percent(present, new) };
         if !may_hold_back || usual.is_some_and(|new| percent(&new) >= MOST_PERCENT) {
             return usual;
@@ -133,7 +136,7 @@ fn plan_with_exact_limit(
                 with_affordable_log(present, &kept, smaller_store, |like| grown_like(blocks, like))
             })
             .filter(|new| percent(new) >= MOST_PERCENT || !is_kept_valid)
-            .or(kept.filter(|_| is_kept_valid));
+            .or(if is_kept_valid { kept } else { None });
         // Holding the log back must not turn a refusal into a step that is mostly wasted.
         let percent_min: u64 = usual.as_ref().map_or(MOST_PERCENT / 2, percent);
         smaller.filter(|new| percent(new) > percent_min).or(usual)
@@ -152,14 +155,14 @@ fn plan_with_exact_limit(
         chosen.is_none_or(|bytes| bytes == present.request_bytes()) && with_history(*present) == *present;
     if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS {
         let reclaims_logs: bool = mode == Mode::Offline && present.online_growths() > 0;
-        return Ok(grown_like(blocks, present)
-            .filter(|_| reclaims_logs)
-            .unwrap_or(*present));
+        return Ok(match grown_like(blocks, present) {
+            Some(new) if reclaims_logs => new,
+            _ => *present,
+        });
     }
-    let in_place = || {
-        present
-            .with_longer_requests(chosen?)
-            .filter(|_| mode == Mode::Offline)
+    let in_place = || match mode {
+        Mode::Offline => present.with_longer_requests(chosen?),
+        Mode::Online => None,
     };
     if let Some(new) = grown(blocks).or_else(in_place) {
         return Ok(with_history(new));
@@ -228,7 +231,9 @@ pub(crate) fn plan_online(
     let base: Layout = store.planned.unwrap_or(store.layout);
     let mib: u64 = (geometry.reserved.0 + base.blocks()).div_ceil(GROWTH_STEP_BLOCKS);
     let has_space: bool = options.blocks(&geometry) >= base.blocks() + GROWTH_STEP_BLOCKS;
-    if let Some(why) = online_obstacle(&store.layout).filter(|_| has_space) {
+    if let Some(why) = online_obstacle(&store.layout)
+        && has_space
+    {
         Err(why)
     } else if options.blocks(&geometry) < base.blocks() {
         Err(match store.planned {

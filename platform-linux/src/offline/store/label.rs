@@ -73,14 +73,15 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
         let blocks = blocks.saturating_sub(seats);
         let small =
             request_bytes.map_or_else(|| Layout::plan(blocks), |bytes| Layout::plan_for(blocks, bytes));
+        let large = if request_bytes.is_none() {
+            Layout::plan_large(blocks, None).ok()
+        } else {
+            None
+        };
         let both = small
             .into_iter()
             .flat_map(|small| [small.for_large_caches(), small])
-            .chain(
-                Layout::plan_large(blocks, None)
-                    .ok()
-                    .filter(|_| request_bytes.is_none()),
-            );
+            .chain(large);
         both.map(move |layout| if seats > 0 { layout.with_seats() } else { layout })
             .filter_map(|layout| Codec::of_layout(state, checksum, layout.in_second_format()))
     };
@@ -119,7 +120,10 @@ fn with_format(source: &Source<'_>) -> Result<Codec> {
         let read =
             |at| Ok::<_, super::StoreError>(codec.read_log(&source.read(at)?, at).map(|(name, _)| name));
         if let (Some(first), Some(second)) = (read(at - 1)?, read(at)?) {
-            let older = codec.layout().in_first_format().filter(|_| first != second);
+            if first == second {
+                return Ok(codec);
+            }
+            let older = codec.layout().in_first_format();
             let older = older.and_then(|layout| Codec::of_layout(source.volume.state(), checksum, layout));
             return Ok(older.unwrap_or(codec));
         }

@@ -47,8 +47,9 @@ pub(super) fn each_below<E: From<StoreError>>(
     stem: &[u8],
     visit: &mut impl FnMut(&[u8], &[u8], &[u8]) -> std::result::Result<(), E>,
 ) -> std::result::Result<(), E> {
-    let Some(bytes) = branch_bytes(branch).filter(|_| copy_of(branch).is_some()) else {
-        return Ok(());
+    let bytes = match branch_bytes(branch) {
+        Some(bytes) if copy_of(branch).is_some() => bytes,
+        _ => return Ok(()),
     };
     let (stem, mut node) = ([stem, bytes].concat(), Scan::of(&node_below(branch)));
     while let Some((row, value)) = node.next(rows)? {

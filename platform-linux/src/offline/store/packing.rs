@@ -100,8 +100,10 @@ fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite:
             Merge::Parents(firsts) => firsts.iter().for_each(|first| _ = stored.parents.remove(first)),
             Merge::Leaves(old, new) => {
                 draft.leaves.splice(old.clone(), new.clone());
-                for (_, link) in survey.leaves[old.clone()].iter().filter(|_| may_overwrite) {
-                    stored.used_pages.remove(&link.place);
+                if may_overwrite {
+                    for (_, link) in &survey.leaves[old.clone()] {
+                        stored.used_pages.remove(&link.place);
+                    }
                 }
             }
         }

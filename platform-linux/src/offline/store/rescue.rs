@@ -70,7 +70,9 @@ impl Pages {
         let (mut pages, mut pending) = (Self::default(), vec![root_page]);
         while let Some(link) = pending.pop() {
             pages.count += 1;
-            if let Some(page) = source.page(link)?.filter(|_| !pages.levels.contains_key(&link)) {
+            if let Some(page) = source.page(link)?
+                && !pages.levels.contains_key(&link)
+            {
                 if page.level() > 0 {
                     pending.extend(page.children().map(|(_, child)| child));
                 }

@@ -135,12 +135,11 @@ impl<'a> Source<'a> {
         for at in Codec::MARKERS {
             highest = highest.max(self.codec.read_marker(&self.read(at)?, at).unwrap_or(0));
         }
-        for at in (0..TURNS)
-            .flat_map(Codec::seat_marker_blocks)
-            .filter(|_| self.codec.layout().has_seats())
-        {
-            let record = self.codec.read_seat_marker(&self.read(at)?, at);
-            highest = highest.max(record.map_or(0, |record| record.number));
+        if self.codec.layout().has_seats() {
+            for at in (0..TURNS).flat_map(Codec::seat_marker_blocks) {
+                let record = self.codec.read_seat_marker(&self.read(at)?, at);
+                highest = highest.max(record.map_or(0, |record| record.number));
+            }
         }
         Ok(highest)
     }

@@ -193,7 +193,8 @@ pub(super) fn find_checkpoint(source: &Source<'_>) -> Result<Option<(Root, Optio
             Err(StoreError::UnfinishedReset)
         }
         // The maps and logs of a closed store are no evidence of a lost checkpoint.
-        found => Ok(found.map(|(checkpoint, lost)| (checkpoint, lost.filter(|_| !source.is_closed)))),
+        Some((checkpoint, _)) if source.is_closed => Ok(Some((checkpoint, None))),
+        found => Ok(found),
     }
 }
 
@@ -450,9 +451,11 @@ impl<'a> Pass<'a> {
         gaps.into_iter().for_each(|LostSubtree { link, rows }| {
             self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner))
         });
-        let (codec, Some(map)) = (&self.source.codec, map.filter(|_| has_orphans)) else {
-            return Ok(());
+        let map = match map {
+            Some(map) if has_orphans => map,
+            _ => return Ok(()),
         };
+        let codec = &self.source.codec;
         // The map of an outdated checkpoint says nothing about the pages that a leader has written since.
         if !self.found.flaws.is_empty() && self.found.is_outdated(self.source)? {
             return Ok(());

@@ -38,7 +38,10 @@ impl ApplicationWatch {
             return server.problem().map(|problem| problem.to_string());
         }
         own.is_application_down = leads && self.required.is_some();
-        let label: &String = self.required.as_ref().filter(|_| own.is_application_down)?;
+        if !own.is_application_down {
+            return None;
+        }
+        let label: &String = self.required.as_ref()?;
         Some(format!(
             "this leader does not run the volume's application, {label}. Start a voter that does"
         ))

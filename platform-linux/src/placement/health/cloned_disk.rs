@@ -140,8 +140,11 @@ impl ClonedDisk {
                 self.recheck_at = now + RECHECK_INTERVAL;
                 let (volume, own, record, device) =
                     (self.volume, self.own, self.record, self.device.clone()?);
-                let suspect: Option<SocketAddr> =
-                    record.map_or(self.unproven, |it| it.leader().filter(|_| self.is_same_rival));
+                let suspect: Option<SocketAddr> = match record {
+                    Some(record) if self.is_same_rival => record.leader(),
+                    Some(_) => None,
+                    None => self.unproven,
+                };
                 self.recheck.begin(move || {
                     if is_provisional {
                         return (record, rival(&device, Some(own)).map(Evidence::Rival));

@@ -72,7 +72,10 @@ impl Grower {
             .or(self.response.take().filter(is_current));
         mirror.inspect(|mirror| mirror.requested_extent.store(0, Ordering::Relaxed));
         self.update_witness(now, mount);
-        let Some(GrowthCommand { id, step }) = command.filter(|_| self.response.is_none()) else {
+        if self.response.is_some() {
+            return;
+        }
+        let Some(GrowthCommand { id, step }) = command else {
             return;
         };
         let answer: Option<GrowthResponse> = match step {

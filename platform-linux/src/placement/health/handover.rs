@@ -78,8 +78,9 @@ impl HandoverTimer {
     /// Returns `successor` when an attempt is due.
     pub(super) fn poll(&mut self, now: Instant, successor: Option<Successor>) -> Option<Successor> {
         self.wanted_since = successor.map(|_| self.wanted_since.unwrap_or(now));
-        self.last
-            .take_if(|_| now.since(self.last_wanted_at) >= PAUSE_MAX.times(2));
+        if now.since(self.last_wanted_at) >= PAUSE_MAX.times(2) {
+            self.last = None;
+        }
         self.last_wanted_at = successor.map(|_| now)?;
         let delay: Duration = match successor? {
             Successor::ServiceHost => ARRIVAL_TIME,

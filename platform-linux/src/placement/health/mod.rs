@@ -198,8 +198,9 @@ impl HealthMonitor {
         let text = self.exchange.receive_text(now, mount);
         if let Some(roster) = text.and_then(|text| serde_json::from_slice::<Roster>(&text).ok()) {
             // Report again if the leader has dropped this voter as absent.
-            self.posted
-                .take_if(|_| !roster.voters.contains_key(&mount.rid().value()));
+            if !roster.voters.contains_key(&mount.rid().value()) {
+                self.posted = None;
+            }
             self.roster = Some(roster);
         }
     }
@@ -287,9 +288,12 @@ impl HealthMonitor {
         self.listener.follow(remote_leader, self.own.addr, &self.orders);
         self.own.listens = self.listener.is_open();
         // A leader's own copy is up to a poll interval old, for which a new standby would have to wait.
-        let roster: Option<&Roster> = match leads {
-            true => Some(mount.service().board().roster_server().roster()),
-            false => self.roster.as_ref().filter(|_| is_connected),
+        let roster: Option<&Roster> = if leads {
+            Some(mount.service().board().roster_server().roster())
+        } else if is_connected {
+            self.roster.as_ref()
+        } else {
+            None
         };
         if !has_network {
             // This host must not blame the standby to which it should hand over.
@@ -297,9 +301,12 @@ impl HealthMonitor {
         }
         self.own.unreachable = self.probes.poll(now, (id, &self.own), roster);
         self.own.client_ports = self.probes.client_ports();
-        self.port_fault = roster
-            .filter(|_| leads || remote_leader.is_some())
-            .and_then(|it| Some(it.blocked_port(&self.own)?.to_string()));
+        self.port_fault = match roster {
+            Some(roster) if leads || remote_leader.is_some() => {
+                roster.blocked_port(&self.own).map(|it| it.to_string())
+            }
+            _ => None,
+        };
     }
 
     /// Whether this standby's port is still untested. A leader of an older release never tests it.
@@ -372,7 +379,9 @@ impl HealthMonitor {
     ) -> Option<Notice> {
         (self.own.examines, self.own.cannot_lead, self.own.unfit) = (false, false, None);
         let Some(leader) = leader else {
-            self.write_fault.take_if(|_| mount.writes_until(now).is_some());
+            if mount.writes_until(now).is_some() {
+                self.write_fault = None;
+            }
             self.self_check.forget();
             return None;
         };
@@ -414,8 +423,10 @@ impl HealthMonitor {
     fn hand_over_if_unfit(&mut self, now: Instant, mount: &mut VoterMount, leads: bool) -> Option<Notice> {
         let quorum: usize = mount.super_view()?.state.quorum_count.into();
         let board: &Board = mount.service().board();
-        let successor: Option<Successor> = (self.roster.as_ref().filter(|_| leads))
-            .and_then(|it| Successor::find(quorum, it, board.bulletin()));
+        let successor: Option<Successor> = match &self.roster {
+            Some(roster) if leads => Successor::find(quorum, roster, board.bulletin()),
+            _ => None,
+        };
         if let Successor::Voter(id) = self.handover.poll(now, successor)? {
             self.switchover = Some(Message::HandOver(id));
             return None;
@@ -494,7 +505,9 @@ impl HealthMonitor {
         notices.extend(fitness);
         notices.extend(self.poll_risks(now, is_standby && leader.is_some()));
         // While the store reopens, this voter reconnects and has no roster.
-        if let Some(roster) = self.roster.as_ref().filter(|_| self.own.role != Role::OnlyVotes) {
+        if let Some(roster) = &self.roster
+            && self.own.role != Role::OnlyVotes
+        {
             self.grower
                 .turn(now, mount, roster.growth, self.mirror.as_deref());
             self.own.growth.clone_from(&self.grower.response);
@@ -512,11 +525,11 @@ impl HealthMonitor {
                 .as_ref()
                 .and_then(Roster::leading)
                 .is_some_and(|it| it.role == Role::Service);
-        let snapshot = member
-            .as_ref()
-            .map_or(&self.snapshot, |it| &it.snapshot)
-            .as_ref()
-            .filter(|_| has_service);
+        let snapshot = match &member {
+            Some(member) => member.snapshot.as_ref(),
+            None if has_service => self.snapshot.as_ref(),
+            None => None,
+        };
         let is_complete =
             (self.roster.is_some() || self.exchange.is_unsupported()) && snapshot.is_some() == has_service;
         if std::mem::take(&mut self.has_response) && is_complete {

@@ -182,11 +182,12 @@ impl PortProbes {
             .filter(|it| *it.0 != own.0)
         {
             let is_standby: bool = roster.is_some_and(|it| it.leader != id);
-            for port in voter
-                .ports_to_test(own.1.addr)
-                .filter(|_| is_standby)
-                .chain(voter.client_port_to_test(own.1))
-            {
+            let mut ports = Vec::new();
+            if is_standby {
+                ports.extend(voter.ports_to_test(own.1.addr));
+            }
+            ports.extend(voter.client_port_to_test(own.1));
+            for port in ports {
                 let mut probe: Probe = known.remove(&(id, port)).unwrap_or(Probe {
                     connecting: None,
                     due: now,

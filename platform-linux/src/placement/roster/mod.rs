@@ -239,7 +239,10 @@ impl Roster {
 
     /// Why this voter's gateway would reject clients that another host admits. Only hosts that may lead count.
     pub(crate) fn access_gap<'a>(&'a self, voter: &'a Voter) -> Option<AccessGap<'a>> {
-        let own: &ClientAccess = voter.access.as_ref().filter(|_| voter.role != Role::OnlyVotes)?;
+        if voter.role == Role::OnlyVotes {
+            return None;
+        }
+        let own: &ClientAccess = voter.access.as_ref()?;
         self.voters
             .values()
             .filter(|peer| {

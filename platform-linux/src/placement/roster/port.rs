@@ -29,9 +29,14 @@ impl Voter {
     /// The ports that `peer` would have to reach if this voter led. The server address comes first.
     pub(crate) fn ports_to_test(&self, peer: SocketAddr) -> impl Iterator<Item = Port> {
         let is_tested: bool = self.role != Role::OnlyVotes && self.is_remote_from(peer);
-        [(Some(self.addr), self.listens), (self.replication_addr, true)]
+        let addrs = if is_tested {
+            [Some(self.addr), self.replication_addr]
+        } else {
+            [None, None]
+        };
+        addrs
             .into_iter()
-            .filter(move |_| is_tested)
+            .zip([self.listens, true])
             .filter_map(|(addr, has_listener)| {
                 Some(Port {
                     addr: addr?,

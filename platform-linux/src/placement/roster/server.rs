@@ -52,7 +52,10 @@ impl RosterServer {
     pub(in crate::placement) fn take_target(&mut self) -> Option<String> {
         let target = self.roster.target?;
         let knows = self.last_polls.get(&target)?.1 == Some(self.published.version);
-        let voter = self.roster.voters.get(&target).filter(|_| knows)?;
+        if !knows {
+            return None;
+        }
+        let voter = self.roster.voters.get(&target)?;
         (self.resigned_for.replace(target) != Some(target)).then(|| self.roster.name_of(voter))
     }
 
@@ -116,7 +119,10 @@ impl RosterServer {
         let target = view.standbys().find(|host| Some(host.id) == self.roster.target);
         let target = target.filter(|&host| !view.host_blocker(host).is_some_and(|it| it.blocks_move()));
         // With a service, switchovers use the service status (`Bulletin`) instead.
-        self.roster.target = target.filter(|_| !view.has_service()).map(|host| host.id);
+        self.roster.target = match target {
+            Some(host) if !view.has_service() => Some(host.id),
+            _ => None,
+        };
         self.published.set(&self.roster);
     }
 }

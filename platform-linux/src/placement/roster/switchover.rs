@@ -52,7 +52,10 @@ fn failed(why: &str) -> MoveError {
 
 /// The server port of a target that does not lead yet, if a network lies between it and the leader.
 fn remote_port(view: &ClusterView<'_>, target: HostView<'_>) -> Option<Port> {
-    let voter: &Voter = target.voter.filter(|_| !target.leads)?;
+    if target.leads {
+        return None;
+    }
+    let voter: &Voter = target.voter?;
     voter.ports_to_test(view.leader()?.addr()?).next()
 }
 

@@ -128,9 +128,12 @@ impl<'a> ClusterView<'a> {
     /// The votes that remain if the leader dies.
     fn remaining_votes(&self) -> usize {
         // This count says nothing about the voters' health, so it only replaces a missing roster.
-        let unlisted = self.snapshot.filter(|_| self.roster.is_none());
+        let unlisted = match self.snapshot {
+            Some(snapshot) if self.roster.is_none() => snapshot.annex.mere_voters,
+            _ => 0,
+        };
         let listed = self.followers().filter(|host| host.can_vote()).count();
-        listed.saturating_add(unlisted.map_or(0, |it| it.annex.mere_voters))
+        listed.saturating_add(unlisted)
     }
 
     fn role_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
@@ -159,7 +162,10 @@ impl<'a> ClusterView<'a> {
         self.role_blocker(host)
             .or(unreported)
             .or(too_old)
-            .or_else(|| self.roster.filter(|_| !host.leads)?.blocked_port(host.voter?))
+            .or_else(|| match self.roster {
+                Some(roster) if !host.leads => roster.blocked_port(host.voter?),
+                _ => None,
+            })
             .or_else(|| host.blocker())
             .or_else(|| self.roster?.access_gap(host.voter?).map(Blocker::RejectsClients))
     }

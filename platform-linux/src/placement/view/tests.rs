@@ -120,8 +120,11 @@ fn check(leader: Role, followers: &[(Role, usize)]) {
 /// Checks every way to add followers of these kinds, up to five hosts. Returns how many there were.
 fn check_all(leader: Role, kinds: &[(Role, usize)], followers: &[(Role, usize)]) -> usize {
     check(leader, followers);
-    let more = (0..kinds.len()).filter(|_| followers.len() < 4);
-    let counts = more.map(|at| check_all(leader, &kinds[at..], &[&[kinds[at]], followers].concat()));
+    if followers.len() >= 4 {
+        return 1;
+    }
+    let counts =
+        (0..kinds.len()).map(|at| check_all(leader, &kinds[at..], &[&[kinds[at]], followers].concat()));
     1 + counts.sum::<usize>()
 }
 

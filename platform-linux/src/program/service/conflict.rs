@@ -115,9 +115,10 @@ fn claimant(ip: IpAddr, packet: &[u8]) -> Option<Mac> {
             sender.starts_with(&ip.octets()).then_some(mac)
         }
         IpAddr::V6(ip) => {
-            let options = body
-                .strip_prefix(&ip.octets())
-                .filter(|_| head[0] == ADVERTISEMENT[0])?;
+            let options = body.strip_prefix(&ip.octets())?;
+            if head[0] != ADVERTISEMENT[0] {
+                return None;
+            }
             options.strip_prefix(&TARGET_OPTION)?.first_chunk().copied()
         }
     }

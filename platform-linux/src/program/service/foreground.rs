@@ -75,9 +75,10 @@ impl Foreground {
     /// Waits for `main`, or returns `None` if the service has no such process. It is not our child, so
     /// its exit status is unknown.
     fn follow(&mut self, main: Pid) -> Option<Ending> {
-        let process = pidfd_open(main, PidfdFlags::empty())
-            .ok()
-            .filter(|_| is_of_service(main))?;
+        let process = pidfd_open(main, PidfdFlags::empty()).ok()?;
+        if !is_of_service(main) {
+            return None;
+        }
         let mut earlier_stop = self.stop_requested.then_some(SIGTERM);
         while !wait_for_end(&process, SIGNAL_INTERVAL).ok()? {
             for signal in self
@@ -87,8 +88,11 @@ impl Foreground {
                 .filter(|&signal| signal != SIGCHLD)
             {
                 self.stop_requested |= signal == SIGTERM;
-                let other = Signal::from_named_raw(signal).filter(|_| signal != SIGTERM);
-                let _ = pidfd_send_signal(&process, other.unwrap_or(self.stop_signal));
+                let forwarded = match Signal::from_named_raw(signal) {
+                    Some(other) if signal != SIGTERM => other,
+                    _ => self.stop_signal,
+                };
+                let _ = pidfd_send_signal(&process, forwarded);
             }
         }
         Some(FAILURE)

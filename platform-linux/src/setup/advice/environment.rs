@@ -50,7 +50,9 @@ pub(super) fn privileges(setup: &Setup, findings: &mut Findings) {
             "Run ostrakon as root, and PROGRAM with --user",
         );
     }
-    if let Some(why) = options.disks().blind_spot().filter(|_| options.has_workload()) {
+    if let Some(why) = options.disks().blind_spot()
+        && options.has_workload()
+    {
         about.warn_error(why, "Run ostrakon as root");
     }
 }

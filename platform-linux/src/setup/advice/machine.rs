@@ -111,9 +111,10 @@ pub(super) fn clock(options: &Options, findings: &mut Findings) {
     let file = ["/etc/chrony/chrony.conf", "/etc/chrony.conf"]
         .into_iter()
         .find(|file| root.has(file));
-    let Some(file) = file.filter(|_| options.lease().is_some() && root.program("chronyd").is_some()) else {
+    let Some(file) = file else { return };
+    if options.lease().is_none() || root.program("chronyd").is_none() {
         return;
-    };
+    }
     let rates = root.settings(&["/etc/chrony/conf.d", "/etc/chrony.d", file], "maxslewrate");
     let mut about = findings.about(Topic::Clock);
     match rates.last().and_then(|rate| rate.parse::<f64>().ok()) {

@@ -100,7 +100,10 @@ impl NeededFile {
                 FileUsage::Scratch => (path, in_directory),
             };
             let creator: Option<&Path> = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
-            let tested: &Path = creator.filter(|_| usage == FileUsage::Scratch).unwrap_or(target);
+            let tested: &Path = match creator {
+                Some(creator) if usage == FileUsage::Scratch => creator,
+                _ => target,
+            };
             let is_denied: bool = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
             (resolve_blocking(target).path, is_denied)
         };

@@ -129,9 +129,13 @@ impl Mounts {
     /// An entry is `[-][+]PATH`, and for a bind mount `[-]SOURCE[:TARGET[:OPTION]]`.
     fn add_entry(&mut self, setting: &'static str, entry: &str, visibility: Visibility, managed: &[PathBuf]) {
         let paths: &str = entry.trim_start_matches(['-', '+']);
-        let mut fields = paths.split(':').filter(|_| setting.starts_with("Bind"));
-        let source: &Path = fields.next().unwrap_or(paths).as_ref();
-        let target: &Path = fields.next().map_or(source, Path::new);
+        let (source, target) = match paths.split_once(':') {
+            Some((source, rest)) if setting.starts_with("Bind") => {
+                let target = rest.split_once(':').map_or(rest, |(target, _)| target);
+                (Path::new(source), Path::new(target))
+            }
+            _ => (Path::new(paths), Path::new(paths)),
+        };
         let is_missing: bool = resolve(source).is_some_and(|found: Resolved| !found.exists)
             && !managed.iter().any(|directory| directory.starts_with(source));
         let is_hidden: bool = matches!(

@@ -130,8 +130,10 @@ impl BlockDevice {
 
     /// The disk of a partition, or else this device.
     pub fn whole_disk(&self) -> Self {
-        let disk = self.0.parent().filter(|_| self.has("partition"));
-        Self(disk.unwrap_or(&self.0).to_owned())
+        match self.0.parent() {
+            Some(disk) if self.has("partition") => Self(disk.to_owned()),
+            _ => Self(self.0.clone()),
+        }
     }
 
     /// The devices directly below this one. Empty for a partition: see `whole_disk`.

@@ -122,7 +122,10 @@ impl Batch {
     /// A condition that holds once this batch is applied. `None` without a lease, where order does not
     /// matter.
     fn is_applied(&self) -> Option<Compare<'_>> {
-        let (key, _) = self.pairs.last().filter(|_| self.lease != LeaseId::NONE)?;
+        if self.lease == LeaseId::NONE {
+            return None;
+        }
+        let (key, _) = self.pairs.last()?;
         Some(Compare {
             keys: Keys::One(key),
             relation: Relation::Equal,

@@ -116,10 +116,8 @@ impl<'a> Target<'a> {
         let is_confirmed = switch_off(&config, victim, node);
         let has_answered = drill.cluster.await_status(SILENCE_TIME, |_| false)?.is_some();
         // Query again: if the leader died during the wait, the wait returned its stale last status.
-        let after = drill
-            .cluster
-            .await_status(Duration::ZERO, |_| true)?
-            .filter(|_| has_answered);
+        let latest = drill.cluster.await_status(Duration::ZERO, |_| true)?;
+        let after = if has_answered { latest } else { None };
         drill.cluster.fail_if_interrupted()?;
         let verdict = evaluate(
             &before.bulletin,

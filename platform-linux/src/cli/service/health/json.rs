@@ -28,7 +28,7 @@ impl Health<'_> {
                 "risks": host.risks(),
                 "release": view.release_of(host),
                 "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
-                "unfit": view.host_blocker(host).filter(|_| !host.leads).map(|it| it.to_string()),
+                "unfit": if host.leads { None } else { view.host_blocker(host).map(|it| it.to_string()) },
             }))
         });
         json!({

@@ -112,13 +112,17 @@ impl<'a> Health<'a> {
             true => client.await_view(ARRIVAL_TIME, is_settled)?,
             false => None,
         };
-        let asked = leader_addr(&volume);
+        let asked = if reply.is_some() {
+            leader_addr(&volume)
+        } else {
+            None
+        };
         volume.reread().map_err(|error| error.to_string())?;
         let absent = reply
             .as_ref()
             .map(|reply| absent_from(&reply.view()))
             .unwrap_or_default();
-        let leader = match (leader_addr(&volume).or(asked.filter(|_| reply.is_some())), reply) {
+        let leader = match (leader_addr(&volume).or(asked), reply) {
             (None, _) => LeaderStatus::None,
             (Some(addr), Some(reply)) => LeaderStatus::Answers(addr, Box::new(reply)),
             (Some(addr), _) if client.no_reply.get() == NoReplyReason::TableFull => {

@@ -238,11 +238,9 @@ impl Health<'_> {
                 })
                 .filter(|why| !lines.contains(why)),
         );
-        lines.extend(
-            self.store_fault()
-                .filter(|_| host.leads && lines.is_empty())
-                .map(str::to_owned),
-        );
+        if host.leads && lines.is_empty() {
+            lines.extend(self.store_fault().map(str::to_owned));
+        }
         for risk in host.risks() {
             // A standby may report the same finding, cut short, as its blocker.
             if !lines
@@ -259,8 +257,9 @@ impl Health<'_> {
             .filter(|it| it.report.is_some() && it.node() == report.node);
         let differs = report
             .file_hash
-            .zip(self.file.hash.filter(|_| self.file.has_service() == Some(true)))
-            .is_some_and(|(theirs, ours)| theirs != ours);
+            .zip(self.file.hash)
+            .is_some_and(|(theirs, ours)| theirs != ours)
+            && self.file.has_service() == Some(true);
         let warnings = [
             (
                 host.voter.is_none(),

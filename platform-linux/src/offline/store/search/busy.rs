@@ -23,7 +23,10 @@ pub(super) fn verify_under_load(rng: &mut Rng, leader: &mut Leader, image: &Imag
     image.save(&leader.world);
     image.with_source(|source| {
         let candidates: Vec<Link> = leaves(source);
-        let victim: Option<Link> = rng.choice(candidates).filter(|_| rng.bool());
+        let victim: Option<Link> = match rng.choice(candidates) {
+            Some(link) if rng.bool() => Some(link),
+            _ => None,
+        };
         let block_of = |link: Link| -> BlockNo { source.volume_block(source.codec.page_block(link.place)) };
         let corrupt = || {
             if let Some(link) = victim.filter(|&link| source.page(link).unwrap().is_some()) {

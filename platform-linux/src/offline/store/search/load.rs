@@ -201,11 +201,9 @@ impl Leader {
                     count /= 4;
                     break;
                 }
-                leased.extend(
-                    numbers
-                        .filter(|_| lease != LeaseId::NONE)
-                        .map(|number| self.shape.key(number)),
-                );
+                if lease != LeaseId::NONE {
+                    leased.extend(numbers.map(|number| self.shape.key(number)));
+                }
             }
         }
         leased
