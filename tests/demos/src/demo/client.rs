@@ -13,7 +13,7 @@ use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::http;
 use serde_json::{Value, json};
 
-use super::describe;
+use crate::describe;
 
 const KEY: &str = "town";
 
