@@ -1,14 +1,14 @@
 //! Interrupts each scenario at some write with a total power loss, including the device.
 //!
 //! [`Scenario::run`](super::Scenario::run) cuts each scenario at a few of its writes. With
-//! `OSTRAKON_CUTS=all` it cuts at every write, with each kind of [`Cut`]. Short scenarios are cut a
+//! `OSTRAKON_SCALE=all` it cuts at every write, with each kind of [`Cut`]. Short scenarios are cut a
 //! second time while they recover.
 //!
 //! After a cut, nothing that was acknowledged may be lost. Then all nodes start again. There must
 //! be a server, all must connect to it, and all must be able to leave. The invariants are checked
 //! after every step.
 //!
-//! The short name of a cut replays it. `3.17t` is seed 3, cut at its 17th write, which tears.
+//! `OSTRAKON_SEED` replays a cut by its name. `3.17t` is seed 3, cut at its 17th write, which tears.
 //! `3.17t.40m` is cut again, at the 40th write after the first cut.
 
 use std::fmt;
@@ -16,6 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::str::FromStr;
 
 use ostrakon_core::format::SUPER_COPIES;
+use ostrakon_seeds::{SEED_VARIABLE, Scale};
 
 use super::clock::Time;
 use super::dice::Dice;
@@ -25,15 +26,10 @@ use super::scenario::Scenario;
 use super::trace::{TraceMode, note};
 use super::world::{SimEvent, World, violate};
 
-/// Environment variable for the name of one cut to replay.
-pub const ID_VARIABLE: &str = "OSTRAKON_CUT";
-/// Environment variable for the number of cuts of each scenario: a number, or `all`.
-pub const CUTS_VARIABLE: &str = "OSTRAKON_CUTS";
-/// Environment variable for the number of second cuts of each short scenario.
-pub const SECOND_CUTS_VARIABLE: &str = "OSTRAKON_SECOND_CUTS";
-
 /// Number of cuts of a scenario in the ordinary tests.
 const CUTS: u64 = 3;
+/// A sample begins at the first write, so only its second cut interrupts a running cluster.
+const CUTS_MIN: u64 = 2;
 /// Number of second cuts of a short scenario in the ordinary tests.
 const SECOND_CUTS: u64 = 1;
 /// A scenario with at most this many writes is short.
@@ -280,16 +276,14 @@ struct Plan {
 
 impl Plan {
     fn from_env() -> Self {
-        let number = |variable: &str, otherwise: u64| match std::env::var(variable).as_deref() {
-            Err(_) => otherwise,
-            Ok("all") => u64::MAX,
-            Ok(number) => number
-                .parse()
-                .unwrap_or_else(|_| panic!("{variable}: {number} is not a number")),
-        };
+        let scale = Scale::from_env();
         Self {
-            cuts: number(CUTS_VARIABLE, CUTS),
-            second_cuts: number(SECOND_CUTS_VARIABLE, SECOND_CUTS),
+            cuts: match scale {
+                Scale::All => u64::MAX,
+                Scale::Factor(_) => scale.size(CUTS).max(CUTS_MIN),
+            },
+            // There are too many pairs of cuts to run them all.
+            second_cuts: scale.size(SECOND_CUTS),
         }
     }
 }
@@ -351,7 +345,7 @@ fn run_with_cuts(
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("");
         eprintln!(
-            "replay: {ID_VARIABLE}={id} cargo test -p ostrakon-simulator {name} -- --include-ignored --nocapture"
+            "replay: {SEED_VARIABLE}={id} cargo test -p ostrakon-simulator {name} -- --include-ignored --nocapture"
         );
         resume_unwind(panic);
     }
@@ -361,14 +355,11 @@ fn run_with_cuts(
     }
 }
 
-/// Replays the cut that the environment names. `false` if it names none.
-pub(crate) fn replay(scenario: &Scenario, script: &impl Fn(&mut World)) -> bool {
-    let Ok(name) = std::env::var(ID_VARIABLE) else {
-        return false;
-    };
+/// Replays the cut with this name.
+pub(crate) fn replay(scenario: &Scenario, name: &str, script: &impl Fn(&mut World)) {
     let id: CutId = name
         .parse()
-        .unwrap_or_else(|failure: String| panic!("{ID_VARIABLE}: {failure}"));
+        .unwrap_or_else(|failure: String| panic!("{SEED_VARIABLE}: {failure}"));
     let played = run_with_cuts(scenario, &id, TraceMode::Print, script);
     if played.happened < id.cuts.len() {
         panic!(
@@ -376,11 +367,10 @@ pub(crate) fn replay(scenario: &Scenario, script: &impl Fn(&mut World)) -> bool 
             played.happened, played.writes
         );
     }
-    true
 }
 
-/// Cuts a scenario that has been run to its end, with this many writes.
-pub(crate) fn cut(scenario: &Scenario, writes: u64, script: &impl Fn(&mut World)) {
+/// Cuts a scenario whose uninterrupted run with this seed has this many writes.
+pub(crate) fn cut(scenario: &Scenario, seed: u64, writes: u64, script: &impl Fn(&mut World)) {
     let plan = Plan::from_env();
     let mut twice = 0;
     let first: Vec<CutAt> = sample(writes, plan.cuts).collect();
@@ -392,7 +382,7 @@ pub(crate) fn cut(scenario: &Scenario, writes: u64, script: &impl Fn(&mut World)
     };
     for first in first {
         let id = CutId {
-            seed: 0,
+            seed,
             cuts: vec![first],
         };
         let played = run_with_cuts(scenario, &id, TraceMode::Off, script);
@@ -402,7 +392,7 @@ pub(crate) fn cut(scenario: &Scenario, writes: u64, script: &impl Fn(&mut World)
         );
         for second in sample(played.writes, second_each.min(plan.second_cuts - twice)) {
             let id = CutId {
-                seed: 0,
+                seed,
                 cuts: vec![first, second],
             };
             let played = run_with_cuts(scenario, &id, TraceMode::Off, script);

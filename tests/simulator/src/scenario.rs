@@ -19,6 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use ostrakon_core::format::ids::Ballot;
 use ostrakon_core::platform::event::{Event, Unmounted};
+use ostrakon_seeds::{SEED_VARIABLE, Scale, Selection};
 
 use super::clock::Time;
 use super::dice::Dice;
@@ -35,9 +36,6 @@ use super::world::{RunFailure, SimEvent, World};
 
 /// Default number of seeds of a scenario.
 const SEEDS: u64 = 12;
-
-/// Environment variable that overrides [`SEEDS`].
-const SEEDS_VARIABLE: &str = "OSTRAKON_SCENARIO_SEEDS";
 
 /// A scenario before it is run.
 #[derive(Clone, Debug)]
@@ -175,52 +173,53 @@ impl Scenario {
         world
     }
 
-    /// A scenario with its own number of seeds may need them all, so only the default can be overridden.
+    /// A scenario with its own number of seeds may need them all, so only the default is scaled.
     fn seed_count(&self) -> u64 {
-        match std::env::var(SEEDS_VARIABLE) {
-            Ok(text) if self.seeds == SEEDS => (text.parse().ok().filter(|&count: &u64| count > 0))
-                .unwrap_or_else(|| panic!("{SEEDS_VARIABLE} is {text}, expected a positive number")),
-            _ => self.seeds,
+        if self.seeds == SEEDS {
+            Scale::from_env().size(SEEDS)
+        } else {
+            self.seeds
         }
     }
 
-    /// Runs the scenario with each seed, and then with power cuts at some of its writes.
-    /// `OSTRAKON_SEED` selects a single seed, and prints every event. `OSTRAKON_CUT` selects a
-    /// single cut.
+    /// Runs the scenario with each seed, and then the first seed with power cuts at some of its writes.
+    /// If `OSTRAKON_SEED` selects a single seed or power cut, runs only that, and prints every event.
     pub fn run(self, script: impl Fn(&mut World)) {
-        if power_cut::replay(&self, &script) {
-            return;
-        }
-        let chosen = std::env::var("OSTRAKON_SEED")
-            .ok()
-            .and_then(|seed| seed.parse::<u64>().ok());
-        let (seeds, trace_mode) = match chosen {
-            Some(seed) => (seed..seed + 1, TraceMode::Print),
-            None => (0..self.seed_count(), TraceMode::Off),
+        let seeds = match Selection::from_env() {
+            None => 0..self.seed_count(),
+            Some(Selection::Range(seeds)) => seeds,
+            Some(Selection::Seed(seed)) => {
+                self.expect_pass(seed, TraceMode::Print, &script);
+                return;
+            }
+            Some(Selection::PowerCut(name)) => return power_cut::replay(&self, &name, &script),
         };
-        let mut writes = 0;
-        for seed in seeds {
-            let mut world = self.world(seed, trace_mode);
-            let result = catch_unwind(AssertUnwindSafe(|| {
-                script(&mut world);
-                world.expect_no_failure();
-            }));
-            if let Err(panic) = result {
-                let thread = std::thread::current();
-                let name = thread.name().unwrap_or("").to_owned();
-                eprintln!(
-                    "replay: OSTRAKON_SEED={seed} cargo test -p ostrakon-simulator {name} -- --include-ignored --nocapture"
-                );
-                resume_unwind(panic);
-            }
-            if seed == 0 && chosen.is_none() {
-                writes = world.writes();
-            }
+        let writes = self.expect_pass(seeds.start, TraceMode::Off, &script);
+        for seed in seeds.start + 1..seeds.end {
+            self.expect_pass(seed, TraceMode::Off, &script);
         }
         // The 2019 rules do not recover from power cuts reliably.
         if self.options.rules != Rules::Of2019 {
-            power_cut::cut(&self, writes, &script);
+            power_cut::cut(&self, seeds.start, writes, &script);
         }
+    }
+
+    /// Runs one seed, and returns its number of writes. A failure prints the replay command, and panics.
+    fn expect_pass(&self, seed: u64, trace_mode: TraceMode, script: &impl Fn(&mut World)) -> u64 {
+        let mut world = self.world(seed, trace_mode);
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            script(&mut world);
+            world.expect_no_failure();
+        }));
+        if let Err(panic) = result {
+            let thread = std::thread::current();
+            let name = thread.name().unwrap_or("");
+            eprintln!(
+                "replay: {SEED_VARIABLE}={seed} cargo test -p ostrakon-simulator {name} -- --include-ignored --nocapture"
+            );
+            resume_unwind(panic);
+        }
+        world.writes()
     }
 
     /// Runs consecutive seeds without power cuts, and returns the first failure.

@@ -54,8 +54,13 @@ const TIMED_MODULE: &str = "timed::";
 /// In any suite, the tests in a module of this name run only with `--all`. They keep their class.
 const SLOW_MODULE: &str = "slow::";
 
-/// Without `--all`, each simulator scenario runs with fewer seeds and power cuts, unless the user sets these.
-const QUICK_SAMPLES: [(&str, &str); 2] = [("OSTRAKON_SCENARIO_SEEDS", "3"), ("OSTRAKON_CUTS", "2")];
+/// The name prefix of the simulator's suites.
+const SIMULATOR: &str = "tests/simulator:";
+
+const SCALE_VARIABLE: &str = "OSTRAKON_SCALE";
+
+/// Without `--all`, each simulator scenario runs three seeds and two power cuts, unless the user sets a scale.
+const QUICK_SCALE: &str = "0.25";
 
 impl Class {
     fn of(name: &str) -> Self {
@@ -232,12 +237,11 @@ impl Suite {
         let mut command = self.command();
         // The filter selects the tests, and those that lack root or a tool are counted as skipped.
         command.arg(INCLUDE_IGNORED);
-        if extent == Extent::Quick {
-            command.envs(
-                QUICK_SAMPLES
-                    .into_iter()
-                    .filter(|(name, _)| std::env::var_os(name).is_none()),
-            );
+        if extent == Extent::Quick
+            && self.name.starts_with(SIMULATOR)
+            && std::env::var_os(SCALE_VARIABLE).is_none()
+        {
+            command.env(SCALE_VARIABLE, QUICK_SCALE);
         }
         command.args(
             self.class

@@ -1,9 +1,12 @@
 //! Resets a board at every edge of SCL and SDA.
+//!
+//! The reboots and failovers that follow are sampled. `OSTRAKON_SCALE=all` runs them all.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use ostrakon_kit::shared_memory::{MemoryDisk, SharedMemory};
+use ostrakon_seeds::Scale;
 
 use crate::hal::LIMIT;
 use crate::i2c_chip::{Chip, Line, RELEASE_ORDERS, bus_clear, driver, fork};
@@ -15,11 +18,6 @@ const LABEL_BYTES: usize = 24;
 const FORMAT_BYTES: usize = 2 * LABEL_BYTES + 72;
 /// Far from the first run's times, which seeded its rids.
 const REBOOT_AT_US: u64 = 1 << 40;
-
-/// How many cases each run stands for. `OSTRAKON_EVERY_EDGE=1` runs them all.
-fn stride(default: usize) -> usize {
-    std::env::var_os("OSTRAKON_EVERY_EDGE").map_or(default, |_| 1)
-}
 
 /// A position and its new value.
 type LastChange = Option<(usize, u8)>;
@@ -122,12 +120,13 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn first_boot_survives_reset_at_every_clock_edge() {
+        let stride = Scale::from_env().stride(97);
         for blank in [0, 0xff] {
             for (index, contents) in contents_after_resets(blank).into_iter().enumerate() {
                 for margin in [0, CHIP_BYTES - MARGIN_BYTES] {
                     assert_eq!(contents.memory[margin..][..MARGIN_BYTES], [blank; MARGIN_BYTES]);
                 }
-                if index.is_multiple_of(stride(97)) || blank == 0 && !contents.is_mid_election {
+                if index.is_multiple_of(stride) || blank == 0 && !contents.is_mid_election {
                     assert!(
                         contents.allowed.contains(&record_after_boot(contents.memory)),
                         "{blank}, {index}"
@@ -150,7 +149,7 @@ mod slow {
             };
             let mut run_until = pair.power_on(&on_edge);
             run_until(&|| pair.leader().is_some());
-            for edge in (1..).step_by(stride(101)) {
+            for edge in (1..).step_by(Scale::from_env().stride(101)) {
                 let old: u32 = pair.leader().unwrap().1;
                 edges_left.set(edge);
                 pair.to_save.set(Some(edge));

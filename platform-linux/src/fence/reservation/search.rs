@@ -2,7 +2,7 @@
 //! each register, fence and leave. Hosts are paused between commands, paths fail, and commands arrive
 //! after their timeout.
 //!
-//! `OSTRAKON_RESERVATION_RUNS` sets the number of runs. A seed fixes the steps, but not which path
+//! `OSTRAKON_SEED` and `OSTRAKON_SCALE` choose other seeds. A seed fixes the steps, but not which path
 //! answers first. So a seed that has failed may need several tries.
 
 use std::collections::BTreeSet;
@@ -156,9 +156,11 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn fenced_host_cannot_write_until_it_rejoins() {
-    let runs = std::env::var("OSTRAKON_RESERVATION_RUNS");
-    let runs = runs.map_or(DEFAULT_RUNS, |runs| runs.parse().expect("a number of runs"));
-    let barred: usize = (0..runs).map(run).sum();
+    let seeds = ostrakon_seeds::seeds(0..DEFAULT_RUNS);
+    let runs = seeds.end - seeds.start;
+    let barred: usize = seeds.map(run).sum();
     println!("{runs} runs barred {barred} mounts");
-    assert!(barred as u64 > runs, "too few fences to show anything");
+    if ostrakon_seeds::covers(0..DEFAULT_RUNS) {
+        assert!(barred as u64 > runs, "too few fences to show anything");
+    }
 }

@@ -6,8 +6,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub(crate) use ostrakon_harness::cargo::binary_under_test as binary;
 use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::cluster::{Cluster, NodeId, TEST_TIMEOUT};
-use ostrakon_harness::failure::{Failure, Result};
+use ostrakon_harness::failure::Result;
 use ostrakon_harness::scratch;
+use ostrakon_seeds::{SEED_VARIABLE, Selection};
 
 /// A directory for clusters that need a real disk.
 pub(crate) fn dir() -> &'static Path {
@@ -49,18 +50,16 @@ pub(crate) fn without(ids: &[NodeId], gone: NodeId) -> Vec<NodeId> {
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// A new seed each time, or that of `OSTRAKON_SEED`.
-    pub(crate) fn new() -> Result<Self> {
-        let seed = match std::env::var("OSTRAKON_SEED") {
-            Ok(text) => text
-                .parse()
-                .map_err(|error| Failure::new(format!("OSTRAKON_SEED={text}: {error}")))?,
-            Err(_) => SystemTime::now()
+    /// A new seed each time, or the first that `OSTRAKON_SEED` selects.
+    pub(crate) fn new() -> Self {
+        let seed = match Selection::from_env() {
+            Some(selection) => selection.seeds().start,
+            None => SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(1, |now| now.as_nanos() as u64),
         };
-        println!("OSTRAKON_SEED={seed}");
-        Ok(Self(seed | 1))
+        println!("{SEED_VARIABLE}={seed}");
+        Self(seed | 1)
     }
 
     /// Any number (xorshift64*).

@@ -40,7 +40,7 @@ fn tolerates_attack(name: &str, attackers: &[Attacker]) -> Result<()> {
     let target = Target::read(port, cluster.image())?;
     let from = cluster.log().mark();
     let over = AtomicBool::new(false);
-    let rng = attackers.iter().map(|_| Rng::new()).collect::<Result<Vec<_>>>()?;
+    let rng = attackers.iter().map(|_| Rng::new()).collect::<Vec<_>>();
     let (opened, late) = thread::scope(|scope| {
         let stop = &over;
         let threads: Vec<_> = attackers

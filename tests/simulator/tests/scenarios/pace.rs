@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 
 use ostrakon_core::bounds::{CLIENTS_DEFAULT, TRANSFER_BLOCKS_MAX};
+use ostrakon_seeds::Selection;
 use ostrakon_simulator::options::Span;
 use ostrakon_simulator::voters;
 
@@ -49,8 +50,9 @@ fn failover_needs_few_sequential_disk_operations() {
     for (hosts, most) in [(2, 76), (3, 53), (5, 40)] {
         let operations = operations(hosts);
         println!("{hosts} voters, one of them killed: {operations} disk operations in sequence");
+        // The limits hold for the median of the default seeds.
         assert!(
-            operations <= most,
+            operations <= most || Selection::from_env().is_some(),
             "{hosts} voters: {operations} disk operations in sequence, at most {most}"
         );
     }

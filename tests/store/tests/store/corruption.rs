@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
+use ostrakon_seeds::seeds;
 use ostrakon_store_tests::device::Device;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::Call;
@@ -414,10 +415,9 @@ fn store_with_mirror_member_in_checkpoint_is_not_written() {
 fn forged_blocks_cause_no_panic() {
     let intact = filled().device;
     let blocks = Vec::from_iter(intact.blocks.keys().copied());
-    let rounds = std::env::var("OSTRAKON_STORE_FORGERIES").map_or(400, |rounds| rounds.parse().unwrap());
-    for round in 0..rounds {
+    for seed in seeds(0..400) {
         let mut world = world(1000, Machine::SMALLEST);
-        world.rng.seed(round);
+        world.rng.seed(seed);
         restart_on(&mut world, &intact);
         for _ in 0..20 {
             let at = blocks[world.rng.usize(..blocks.len())];
@@ -449,7 +449,7 @@ fn forged_blocks_cause_no_panic() {
         );
         world.begin(1, &Request::Control(Control::Compact(KEYS)));
         let ran = catch_unwind(AssertUnwindSafe(|| (0..3000).for_each(|_| world.step())));
-        assert!(ran.is_ok(), "round {round}");
+        assert!(ran.is_ok(), "seed {seed}");
     }
 }
 

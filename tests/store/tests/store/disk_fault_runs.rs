@@ -9,12 +9,14 @@ use ostrakon_core::format::Kind;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
 use ostrakon_core::{DiskError, Duration};
+use ostrakon_seeds::{covers, seeds};
 use ostrakon_store_tests::device::WriteFault;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::world::World;
 
-use crate::random::seeds;
 use crate::scenarios::key;
+
+const SEEDS: std::ops::Range<u64> = 0..150;
 
 const WRITTEN: [Kind; 5] = [
     Kind::StoreRoot,
@@ -159,7 +161,7 @@ fn run(seed: u64, rules: Rules) -> bool {
 #[test]
 fn acknowledged_put_survives_or_its_loss_is_reported() {
     let results =
-        Vec::from_iter(seeds("0..150").map(|seed| (seed, catch_unwind(|| run(seed, Rules::ALL)).ok())));
+        Vec::from_iter(seeds(SEEDS).map(|seed| (seed, catch_unwind(|| run(seed, Rules::ALL)).ok())));
     let with = |result| Vec::from_iter(results.iter().filter(|run| run.1 == result).map(|run| run.0));
     println!(
         "whole: {}, named: {}",
@@ -167,7 +169,9 @@ fn acknowledged_put_survives_or_its_loss_is_reported() {
         with(Some(false)).len()
     );
     assert!(with(None).is_empty(), "these seeds fail: {:?}", with(None));
-    assert!(!with(Some(true)).is_empty() && !with(Some(false)).is_empty());
+    if covers(SEEDS) {
+        assert!(!with(Some(true)).is_empty() && !with(Some(false)).is_empty());
+    }
 }
 
 #[test]

@@ -7,6 +7,8 @@ use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::tools::{COPIES, Codec, Link, NODES, Root, branch_bytes};
 use ostrakon_core::store::*;
+use ostrakon_seeds::seeds;
+use ostrakon_store_tests::holders::codec;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::{Call, abbreviate};
 use ostrakon_store_tests::world::World;
@@ -14,9 +16,8 @@ use ostrakon_store_tests::world::World;
 use crate::corruption::{has_kind, read_all, restart_on};
 use crate::leases::execute;
 use crate::oracle::Oracle;
-use crate::random::{run_with_keys, seeds};
+use crate::random::run_with_keys;
 use crate::scenarios::{control, grant, key, put, put_with};
-use crate::seats::codec;
 
 pub(crate) const ATTACHMENTS: u8 = 1;
 
@@ -139,7 +140,7 @@ fn long_key_responses_match_reference_map() {
         )
     };
     let failed = Vec::from_iter(
-        seeds("0..12")
+        seeds(0..12)
             .filter(|&seed| catch_unwind(|| run(seed)).is_err())
             .take(3),
     );

@@ -3,6 +3,7 @@
 use fastrand::Rng;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
+use ostrakon_seeds::seeds;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::Call;
 use ostrakon_store_tests::world::{World, rid};
@@ -11,7 +12,7 @@ use crate::filler::{Filler, Pattern};
 use crate::oracle::Oracle;
 use crate::plan::{PlannedRequest, layout_of};
 use crate::quota::{Shape, usage};
-use crate::random::{require_progress, seeds};
+use crate::random::require_progress;
 
 fn is_out_of_pages(notice: &Notice) -> bool {
     matches!(
@@ -97,7 +98,7 @@ fn store_overfilled_by_old_release_reports_and_recovers() {
 
 #[test]
 fn random_overfilled_stores_recover() {
-    for seed in seeds("0..1") {
+    for seed in seeds(0..1) {
         let mut rng = Rng::with_seed(seed);
         let layout: Layout = layout_of([3, 4, 4][rng.usize(..3)], rng.u64(700..2000), 100_000);
         let layout: Layout = [layout, layout.with_history(0)][rng.usize(..2)];

@@ -1,12 +1,13 @@
 //! Random requests under random faults. The responses are sorted by revision, and replayed on the oracle.
 //!
-//! `OSTRAKON_STORE_SEEDS=1000..9000` chooses other seeds.
+//! `OSTRAKON_SEED` and `OSTRAKON_SCALE` choose other seeds.
 
 use std::panic::catch_unwind;
 
 use fastrand::Rng;
 use ostrakon_core::store::rules::{Rule, Rules};
 use ostrakon_core::store::*;
+use ostrakon_seeds::seeds;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::Call;
 use ostrakon_store_tests::world::World;
@@ -147,13 +148,6 @@ pub(crate) fn run_with_keys(seed: u64, keys: Vec<Vec<u8>>, requests: usize, cut_
         Rules::ALL,
         cut_at,
     )
-}
-
-/// The seeds of `OSTRAKON_STORE_SEEDS`, or else the usual ones.
-pub(crate) fn seeds(usual: &str) -> std::ops::Range<u64> {
-    let seeds = std::env::var("OSTRAKON_STORE_SEEDS").unwrap_or_else(|_| usual.to_owned());
-    let (first, end) = seeds.split_once("..").expect("a range of seeds");
-    first.parse().unwrap()..end.parse().unwrap()
 }
 
 fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Option<u64>) -> u64 {
@@ -430,7 +424,7 @@ fn check_that_no_page_leaks(world: &mut World) {
 #[test]
 fn responses_match_reference_map() {
     let failed = Vec::from_iter(
-        seeds("0..80")
+        seeds(0..80)
             .filter(|&seed| catch_unwind(|| run(seed, Rules::ALL, None)).is_err())
             .take(3),
     );
@@ -440,7 +434,7 @@ fn responses_match_reference_map() {
 #[test]
 fn mixed_features_lose_nothing_and_make_progress() {
     let fails = |&seed: &u64| catch_unwind(|| run_mixed(seed, Rules::ALL)).is_err();
-    let failed = Vec::from_iter(seeds("0..16").filter(fails).take(5));
+    let failed = Vec::from_iter(seeds(0..16).filter(fails).take(5));
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
@@ -459,7 +453,7 @@ fn simulation_exhausts_pages_without_space_check() {
         let plan = Plan::mixed(&mut Rng::with_seed(seed));
         plan.layout.is_large() && plan.layout.blocks() > 900 && plan.pattern.is_some()
     };
-    let found: Option<u64> = seeds("120..2000").filter(is_large_and_filled).find(stops);
+    let found: Option<u64> = (120..2000).filter(is_large_and_filled).find(stops);
     println!("seed {found:?}");
     assert!(found.is_some());
 }

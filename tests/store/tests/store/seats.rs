@@ -9,12 +9,13 @@ use ostrakon_core::server::stream::Action;
 use ostrakon_core::store::rules::{Marker, Rule, Rules, SEAT_TURNS, TURNS};
 use ostrakon_core::store::tools::Codec;
 use ostrakon_core::store::*;
-pub(crate) use ostrakon_store_tests::holders::{codec, holder};
+pub(crate) use ostrakon_seeds::seeds;
+use ostrakon_store_tests::holders::{codec, holder};
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::Line;
 use ostrakon_store_tests::world::{World, rid};
 
-use crate::random::{run_with_seats, seeds};
+use crate::random::run_with_seats;
 
 const ONE: SeatNumber = SeatNumber::One;
 const TWO: SeatNumber = SeatNumber::Two;
@@ -92,7 +93,7 @@ fn resume_at_each_step(rules: Rules) {
 #[test]
 fn responses_match_reference_map() {
     let fails = |&seed: &u64| catch_unwind(|| run_with_seats(seed, Rules::ALL)).is_err();
-    let failed = Vec::from_iter(seeds("0..40").filter(fails).take(3));
+    let failed = Vec::from_iter(seeds(0..40).filter(fails).take(3));
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 

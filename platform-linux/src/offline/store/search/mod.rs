@@ -1,7 +1,7 @@
 //! A seeded random test of the offline tools. A real leader fills a store and stops or crashes, the tools
 //! rewrite it, and the next leader must serve the same keys and acknowledge a put.
 //!
-//! `OSTRAKON_OFFLINE_SEEDS=1000..9000` chooses other seeds.
+//! `OSTRAKON_SEED` and `OSTRAKON_SCALE` choose other seeds.
 
 mod busy;
 mod load;
@@ -13,11 +13,10 @@ use std::panic::catch_unwind;
 
 use fastrand::Rng;
 use ostrakon_core::store::Layout;
+use ostrakon_seeds::{SEED_VARIABLE, covers, seeds};
 
 use load::{Leader, Shape};
 use tools::Image;
-
-const SEEDS_VARIABLE: &str = "OSTRAKON_OFFLINE_SEEDS";
 
 /// The reference model: each key with its value.
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -85,22 +84,11 @@ fn run(seed: u64) {
     }
 }
 
-fn seeds(default: Range<u64>) -> Range<u64> {
-    let Ok(text) = std::env::var(SEEDS_VARIABLE) else {
-        return default;
-    };
-    let (first, end) = text.split_once("..").expect("a range of seeds, such as 0..100");
-    first.parse().unwrap()..end.parse().unwrap()
-}
-
 fn search(seeds: Range<u64>) {
     let failed: Vec<String> = seeds
         .filter(|&seed| catch_unwind(|| run(seed)).is_err())
         .map(|seed| {
-            format!(
-                "{SEEDS_VARIABLE}={seed}..{} cargo test -p ostrakon-linux --lib offline::store::search -- --include-ignored",
-                seed + 1
-            )
+            format!("{SEED_VARIABLE}={seed} cargo test -p ostrakon-linux --lib offline::store::search")
         })
         .inspect(|command| eprintln!("replay: {command}"))
         .collect();
@@ -124,10 +112,9 @@ fn verify_under_load_reports_exactly_the_corrupt_pages() {
         busy::verify_under_load(rng, &mut leader, &image)
     };
     let overtaken: usize = seeds(0..4).filter(is_overtaken).count();
-    assert!(
-        overtaken >= 2 || std::env::var_os(SEEDS_VARIABLE).is_some(),
-        "{overtaken}"
-    );
+    if covers(0..4) {
+        assert!(overtaken >= 2, "{overtaken}");
+    }
 }
 
 mod slow {

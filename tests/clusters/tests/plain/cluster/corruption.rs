@@ -67,7 +67,7 @@ fn region(cluster: &Cluster) -> Result<Vec<u64>> {
 
 #[test]
 fn node_fails_with_both_superblocks_corrupt() -> Result<()> {
-    let mut rng = Rng::new()?;
+    let mut rng = Rng::new();
     let mut cluster = volume("no-super", 1)?;
     for block in SUPER_COPIES {
         write_block(&cluster, block.0, &rng.bytes(BLOCK_BYTES))?;
@@ -115,7 +115,7 @@ fn truncated_device_gives_clear_error() -> Result<()> {
 /// Corrupts as many blocks as the seal allows. The successor must still know its predecessor.
 #[test]
 fn leader_is_fenced_despite_tolerable_corruption() -> Result<()> {
-    let mut rng = Rng::new()?;
+    let mut rng = Rng::new();
     let (cluster, ids) = voters("hidden-leader", 3, 2)?;
     fences_frozen_leader(cluster, &ids, |cluster| {
         let mut region = region(cluster)?;
@@ -224,7 +224,7 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn status_survives_any_single_corrupt_block() -> Result<()> {
-        let mut rng = Rng::new()?;
+        let mut rng = Rng::new();
         let (mut cluster, ids) = voters("random-bytes", 2, 2)?;
         for &id in &ids {
             cluster.kill(id)?;

@@ -120,7 +120,7 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn thawed_leader_never_causes_split_brain() -> Result<()> {
-        let mut rng = Rng::new()?;
+        let mut rng = Rng::new();
         let mut cluster = volume("thaw", 2)?;
         let ports = (0..3).map(|_| cluster.free_addr()).collect::<Result<Vec<_>>>()?;
         let voter = |port| Options::voter(port).with(&["--silence-ms", "1000"]);

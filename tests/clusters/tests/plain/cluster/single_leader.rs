@@ -49,7 +49,7 @@ fn four_voters_with_quorum_two_never_have_two_leaders() -> Result<()> {
 /// A restarted voter has forgotten its vote. For the rules, each node is another voter.
 #[test]
 fn restarting_voter_never_causes_two_leaders() -> Result<()> {
-    let mut rng = Rng::new()?;
+    let mut rng = Rng::new();
     let mut cluster = volume("restarts", 2)?;
     let ports = addresses(&cluster, 3)?;
     let watch = Watch::start(cluster.tool(), ports.clone());
