@@ -193,8 +193,10 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
                 application.state_bytes as usize,
                 application.message_bytes as usize,
             )
-            .filter(|_| application.reserved == 0)
             .ok_or(ostrakon_error::UnknownValue)?;
+            if application.reserved != 0 {
+                return Err(ostrakon_error::UnknownValue);
+            }
             let has_caller: bool =
                 mount.service().durable.is_some() || mount.service().caller.application.user.is_some();
             if has_caller || mount.super_view().is_some() {

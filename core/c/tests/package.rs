@@ -177,8 +177,9 @@ fn cross_built_example_runs_under_qemu() {
     let emulator = ["qemu-s390x-static", "qemu-s390x"]
         .into_iter()
         .find(|name| is_installed(name));
-    let Some(emulator) = emulator.filter(|_| is_installed("s390x-linux-gnu-gcc") && has_tools(test)) else {
-        return skipped::note(test, "apt-get install qemu-user-static gcc-s390x-linux-gnu");
+    let emulator = match emulator {
+        Some(emulator) if is_installed("s390x-linux-gnu-gcc") && has_tools(test) => emulator,
+        _ => return skipped::note(test, "apt-get install qemu-user-static gcc-s390x-linux-gnu"),
     };
     let folder = tempfile::tempdir().unwrap();
     let prefix = install(folder.path(), &[&format!("-DOSTRAKON_RUST_TARGET={target}")]);

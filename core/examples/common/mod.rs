@@ -168,8 +168,10 @@ fn start_time(pid: &str) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split(' ');
-    let lives = !matches!(fields.next()?, "Z" | "X");
-    fields.nth(18).filter(|_| lives).map(str::to_owned)
+    if matches!(fields.next()?, "Z" | "X") {
+        return None;
+    }
+    fields.nth(18).map(str::to_owned)
 }
 
 fn random<const BYTES: usize>() -> io::Result<[u8; BYTES]> {

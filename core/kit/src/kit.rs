@@ -107,8 +107,10 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     pub(crate) fn generate_rid(&mut self, random: &mut StartEntropy) -> Result<Rid, Error> {
         let works = self.board.random(random.as_flattened_mut());
         // A disabled or stuck source repeats one word, which would give both controllers the same rid.
-        let rid = Rid::new(u64::from_le_bytes(random[0])).filter(|_| works && random[0] != random[1]);
-        rid.ok_or(Error::Entropy)
+        if !works || random[0] == random[1] {
+            return Err(Error::Entropy);
+        }
+        Rid::new(u64::from_le_bytes(random[0])).ok_or(Error::Entropy)
     }
 
     /// Sets the disk's transfer size and the compact checksum.

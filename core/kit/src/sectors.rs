@@ -169,8 +169,12 @@ impl PendingRequest {
         disk_blocks: u64,
     ) -> Result<&'b mut [u8], DiskError> {
         let end = self.first_block.saturating_add(u64::from(self.blocks));
-        let bytes = buffer.get_mut(..usize::from(self.blocks) * BLOCK_BYTES);
-        let bytes: &mut [u8] = bytes.filter(|_| end <= disk_blocks).ok_or(DiskError::Failed)?;
+        if end > disk_blocks {
+            return Err(DiskError::Failed);
+        }
+        let bytes = buffer
+            .get_mut(..usize::from(self.blocks) * BLOCK_BYTES)
+            .ok_or(DiskError::Failed)?;
         if self.action == DiskOp::Read {
             self.mark().apply(bytes);
         }

@@ -207,11 +207,11 @@ impl Follower {
                 let is_paired = header.standing == Standing::Paired && header.pair == Some(invitation.pair);
                 // Record the witness only if the leader's status record was seen there. Otherwise each
                 // host could win a claim on its own clone of the witness.
-                let is_proven = match witness.is_shared.filter(|_| witness.id() == leader_witness) {
-                    Some(is_shared) => is_shared,
+                let is_proven = match witness.is_shared {
+                    Some(is_shared) if witness.id() == leader_witness => is_shared,
                     // While the witness is unreachable for either host, the last proof stands.
-                    None if is_paired => header.witness == leader_witness,
-                    None => witness.inherited.witness() == leader_witness,
+                    _ if is_paired => header.witness == leader_witness,
+                    _ => witness.inherited.witness() == leader_witness,
                 };
                 let paired = invitation.paired(io.rules().witness_of_peer(leader_witness, is_proven));
                 if !is_paired {

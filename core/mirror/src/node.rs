@@ -65,10 +65,11 @@ impl Node {
             .is_none_or(|it| it.fallback != Fallback::Incomplete);
         Some(Peer {
             head: header,
-            history: self
-                .link
-                .peer_history()
-                .filter(|_| self.io.rules().hold(Rule::Ancestry)),
+            history: if self.io.rules().hold(Rule::Ancestry) {
+                self.link.peer_history()
+            } else {
+                None
+            },
             newest: has_store.then_some(status.highest_rank),
         })
     }
@@ -213,10 +214,11 @@ impl Node {
 
     /// Why this host should not try to lead, or `None` if it may.
     pub(crate) fn obstacle(&self, now: Instant) -> Option<Obstacle> {
-        let Some(header) = self.replica.header().filter(|_| !self.is_slower_than_peer()) else {
+        let Some(header) = self.replica.header() else {
             return Some(Obstacle::Copy);
         };
         match header.standing {
+            _ if self.is_slower_than_peer() => Some(Obstacle::Copy),
             _ if self.needs_operator_choice() => Some(Obstacle::Split),
             _ if !self.io.rules().may_lead(&header) => Some(Obstacle::Behind),
             _ if self.is_contested(&header) => Some(Obstacle::Unconfirmed),

@@ -75,8 +75,11 @@ impl Head {
     /// was the peer then, and had proof that it is shared.
     pub fn witness_shared_with(&self, leader: &Self) -> Option<WitnessId> {
         let is_same_pairing: bool = Lineage::of_heads(leader, self) == Lineage::SamePairing;
-        self.witness
-            .filter(|_| is_same_pairing && self.witness == leader.witness)
+        if is_same_pairing && self.witness == leader.witness {
+            self.witness
+        } else {
+            None
+        }
     }
 
     /// The same header with another replica state.
@@ -455,17 +458,19 @@ impl Rules {
     /// with which the host `leads`, or has `asked` for consent. Such a request can still be in flight
     /// after its leadership has ended.
     pub fn gives_way<B: Ord>(self, leads: Option<B>, asked: Option<B>, theirs: B) -> bool {
-        leads.max(asked.filter(|_| self.hold(Rule::OneConsent))) < Some(theirs)
+        let asked = if self.hold(Rule::OneConsent) { asked } else { None };
+        leads.max(asked) < Some(theirs)
     }
 
     /// C6: the invitation for the next epoch.
     pub fn invitation(self, own: &Head, random: PairId) -> Invitation {
         let epoch = own.epoch + 1;
-        let pair = PairId::new(epoch).filter(|_| !self.hold(Rule::RandomPair));
-        Invitation {
-            epoch,
-            pair: pair.unwrap_or(random),
-        }
+        let pair = if self.hold(Rule::RandomPair) {
+            random
+        } else {
+            PairId::new(epoch).unwrap_or(random)
+        };
+        Invitation { epoch, pair }
     }
 
     /// C6: the header that a peer writes before it accepts an invitation. `None` if it refuses.
@@ -490,7 +495,11 @@ impl Rules {
     /// C8: the witness to record in the peer's header. `is_proven` means that the peer has seen the
     /// leader's status record there, or that the previous pairing had such proof.
     pub fn witness_of_peer(self, named: Option<WitnessId>, is_proven: bool) -> Option<WitnessId> {
-        named.filter(|_| is_proven || !self.hold(Rule::ProveWitness))
+        if is_proven || !self.hold(Rule::ProveWitness) {
+            named
+        } else {
+            None
+        }
     }
 
     /// C9: whether a read asks the peer for this block.

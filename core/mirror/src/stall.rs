@@ -62,6 +62,9 @@ impl ResyncFailures {
     }
 
     pub(crate) fn stall(&self, now: Instant) -> Option<Stall> {
-        self.recent(now).filter(|_| self.count >= STALL_FAILURES)
+        if self.count < STALL_FAILURES {
+            return None;
+        }
+        self.recent(now)
     }
 }

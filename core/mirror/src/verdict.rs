@@ -121,7 +121,7 @@ impl WitnessView {
                 };
             let relation: Relation = own.relation(rules, served);
             if relation != Relation::Diverged || is_competing && could_lead {
-                verdict.note(relation, Some(served).filter(|_| of != seat));
+                verdict.note(relation, (of != seat).then_some(served));
             }
         }
         match peer {

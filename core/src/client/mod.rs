@@ -367,8 +367,9 @@ impl Client {
     /// after several such connections.
     fn note_auth_failure(&mut self, certain: bool) {
         let greeting = matches!(self.phase, ConnPhase::Greeting { .. });
-        let addr = self.target().and_then(|to| to.addr).filter(|_| greeting);
-        if let (Some(addr), false) = (addr, self.connection.channel.is_open())
+        if let Some(addr) = self.target().and_then(|to| to.addr)
+            && greeting
+            && !self.connection.channel.is_open()
             && self.reconnect.faults.auth_failed(certain)
         {
             self.emit(Event::Fault(Fault::Unproven(addr)));
@@ -466,7 +467,10 @@ impl Client {
         if core::mem::take(&mut self.pending_net.close_local) {
             return Some(NetRequest::Close(ConnId::LOCAL));
         }
-        let to = self.target().filter(|_| self.pending_net.connect)?;
+        if !self.pending_net.connect {
+            return None;
+        }
+        let to = self.target()?;
         let own = self.config.voter.as_ref().map(|voter| &voter.server_addr);
         let request = NetRequest::Connect(to.conn, *to.addr.as_ref().or(own)?);
         self.pending_net.connect = false;

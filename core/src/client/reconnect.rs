@@ -235,11 +235,14 @@ impl Client {
         }
         let fresh =
             self.discovery.is_fresh(now) || self.reconnect.has_read() || self.reconnect.trusts_old_view();
-        let Some(view) = view.filter(|_| fresh || self.discovery.local.is_some()) else {
-            if !core::mem::replace(&mut self.discovery.awaits_reading, true) {
-                self.reconnect.begin(now);
+        let view = match view {
+            Some(view) if fresh || self.discovery.local.is_some() => view,
+            _ => {
+                if !core::mem::replace(&mut self.discovery.awaits_reading, true) {
+                    self.reconnect.begin(now);
+                }
+                return;
             }
-            return;
         };
         if !self.reconnect.has_read() {
             self.reconnect.begin(now);

@@ -86,11 +86,11 @@ impl Client {
     /// When [`poll`](Self::poll) has to be called at the latest, if nothing else happens. A leaving
     /// client has one more deadline in every phase.
     pub fn next_deadline(&self, view: Option<&SuperView>) -> Option<Instant> {
+        if self.ended.is_some() {
+            return None;
+        }
         let leaving = self.leaving_deadline(view).unwrap_or(Instant::NEVER);
         let times = self.waking().iter().map(|&timer| self.due_at(timer));
-        times
-            .fold(leaving, Instant::min)
-            .if_ever()
-            .filter(|_| self.ended.is_none())
+        times.fold(leaving, Instant::min).if_ever()
     }
 }

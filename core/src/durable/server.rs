@@ -272,7 +272,9 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
 
     /// Never returns `Starting`, so that clients can join and leave during the wait for late writes.
     fn poll(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Phase {
-        self.problem = self.problem.filter(|_| !self.is_serving());
+        if self.is_serving() {
+            self.problem = None;
+        }
         let (problem, Some(mut parts)) = (self.problem, self.parts()) else {
             return Phase::Off;
         };
@@ -302,7 +304,10 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
 
     fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         let (head, body) = RequestHead::ref_from_prefix(frame).map_err(|_| BadFrame)?;
-        let mut parts: Parts<'_> = self.parts().filter(|_| head.has_session <= 1).ok_or(BadFrame)?;
+        if head.has_session > 1 {
+            return Err(BadFrame);
+        }
+        let mut parts = self.parts().ok_or(BadFrame)?;
         let slot: &mut Slot = parts.slots.get(seat.0 as usize).ok_or(BadFrame)?;
         (slot.client, slot.sequence, slot.has_session) =
             (client.value().into(), head.sequence, head.has_session);

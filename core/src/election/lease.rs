@@ -21,9 +21,8 @@ impl Election {
             VoterStage::Stop(_) => !self.voter.inputs.server_off,
             _ => false,
         };
-        self.stage
-            .ballot()
-            .filter(|_| acts && self.voter.lease_holds(now))
+        let ballot = self.stage.ballot()?;
+        (acts && self.voter.lease_holds(now)).then_some(ballot)
     }
 
     /// Like [`right`](Self::right), with its end. It also covers the claim and the clean stop.
@@ -32,11 +31,8 @@ impl Election {
             self.stage,
             VoterStage::Claim(_) | VoterStage::Lead(_) | VoterStage::Stop(_)
         );
-        let ballot = self
-            .stage
-            .ballot()
-            .filter(|_| writes && self.voter.lease_holds(now))?;
-        Some((ballot, self.right_until()))
+        let ballot = self.stage.ballot()?;
+        (writes && self.voter.lease_holds(now)).then(|| (ballot, self.right_until()))
     }
 
     /// When the right to act ends. Without a lease it never ends.
@@ -59,7 +55,9 @@ impl Voter {
     /// nothing (R12).
     pub(super) fn renew_lease(&mut self, gives_right: bool) {
         let gives_right: bool = gives_right && !self.seen.overflow.is_partial;
-        if let Some(lease) = self.settings.lease.filter(|_| gives_right) {
+        if let Some(lease) = self.settings.lease
+            && gives_right
+        {
             self.lease_until = self.lease_until.max(self.seen.collect_began + lease);
         }
     }

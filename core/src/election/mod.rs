@@ -329,7 +329,7 @@ impl Election {
 
     /// This node's ballot, once its claim was issued (R8).
     pub(crate) fn claimed(&self) -> Option<Ballot> {
-        self.own().filter(|_| self.stage.is_claimed())
+        if self.stage.is_claimed() { self.own() } else { None }
     }
 
     pub(crate) const fn config(&self) -> &BaseConfig {

@@ -19,7 +19,9 @@ impl Election {
     pub(super) fn begin_reading(&mut self, now: Instant, supers: &mut SuperStore, after: bool) {
         self.voter.failed_writes.reading_begins(now);
         #[cfg(feature = "rules-off")]
-        if let Some(old) = self.last_read.filter(|_| self.skips_reading(after)) {
+        if let Some(old) = self.last_read
+            && self.skips_reading(after)
+        {
             return self.super_read(now, supers, Reading::stale(old), after);
         }
         supers.restart_read();
@@ -102,7 +104,7 @@ impl Election {
     /// Begins the claim or the clean stop. The first claim of a ballot tries both copies.
     fn begin_update(&mut self, supers: &mut SuperStore, reading: Reading) {
         let refused = self.voter.failed_writes.failed_copy.take();
-        let refused = refused.filter(|_| self.stage.is_claimed());
+        let refused = if self.stage.is_claimed() { refused } else { None };
         supers.update(reading, refused, |state| match &self.stage {
             VoterStage::Claim(claim) => succession::claim(state, claim.ballot),
             VoterStage::Stop(stop) => succession::stop(state, stop.ballot),

@@ -372,8 +372,8 @@ impl Heartbeat {
         if write || !writes_next {
             self.next_bell();
         }
-        let error = error.filter(|_| !was_failing)?;
-        Some(Fault::Disk { first, write, error })
+        let error = error?;
+        (!was_failing).then_some(Fault::Disk { first, write, error })
     }
 
     /// Switches to the other doorbell, and ages the follower table when that is due.

@@ -23,11 +23,14 @@ impl Elector {
     /// Says what this host has to do as leader at this moment. Each turn passes it to
     /// [`ElectorPlatform::follow`](super::ElectorPlatform::follow).
     pub fn leadership(&self, now: Instant) -> Leadership {
+        if self.has_ended() {
+            return Leadership::None;
+        }
         let Some(LeaderState {
             ballot,
             role: platform_role,
             ..
-        }) = self.leading.filter(|_| !self.has_ended())
+        }) = self.leading
         else {
             return Leadership::None;
         };
@@ -38,13 +41,19 @@ impl Elector {
     /// The ballot under which this host may write, and the end of that right. A watchdog must reset
     /// a host that hangs beyond this time.
     pub fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
-        self.election.writes_until(now).filter(|_| !self.has_ended())
+        if self.has_ended() {
+            return None;
+        }
+        self.election.writes_until(now)
     }
 
     /// For the simulator: the ballot of `writes_until`, but only between claim and clean stop.
     #[doc(hidden)]
     pub fn acting_ballot(&self, now: Instant) -> Option<Ballot> {
-        self.election.right(now).filter(|_| !self.has_ended())
+        if self.has_ended() {
+            return None;
+        }
+        self.election.right(now)
     }
 
     /// Stops leading cleanly, and leaves the next election to others for a while. Does nothing if

@@ -152,7 +152,10 @@ impl Elector {
                     self.election.reading_failed(now, error);
                 }
                 let failed_before = core::mem::replace(&mut self.super_fails, result.is_err());
-                result.err().filter(|_| !failed_before).map(Fault::Super)
+                match result {
+                    Err(error) if !failed_before => Some(Fault::Super(error)),
+                    _ => None,
+                }
             }
             None => self.supers.view().and_then(|view| {
                 self.heartbeat
@@ -234,7 +237,8 @@ impl Elector {
     /// As [`follows`](Self::follows), but only after the heartbeat has changed twice. One change may
     /// be the last write of a leader that was reset, even of an earlier start of this machine.
     pub fn sees_alive(&self) -> Option<Ballot> {
-        self.follows().filter(|_| self.heartbeat.is_confirmed_alive())
+        let leader = self.follows()?;
+        self.heartbeat.is_confirmed_alive().then_some(leader)
     }
 
     /// The disk's trouble, from [`Fault::DiskTrouble`] to [`Event::DiskReturned`].
@@ -273,7 +277,11 @@ impl Elector {
         earliest(&[
             self.has_input.then_some(self.polled_at),
             self.election.next_deadline(),
-            self.heartbeat.next_deadline().filter(|_| !self.lacks_buffer),
+            if self.lacks_buffer {
+                None
+            } else {
+                self.heartbeat.next_deadline()
+            },
             reading,
             Some(self.election.disk_watch_due()),
             self.leadership_deadline(),

@@ -89,7 +89,9 @@ impl Elector {
 
     fn check_platform_contract(&mut self, now: Instant, platform: &mut impl ElectorPlatform) {
         let breach = ContractBreach::find(now, self.polled_at, self.election.is_rid_in_use(&self.supers));
-        if let Some(breach) = breach.filter(|_| !self.has_ended()) {
+        if let Some(breach) = breach
+            && !self.has_ended()
+        {
             self.election.emit(Event::Fault(breach.fault()));
             self.end(ContractBreach::step_down(now, self.acts_under(), |command| {
                 platform.follow(command)

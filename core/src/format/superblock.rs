@@ -185,7 +185,9 @@ impl SuperBlock {
         bytes.server_addr = self.server_addr.into();
         bytes.quorum_count = self.quorum_count.into();
         bytes.flags = if self.alone { FLAG_ALONE } else { 0 };
-        if let Some(leader) = leader.filter(|_| self.live_server().is_some()) {
+        if let Some(leader) = leader
+            && self.live_server().is_some()
+        {
             bytes.leader = *leader;
         }
         bytes.geometry = (&self.geometry).into();

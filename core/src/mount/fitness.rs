@@ -227,7 +227,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         }
         #[cfg(feature = "store")]
         if let Some(backend) = self.server.service().backend() {
-            if let Some(format) = backend.unsupported_format().filter(|_| !fitness.is_backend_unfit) {
+            if let Some(format) = backend.unsupported_format()
+                && !fitness.is_backend_unfit
+            {
                 election.emit(Event::Fault(crate::platform::event::Fault::StoreFormat(format)));
             }
             fitness.is_backend_unfit = backend.is_unfit();
@@ -272,8 +274,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn poll_search(&mut self, now: Instant) -> Option<DiskRequest> {
         let watches = self.must_poll_eviction();
-        if !watches {
-            self.other_server().filter(|_| self.election.is_some())?;
+        if !watches && (self.other_server().is_none() || self.election.is_none()) {
+            return None;
         }
         let (config, state) = (self.client.config(), &self.supers.view()?.state);
         self.fitness

@@ -232,8 +232,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
             && self.client.has_local_response()
             && self.is_due(Timer::Settled)
             && self.may_act(now);
-        let serving = self.server.state() == State::Serving;
-        let Some(served) = self.served.as_mut().filter(|_| serving) else {
+        if self.server.state() != State::Serving {
+            return false;
+        }
+        let Some(served) = &mut self.served else {
             return false;
         };
         let begins = served.server == ServerPhase::Starting;

@@ -515,14 +515,19 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// right. A watchdog must reset a host that hangs beyond this time. Everything else on this
     /// host follows [`leadership`](Self::leadership).
     pub fn writes_until(&self, now: Instant) -> Option<(Ballot, Instant)> {
-        let election = self.election.as_ref().filter(|_| !self.has_ended())?;
-        election.writes_until(now)
+        if self.has_ended() {
+            return None;
+        }
+        self.election.as_ref()?.writes_until(now)
     }
 
     /// For the simulator: the ballot of `writes_until`, but only between claim and clean stop.
     #[doc(hidden)]
     pub fn acting_ballot(&self, now: Instant) -> Option<Ballot> {
-        self.election.as_ref()?.right(now).filter(|_| !self.has_ended())
+        if self.has_ended() {
+            return None;
+        }
+        self.election.as_ref()?.right(now)
     }
 
     /// Whether the server may write and answer at this moment.

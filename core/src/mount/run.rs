@@ -185,8 +185,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             .election
             .as_ref()
             .is_some_and(|election| election.is_rid_in_use(&self.supers));
-        if let Some(breach) =
-            ContractBreach::find(now, self.polled_at, is_rid_in_use).filter(|_| !self.has_ended())
+        if let Some(breach) = ContractBreach::find(now, self.polled_at, is_rid_in_use)
+            && !self.has_ended()
         {
             let acts_under = self
                 .served

@@ -131,7 +131,10 @@ impl SharedDiskCheck {
         (self.next, self.search_at) = (0, again);
         // A false alarm would leave the cluster without a standby, so report only a certain result.
         let is_unsure = core::mem::take(&mut self.is_unsure);
-        let server = server.filter(|_| !is_unsure && self.is_shared.is_none())?;
+        if is_unsure || self.is_shared.is_some() {
+            return None;
+        }
+        let server = server?;
         self.is_shared = Some(false);
         Some(Event::Fault(Fault::DiskNotShared { server }))
     }

@@ -16,7 +16,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
     pub(super) fn give_to_client(&mut self, now: Instant, conn: ConnId, bytes: &mut [u8]) -> usize {
         let service = self.server.service();
         let mut stream = |message: &Message<'_>| {
-            let caller = service.caller().filter(|_| message.answer).ok_or(Violation)?;
+            let caller = service.caller().ok_or(Violation)?;
+            if !message.answer {
+                return Err(Violation);
+            }
             if message.status != Status::Ok {
                 caller.refused();
                 return Ok(());

@@ -30,9 +30,11 @@ impl<M: Memory, S: Service> Mount<M, S> {
         self.forget_ended_leadership(now);
         self.release_evicted(now, may_act);
         self.update_leader_facts(now);
-        let local = self.served.filter(|_| self.server.state() == State::Serving);
-        self.client
-            .set_local_server(now, local.map(|served| served.ballot));
+        let local = match self.served {
+            Some(served) if self.server.state() == State::Serving => Some(served.ballot),
+            _ => None,
+        };
+        self.client.set_local_server(now, local);
         self.watch_fitness(now);
         self.client.poll(now, self.supers.view());
         self.join_or_leave_election(now);

@@ -76,7 +76,8 @@ impl BackendRun {
     }
 
     fn active<'a>(&self, service: &'a mut impl Service) -> Option<&'a mut dyn Backend> {
-        service.backend().filter(|_| self.state != BackendState::Off)
+        let backend = service.backend()?;
+        (self.state != BackendState::Off).then_some(backend)
     }
 
     fn next_io_id(&mut self, transfer: &Transfer) -> IoId {
@@ -136,9 +137,12 @@ impl<M: Memory, S: Service> Server<M, S> {
         }
         // A client whose record was lost may still return.
         let knows_clients = parts.state == State::Serving && !parts.readmits_unknown(now);
-        let Some(backend) = parts.run.backend.active(parts.service).filter(|_| may_act) else {
+        let Some(backend) = parts.run.backend.active(parts.service) else {
             return;
         };
+        if !may_act {
+            return;
+        }
         let clients = &*parts.clients;
         let is_mounted =
             |rid| index::find(clients, rid).is_some_and(|slot| clients[slot as usize].in_service);
@@ -161,11 +165,11 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// `None` while the leader may not act, because the backend is not polled then.
     pub(super) fn backend_deadline(&mut self) -> Option<Instant> {
         let run = &self.run.as_ref()?.backend;
-        let own = run
-            .active(&mut self.service)
-            .filter(|_| run.may_act)?
-            .next_deadline();
-        earliest(&[own, run.finishes_by()])
+        let backend = run.active(&mut self.service)?;
+        if !run.may_act {
+            return None;
+        }
+        earliest(&[backend.next_deadline(), run.finishes_by()])
     }
 
     /// Whether the superblock, the client table or the backend has a write to issue.
@@ -305,7 +309,9 @@ impl<S: Service> Parts<'_, S> {
 
     /// Notifies the backend that this client's connection was closed or replaced.
     pub(super) fn end_stream(&mut self, client: u32) {
-        if let Some(backend) = self.run.backend.active(self.service).filter(|_| client != NONE) {
+        if let Some(backend) = self.run.backend.active(self.service)
+            && client != NONE
+        {
             backend.end_stream(Seat(client));
         }
     }

@@ -518,8 +518,8 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// The ballot of the server, while it serves.
     #[cfg(test)]
     pub(crate) fn serving(&self) -> Option<Ballot> {
-        let run = self.run.as_ref().filter(|_| self.state == State::Serving);
-        run.map(|run| run.ballot)
+        let run = self.run.as_ref()?;
+        (self.state == State::Serving).then_some(run.ballot)
     }
 
     /// Whether the volume allows more clients than fit into memory. Such a server never serves.

@@ -28,7 +28,10 @@ impl ClientSlot {
     }
 
     pub(super) fn deferred_departure(&self) -> Option<Rid> {
-        Rid::new(self.farewell.0).filter(|_| self.state == MemberState::Free)
+        match self.state {
+            MemberState::Free => Rid::new(self.farewell.0),
+            _ => None,
+        }
     }
 }
 

@@ -38,7 +38,9 @@ impl<M: Memory, S: Service> Server<M, S> {
         if let Some(backend) = self.service.backend() {
             backend.expect_late_writes(until);
         }
-        if let Some(run) = self.run.as_mut().filter(|_| now < until) {
+        if let Some(run) = &mut self.run
+            && now < until
+        {
             run.timers.set(Timer::PredecessorQuiet, until);
             if !self.service.tolerates_late_writes() {
                 run.timers.set(Timer::ServiceStart, until);

@@ -258,7 +258,9 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             let state = self.touch_lane(Lane(lane));
             state.may_be_applied |= state.session != 0;
             (state.sent, state.is_requested_resend, state.cancel_due) = (None, false, false);
-            if let Some(block) = state.skipped_block.filter(|_| state.is_busy) {
+            if let Some(block) = state.skipped_block
+                && state.is_busy
+            {
                 self.end(Lane(lane), Err(Failure::Damaged(block)));
             }
         }

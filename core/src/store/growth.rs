@@ -164,10 +164,9 @@ impl<M: StoreMemory> Store<M> {
         let Some(mut engine) = run.engine(self.memory.areas(), &mut self.notices) else {
             return;
         };
-        if let Some(layout) = engine
-            .disk
-            .needed_layout()
-            .filter(|_| growth.outstanding == 0 && !is_closed)
+        if let Some(layout) = engine.disk.needed_layout()
+            && growth.outstanding == 0
+            && !is_closed
         {
             let (context, opening) = (
                 Context {
@@ -251,10 +250,11 @@ impl<M: StoreMemory> Store<M> {
             return false;
         };
         growth.outstanding = growth.outstanding.saturating_sub(1);
-        let (Some(issued), Lifecycle::Running(run)) =
-            (growth.issued.take_if(|_| tag == GROWTH_TAG), &mut self.lifecycle)
-        else {
-            return tag == GROWTH_TAG;
+        if tag != GROWTH_TAG {
+            return false;
+        }
+        let (Some(issued), Lifecycle::Running(run)) = (growth.issued.take(), &mut self.lifecycle) else {
+            return true;
         };
         growth.due_at = Some(now);
         if let Step::Commit(_, written) = &mut growth.step {

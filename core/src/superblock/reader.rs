@@ -51,7 +51,11 @@ enum Read {
 #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
 pub(super) fn compare(a: &SuperBlock, b: &SuperBlock) -> core::cmp::Ordering {
     let key = |state: &SuperBlock| {
-        let server = state.server.filter(|_| safety::holds(Rule::BallotBeforeNumber));
+        let server = if safety::holds(Rule::BallotBeforeNumber) {
+            state.server
+        } else {
+            None
+        };
         (Mark::of(server), state.seq)
     };
     key(a).cmp(&key(b))

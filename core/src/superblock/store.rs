@@ -50,7 +50,7 @@ impl SuperStore {
     /// Returns the view once after each time that it was set.
     pub(crate) fn take_new_view(&mut self) -> Option<&SuperView> {
         let is_new = core::mem::take(&mut self.has_new_view);
-        self.view().filter(|_| is_new)
+        if is_new { self.view() } else { None }
     }
 
     pub(crate) fn cache_view(&mut self, view: &SuperView) {

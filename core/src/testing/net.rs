@@ -109,7 +109,7 @@ impl<N: Node> World<N> {
         if port == Port::Silent || peer.is_some_and(|peer| self.hosts[peer].frozen) {
             return false;
         }
-        let peer = peer.filter(|_| port == Port::Open && !fails);
+        let peer = if port == Port::Open && !fails { peer } else { None };
         match peer.and_then(|peer| self.accept(peer, Some((n, conn)), local)) {
             Some(_) => self.nodes[n].connected(self.now, conn),
             None => self.nodes[n].closed(self.now, conn),

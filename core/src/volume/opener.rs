@@ -530,15 +530,18 @@ impl Opener {
         let verdict = self.survey.verdict();
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
         let may_format: bool = self.peer.is_some() || self.formats_blank && !self.must_erase;
-        let Some(lock) = self.lock.as_mut().filter(|_| may_format) else {
-            return self.fail(verdict);
+        let lock = match &mut self.lock {
+            Some(lock) if may_format => lock,
+            _ => return self.fail(verdict),
         };
         if !self.holds_lock {
             // A write from this board's previous boot may still land (V3). Reads are not trusted yet, so
             // always pause. An old lock block stays in force until the pause ends.
             (self.stage, self.paused_until) = (Stage::Watch, now + self.write_time_max);
             lock.is_stale = self.survey.locks[lock.slot as usize];
-        } else if let Some(fence_param) = self.peer.filter(|_| self.must_erase) {
+        } else if let Some(fence_param) = self.peer
+            && self.must_erase
+        {
             self.stage = Stage::Fence {
                 victim: lock.peer(fence_param),
                 until: None,

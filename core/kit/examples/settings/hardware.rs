@@ -159,8 +159,10 @@ impl Board for Controller {
     }
 
     fn next_order(&mut self, _: Instant) -> Option<Order> {
-        let victim = self.victim.take_if(|_| IS_FENCED.load(Ordering::SeqCst))?;
-        Some(Order::Fenced(victim, FenceOutcome::Done))
+        if !IS_FENCED.load(Ordering::SeqCst) {
+            return None;
+        }
+        Some(Order::Fenced(self.victim.take()?, FenceOutcome::Done))
     }
 
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {

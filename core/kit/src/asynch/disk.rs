@@ -221,9 +221,10 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
     }
 
     fn buffer(&mut self) -> Option<&mut [u8]> {
-        self.buffer
-            .as_deref_mut()
-            .filter(|_| matches!(self.state, RequestState::Idle))
+        match self.state {
+            RequestState::Idle => self.buffer.as_deref_mut(),
+            _ => None,
+        }
     }
 
     fn submit(&mut self, now: Instant, request: DiskRequest) {

@@ -267,7 +267,9 @@ impl<'a> Channel<'a> {
         if self.state == State::Closing && (is_drained || now >= self.progress_at + LINGER) {
             self.abort();
         }
-        if let Some((conn, number)) = self.next.take_if(|_| self.state == State::Idle) {
+        if self.state == State::Idle
+            && let Some((conn, number)) = self.next.take()
+        {
             self.begin(State::Connecting(conn), number);
         }
         if let Some(number) = self.pending_reset.take() {

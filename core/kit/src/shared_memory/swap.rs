@@ -40,7 +40,7 @@ impl SwapDetector {
 
     /// The claim, if it must be reread before the next request.
     pub(super) fn claim_to_check(&self, now: Instant) -> Option<Claim> {
-        self.claim.filter(|_| now >= self.check_at)
+        if now >= self.check_at { self.claim } else { None }
     }
 
     /// `found` is the hash of the claim's copy, or `None` if that copy is corrupt.

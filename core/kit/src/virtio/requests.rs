@@ -87,8 +87,10 @@ impl<D: Device> Requests<D> {
         let slots = &self.slots[..self.device.slots()];
         let is_abandoned_write =
             |slot: &Slot| matches!(slot, Slot::InFlight(None, transfer, _) if !transfer.is_read);
-        let free = slots.iter().position(|slot| matches!(slot, Slot::Free));
-        free.filter(|_| !slots.iter().any(is_abandoned_write))
+        if slots.iter().any(is_abandoned_write) {
+            return None;
+        }
+        slots.iter().position(|slot| matches!(slot, Slot::Free))
     }
 
     pub(super) fn buffer(&mut self) -> Option<&mut [u8]> {

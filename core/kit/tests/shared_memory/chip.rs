@@ -112,10 +112,10 @@ impl SharedMemory for Chip {
         let size: usize = state.bytes.len();
         let mut bytes: Vec<u8> = bytes.to_vec();
         state.wire.as_mut().map_or(Ok(()), |wire| wire(&mut bytes))?;
-        for (at, byte) in (offset as usize..)
-            .zip(bytes)
-            .filter(|_| !state.is_write_protected)
-        {
+        if state.is_write_protected {
+            return Ok(());
+        }
+        for (at, byte) in (offset as usize..).zip(bytes) {
             if let Some(budget) = &mut state.write_budget {
                 *budget = budget.checked_sub(1).ok_or(DiskError::Failed)?;
             }

@@ -57,10 +57,10 @@ impl WitnessView {
 
     /// A seat's histories, unless an older release has used that seat since.
     pub fn of(&self, seat: SeatNumber) -> Option<&SeatHistories> {
-        let is_named: bool = self.card(seat).is_some_and(|record| record.names_histories);
-        self.histories[seat.index() as usize]
-            .as_ref()
-            .filter(|_| is_named)
+        if !self.card(seat)?.names_histories {
+            return None;
+        }
+        self.histories[seat.index() as usize].as_ref()
     }
 
     /// The history of a seat's replica, or of the previous one if it is blank now.

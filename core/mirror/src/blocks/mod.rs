@@ -370,8 +370,16 @@ impl Codec {
             },
             is_consistent: choose(is_consistent, [false, true])?,
             peer: decode_addr([a, b, c]),
-            bitmap: BitmapId::new(bitmap).filter(|_| is_known_version),
-            undo: UndoId::new(resync_state >> UNDO_ID_SHIFT).filter(|_| is_known_version),
+            bitmap: if is_known_version {
+                BitmapId::new(bitmap)
+            } else {
+                None
+            },
+            undo: if is_known_version {
+                UndoId::new(resync_state >> UNDO_ID_SHIFT)
+            } else {
+                None
+            },
             has_diverged: is_known_version && resync_state & DIVERGED_FLAG != 0,
             extent: (extent <= DEVICE_BLOCKS_LIMIT).then_some(extent)?,
             names_histories: is_known_version && resync_state & HISTORIES_FLAG != 0,

@@ -124,8 +124,11 @@ impl History {
 
     /// Replaces a corrupt history. Only the tip of a paired replica is known without it.
     pub fn unknown(header: &Head, random: BranchId) -> Self {
-        let pairing: Option<BranchId> = header.pair.filter(|_| header.standing == Standing::Paired);
-        Self::root(pairing.unwrap_or(random), header, Position::default())
+        let tip = match header.pair {
+            Some(pair) if header.standing == Standing::Paired => pair,
+            _ => random,
+        };
+        Self::root(tip, header, Position::default())
     }
 
     /// The history of a replica that begins to serve standalone in `epoch`. `header` and `before` are its

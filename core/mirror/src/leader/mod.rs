@@ -22,7 +22,6 @@ use self::branch::WitnessWait;
 use self::sync::Synchronizer;
 use self::task::{Context, Peer, TaskKind};
 use self::tasks::Tasks;
-use crate::history::History;
 use crate::io::Io;
 use crate::message::{Body, Command, Reply, SessionRequest, Ticket};
 use crate::node::Node;
@@ -434,9 +433,12 @@ impl Leader {
                 // the replica is still standalone (C3).
                 if has_resynced && self.tasks.are_all_forwarded() {
                     // With an older release, the pair is ordered by rank again (C18).
-                    let history: Option<History> = (node.replica.history())
-                        .filter(|_| node.link.peer_supports_history())
-                        .map(|history| history.paired(invitation));
+                    let history = match node.replica.history() {
+                        Some(history) if node.link.peer_supports_history() => {
+                            Some(history.paired(invitation))
+                        }
+                        _ => None,
+                    };
                     // Keep the previous witness if none is reachable: it may return.
                     node.replica.write_header_and_history(
                         &mut node.io,
@@ -509,9 +511,15 @@ impl Leader {
     /// Asks the peer for consent if it could give it (C5), and otherwise claims on the witness (C4).
     fn try_standalone(&mut self, now: Instant, node: &mut Node, header: Head) -> Result<(), MustResign> {
         let blocked_since = *self.blocked_since.get_or_insert(now);
-        let pair = header.pair.filter(|_| {
-            now >= self.request_consent_at && node.link.is_responsive(now) && node.could_consent(&header)
-        });
+        let pair = if let Some(pair) = header.pair
+            && now >= self.request_consent_at
+            && node.link.is_responsive(now)
+            && node.could_consent(&header)
+        {
+            Some(pair)
+        } else {
+            None
+        };
         match (
             self.claim.as_ref().map(|claim| (claim.outcome, claim.since)),
             pair,
@@ -536,11 +544,12 @@ impl Leader {
             }
             (_, None) if node.defers_to_peer(now) => return Err(MustResign),
             (_, None) => {
-                let witness = node
-                    .witness
-                    .id()
-                    .filter(|_| now >= self.claim_at && node.could_claim(&header));
-                self.claim = witness.map(|witness| Claim::begin(now, &mut node.io, header, witness));
+                self.claim = match node.witness.id() {
+                    Some(witness) if now >= self.claim_at && node.could_claim(&header) => {
+                        Some(Claim::begin(now, &mut node.io, header, witness))
+                    }
+                    _ => None,
+                };
             }
         }
         Ok(())

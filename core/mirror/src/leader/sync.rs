@@ -186,9 +186,11 @@ impl Synchronizer {
                 .in_progress(io.regions, tasks)
                 .into_iter()
                 .chain(self.resync.due.iter().copied());
-            let marks: Regions = pending
-                .filter(|_| io.rules().hold(Rule::KeepUncompared))
-                .collect();
+            let marks = if io.rules().hold(Rule::KeepUncompared) {
+                pending.collect()
+            } else {
+                Regions::new()
+            };
             self.set_point(now, io, tasks, marks);
         }
     }

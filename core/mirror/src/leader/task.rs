@@ -275,7 +275,10 @@ impl Task {
             (OperationResult::Nothing, Stage::Reading) => self.request_id().is_some(),
             (result, stage) => matches!((result, stage), (OperationResult::Nothing, Stage::Completing)),
         };
-        self.peer_pending = self.peer_pending.checked_sub(1).filter(|_| is_expected)?;
+        if !is_expected {
+            return None;
+        }
+        self.peer_pending = self.peer_pending.checked_sub(1)?;
         if self.confirmation == Confirmation::Awaited {
             self.confirmation = Confirmation::Given;
         }
@@ -338,11 +341,11 @@ impl Task {
     fn arbitrate(&self, context: &Context<'_>, peer: Peer, index: usize, theirs: Option<Version>) -> Repair {
         let checkpoints = Checkpoints {
             newest: context.replica.newest_checkpoint,
-            shared: context
-                .replica
-                .intent
-                .shared_checkpoint()
-                .filter(|_| peer.lineage == Lineage::Shared),
+            shared: if peer.lineage == Lineage::Shared {
+                context.replica.intent.shared_checkpoint()
+            } else {
+                None
+            },
         };
         let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
         match checkpoints.newer(ours, theirs) {

@@ -363,8 +363,10 @@ impl Mirror {
     fn open_session(&mut self, now: Instant) {
         let (header, rules) = (self.node.replica.settled_header(), self.node.io.rules());
         // Wait for a pending header write. An unusable replica refuses at once.
-        let is_due = header.is_some() || self.node.replica.header().is_none();
-        let Some((session, session_request)) = self.pending_session.take_if(|_| is_due) else {
+        if header.is_none() && self.node.replica.header().is_some() {
+            return;
+        }
+        let Some((session, session_request)) = self.pending_session.take() else {
             return;
         };
         let own = match &self.role {
@@ -375,12 +377,20 @@ impl Mirror {
             SessionRequest::RequestConsent { pair, ballot } => {
                 let asked = self.node.link.consent_request.filter(|&(of, _)| of == pair);
                 let gives_way = rules.gives_way(own, asked.map(|(_, ballot)| ballot), ballot);
-                rules.consent(&header, pair).filter(|_| gives_way)
+                if gives_way {
+                    rules.consent(&header, pair)
+                } else {
+                    None
+                }
             }
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
                 let is_covered: bool = (self.node.peer())
                     .is_some_and(|source| source.may_overwrite(rules, &header, self.node.replica.history()));
-                rules.accept(&header, invitation).filter(|_| is_covered)
+                if is_covered {
+                    rules.accept(&header, invitation)
+                } else {
+                    None
+                }
             }
         });
         let Some(next) = next else {
@@ -406,7 +416,10 @@ impl Mirror {
         if matches!(&self.role, Role::Leader(leader) if Some(leader.ballot) != ballot) {
             self.end_role(now);
         }
-        if let Some(ballot) = ballot.filter(|_| !self.new_requests.is_empty() && self.used_ballot != ballot) {
+        if let Some(ballot) = ballot
+            && !self.new_requests.is_empty()
+            && self.used_ballot != Some(ballot)
+        {
             self.used_ballot = Some(ballot);
             if self.node.obstacle(now).is_none() {
                 self.end_role(now);

@@ -22,7 +22,10 @@ pub(super) type Scanned = BTreeMap<u64, Vec<u8>>;
 impl Replica {
     /// The durable history, with the current position. `None` while the replica is unusable.
     pub(crate) fn history(&self) -> Option<&History> {
-        self.histories.own.as_ref().filter(|_| self.is_ready)
+        if !self.is_ready {
+            return None;
+        }
+        self.histories.own.as_ref()
     }
 
     /// Schedules a standalone header with a new branch.

@@ -100,12 +100,18 @@ impl IntentBitmap {
             return;
         };
         let next: &mut Bitmap = &mut self.next;
-        let kept = point.previous.filter(|_| next.points.contains(&point.previous));
+        let kept = if next.points.contains(&point.previous) {
+            point.previous
+        } else {
+            None
+        };
         // Without a previous point, no resync can use the old marks. If it is the newer of the two, only
         // the marks since then are needed. If it is the older one, all stay.
         if kept.is_none() {
             next.marks.clear();
-            next.shared_checkpoint.take_if(|_| !self.is_paired);
+            if !self.is_paired {
+                next.shared_checkpoint = None;
+            }
         } else if kept == next.points[1] {
             next.marks = core::mem::take(&mut self.recent);
         }
@@ -116,7 +122,10 @@ impl IntentBitmap {
 
     /// The bitmap, if a write is due.
     pub(super) fn begin_write(&mut self) -> Option<(BitmapId, &Bitmap)> {
-        let id: BitmapId = self.id.filter(|_| self.is_dirty)?;
+        if !self.is_dirty {
+            return None;
+        }
+        let id = self.id?;
         self.durable.retain(|region| self.next.marks.contains(region));
         self.writing = Some((self.next.marks.clone(), self.committed.take()));
         self.is_dirty = false;

@@ -102,7 +102,8 @@ impl Replica {
             undo: match (is_out_of_date, starts_undo) {
                 (false, _) => None,
                 (true, true) => Some(undo_id(io.random_id())),
-                (true, false) => label.undo.filter(|_| !self.undo.has_failed),
+                (true, false) if self.undo.has_failed => None,
+                (true, false) => label.undo,
             },
             // A change of state clears split brain. If it persists, a later poll records it again (C14).
             has_diverged: label.has_diverged && header.standing == label.head.standing,
@@ -144,9 +145,8 @@ impl Replica {
         }
         // Queued writes wait until the label drops a failed undo file (C12), and online growth waits until
         // it records the new size (C15).
-        if let Some(header) = self
-            .settled_header()
-            .filter(|_| self.undo.has_failed && self.undo_id().is_some() || self.allocated > self.extent())
+        if let Some(header) = self.settled_header()
+            && (self.undo.has_failed && self.undo_id().is_some() || self.allocated > self.extent())
         {
             self.write_header(io, header, Occasion::Other);
         }
@@ -231,7 +231,9 @@ impl Replica {
         ) {
             (Step::Flush, ..) => self.begin_step(now, io, self.step_after_flush()),
             (Step::PrepareUndo, ..) => {
-                if let Some((next, _)) = self.pending_label.as_mut().filter(|_| self.undo.has_failed) {
+                if let Some((next, _)) = &mut self.pending_label
+                    && self.undo.has_failed
+                {
                     next.undo = None;
                 }
                 self.begin_step(now, io, Step::Check);

@@ -152,12 +152,15 @@ impl Replica {
 
     /// The last header written. `None` while the replica is unusable.
     pub(crate) fn header(&self) -> Option<Head> {
-        self.label.filter(|_| self.is_ready).map(|label| label.head)
+        self.is_ready.then_some(self.label?.head)
     }
 
     /// The header, or `None` while an update is pending. Every state change waits for this.
     pub(crate) fn settled_header(&self) -> Option<Head> {
-        self.header().filter(|_| self.pending_label.is_none())
+        if self.pending_label.is_some() {
+            return None;
+        }
+        self.header()
     }
 
     /// The size in blocks that the label records after online growth, or else 0.

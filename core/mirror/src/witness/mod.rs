@@ -81,7 +81,10 @@ pub(crate) struct ProbeInput {
 
 impl ProbeInput {
     fn open_branch(&self) -> Option<BranchId> {
-        self.tip.filter(|_| self.activity == Activity::LeadingStandalone)
+        match self.activity {
+            Activity::LeadingStandalone => self.tip,
+            _ => None,
+        }
     }
 }
 
@@ -237,7 +240,9 @@ impl Witness {
                 });
             }
             Next::Done(state) => {
-                self.written.take_if(|_| state.is_err());
+                if state.is_err() {
+                    self.written = None;
+                }
                 let interval: Duration = match state {
                     Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
                     _ => PROBE_INTERVAL,
@@ -264,7 +269,9 @@ impl Witness {
             id == witness && theirs.is_some_and(|record| record.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });
         self.inherited.note_probe(self.is_shared);
-        self.peer_claimed_epoch.take_if(|_| self.state != Ok(witness));
+        if self.state != Ok(witness) {
+            self.peer_claimed_epoch = None;
+        }
         match self
             .input
             .header

@@ -21,18 +21,23 @@ impl InheritedProof {
     pub(crate) fn begin_session(&mut self, own: &Head, next: &Head, leader: &Head) {
         let is_resumed: bool = leader.pair.is_some() && self.pairs.contains(&leader.pair);
         // A leader that names no witness has seen the proof refuted.
-        let remembered = self
-            .witness
-            .filter(|_| is_resumed && leader.witness == self.witness);
-        self.witness = own
-            .witness_shared_with(leader)
-            .or(remembered)
-            .filter(|_| !self.is_refuted);
+        let remembered = if is_resumed && leader.witness == self.witness {
+            self.witness
+        } else {
+            None
+        };
+        self.witness = if self.is_refuted {
+            None
+        } else {
+            own.witness_shared_with(leader).or(remembered)
+        };
         self.pairs = [leader.pair, next.pair];
     }
 
     pub(super) fn note_probe(&mut self, is_shared: Option<bool>) {
         self.is_refuted = is_shared.map_or(self.is_refuted, |is_shared| !is_shared);
-        self.witness.take_if(|_| self.is_refuted);
+        if self.is_refuted {
+            self.witness = None;
+        }
     }
 }

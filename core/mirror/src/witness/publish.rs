@@ -51,9 +51,9 @@ impl Witness {
         }
         // Beside newer histories, a promotion's proof would appear to apply to them.
         let has_proof: bool = legacy::has_proof(&self.view, seat);
-        let due: Option<SeatHistories> = self.due_histories(seat);
-        let Some(histories) = due.filter(|_| io.rules().hold(Rule::Ancestry) && !has_proof) else {
-            return self.write_status_record(now, io, witness);
+        let histories = match self.due_histories(seat) {
+            Some(histories) if io.rules().hold(Rule::Ancestry) && !has_proof => histories,
+            _ => return self.write_status_record(now, io, witness),
         };
         // A write that fails may still land, so the lease starts with the attempt.
         if let Some(branch) = self.input.open_branch()

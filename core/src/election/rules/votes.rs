@@ -157,7 +157,8 @@ impl Peer {
 
     /// The voter's ballot, if it has won the votes and its block has no answer to the doorbell.
     pub fn taking_over(&self) -> Option<Ballot> {
-        self.own().filter(|_| self.won() && self.answer_voters == 0)
+        let ballot = self.own()?;
+        (self.won() && self.answer_voters == 0).then_some(ballot)
     }
 }
 

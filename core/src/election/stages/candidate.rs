@@ -25,11 +25,11 @@ impl Candidate {
         let rid = voter.config.rid;
         // In a crowded log, a winner with a seat needs no entry, and one that can fence frees entries first.
         let can_free_log: bool = voter.seen.has_seats() || voter.settings.can_fence;
-        let term = Some(voter.highest_term().next()).filter(|term| term.0 <= crate::bounds::TERM_MAX);
-        let Some(term) = term.filter(|_| can_free_log || voter.has_log_space(now)) else {
+        let term = voter.highest_term().next();
+        if term.0 > crate::bounds::TERM_MAX || !(can_free_log || voter.has_log_space(now)) {
             voter.emit(Event::Fault(Fault::LogAlmostFull));
             return None;
-        };
+        }
         voter.published.term = term;
         voter.published.voted = Some(rid);
         voter.holdoff.note_candidacy(now);

@@ -290,8 +290,10 @@ impl VoterStage {
         outcome: FenceOutcome,
         voter: &mut Voter,
     ) {
-        let mut victims = voter.victims.iter_mut().filter(|_| self.awaits_fences());
-        let Some(victim) = victims.find(|victim| victim.ballot == ballot) else {
+        if !self.awaits_fences() {
+            return;
+        }
+        let Some(victim) = voter.victims.iter_mut().find(|victim| victim.ballot == ballot) else {
             return;
         };
         let VictimState::Fencing { attempt } = victim.state else {

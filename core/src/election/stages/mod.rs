@@ -116,7 +116,7 @@ impl VoterStage {
             Self::Withdraw(withdraw) => withdraw.in_log,
             _ => true,
         };
-        self.ballot().filter(|_| in_log)
+        if in_log { self.ballot() } else { None }
     }
 
     /// Whether this node's ballot is sealed (R4), and this node is not giving it up.
@@ -229,7 +229,10 @@ impl VoterStage {
 
     /// Ends this node's ballot, because `silent_up_to` covers it or another leader has claimed its term.
     pub(super) fn overtaken(&mut self, now: Instant, voter: &mut Voter) {
-        let Some(ballot) = self.ballot().filter(|_| !matches!(self, Self::Stop(_))) else {
+        if matches!(self, Self::Stop(_)) {
+            return;
+        }
+        let Some(ballot) = self.ballot() else {
             return;
         };
         if !self.is_claimed() {

@@ -225,7 +225,7 @@ impl PreVote {
             Some((first, _)) if now.since(first) > timeout && !self.is_answered => {
                 // A leader that steps down still writes, but does not answer. It gets time to stop.
                 let writes = voter.seen.wrote_since(leader.rid, voter.recently(now));
-                voter.dead = Some((leader, now)).filter(|_| !writes);
+                voter.dead = (!writes).then_some((leader, now));
                 LeaderSeen::Dead
             }
             _ => LeaderSeen::MayAnswer,

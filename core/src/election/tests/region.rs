@@ -80,8 +80,10 @@ fn votes_of(world: &World, writer: Rid, term: Term) -> Vec<Rid> {
         let at = in_region(index);
         let bytes = world.disk.view(at);
         match RegionBlock::decode(bytes, at, VOLUME, portable) {
-            Ok(RegionBlock::Written(head, _)) if head.writer == writer && head.term == term => {
-                head.vote_for.filter(|_| head.kind == VoteKind::Vote)
+            Ok(RegionBlock::Written(head, _))
+                if head.writer == writer && head.term == term && head.kind == VoteKind::Vote =>
+            {
+                head.vote_for
             }
             _ => None,
         }

@@ -7,7 +7,6 @@
 use super::farewell::{ClientKind, Decision, MemberCounts, decide};
 use super::index;
 use crate::bounds::DRAIN_TIME;
-use crate::format::ids::Rid;
 use crate::format::wire::RequestId;
 use crate::platform::event::Event;
 use crate::platform::net::ConnId;
@@ -141,7 +140,9 @@ impl<S: Service> Parts<'_, S> {
                 Decision::Now => self.begin_removal(slot as u32),
                 Decision::One => {
                     self.run.farewells.waiting = true;
-                    one = one.filter(|_| own != Some(slot as u32)).or(Some(slot as u32));
+                    if one.is_none() || own == Some(slot as u32) {
+                        one = Some(slot as u32);
+                    }
                 }
                 Decision::Barrier => barrier = true,
                 Decision::Hold => self.run.farewells.waiting = true,
@@ -216,11 +217,10 @@ impl<S: Service> Parts<'_, S> {
         let client = &self.clients[slot as usize];
         let (conn, farewell) = (client.conn, client.farewell);
         let is_deferred: bool = self.is_service_delayed() && client.in_service;
-        let deferred: Option<Rid> = client
-            .record
-            .as_ref()
-            .filter(|_| is_deferred)
-            .map(|record| record.rid);
+        let deferred = match &client.record {
+            Some(record) if is_deferred => Some(record.rid),
+            _ => None,
+        };
         index::remove(self.clients, slot);
         self.clients[slot as usize].clear();
         if let Some(rid) = deferred {

@@ -26,7 +26,10 @@ pub(crate) fn build(clients: &mut [ClientSlot]) {
 /// Adds the client in `slot`, if there is one.
 pub(crate) fn insert(clients: &mut [ClientSlot], slot: u32) {
     let client = &clients[slot as usize];
-    let Some(record) = client.record.filter(|_| client.state != MemberState::Free) else {
+    if client.state == MemberState::Free {
+        return;
+    }
+    let Some(record) = client.record else {
         return;
     };
     let Some(bucket) = bucket(record.rid, clients.len()) else {

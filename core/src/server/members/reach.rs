@@ -37,7 +37,7 @@ impl RefusedVoters {
     fn waiting(&self, now: Instant) -> impl Iterator<Item = Rid> {
         self.0
             .iter()
-            .filter_map(move |&(rid, back_by)| rid.filter(|_| now < back_by))
+            .filter_map(move |&(rid, back_by)| if now < back_by { rid } else { None })
     }
 }
 

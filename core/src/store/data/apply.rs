@@ -112,7 +112,9 @@ impl KeyChange {
                 if put_versions(data, ZoneEnd::Low, &Table::Keys.key(&[key]), &[new])? {
                     self.branches = levels;
                 }
-                if let Some(ledger) = data.tree.space.ledger().filter(|_| !new.exists()) {
+                if let Some(ledger) = data.tree.space.ledger()
+                    && !new.exists()
+                {
                     ledger.deletions.add_key(stamp.revision, stamp.op);
                 }
                 NextRow::Detach

@@ -146,11 +146,9 @@ impl Decider {
         response: &mut ResponseCursor,
     ) -> Decided {
         self.succeeded = true;
-        let Some(client) = call_id
-            .client
-            .filter(|_| request.needs_dedup() && data.context.rules.hold(Rule::KeepResult))
-        else {
-            return self.check_precondition(data);
+        let client = match call_id.client {
+            Some(client) if request.needs_dedup() && data.context.rules.hold(Rule::KeepResult) => client,
+            _ => return self.check_precondition(data),
         };
         if call_id.session != 0 && session_of(data, client)? != Some(call_id.session) {
             // An ended session's results are deleted, so a retry could not be recognized (S8).

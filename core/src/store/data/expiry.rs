@@ -73,10 +73,10 @@ impl ExpiryScan {
     }
 
     fn next_lease_scan(&self) -> Option<Instant> {
-        self.first_expiry
-            .max(self.leases_after)
-            .if_ever()
-            .filter(|_| self.cursor.is_empty())
+        if !self.cursor.is_empty() {
+            return None;
+        }
+        self.first_expiry.max(self.leases_after).if_ever()
     }
 
     /// Whether a lease may be running.

@@ -74,7 +74,10 @@ impl HistoryGc {
     fn remove_oldest(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
         let (change, row) = (oldest(data, &mut self.row)?, &self.row);
         self.oldest = change.map_or(data.counters.revision + 1, |change| change.stamp.revision);
-        let Some(change) = change.filter(|_| self.has_work_below(below)) else {
+        if !self.has_work_below(below) {
+            return Ok(false);
+        }
+        let Some(change) = change else {
             return Ok(false);
         };
         if remove_leaf(data, row, below)? {
@@ -126,7 +129,9 @@ fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u
 /// Counts the uncompacted revisions, less than five minutes old, that a step has dropped.
 fn count_young_revisions(data: &mut Data<'_, '_>, oldest_before: u64) {
     let swept: u64 = data.counters.swept;
-    if let Some(ledger) = data.tree.space.ledger().filter(|_| swept > oldest_before) {
+    if let Some(ledger) = data.tree.space.ledger()
+        && swept > oldest_before
+    {
         let young_above: u64 = ledger.ages.young_above(data.lease_clock.now);
         data.tree.space.state.young_revisions_dropped += swept.saturating_sub(young_above.max(oldest_before));
     }

@@ -128,8 +128,10 @@ impl Data<'_, '_> {
     /// Sums the charges of one more leaf, if the checkpoint stored no usage: after a format, upgrade or
     /// repair. Returns whether it made progress.
     pub(in crate::store) fn recount_usage(&mut self) -> bool {
-        let is_counted: bool = self.tree.space.state.is_counted;
-        let Some(ledger) = self.tree.space.ledger().filter(|_| !is_counted) else {
+        if self.tree.space.state.is_counted {
+            return false;
+        }
+        let Some(ledger) = self.tree.space.ledger() else {
             return false;
         };
         let (mut cursor, mut bytes): (RowKey, u64) = (RowKey::new(), 0);

@@ -294,8 +294,10 @@ impl Mender {
             return Ok((missing == 0).then_some(Task::Next));
         };
         self.cursor = key;
-        let missing = missing.checked_sub(bytes).filter(|_| of == record);
-        Ok(missing.map(|missing| {
+        if of != record {
+            return Ok(None);
+        }
+        Ok(missing.checked_sub(bytes).map(|missing| {
             self.advance(Task::Private {
                 slot,
                 record,

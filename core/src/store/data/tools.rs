@@ -46,7 +46,10 @@ pub enum Row<'a> {
 impl<'a> Row<'a> {
     /// `None` if the row is invalid.
     pub fn decode(key: &'a [u8], value: &'a [u8]) -> Option<Self> {
-        let copied: &[u8] = key.strip_prefix(&COPIES).filter(|_| SERVES_LARGE).unwrap_or(key);
+        let copied = match key.strip_prefix(&COPIES) {
+            Some(copied) if SERVES_LARGE => copied,
+            _ => key,
+        };
         if branch_bytes(copied).is_some() {
             return value.is_empty().then_some(Self::Other);
         }
@@ -55,7 +58,10 @@ impl<'a> Row<'a> {
             None => (key, None),
         };
         Some(if let Some(key) = Table::Keys.within(key) {
-            let version = Version::of_key(value).filter(|_| key.len() <= crate::store::KEY_BYTES_MAX)?;
+            if key.len() > crate::store::KEY_BYTES_MAX {
+                return None;
+            }
+            let version = Version::of_key(value)?;
             let row = Self::Key(
                 version.item(Role::Found, key, true),
                 LongValue(version.stamp),

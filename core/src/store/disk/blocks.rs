@@ -173,17 +173,18 @@ impl Headers {
         fields: impl FnOnce(&mut Input<'a>) -> Option<T>,
     ) -> Option<T> {
         let mut input = Input(&self.verify(bytes, kind, at)?[HEADER_BYTES..]);
-        fields(&mut input).filter(|_| all_zero(input.0))
+        let decoded = fields(&mut input)?;
+        all_zero(input.0).then_some(decoded)
     }
 
     /// Encodes a label copy. In format 3, the one at `OLD_LABEL` may show a layout for older clients,
     /// which depends on the volume's `reserved_blocks`.
     pub(super) fn write_label(&self, block: &mut Block, at: u64, label: Label, reserved_blocks: u64) {
-        let shown = label
-            .layout
-            .for_older_clients(reserved_blocks)
-            .filter(|_| at == OLD_LABEL);
-        let (layout, is_closed) = (shown.unwrap_or(label.layout), label.is_closed);
+        let layout = match label.layout.for_older_clients(reserved_blocks) {
+            Some(shown) if at == OLD_LABEL => shown,
+            _ => label.layout,
+        };
+        let is_closed = label.is_closed;
         self.write(block, Kind::StoreLabel, at, |out| {
             Label { layout, is_closed }.encode(out)
         });

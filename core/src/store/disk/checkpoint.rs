@@ -251,7 +251,10 @@ impl Disk<'_> {
 
     fn write_in_batch(&mut self, map_next: u64, out: &mut [Block]) -> Option<Transfer> {
         let WriteBatch { writes, blocks } = self.checkpoint.batch;
-        let writes = writes.checked_sub(1).filter(|_| blocks > 0)?;
+        if blocks == 0 {
+            return None;
+        }
+        let writes = writes.checked_sub(1)?;
         let length = out.len().min(blocks);
         let out = &mut out[..length];
         let transfer = self

@@ -75,7 +75,10 @@ impl CheckpointScan {
             newest: self
                 .newest
                 .map_or(0, |checkpoint| checkpoint.name.generation.number),
-            fallback: (self.previous.filter(|_| self.copies < COPIES)).map(|name| name.generation.number),
+            fallback: match self.previous {
+                Some(name) if self.copies < COPIES => Some(name.generation.number),
+                _ => None,
+            },
         }
     }
 }

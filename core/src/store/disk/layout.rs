@@ -258,9 +258,10 @@ impl Layout {
     /// The same new store in format 1, if that can describe it. Tests need such stores.
     #[doc(hidden)]
     pub fn in_first_format(self) -> Option<Self> {
-        self.in_format(Format::One)
-            .with_pages_after_rings()
-            .filter(|_| !self.has_seats)
+        if self.has_seats {
+            return None;
+        }
+        self.in_format(Format::One).with_pages_after_rings()
     }
 
     /// The same new store in format 2. Tests need such stores.

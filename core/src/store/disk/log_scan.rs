@@ -96,7 +96,9 @@ impl LogScan {
             context.headers.read_log(bytes, at),
         );
         let continues = |block: &&LogBlock| context.rules.continues_log(expected, block.name());
-        if let Some(block) = block.filter(continues).filter(|_| self.end.is_none()) {
+        if let Some(block) = block.filter(continues)
+            && self.end.is_none()
+        {
             self.preferred ^= copy * u64::from(context.layout.has_distant_copies());
             let fills_ring = number + 1 - self.from == context.layout.ring();
             (self.next, self.end) = ((number + 1) * copies, fills_ring.then_some(number + 1));

@@ -93,12 +93,14 @@ impl Opening {
         };
         let block_sets =
             (0..TURNS).filter(|&block_set| (0..SLOTS).any(|slot| lacks_checkpoint(block_set, slot)));
-        let labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
-        let labels = labels.filter(|_| self.layout.is_none());
-        let mut needed = labels.chain(block_sets.map(|block_set| EPOCH_RECORDS + block_set));
-        needed
-            .find(|&at| is_unreadable(at))
-            .map(|at| self.headers.block(at))
+        let missing = if self.layout.is_none() {
+            let mut labels = (0..EPOCH_RECORDS).chain(self.last_generation.map(|_| LAST_LABEL));
+            labels.find(|&at| is_unreadable(at))
+        } else {
+            let mut records = block_sets.map(|block_set| EPOCH_RECORDS + block_set);
+            records.find(|&at| is_unreadable(at))
+        };
+        missing.map(|at| self.headers.block(at))
     }
 
     /// Supplies a fallback layout, so that a store without a usable label can be factory-reset.
@@ -145,7 +147,7 @@ impl Opening {
     /// This host's seat, if the seats' epoch records are to be read next.
     fn seat_to_read(&self) -> Option<OwnSeat> {
         let is_due = self.next >= MAPS && self.layout.is_some() && self.seat_records.is_none();
-        self.seat.filter(|_| is_due)
+        if is_due { self.seat } else { None }
     }
 
     /// Where the next read stops. Without a label so far, it skips the checkpoint records to try the last
@@ -204,7 +206,11 @@ impl Opening {
                     .filter(|layout| layout.fits(self.site.blocks))
                     .filter(|layout| layout.has_seats == self.seat.is_some());
                 self.is_closed |= label.is_some_and(|label| label.is_closed);
-                self.layout = self.layout.or(layout).filter(|_| !self.is_closed);
+                self.layout = if self.is_closed {
+                    None
+                } else {
+                    self.layout.or(layout)
+                };
             } else if at < CHECKPOINT_RECORDS {
                 self.last_generation = self
                     .last_generation

@@ -336,11 +336,13 @@ impl Disk<'_> {
             self.recovery.stage = self.recovery.read_checkpoints();
             return None;
         }
-        let number = self
-            .context
-            .rules
-            .number_after_roots(self.context.generation.number, checkpoints.found())
-            .filter(|_| self.context.seat.is_none());
+        let number = match self.context.seat {
+            Some(_) => None,
+            None => self
+                .context
+                .rules
+                .number_after_roots(self.context.generation.number, checkpoints.found()),
+        };
         (self.checkpoint.record, *self.tree.root, *counters) =
             (checkpoint, checkpoint.tree, checkpoint.counters);
         (self.tree.space.state.used, self.checkpoint.corrupt_page) = (checkpoint.used, checkpoint.damaged);

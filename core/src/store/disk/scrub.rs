@@ -112,13 +112,16 @@ impl Disk<'_> {
             true => self.tree.space.state.used,
             false => scrub.steps_left.saturating_sub(1),
         };
-        let next = next.filter(|_| scrub.steps_left > 0);
+        let next = if scrub.steps_left > 0 { next } else { None };
         scrub.level = if ends_pass {
             0
         } else {
             scrub.level + u8::from(next.is_none())
         };
-        scrub.cursor = next.filter(|_| !ends_pass).unwrap_or_default();
+        scrub.cursor = match next {
+            Some(next) if !ends_pass => next,
+            _ => RowKey::new(),
+        };
         scrub.stage = Stage::Pause(now + if ends_pass { PASS_PAUSE } else { pause });
     }
 

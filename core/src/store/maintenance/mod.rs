@@ -278,10 +278,10 @@ impl<M: StoreMemory> Backend for Maintained<M> {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let store = self
-            .store
-            .next_deadline()
-            .filter(|_| matches!(self.task, Task::None | Task::Reopen(_)));
+        let store = match self.task {
+            Task::None | Task::Reopen(_) => self.store.next_deadline(),
+            _ => None,
+        };
         earliest(&[self.due_at, store])
     }
 

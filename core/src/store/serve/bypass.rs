@@ -21,7 +21,11 @@ impl Engine<'_> {
         let now = self.work.times.now;
         self.work.bypass_at.take_if(|at| now >= *at);
         let first = self.calls.state.first(Queue::Due);
-        let running = first.filter(|_| self.work.job_since.is_some());
+        let running = if self.work.job_since.is_some() {
+            first
+        } else {
+            None
+        };
         let mut next = match (self.work.mode, running) {
             (Mode::Stuck(_), None) => first,
             (Mode::Stuck(_), Some(running)) => self.calls.next_call(running),

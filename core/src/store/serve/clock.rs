@@ -13,7 +13,11 @@ impl Engine<'_> {
     /// Advances to `now`, without counting the part of a stall beyond [`WAIT_MAX`].
     pub(super) fn advance_clock(&mut self, now: Instant) {
         let work = &mut *self.work;
-        let scan_at = work.expiry.next_deadline().filter(|_| work.may_scan);
+        let scan_at = if work.may_scan {
+            work.expiry.next_deadline()
+        } else {
+            None
+        };
         // A timer may have been set for a moment that had passed already.
         let timer = earliest(&[work.tick_at, scan_at]).map(|at| at.max(work.times.now));
         let waits_since = earliest(&[work.job_since, work.unconfirmed_since, timer]);

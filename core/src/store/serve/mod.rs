@@ -308,8 +308,16 @@ impl RunState {
             work.tick_at,
             work.bypass_at,
             work.stuck.and_then(|stuck| stuck.retry_at),
-            work.checkpoint_at.filter(|_| work.mode == Mode::Serving),
-            work.expiry.next_deadline().filter(|_| work.may_scan),
+            if work.mode == Mode::Serving {
+                work.checkpoint_at
+            } else {
+                None
+            },
+            if work.may_scan {
+                work.expiry.next_deadline()
+            } else {
+                None
+            },
             self.reads.next_deadline(&self.recovery),
         ])
     }

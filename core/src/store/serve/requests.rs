@@ -95,9 +95,10 @@ impl Calls<'_> {
         frame: &[u8],
         layout: &Layout,
     ) -> Result<(), BadFrame> {
-        let (lane, frame) = ClientFrame::decode(frame)
-            .filter(|_| (client_no as usize) < self.clients.len())
-            .ok_or(BadFrame)?;
+        if client_no as usize >= self.clients.len() {
+            return Err(BadFrame);
+        }
+        let (lane, frame) = ClientFrame::decode(frame).ok_or(BadFrame)?;
         match (frame, self.find(client_no, lane)) {
             (
                 ClientFrame::Begin {

@@ -479,7 +479,10 @@ impl<'a> Cache<'a> {
         while let Some(frame) = self.frames.get(self.state.unwritten as usize) {
             if frame.state != State::Dropped {
                 let follows = *first.get_or_insert(frame.link.place) + count as u32 == frame.link.place;
-                let Some(block) = buffer.get_mut(count).filter(|_| follows) else {
+                if !follows {
+                    break;
+                }
+                let Some(block) = buffer.get_mut(count) else {
                     break;
                 };
                 *block = self.pages[self.state.unwritten as usize];

@@ -183,13 +183,16 @@ impl Tree<'_> {
         let is_in_order: bool = (own.count() == ignored || own.key(own.count() - 1) < bound)
             && (other.count() == ignored || moved_key(other, 0, bound) >= bound)
             && (level == 0 || other.count() == 1 || bound < other.key(1));
+        if !is_in_order {
+            return Ok(None);
+        }
         let parent_bytes: usize = page.used() - page.bytes_of(parent.index + 1);
         let fits_parent = |&rows: &usize| {
             rows == other.count()
                 || parent_bytes + row_bytes(bound_at(other, rows).len(), size_of::<u64>()) <= PAGE_CAPACITY
         };
         let rows: Option<usize> = (1..=rows).rev().find(fits_parent);
-        Ok(rows.filter(|_| is_in_order).map(|rows| (next, rows)))
+        Ok(rows.map(|rows| (next, rows)))
     }
 }
 

@@ -64,7 +64,8 @@ impl Tree<'_> {
             Some(level) => self.link_at(level, &traversal.from, path)?,
             None => *self.root,
         };
-        match self.fetch(link, traversal.level.filter(|_| !path.is_empty())) {
+        let level = if path.is_empty() { None } else { traversal.level };
+        match self.fetch(link, level) {
             Ok(frame) => Ok((link, self.cache.page(frame).has_only(is_valid).then_some(frame))),
             Err(Stall::Corrupt(_)) => Ok((link, None)),
             Err(Stall::Wait) => Err(Stall::Wait),

@@ -52,7 +52,10 @@ unsafe fn run_call(
             .and_then(ControlFlow::continue_value)
             .unwrap_or_default();
         let (sleep, context, engine) = (body.sleep, body.context, engine(body)?);
-        let sleep = sleep.filter(|_| !engine.has_progress(CALL));
+        let sleep = match sleep {
+            Some(_) if engine.has_progress(CALL) => None,
+            sleep => sleep,
+        };
         let Some(result) = engine.finish(visit) else {
             return Ok(ControlFlow::Continue((sleep, context, time)));
         };

@@ -59,7 +59,9 @@ impl Engine {
 
     /// Ends the call or the watch of a lane.
     pub fn free(&mut self, lane: usize) {
-        self.reformat_peer.take_if(|_| lane == CALL);
+        if lane == CALL {
+            self.reformat_peer = None;
+        }
         self.jobs().lanes[lane].free();
     }
 

@@ -253,7 +253,9 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> ControlFlow<Result<Unmounted, crate::Error>, Duration> {
         let began: Instant = kit.now();
-        if let Some(pause) = self.pacer.begin_turn(began).filter(|_| !kit.clock.has_failed()) {
+        if let Some(pause) = self.pacer.begin_turn(began)
+            && !kit.clock.has_failed()
+        {
             return ControlFlow::Continue(pause);
         }
         // Jobs are driven before the turn to submit new calls, and after it to act on responses.

@@ -128,8 +128,8 @@ impl Engine {
 
     /// The peer of the reformat call, unless that call has ended.
     fn pending_reformat(&mut self) -> Option<FenceParam> {
-        self.reformat_peer
-            .filter(|_| !self.jobs().lanes[CALL].has_progress())
+        let peer = self.reformat_peer?;
+        (!self.jobs().lanes[CALL].has_progress()).then_some(peer)
     }
 
     /// Starts an attempt to open the volume, or to perform the pending reformat.
@@ -144,7 +144,9 @@ impl Engine {
             return self.begin_opening(kit, None);
         };
         // A call leaves a mounted volume only once.
-        self.reformat_peer.take_if(|_| before.is_leaving);
+        if before.is_leaving {
+            self.reformat_peer = None;
+        }
         self.volume.is_reformatting = true;
         self.jobs().lanes[CALL].begin_erasure();
         self.renew_identity(kit)?;
@@ -294,9 +296,8 @@ impl Engine {
             && expect_mount(self.mount).service().leader.is_none();
         let error: Option<Error> = match self.phase {
             Phase::Closed { .. } => obstacle,
-            Phase::Mounted => format
-                .map(Error::StoreFormat)
-                .or(obstacle.filter(|_| is_refused || is_alone)),
+            Phase::Mounted if is_refused || is_alone => format.map(Error::StoreFormat).or(obstacle),
+            Phase::Mounted => format.map(Error::StoreFormat),
             _ => None,
         };
         let Some(error) = error else { return };
@@ -322,9 +323,12 @@ impl Engine {
         if self.volume.is_leaving {
             return self.jobs().lanes[CALL].wait_for_volume();
         }
-        let Some(peer) = self.pending_reformat().filter(|_| !kit.is_unmounting) else {
+        let Some(peer) = self.pending_reformat() else {
             return;
         };
+        if kit.is_unmounting {
+            return;
+        }
         let mount: &mut StoreMount = expect_mount(self.mount);
         let is_stranger = |leader: &LogEntry| ![peer, kit.board.fence_param()].contains(&leader.fence_param);
         self.volume.unfenceable = mount

@@ -81,7 +81,9 @@ fn tasks_are_served_round_robin_across_failover() {
             for round in 0..3 {
                 store.put(&[task], &[round]).await.unwrap();
                 order.borrow_mut().push(task);
-                chassis.nodes[0].borrow_mut().take_if(|_| round == 1);
+                if round == 1 {
+                    *chassis.nodes[0].borrow_mut() = None;
+                }
             }
             assert_eq!(store.get(&[task], &mut [0]).await, Ok(Some(&[2][..])));
         })

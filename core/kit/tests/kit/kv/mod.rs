@@ -118,8 +118,12 @@ impl Chassis {
         self.cut_after
             .set(steps_left.and_then(|steps| steps.checked_sub(1)));
         for mut node in self.nodes.iter().filter_map(|node| node.try_borrow_mut().ok()) {
-            node.take_if(|_| steps_left == Some(0));
-            if let Some(node) = node.as_mut().filter(|_| !self.is_frozen.get()) {
+            if steps_left == Some(0) {
+                *node = None;
+            }
+            if let Some(node) = node.as_mut()
+                && !self.is_frozen.get()
+            {
                 time = time.min(node.poll().unwrap_or(STEP));
             }
         }

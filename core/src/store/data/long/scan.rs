@@ -111,7 +111,11 @@ impl<'a> Data<'a, '_> {
             Tail { segment, ..node }.key_bytes()?;
             visit(key, value)
         })?;
-        let segment: Option<&[u8]> = cursor.strip_prefix(node.node).filter(|_| scanned != Scanned::End);
+        let segment = if scanned == Scanned::End {
+            None
+        } else {
+            cursor.strip_prefix(node.node)
+        };
         // All keys after the node sort above this position, so a lookup need not climb out of the trie.
         let position: &[u8] = segment.unwrap_or(&[u8::MAX; SEGMENT_BYTES + 1]);
         Ok(if !within(full_key(buffer, &node, position)) {

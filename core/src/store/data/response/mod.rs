@@ -368,7 +368,10 @@ impl ResponseCursor {
             // A large deletion may have dropped its own history to free space. Only its count is affected.
             let known = self.deleted.filter(|&(offset, _)| offset == self.offset);
             let known: Option<u32> = known.map(|(_, count)| count).or_else(|| {
-                let ledger = data.tree.space.ledger().filter(|_| self.outcome().changed)?;
+                let ledger = data.tree.space.ledger()?;
+                if !self.outcome().changed {
+                    return None;
+                }
                 ledger.deletions.keys(query.before.revision, self.op)
             });
             self.count = known.map_or(self.count, u64::from);
@@ -530,6 +533,10 @@ impl Query<'_> {
             return Some(Stop::Full);
         }
         *count += 1;
-        chunks_of(version).filter(|_| detail == Detail::Values)
+        if detail == Detail::Values {
+            chunks_of(version)
+        } else {
+            None
+        }
     }
 }

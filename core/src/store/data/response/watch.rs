@@ -98,7 +98,7 @@ fn report(
             return Some(Stop::Full);
         }
         *items += 1;
-        if let Some(stop) = chunks_of(version).filter(|_| is_wanted) {
+        if is_wanted && let Some(stop) = chunks_of(version) {
             return Some(stop);
         }
     }

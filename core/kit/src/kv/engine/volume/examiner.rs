@@ -278,7 +278,10 @@ impl Examiner {
         config: &Config,
         pool: &Pool,
     ) {
-        let Some((at, is_control)) = self.issued.take_if(|_| id == IoId(self.requests)) else {
+        if id != IoId(self.requests) {
+            return;
+        }
+        let Some((at, is_control)) = self.issued.take() else {
             return;
         };
         let (bytes, error): (&[u8], Option<DiskError>) = match outcome {
@@ -387,7 +390,9 @@ impl Examiner {
         };
         if reads < reads_wanted && self.head_blocks(&state.geometry) > 0 {
             return Stage::Labels(reads);
-        } else if let Some(error) = self.round.label_error.filter(|_| !are_found) {
+        } else if let Some(error) = self.round.label_error
+            && !are_found
+        {
             return fail(error);
         }
         let is_blocked = |(volume, leader): (VolumeId, Ballot)| {
