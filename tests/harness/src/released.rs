@@ -32,8 +32,12 @@ pub const VERSION_0_6_0: &str = "3e0988e9";
 /// The commit of version 0.7.0.
 pub const VERSION_0_7_0: &str = "c0e7558b";
 
+/// The commit of version 0.8.0.
+pub const VERSION_0_8_0: &str = "99e00f8e";
+
 /// The commits whose interfaces must keep working, the newest first.
-pub const RELEASES: [&str; 7] = [
+pub const RELEASES: [&str; 8] = [
+    VERSION_0_8_0,
     VERSION_0_7_0,
     VERSION_0_6_0,
     VERSION_0_5_0,

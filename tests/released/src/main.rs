@@ -31,8 +31,10 @@ enum Check {
     Api,
     /// The same for the releases before it, whose interfaces the newest one has kept
     OlderApi,
-    /// The format commands of each release's guides make volumes that its firmware leads. CI runs this one too
+    /// The format commands of the newest release's guides make volumes that its firmware leads. CI runs this one too
     Guides,
+    /// The same for the releases before it
+    OlderGuides,
     /// Builds the released commits, and upgrades their clusters
     Mixed,
     /// cargo install --git
@@ -61,7 +63,8 @@ fn run(check: Check) -> Result<()> {
     match check {
         Check::Api => rust_api::check(&RELEASES[..1]),
         Check::OlderApi => rust_api::check(&RELEASES[1..]),
-        Check::Guides => guides::check(&RELEASES),
+        Check::Guides => guides::check(&RELEASES[..1]),
+        Check::OlderGuides => guides::check(&RELEASES[1..]),
         Check::Mixed => mixed::check(),
         Check::Git => installs::check(installs::from_git),
         Check::Crates => installs::check(installs::from_crates),
