@@ -20,7 +20,8 @@ use common::Result;
 use ostrakon_core::Unmounted;
 
 fn run(path: &str) -> Result<()> {
-    let (mut kit, mut place) = (common::kit(path, ())?, MaybeUninit::uninit());
+    let mut kit = common::kit(path, ())?;
+    let mut place = MaybeUninit::uninit();
     loop {
         let elector = kit.start_elector(&mut place, |_| {})?;
         match kit.run_elector(elector)? {
@@ -34,7 +35,7 @@ fn run(path: &str) -> Result<()> {
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["format", path] => common::format(path, 0),
         ["run", path] => run(path),
         _ => Err("no_network format FILE | run FILE".into()),

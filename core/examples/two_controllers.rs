@@ -41,7 +41,7 @@ fn run(path: &str, addr: SocketAddr) -> Result<()> {
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["format", path] => common::format(path, CLIENTS as u32),
         ["run", path, addr] => run(path, addr.parse()?),
         _ => Err("two_controllers format FILE | run FILE IP:PORT".into()),

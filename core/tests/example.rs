@@ -88,7 +88,8 @@ fn formatted(by: &str, name: &str) -> String {
 
 #[test]
 fn rejected_peer_sees_connection_close() {
-    let (image, port) = (formatted("two_controllers", "closed"), free_port());
+    let image = formatted("two_controllers", "closed");
+    let port = free_port();
     let controller = Controller::start(&image, port);
     controller.expect("ACTIVE");
     std::fs::remove_file(image).unwrap();

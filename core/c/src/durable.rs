@@ -17,8 +17,8 @@ pub const OSTRAKON_DURABLE_BASE_BYTES: usize = 1536;
 pub const OSTRAKON_DURABLE_CLIENT_BYTES: usize = 46;
 
 const _: () = {
-    let variable: usize = 2 * 100 + 10 + 8 * (OSTRAKON_DURABLE_CLIENT_BYTES + 2 * 10);
-    let fixed: usize = Spec::new("any", 0, 0, 0).memory_bytes(0);
+    let variable = 2 * 100 + 10 + 8 * (OSTRAKON_DURABLE_CLIENT_BYTES + 2 * 10);
+    let fixed = Spec::new("any", 0, 0, 0).memory_bytes(0);
     assert!(Spec::new("any", 0, 100, 10).memory_bytes(8) == fixed + variable);
     assert!(size_of::<Endpoints>() + fixed <= OSTRAKON_DURABLE_BASE_BYTES);
     assert!(align_of::<Endpoints>() <= OSTRAKON_MOUNT_ALIGN);
@@ -113,14 +113,15 @@ pub(crate) struct Callbacks(ostrakon_application);
 
 /// Lends a buffer's whole memory to C, and then applies the new length.
 fn lend<R>(buffer: &mut Buffer<'_>, callback: impl FnOnce(&mut ostrakon_buffer) -> R) -> R {
-    let (length, capacity): (usize, usize) = (buffer.len(), buffer.capacity());
+    let length = buffer.len();
+    let capacity = buffer.capacity();
     let _ = buffer.resize(capacity);
-    let mut lent: ostrakon_buffer = ostrakon_buffer {
+    let mut lent = ostrakon_buffer {
         bytes: buffer.as_mut_ptr(),
         length,
         capacity,
     };
-    let result: R = callback(&mut lent);
+    let result = callback(&mut lent);
     // The buffer remembers an overflow, which fails the request.
     if buffer.resize(lent.length).is_err() {
         buffer.truncate(length);
@@ -135,8 +136,9 @@ impl Application for Callbacks {
         request: &Request<'_>,
         response: &mut Buffer<'_>,
     ) -> Result<(), Error> {
-        let (client, body): (u64, &[u8]) = (request.client.value(), request.body);
-        let code: u16 = lend(state, |state| {
+        let client = request.client.value();
+        let body = request.body;
+        let code = lend(state, |state| {
             // SAFETY: the callbacks take this context, and the buffers live for the call.
             lend(response, |response| unsafe {
                 (self.0.apply)(self.0.context, state, client, body.as_ptr(), body.len(), response)
@@ -148,7 +150,7 @@ impl Application for Callbacks {
     fn reclaim(&self, state: &mut Buffer<'_>, client: Rid) {
         // SAFETY: as in `apply`.
         lend(state, |state| unsafe {
-            (self.0.reclaim)(self.0.context, state, client.value())
+            (self.0.reclaim)(self.0.context, state, client.value());
         });
     }
 
@@ -183,11 +185,11 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
     // SAFETY: the caller guarantees the pointers. The endpoints and the server's memory do not overlap.
     unsafe {
         enter(mount, |mount| {
-            let application: ostrakon_application = read_callbacks(application, &REQUIRED)?;
+            let application = read_callbacks(application, &REQUIRED)?;
             let endpoints: *mut Endpoints = memory.cast();
             check_pointer(application.name).and(check_pointer(endpoints))?;
-            let name: &str = CStr::from_ptr(application.name).to_str().unwrap_or_default();
-            let spec: Spec = Spec::try_new(
+            let name = CStr::from_ptr(application.name).to_str().unwrap_or_default();
+            let spec = Spec::try_new(
                 name,
                 application.version,
                 application.state_bytes as usize,
@@ -197,7 +199,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
             if application.reserved != 0 {
                 return Err(ostrakon_error::UnknownValue);
             }
-            let has_caller: bool =
+            let has_caller =
                 mount.service().durable.is_some() || mount.service().caller.application.user.is_some();
             if has_caller || mount.super_view().is_some() {
                 return Err(ostrakon_error::NotNow);
@@ -206,8 +208,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
             }
             // C may pass uninitialized memory, which a slice must not cover.
             memory.cast::<u8>().write_bytes(0, bytes);
-            let rest: &mut [u8] =
-                convert::bytes_mut(endpoints.add(1).cast(), bytes - size_of::<Endpoints>())?;
+            let rest = convert::bytes_mut(endpoints.add(1).cast(), bytes - size_of::<Endpoints>())?;
             endpoints.write(Endpoints {
                 server: Server::new(spec, Callbacks(application), rest),
                 client: Client::new(spec),
@@ -281,7 +282,7 @@ pub unsafe extern "C" fn ostrakon_durable_receive(
             check_pointer(result)
                 .and(check_pointer(response))
                 .and(check_pointer(length))?;
-            let received: Result<&[u8], Error> = client.take_response().ok_or(ostrakon_error::Nothing)?;
+            let received = client.take_response().ok_or(ostrakon_error::Nothing)?;
             write_out(result, received.err().map_or(0, Error::number))?;
             write_out(response, received.unwrap_or_default().as_ptr())?;
             write_out(length, received.unwrap_or_default().len())

@@ -347,9 +347,10 @@ impl From<&Event> for ostrakon_event {
             Event::DiskShared => Self::new(Kind::Other).with_counts(OSTRAKON_NEWS_DISK_SHARED, 0),
             Event::HandingOver => Self::new(Kind::Other).with_counts(OSTRAKON_NEWS_HANDING_OVER, 0),
             Event::Spares(spares) => {
-                let code = match spares.suffice() {
-                    true => OSTRAKON_NEWS_SPARES_SUFFICE,
-                    false => OSTRAKON_NEWS_SPARES_LACK,
+                let code = if spares.suffice() {
+                    OSTRAKON_NEWS_SPARES_SUFFICE
+                } else {
+                    OSTRAKON_NEWS_SPARES_LACK
                 };
                 Self {
                     length: spares.ready.into(),

@@ -110,7 +110,7 @@ impl ostrakon_platform {
                 #[cfg(feature = "store")]
                 let user = body.mount.service().caller.application.user;
                 #[cfg(feature = "durable")]
-                let is_durable: bool = body.mount.service().durable.is_some();
+                let is_durable = body.mount.service().durable.is_some();
                 let ended = body.mount.turn(&mut PlatformAdapter {
                     #[cfg(feature = "durable")]
                     is_durable,

@@ -136,7 +136,8 @@ impl Service for ServiceCallbacks {
             reserved: [0; 6],
         };
         let mut length = 0;
-        let (bytes, capacity) = (answer.as_mut_ptr(), answer.len());
+        let bytes = answer.as_mut_ptr();
+        let capacity = answer.len();
         // SAFETY: as in `started`; the request and the buffers live for the call.
         let status = unsafe { (service.handle)(service.context, &c_request, bytes, capacity, &mut length) };
         match status {
@@ -176,7 +177,7 @@ pub unsafe extern "C" fn ostrakon_tolerate_late_writes(mount: *mut ostrakon_moun
             }
             let service = mount.service();
             #[cfg(feature = "store")]
-            let service: &mut ServiceCallbacks = &mut service.service;
+            let service = &mut service.service;
             if let Some(callbacks) = &mut service.0 {
                 callbacks.tolerates_late_writes = true;
             }

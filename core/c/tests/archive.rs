@@ -61,7 +61,7 @@ fn links_with_its_own_routines(archive: &Path, tools: &str, flags: &[&str], mult
     // The linker counts each line of a trace as a warning.
     link.arg("-Wl,--no-fatal-warnings");
     let expected = [("memcpy", "libown.a"), ("sqrt", "libown.a")].into_iter();
-    let expected = Vec::from_iter(expected.chain(multiply.map(|name| (name, "libgcc.a"))));
+    let expected: Vec<_> = expected.chain(multiply.map(|name| (name, "libgcc.a"))).collect();
     let trace = succeed(
         link.args(
             expected
@@ -71,7 +71,7 @@ fn links_with_its_own_routines(archive: &Path, tools: &str, flags: &[&str], mult
     );
     for (name, library) in expected {
         let defines = |line: &&str| line.ends_with(&format!(": definition of {name}"));
-        let definitions = Vec::from_iter(trace.lines().filter(defines));
+        let definitions: Vec<_> = trace.lines().filter(defines).collect();
         assert!(
             matches!(definitions[..], [line] if line.contains(library)),
             "{name}: {trace}"

@@ -140,7 +140,10 @@ fn header_compiles_with_short_enums() {
 #[ignore = "needs C and C++ compilers"]
 fn porting_guide_c_code_compiles() {
     let guide = std::fs::read_to_string(folder().join("../../docs/firmware/c.md")).expect("the guide");
-    let blocks = Vec::from_iter(guide.split("\n```").filter_map(|block| block.strip_prefix("c\n")));
+    let blocks: Vec<_> = guide
+        .split("\n```")
+        .filter_map(|block| block.strip_prefix("c\n"))
+        .collect();
     assert_eq!(blocks.len(), 6, "four with the kit, and two without it");
     for code in blocks {
         compiles(&format!("{code}\n"), "gcc", &["-std=c99", "-DOSTRAKON_KIT"]);
@@ -150,9 +153,8 @@ fn porting_guide_c_code_compiles() {
 #[test]
 #[ignore = "needs C and C++ compilers"]
 fn custom_service_guide_compiles() {
-    let guide: String =
-        std::fs::read_to_string(folder().join("../../docs/own-service.md")).expect("the guide");
-    let code: &str = guide
+    let guide = std::fs::read_to_string(folder().join("../../docs/own-service.md")).expect("the guide");
+    let code = guide
         .split("\n```")
         .find_map(|block| block.strip_prefix("c\n"))
         .expect("a block of C");

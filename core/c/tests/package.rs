@@ -116,10 +116,8 @@ fn example_is_built_with_add_subdirectory() {
     }
     let folder = tempfile::tempdir().unwrap();
     write_project(folder.path());
-    let (lines, find) = (
-        from_guide("cmake", "find_package"),
-        "find_package(ostrakon 0.5 REQUIRED)",
-    );
+    let lines = from_guide("cmake", "find_package");
+    let find = "find_package(ostrakon 0.5 REQUIRED)";
     let lines = lines.replace(find, &format!("add_subdirectory(\"{SOURCE}\" ostrakon)"));
     fs::write(folder.path().join("CMakeLists.txt"), lines).unwrap();
     succeed(&mut cmake(
@@ -170,7 +168,8 @@ fn cross_build_without_a_rust_target_is_rejected() {
 #[test]
 #[ignore = "builds the optimized C library"]
 fn cross_built_example_runs_under_qemu() {
-    let (test, target) = ("the example on s390x", "s390x-unknown-linux-gnu");
+    let test = "the example on s390x";
+    let target = "s390x-unknown-linux-gnu";
     if let Some(reason) = skipped::without_target(target).unwrap() {
         return skipped::note(test, &reason);
     }

@@ -69,7 +69,8 @@ impl Chassis {
         qemu.args(words).arg("-kernel").arg(&self.firmware);
         qemu.current_dir(&self.folder).stdin(Stdio::piped());
         let mut child = qemu.stdout(Stdio::piped()).spawn().unwrap();
-        let (console, lines) = (BufReader::new(child.stdout.take().unwrap()), self.lines.0.clone());
+        let console = BufReader::new(child.stdout.take().unwrap());
+        let lines = self.lines.0.clone();
         let mut console = console.lines().map_while(Result::ok);
         std::thread::spawn(move || console.try_for_each(|line| lines.send((slot, line))));
         self.boards[slot] = Some(Board(child));
@@ -129,7 +130,7 @@ fn fails_over(firmware: PathBuf, clients: u32, standby: &str) {
 
 fn fails_over_on_fram(firmware: &Path) {
     let board = |slot: &str| -> Command {
-        let mut qemu: Command = Command::new("qemu-system-arm");
+        let mut qemu = Command::new("qemu-system-arm");
         qemu.args("-M mps2-an386 -nodefaults -display none -serial stdio -semihosting-config".split(' '));
         qemu.args([&format!("enable=on,arg={slot}"), "-kernel"])
             .arg(firmware);
@@ -161,10 +162,8 @@ fn pair_in_c_fails_over_on_a_cortex_m4() {
     {
         return;
     }
-    let (source, folder) = (
-        Path::new(SOURCE).join("examples/pair"),
-        tempfile::tempdir().unwrap(),
-    );
+    let source = Path::new(SOURCE).join("examples/pair");
+    let folder = tempfile::tempdir().unwrap();
     let build = folder.path();
     let mut configure = Command::new("cmake");
     configure.arg("-S").arg(&source).arg("-B").arg(build);

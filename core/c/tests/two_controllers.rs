@@ -39,10 +39,10 @@ impl Process {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             let lines = BufReader::new(stdout).lines().map_while(Result::ok);
-            lines.for_each(|line| {
+            for line in lines {
                 // The receiver is gone once the test ends.
                 let _ = sender.send(line);
-            });
+            }
         });
         Self {
             child,

@@ -49,7 +49,9 @@ fn main() -> ExitCode {
 }
 
 fn read_options(mut args: impl Iterator<Item = OsString>) -> Option<Options> {
-    let (mut target, mut features, mut output) = (None, "panic-handler".to_owned(), None);
+    let mut target = None;
+    let mut features = "panic-handler".to_owned();
+    let mut output = None;
     let mut target_dir = env_or("CARGO_TARGET_DIR", "target");
     while let Some(word) = args.next() {
         match word.to_str() {
@@ -76,7 +78,10 @@ fn env_or(name: &str, default: impl Into<PathBuf>) -> PathBuf {
 
 fn build(options: &Options) -> Outcome {
     let target = options.target.as_deref();
-    let target_options = Vec::from_iter(target.into_iter().flat_map(|target| ["--target", target]));
+    let target_options: Vec<_> = target
+        .into_iter()
+        .flat_map(|target| ["--target", target])
+        .collect();
     let profile_dir = (options.target_dir.join(target.unwrap_or_default())).join("firmware");
     let work = profile_dir.join("ostrakon-archive");
     fs::create_dir_all(&work).map_err(error_at(&work))?;
@@ -114,7 +119,8 @@ fn build(options: &Options) -> Outcome {
 
 /// Creates an archive in `work` with a single object that exports only the API's symbols.
 fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outcome<PathBuf> {
-    let (object, hidden) = (work.join("ostrakon.o"), work.join("libostrakon_c.a"));
+    let object = work.join("ostrakon.o");
+    let hidden = work.join("libostrakon_c.a");
     let mut link = tool("LD", "rust-lld", "ld.lld")?;
     if Path::new(link.get_program()).file_stem() == Some("rust-lld".as_ref()) {
         link.args(["-flavor", "gnu"]);
@@ -139,7 +145,11 @@ fn localize_symbols(archive: &Path, work: &Path, drops_stack_note: bool) -> Outc
 fn archive_of(object: &[u8]) -> Vec<u8> {
     let mut archive = b"!<arch>\n".to_vec();
     for (name, bytes) in [("/", &[0; 4][..]), ("ostrakon.o/", object)] {
-        let (date, user, group, mode, size) = (0, 0, 0, 644, bytes.len());
+        let date = 0;
+        let user = 0;
+        let group = 0;
+        let mode = 644;
+        let size = bytes.len();
         archive.extend(format!("{name:<16}{date:<12}{user:<6}{group:<6}{mode:<8}{size:<10}`\n").bytes());
         archive.extend(bytes);
         archive.resize(archive.len().next_multiple_of(2), b'\n');

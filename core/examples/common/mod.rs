@@ -29,7 +29,8 @@ pub(crate) fn kit<N>(path: &str, network: N) -> Result<Kit<impl Clock, impl Disk
     let file = SharedFile(OpenOptions::new().read(true).write(true).open(path)?);
     let disk = BlockingDisk::new(file, vec![0; TRANSFER_BLOCKS * BLOCK_BYTES].leak())?;
     let (reporter, commands) = channel();
-    let (console, lines) = (reporter.clone(), || io::stdin().lines().map_while(Result::ok));
+    let console = reporter.clone();
+    let lines = || io::stdin().lines().map_while(Result::ok);
     std::thread::spawn(move || {
         lines()
             .any(|line| line == "leave")
@@ -50,7 +51,8 @@ pub(crate) fn format(path: &str, clients: u32) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).open(path)?;
     file.set_len(DISK_BLOCKS * BLOCK_BYTES as u64)?;
     let geometry = Geometry::plan(DISK_BLOCKS, clients).expect("the file is large enough");
-    let (volume, key) = (VolumeId(random()?), VolumeKey(random()?));
+    let volume = VolumeId(random()?);
+    let key = VolumeKey(random()?);
     let state = SuperBlock::of_new_volume(volume, key, 1, geometry);
     NewVolume { state }.lay_out(checksum::portable, &mut [0; BLOCK_BYTES], |at, block| {
         file.write_all_at(block, at.0 * BLOCK_BYTES as u64)?;
@@ -110,7 +112,8 @@ impl Board for Process {
     }
 
     fn fence(&mut self, _now: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        let (victim, reporter) = (request.victim, self.reporter.clone());
+        let victim = request.victim;
+        let reporter = self.reporter.clone();
         std::thread::spawn(move || reporter.send(Order::Fenced(victim.ballot, kill(victim.fence_param))));
         None
     }

@@ -151,7 +151,7 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
         if self.needs_flush {
             self.needs_flush = self.driver.flush(time_left()?).is_err();
         }
-        let sector: u64 = request.first_block << shift;
+        let sector = request.first_block << shift;
         self.needs_flush |= request.action == DiskOp::WriteAndFlush;
         match request.action {
             DiskOp::Read => {
@@ -174,8 +174,8 @@ impl<'a, D: Driver> BlockingDisk<'a, D> {
 impl<D: Driver> BlockingDisk<'_, D> {
     /// Like `execute`, and shows the result to the swap guard.
     fn execute_guarded(&mut self, clock: &impl Clock, request: &PendingRequest) -> Result<usize, DiskError> {
-        let length: Result<usize, DiskError> = self.execute(clock, request);
-        let result: Result<&[u8], DiskError> = length.map(|length| &self.buffer[..length]);
+        let length = self.execute(clock, request);
+        let result = length.map(|length| &self.buffer[..length]);
         self.guard.record(|| clock.now(), request, result);
         length
     }
@@ -245,12 +245,12 @@ impl<D: Driver> Disk for BlockingDisk<'_, D> {
             return;
         };
         #[cfg(feature = "kv")]
-        let length: Result<usize, DiskError> = self
+        let length = self
             .confirm_volume(clock, &request)
             .and_then(|()| self.execute_guarded(clock, &request));
         #[cfg(not(feature = "kv"))]
-        let length: Result<usize, DiskError> = self.execute(clock, &request);
-        let transferred: Result<&[u8], DiskError> = length.map(|length| &self.buffer[..length]);
+        let length = self.execute(clock, &request);
+        let transferred = length.map(|length| &self.buffer[..length]);
         self.failures.record(clock, transferred.err());
         if let Some(request) = &mut self.pending
             && !request.end_attempt(clock, &mut self.failures, transferred, on_complete)

@@ -31,10 +31,10 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         let mut config = Config::elector(self.generate_rid(&mut random)?, self.board.fence_param());
         self.apply_defaults(&mut config);
         adjust(&mut config);
-        let log_limit: Option<u8> = self.disk.log_entries_max(&config)?;
+        let log_limit = self.disk.log_entries_max(&config)?;
         self.begin_elector_run(&config)?;
         let seed = u64::from_le_bytes(random[1]);
-        let elector: &mut Elector = Elector::new_in(place, self.clock.now(), config, seed);
+        let elector = Elector::new_in(place, self.clock.now(), config, seed);
         if let Some(entries) = log_limit {
             elector.limit_log(entries);
         }

@@ -207,7 +207,8 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
         if let Leadership::Lead { ballot, .. } | Leadership::StepDown { ballot, .. } = leadership
             && self.clock.has_failed()
         {
-            let (by, until) = (now, now);
+            let by = now;
+            let until = now;
             leadership = Leadership::StepDown { ballot, by, until };
         }
         let remains = self.board.follow(now, leadership);
@@ -223,14 +224,16 @@ impl<C: Clock, D: Disk, B: Board, N> Kit<C, D, B, N> {
     pub(crate) fn final_step_down(&mut self) {
         if let Some(ballot) = self.leading_ballot {
             let now = self.clock.now();
-            let (by, until) = (now, now);
+            let by = now;
+            let until = now;
             self.lead_or_step_down(Leadership::StepDown { ballot, by, until });
         }
     }
 
     /// Passes a fence request to the board, unless the board would fence itself.
     pub(crate) fn fence_victim(&mut self, request: &FenceRequest) -> Option<FenceOutcome> {
-        let (victim, own) = (&request.victim, self.board.fence_param());
+        let victim = &request.victim;
+        let own = self.board.fence_param();
         if victim.fence_param != own || is_empty(&own) {
             return self.board.fence(self.clock.now(), request);
         }

@@ -223,7 +223,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Kit<C, D, B, N> {
         }
         loop {
             let now = clock.now();
-            let order: Option<Order> = self.board.next_order(now);
+            let order = self.board.next_order(now);
             #[cfg(feature = "kv")]
             if let Some(Order::Unmount | Order::Force) = order {
                 self.has_unmount_order = true;
@@ -343,7 +343,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Platform for Kit<C, D, B, N> {
 
     #[cfg(feature = "kv")]
     fn prepare_disk(&mut self, is_write_due: impl FnOnce(Instant) -> bool) {
-        let now: Instant = self.clock.now();
+        let now = self.clock.now();
         // Core counts failed reads, so a burst of errors must pass before it tries again.
         if self.has_disk_error || is_write_due(now) {
             self.disk.check_medium(now);

@@ -4,7 +4,7 @@ use core::fmt;
 use core::ops::ControlFlow;
 
 use ostrakon_core::volume::{OpenError, Opened, Opener, Slot, Step, VolumePlan};
-use ostrakon_core::{Config, Duration, Instant, VolumeId, VolumeKey};
+use ostrakon_core::{Config, Duration, VolumeId, VolumeKey};
 
 use crate::kit::StartEntropy;
 use crate::{Board, Clock, Disk, Error, Kit, Order};
@@ -57,7 +57,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
         slot: Slot,
         adjust: impl FnOnce(&mut Config),
     ) -> Result<Opened, StartError> {
-        let mut opener: Opener = self.start_opener(slot, adjust)?;
+        let mut opener = self.start_opener(slot, adjust)?;
         loop {
             match self.poll_opener(&mut opener) {
                 ControlFlow::Continue(time) => self.board.sleep(time),
@@ -72,15 +72,16 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// # Errors
     /// As for [`start_elector`](Self::start_elector).
     pub fn start_opener(&mut self, slot: Slot, adjust: impl FnOnce(&mut Config)) -> Result<Opener, Error> {
-        let mut random: StartEntropy = StartEntropy::default();
-        let mut config: Config = Config::elector(self.generate_rid(&mut random)?, self.board.fence_param());
+        let mut random = StartEntropy::default();
+        let mut config = Config::elector(self.generate_rid(&mut random)?, self.board.fence_param());
         self.apply_defaults(&mut config);
         adjust(&mut config);
         self.begin_elector_run(&config)?;
         // The volume spans the disk, so that the opener searches both of its ends for foreign data.
-        let blocks: u64 = self.disk.capacity_blocks().unwrap_or(ELECTOR_VOLUME_BLOCKS);
-        let plan: VolumePlan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
-        let (mut id, mut key): (VolumeId, VolumeKey) = (VolumeId([0; _]), VolumeKey([0; _]));
+        let blocks = self.disk.capacity_blocks().unwrap_or(ELECTOR_VOLUME_BLOCKS);
+        let plan = VolumePlan::new(blocks, 0).map_err(|_| Error::SmallDisk)?;
+        let mut id = VolumeId([0; _]);
+        let mut key = VolumeKey([0; _]);
         if !(self.board.random(&mut id.0) && self.board.random(&mut key.0)) {
             return Err(Error::Entropy);
         }
@@ -90,7 +91,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
     /// Runs one step of the opener, without calling [`Board::sleep`]. `Continue` holds the maximum time
     /// until the next call, and `Break` the result of [`open_or_format`](Self::open_or_format).
     pub fn poll_opener(&mut self, opener: &mut Opener) -> ControlFlow<Result<Opened, StartError>, Duration> {
-        let clock: &C = &self.clock;
+        let clock = &self.clock;
         self.disk
             .complete(clock, |id, outcome| opener.handle_disk(clock.now(), id, outcome));
         while let Some(command) = self.board.next_order(clock.now()) {
@@ -100,7 +101,7 @@ impl<C: Clock, D: Disk, B: Board> Kit<C, D, B> {
                 Order::Reachable(_) => {}
             }
         }
-        let now: Instant = clock.now();
+        let now = clock.now();
         if let Some(Err(error)) = self.outcome(None) {
             return ControlFlow::Break(Err(error.into()));
         }

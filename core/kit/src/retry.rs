@@ -41,14 +41,15 @@ impl Retry {
         time_left: Duration,
     ) -> Result<Duration, DiskError> {
         self.failures = self.failures.saturating_add(1);
-        let pause: Duration = match self.failures {
+        let pause = match self.failures {
             ..IMMEDIATE_ATTEMPTS => Duration::ZERO,
             _ => PAUSE,
         };
         // A medium error is the device's own verdict, and core works around the block.
-        match effect == Effect::Harmless && error != DiskError::Medium && pause < time_left {
-            true => Ok(pause),
-            false => Err(error),
+        if effect == Effect::Harmless && error != DiskError::Medium && pause < time_left {
+            Ok(pause)
+        } else {
+            Err(error)
         }
     }
 }
@@ -59,7 +60,8 @@ mod tests {
 
     #[test]
     fn retries_until_the_deadline() {
-        let (mut retry, mut left): (Retry, Duration) = (Retry::NEW, Duration::from_secs(4));
+        let mut retry = Retry::NEW;
+        let mut left = Duration::from_secs(4);
         let mut immediate: u8 = 1;
         while let Ok(pause) = retry.pause_after(DiskError::Failed, Effect::Harmless, left) {
             immediate += u8::from(pause == Duration::ZERO);
@@ -75,7 +77,7 @@ mod tests {
             (DiskError::Failed, Effect::Unknown, PAUSE),
             (DiskError::TimedOut, Effect::Harmless, Duration::ZERO),
         ] {
-            let mut retry: Retry = Retry::NEW;
+            let mut retry = Retry::NEW;
             assert_eq!(retry.pause_after(error, effect, left), Err(error));
         }
     }

@@ -95,9 +95,10 @@ impl<D: BlockDevice> Sdmmc<D> {
         blocks: &mut [Block],
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
-        let control: u32 = match (first as usize) < BLOCK_SECTORS {
-            true => self.sectors.saturating_sub(2 * BLOCK_SECTORS as u32),
-            false => 0,
+        let control = if (first as usize) < BLOCK_SECTORS {
+            self.sectors.saturating_sub(2 * BLOCK_SECTORS as u32)
+        } else {
+            0
         };
         for _ in 0..BAD_READS_MIN {
             if self.read_command(first, blocks, time_left).is_ok() {
@@ -119,12 +120,12 @@ impl<D: BlockDevice> Sdmmc<D> {
         sectors: &mut [Sector],
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
-        let mut scratch: [Block; N] = [const { Block { contents: [0; _] } }; N];
+        let mut scratch = [const { Block { contents: [0; _] } }; N];
         for part in sectors.chunks_mut(N) {
             self.read_or_diagnose(first, &mut scratch[..part.len()], time_left)?;
-            part.iter_mut()
-                .zip(&scratch)
-                .for_each(|(to, from)| *to = from.contents);
+            for (to, from) in part.iter_mut().zip(&scratch) {
+                *to = from.contents;
+            }
             first += part.len() as u32;
         }
         Ok(())
@@ -138,13 +139,12 @@ impl<D: BlockDevice> Sdmmc<D> {
         sectors: &[Sector],
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
-        let mut scratch: [Block; N] = [const { Block { contents: [0; _] } }; N];
+        let mut scratch = [const { Block { contents: [0; _] } }; N];
         for part in sectors.chunks(N) {
-            let blocks: &mut [Block] = &mut scratch[..part.len()];
-            blocks
-                .iter_mut()
-                .zip(part)
-                .for_each(|(to, from)| to.contents = *from);
+            let blocks = &mut scratch[..part.len()];
+            for (to, from) in blocks.iter_mut().zip(part) {
+                to.contents = *from;
+            }
             time_left()?;
             self.device
                 .write(blocks, BlockIdx(first))
@@ -166,8 +166,7 @@ impl<D: BlockDevice> Sdmmc<D> {
         time_left: TimeLeft<'_>,
     ) -> Result<(), DiskError> {
         for (sector, at) in written.iter().zip(first..) {
-            let is_read: bool =
-                (0..READ_BACK_ATTEMPTS).any(|_| self.read_command(at, block, time_left).is_ok());
+            let is_read = (0..READ_BACK_ATTEMPTS).any(|_| self.read_command(at, block, time_left).is_ok());
             if !is_read || block[0].contents != *sector {
                 return time_left().and(Err(DiskError::Failed));
             }
@@ -207,10 +206,11 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         bytes: &mut [u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
-        let first: u32 = self.check_range(sector, bytes)?;
-        match self.has_multi_block_reads {
-            true => self.read_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks_mut().0, &time_left),
-            false => self.read_sectors::<1>(first, bytes.as_chunks_mut().0, &time_left),
+        let first = self.check_range(sector, bytes)?;
+        if self.has_multi_block_reads {
+            self.read_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks_mut().0, &time_left)
+        } else {
+            self.read_sectors::<1>(first, bytes.as_chunks_mut().0, &time_left)
         }
     }
 
@@ -220,10 +220,11 @@ impl<D: BlockDevice> Driver for Sdmmc<D> {
         bytes: &[u8],
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
-        let first: u32 = self.check_range(sector, bytes)?;
-        match self.has_multi_block_writes {
-            true => self.write_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks().0, &time_left),
-            false => self.write_sectors::<1>(first, bytes.as_chunks().0, &time_left),
+        let first = self.check_range(sector, bytes)?;
+        if self.has_multi_block_writes {
+            self.write_sectors::<BLOCK_SECTORS>(first, bytes.as_chunks().0, &time_left)
+        } else {
+            self.write_sectors::<1>(first, bytes.as_chunks().0, &time_left)
         }
     }
 }

@@ -107,7 +107,9 @@ impl PendingRequest {
     /// A read of one block, for the swap guard.
     #[cfg(feature = "kv")]
     pub(crate) fn read_of(first: ostrakon_core::BlockNo, deadline: Instant) -> Self {
-        let (id, count, limit): (IoId, u32, Duration) = (IoId(0), 1, Duration::ZERO);
+        let id = IoId(0);
+        let count: u32 = 1;
+        let limit = Duration::ZERO;
         Self::new(
             deadline,
             DiskRequest::Read {
@@ -134,7 +136,7 @@ impl PendingRequest {
         if self.is_early_probe {
             return false;
         }
-        let effect: Effect = match self.action {
+        let effect = match self.action {
             DiskOp::Read => Effect::Harmless,
             _ => Effect::Unknown,
         };

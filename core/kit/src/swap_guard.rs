@@ -84,13 +84,13 @@ impl SwapGuard {
         {
             return None;
         }
-        let left: Duration = self.glitch_time_left(now);
-        let start: Instant = now
+        let left = self.glitch_time_left(now);
+        let start = now
             + self
                 .retry
                 .pause_after(DiskError::Failed, Effect::Harmless, left)
                 .ok()?;
-        let mut probe: PendingRequest = self.probe(start + self.write_time_max);
+        let mut probe = self.probe(start + self.write_time_max);
         (probe.not_before, probe.is_early_probe) = (start, true);
         Some(probe)
     }
@@ -101,7 +101,7 @@ impl SwapGuard {
         now: impl Fn() -> Instant,
         request: &PendingRequest,
     ) -> Option<PendingRequest> {
-        let is_write: bool = matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush);
+        let is_write = matches!(request.action, DiskOp::Write | DiskOp::WriteAndFlush);
         (is_write && self.volume.is_some() && now() >= self.confirmed_until)
             .then(|| self.probe(request.deadline))
     }
@@ -123,7 +123,7 @@ impl SwapGuard {
         result: Result<&[u8], DiskError>,
     ) {
         let Some(volume) = &self.volume else { return };
-        let is_confirmed: bool = result.is_ok_and(|bytes| match request.action {
+        let is_confirmed = result.is_ok_and(|bytes| match request.action {
             DiskOp::Read => names_volume(bytes, volume),
             DiskOp::Write | DiskOp::WriteAndFlush => true,
             DiskOp::Flush => false,

@@ -16,7 +16,8 @@ fn fails_over(kind: &str) {
     let example = test.ancestors().nth(2).unwrap().join("examples/embassy");
     let process = Command::new(example).arg(kind).stdout(Stdio::piped()).spawn();
     let mut process = process.expect("no example: run `cargo build -p ostrakon-kit --examples`");
-    let (mut output, (ended, end)) = (process.stdout.take().unwrap(), channel());
+    let mut output = process.stdout.take().unwrap();
+    let (ended, end) = channel();
     let reader = std::thread::spawn(move || {
         let mut text = String::new();
         output.read_to_string(&mut text).unwrap();
@@ -26,7 +27,8 @@ fn fails_over(kind: &str) {
     if end.recv_timeout(TIME_MAX).is_err() {
         process.kill().unwrap();
     }
-    let (status, text) = (process.wait().unwrap(), reader.join().unwrap());
+    let status = process.wait().unwrap();
+    let text = reader.join().unwrap();
     assert!(status.success(), "{status}\n{text}");
     let (before, after) = text.split_once(" leads, and loses its power").expect(&text);
     let (first, second) = if before.ends_with('A') {

@@ -91,15 +91,16 @@ impl Follower {
         leader: Option<Head>,
         (leader_ticket, operation): (Ticket, Operation),
     ) -> Option<()> {
-        let (local_ticket, blocks) = (io.ticket(), io.regions.store());
+        let local_ticket = io.ticket();
+        let blocks = io.regions.store();
         let is_valid_range = |first: u64, count: u32| {
             (1..=TRANSFER_BLOCKS_MAX).contains(&count)
                 && blocks.contains(&first)
                 && first + u64::from(count) <= blocks.end
         };
-        let withholds_blocks: bool = leader.is_some_and(|header| io.rules().withholds_from(&header));
+        let withholds_blocks = leader.is_some_and(|header| io.rules().withholds_from(&header));
         let mut read = |first: u64, count: u32| {
-            let end: u64 = first + u64::from(count);
+            let end = first + u64::from(count);
             replica.read(now, io, local_ticket, first..end, ReadPolicy::SkipKnownBad);
         };
         let reply_kind = match (self.session_request, self.stage, operation) {
@@ -144,7 +145,7 @@ impl Follower {
             (_, Stage::OutOfDate, Operation::Fetch { first, count })
                 if is_valid_range(first, count) && withholds_blocks =>
             {
-                let blank: Blocks = Blocks {
+                let blank = Blocks {
                     bytes: vec![0; count as usize * BLOCK_BYTES],
                     unreadable: 0,
                 };
@@ -175,7 +176,7 @@ impl Follower {
             ReplyKind::Nothing => OperationResult::Nothing,
             ReplyKind::Hashes { count, seed } => OperationResult::Hashes(blocks(count).hashes(seed)),
             ReplyKind::Digests { count, seed } => {
-                let blocks: Blocks = blocks(count);
+                let blocks = blocks(count);
                 OperationResult::Digests(
                     blocks.hashes(seed),
                     (0..blocks.count()).map(|index| blocks.version(index)).collect(),
@@ -194,7 +195,7 @@ impl Follower {
         match self.stage {
             Stage::Opening => {
                 self.stage = Stage::OutOfDate;
-                let reply: Reply = match self.session_request {
+                let reply = match self.session_request {
                     SessionRequest::InviteIncremental(_) => Reply::Accepted(replica.intent.summary()),
                     SessionRequest::Invite(_) | SessionRequest::RequestConsent { .. } => {
                         Reply::MarkedOutOfDate

@@ -51,7 +51,7 @@ impl Settings {
     /// The link is dead if nothing arrives for this long. Store requests wait meanwhile, so half of their
     /// timeout is left for going standalone. No safety rule depends on it, and the hosts need not agree.
     pub(crate) fn link_timeout(&self) -> Duration {
-        let scaled: u64 = self.silence_max.0.saturating_mul(LINK_TIMEOUT_MIN.0) / SILENCE_DEFAULT.0;
+        let scaled = self.silence_max.0.saturating_mul(LINK_TIMEOUT_MIN.0) / SILENCE_DEFAULT.0;
         Duration(scaled.min(self.write_time_max.0 / 2)).max(LINK_TIMEOUT_MIN)
     }
 

@@ -120,7 +120,7 @@ pub(crate) fn must_keep_status_record(
     view: &WitnessView,
     seat: SeatNumber,
 ) -> bool {
-    let abandoned: Option<Rank> = view.card(seat).and_then(abandoned_rank);
+    let abandoned = view.card(seat).and_then(abandoned_rank);
     abandoned.is_some()
         && header.is_none_or(|header| header.rank() == abandoned)
         && history.is_none_or(|own| is_abandoned(own, view, seat))
@@ -157,7 +157,7 @@ pub(crate) fn next_protected_header(
     is_witness_readable: bool,
 ) -> Option<Head> {
     // Adopting a rank that the peer does not hold as a standalone replica could outrank its newer data.
-    let epoch: u64 = peer.filter(|peer| peer.is_alone)?.epoch;
+    let epoch = peer.filter(|peer| peer.is_alone)?.epoch;
     match epoch.cmp(&header.epoch) {
         // Equal ranks make both hosts report split brain (C14).
         Ordering::Greater => is_witness_readable.then_some(Head { epoch, ..header }),

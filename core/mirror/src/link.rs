@@ -105,9 +105,9 @@ impl Link {
     }
 
     pub(crate) fn note_activity(&mut self, now: Instant) {
-        self.connection
-            .iter_mut()
-            .for_each(|connection| connection.received_at = now);
+        if let Some(connection) = &mut self.connection {
+            connection.received_at = now;
+        }
     }
 
     pub(crate) fn note_message(&mut self, now: Instant, body: &Body) {
@@ -137,13 +137,13 @@ impl Link {
     ) {
         match (&mut self.connection, to) {
             (Some(Connection { last_sent, .. }), _) => {
-                let tip: Option<BranchId> = history.map(|history| history.tip);
-                let is_same_tip: bool = last_sent.is_some_and(|(_, sent, _)| sent == tip);
+                let tip = history.map(|history| history.tip);
+                let is_same_tip = last_sent.is_some_and(|(_, sent, _)| sent == tip);
                 if !is_same_tip
                     || last_sent
                         .is_none_or(|(status, _, at)| status != own || now.since(at) >= HEARTBEAT_INTERVAL)
                 {
-                    let update: HistoryUpdate = match history {
+                    let update = match history {
                         _ if !io.rules().hold(Rule::Ancestry) => HistoryUpdate::Unsupported,
                         None => HistoryUpdate::Absent,
                         Some(history) if is_same_tip => HistoryUpdate::Advanced(history.position),

@@ -31,7 +31,7 @@ impl Message {
         postcard::from_bytes(bytes).ok().or_else(|| {
             // An older release's status lacks the last one or two fields. A zero stands for each of them.
             let padded: Self = postcard::from_bytes(&[bytes, &[0; 2]].concat()).ok()?;
-            let missing: usize = match padded.0 {
+            let missing = match padded.0 {
                 Body::Status(status, HistoryUpdate::Unsupported) => {
                     1 + usize::from(status.extension.is_none())
                 }

@@ -15,7 +15,7 @@ use crate::legacy;
 use crate::link::Link;
 use crate::replica::Replica;
 use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
-use crate::rules::{Head, Rank, Rule, Rules, Standing};
+use crate::rules::{Head, Rank, Rule, Standing};
 use crate::stall::ResyncFailures;
 use crate::verdict::Verdict;
 use crate::witness::Witness;
@@ -59,8 +59,9 @@ impl Node {
 
     /// The peer's replica, if it is connected and usable.
     pub(crate) fn peer(&self) -> Option<Peer<'_>> {
-        let (status, header) = (self.link.peer()?, self.peer_header()?);
-        let has_store: bool = status
+        let status = self.link.peer()?;
+        let header = self.peer_header()?;
+        let has_store = status
             .extension
             .is_none_or(|it| it.fallback != Fallback::Incomplete);
         Some(Peer {
@@ -100,7 +101,8 @@ impl Node {
         let Some(header) = self.replica.header() else {
             return false;
         };
-        let (rules, was_split_brain): (Rules, bool) = (self.io.rules(), self.replica.has_diverged());
+        let rules = self.io.rules();
+        let was_split_brain = self.replica.has_diverged();
         if self.replica.history().is_none() {
             let record = self.witness.view.card(other(self.io.settings.seat));
             return legacy::is_split_brain(rules, &header, was_split_brain, self.peer(), record);
@@ -127,7 +129,7 @@ impl Node {
 
     /// Whether to report split brain: by C14, or because the witness does not order two promotions (C18).
     fn needs_operator_choice(&self) -> bool {
-        let is_contested: bool = self
+        let is_contested = self
             .replica
             .header()
             .is_some_and(|header| self.is_contested(&header));
@@ -169,7 +171,8 @@ impl Node {
             .iter()
             .flatten()
             .map(|record| record.newest);
-        let (own, peer) = (self.replica.header(), self.link.peer());
+        let own = self.replica.header();
+        let peer = self.link.peer();
         let ranks = records
             .chain(own.and_then(|header| header.rank()))
             .chain(peer.map(|peer| peer.highest_rank));
@@ -196,7 +199,7 @@ impl Node {
     /// [`TAKEOVER_GRACE_TIME`].
     pub(crate) fn defers_to_peer(&self, now: Instant) -> bool {
         // With a longer failure-detection time, the peer takes over later.
-        let delay: Duration = self.io.settings.link_timeout_growth();
+        let delay = self.io.settings.link_timeout_growth();
         self.is_network_down
             && !self.link.is_up()
             && now.since(self.link.lost_at) < TAKEOVER_GRACE_TIME + delay
@@ -233,8 +236,9 @@ impl Node {
 
     /// `resync_percent` is set if this host leads a resync.
     pub(crate) fn report(&self, now: Instant, resync_percent: Option<u8>) -> Report {
-        let (header, peer) = (self.replica.header(), self.link.peer());
-        let stall: Option<Degraded> = self.resync_failures.stall(now).map(Degraded::Stalled);
+        let header = self.replica.header();
+        let peer = self.link.peer();
+        let stall = self.resync_failures.stall(now).map(Degraded::Stalled);
         let replicas = match (peer, resync_percent.or(peer.and_then(|peer| peer.resync_percent))) {
             _ if self.is_in_sync() => Redundancy::Two,
             _ if header.is_none() => Redundancy::One(Degraded::OwnReplica),

@@ -39,13 +39,13 @@ pub(crate) struct RegionMap {
 
 impl RegionMap {
     pub(crate) fn of(store: Range<u64>) -> Self {
-        let blocks: u64 = store.end - store.start;
-        let wanted: u64 = (blocks / REGIONS_WANTED).clamp(REGION_BLOCKS_MIN, REGION_BLOCKS_USUAL);
-        let region_blocks: u64 = wanted
+        let blocks = store.end - store.start;
+        let wanted = (blocks / REGIONS_WANTED).clamp(REGION_BLOCKS_MIN, REGION_BLOCKS_USUAL);
+        let region_blocks = wanted
             .max(blocks.div_ceil(REGIONS_MAX - ADDED_REGIONS_MIN))
             .next_power_of_two();
-        let base_regions: u64 = blocks.div_ceil(region_blocks);
-        let addable: u64 = STORE_BLOCKS_MAX.saturating_sub(blocks);
+        let base_regions = blocks.div_ceil(region_blocks);
+        let addable = STORE_BLOCKS_MAX.saturating_sub(blocks);
         Self {
             first: store.start,
             end: store.end,
@@ -57,7 +57,7 @@ impl RegionMap {
 
     /// Extends the map to end at block `extent`. Existing blocks keep their regions.
     pub(crate) fn extended(self, extent: u64) -> Self {
-        let end: u64 = self.end.max(extent.min(self.first + STORE_BLOCKS_MAX));
+        let end = self.end.max(extent.min(self.first + STORE_BLOCKS_MAX));
         Self { end, ..self }
     }
 
@@ -72,9 +72,10 @@ impl RegionMap {
     /// The regions that hold any of these blocks.
     pub(crate) fn covering(self, blocks: &Range<u64>) -> Range<Region> {
         let [start, end] = [blocks.start, blocks.end].map(|at| at.clamp(self.first, self.end));
-        match start < end {
-            true => self.region_of(start)..self.region_of(end - 1) + 1,
-            false => 0..0,
+        if start < end {
+            self.region_of(start)..self.region_of(end - 1) + 1
+        } else {
+            0..0
         }
     }
 
@@ -90,7 +91,7 @@ impl RegionMap {
     }
 
     fn start_of(self, region: u64) -> u64 {
-        let base: u64 = region.min(self.base_regions);
+        let base = region.min(self.base_regions);
         self.first + base * self.region_blocks + (region - base) * self.added_blocks
     }
 }
@@ -103,7 +104,8 @@ mod tests {
     fn growth_preserves_region_mapping_and_covers_new_blocks() {
         for blocks in [9, 4_001, 1 << 19, 28_672 * 256, 8 << 20] {
             let old = RegionMap::of(100..100 + blocks);
-            let (grown, mut next) = (old.extended(u64::MAX), 100);
+            let grown = old.extended(u64::MAX);
+            let mut next = 100;
             assert!(u64::from(grown.all().end) <= REGIONS_MAX);
             assert!(
                 old.all()
@@ -121,7 +123,8 @@ mod tests {
     #[test]
     fn regions_tile_a_store_of_any_size() {
         for (blocks, region_blocks) in [(9, 4), (4_001, 32), (1 << 19, 256), ((8 << 20) + 1, 512)] {
-            let (grid, mut next) = (RegionMap::of(100..100 + blocks), 100);
+            let grid = RegionMap::of(100..100 + blocks);
+            let mut next = 100;
             assert_eq!(grid.region_blocks, region_blocks);
             assert!(u64::from(grid.all().end) <= REGIONS_MAX);
             for region in grid.all() {

@@ -87,7 +87,8 @@ impl Shadow {
     /// `first_blocks` is the readable start of the witness or replica. Missing or corrupt blocks get the
     /// content of a new volume.
     pub(crate) fn new(settings: &Settings, first_blocks: &[u8]) -> Self {
-        let (state, blocks) = (settings.state, settings.state.geometry.reserved.0 as usize);
+        let state = settings.state;
+        let blocks = settings.state.geometry.reserved.0 as usize;
         let mut bytes = vec![0; blocks * BLOCK_BYTES];
         let Ok(()) =
             NewVolume { state }.lay_out(settings.codec.checksum, &mut [0; BLOCK_BYTES], |at, new| {
@@ -150,23 +151,24 @@ impl Shadow {
         request: DiskRequest,
         bytes: &[u8],
     ) {
-        let (blocks, is_on_witness) = (blocks_of(&request), self.is_on_witness);
+        let blocks = blocks_of(&request);
+        let is_on_witness = self.is_on_witness;
         let transfer = match request {
             DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
             _ if !Self::is_valid_range(io, &blocks) => {
                 return io.complete(request.id(), Err(DiskError::Failed));
             }
             DiskRequest::Read { first, count, .. } => {
-                let interval: Duration = if count == 1 {
+                let interval = if count == 1 {
                     BLOCK_REFRESH_INTERVAL
                 } else {
                     AREA_REFRESH_INTERVAL
                 };
-                let is_fresh: bool = self
+                let is_fresh = self
                     .read_at
                     .get(&first.0)
                     .is_some_and(|&at| now.since(at) < interval);
-                let needs_witness: bool = !(is_fresh && self.is_sent_to_peer && link.is_responsive(now));
+                let needs_witness = !(is_fresh && self.is_sent_to_peer && link.is_responsive(now));
                 (is_on_witness && needs_witness).then(|| {
                     self.read_at.insert(first.0, now);
                     io.read(Device::Witness, place(first), count)

@@ -23,7 +23,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Returns whether the resync has got further than before.
     pub(crate) fn update(&mut self, left: usize) -> bool {
-        let before: usize = self.fewest.unwrap_or(left);
+        let before = self.fewest.unwrap_or(left);
         *self = Self {
             most: self.most.max(left),
             fewest: Some(before.min(left)),

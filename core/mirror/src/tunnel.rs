@@ -168,7 +168,8 @@ impl Tunnel {
     }
 
     fn write_handshake(&mut self, out: &mut [u8]) -> Option<usize> {
-        let (identity, entropy) = (&self.identity, &mut self.entropy);
+        let identity = &self.identity;
+        let entropy = &mut self.entropy;
         let secret = Secret {
             volume: self.mirror,
             key: &self.key,
@@ -198,7 +199,8 @@ mod tests {
     use crate::rules::Rules;
 
     fn settings(key: u8, mirror: u8) -> Settings {
-        let (volume, mirror) = (VolumeId([1; 16]), [mirror; 16]);
+        let volume = VolumeId([1; 16]);
+        let mirror = [mirror; 16];
         let geometry = Geometry::plan(1024, 8).unwrap();
         Settings {
             codec: Codec {
@@ -240,7 +242,9 @@ mod tests {
         for length in [0, 1, PAYLOAD_BYTES_MAX - 9, PAYLOAD_BYTES_MAX, 128 << 12] {
             let sent = [b'a', b'b'].map(|letter| vec![letter; length]);
             for bytes in sent.clone() {
-                let (ticket, first, is_on_witness) = (None, 0, false);
+                let ticket = None;
+                let first = 0;
+                let is_on_witness = false;
                 caller.send(&Message(Body::ShadowWrite(ShadowWrite {
                     ticket,
                     first,

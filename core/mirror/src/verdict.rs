@@ -6,7 +6,7 @@
 use ostrakon_core::Duration;
 use ostrakon_core::store::SeatNumber;
 
-use crate::blocks::{Card, SeatHistories, WitnessView, other};
+use crate::blocks::{WitnessView, other};
 use crate::history::{BRANCH_LEASE, History, Peer, Relation};
 use crate::legacy;
 use crate::rules::{Head, Rule, Rules, Standing};
@@ -32,12 +32,13 @@ impl Peer<'_> {
 impl WitnessView {
     /// How long a promotion watches for this seat's voter (C17). `None` if its replica cannot serve.
     pub fn watch_time(&self, seat: SeatNumber) -> Option<Duration> {
-        let record: Card = self
+        let record = self
             .card(seat)
             .filter(|record| record.own.is_some() || self.was_leading(seat))?;
-        Some(match record.names_histories {
-            true => BRANCH_LEASE + WATCH_MARGIN,
-            false => legacy::CARD_INTERVAL_MAX,
+        Some(if record.names_histories {
+            BRANCH_LEASE + WATCH_MARGIN
+        } else {
+            legacy::CARD_INTERVAL_MAX
         })
     }
 
@@ -57,10 +58,11 @@ impl WitnessView {
 
     /// The state of a seat's replica. Its own record is stale while its host is down.
     pub fn standing(&self, seat: SeatNumber) -> Standing {
-        let header: Head = self.header(seat);
-        match self.is_current(seat, &header, self.of(seat).and_then(|it| it.present.as_ref())) {
-            true => header.standing,
-            false => Standing::Behind,
+        let header = self.header(seat);
+        if self.is_current(seat, &header, self.of(seat).and_then(|it| it.present.as_ref())) {
+            header.standing
+        } else {
+            Standing::Behind
         }
     }
 
@@ -80,9 +82,10 @@ impl WitnessView {
     /// Whether the witness shows split brain that no promotion has resolved.
     pub fn shows_split_brain(&self) -> bool {
         SeatNumber::ALL.into_iter().any(|seat| {
-            let (header, histories): (Head, Option<&SeatHistories>) = (self.header(seat), self.of(seat));
-            let has_diverged: bool = histories.is_some_and(|it| it.has_diverged);
-            let is_tied: bool = Rules::ALL.is_split(&header, self.header(other(seat)).rank());
+            let header = self.header(seat);
+            let histories = self.of(seat);
+            let has_diverged = histories.is_some_and(|it| it.has_diverged);
+            let is_tied = Rules::ALL.is_split(&header, self.header(other(seat)).rank());
             match histories.and_then(|it| it.present.as_ref()) {
                 Some(own) => {
                     (has_diverged || is_tied)
@@ -103,8 +106,8 @@ impl WitnessView {
         (header, own): (&Head, &History),
         peer: Option<Peer<'a>>,
     ) -> Verdict<'a> {
-        let mut verdict: Verdict<'a> = Verdict::default();
-        let could_lead: bool = header.standing != Standing::Behind;
+        let mut verdict = Verdict::default();
+        let could_lead = header.standing != Standing::Behind;
         for of in [seat, other(seat)] {
             let Some(served) = self.of(of).and_then(|it| it.served.as_ref()) else {
                 continue;
@@ -114,12 +117,13 @@ impl WitnessView {
             //   newest branch is standalone, unless it may be an ancestor that is no longer retained.
             // - In the other seat, a lower rank is ignored, so that a replica promoted without the witness
             //   can start. An equal rank counts until the peer connects and shows its present replica.
-            let is_competing: bool = served.rank > own.rank
-                || match of == seat {
-                    true => own.rank.is_alone && !own.may_have_forgotten(served),
-                    false => served.rank == own.rank && peer.is_none(),
+            let is_competing = served.rank > own.rank
+                || if of == seat {
+                    own.rank.is_alone && !own.may_have_forgotten(served)
+                } else {
+                    served.rank == own.rank && peer.is_none()
                 };
-            let relation: Relation = own.relation(rules, served);
+            let relation = own.relation(rules, served);
             if relation != Relation::Diverged || is_competing && could_lead {
                 verdict.note(relation, (of != seat).then_some(served));
             }
@@ -127,7 +131,7 @@ impl WitnessView {
         match peer {
             Some(peer) => verdict.note(peer.seen_from(rules, header, own), peer.history),
             None if could_lead => {
-                verdict.note(legacy::relation_to_status_record(own, self, other(seat)), None)
+                verdict.note(legacy::relation_to_status_record(own, self, other(seat)), None);
             }
             None => {}
         }

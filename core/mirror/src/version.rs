@@ -72,7 +72,7 @@ impl Checkpoints {
         match version {
             Version::Map { seq, .. } => Some(seq),
             Version::Page { wrapped_seq } => {
-                let latest: u64 = self.newest + CHECKPOINTS_AHEAD_MAX;
+                let latest = self.newest + CHECKPOINTS_AHEAD_MAX;
                 latest.checked_sub(latest.wrapping_sub(wrapped_seq) % Origin::PAGE_SEQ_MODULUS)
             }
             Version::EpochRecord { .. } | Version::CheckpointRecord { .. } | Version::Log { .. } => None,
@@ -92,7 +92,8 @@ impl Checkpoints {
 
     /// `None` if the versions do not say which is newer.
     pub(crate) fn newer(self, ours: Option<Version>, theirs: Option<Version>) -> Option<Newer> {
-        let (ours, theirs) = (ours?, theirs?);
+        let ours = ours?;
+        let theirs = theirs?;
         if core::mem::discriminant(&ours) != core::mem::discriminant(&theirs) {
             return None;
         }

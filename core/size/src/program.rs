@@ -218,7 +218,8 @@ impl Program {
 
     /// Everything that the entry points reach.
     fn reached(&self) -> Result<HashSet<SectionId>> {
-        let (mut seen, mut pending) = (HashSet::new(), self.entries()?);
+        let mut seen = HashSet::new();
+        let mut pending = self.entries()?;
         while let Some(id) = pending.pop() {
             if seen.insert(id) {
                 pending.extend(self.references(id));

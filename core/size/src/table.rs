@@ -232,14 +232,14 @@ mod tests {
 
     #[test]
     fn size_budget_depends_on_role_and_target() {
-        let (_, code, ram): (Variant, u64, u64) = BUDGETS[1];
+        let (_, code, ram) = BUDGETS[1];
         let elector = Row {
             variant: Variant::Elector.name().to_owned(),
             ..row(code, ram + 1)
         };
         assert_eq!(row(code, ram + 1).over_budget().count(), 0);
         assert_eq!(
-            Vec::from_iter(elector.over_budget()),
+            elector.over_budget().collect::<Vec<_>>(),
             [("code", code + 100), ("RAM", ram + 1)]
         );
         let target = "thumbv6m-none-eabi".to_owned();

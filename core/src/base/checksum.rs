@@ -17,7 +17,8 @@ pub fn portable(bytes: &[u8]) -> u32 {
 pub fn compact(bytes: &[u8]) -> u32 {
     /// The remainder of each value of four bits.
     const TABLE: [u32; 16] = {
-        let (mut table, mut bits) = ([0; 16], 0);
+        let mut table = [0; 16];
+        let mut bits = 0;
         while bits < 16 {
             table[bits as usize] = times_x(times_x(times_x(times_x(bits))));
             bits += 1;
@@ -73,7 +74,8 @@ impl Zeros {
     /// This run, made longer by `bytes`.
     #[must_use]
     pub const fn and(self, bytes: usize) -> Self {
-        let (mut power, mut bit) = (self.power, 0);
+        let mut power = self.power;
+        let mut bit = 0;
         while bit < 8 * bytes {
             power = times_x(power);
             bit += 1;
@@ -104,7 +106,9 @@ pub(crate) struct ZeroRuns<const STEP: usize, const N: usize>([u32; N]);
 
 impl<const STEP: usize, const N: usize> ZeroRuns<STEP, N> {
     pub(crate) const fn new() -> Self {
-        let (mut powers, mut zeros, mut steps) = ([0; N], Zeros::NONE, 0);
+        let mut powers = [0; N];
+        let mut zeros = Zeros::NONE;
+        let mut steps = 0;
         while steps < N {
             powers[steps] = zeros.power;
             zeros = zeros.and(STEP);
@@ -129,7 +133,8 @@ const fn times_x(factor: u32) -> u32 {
 
 /// The product of two polynomials, modulo [`POLYNOMIAL`].
 const fn product(one: u32, mut other: u32) -> u32 {
-    let (mut product, mut bit) = (0, 32);
+    let mut product = 0;
+    let mut bit = 32;
     while bit > 0 {
         bit -= 1;
         product ^= other & (one >> bit & 1).wrapping_neg();
@@ -176,7 +181,8 @@ mod tests {
     #[test]
     fn zero_padded_checksum_matches_full_checksum() {
         arbtest::arbtest(|u| {
-            let (mut bytes, zeros) = (u.bytes(u.len().min(600))?.to_vec(), u.len() % 5000);
+            let mut bytes = u.bytes(u.len().min(600))?.to_vec();
+            let zeros = u.len() % 5000;
             bytes.resize(bytes.len() + zeros, 0);
             let expected = portable(&bytes);
             for zeros in [

@@ -44,7 +44,8 @@ impl Duration {
     #[doc(alias = "jitter")]
     #[must_use]
     pub const fn drawn(self, random: u32) -> Self {
-        let (high, low) = (self.0 >> 32, self.0 & 0xffff_ffff);
+        let high = self.0 >> 32;
+        let low = self.0 & 0xffff_ffff;
         Self(high * random as u64 + ((low * random as u64) >> 32))
     }
 
@@ -69,7 +70,8 @@ impl Duration {
 /// Divides in 16-bit digits. A general 64-bit division takes a kilobyte of code on small targets.
 const fn divided_by_digits(mut value: u64, parts: u16) -> u64 {
     // Each round shifts a digit of the dividend out of `value`, and a digit of the quotient in.
-    let (mut rest, mut digits) = (0, 4);
+    let mut rest = 0;
+    let mut digits = 4;
     while digits > 0 {
         digits -= 1;
         rest = (rest << 16) | (value >> 48) as u32;

@@ -175,7 +175,7 @@ impl Client {
     ) -> Result<(), Violation> {
         match (&self.phase, message.command, message.answer) {
             (ConnPhase::Greeting { .. }, Command::GREETING, true) => {
-                self.handle_welcome(now, view, message)?
+                self.handle_welcome(now, view, message)?;
             }
             (ConnPhase::Connected { .. }, Command::GREETING, true) => self.handle_later_welcome(message)?,
             (_, Command::PING, true) => {
@@ -195,7 +195,7 @@ impl Client {
                 self.disconnect(now, Parting::Resigned);
             }
             (ConnPhase::Connected { .. }, Command::FAREWELL, true) => {
-                self.handle_farewell_response(message.id)
+                self.handle_farewell_response(message.id);
             }
             (ConnPhase::Connected { .. }, _, true) => self.handle_response(message),
             _ => return Err(Violation),
@@ -233,7 +233,9 @@ impl Client {
                 } else {
                     self.connection_lost(now, Parting::Broke);
                 }
-                fault.into_iter().for_each(|fault| self.emit(Event::Fault(fault)));
+                if let Some(fault) = fault {
+                    self.emit(Event::Fault(fault));
+                }
                 return Ok(());
             }
         }

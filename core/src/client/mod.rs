@@ -444,10 +444,10 @@ impl Client {
                 checks: checks_done,
                 ..
             } if late && checks_done < WELCOME_CHECKS_MAX => {
-                self.check_for_successor(now, to, checks_done + 1)
+                self.check_for_successor(now, to, checks_done + 1);
             }
             ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } if late => {
-                self.disconnect(now, Parting::Broke)
+                self.disconnect(now, Parting::Broke);
             }
             ConnPhase::Connecting { .. } | ConnPhase::Greeting { .. } => {}
             ConnPhase::Connected { to } => self.keep_alive(now, to.addr.is_some()),

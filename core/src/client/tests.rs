@@ -173,11 +173,13 @@ fn reconnects_immediately_then_backs_off() {
         panic!("it looks for a server")
     };
     assert_eq!((lost, parting, failures), (Some(ballot(1)), Parting::Broke, 1));
-    let (mut tries, reads) = (0, world.disk.reads);
+    let mut tries = 0;
+    let reads = world.disk.reads;
     while world.now.since(lost_at) < Duration::from_secs(8) {
         let next = world.nodes[plain].client.next_deadline().unwrap();
         let lasted = Duration(world.now.since(lost_at).0 / LOST_WAIT_DIVISOR);
-        let (wait, longest) = (next.since(world.now), lasted.clamp(LOST_WAIT_MIN, LOST_WAIT_MAX));
+        let wait = next.since(world.now);
+        let longest = lasted.clamp(LOST_WAIT_MIN, LOST_WAIT_MAX);
         // Each mount shortens this wait by its own random fraction.
         assert!(
             wait <= longest && wait.0 * 4 >= longest.0 * 3,
@@ -257,7 +259,8 @@ fn connect_timeout_is_not_treated_as_refusal() {
             ..
         }
     ));
-    let (again, view) = (client.next_deadline().unwrap(), world.view());
+    let again = client.next_deadline().unwrap();
+    let view = world.view();
     let client = &mut world.nodes[plain].client;
     client.see_super(again, &view);
     client.poll(again);
@@ -481,7 +484,8 @@ fn answered_by(world: &mut World, plain: usize, offer: crate::format::hello::Off
         Some(NetRequest::Connect(ConnId::CLIENT, _))
     ));
     client.handle_connected(now, ConnId::CLIENT);
-    let (mut server, mut entropy) = (Responder::default(), Entropy::new([5; 32]));
+    let mut server = Responder::default();
+    let mut entropy = Entropy::new([5; 32]);
     let mut buffer = [0; crate::bounds::MESSAGE_BYTES_MAX];
     let length = server.challenge(&mut entropy, &mut buffer).unwrap();
     client.handle_bytes(now, ConnId::CLIENT, &mut buffer[..length]);

@@ -28,7 +28,8 @@ pub(super) enum Timer {
 impl Client {
     /// [`Instant::NEVER`] for a timer that does not run.
     pub(super) fn due_at(&self, timer: Timer) -> Instant {
-        let (connection, ping_ms) = (&self.connection, self.admission.ping_ms());
+        let connection = &self.connection;
+        let ping_ms = self.admission.ping_ms();
         // A voter's ping interval shows the server's setting. The longer of the two counts.
         let is_voter = self.leaving.is_none()
             && self

@@ -80,7 +80,7 @@ pub(super) fn encode(
     commit: Commit,
     payload: &[u8],
 ) {
-    let header: Header = Header {
+    let header = Header {
         crc: U32::ZERO,
         magic: MAGIC,
         format: FORMAT.into(),
@@ -101,7 +101,7 @@ pub(super) fn decode(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Chec
         return Content::Corrupt;
     };
     if header.magic != MAGIC {
-        let is_erased: bool = matches!(block[0], 0 | 0xff) && block[1..] == block[..BLOCK_BYTES - 1];
+        let is_erased = matches!(block[0], 0 | 0xff) && block[1..] == block[..BLOCK_BYTES - 1];
         match intact_header(block, at, checksum) {
             Some((_, owner)) if owner == volume => Content::Store,
             None if !is_erased => Content::Unknown,

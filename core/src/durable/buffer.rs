@@ -49,7 +49,7 @@ impl<'a> Buffer<'a> {
     /// # Errors
     /// As for [`resize`](Self::resize).
     pub fn extend(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let end: usize = self.length;
+        let end = self.length;
         self.resize(end + bytes.len())?;
         self[end..].copy_from_slice(bytes);
         Ok(())

@@ -97,7 +97,7 @@ impl Caller for Client {
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
         (self.state == CallState::Unsent).then(|| {
             self.state = CallState::Sent;
-            let head: RequestHead = RequestHead {
+            let head = RequestHead {
                 marker: MARKER,
                 has_session: self.has_session.into(),
                 sequence: self.sequence.into(),

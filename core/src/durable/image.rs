@@ -46,10 +46,8 @@ impl Image<'_> {
 
     /// Checks a loaded image, so that no change within the limits can overflow its memory.
     pub(super) fn validate(&self, spec: &Spec, clients: u32) -> Result<(), Problem> {
-        let (mut end, mut fits): (usize, bool) = (
-            self.state_end(),
-            self.state_end() - EMPTY_BYTES <= spec.state_bytes,
-        );
+        let mut end = self.state_end();
+        let mut fits = self.state_end() - EMPTY_BYTES <= spec.state_bytes;
         for Session { head, span } in self.sessions().take(clients as usize) {
             if head.client.get() == 0 || decode_result(head.result.get()).is_none() {
                 return Err(Problem::Corrupt);
@@ -65,7 +63,7 @@ impl Image<'_> {
     }
 
     fn state_end(&self) -> usize {
-        let length: u32 = U32::read_from_prefix(self.bytes()).map_or(0, |(length, _)| length.get());
+        let length = U32::read_from_prefix(self.bytes()).map_or(0, |(length, _)| length.get());
         EMPTY_BYTES.saturating_add(length as usize)
     }
 
@@ -80,7 +78,7 @@ impl Image<'_> {
     pub(super) fn sessions(&self) -> impl Iterator<Item = Session> {
         let session_at = |at: usize| -> Option<Session> {
             let (head, _) = SessionHead::read_from_prefix(self.bytes().get(at..)?).ok()?;
-            let span: Range<usize> = at..at + SESSION_BYTES + usize::from(head.length.get());
+            let span = at..at + SESSION_BYTES + usize::from(head.length.get());
             Some(Session { head, span })
         };
         core::iter::successors(session_at(self.state_end()), move |last| {
@@ -94,7 +92,7 @@ impl Image<'_> {
 
     /// Replaces the `old` session, or adds one.
     pub(super) fn set_session(&mut self, old: Option<Session>, head: SessionHead, response: &[u8]) {
-        let span: Range<usize> = old.map_or(*self.length..*self.length, |old| old.span);
+        let span = old.map_or(*self.length..*self.length, |old| old.span);
         self.replace(span, head.as_bytes(), response);
     }
 
@@ -103,7 +101,7 @@ impl Image<'_> {
     }
 
     fn replace(&mut self, span: Range<usize>, head: &[u8], body: &[u8]) {
-        let end: usize = span.start + head.len() + body.len();
+        let end = span.start + head.len() + body.len();
         self.memory.copy_within(span.end..*self.length, end);
         *self.length = *self.length - span.end + end;
         wire::join(&mut self.memory[span.start..], head, body);

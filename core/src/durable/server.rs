@@ -61,7 +61,7 @@ struct Batch<'a> {
 }
 
 fn copy_state<'a>(image: &Image<'_>, memory: &'a mut [u8]) -> Buffer<'a> {
-    let mut state: Buffer<'a> = Buffer::new(memory, Error::StateTooLarge);
+    let mut state = Buffer::new(memory, Error::StateTooLarge);
     // A validated image fits.
     let _ = state.extend(image.state());
     state
@@ -90,7 +90,7 @@ impl Batch<'_> {
     }
 
     fn execute(&mut self, client: Rid, slot: &mut Slot) {
-        let session: Option<Session> = self
+        let session = self
             .image
             .sessions()
             .find(|session| session.head.client == slot.client);
@@ -113,10 +113,10 @@ impl Batch<'_> {
     fn apply(&mut self, client: Rid, slot: &mut Slot, session: Option<Session>) {
         let mut state: Buffer<'_> = copy_state(&self.image, self.state);
         let mut response: Buffer<'_> = Buffer::new(self.response, Error::ResponseTooLarge);
-        let result: Result<(), Error> =
-            self.application
-                .apply(&mut state, &Request::new(client, slot.message()), &mut response);
-        let result: Result<(), Error> = state
+        let result = self
+            .application
+            .apply(&mut state, &Request::new(client, slot.message()), &mut response);
+        let result = state
             .result
             .and(response.result)
             .and(result)
@@ -126,7 +126,7 @@ impl Batch<'_> {
             Err(error) => slot.set(SlotState::COMMITTING, error.number(), &[]),
         }
         // Reads and errors are committed too. That proves that this leader is not fenced, so they are current.
-        let head: SessionHead = SessionHead {
+        let head = SessionHead {
             client: slot.client,
             sequence: slot.sequence,
             result: slot.result,
@@ -210,7 +210,9 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
     }
 
     fn parts(&mut self) -> Option<Parts<'_>> {
-        let (storage, spec, mut memory) = (self.storage.as_mut()?, &self.spec, self.memory.as_mut());
+        let storage = self.storage.as_mut()?;
+        let spec = &self.spec;
+        let mut memory = self.memory.as_mut();
         let batch: Batch<'_> = Batch {
             application: &self.application,
             image: Image {
@@ -308,7 +310,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             return Err(BadFrame);
         }
         let mut parts = self.parts().ok_or(BadFrame)?;
-        let slot: &mut Slot = parts.slots.get(seat.0 as usize).ok_or(BadFrame)?;
+        let slot = parts.slots.get(seat.0 as usize).ok_or(BadFrame)?;
         (slot.client, slot.sequence, slot.has_session) =
             (client.value().into(), head.sequence, head.has_session);
         // A refusal is queued too: this leader may be the one at fault, or the request a duplicate.
@@ -346,12 +348,12 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
 
     fn give(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
         let mut parts: Parts<'_> = self.parts()?;
-        let slot: &mut Slot = parts
+        let slot = parts
             .slots
             .get(parts.cursors.next_response)
             .filter(|slot| slot.state == SlotState::READY)?;
         slot.state = SlotState::IDLE;
-        let head: ResponseHead = ResponseHead {
+        let head = ResponseHead {
             marker: MARKER,
             sequence: slot.sequence,
             result: slot.result,
@@ -370,7 +372,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
             .storage
             .handle_disk(parts.spec, &mut parts.batch.image, outcome)
         {
-            let retry_at: Instant = if problem.is_local() {
+            let retry_at = if problem.is_local() {
                 Instant::NEVER
             } else {
                 now + RETRY_INTERVAL

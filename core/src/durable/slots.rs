@@ -54,7 +54,7 @@ pub(super) struct Slots<'a> {
 
 impl Slots<'_> {
     pub(super) fn get(&mut self, index: usize) -> Option<&mut Slot> {
-        let end: usize = index.checked_add(1)?.checked_mul(self.slot_bytes)?;
+        let end = index.checked_add(1)?.checked_mul(self.slot_bytes)?;
         if index >= *self.used {
             self.memory.get_mut(*self.used * self.slot_bytes..end)?.fill(0);
             *self.used = index + 1;

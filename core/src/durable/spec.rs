@@ -30,7 +30,7 @@ pub(super) struct RawLabel {
 
 impl fmt::Display for Label {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name: &[u8] = self.0.name.split(|&byte| byte == 0).next().unwrap_or_default();
+        let name = self.0.name.split(|&byte| byte == 0).next().unwrap_or_default();
         write!(f, "{} version {}", name.escape_ascii(), self.0.version)
     }
 }
@@ -63,7 +63,7 @@ impl Spec {
         {
             return None;
         }
-        let mut label: RawLabel = RawLabel {
+        let mut label = RawLabel {
             name: [0; _],
             version: U32::new(version),
         };
@@ -86,7 +86,7 @@ impl Spec {
 
     /// The memory that a [`Server`](super::Server) needs on a volume that is formatted for `clients`.
     pub const fn memory_bytes(&self, clients: u32) -> usize {
-        let slots: usize = (slots::HEAD_BYTES + self.message_bytes).saturating_mul(clients as usize);
+        let slots = (slots::HEAD_BYTES + self.message_bytes).saturating_mul(clients as usize);
         slots
             .saturating_add(self.image_bytes(clients))
             .saturating_add(self.state_bytes + self.message_bytes)
@@ -98,7 +98,7 @@ impl Spec {
     }
 
     pub(super) const fn image_bytes(&self, clients: u32) -> usize {
-        let sessions: usize = (image::SESSION_BYTES + self.message_bytes).saturating_mul(clients as usize);
+        let sessions = (image::SESSION_BYTES + self.message_bytes).saturating_mul(clients as usize);
         sessions.saturating_add(image::EMPTY_BYTES + self.state_bytes)
     }
 }

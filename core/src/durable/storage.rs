@@ -9,7 +9,6 @@ use super::blocks::{self, Commit, Content, FIRST_WRITE, LABELS, PAYLOAD_BYTES, p
 use super::image::Image;
 use super::{Problem, Spec};
 use crate::bounds::BLOCK_BYTES;
-use crate::format::ids::BlockNo;
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
 use crate::platform::time::Instant;
@@ -101,7 +100,7 @@ impl Storage {
     }
 
     const fn transfer(&self) -> Option<Transfer> {
-        let (action, first): (Action, u64) = match self.step {
+        let (action, first) = match self.step {
             Step::ReadLabel { copy } => (Action::Read, LABELS[copy]),
             Step::Probe { copy } => (Action::Read, position(copy, 1)),
             Step::Load { index } => (Action::Read, position(self.source, index)),
@@ -132,7 +131,7 @@ impl Storage {
         if self.is_outstanding || self.starts_at.is_some() || self.fault.is_some() {
             return None;
         }
-        let transfer: Transfer = self.transfer()?;
+        let transfer = self.transfer()?;
         self.is_outstanding = true;
         let (commit, payload): (Commit, &[u8]) = match self.step {
             Step::Write { index, .. } => (self.commit, &image.bytes()[self.span(index)]),
@@ -160,10 +159,8 @@ impl Storage {
         let (Some(transfer), true) = (self.transfer(), core::mem::take(&mut self.is_outstanding)) else {
             return Ok(());
         };
-        let (first, write): (BlockNo, bool) = (
-            Transfer::locate(self.site.first, transfer.first),
-            transfer.action != Action::Read,
-        );
+        let first = Transfer::locate(self.site.first, transfer.first);
+        let write = transfer.action != Action::Read;
         match (outcome, write) {
             (DiskOutcome::Done, true) => self.handle_write(image),
             (DiskOutcome::Read(block), false) => {
@@ -171,7 +168,7 @@ impl Storage {
                 self.handle_read(spec, image, &content)?;
             }
             (DiskOutcome::Failed(DiskError::Medium), false) => {
-                self.handle_read(spec, image, &Content::Corrupt)?
+                self.handle_read(spec, image, &Content::Corrupt)?;
             }
             (DiskOutcome::Failed(error), _) => self.fault = Some(Fault::Disk { first, write, error }),
             _ => {
@@ -179,7 +176,7 @@ impl Storage {
                     first,
                     write,
                     error: DiskError::Failed,
-                })
+                });
             }
         }
         Ok(())
@@ -210,7 +207,7 @@ impl Storage {
         image: &mut Image<'_>,
         content: &Content<'_>,
     ) -> Result<(), Problem> {
-        let intact: Option<(Commit, &[u8])> = match *content {
+        let intact = match *content {
             Content::Intact(label, commit, payload) if label == spec.label => Some((commit, payload)),
             Content::Intact(..) | Content::NewerFormat => return Err(Problem::OtherApplication),
             Content::Store => return Err(Problem::Occupied),
@@ -234,7 +231,7 @@ impl Storage {
                 }
             }
             (Step::Load { index }, Some((commit, payload))) if commit == self.commit => {
-                let part: &mut [u8] = &mut image.memory[self.span(index)];
+                let part = &mut image.memory[self.span(index)];
                 part.copy_from_slice(&payload[..part.len()]);
                 self.step = Step::Load { index: index + 1 };
                 if self.span(index).end == *image.length {
@@ -249,7 +246,7 @@ impl Storage {
     }
 
     fn load_newest(&mut self, image: &mut Image<'_>) -> Result<(), Problem> {
-        let [first, second]: [Option<u64>; 2] = self.candidates.map(|commit| Some(commit?.sequence.get()));
+        let [first, second] = self.candidates.map(|commit| Some(commit?.sequence.get()));
         self.source = usize::from(second > first);
         self.step = match self.candidates[self.source].take() {
             Some(commit) if commit.length.get() as usize > image.memory.len() => {

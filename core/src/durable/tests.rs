@@ -41,8 +41,7 @@ impl Application for Log {
             &[b'*', byte] => state.resize(8_500).map(|()| state.fill(byte))?,
             _ => {}
         }
-        let [first, last]: [char; 2] =
-            [state.first(), state.last()].map(|byte| char::from(*byte.unwrap_or(&b'-')));
+        let [first, last] = [state.first(), state.last()].map(|byte| char::from(*byte.unwrap_or(&b'-')));
         response.extend(format!("{}{first}{last}", state.len()).as_bytes())
     }
 
@@ -64,7 +63,7 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
-        let site: Site = Site {
+        let site = Site {
             volume: VolumeId([7; 16]),
             first: BlockNo(131),
             blocks: 40,
@@ -72,7 +71,7 @@ impl Rig {
             clients: CLIENTS as u32,
             checksum: portable,
         };
-        let mut rig: Self = Self {
+        let mut rig = Self {
             now: Instant(0),
             site,
             disk: vec![[0; _]; OWNER + 1],
@@ -90,12 +89,15 @@ impl Rig {
         self.server = Server::new(spec, Log, vec![0xa5; spec.memory_bytes(CLIENTS as u32)]);
         self.server.start(&self.site);
         self.server.expect_late_writes(self.now);
-        self.clients.iter_mut().for_each(Client::begin_stream);
+        for client in &mut self.clients {
+            client.begin_stream();
+        }
     }
 
     /// Runs until nothing is left to do, or returns the block of the write after `writes`, which never lands.
     fn run(&mut self, mut writes: usize) -> Option<usize> {
-        let (mut frame, mut block): (FrameBuffer, [u8; BLOCK_BYTES]) = ([0; _], [0; _]);
+        let mut frame: FrameBuffer = [0; _];
+        let mut block: [u8; BLOCK_BYTES] = [0; _];
         for (index, client) in self.clients.iter_mut().enumerate() {
             if let Some(length) = client.give(&mut frame) {
                 self.server
@@ -110,11 +112,11 @@ impl Rig {
                 Phase::Running
             );
             while let Some(seat) = self.server.choose_seat(&mut |_| true) {
-                let length: usize = self.server.give(&mut frame).unwrap();
+                let length = self.server.give(&mut frame).unwrap();
                 self.clients[seat.0 as usize].take(&frame[..length]).unwrap();
             }
             let transfer = self.server.poll_disk(self.now, &mut block)?;
-            let at: usize = if transfer.first == Transfer::OWNER {
+            let at = if transfer.first == Transfer::OWNER {
                 OWNER
             } else {
                 transfer.first as usize
@@ -155,11 +157,11 @@ impl Rig {
 
 #[test]
 fn request_is_applied_once_across_two_power_cuts_at_any_write() {
-    let mut large: Rig = Rig::new();
+    let mut large = Rig::new();
     large.call(0, "*a").unwrap();
     for (base, expected) in [(Rig::new(), "1bb"), (large, "8501ab")] {
         for case in 0..9 * 13 * 2 {
-            let mut rig: Rig = base.clone();
+            let mut rig = base.clone();
             rig.clients[0].send(b"b").unwrap();
             rig.cut_power(case % 9, case % 2 == 0);
             rig.cut_power(case % 13, case % 2 == 0);
@@ -172,7 +174,7 @@ fn request_is_applied_once_across_two_power_cuts_at_any_write() {
 #[test]
 fn state_of_several_blocks_changes_atomically() {
     for writes in 0..6 {
-        let mut rig: Rig = Rig::new();
+        let mut rig = Rig::new();
         rig.call(0, "*a").unwrap();
         rig.clients[0].send(b"*b").unwrap();
         rig.cut_power(writes, false);
@@ -188,7 +190,7 @@ fn state_of_several_blocks_changes_atomically() {
 #[test]
 fn acknowledged_request_survives_the_loss_of_either_copy() {
     for copy in [0..32, 32..40] {
-        let mut rig: Rig = Rig::new();
+        let mut rig = Rig::new();
         rig.call(0, "a").unwrap();
         // The next leader finds this request in only one copy, and repeats its response.
         rig.clients[0].send(b"b").unwrap();
@@ -209,10 +211,12 @@ fn corrupt_state_is_reported_and_never_replaced() {
         (&[0, 1, 32, 33], 0xff, Problem::Corrupt),
         (&[0, 1, 32, 33, OWNER], 9, Problem::Occupied),
     ] {
-        let mut rig: Rig = Rig::new();
+        let mut rig = Rig::new();
         rig.call(0, "a").unwrap();
-        let before: Rig = rig.clone();
-        blocks.iter().for_each(|&at| rig.disk[at].fill(byte));
+        let before = rig.clone();
+        for &at in blocks {
+            rig.disk[at].fill(byte);
+        }
         rig.elect(SPEC);
         assert_eq!(rig.call(0, "b"), Err(Error::Unavailable(problem)));
         assert_eq!((rig.server.problem(), rig.writes), (Some(problem), before.writes));
@@ -224,7 +228,7 @@ fn corrupt_state_is_reported_and_never_replaced() {
 
 #[test]
 fn first_start_needs_a_blank_area_of_sufficient_size() {
-    let mut rig: Rig = Rig::new();
+    let mut rig = Rig::new();
     rig.disk[20][99] = 1;
     assert_eq!(rig.call(0, "a"), Err(Error::Unavailable(Problem::Occupied)));
     rig.site.blocks = SPEC.disk_blocks(CLIENTS as u32) - 1;
@@ -247,7 +251,8 @@ fn first_start_needs_a_blank_area_of_sufficient_size() {
 
 #[test]
 fn load_waits_for_late_writes() {
-    let (mut rig, until): (Rig, Instant) = (Rig::new(), Instant(0) + Duration::from_secs(4));
+    let mut rig = Rig::new();
+    let until = Instant(0) + Duration::from_secs(4);
     rig.server.expect_late_writes(until);
     rig.clients[0].send(b"a").unwrap();
     assert_eq!(
@@ -260,7 +265,7 @@ fn load_waits_for_late_writes() {
 
 #[test]
 fn failed_write_ends_the_leadership_without_a_response() {
-    let mut rig: Rig = Rig::new();
+    let mut rig = Rig::new();
     rig.clients[0].send(b"a").unwrap();
     rig.run(6).unwrap();
     rig.server
@@ -271,12 +276,12 @@ fn failed_write_ends_the_leadership_without_a_response() {
 
 #[test]
 fn concurrent_requests_share_commits() {
-    let mut rig: Rig = Rig::new();
+    let mut rig = Rig::new();
     rig.run(usize::MAX);
     rig.writes = 0;
-    rig.clients
-        .iter_mut()
-        .for_each(|client| client.send(b"a").unwrap());
+    for client in &mut rig.clients {
+        client.send(b"a").unwrap();
+    }
     assert_eq!(rig.response(CLIENTS - 1).unwrap().unwrap(), "200aa");
     assert_eq!(
         rig.writes,
@@ -287,7 +292,7 @@ fn concurrent_requests_share_commits() {
 
 #[test]
 fn failed_request_changes_nothing() {
-    let mut rig: Rig = Rig::new();
+    let mut rig = Rig::new();
     rig.call(0, "a").unwrap();
     rig.clients[1] = Client::new(Spec::new("log", 3, 0, 99));
     rig.clients[2] = Client::new(Spec::new("log", 4, 0, 16));
@@ -309,7 +314,7 @@ fn failed_request_changes_nothing() {
 #[test]
 fn departed_client_is_reclaimed_once_even_if_leader_dies() {
     for writes in 0..3 {
-        let mut rig: Rig = Rig::new();
+        let mut rig = Rig::new();
         rig.call(0, "a").unwrap();
         rig.gone = Some(rid(0));
         rig.server.client_gone();
@@ -322,7 +327,7 @@ fn departed_client_is_reclaimed_once_even_if_leader_dies() {
 
 #[test]
 fn client_cleanup_exceeding_state_size_limit_waits_for_higher_limit() {
-    let mut rig: Rig = Rig::new();
+    let mut rig = Rig::new();
     rig.call(0, "fill").unwrap();
     (rig.gone, rig.writes) = (Some(rid(0)), 0);
     rig.server.client_gone();
@@ -342,7 +347,7 @@ fn requests_wait_while_leader_is_incompatible_with_stored_state() {
         (Spec::new("log", 3, 8_000, 16), Problem::LimitsTooSmall),
         (Spec::new("log", 3, 0, 0), Problem::LimitsTooSmall),
     ] {
-        let mut rig: Rig = Rig::new();
+        let mut rig = Rig::new();
         rig.call(0, "*a").unwrap();
         rig.elect(spec);
         rig.clients[0].send(b"b").unwrap();
@@ -361,19 +366,19 @@ fn requests_wait_while_leader_is_incompatible_with_stored_state() {
 
 #[test]
 fn arbitrary_blocks_and_frames_cause_no_panic() {
-    let mut base: Rig = Rig::new();
+    let mut base = Rig::new();
     base.call(0, "a").unwrap();
     arbtest::arbtest(|input| {
-        let mut rig: Rig = base.clone();
-        let block: &mut [u8; BLOCK_BYTES] = &mut rig.disk[1];
+        let mut rig = base.clone();
+        let block = &mut rig.disk[1];
         for _ in 0..input.int_in_range(1..=3)? {
             block[input.int_in_range(4..=130)?] = input.arbitrary()?;
         }
-        let crc: u32 = portable(&block[4..]);
+        let crc = portable(&block[4..]);
         block[..4].copy_from_slice(&crc.to_le_bytes());
         rig.elect(SPEC);
         rig.clients[0].send(b"b").unwrap();
-        let frame: Vec<u8> = [&wire::MARKER[..], input.arbitrary()?].concat();
+        let frame = [&wire::MARKER[..], input.arbitrary()?].concat();
         let _ = (
             rig.server.take(Seat(1), rid(1), &frame),
             rig.clients[0].take(&frame),
@@ -388,10 +393,11 @@ fn arbitrary_blocks_and_frames_cause_no_panic() {
 #[test]
 fn format_1_matches_golden_bytes() {
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
-    let (mut rig, mut frame): (Rig, FrameBuffer) = (Rig::new(), [0; _]);
+    let mut rig = Rig::new();
+    let mut frame: FrameBuffer = [0; _];
     rig.call(0, "a").unwrap();
-    let label: String = format!("{:0<64}03000000", "6c6f67");
-    let image: &str = "1e000000 0200000000000000 0100000000000000 \
+    let label = format!("{:0<64}03000000", "6c6f67");
+    let image = "1e000000 0200000000000000 0100000000000000 \
         01000000 61 0100000000000000 0100000000000000 00000000 0300 316161";
     for (at, crc, number, rest) in [
         (0, "2b1ca112", "83", ""),
@@ -400,14 +406,14 @@ fn format_1_matches_golden_bytes() {
         (33, "eb851209", "a4", image),
         (OWNER, "cd6841f5", "1c", ""),
     ] {
-        let fields: String = format!(
+        let fields = format!(
             "{crc} 4f534150 0100 000000000000 {} {number:0<16} {label} {rest}",
             "07".repeat(16)
         );
         assert_eq!(hex(&rig.disk[at]), format!("{:0<8192}", fields.replace(' ', "")));
     }
     rig.clients[0].send(b"b").unwrap();
-    let length: usize = rig.clients[0].give(&mut frame).unwrap();
+    let length = rig.clients[0].give(&mut frame).unwrap();
     assert_eq!(hex(&frame[..length]), format!("ff01010200000000000000{label}62"));
     rig.clients[0]
         .take(b"\xff\x01\x02\0\0\0\0\0\0\0\x07\0\x01\0")

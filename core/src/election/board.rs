@@ -9,8 +9,6 @@ use super::stages::fence_predecessors::Victim;
 use super::stages::follow::TimerKind;
 use super::voter::Voter;
 use crate::bounds::{ACTIVITY_WINDOW, STALLED_MIN};
-use crate::format::PackedEntry;
-use crate::format::ids::Rid;
 use crate::platform::time::{Duration, Instant};
 
 /// How much later than its standby the last leader may boot without being fenced.
@@ -32,7 +30,7 @@ impl Election {
     /// Prolongs the pause that a following elector has just begun, if a peer is taking over. That peer needs
     /// no vote, and each collect of the follower would take half of their bus.
     pub(crate) fn leave_bus_to_peer(&mut self, now: Instant) {
-        let voter: &Voter = &self.voter;
+        let voter = &self.voter;
         if let (VoterStage::Follow(timer), CycleStep::Pause(until)) = (&self.stage, &mut self.step)
             && voter.inputs.is_board
             && voter.inputs.wanted
@@ -40,7 +38,7 @@ impl Election {
             && voter.published.void_to_erase.is_none()
             && (timer.kind == TimerKind::StandsBack || voter.seen.rival().is_some())
         {
-            let pause: Duration = voter.latency.cycle().times(BUS_PAUSE_CYCLES).min(ACTIVITY_WINDOW);
+            let pause = voter.latency.cycle().times(BUS_PAUSE_CYCLES).min(ACTIVITY_WINDOW);
             *until = (now + pause).min(now.wrap_watch_start()).max(*until);
         }
     }
@@ -69,15 +67,16 @@ impl Voter {
         {
             return None;
         }
-        let owner: Rid = self.seen.log.highest()?.rid;
-        let entries: &[PackedEntry] = self.seen.log.entries();
-        let entry: &PackedEntry = entries.iter().find(|entry| entry.ballot().rid == owner)?;
+        let owner = self.seen.log.highest()?.rid;
+        let entries = self.seen.log.entries();
+        let entry = entries.iter().find(|entry| entry.ballot().rid == owner)?;
         if entry.fence_confirmed() || self.seen.wrote_since(owner, Instant(0)) {
             return None;
         }
-        let wait_max: Duration = match self.has_active_peer(now) {
-            true => Duration(BOOT_SKEW_MAX.0 + STALLED_MIN.0) + election_timeout.times(TIMEOUTS_TO_CANDIDACY),
-            false => BOOT_SKEW_MAX,
+        let wait_max = if self.has_active_peer(now) {
+            Duration(BOOT_SKEW_MAX.0 + STALLED_MIN.0) + election_timeout.times(TIMEOUTS_TO_CANDIDACY)
+        } else {
+            BOOT_SKEW_MAX
         };
         (waited < wait_max).then(|| !entry.has_fence_param(&self.settings.fence_param))
     }

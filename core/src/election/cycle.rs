@@ -222,7 +222,7 @@ impl Election {
                 None
             }
             CycleStep::WriteDue(index) => {
-                let is_merged: bool = self.voter.seen.overflow.writable().has(index);
+                let is_merged = self.voter.seen.overflow.writable().has(index);
                 assert!(is_merged, "R12: a write keeps all entries of its block");
                 let id = self.ids.next_id();
                 let first = self.encode_vote(index, &mut buffer[..BLOCK_BYTES])?;
@@ -288,12 +288,12 @@ impl Election {
         voter.seen.seal.complete();
         voter.disk_failing = false;
         voter.latency.cycle_took(now.since(self.cycle_began));
-        let was_partial: bool = voter.seen.overflow.is_partial;
+        let was_partial = voter.seen.overflow.is_partial;
         if !voter.end_merge(now, self.stage.ballot_in_log()) {
             return self.pause(now, RETRY_PAUSE.times(was_partial.into()));
         }
         let seals = self.stage.ballot_in_log().is_some();
-        let may_evict: bool = self.stage.may_evict(voter);
+        let may_evict = self.stage.may_evict(voter);
         voter
             .seen
             .advance_purge(now, voter.victims_write_time, seals, may_evict);
@@ -312,7 +312,7 @@ impl Election {
         let random = self.voter.random();
         let spreads_void = self.voter.has_void_to_overwrite();
         let seal = &self.voter.seen.seal;
-        let writable: Blocks = self.voter.seen.overflow.writable();
+        let writable = self.voter.seen.overflow.writable();
         let mut damage = seal.damage().or(self.collect.persistently_bad());
         // After a failed write a voter seems dead for W (R2), and a leader may be fenced for that.
         // So the owner of a sealed ballot keeps to one good block, and leaves repairs to others.
@@ -330,8 +330,8 @@ impl Election {
             Some(holders) => holders.complement(),
             None => seal.carriers(),
         };
-        let excluded: Blocks = seal.refused().or(writable.complement());
-        let index: usize = crate::election::rules::block_choice::choose(avoided, damage, excluded, random);
+        let excluded = seal.refused().or(writable.complement());
+        let index = crate::election::rules::block_choice::choose(avoided, damage, excluded, random);
         // If each writable block has refused a write, one of them is tried again.
         writable.has(index).then_some(index).or(writable.nth(0))
     }
@@ -443,7 +443,8 @@ impl Election {
         let Some(volume) = &self.voter.seen.volume else {
             return;
         };
-        let (at, volume) = (volume.doorbell, volume.id);
+        let at = volume.doorbell;
+        let volume = volume.id;
         let bell = match outcome {
             DiskOutcome::Read(bytes) => Doorbell::decode(bytes, at, volume, self.voter.config.checksum),
             DiskOutcome::Failed(DiskError::Medium) | DiskOutcome::Done => {
@@ -553,11 +554,14 @@ impl Voter {
                 Duration::ZERO
             }
             VoterStage::PreVote(ask) => {
-                let pause = match ask.is_alone(now, self) {
-                    _ if ask.is_standing_by(now, self) => STANDBY_PAUSE,
-                    true if ask.awaits_only_the_leader(now, self) => LONE_VOTER_PAUSE_MAX,
-                    true => lone_pause(ask.since),
-                    false => short,
+                let pause = if ask.is_standing_by(now, self) {
+                    STANDBY_PAUSE
+                } else if !ask.is_alone(now, self) {
+                    short
+                } else if ask.awaits_only_the_leader(now, self) {
+                    LONE_VOTER_PAUSE_MAX
+                } else {
+                    lone_pause(ask.since)
                 };
                 pause.min(ask.until_dead(now, self))
             }

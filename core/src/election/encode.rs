@@ -11,13 +11,15 @@ impl Election {
     /// Encodes the vote for block `index` of the region, under a new write number.
     #[cfg_attr(not(target_pointer_width = "64"), inline(never))]
     pub(super) fn encode_vote(&mut self, index: usize, block: &mut [u8]) -> Option<BlockNo> {
-        let (at, volume) = (self.voter.seen.region_block(index)?, self.voter.seen.volume?.id);
+        let at = self.voter.seen.region_block(index)?;
+        let volume = self.voter.seen.volume?.id;
         let write_nr =
             WriteNr((self.voter.published.write_nr.0 + 1) | self.voter.detection.if_short().announcement());
         self.voter.published.write_nr = write_nr;
         self.voter.published.blocks.set(index, true);
         let head = self.head();
-        let (config, seen) = (&self.voter.config, &mut self.voter.seen);
+        let config = &self.voter.config;
+        let seen = &mut self.voter.seen;
         let entries = seen.entries_to_write().copied();
         encode_entries(&head, entries, at, volume, config.checksum, block);
         seen.seal.wrote(index, config.rid, write_nr);
@@ -29,7 +31,8 @@ impl Election {
 
     fn head(&self) -> QuorumHead {
         let (kind, vote_for, round) = self.next_vote();
-        let (voter, stage) = (&self.voter, &self.stage);
+        let voter = &self.voter;
+        let stage = &self.stage;
         // A candidate that is giving up clears this flag, so that others do not wait for it. Its
         // ballot stays live until its fences are answered.
         let won = stage.has_won();
@@ -60,7 +63,8 @@ impl Election {
 
     /// The kind of the next vote, whom it is for, and its round.
     fn next_vote(&self) -> (VoteKind, Option<Rid>, u32) {
-        let (me, published) = (self.voter.config.rid, &self.voter.published);
+        let me = self.voter.config.rid;
+        let published = &self.voter.published;
         // A voter's vote for itself ends with its candidacy.
         let vote = published.voted.filter(|&rid| rid != me);
         match &self.stage {

@@ -54,7 +54,7 @@ impl Voter {
     /// successor may have sealed since then. A partial merge may have missed a successor, and renews
     /// nothing (R12).
     pub(super) fn renew_lease(&mut self, gives_right: bool) {
-        let gives_right: bool = gives_right && !self.seen.overflow.is_partial;
+        let gives_right = gives_right && !self.seen.overflow.is_partial;
         if let Some(lease) = self.settings.lease
             && gives_right
         {

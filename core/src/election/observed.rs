@@ -135,7 +135,7 @@ impl Observed {
         let void_term = voids(&self.peers, own);
         let ballot = entry.ballot();
         let is_new_fence = entry.fence_confirmed() && !self.log.fence_confirmed(ballot);
-        let fits: bool = self.log.try_add(entry, self.silent_up_to, &void_term);
+        let fits = self.log.try_add(entry, self.silent_up_to, &void_term);
         self.purge.has_new_fence |= is_new_fence && self.log.fence_confirmed(ballot);
         if !fits {
             self.overflow.highest_term = self.overflow.highest_term.max(ballot.term);
@@ -200,7 +200,7 @@ impl Observed {
     /// The highest term in blocks, entries and superblock.
     pub(super) fn highest_term(&self) -> Term {
         let entries = self.log.ballots().map(|ballot| ballot.term);
-        let others: Term = self.term.max(self.overflow.highest_term);
+        let others = self.term.max(self.overflow.highest_term);
         entries.fold(others, Term::max).max(self.peers.highest_term())
     }
 }

@@ -74,20 +74,20 @@ impl Voter {
     /// The first overflow may come from entries that only this voter remembers, or from a void that
     /// it read too late. So it collects once more, from the device alone.
     pub(super) fn end_merge(&mut self, now: Instant, own: Option<Ballot>) -> bool {
-        let is_partial: bool = self.settle_log(own).is_err();
-        let seen: &mut Observed = &mut self.seen;
-        let was_partial: bool = core::mem::replace(&mut seen.overflow.is_partial, is_partial);
+        let is_partial = self.settle_log(own).is_err();
+        let seen = &mut self.seen;
+        let was_partial = core::mem::replace(&mut seen.overflow.is_partial, is_partial);
         if !is_partial {
             return true;
         }
         // A skipped invalid block may list one of the ballots that did not fit, so protect it too.
-        let left_out: Blocks = seen.seal.invalid_blocks().and(seen.seal.damage().complement());
+        let left_out = seen.seal.invalid_blocks().and(seen.seal.damage().complement());
         seen.overflow.protected = seen.overflow.protected.or(left_out);
         if was_partial && now >= seen.overflow.report_at {
             seen.overflow.report_at = now + REPORT_INTERVAL;
             self.emit(Event::Fault(Fault::LogFull));
         }
-        let acts: bool = was_partial && crate::safety::recovers_from_overflow();
+        let acts = was_partial && crate::safety::recovers_from_overflow();
         if !acts {
             self.seen.log.clear();
             self.seen.seal.fail();

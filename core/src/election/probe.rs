@@ -34,7 +34,8 @@ impl Election {
         {
             return None;
         }
-        let (random, seal) = (voter.random(), &voter.seen.seal);
+        let random = voter.random();
+        let seal = &voter.seen.seal;
         Some(block_choice::choose(
             done.or(seal.invalid_blocks()),
             Blocks::NONE,
@@ -47,7 +48,7 @@ impl Election {
     pub(super) fn probed(&mut self, now: Instant, index: usize, outcome: DiskOutcome<'_>) {
         match outcome {
             DiskOutcome::Read(bytes) if self.is_merged(index, bytes) => {
-                self.step = CycleStep::WriteDue(index)
+                self.step = CycleStep::WriteDue(index);
             }
             _ => self.begin_collect(now),
         }
@@ -55,7 +56,8 @@ impl Election {
 
     /// Whether the block is valid, and holds nothing that the last collect did not merge.
     fn is_merged(&self, index: usize, bytes: &[u8]) -> bool {
-        let (seen, config) = (&self.voter.seen, &self.voter.config);
+        let seen = &self.voter.seen;
+        let config = &self.voter.config;
         let (Some(at), Some(volume)) = (seen.region_block(index), &seen.volume) else {
             return false;
         };

@@ -87,7 +87,7 @@ impl Observed {
         let is_due = !seals && self.collect_began > self.purge.quiet_at && self.may_purge();
         self.purge.holders = self.purge.holders.and(self.overflow.writable());
         self.purge.is_on = is_due && self.purge.holders != Blocks::NONE;
-        let evicts: bool = is_due && may_evict && self.overflow.is_partial && !self.overflow.is_evicting();
+        let evicts = is_due && may_evict && self.overflow.is_partial && !self.overflow.is_evicting();
         // The set only shrinks, so the eviction ends even if another voter writes the entries back.
         self.overflow.evicting = match (evicts, may_evict) {
             (true, _) => self.seal.refused().complement(),
@@ -105,9 +105,10 @@ impl Observed {
 
     /// The blocks to overwrite, during a purge.
     pub(super) fn blocks_to_purge(&self) -> Option<Blocks> {
-        match self.overflow.is_evicting() {
-            true => Some(self.overflow.evicting),
-            false => self.purge.is_on.then_some(self.purge.holders),
+        if self.overflow.is_evicting() {
+            Some(self.overflow.evicting)
+        } else {
+            self.purge.is_on.then_some(self.purge.holders)
         }
     }
 

@@ -108,14 +108,18 @@ impl Collect {
     /// The run whose read has completed.
     fn completed(&mut self, id: IoId) -> Option<(usize, usize)> {
         let (_, first, count) = self.issued.take_if(|(issued, ..)| *issued == id)?;
-        (first..first + count).for_each(|index| self.due.set(index, false));
+        for index in first..first + count {
+            self.due.set(index, false);
+        }
         self.suspects = self.suspects.saturating_sub(count as u8);
         Some((first, count))
     }
 
     /// Reads a failed run again in halves, to find its unreadable block.
     fn bisect(&mut self, first: usize, count: usize) {
-        (first..first + count).for_each(|index| self.due.set(index, true));
+        for index in first..first + count {
+            self.due.set(index, true);
+        }
         self.suspects = count as u8;
     }
 
@@ -187,7 +191,8 @@ impl Collect {
             return;
         };
         let before = newest.as_ref().map(|(entries, _)| entries);
-        let (checksum, padded) = (voter.config.checksum, voter.config.padded);
+        let checksum = voter.config.checksum;
+        let padded = voter.config.padded;
         match RegionBlock::decode_after(bytes, at, volume.id, checksum, padded, before) {
             Err(_) if safety::left_out(Rule::InvalidIsNotEmpty) => voter.seen.seal.empty(index),
             Err(_) => self.block_is_invalid(now, index, checksum(bytes), voter),
@@ -200,7 +205,7 @@ impl Collect {
                 if head.writer != voter.config.rid {
                     // Protected blocks (R12) are not overwritten, so their dead writers would displace
                     // live ones from the peer table in every collect.
-                    let is_stale: bool = voter.seen.overflow.is_partial
+                    let is_stale = voter.seen.overflow.is_partial
                         && voter.seen.seal.has_seen(index, head.writer, head.write_nr);
                     if !(is_stale && voter.seen.peers.is_full_for(head.writer)) {
                         voter.seen.peers.note(now, &head);
@@ -294,7 +299,9 @@ mod tests {
     fn rereads(bad: usize) -> (u8, CollectProgress) {
         let mut collect = Collect::new();
         collect.due = Blocks::NONE;
-        (0..bad).for_each(|index| collect.bad.set(index, true));
+        for index in 0..bad {
+            collect.bad.set(index, true);
+        }
         let mut reads = 0;
         loop {
             match collect.next(Blocks::NONE) {
@@ -322,8 +329,11 @@ mod tests {
     #[test]
     fn rereads_of_invalid_blocks_back_off() {
         let mut collect = Collect::new();
-        (0..REGION_BLOCKS).for_each(|index| collect.bad.set(index, true));
-        let (mut reads, mut waited) = (0, Duration::ZERO);
+        for index in 0..REGION_BLOCKS {
+            collect.bad.set(index, true);
+        }
+        let mut reads = 0;
+        let mut waited = Duration::ZERO;
         while waited < Duration::from_secs(6) {
             collect.due = Blocks::NONE;
             if let CollectProgress::Pause(pause) = collect.next(Blocks::NONE) {
@@ -349,7 +359,9 @@ mod tests {
             (LEFT_OUT_MAX + 1, CollectProgress::Read),
         ] {
             let mut collect = Collect::new();
-            (0..bad).for_each(|index| collect.bad.set(index, true));
+            for index in 0..bad {
+                collect.bad.set(index, true);
+            }
             collect.bad_before = collect.bad;
             assert_eq!(collect.next(Blocks::NONE), next, "{bad}");
         }
@@ -368,13 +380,12 @@ mod tests {
                 .request(Instant(0), id, REGION_BLOCKS)
                 .expect("more is due");
             assert_eq!(collect.completed(id), Some((first, count)));
-            match (first..first + count).contains(&bad) {
-                true if count > 1 => collect.bisect(first, count),
-                true => {
-                    collect.suspects = 0;
-                    collect.bad.set(bad, true);
-                }
-                false => {}
+            if !(first..first + count).contains(&bad) {
+            } else if count > 1 {
+                collect.bisect(first, count);
+            } else {
+                collect.suspects = 0;
+                collect.bad.set(bad, true);
             }
             if collect.due.count() == 0 {
                 assert!(collect.bad.has(bad));

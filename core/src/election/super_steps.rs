@@ -54,7 +54,8 @@ impl Election {
         outcome: DiskOutcome<'_>,
         after: bool,
     ) {
-        let (checksum, voter) = (self.voter.config.checksum, &mut self.voter);
+        let checksum = self.voter.config.checksum;
+        let voter = &mut self.voter;
         // R1: each copy of the superblock holds the log entry of its server.
         let mut merge = |entry: &PackedEntry| {
             if safety::holds(Rule::SilenceNamed) {
@@ -129,9 +130,11 @@ impl Election {
         if let VoterStage::Claim(claim) = &mut self.stage {
             claim.issued = true;
         }
-        let (voter, own) = (&self.voter, self.stage.ballot());
+        let voter = &self.voter;
+        let own = self.stage.ballot();
         let leader = own.map(|own| PackedEntry::from(&voter.entry(own)));
-        let (limit, checksum) = (voter.config.write_time_max, voter.config.checksum);
+        let limit = voter.config.write_time_max;
+        let checksum = voter.config.checksum;
         writer.poll_disk(self.ids.next_id(), limit, checksum, leader.as_ref(), buffer)
     }
 

@@ -272,7 +272,8 @@ impl Voter {
 
     /// Merges a log entry (R1). Returns `false` if it does not fit.
     pub(super) fn merge(&mut self, entry: &PackedEntry) -> bool {
-        let (me, void_term) = (self.config.rid, self.published.void_term);
+        let me = self.config.rid;
+        let void_term = self.published.void_term;
         // A confirmed fence ends the ballot in any case.
         if entry.ballot().rid == me && !entry.fence_confirmed() {
             self.is_rid_in_use |=
@@ -284,7 +285,8 @@ impl Voter {
     /// Ends the merge of a collect, and adds `own` to the log.
     pub(super) fn settle_log(&mut self, own: Option<Ballot>) -> Result<(), super::rules::log::LogFull> {
         let own = own.map(|own| self.entry(own));
-        let (me, void_term) = (self.config.rid, self.published.void_term);
+        let me = self.config.rid;
+        let void_term = self.published.void_term;
         self.seen.settle(own.as_ref(), (me, void_term))
     }
 
@@ -367,7 +369,7 @@ impl Voter {
         }
         self.drop_own_from_log();
         // A board that has met a live leader is that leader's only successor, so it must not stand back.
-        let is_standby: bool = matches!(why, GaveUp::ServerReached) && self.is_board_elector();
+        let is_standby = matches!(why, GaveUp::ServerReached) && self.is_board_elector();
         let stage = if why == GaveUp::TooFewVotes || is_standby {
             self.become_follower(now)
         } else {

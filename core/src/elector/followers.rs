@@ -53,9 +53,10 @@ impl Followers {
     pub(super) fn note(&mut self, rid: Rid, number: u64) {
         let short_rid = rid.value() as u32;
         let slot = crate::base::least(self.0.iter_mut(), |follower| {
-            match follower.short_rid == short_rid {
-                true => 0,
-                false => follower.rounds_left + 1,
+            if follower.short_rid == short_rid {
+                0
+            } else {
+                follower.rounds_left + 1
             }
         });
         if let Some(slot) = slot {
@@ -73,9 +74,10 @@ impl Followers {
             ..Spares::default()
         };
         for follower in self.0.iter().filter(|follower| follower.rounds_left > 0) {
-            match follower.would_lead {
-                true => spares.ready += 1,
-                false => spares.voting += 1,
+            if follower.would_lead {
+                spares.ready += 1;
+            } else {
+                spares.voting += 1;
             }
         }
         spares

@@ -273,7 +273,8 @@ impl Heartbeat {
         buffer: &mut [u8],
     ) -> Option<DiskRequest> {
         self.next_deadline().filter(|&at| at <= now)?;
-        let (first, limit) = (self.block(volume), config.write_time_max);
+        let first = self.block(volume);
+        let limit = config.write_time_max;
         self.began = now;
         let written = self.written + 1;
         let (term, ring) = match self.role {
@@ -322,7 +323,8 @@ impl Heartbeat {
         outcome: DiskOutcome<'_>,
         (config, volume): (&BaseConfig, &SuperBlock),
     ) -> Option<Fault> {
-        let (first, write) = (self.block(volume), self.step == Step::Write(id));
+        let first = self.block(volume);
+        let write = self.step == Step::Write(id);
         if !write && self.step != Step::Read(id) {
             return None;
         }
@@ -351,7 +353,7 @@ impl Heartbeat {
             }
             // A read that began before an alarm may show the last beat of a dead leader.
             Role::Watches(leader) if self.watch.rings_due == 0 => {
-                self.handle_follower_read(leader, found, config.rid)
+                self.handle_follower_read(leader, found, config.rid);
             }
             Role::Beats(own) if !write => {
                 (self.has_read_bell, self.read_took) = (self.handle_leader_read(now, own, found), took);
@@ -401,11 +403,12 @@ impl Heartbeat {
                 || ring & SLOW == 0
                 || !self.is_second_bell && now >= self.slow_beat_at;
         }
-        match self.is_second_bell {
-            true => self.followers.note(rid, ring),
+        if self.is_second_bell {
+            self.followers.note(rid, ring);
+        } else {
             // Only a follower that suspects a failure rings the first doorbell. It then ignores its peer
             // signal for a while.
-            false => self.fast_until = now + ALARM_INTERVAL.times(2),
+            self.fast_until = now + ALARM_INTERVAL.times(2);
         }
         true
     }
@@ -417,7 +420,8 @@ impl Heartbeat {
     /// never presumed dead, because every successor would be fenced as well.
     fn handle_follower_read(&mut self, leader: Ballot, found: Option<Doorbell>, own: Rid) {
         let missed_max = self.missed_max();
-        let (watch, bell) = (&mut self.watch, usize::from(self.is_second_bell));
+        let watch = &mut self.watch;
+        let bell = usize::from(self.is_second_bell);
         let beat = found.filter(|found| (found.rid, found.term) == (Some(leader.rid), leader.term));
         // A leader counts its writes from 1.
         let ring = beat.and_then(|beat| NonZeroU64::new(beat.ring));
@@ -459,7 +463,7 @@ impl Heartbeat {
         // One more read is allowed, because the last one may be of a bad doorbell.
         match (missed_max + 1).saturating_sub(watch.missed) {
             0 | 1 if found.is_some() && watch.rung[bell] => {
-                (watch.verdict, watch.is_alarmed) = (Verdict::Dead, false)
+                (watch.verdict, watch.is_alarmed) = (Verdict::Dead, false);
             }
             0 => (watch.missed, watch.verdict, watch.is_alarmed) = (0, Verdict::Unknown, false),
             3 | 4 if !watch.is_alarmed => watch.rings_due = 1,

@@ -132,7 +132,8 @@ impl Elector {
         let election = &mut self.election;
         if let (None, Some(ballot)) = (self.leading, election.elected()) {
             election.set_server_off(now, false);
-            let (role, ends) = (PlatformRole::Idle, false);
+            let role = PlatformRole::Idle;
+            let ends = false;
             self.leading = Some(LeaderState { ballot, role, ends });
         }
         let Some(leading) = &mut self.leading else { return };

@@ -174,14 +174,15 @@ impl GeometryBytes {
         let before_region = Some(self.region.get() - 1).filter(|&block| block >= after_supers);
         let has_seats =
             cfg!(feature = "store") && clients_max > 0 && before_region == Some(self.doorbell.get());
-        let after_doorbell = match has_seats {
-            true => after_region,
-            false => check_extent(
+        let after_doorbell = if has_seats {
+            after_region
+        } else {
+            check_extent(
                 Field::Doorbell,
                 after_region,
                 self.doorbell,
                 doorbell_blocks(clients_max),
-            )?,
+            )?
         };
         let table = 2 * u64::from(clients_blocks);
         let after_clients = check_extent(Field::Clients, after_doorbell, self.clients, table)?;

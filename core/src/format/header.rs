@@ -233,8 +233,8 @@ pub fn names_volume(bytes: &[u8], volume: &VolumeId) -> bool {
 /// The format version and the volume of an intact block. Every version keeps these fields in place.
 #[doc(hidden)]
 pub fn intact_header(bytes: &[u8], at: BlockNo, checksum: Checksum) -> Option<(u16, VolumeId)> {
-    let header: &Header = Header::ref_from_prefix(bytes).ok()?.0;
-    let volume: VolumeId = VolumeId(header.volume);
+    let header = Header::ref_from_prefix(bytes).ok()?.0;
+    let volume = VolumeId(header.volume);
     is_whole(bytes, at, &volume, checksum).then_some((header.version.get(), volume))
 }
 

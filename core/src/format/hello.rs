@@ -32,7 +32,8 @@ pub const REPLY_BYTES: usize = SHAKE_BYTES;
 
 /// The clear text of a hello.
 pub const fn hello_head(handshake: u16) -> [u8; HELLO_HEAD_BYTES] {
-    let (magic, handshake) = (MAGIC.to_le_bytes(), handshake.to_le_bytes());
+    let magic = MAGIC.to_le_bytes();
+    let handshake = handshake.to_le_bytes();
     [magic[0], magic[1], handshake[0], handshake[1]]
 }
 

@@ -77,7 +77,9 @@ impl Ballot {
     pub(crate) fn highest(ballots: impl Iterator<Item = Self>) -> Option<Self> {
         // No rid is 0, so the lowest mark stands for no ballot.
         let mut highest = Mark::NONE;
-        ballots.for_each(|ballot| highest.raise_to(ballot));
+        for ballot in ballots {
+            highest.raise_to(ballot);
+        }
         let term = highest.term;
         Rid::new(highest.rid).map(|rid| Self { term, rid })
     }
@@ -243,7 +245,8 @@ mod tests {
         };
         for (one, other) in pairs().flat_map(|one| pairs().map(move |other| (one, other))) {
             assert_eq!(mark(one).cmp(&mark(other)), one.cmp(&other));
-            let (first, second) = (ballot(one), ballot(other));
+            let first = ballot(one);
+            let second = ballot(other);
             assert_eq!(Mark::of(first).cmp(&Mark::of(second)), first.cmp(&second));
             assert_eq!(
                 Ballot::highest(first.into_iter().chain(second)),

@@ -49,7 +49,8 @@ impl NewVolume {
     /// # Panics
     /// If `block` is not one whole block long.
     pub fn write(&self, step: u64, checksum: Checksum, block: &mut [u8]) -> Option<BlockNo> {
-        let (volume, geometry) = (self.state.volume, &self.state.geometry);
+        let volume = self.state.volume;
+        let geometry = &self.state.geometry;
         let table = u64::from(geometry.clients_blocks);
         let mut step = step;
         if step < SUPERS {

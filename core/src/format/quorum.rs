@@ -271,7 +271,7 @@ impl<'a> RegionBlock<'a> {
             }
             return Ok(Self::Empty);
         };
-        let kind: VoteKind = bytes.head.validate()?;
+        let kind = bytes.head.validate()?;
         let count = bytes.head.log_count.get();
         let log = bytes.log.get(..usize::from(count)).unwrap_or(&[]);
         let alike = before.filter(|before| sum.is_some() && before.entries.as_bytes() == log.as_bytes());
@@ -310,7 +310,7 @@ impl HeadBytes {
         field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAGS_KNOWN))?;
         field::term(Field::OwnTerm, self.own_term)?;
         field::term(Field::Term, self.term)?;
-        let kind: VoteKind = self.vote_kind()?;
+        let kind = self.vote_kind()?;
         field::term(Field::VoidTerm, self.void_term)?;
         self.validate_answer()?;
         Ok(kind)
@@ -318,7 +318,7 @@ impl HeadBytes {
 
     /// Converts a head that [`validate`](Self::validate) has accepted.
     fn read(&self, writer: Rid, kind: VoteKind) -> QuorumHead {
-        let own_term: Term = Term(self.own_term.get());
+        let own_term = Term(self.own_term.get());
         QuorumHead {
             writer,
             host: HostId(self.host.get()),

@@ -122,10 +122,8 @@ impl SuperBytes {
         field::flags(Field::Flags, u64::from(self.flags), u64::from(FLAG_ALONE))?;
         zero(Field::Reserved139, &self.reserved_139)?;
         zero(Field::Reserved356, &self.reserved_356)?;
-        let (term, rid) = (
-            field::term(Field::SilentTerm, self.silent_term)?,
-            self.silent_rid.get(),
-        );
+        let term = field::term(Field::SilentTerm, self.silent_term)?;
+        let rid = self.silent_rid.get();
         check(term.0 > 0 || rid == 0, Field::SilentRid, rid)?;
         field::ballot(Field::Server, &self.server)?;
         self.server_addr.validate()?;
@@ -135,7 +133,8 @@ impl SuperBytes {
             zero(Field::ServerFingerprint, &self.server_fingerprint)?;
         }
         check(self.quorum_count.get() > 0, Field::QuorumCount, 0)?;
-        let (seq, barrier) = (self.seq.get(), self.unmount_barrier.get());
+        let seq = self.seq.get();
+        let barrier = self.unmount_barrier.get();
         check(seq <= COUNTER_MAX, Field::Seq, seq)?;
         check(barrier <= COUNTER_MAX, Field::UnmountBarrier, barrier)?;
         self.geometry.validate()?;

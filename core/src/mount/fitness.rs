@@ -188,7 +188,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             (self.fitness.is_backend_unfit, self.fitness.recheck_at) =
                 (backend.is_unfit(), now + RECHECK_INTERVAL);
         }
-        let (sharing, own) = (&mut self.fitness.shared_disk, self.client.config().rid);
+        let sharing = &mut self.fitness.shared_disk;
+        let own = self.client.config().rid;
         if let Some(event) = self
             .supers
             .view()
@@ -215,8 +216,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let (Some(election), Some(view), true) = (&mut self.election, self.supers.view(), serves) else {
             return self.fitness.standbys.restart(now);
         };
-        let (fitness, needed) = (&mut self.fitness, view.state.quorum_count);
-        let lacks_backend: bool =
+        let fitness = &mut self.fitness;
+        let needed = view.state.quorum_count;
+        let lacks_backend =
             self.server.take_backend_offer() && !fitness.has_other_job && !fitness.is_backend_required();
         fitness.lacks_backend |= lacks_backend;
         if fitness.standbys.is_due(now) {
@@ -234,7 +236,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
             }
             fitness.is_backend_unfit = backend.is_unfit();
         }
-        let unfit_at: Instant = if fitness.is_backend_unfit() || lacks_backend {
+        let unfit_at = if fitness.is_backend_unfit() || lacks_backend {
             Instant(0)
         } else {
             fitness.cut_off_at
@@ -277,7 +279,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         if !watches && (self.other_server().is_none() || self.election.is_none()) {
             return None;
         }
-        let (config, state) = (self.client.config(), &self.supers.view()?.state);
+        let config = self.client.config();
+        let state = &self.supers.view()?.state;
         self.fitness
             .shared_disk
             .poll_disk(now, self.reader_ids.next_id(), config, state, watches)

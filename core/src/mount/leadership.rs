@@ -190,7 +190,7 @@ impl<M: Memory, S: Service> Mount<M, S> {
         let by = now + self.client.config().step_down_time;
         match &mut self.served {
             Some(served) if served.platform_acts() => {
-                served.platform.request_step_down(by, AfterStepDown::Unmount)
+                served.platform.request_step_down(by, AfterStepDown::Unmount);
             }
             _ => self.client.unmount(now),
         }

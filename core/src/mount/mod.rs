@@ -393,7 +393,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
             return Some(request);
         }
         let may_act = self.may_act(now);
-        let (id, config) = (self.server_ids.next_id(), self.client.config());
+        let id = self.server_ids.next_id();
+        let config = self.client.config();
         if let Some(writer) = self.supers.writer()
             && let Some(request) =
                 self.server

@@ -54,7 +54,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
 
     fn join_or_leave_election(&mut self, now: Instant) {
         let wanted = self.wants_election(now);
-        let (silent, heard) = (self.client.silent_server(), self.client.heard());
+        let silent = self.client.silent_server();
+        let heard = self.client.heard();
         let lost = match self.client.link() {
             Link::Seeking {
                 lost: Some(server),
@@ -146,9 +147,10 @@ impl<M: Memory, S: Service> Mount<M, S> {
                 if let (Some(writer), Some(voter)) = (self.supers.writer(), &self.client.config().voter) {
                     self.server
                         .start(now, writer.current(), ballot, voter.server_addr);
-                    let quiet_at = match writer.current().geometry.has_seats() {
-                        true => now + self.client.config().write_time_max,
-                        false => election.settles_at(),
+                    let quiet_at = if writer.current().geometry.has_seats() {
+                        now + self.client.config().write_time_max
+                    } else {
+                        election.settles_at()
                     };
                     self.server.expect_late_write(now, quiet_at);
                     election.set_server_off(now, false);
@@ -178,9 +180,9 @@ impl<M: Memory, S: Service> Mount<M, S> {
                     .as_ref()
                     .is_some_and(|election| election.is_disk_failing());
             if clean {
-                self.server.stop(now, true)
+                self.server.stop(now, true);
             } else {
-                self.server.abort()
+                self.server.abort();
             }
         }
     }

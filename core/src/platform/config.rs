@@ -317,7 +317,8 @@ mod tests {
     #[test]
     fn rejects_lease_too_long_for_log_entry() {
         let whole = Duration::from_millis(u64::from(QUIET_MS_MAX));
-        let (own, second) = (voter().write_time_max, Duration::from_secs(1));
+        let own = voter().write_time_max;
+        let second = Duration::from_secs(1);
         let rest = Duration(whole.0 - own.0);
         assert_eq!(leased(rest, Duration::ZERO).check(), Ok(()));
         assert_eq!(leased(Duration(rest.0 - second.0), second).check(), Ok(()));

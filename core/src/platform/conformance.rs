@@ -146,9 +146,9 @@ impl Conformance {
         if self.phase == Phase::Write {
             let blocks = buffer.chunks_exact_mut(BLOCK_BYTES).take(self.count() as usize);
             for (index, block) in blocks.enumerate() {
-                self.pattern(index as u64)
-                    .zip(block.chunks_exact_mut(8))
-                    .for_each(|(word, bytes)| bytes.copy_from_slice(&word.to_le_bytes()));
+                for (word, bytes) in self.pattern(index as u64).zip(block.chunks_exact_mut(8)) {
+                    bytes.copy_from_slice(&word.to_le_bytes());
+                }
             }
         }
         self.state = State::Issued(id, now);
@@ -264,7 +264,9 @@ impl Conformance {
     }
 
     const fn request(&self, id: IoId) -> DiskRequest {
-        let (first, count, limit) = (self.first, self.count(), self.limit);
+        let first = self.first;
+        let count = self.count();
+        let limit = self.limit;
         match self.phase {
             Phase::Write => DiskRequest::Write {
                 id,
@@ -355,7 +357,8 @@ mod tests {
 
     fn run(fault: Fault) -> Result<(), Violation> {
         let mut test = Conformance::new(BlockNo(100), TRANSFER, LIMIT, 42);
-        let (mut device, mut now) = (Device::default(), Instant(0));
+        let mut device = Device::default();
+        let mut now = Instant(0);
         let mut buffer = vec![0; TRANSFER as usize * BLOCK_BYTES];
         for _ in 0..1000 {
             if let Some(result) = test.result() {

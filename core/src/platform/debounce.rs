@@ -112,7 +112,8 @@ mod tests {
     /// One sample per letter, 0.5 s apart, where `-` is down. In the result, `u` is unstable and `L`
     /// is lost. The low 32 bits of the clock wrap after the second sample.
     fn health(samples: &str, grace_s: u64) -> String {
-        let (mut link, mut now) = (LinkDebouncer::new(), Instant((1 << 32) - 1_200_000));
+        let mut link = LinkDebouncer::new();
+        let mut now = Instant((1 << 32) - 1_200_000);
         let sample = |letter: char| {
             now += Duration::from_millis(500);
             match link.sample(now, letter != '-', Duration::from_secs(grace_s)) {

@@ -85,9 +85,10 @@ impl Detection {
     /// The length of a `Mount`'s timer whose default is `usual`, a constant of a few seconds at most.
     #[inline(never)]
     pub(crate) fn scale(self, usual: Duration) -> Duration {
-        match self.is_short() {
-            true => Duration((usual.0 as u32 / FULL_SCALE_MS * self.0).into()),
-            false => usual,
+        if self.is_short() {
+            Duration((usual.0 as u32 / FULL_SCALE_MS * self.0).into())
+        } else {
+            usual
         }
     }
 }

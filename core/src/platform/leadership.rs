@@ -72,7 +72,8 @@ impl ContractBreach {
         acts_under: Option<Ballot>,
         follow: impl FnOnce(Leadership) -> Option<Remains>,
     ) -> Unmounted {
-        let (by, until) = (now, now);
+        let by = now;
+        let until = now;
         match acts_under.map(|ballot| follow(Leadership::StepDown { ballot, by, until })) {
             None | Some(Some(Remains::Nothing)) => Unmounted::Superseded,
             Some(None | Some(Remains::Something)) => Unmounted::NotSteppedDown,

@@ -19,7 +19,7 @@ impl ReadMark {
 
     /// Whether any aligned 8 bytes of the buffer still have the mark.
     pub fn remains_in(self, buffer: &[u8]) -> bool {
-        let mark: u64 = u64::from_ne_bytes(self.0);
+        let mark = u64::from_ne_bytes(self.0);
         // The fold has no early exit, so that it becomes vector code.
         (buffer.as_chunks().0.iter()).fold(false, |found, &word| found | (u64::from_ne_bytes(word) == mark))
     }

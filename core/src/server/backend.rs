@@ -97,7 +97,8 @@ impl<M: Memory, S: Service> Server<M, S> {
         let Some(backend) = parts.service.backend() else {
             return;
         };
-        let (first, blocks) = (state.geometry.reserved, state.geometry.reserved_blocks);
+        let first = state.geometry.reserved;
+        let blocks = state.geometry.reserved_blocks;
         backend.start(&Site {
             volume: state.volume,
             first,
@@ -114,9 +115,10 @@ impl<M: Memory, S: Service> Server<M, S> {
     pub(super) fn finish_backend(&mut self, now: Instant, may_act: bool) {
         let Some(parts) = self.parts() else { return };
         let run = &mut parts.run.backend;
-        match may_act && run.active(parts.service).is_some_and(|backend| backend.finish()) {
-            true => run.state = BackendState::Finishing(now + FINISH_TIME),
-            false => self.stop_backend(),
+        if may_act && run.active(parts.service).is_some_and(|backend| backend.finish()) {
+            run.state = BackendState::Finishing(now + FINISH_TIME);
+        } else {
+            self.stop_backend();
         }
     }
 
@@ -189,7 +191,8 @@ impl<M: Memory, S: Service> Server<M, S> {
     /// The backend's next disk request. The caller has checked the right to act.
     pub(crate) fn poll_backend_disk(&mut self, now: Instant, buffer: &mut [u8]) -> Option<DiskRequest> {
         let parts = self.parts()?;
-        let (run, limit) = (&mut parts.run.backend, parts.config.write_time_max);
+        let run = &mut parts.run.backend;
+        let limit = parts.config.write_time_max;
         let buffer = &mut buffer[..parts.config.transfer_blocks as usize * BLOCK_BYTES];
         let backend = run.active(parts.service)?;
         let transfer = backend.poll_disk(now, buffer)?;
@@ -202,11 +205,9 @@ impl<M: Memory, S: Service> Server<M, S> {
             "a backend stays within its blocks"
         );
         run.outstanding += 1;
-        let (id, first, count) = (
-            run.next_io_id(&transfer),
-            Transfer::locate(BlockNo(run.first), transfer.first),
-            transfer.count,
-        );
+        let id = run.next_io_id(&transfer);
+        let first = Transfer::locate(BlockNo(run.first), transfer.first);
+        let count = transfer.count;
         Some(match transfer.action {
             Action::Read => DiskRequest::Read {
                 id,

@@ -211,7 +211,7 @@ impl<M: Memory, S: Service> Server<M, S> {
     }
 
     fn end_service(&mut self) {
-        let is_delayed: bool = self.run.as_ref().is_some_and(|run| run.delays(&self.service));
+        let is_delayed = self.run.as_ref().is_some_and(|run| run.delays(&self.service));
         if self.state == State::Serving && !is_delayed {
             self.service.stopped();
         }
@@ -402,10 +402,12 @@ impl<M: Memory, S: Service> Server<M, S> {
         self.state = State::Serving;
         let Some(parts) = &mut self.parts() else { return };
         parts.begin_to_serve(now);
-        let (ballot, addr) = (parts.run.ballot, parts.run.publisher.addr);
-        match parts.is_service_delayed() {
-            true => parts.start_delayed_service(now),
-            false => parts.service.started(ballot),
+        let ballot = parts.run.ballot;
+        let addr = parts.run.publisher.addr;
+        if parts.is_service_delayed() {
+            parts.start_delayed_service(now);
+        } else {
+            parts.service.started(ballot);
         }
         self.emit(Event::Serving { ballot, addr });
     }

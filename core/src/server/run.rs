@@ -260,7 +260,8 @@ impl<S: Service> Parts<'_, S> {
                 None => DiskCompletion::NotMine,
                 Some(CommitProgress::More) => DiskCompletion::Fine,
                 Some(CommitProgress::OneCopyFailed(fault)) => {
-                    let (timers, quiet_at) = (&mut self.run.timers, now + self.config.write_time_max);
+                    let timers = &mut self.run.timers;
+                    let quiet_at = now + self.config.write_time_max;
                     timers.set(Timer::TableQuiet, quiet_at);
                     timers.set_at_latest(Timer::TableRenewal, quiet_at + RENEW_WAIT);
                     self.try_emit(Event::Fault(fault.into()));

@@ -49,8 +49,8 @@ impl<S: Service> Parts<'_, S> {
         self.service.started(self.run.ballot);
         self.run.free_from = 0;
         for slot in 0..self.clients.len() {
-            let client: &mut ClientSlot = &mut self.clients[slot];
-            let is_durable: bool = !client.in_this_group && !client.in_next_group;
+            let client = &mut self.clients[slot];
+            let is_durable = !client.in_this_group && !client.in_next_group;
             if let Some(rid) = client.deferred_departure() {
                 client.farewell = RequestId(0);
                 self.service.client_gone(rid);

@@ -7,7 +7,7 @@
 use super::limits::LANES_MAX;
 use super::protocol::bytes::Input;
 use super::protocol::frames::{ClientFrame, PART_BYTES, ResumeMark, ServerFrame, TAKES_LONG_KEYS};
-use super::protocol::request::{OPEN, Parsed};
+use super::protocol::parsed::{OPEN, Parsed};
 use super::protocol::response::{Failure, KeyPart, Piece};
 use crate::format::ids::BlockNo;
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
@@ -221,7 +221,8 @@ impl LaneState {
         if !self.is_busy || (self.is_paused && self.sent.is_none() && !self.is_requested_resend) {
             return None;
         }
-        let (request, offset) = (request(), self.sent.unwrap_or(0));
+        let request = request();
+        let offset = self.sent.unwrap_or(0);
         let lacks_session = self.sent.is_none() && session == Session::Unopened && self.session == 0;
         self.opens_session |=
             lacks_session && Parsed::read(request).is_some_and(|request| request.needs_dedup());
@@ -289,7 +290,8 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
     fn take(&mut self, frame: &[u8]) -> Result<(), BadFrame> {
         let (lane, incoming) = ServerFrame::decode(frame).ok_or(BadFrame)?;
         let state = self.lanes.get_mut(usize::from(lane)).ok_or(BadFrame)?;
-        let (lane, open_ticket) = (Lane(lane), state.is_busy.then_some(state.ticket));
+        let lane = Lane(lane);
+        let open_ticket = state.is_busy.then_some(state.ticket);
         match incoming {
             ServerFrame::Resend => {
                 let state = self.touch_lane(lane);
@@ -338,7 +340,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
             }
             ServerFrame::Pieces { ticket, mark, pieces } if open_ticket == Some(ticket) => {
                 // Validate the whole frame first, so that no piece is delivered without advancing the mark.
-                let has_key_parts: bool = self.application.takes_long_keys();
+                let has_key_parts = self.application.takes_long_keys();
                 each_piece(pieces, has_key_parts, |piece| {
                     if let Received::Piece(Piece::Lost(block)) = piece {
                         state.skipped_block = Some(block);
@@ -354,7 +356,7 @@ impl<A: Application, const LANES: usize> Caller for Client<A, LANES> {
                 }
             }
             ServerFrame::Failed { ticket, failure } if open_ticket == Some(ticket) => {
-                self.end(lane, Err(failure))
+                self.end(lane, Err(failure));
             }
             ServerFrame::Pieces { .. } | ServerFrame::Failed { .. } => {}
         }

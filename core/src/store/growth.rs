@@ -101,7 +101,7 @@ impl Growth {
 
     /// Abandons the growth for a clean stop. Returns `false` if it is too late for that.
     pub(super) const fn cancel(&mut self) -> bool {
-        let serves: bool = !self.pauses();
+        let serves = !self.pauses();
         if serves {
             (self.step, self.label, self.due_at) = (Step::Idle, None, None);
         }
@@ -160,7 +160,7 @@ impl<M: StoreMemory> Store<M> {
             }
             return;
         };
-        let is_closed: bool = run.phase() == Phase::Off;
+        let is_closed = run.phase() == Phase::Off;
         let Some(mut engine) = run.engine(self.memory.areas(), &mut self.notices) else {
             return;
         };
@@ -168,13 +168,11 @@ impl<M: StoreMemory> Store<M> {
             && growth.outstanding == 0
             && !is_closed
         {
-            let (context, opening) = (
-                Context {
-                    layout,
-                    ..*engine.disk.context
-                },
-                Opening::new(&growth.site, self.seat),
-            );
+            let context = Context {
+                layout,
+                ..*engine.disk.context
+            };
+            let opening = Opening::new(&growth.site, self.seat);
             (growth.step, growth.due_at) = (Step::Recover, Some(now));
             self.memory.release();
             self.run(now, context, Recovery::after_epoch_record(), &opening);
@@ -260,7 +258,8 @@ impl<M: StoreMemory> Store<M> {
         if let Step::Commit(_, written) = &mut growth.step {
             *written += u64::from(issued.count);
             if let Some(error) = outcome.write_error() {
-                let (first, write) = (BlockNo(growth.site.first.0 + issued.first), true);
+                let first = BlockNo(growth.site.first.0 + issued.first);
+                let write = true;
                 run.handle_event(DiskEvent::Failed(Fault::Disk { first, write, error }));
             }
         } else if let Some((copy, action)) = growth.label {

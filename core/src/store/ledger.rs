@@ -58,8 +58,8 @@ pub(super) struct Sample {
 
 impl Ages {
     pub(super) fn observe(&mut self, now: Instant, revision: u64) {
-        let old_from: u64 = now.0 / INTERVAL.0 + YOUNG_INTERVALS as u64;
-        let sample: &mut Sample = &mut self.0[(old_from % YOUNG_INTERVALS as u64) as usize];
+        let old_from = now.0 / INTERVAL.0 + YOUNG_INTERVALS as u64;
+        let sample = &mut self.0[(old_from % YOUNG_INTERVALS as u64) as usize];
         if sample.old_from != old_from {
             (sample.old_from, sample.revision) = (old_from.into(), revision.into());
         }
@@ -122,7 +122,7 @@ impl Deletions {
 
     /// `None` if the operation is forgotten, or an earlier leader may have applied a part of it.
     pub(super) fn keys(&self, revision: u64, op: u16) -> Option<u32> {
-        let found: Option<&Deletion> = self.ring.iter().find(|each| each.is_of(revision, op));
+        let found = self.ring.iter().find(|each| each.is_of(revision, op));
         (self.complete_above < revision).then(|| found.map_or(0, |found| found.keys.get()))
     }
 }
@@ -135,13 +135,15 @@ mod tests {
     fn partial_or_expired_deletion_has_no_key_count() {
         let mut ledger = Ledger::new_zeroed();
         ledger.reset(7);
-        let deletions: &mut Deletions = &mut ledger.deletions;
+        let deletions = &mut ledger.deletions;
         for (revision, op) in [(8, 0), (9, 0), (9, 2), (9, 2)] {
             deletions.add_key(revision, op);
         }
         assert_eq!(deletions.keys(8, 0), None);
         assert_eq!([0, 1, 2].map(|op| deletions.keys(9, op)), [1, 0, 2].map(Some));
-        (10..9 + DELETIONS_MAX as u64).for_each(|revision| deletions.add_key(revision, 0));
+        for revision in 10..9 + DELETIONS_MAX as u64 {
+            deletions.add_key(revision, 0);
+        }
         assert_eq!((deletions.keys(9, 0), deletions.keys(10, 0)), (None, Some(1)));
     }
 }

@@ -22,7 +22,8 @@
 //!     }
 //! }
 //!
-//! let (ops, mut buffer) = ([Op::put(b"mode", b"auto")], [0_u8; 64]);
+//! let ops = [Op::put(b"mode", b"auto")];
+//! let mut buffer = [0_u8; 64];
 //! let length = Request::of(&ops).encode(&mut buffer).unwrap();
 //! let mut client: Client<_, 1> = Client::new(OneRequest(&buffer[..length]));
 //! // Queues the put. Once the client is part of a mount, the mount's event loop sends it.
@@ -197,7 +198,8 @@ enum Lifecycle {
 
 /// The fault with which a leader steps down, in case another host can read this block.
 const fn unreadable(first: BlockNo) -> Fault {
-    let (write, error) = (false, DiskError::Medium);
+    let write = false;
+    let error = DiskError::Medium;
     Fault::Disk { first, write, error }
 }
 
@@ -324,7 +326,7 @@ impl<M: StoreMemory> Store<M> {
         if let Lifecycle::Opening(opening) = &mut self.lifecycle
             && opening.is_done(now)
         {
-            let opening: Opening = *opening;
+            let opening = *opening;
             self.open(now, &opening);
         }
     }
@@ -333,9 +335,10 @@ impl<M: StoreMemory> Store<M> {
     fn open(&mut self, now: Instant, opening: &Opening) {
         if let Some(block) = opening.missing_block() {
             self.notices.emit(Notice::Unreadable(block));
-            self.lifecycle = match opening.should_step_down() {
-                true => Lifecycle::Failed(unreadable(block)),
-                false => Lifecycle::Opening(opening.repeat(now)),
+            self.lifecycle = if opening.should_step_down() {
+                Lifecycle::Failed(unreadable(block))
+            } else {
+                Lifecycle::Opening(opening.repeat(now))
             };
             return;
         }
@@ -378,7 +381,7 @@ impl<M: StoreMemory> Store<M> {
 
     /// Asks the platform for the memory of this layout, and releases it unless it is enough.
     fn acquire_memory(&mut self, layout: &Layout, clients: u32) -> bool {
-        let needs: Needs = Needs::of(layout, clients);
+        let needs = Needs::of(layout, clients);
         self.memory.prepare_for(layout, &needs);
         self.is_unfit = !self.memory.areas().has(layout.cache_pages_min(), &needs);
         self.lacks_memory_for = self.is_unfit.then_some((*layout, clients));
@@ -391,7 +394,7 @@ impl<M: StoreMemory> Store<M> {
     /// Starts recovery, if the format is supported. If memory is short, schedules a retry of `opening`.
     #[inline(always)]
     fn run(&mut self, now: Instant, context: Context, recovery: Recovery, opening: &Opening) {
-        let layout: Layout = context.layout;
+        let layout = context.layout;
         self.unsupported_format = (!layout.is_supported()).then(|| layout.version());
         if self.unsupported_format.is_some() {
             (self.is_unfit, self.lacks_memory_for) = (true, None);
@@ -399,7 +402,7 @@ impl<M: StoreMemory> Store<M> {
             self.lifecycle = Lifecycle::Off;
             return;
         }
-        let clients: u32 = opening.site.clients;
+        let clients = opening.site.clients;
         if !self.acquire_memory(&layout, clients) {
             self.notices
                 .emit(Notice::LacksMemory(Needs::of(&layout, clients)));

@@ -453,7 +453,8 @@ impl Rules {
 
     /// The next recovery step (F1, F4). The leadership check must have started after `found` was read.
     pub fn after_roots(self, own: u64, found: FoundRoots, check_has_passed: bool) -> AfterRoots {
-        let (block_set, newest) = (own % TURNS, found.newest % TURNS);
+        let block_set = own % TURNS;
+        let newest = found.newest % TURNS;
         let holds_fallback = found
             .fallback
             .is_some_and(|fallback| fallback % TURNS == block_set);

@@ -178,8 +178,10 @@ impl SuperReader {
             DiskOutcome::Failed(error) => return self.fail(SuperError::Io(error)),
             DiskOutcome::Done => return self.fail(SuperError::Io(DiskError::Failed)),
         };
-        if let (Some(_), DiskOutcome::Read(bytes)) = (valid(&found), outcome) {
-            SuperBlock::leader(bytes).into_iter().for_each(merge);
+        if let (Some(_), DiskOutcome::Read(bytes)) = (valid(&found), outcome)
+            && let Some(leader) = SuperBlock::leader(bytes)
+        {
+            merge(leader);
         }
         self.repeats &= valid(&self.found[copy]) == valid(&found);
         self.found[copy] = found;

@@ -237,7 +237,8 @@ fn leader_in_superblock_is_live_until_fenced_or_stopped() {
         }
         .live_server()
     };
-    let (server, own) = (Some(ballot(3)), ballot(3));
+    let server = Some(ballot(3));
+    let own = ballot(3);
     assert_eq!(live(None, Mark::NONE), None);
     assert_eq!(live(server, Mark::below(own)), server);
     assert_eq!(live(server, Mark::at(own)), None);
@@ -471,8 +472,8 @@ fn clean_stop_restores_barrier_undone_by_late_writes() {
 
 #[test]
 fn ignores_completion_for_remaining_copy_after_failed_read() {
-    let mut reader: SuperReader = SuperReader::new(None);
-    let blocks: [Vec<u8>; 2] = [0, 1].map(|copy| encoded(&state(1), copy));
+    let mut reader = SuperReader::new(None);
+    let blocks = [0, 1].map(|copy| encoded(&state(1), copy));
     let mut read = |first: DiskOutcome<'_>| -> [Option<bool>; 2] {
         reader.start();
         assert!((0..2).all(|id| reader.poll_disk(IoId(id), LIMIT).is_some()));

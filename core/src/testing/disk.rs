@@ -265,7 +265,8 @@ impl<N: Node> World<N> {
 
     /// Ends one request of a host, even if it is not due yet.
     pub fn complete(&mut self, n: usize, which: usize) {
-        let (host, failed) = (&mut self.hosts[n], DiskOutcome::Failed(DiskError::Failed));
+        let host = &mut self.hosts[n];
+        let failed = DiskOutcome::Failed(DiskError::Failed);
         if !self.disk.admit(host.ios[which].request) {
             return;
         }

@@ -45,13 +45,15 @@ impl Insider {
             return false;
         }
         let state = disk.super_block();
-        let (line, secret) = (&mut self.line, Secret::from(&state));
+        let line = &mut self.line;
+        let secret = Secret::from(&state);
         let (heard, used) = line.take(&secret, &self.identity, &mut own.received).unwrap();
         match heard {
             Heard::Nothing | Heard::Death => {}
             Heard::Reply(offer) => self.told = Some(offer),
             Heard::Challenge => {
-                let (mut buffer, mut entropy) = ([0; MESSAGE_BYTES_MAX], Entropy::new([0xee; 32]));
+                let mut buffer = [0; MESSAGE_BYTES_MAX];
+                let mut entropy = Entropy::new([0xee; 32]);
                 let length = line.hello(&secret, &self.identity, &mut entropy, &mut buffer);
                 let hello = &buffer[..length.unwrap()];
                 server.received.extend_from_slice(hello);

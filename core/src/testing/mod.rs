@@ -145,7 +145,9 @@ impl<N: Node> World<N> {
     /// The clock jumps to the next deadline when no node has input. So a node that forgets to
     /// announce a deadline is late, as on a real platform.
     pub fn run_until(&mut self, span: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
-        let (end, mut again, mut rounds) = (self.now + span, true, 0);
+        let end = self.now + span;
+        let mut again = true;
+        let mut rounds = 0;
         while !holds(self) {
             if !again && self.now >= end {
                 return false;

@@ -121,7 +121,9 @@ fn next_id(host: &Host) -> IoId {
 
 impl Pair {
     fn client_turn(&mut self, host: &mut Host) -> bool {
-        let (now, client, told) = (host.now(), &mut self.client, host.events.len());
+        let now = host.now();
+        let client = &mut self.client;
+        let told = host.events.len();
         client.poll(now);
         host.events.extend(from_fn(|| client.poll_event()));
         while let Some(request) = client.poll_net() {
@@ -145,7 +147,9 @@ impl Pair {
 }
 
 fn server_turn(server: &mut TestServer, may_act: bool, writer: &mut SuperWriter, host: &mut Host) -> bool {
-    let (now, served, mut again) = (host.now(), server.serving(), false);
+    let now = host.now();
+    let served = server.serving();
+    let mut again = false;
     server.poll(now, may_act);
     host.events.extend(from_fn(|| server.poll_event()));
     while let Some(request) = server.poll_net() {
@@ -189,9 +193,10 @@ impl Node for Pair {
     }
     fn accept(&mut self, now: Instant, local: bool) -> Option<ConnId> {
         let server = self.server.as_mut()?;
-        match local {
-            true => server.handle_accept_local(now, self.client.fingerprint()),
-            false => server.handle_accept(now),
+        if local {
+            server.handle_accept_local(now, self.client.fingerprint())
+        } else {
+            server.handle_accept(now)
         }
     }
     fn connected(&mut self, now: Instant, conn: ConnId) {
@@ -216,7 +221,9 @@ impl World {
     /// A new volume without mounts. All copies of its table blocks have the sequence number 0.
     pub(crate) fn new(quorum_count: u16) -> Self {
         let mut disk = Disk::format(VOLUME, quorum_count, CLIENTS as u32);
-        (0..disk.super_block().geometry.clients_blocks).for_each(|block| disk.put_table(block, 0, &[]));
+        for block in 0..disk.super_block().geometry.clients_blocks {
+            disk.put_table(block, 0, &[]);
+        }
         Self::on(disk, Duration::ZERO)
     }
 
@@ -277,7 +284,8 @@ impl World {
     }
 
     pub(crate) fn view(&self) -> SuperView {
-        let (state, copies) = (self.disk.super_block(), Copies::Equal);
+        let state = self.disk.super_block();
+        let copies = Copies::Equal;
         SuperView { state, copies }
     }
 
@@ -287,13 +295,15 @@ impl World {
     }
 
     pub(crate) fn serve_with(&mut self, n: usize, term: u64, service: Counter) {
-        let (term, rid) = (Term(term), rid(n));
+        let term = Term(term);
+        let rid = rid(n);
         let ballot = Ballot { term, rid };
         self.disk.change_super(|state| {
             state.silent_up_to = Mark::below(ballot);
             (state.server, state.server_addr) = (Some(ballot), None);
         });
-        let (config, entropy) = (&self.nodes[n].config, Entropy::new([term.0 as u8; 32]));
+        let config = &self.nodes[n].config;
+        let entropy = Entropy::new([term.0 as u8; 32]);
         let mut server = Server::new(config, FixedMemory::default(), service, entropy);
         server.start(self.now, &self.view().state, ballot, addr(n));
         self.nodes[n].writer = Some(SuperWriter::new(&self.view()));

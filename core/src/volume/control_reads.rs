@@ -26,7 +26,7 @@ impl ControlRate {
     /// Whether the request with this number is a control read. The rid makes the order random.
     pub const fn selects(self, rid: Rid, request: u32) -> bool {
         const ODD: u32 = 0x9e37_79b1;
-        let mut mixed: u32 = (rid.value() as u32).wrapping_add(request).wrapping_mul(ODD);
+        let mut mixed = (rid.value() as u32).wrapping_add(request).wrapping_mul(ODD);
         mixed = (mixed ^ mixed >> 15).wrapping_mul(ODD);
         mixed = (mixed ^ mixed >> 13).wrapping_mul(ODD);
         (mixed >> 24).is_multiple_of(self as u32)

@@ -152,13 +152,14 @@ impl Lock {
     /// Decides on the other board's block. That read must have begun after this board's last lock write
     /// completed, so that at least one of two contenders sees the other.
     pub(super) fn next_action(&mut self, other: LockBlock, write_time_max: Duration) -> LockAction {
-        self.unchanged_for = match core::mem::replace(&mut self.seen, other) == other {
-            true => self.unchanged_for + WATCH_INTERVAL,
-            false => Duration::ZERO,
+        self.unchanged_for = if core::mem::replace(&mut self.seen, other) == other {
+            self.unchanged_for + WATCH_INTERVAL
+        } else {
+            Duration::ZERO
         };
         // A renewal waits for one request, and then takes a read and a write.
         let has_stalled = self.unchanged_for > RENEWAL_INTERVAL.times(2) + write_time_max.times(3);
-        let clear_readings: u8 = core::mem::take(&mut self.clear_readings) + 1;
+        let clear_readings = core::mem::take(&mut self.clear_readings) + 1;
         match other {
             _ if self.is_stale => LockAction::Want(true),
             LockBlock::Wanted { by, .. } if self.fenced != Some(by.ballot.rid) => match self.slot {

@@ -14,7 +14,8 @@
 //! // A real board uses random bytes for the rid, the volume ID and the key.
 //! let config = Config::elector(Rid::new(1).unwrap(), FenceParam::default());
 //! let mut opener = Opener::new(plan, Slot::First, &config, VolumeId([1; 16]), VolumeKey([2; 32]));
-//! let (mut now, mut buffer) = (Instant(0), [0; BLOCK_BYTES]); // One block per request.
+//! let mut now = Instant(0);
+//! let mut buffer = [0; BLOCK_BYTES]; // One block per request.
 //! let opened = loop {
 //!     match opener.poll(now, &mut buffer) {
 //!         Step::Disk(DiskRequest::Read { id, first, .. }) => {

@@ -140,7 +140,8 @@ impl Opener {
             term: Term(1),
             rid: config.rid,
         };
-        let (voter, mut supers) = (config.voter.as_ref(), SuperReader::new(None));
+        let voter = config.voter.as_ref();
+        let mut supers = SuperReader::new(None);
         supers.start();
         Self {
             stage: Stage::Supers { is_surveyed: false },
@@ -260,11 +261,9 @@ impl Opener {
 
     fn step_of_stage(&mut self, now: Instant, blocks: &mut [[u8; BLOCK_BYTES]]) -> Option<Step> {
         assert!(!blocks.is_empty(), "a buffer of at least one block");
-        let (limit, state) = (
-            blocks.len().min(self.transfer_blocks as usize) as u64,
-            self.opened.state,
-        );
-        let scan_limit: u64 = limit.min(SURVEY_READ_BLOCKS_MAX);
+        let limit = blocks.len().min(self.transfer_blocks as usize) as u64;
+        let state = self.opened.state;
+        let scan_limit = limit.min(SURVEY_READ_BLOCKS_MAX);
         if let Some(control_read) = self.control_read(scan_limit) {
             return Some(control_read);
         }
@@ -332,7 +331,7 @@ impl Opener {
     /// A control read, if one takes the place of the stage's next read (V5).
     fn control_read(&mut self, scan_limit: u64) -> Option<Step> {
         let lock: &Lock = self.lock.as_ref().filter(|lock| lock.is_wanted)?;
-        let (rate, count): (ControlRate, u64) = match self.stage {
+        let (rate, count) = match self.stage {
             Stage::Supers { .. } | Stage::Watch => (ControlRate::Dense, 1),
             Stage::Survey => (ControlRate::Sparse, scan_limit),
             _ => return None,
@@ -346,7 +345,9 @@ impl Opener {
     }
 
     const fn read(&self, first: BlockNo, count: u64) -> Step {
-        let (id, count, limit) = (IoId(self.requests), count as u32, self.write_time_max);
+        let id = IoId(self.requests);
+        let count = count as u32;
+        let limit = self.write_time_max;
         Step::Disk(DiskRequest::Read {
             id,
             first,
@@ -356,7 +357,9 @@ impl Opener {
     }
 
     const fn write(&self, first: BlockNo, count: u64) -> Step {
-        let (id, count, limit) = (IoId(self.requests), count as u32, self.write_time_max);
+        let id = IoId(self.requests);
+        let count = count as u32;
+        let limit = self.write_time_max;
         Step::Disk(DiskRequest::Write {
             id,
             first,
@@ -402,7 +405,7 @@ impl Opener {
                 match (outcome.write_error(), self.renewal, &self.lock) {
                     (Some(error), ..) => self.abandon(OpenError::Unwritable(first, error)),
                     (None, Renewal::Write, Some(lock)) if lock.is_wanted => {
-                        self.renewal = Renewal::At(now + RENEWAL_INTERVAL)
+                        self.renewal = Renewal::At(now + RENEWAL_INTERVAL);
                     }
                     (None, Renewal::Write, _) => self.renewal = Renewal::None,
                     (None, ..) => {}
@@ -412,16 +415,16 @@ impl Opener {
                 match self.supers.handle_disk(id, outcome, self.checksum) {
                     Some(Ok(reading)) => self.open(reading.state),
                     Some(Err(SuperError::Io(error))) => {
-                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], error))
+                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], error));
                     }
                     Some(Err(SuperError::Invalid([one @ BlockError::Version { found }, other])))
                         if one == other =>
                     {
-                        self.fail(OpenError::Version(found))
+                        self.fail(OpenError::Version(found));
                     }
                     // A copy was valid, so the disk has a volume.
                     Some(Err(SuperError::Unsettled)) => {
-                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], DiskError::Failed))
+                        self.fail(OpenError::Unreadable(SUPER_COPIES[0], DiskError::Failed));
                     }
                     Some(Err(_)) if is_surveyed => self.finish_survey(now),
                     Some(Err(_)) => (self.stage, self.survey) = (Stage::Survey, Survey::default()),
@@ -430,22 +433,21 @@ impl Opener {
             }
             (DiskRequest::Read { first, count, .. }, _) => match outcome {
                 DiskOutcome::Read(bytes) if bytes.len() == count as usize * BLOCK_BYTES => {
-                    let skipped: usize = if self.purpose == Purpose::Control {
+                    let skipped = if self.purpose == Purpose::Control {
                         count as usize - 1
                     } else {
                         0
                     };
-                    bytes
-                        .chunks(BLOCK_BYTES)
-                        .skip(skipped)
-                        .for_each(|block| self.on_block(now, block));
+                    for block in bytes.chunks(BLOCK_BYTES).skip(skipped) {
+                        self.on_block(now, block);
+                    }
                 }
                 // A failed read does not say which of its blocks is bad.
                 DiskOutcome::Failed(DiskError::Medium) if count > 1 => self.transfer_blocks = 1,
                 DiskOutcome::Failed(DiskError::Medium) => self.on_block(now, &[]),
                 DiskOutcome::Failed(error) => self.fail(OpenError::Unreadable(first, error)),
                 DiskOutcome::Read(_) | DiskOutcome::Done => {
-                    self.fail(OpenError::Unreadable(first, DiskError::Failed))
+                    self.fail(OpenError::Unreadable(first, DiskError::Failed));
                 }
             },
         }
@@ -467,7 +469,7 @@ impl Opener {
                     if self.has_lost_lock && by.ballot != lock.own.ballot
                         || by.fence_param != lock.own.fence_param =>
                 {
-                    self.abandon(OpenError::SlotInUse)
+                    self.abandon(OpenError::SlotInUse);
                 }
                 (_, at) if self.has_lost_lock => self.fail(OpenError::Unwritable(at, DiskError::Failed)),
                 // The other board has erased the block because the volume is ready, or the read is wrong.
@@ -481,7 +483,7 @@ impl Opener {
                 let other = LockBlock::decode(bytes, lock.slot.other(), self.checksum);
                 match lock.next_action(other, self.write_time_max) {
                     LockAction::Want(is_wanted) => {
-                        (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write)
+                        (lock.is_wanted, self.renewal) = (is_wanted, Renewal::Write);
                     }
                     LockAction::Confirm => {}
                     LockAction::Wait => self.paused_until = now + WATCH_INTERVAL,
@@ -515,13 +517,12 @@ impl Opener {
         }
         // Wait even after `Drained`, which does not cover writes from this board's previous boot.
         self.paused_until = now + self.write_time_max;
-        match self.holds_lock {
-            true => {
-                self.stage = Stage::Erase {
-                    below: self.plan.geometry().total_blocks(),
-                }
+        if self.holds_lock {
+            self.stage = Stage::Erase {
+                below: self.plan.geometry().total_blocks(),
             }
-            false => (self.stage, lock.fenced) = (Stage::Watch, Some(victim.rid)),
+        } else {
+            (self.stage, lock.fenced) = (Stage::Watch, Some(victim.rid));
         }
     }
 
@@ -529,7 +530,7 @@ impl Opener {
     fn finish_survey(&mut self, now: Instant) {
         let verdict = self.survey.verdict();
         self.must_erase |= !matches!(verdict, OpenError::Blank | OpenError::Unfinished);
-        let may_format: bool = self.peer.is_some() || self.formats_blank && !self.must_erase;
+        let may_format = self.peer.is_some() || self.formats_blank && !self.must_erase;
         let lock = match &mut self.lock {
             Some(lock) if may_format => lock,
             _ => return self.fail(verdict),

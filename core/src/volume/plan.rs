@@ -72,7 +72,8 @@ impl VolumePlan {
         } else if request_bytes > REQUEST_BYTES_LIMIT {
             return Err(PlanError::RequestBytes(request_bytes));
         }
-        let (first, blocks) = (self.geometry.reserved.0, self.geometry.reserved_blocks);
+        let first = self.geometry.reserved.0;
+        let blocks = self.geometry.reserved_blocks;
         match Layout::plan_for(blocks, request_bytes) {
             Ok(layout) => Ok(Self {
                 layout: Some(layout),

@@ -55,7 +55,8 @@ impl Survey {
 
     /// Classifies the next block. `bytes` is empty after a medium error.
     pub(super) fn add_block(&mut self, geometry: &Geometry, bytes: &[u8]) {
-        let (at, end) = (BlockNo(self.next), geometry.total_blocks());
+        let at = BlockNo(self.next);
+        let end = geometry.total_blocks();
         if at.0 >= end {
             self.locks[self.locks_read] = !is_blank(bytes);
             self.locks_read += 1;

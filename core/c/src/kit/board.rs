@@ -132,7 +132,8 @@ impl ostrakon_board {
     /// # Safety
     /// `counter` must satisfy this structure's contract forever.
     pub(super) unsafe fn clock(&self) -> Result<impl Clock + use<>, Error> {
-        let (context, counter) = (self.context, self.counter);
+        let context = self.context;
+        let counter = self.counter;
         // SAFETY: the function takes this context.
         let read = move || unsafe { counter(context) };
         CounterClock::new(read, self.counter_bits, self.counter_hz)

@@ -66,7 +66,7 @@ impl<C: Clock, D: Disk> Controller for ElectorKit<C, D> {
         // SAFETY: the kit owns this memory.
         unsafe {
             enter_body(self.elector, |body| {
-                body.elector.handle_fence(now, victim, outcome)
+                body.elector.handle_fence(now, victim, outcome);
             })
         }
     }

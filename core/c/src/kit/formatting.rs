@@ -5,7 +5,7 @@ use core::ops::ControlFlow;
 
 use ::ostrakon_kit::{Clock, Disk, StartError};
 use ostrakon_core::volume::{OpenError, Opener, Slot};
-use ostrakon_core::{Ballot, Config, Duration, FenceOutcome, Instant, Unmounted};
+use ostrakon_core::{Ballot, Duration, FenceOutcome, Instant, Unmounted};
 
 use super::board::BoardCalls;
 use super::elector::ElectorKit;
@@ -40,8 +40,8 @@ impl<C: Clock, D: Disk> Controller for FormattingKit<C, D> {
     }
 
     unsafe fn start(&mut self, config: &ostrakon_config) -> KitOutcome {
-        let wanted: Config = with_kit_defaults(config, &self.board().board).read_elector()?;
-        let opener: Opener = self
+        let wanted = with_kit_defaults(config, &self.board().board).read_elector()?;
+        let opener = self
             .inner
             .kit
             .start_opener(self.slot, |config| apply_config(config, wanted))?;
@@ -128,14 +128,14 @@ pub unsafe extern "C" fn ostrakon_kit_init_formatting_elector(
     slot: u32,
     kit: *mut *mut ostrakon_kit,
 ) -> i32 {
-    let slot: Slot = match slot {
+    let slot = match slot {
         1 => Slot::First,
         2 => Slot::Second,
         _ => return ostrakon_kit_error::Slot as i32,
     };
     // SAFETY: the caller guarantees the pointers.
     let make = || unsafe {
-        let board: ostrakon_board = ostrakon_board::read(board)?;
+        let board = ostrakon_board::read(board)?;
         init::<ELECTOR_OFFSET, _>(
             (memory, bytes),
             OSTRAKON_KIT_FORMATTING_ELECTOR_BYTES,

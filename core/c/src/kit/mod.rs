@@ -130,9 +130,9 @@ impl KitBody {
     /// Runs one turn, and further ones while a key-value node catches up for a polled call.
     fn turn_and_catch_up(&mut self) -> KitOutcome<ControlFlow<Unmounted, Duration>> {
         loop {
-            let turned: ControlFlow<Unmounted, Duration> = self.turn()?;
+            let turned = self.turn()?;
             if !self.controller.is_catching_up() {
-                let has_result: bool = self.controller.has_polled_result();
+                let has_result = self.controller.has_polled_result();
                 return Ok(turned.map_continue(|sleep| if has_result { Duration::ZERO } else { sleep }));
             }
         }

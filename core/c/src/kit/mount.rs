@@ -109,7 +109,8 @@ pub unsafe extern "C" fn ostrakon_kit_init_mount(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers. `init` has checked the memory before `make` runs.
     let make = || unsafe {
-        let (board, link) = (ostrakon_board::read(board)?, ostrakon_link::read(link)?);
+        let board = ostrakon_board::read(board)?;
+        let link = ostrakon_link::read(link)?;
         let slots = (clients as usize).checked_mul(OSTRAKON_MOUNT_CLIENT_BYTES);
         let needed = slots.and_then(|slots| slots.checked_add(MOUNT_OFFSET + OSTRAKON_MOUNT_BASE_BYTES));
         let needed = needed.ok_or(ostrakon_error::MemoryTooSmall)?;

@@ -197,7 +197,7 @@ pub(super) unsafe fn read_diskless_board(board: *const ostrakon_board) -> Outcom
     check_pointer(board)?;
     // SAFETY: the pointer is valid. The copy is not used as a board until `read` has checked it.
     unsafe {
-        let mut copy: MaybeUninit<ostrakon_board> = board.cast::<MaybeUninit<ostrakon_board>>().read();
+        let mut copy = board.cast::<MaybeUninit<ostrakon_board>>().read();
         let copy: *mut ostrakon_board = copy.as_mut_ptr();
         (&raw mut (*copy).disk_read).write(no_transfer);
         (&raw mut (*copy).disk_write).write(no_transfer);
@@ -229,9 +229,9 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
     ];
     // SAFETY: the caller guarantees the pointers. `init` checks that the memory includes the buffer.
     let make = || unsafe {
-        let board: ostrakon_board = read_diskless_board(board)?;
-        let chip: ostrakon_shared_memory = read_callbacks(chip, &REQUIRED)?;
-        let area: Area = Area::new(chip.chip_bytes, chip.area_start..chip.area_end)?;
+        let board = read_diskless_board(board)?;
+        let chip = read_callbacks(chip, &REQUIRED)?;
+        let area = Area::new(chip.chip_bytes, chip.area_start..chip.area_end)?;
         init::<ELECTOR_OFFSET, _>(
             (memory, bytes),
             OSTRAKON_KIT_SHARED_MEMORY_BYTES,
@@ -240,8 +240,7 @@ pub unsafe extern "C" fn ostrakon_kit_init_shared_memory(
             |rest| {
                 let buffer: *mut [u8; BUFFER_BYTES] = rest.byte_add(OSTRAKON_ELECTOR_BYTES).cast();
                 buffer.write_bytes(0, 1);
-                let disk: MemoryDisk<'static, MemoryCalls> =
-                    MemoryDisk::open_or_format(MemoryCalls(chip), area, &mut *buffer)?;
+                let disk = MemoryDisk::open_or_format(MemoryCalls(chip), area, &mut *buffer)?;
                 // The clock starts after the format, which may outlast a period of the counter.
                 Ok(MemoryKit(ElectorKit {
                     elector: rest.cast(),
@@ -273,7 +272,7 @@ pub unsafe extern "C" fn ostrakon_kit_load(
     code(unsafe {
         enter(kit, |body| {
             write_out(length, 0)?;
-            let loaded: Result<Option<usize>, Error> = body
+            let loaded = body
                 .settings()?
                 .load(convert::bytes_mut(buffer.cast(), capacity)?)?;
             if let Ok(Some(needed)) | Err(Error::BufferTooSmall { needed }) = loaded {

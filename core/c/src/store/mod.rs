@@ -181,7 +181,8 @@ pub unsafe extern "C" fn ostrakon_store_begin(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         enter(mount, |mount| {
-            let (client, lane) = (&mut mount.service().caller, read_lane(lane)?);
+            let client = &mut mount.service().caller;
+            let lane = read_lane(lane)?;
             client.application.user.ok_or(ostrakon_error::PlatformFunction)?;
             if client.is_busy(lane) {
                 return Err(ostrakon_error::NotNow);

@@ -204,7 +204,8 @@ impl ostrakon_store_op {
     unsafe fn read(&self) -> Outcome<Op<'_>> {
         use ostrakon_store_op_kind::{Count, Delete, Get, Keys as GetKeys, Put};
         // SAFETY: the caller guarantees the pointers.
-        let (keys, previous) = (unsafe { self.keys.read() }?, self.previous != 0);
+        let keys = unsafe { self.keys.read() }?;
+        let previous = self.previous != 0;
         let range = |detail| Range {
             revision: self.revision,
             limit: self.limit,
@@ -311,7 +312,8 @@ pub unsafe extern "C" fn ostrakon_store_encode_watch(
     // SAFETY: the caller guarantees the pointers.
     let write = || unsafe {
         check_pointer(keys)?;
-        let (keys, previous) = ((*keys).read()?, previous != 0);
+        let keys = (*keys).read()?;
+        let previous = previous != 0;
         encode(
             &Request::Watch(Watch { keys, from, previous }),
             buffer,
@@ -342,8 +344,10 @@ pub unsafe extern "C" fn ostrakon_store_encode_txn(
     // SAFETY: the caller guarantees the pointers.
     let write = || unsafe {
         check_pointer(txn)?;
-        let (txn, mut compares) = (&*txn, [any; _]);
-        let (mut then, mut otherwise) = ([Op::get(&[]); _], [Op::get(&[]); _]);
+        let txn = &*txn;
+        let mut compares = [any; _];
+        let mut then = [Op::get(&[]); _];
+        let mut otherwise = [Op::get(&[]); _];
         let request = Request::Txn {
             compares: read_list(txn.compares, txn.compares_count, &mut compares, |one| one.read())?,
             then: read_list(txn.then, txn.then_count, &mut then, |op| op.read())?,

@@ -61,7 +61,8 @@ pub(crate) fn build_archive(folder: &Path, options: &[&str]) -> PathBuf {
 
 /// The same, with these variables in the environment.
 pub(crate) fn build_archive_with(folder: &Path, options: &[&str], variables: &[(&str, &str)]) -> PathBuf {
-    let (tool, archive) = (folder.join("archive"), folder.join("libostrakon_c.a"));
+    let tool = folder.join("archive");
+    let archive = folder.join("libostrakon_c.a");
     let commands = from_guide("sh", "tools/archive.rs");
     let (rustc, _) = commands.split_once(" -o ").unwrap();
     let mut compile = Command::new("rustc");
@@ -80,7 +81,7 @@ pub(crate) fn build_archive_with(folder: &Path, options: &[&str], variables: &[(
 pub(crate) fn assert_exports_only_the_interface(archive: &Path) {
     let table = succeed(Command::new("readelf").arg("-sW").arg(archive));
     let exported = table.lines().filter_map(|line| {
-        let words = Vec::from_iter(line.split_whitespace());
+        let words: Vec<_> = line.split_whitespace().collect();
         let is_exported = matches!(words.get(4), Some(&"GLOBAL" | &"WEAK")) && !words.contains(&"UND");
         is_exported.then(|| words[words.len() - 1])
     });
@@ -126,7 +127,8 @@ pub(crate) fn format_image(blocks: usize, clients_max: u32) -> Vec<u8> {
         quorum_count: 1,
         reserved: 0,
     };
-    let (mut image, mut block) = (vec![0; blocks * BLOCK], [0; BLOCK]);
+    let mut image = vec![0; blocks * BLOCK];
+    let mut block = [0; BLOCK];
     // SAFETY: all pointers are valid during the call.
     let error = unsafe {
         ostrakon_c::ostrakon_format(&volume, block.as_mut_ptr(), (&raw mut image).cast(), Some(write))

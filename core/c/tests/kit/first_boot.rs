@@ -9,7 +9,7 @@ use ostrakon_c::*;
 use crate::rig::{Controller, Kind, Pair, hardware};
 
 fn blank_pair() -> Pair {
-    let pair: Pair = Pair::new(Kind::Elector);
+    let pair = Pair::new(Kind::Elector);
     pair.world.disk.borrow_mut().fill(0);
     pair
 }
@@ -32,21 +32,21 @@ fn init_formatting(controller: &mut Controller, slot: u32) -> i32 {
 
 extern "C" fn read(context: *mut c_void, offset: u32, bytes: *mut u8, length: usize, _: u64) -> u32 {
     // SAFETY: the kit passes its buffer.
-    let bytes: &mut [u8] = unsafe { slice::from_raw_parts_mut(bytes, length) };
+    let bytes = unsafe { slice::from_raw_parts_mut(bytes, length) };
     bytes.copy_from_slice(&hardware(context).world.disk.borrow()[offset as usize..][..length]);
     0
 }
 
 extern "C" fn write(context: *mut c_void, offset: u32, bytes: *const u8, length: usize, _: u64) -> u32 {
     // SAFETY: the kit passes its buffer.
-    let bytes: &[u8] = unsafe { slice::from_raw_parts(bytes, length) };
+    let bytes = unsafe { slice::from_raw_parts(bytes, length) };
     hardware(context).world.disk.borrow_mut()[offset as usize..][..length].copy_from_slice(bytes);
     0
 }
 
 fn init_on_chip(controller: &mut Controller, area_start: u32) -> i32 {
     const BYTES: usize = OSTRAKON_KIT_SHARED_MEMORY_BYTES;
-    let chip: ostrakon_shared_memory = ostrakon_shared_memory {
+    let chip = ostrakon_shared_memory {
         context: controller.board.context,
         read,
         write,
@@ -69,9 +69,9 @@ fn init_on_chip(controller: &mut Controller, area_start: u32) -> i32 {
 }
 
 fn load(controller: &Controller, buffer: &mut [u8]) -> (i32, usize) {
-    let mut length: usize = usize::MAX;
+    let mut length = usize::MAX;
     // SAFETY: all pointers are valid.
-    let error: i32 = unsafe {
+    let error = unsafe {
         ostrakon_kit_load(
             controller.kit(),
             buffer.as_mut_ptr().cast(),
@@ -89,7 +89,7 @@ fn save(controller: &Controller, settings: &[u8]) -> i32 {
 
 #[test]
 fn format_refuses_foreign_data_and_fences_a_stalled_peer() {
-    let mut pair: Pair = blank_pair();
+    let mut pair = blank_pair();
     pair.world.disk.borrow_mut()[510] = 0x55;
     assert_eq!(init_formatting(&mut pair.a, 0), Kit::Slot as i32);
     assert_eq!((init_formatting(&mut pair.a, 1), pair.a.start()), (0, 0));
@@ -104,9 +104,9 @@ fn format_refuses_foreign_data_and_fences_a_stalled_peer() {
 
     assert_eq!((init_formatting(&mut pair.b, 2), pair.b.start()), (0, 0));
     pair.run_until(|pair| pair.b.hardware.fence.get().is_some());
-    let victim: ostrakon_ballot = pair.b.hardware.fence.get().unwrap().victim;
+    let victim = pair.b.hardware.fence.get().unwrap().victim;
     // SAFETY: the kit is alive.
-    let error: i32 =
+    let error =
         unsafe { ostrakon_kit_handle_fence(pair.b.kit(), victim, ostrakon_fence_outcome::Done as u32) };
     assert_eq!((error, pair.b.turn()), (0, 0));
     pair.run_until(|pair| pair.b.leads());
@@ -115,7 +115,7 @@ fn format_refuses_foreign_data_and_fences_a_stalled_peer() {
 
 #[test]
 fn pair_shares_settings_on_a_chip() {
-    let mut pair: Pair = blank_pair();
+    let mut pair = blank_pair();
     pair.world.disk.borrow_mut()[255] = 0x55;
     assert_eq!(init_on_chip(&mut pair.a, 0), Kit::Foreign as i32);
     assert_eq!(init_on_chip(&mut pair.a, 16_384), Kit::AreaSize as i32);

@@ -115,7 +115,8 @@ fn board_without_a_flush_is_rejected() {
     let Pair { mut a, .. } = Pair::new(Kind::Elector);
     // A null function is no valid value in Rust, so the copy has another type.
     let mut board = std::mem::MaybeUninit::new(a.board);
-    let (board, mut kit) = (board.as_mut_ptr(), null_mut());
+    let board = board.as_mut_ptr();
+    let mut kit = null_mut();
     // SAFETY: all pointers are valid.
     let error = unsafe {
         board
@@ -136,7 +137,8 @@ fn board_without_a_flush_is_rejected() {
 fn running_kit_survives_invalid_calls() {
     let mut pair = Pair::running(Kind::Elector);
     assert_eq!([pair.a.init(), pair.a.start()], [Kit::InUse as i32; 2]);
-    let (kit, mut elector) = (pair.a.kit(), null_mut());
+    let kit = pair.a.kit();
+    let mut elector = null_mut();
     // SAFETY: each pointer is null or valid.
     unsafe {
         assert_eq!(ostrakon_kit_mount(kit, &mut null_mut()), Kit::WrongKind as i32);

@@ -21,7 +21,7 @@ fn mount_of(controller: &Controller) -> *mut ostrakon_mount {
 fn fence_a(pair: &mut Pair) {
     pair.a.is_on = false;
     pair.run_until(|pair| pair.b.hardware.fence.get().is_some());
-    let victim: ostrakon_ballot = pair.b.hardware.fence.get().unwrap().victim;
+    let victim = pair.b.hardware.fence.get().unwrap().victim;
     assert_eq!(
         // SAFETY: the kit is alive.
         unsafe { ostrakon_kit_handle_fence(pair.b.kit(), victim, ostrakon_fence_outcome::Done as u32) },
@@ -49,7 +49,7 @@ fn service_waits_for_late_writes_unless_it_tolerates_them() {
         CAPACITY.set(capacity);
         2
     }
-    let service: ostrakon_service = ostrakon_service {
+    let service = ostrakon_service {
         context: null_mut(),
         started: Some(started),
         stopped: Some(stopped),
@@ -59,7 +59,7 @@ fn service_waits_for_late_writes_unless_it_tolerates_them() {
     // SAFETY: the mount is alive.
     let tolerate = |controller: &Controller| unsafe { ostrakon_tolerate_late_writes(mount_of(controller)) };
     for tolerates in [false, true] {
-        let mut pair: Pair = Pair::new(Kind::Mount);
+        let mut pair = Pair::new(Kind::Mount);
         pair.a.switch_on();
         pair.run_until(|pair| pair.a.leads());
         pair.b.config.service = &service;
@@ -124,7 +124,7 @@ const COUNTER: ostrakon_application = ostrakon_application {
 const COUNT: [u8; 3] = [2, 2, 0];
 
 fn attach(controller: &Controller, application: &ostrakon_application, bytes: usize) -> E {
-    let memory: &mut [u64] = vec![u64::MAX; bytes / 8].leak();
+    let memory = vec![u64::MAX; bytes / 8].leak();
     // SAFETY: the mount is alive, and the memory stays.
     unsafe {
         ostrakon_durable_attach(
@@ -138,15 +138,16 @@ fn attach(controller: &Controller, application: &ostrakon_application, bytes: us
 
 fn send(controller: &mut Controller, request: &[u8]) -> E {
     // SAFETY: the mount is alive.
-    let error: E = unsafe { ostrakon_durable_send(mount_of(controller), request.as_ptr(), request.len()) };
+    let error = unsafe { ostrakon_durable_send(mount_of(controller), request.as_ptr(), request.len()) };
     controller.turn();
     error
 }
 
 /// Waits for the response of `b`.
 fn receive(pair: &mut Pair) -> (u32, Vec<u8>) {
-    let (result, bytes, length): (Cell<u32>, Cell<*const u8>, Cell<usize>) =
-        (0.into(), null::<u8>().into(), 0.into());
+    let result: Cell<u32> = 0.into();
+    let bytes: Cell<*const u8> = null::<u8>().into();
+    let length: Cell<usize> = 0.into();
     // SAFETY: the mount is alive, and the response is copied before the next request.
     unsafe {
         pair.run_until(|pair| {
@@ -166,7 +167,7 @@ fn receive(pair: &mut Pair) -> (u32, Vec<u8>) {
 
 #[test]
 fn durable_state_survives_errors_and_a_failover() {
-    let mut pair: Pair = Pair::new(Kind::Mount);
+    let mut pair = Pair::new(Kind::Mount);
     pair.a.switch_on();
     assert_eq!(attach(&pair.a, &COUNTER, 64), E::BufferTooSmall);
     assert_eq!(
@@ -206,9 +207,9 @@ fn durable_state_survives_errors_and_a_failover() {
 
 #[test]
 fn leader_that_cannot_serve_hands_over() {
-    let mut pair: Pair = Pair::new(Kind::Mount);
+    let mut pair = Pair::new(Kind::Mount);
     pair.a.switch_on();
-    let large: ostrakon_application = ostrakon_application {
+    let large = ostrakon_application {
         state_bytes: 9_000,
         ..COUNTER
     };
@@ -224,7 +225,7 @@ fn leader_that_cannot_serve_hands_over() {
 
 #[test]
 fn voter_without_application_hands_over_if_marked_unreachable() {
-    let mut pair: Pair = Pair::new(Kind::Mount);
+    let mut pair = Pair::new(Kind::Mount);
     pair.a.switch_on();
     assert_eq!(
         // SAFETY: the mount is alive.

@@ -35,7 +35,7 @@ fn hardware<'a>(context: *mut c_void) -> &'a mut Hardware {
 }
 
 extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
-    let board: &mut Hardware = hardware(context);
+    let board = hardware(context);
     match (pin, level) {
         (ostrakon_pin::Reset, 0) if board.is_reset_shorted => return,
         (ostrakon_pin::Reset, 0) => {
@@ -49,7 +49,7 @@ extern "C" fn set(context: *mut c_void, pin: ostrakon_pin, level: u32) {
 }
 
 extern "C" fn get(context: *mut c_void, pin: ostrakon_pin) -> u32 {
-    let board: &Hardware = hardware(context);
+    let board = hardware(context);
     board.levels[pin as usize] * u32::from(pin != ostrakon_pin::Sda || board.stuck_clocks == 0)
 }
 
@@ -68,8 +68,10 @@ extern "C" fn sleep(context: *mut c_void, time_us: u64) {
 }
 
 extern "C" fn random(_: *mut c_void, bytes: *mut u8, length: usize) -> u32 {
-    // SAFETY: the kit passes a buffer of this length.
-    (0..length).for_each(|at| unsafe { bytes.add(at).write(at as u8) });
+    for at in 0..length {
+        // SAFETY: the kit passes a buffer of this length.
+        unsafe { bytes.add(at).write(at as u8) };
+    }
     0
 }
 
@@ -83,17 +85,17 @@ extern "C" fn sectors<P>(context: *mut c_void, _: u64, _: P, _: usize, limit_us:
 
 /// Replies with the first byte of the previous transfer, which imitates an SPI chip's write latch.
 unsafe extern "C" fn transfer(context: *mut c_void, transfer: *const ostrakon_transfer) -> u32 {
-    let board: &mut Hardware = hardware(context);
+    let board = hardware(context);
     assert!(board.holds_bus() && board.stuck_clocks == 0);
     // SAFETY: the driver passes a transfer with its buffers.
     unsafe {
-        let transfer: &ostrakon_transfer = &*transfer;
-        let reply: Option<&u8> = board.sent.last().and_then(|(_, bytes)| bytes.first());
+        let transfer = &*transfer;
+        let reply = board.sent.last().and_then(|(_, bytes)| bytes.first());
         transfer
             .reply
             .write_bytes(*reply.unwrap_or(&0), transfer.reply_length);
-        let command: &[u8] = slice::from_raw_parts(transfer.command, transfer.command_length);
-        let data: &[u8] = slice::from_raw_parts(transfer.data, transfer.data_length);
+        let command = slice::from_raw_parts(transfer.command, transfer.command_length);
+        let data = slice::from_raw_parts(transfer.data, transfer.data_length);
         board.sent.push((transfer.address, [command, data].concat()));
         board.write_result * u32::from(transfer.reply_length == 0)
     }
@@ -119,8 +121,8 @@ impl Port {
             ..Hardware::default()
         }))
         .cast();
-        let (board, chip): (*mut ostrakon_board, *mut ostrakon_shared_memory) =
-            (zeroed_static(), zeroed_static());
+        let board: *mut ostrakon_board = zeroed_static();
+        let chip: *mut ostrakon_shared_memory = zeroed_static();
         // SAFETY: both are allocated, and only written.
         unsafe {
             ((*board).context, (*board).counter_bits, (*board).counter_hz) = (context, 32, 1_000_000);
@@ -168,12 +170,12 @@ impl Port {
 
 #[test]
 fn pin_board_arbitrates_only_disk_callbacks() {
-    let port: Port = Port::new();
+    let port = Port::new();
     assert_eq!(port.init(), 0);
     hardware(port.pins.context).levels[ostrakon_pin::PeerRequest as usize] = 1;
     // SAFETY: the board is initialized, and its callbacks ignore their buffers.
     unsafe {
-        let board: ostrakon_board = *port.board;
+        let board = *port.board;
         board.sleep.unwrap()(board.context, 7);
         assert_eq!((board.counter)(board.context), 7);
         assert!(board.guard.is_none());
@@ -198,7 +200,7 @@ fn fence_succeeds_only_if_victim_is_peer_and_reset_takes_effect() {
         (b'B', 1, true, Failed),
         (b'C', 1, false, Failed),
     ] {
-        let mut port: Port = Port::new();
+        let mut port = Port::new();
         (port.pins.is_drained, hardware(port.pins.context).is_reset_shorted) = (is_drained, is_shorted);
         assert_eq!(port.init(), 0);
         // SAFETY: a request consists of integers, and the board is initialized.
@@ -216,7 +218,7 @@ fn fence_succeeds_only_if_victim_is_peer_and_reset_takes_effect() {
 
 #[test]
 fn i2c_driver_clears_the_bus_and_reports_a_refused_write() {
-    let port: Port = Port::new();
+    let port = Port::new();
     hardware(port.pins.context).stuck_clocks = 3;
     assert_eq!((port.init(), port.init_i2c(0x50), port.write()), (0, 0, 0));
     assert_eq!(
@@ -234,10 +236,10 @@ fn i2c_driver_clears_the_bus_and_reports_a_refused_write() {
 
 #[test]
 fn spi_driver_sends_write_enable_before_each_write() {
-    let port: Port = Port::new();
+    let port = Port::new();
     assert_eq!(port.init(), 0);
     // SAFETY: all pointers are valid forever.
-    let error: i32 = unsafe { ostrakon_spi_fram_init(port.pin_board, Some(transfer), port.chip) };
+    let error = unsafe { ostrakon_spi_fram_init(port.pin_board, Some(transfer), port.chip) };
     assert_eq!((error, port.write()), (0, 0));
     let expected: [Vec<u8>; 5] = [vec![6], vec![5], vec![2, 1, 2, 3, 9], vec![4], vec![5]];
     assert_eq!(hardware(port.pins.context).sent, expected.map(|bytes| (0, bytes)));
@@ -246,7 +248,7 @@ fn spi_driver_sends_write_enable_before_each_write() {
 #[test]
 fn rejects_incomplete_or_repeated_setup() {
     use ostrakon_kit_error::{Fram, Function, PinBoard, Pins, Slot};
-    let port: Port = Port::new();
+    let port = Port::new();
     let init_with = |pins: ostrakon_pins| -> i32 { Port { pins, ..port }.init() };
     assert_eq!(init_with(ostrakon_pins { slot: 0, ..port.pins }), Slot as i32);
     assert_eq!(
@@ -283,7 +285,7 @@ fn rejects_incomplete_or_repeated_setup() {
 #[test]
 fn reset_pulse_is_configurable() {
     for (configured_us, expected_us) in [(0, 1_000), (30_000, 30_000)] {
-        let mut port: Port = Port::new();
+        let mut port = Port::new();
         port.pins.reset_pulse_us = configured_us;
         assert_eq!(port.init(), 0);
         // SAFETY: a request consists of integers, and the board is initialized.
@@ -298,7 +300,8 @@ fn reset_pulse_is_configurable() {
 
 #[test]
 fn pin_board_rejects_lease() {
-    let (port, mut kit): (Port, *mut ostrakon_kit) = (Port::new(), null_mut());
+    let port = Port::new();
+    let mut kit: *mut ostrakon_kit = null_mut();
     let memory: *mut [u64; OSTRAKON_KIT_ELECTOR_BYTES / 8] = zeroed_static();
     let config: *mut ostrakon_config = zeroed_static();
     // SAFETY: all pointers are valid forever.

@@ -283,7 +283,8 @@ impl Controller {
     }
 
     pub(crate) fn init(&mut self) -> i32 {
-        let (memory, bytes) = (self.memory.as_mut_ptr().cast(), self.memory.len() * 8);
+        let memory = self.memory.as_mut_ptr().cast();
+        let bytes = self.memory.len() * 8;
         let kit = self.hardware.kit.as_ptr();
         // SAFETY: all pointers are valid, and the memory stays.
         unsafe {
@@ -361,7 +362,9 @@ impl Pair {
     }
 
     pub(crate) fn run_for(&mut self, time_us: u64) {
-        (0..time_us / 1000).for_each(|_| self.step());
+        for _ in 0..time_us / 1000 {
+            self.step();
+        }
     }
 
     #[track_caller]

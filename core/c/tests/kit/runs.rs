@@ -16,7 +16,8 @@ fn standby_fences_then_takes_over_after_counter_wrap() {
         let mut pair = Pair::running(kind);
         pair.run_for(140 * SECOND);
         assert!(pair.a.leads() && pair.b.hardware.fence.get().is_none());
-        let (mut now_us, b) = (0, pair.b.hardware);
+        let mut now_us = 0;
+        let b = pair.b.hardware;
         // SAFETY: the kit is alive.
         assert_eq!(unsafe { ostrakon_kit_now(pair.a.kit(), &mut now_us) }, 0);
         assert_eq!(now_us, pair.world.now_us.get());
@@ -106,7 +107,8 @@ fn lease_arms_watchdog() {
 #[test]
 fn broken_cable_reports_link_down() {
     let mut pair = Pair::running(Kind::Mount);
-    let (a, mut counters) = (pair.a.hardware, ostrakon_link_counters::default());
+    let a = pair.a.hardware;
+    let mut counters = ostrakon_link_counters::default();
     // SAFETY: the kit is alive.
     let error = unsafe { ostrakon_kit_link_counters(pair.a.kit(), &mut counters) };
     assert_eq!(error, 0);
@@ -168,7 +170,8 @@ fn only_sleep_callback_may_reenter_kit() {
 fn peer_down_signal_speeds_up_fencing() {
     use ostrakon_peer_signal::{Alive, Down};
     let time_to_fence = |kind: Kind, is_slow: bool, level: ostrakon_peer_signal| -> u64 {
-        let (mut pair, mut elector) = (Pair::running(kind), null_mut());
+        let mut pair = Pair::running(kind);
+        let mut elector = null_mut();
         // SAFETY: the kits are alive.
         unsafe {
             for kit in [pair.a.kit(), pair.b.kit()] {

@@ -152,7 +152,8 @@ impl Board {
         };
         let first = request.first_block as usize * OSTRAKON_BLOCK_BYTES;
         let blocks = &mut self.device[first..][..request.count as usize * OSTRAKON_BLOCK_BYTES];
-        let (mut read, mut bytes) = (ptr::null(), 0);
+        let mut read = ptr::null();
+        let mut bytes = 0;
         match request.kind {
             ostrakon_disk_kind::Read => (read, bytes) = (blocks.as_ptr(), blocks.len()),
             ostrakon_disk_kind::Write => blocks.copy_from_slice(&self.buffer),
@@ -184,7 +185,8 @@ pub(crate) fn share<const N: usize>(
     seconds: u64,
     mut turn: impl FnMut(usize, &mut Board),
 ) {
-    let (mut device, start) = (std::mem::take(&mut boards[0].device), boards[0].now);
+    let mut device = std::mem::take(&mut boards[0].device);
+    let start = boards[0].now;
     for millisecond in 1..=seconds * 1_000 {
         for (index, board) in boards.iter_mut().enumerate() {
             (board.device, board.now) = (device, start + millisecond * 1_000);

@@ -16,7 +16,8 @@ struct Host {
 
 impl Host {
     fn new(rid: u8) -> Self {
-        let (mut memory, mut config) = (Memory::new(), voter());
+        let mut memory = Memory::new();
+        let mut config = voter();
         (config.rid, config.seed, config.server_addr.ip[3]) = (rid.into(), [rid; 32], rid);
         let (error, mount) = memory.start(&config);
         assert_eq!(error, E::None);
@@ -46,7 +47,8 @@ impl Host {
 fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
     let mounts = hosts.each_ref().map(|host| host.mount);
     share(hosts.map(|host| &mut host.board), seconds, |index, board| {
-        let (now, mount) = (board.now, mounts[index]);
+        let now = board.now;
+        let mount = mounts[index];
         // SAFETY: the mount is alive, and the board is not touched during the turn.
         unsafe {
             board.execute_request(|id, bytes, length| ostrakon_handle_disk(mount, now, id, 0, bytes, length));
@@ -73,7 +75,8 @@ fn voter_with_candidacy_disabled_leads_only_once_reenabled() {
 #[test]
 fn useful_alone_flag_keeps_isolated_leader_serving() {
     for useful in [0, 1] {
-        let (mut first, mut second) = (Host::new(1), Host::new(2));
+        let mut first = Host::new(1);
+        let mut second = Host::new(2);
         // SAFETY: the mount is alive.
         unsafe {
             assert_eq!(ostrakon_set_useful_alone(first.mount, useful), E::None);
@@ -88,7 +91,8 @@ fn useful_alone_flag_keeps_isolated_leader_serving() {
 
 #[test]
 fn unreachable_leader_hands_over_to_waiting_voter() {
-    let (mut first, mut second) = (Host::new(1), Host::new(2));
+    let mut first = Host::new(1);
+    let mut second = Host::new(2);
     run([&mut first], 10);
     // SAFETY: the mount is alive.
     unsafe {
@@ -158,7 +162,8 @@ fn status_tracks_mount_lifecycle() {
     let mut host = Host::new(1);
     assert_eq!(host.status().volume, ostrakon_volume::default());
     run([&mut host], 10);
-    let (status, ballot) = (host.status(), ostrakon_ballot { term: 1, rid: 1 });
+    let status = host.status();
+    let ballot = ostrakon_ballot { term: 1, rid: 1 };
     let volume = ostrakon_volume {
         id: [1; 16],
         leader: ballot,

@@ -66,7 +66,8 @@ impl Host {
 fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
     let electors = hosts.each_ref().map(|host| host.elector);
     share(hosts.map(|host| &mut host.board), seconds, |index, board| {
-        let (now, elector) = (board.now, electors[index]);
+        let now = board.now;
+        let elector = electors[index];
         // SAFETY: the elector is alive, and the board is not touched during the turn.
         unsafe {
             board.execute_request(|id, bytes, length| {
@@ -79,7 +80,8 @@ fn run<const N: usize>(hosts: [&mut Host; N], seconds: u64) {
 
 /// A leader, and an elector that follows it.
 fn pair() -> (Host, Host) {
-    let (mut first, mut second) = (Host::new(1), Host::new(2));
+    let mut first = Host::new(1);
+    let mut second = Host::new(2);
     run([&mut first], 10);
     run([&mut first, &mut second], 5);
     assert!(first.leads() && !second.leads());
@@ -145,7 +147,8 @@ fn elector_memory_is_wiped_on_release() {
 
 #[test]
 fn elector_and_mount_handles_are_not_interchangeable() {
-    let (host, mut memory) = (Host::new(1), Memory::new());
+    let host = Host::new(1);
+    let mut memory = Memory::new();
     let (_, mount) = memory.start(&voter());
     // SAFETY: both live; the wrong casts are what is tested.
     unsafe {
@@ -160,7 +163,8 @@ fn elector_and_mount_handles_are_not_interchangeable() {
 
 #[test]
 fn elector_does_not_start_with_too_little_memory_or_without_fence() {
-    let (mut memory, mut config) = (Memory::new(), config(1));
+    let mut memory = Memory::new();
+    let mut config = config(1);
     assert_eq!(
         start(&mut memory.0, OSTRAKON_ELECTOR_BYTES - 1, &config).0,
         E::MemoryTooSmall
@@ -174,8 +178,10 @@ fn elector_does_not_start_with_too_little_memory_or_without_fence() {
 
 #[test]
 fn reports_wrong_volume_kind() {
-    let (mut host, mut memory) = (Host::new(1), Memory::new());
-    let (mut for_mounts, (_, mount)) = (Board::new(), memory.start(&voter()));
+    let mut host = Host::new(1);
+    let mut memory = Memory::new();
+    let mut for_mounts = Board::new();
+    let (_, mount) = memory.start(&voter());
     // SAFETY: both live, and the boards are touched again when they have ended.
     unsafe {
         ostrakon_elector_run(host.elector, &for_mounts.elector_platform(), ptr::null_mut());
@@ -191,7 +197,8 @@ fn duplicate_node_id_or_backward_clock_stops_elector() {
         let mut events = host.board.events.iter();
         events.any(|event| (event.detail, event.count) == (ostrakon_detail::OtherFault, fault))
     };
-    let (mut first, mut twin) = (Host::new(1), Host::new(1));
+    let mut first = Host::new(1);
+    let mut twin = Host::new(1);
     run([&mut first], 10);
     run([&mut first, &mut twin], 5);
     assert!(has_event(&twin, OSTRAKON_FAULT_RID_IN_USE) && first.leads() && !twin.leads());

@@ -42,7 +42,8 @@ fn validates_each_config_field() {
 
 #[test]
 fn rejects_null_misaligned_small_or_used_memory() {
-    let (mut memory, config) = (Memory::new(), voter());
+    let mut memory = Memory::new();
+    let config = voter();
     assert_eq!(
         memory.start_with(Memory::BYTES - 1, CLIENTS, &config).0,
         E::MemoryTooSmall
@@ -84,7 +85,8 @@ fn rejects_null_misaligned_small_or_used_memory() {
 
 #[test]
 fn rejects_invalid_mount_handle() {
-    let (mut memory, config) = (Memory::new(), voter());
+    let mut memory = Memory::new();
+    let config = voter();
     // SAFETY: our own memory, larger than anything that is read of it.
     unsafe {
         assert_eq!(ostrakon_resign(ptr::null_mut(), 0), E::NullPointer);
@@ -103,7 +105,8 @@ fn rejects_invalid_mount_handle() {
 
         assert_eq!(ostrakon_release(mount), E::NotEnded);
         assert_eq!(ostrakon_force(mount), E::None);
-        let (mut board, mut deadline) = (Board::new(), 0);
+        let mut board = Board::new();
+        let mut deadline = 0;
         assert_eq!(ostrakon_turn(mount, &board.platform(), &mut deadline), E::Nothing);
         assert_eq!(deadline, u64::MAX);
         let last = board.events.last().map(|event| event.detail);
@@ -117,13 +120,16 @@ fn rejects_invalid_mount_handle() {
 
 #[test]
 fn validates_arguments_and_buffers() {
-    let (mut memory, mut config) = (Memory::new(), voter());
+    let mut memory = Memory::new();
+    let mut config = voter();
     config.transfer_blocks = 2;
     let (error, mount) = memory.start(&config);
     assert_eq!(error, E::None);
     let mut bytes = vec![0; OSTRAKON_BLOCK_BYTES];
     let at = bytes.as_mut_ptr();
-    let (mut conn, mut length, mut id) = (0, 0, 0);
+    let mut conn = 0;
+    let mut length = 0;
+    let mut id = 0;
     let nobody = ostrakon_ballot { term: 1, rid: 0 };
     let somebody = ostrakon_ballot { term: 1, rid: 1 };
     // SAFETY: each pointer is null, or points to our own memory of the stated size.
@@ -214,7 +220,9 @@ fn rejects_reentrant_call_from_callback() {
         found: None,
     };
     let context = &raw mut caller;
-    let (mut memory, mut board, service) = (Memory::new(), Board::new(), service(context));
+    let mut memory = Memory::new();
+    let mut board = Board::new();
+    let service = service(context);
     let mut config = voter();
     config.service = &service;
     let (error, mount) = memory.start(&config);
@@ -283,7 +291,8 @@ unsafe extern "C" fn takes_block(_context: *mut c_void, _at: u64, _block: *const
 
 #[test]
 fn every_event_has_a_description() {
-    let (mut kind, mut detail) = (ptr::null(), ptr::null());
+    let mut kind = ptr::null();
+    let mut detail = ptr::null();
     for code in 0..=ostrakon_detail::VolumeForMounts as u32 {
         // SAFETY: NUL-terminated constants.
         let texts = unsafe {

@@ -12,7 +12,8 @@ const WORDS: usize = size_of::<ostrakon_platform>() / size_of::<usize>();
 
 #[test]
 fn rejects_platform_with_missing_function() {
-    let (mut memory, mut board) = (Memory::new(), Board::new());
+    let mut memory = Memory::new();
+    let mut board = Board::new();
     let (error, mount) = memory.start(&voter());
     assert_eq!(error, E::None);
     let whole = board.platform();
@@ -52,7 +53,8 @@ fn rejects_platform_with_missing_function() {
 
 #[test]
 fn mount_memory_is_wiped_on_release() {
-    let (mut memory, mut board) = (Memory::new(), Board::new());
+    let mut memory = Memory::new();
+    let mut board = Board::new();
     board.leaves = true;
     let (_, mount) = memory.start(&voter());
     let mut exit_reason = ostrakon_detail::None;
@@ -66,7 +68,8 @@ fn mount_memory_is_wiped_on_release() {
 
 #[test]
 fn leader_unmount_completes_after_step_down() {
-    let (mut memory, mut board) = (Memory::new(), Board::new());
+    let mut memory = Memory::new();
+    let mut board = Board::new();
     (board.leaves, board.stepped_down_after) = (true, 5);
     let (_, mount) = memory.start(&voter());
     let mut exit_reason = ostrakon_detail::None;
@@ -94,7 +97,8 @@ fn leader_unmount_completes_after_step_down() {
 
 #[test]
 fn incomplete_step_down_is_reported() {
-    let (mut memory, mut board) = (Memory::new(), Board::new());
+    let mut memory = Memory::new();
+    let mut board = Board::new();
     (board.leaves, board.remains) = (true, ostrakon_remains::Something as u32);
     let (_, mount) = memory.start(&voter());
     let mut exit_reason = ostrakon_detail::None;
@@ -105,7 +109,8 @@ fn incomplete_step_down_is_reported() {
 
 #[test]
 fn only_wait_callback_may_reenter_mount() {
-    let (mut memory, mut board) = (Memory::new(), Board::new());
+    let mut memory = Memory::new();
+    let mut board = Board::new();
     let (_, mount) = memory.start(&voter());
     (board.leaves, board.calls_back) = (true, mount);
     // SAFETY: as above.

@@ -47,7 +47,8 @@ impl Platform for Fixture {
     }
 
     fn wait<M: ostrakon_core::Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, _: Option<Instant>) {
-        let (now, device) = (self.now(), &mut self.board.device);
+        let now = self.now();
+        let device = &mut self.board.device;
         match self.pending_request.take() {
             Some(DiskRequest::Read { id, first, .. }) => {
                 let block = &device[first.0 as usize * BLOCK..][..BLOCK];
@@ -126,10 +127,8 @@ unsafe extern "C" fn piece(context: *mut c_void, lane: u32, piece: *const ostrak
     // SAFETY: see `fixture`.
     unsafe {
         let piece = *piece;
-        let (key, value) = (
-            copy(piece.key, piece.key_length),
-            copy(piece.value, piece.value_length),
-        );
+        let key = copy(piece.key, piece.key_length);
+        let value = copy(piece.value, piece.value_length);
         fixture(context).pieces.push((lane, piece, key, value));
     }
 }
@@ -258,14 +257,17 @@ impl Pair {
     }
 
     fn turn_client(&mut self) {
-        let (mount, now, conn) = (self.mount, self.fixture().board.now, OSTRAKON_CONN_CLIENT);
+        let mount = self.mount;
+        let now = self.fixture().board.now;
+        let conn = OSTRAKON_CONN_CLIENT;
         let platform = ostrakon_platform {
             context: self.fixture.cast(),
             net,
             send,
             ..self.fixture().board.platform()
         };
-        let (mut down, mut consumed) = (std::mem::take(&mut self.fixture().down), 0);
+        let mut down = std::mem::take(&mut self.fixture().down);
+        let mut consumed = 0;
         // SAFETY: the mount is alive, and the bench is not borrowed while its functions are called.
         unsafe {
             let board = &mut self.fixture().board;
@@ -310,7 +312,8 @@ impl Pair {
 }
 
 fn encoded(encode: impl FnOnce(*mut u8, usize, *mut usize) -> E) -> &'static [u8] {
-    let (buffer, mut length) = (vec![0; 2 * REQUEST_BYTES].leak(), 0);
+    let buffer = vec![0; 2 * REQUEST_BYTES].leak();
+    let mut length = 0;
     assert_eq!(encode(buffer.as_mut_ptr(), buffer.len(), &mut length), E::None);
     &buffer[..length]
 }
@@ -375,7 +378,7 @@ fn watch(prefix: &'static [u8]) -> &'static [u8] {
 }
 
 fn kinds(pieces: &[ostrakon_store_piece]) -> Vec<Kind> {
-    let mut kinds = Vec::from_iter(pieces.iter().map(|piece| piece.kind));
+    let mut kinds: Vec<_> = pieces.iter().map(|piece| piece.kind).collect();
     kinds.dedup();
     kinds
 }
@@ -403,7 +406,7 @@ fn c_client_locks_reads_and_watches() {
         (End::Complete, 0)
     );
     let lease = pair.pieces(0)[1].lease;
-    let value = Vec::from_iter((0..3000).map(|at| (at % 251) as u8));
+    let value: Vec<_> = (0..3000).map(|at| (at % 251) as u8).collect();
     assert_eq!(pair.call(lock(lease, &value)), (End::Complete, 0));
     let taken = pair.pieces(0)[0];
     assert_eq!((taken.kind, taken.flag), (Kind::Outcome, 1));
@@ -426,9 +429,12 @@ fn c_client_locks_reads_and_watches() {
         pieces[1].number,
     );
     assert_eq!(held, (0, taken.revision, lease, 3000));
-    let response = Vec::from_iter(pair.fixture().pieces.iter().filter(|of| of.0 == 0));
+    let response: Vec<_> = pair.fixture().pieces.iter().filter(|of| of.0 == 0).collect();
     assert_eq!(response[1].2, b"lock");
-    assert_eq!(Vec::from_iter(response.iter().flat_map(|of| of.3.clone())), value);
+    assert_eq!(
+        response.iter().flat_map(|of| of.3.clone()).collect::<Vec<_>>(),
+        value
+    );
 
     pair.call(lock_or(ostrakon_store_op_kind::Keys, own, b""));
     assert_eq!(kinds(&pair.pieces(0)), [Kind::Outcome, Kind::Found, Kind::Done]);

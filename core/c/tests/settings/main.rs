@@ -12,7 +12,8 @@ use ostrakon_harness::settings::play;
 use tempfile::{TempDir, tempdir};
 
 fn build(options: &[&str]) -> TempDir {
-    let (folder, mut configure) = (tempdir().unwrap(), Command::new("cmake"));
+    let folder = tempdir().unwrap();
+    let mut configure = Command::new("cmake");
     configure
         .arg("-S")
         .arg(Path::new(SOURCE).join("examples/settings"));
@@ -96,7 +97,7 @@ fn each_call_works_and_setting_survives_failover_over_tcp() {
 
 /// Runs `tasks.c`, with the C blocks of the guide to tasks, on the library in `folder`.
 fn run_tasks(folder: &Path) {
-    let guides: &str = concat!(
+    let guides = concat!(
         include_str!("../../../../docs/firmware/tasks.md"),
         include_str!("../../../../docs/firmware/fitting-in.md")
     );

@@ -96,7 +96,8 @@ static BYTES: Mutex<[u8; BLOCKS as usize * 4096]> = Mutex::new([0; _]);
 /// Formats the disk for voters, as a factory would: before any controller runs.
 pub(crate) fn format(clients_max: u32) {
     let bytes: &mut [u8] = &mut *BYTES.lock().unwrap();
-    let (mut id, mut key) = (VolumeId([0; 16]), VolumeKey([0; 32]));
+    let mut id = VolumeId([0; 16]);
+    let mut key = VolumeKey([0; 32]);
     Trng.try_fill_bytes(&mut id.0).unwrap();
     Trng.try_fill_bytes(&mut key.0).unwrap();
     let state = SuperBlock::of_new_volume(id, key, 1, Geometry::plan(BLOCKS, clients_max).unwrap());

@@ -74,7 +74,7 @@ async fn run_elector(slot: &'static Slot, buffer: &mut [u8]) -> Result<Unmounted
     let mut kit = Kit::new(now, AsyncDisk::new(SharedDisk, buffer)?, board, ());
     let mut place = MaybeUninit::uninit();
     let adjust: fn(&mut Config) = |config| config.silence_max = Duration::from_secs(2);
-    let position: volume::Slot = match slot.name {
+    let position = match slot.name {
         'A' => volume::Slot::First,
         _ => volume::Slot::Second,
     };
@@ -85,7 +85,8 @@ async fn run_elector(slot: &'static Slot, buffer: &mut [u8]) -> Result<Unmounted
 
 async fn run_voter(slot: &'static Slot, buffer: &mut [u8]) -> Result<Unmounted, Error> {
     let board = WithRng::new(Controller(slot), hardware::Trng);
-    let ((receiver, sender), mut memory) = (slot.uart(), LinkMemory::EMPTY);
+    let (receiver, sender) = slot.uart();
+    let mut memory = LinkMemory::EMPTY;
     let link = Link::new(AsyncPort::new(receiver, sender), 115_200, &mut memory)?;
     let mut kit = Kit::new(now, AsyncDisk::new(SharedDisk, buffer)?, board, link);
     let mut place = MaybeUninit::<Mount<FixedMemory<8, 12>, NoService>>::uninit();
@@ -104,9 +105,10 @@ async fn controller(slot: &'static Slot, is_elector: bool) {
     let mut buffer = [0; 8 * 4096];
     while slot.boot().await {
         let firmware = async {
-            let end = match is_elector {
-                true => run_elector(slot, &mut buffer).await,
-                false => run_voter(slot, &mut buffer).await.map_err(StartError::Kit),
+            let end = if is_elector {
+                run_elector(slot, &mut buffer).await
+            } else {
+                run_voter(slot, &mut buffer).await.map_err(StartError::Kit)
             };
             println!("{}: stops with {end:?}", slot.name);
         };

@@ -80,10 +80,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
             self.0.unpark();
         }
     }
-    let (mut future, waker) = (
-        std::pin::pin!(future),
-        Waker::from(Arc::new(Unpark(thread::current()))),
-    );
+    let mut future = std::pin::pin!(future);
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
@@ -190,7 +188,7 @@ pub(crate) enum Input {
 
 fn read_console() {
     for line in std::io::stdin().lines().map_while(Result::ok) {
-        match Vec::from_iter(line.splitn(3, ' '))[..] {
+        match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
             ["set", key, value] => block_on(INPUTS.send(Input::Set(key.into(), value.into()))),
             ["reset"] => block_on(INPUTS.send(Input::FactoryReset)),
             ["y"] => {

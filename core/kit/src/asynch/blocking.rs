@@ -14,8 +14,8 @@ impl<'a, D: Driver> AsyncDisk<'a, Blocking<D>> {
     /// # Errors
     /// As for `new`.
     pub fn blocking(driver: D, buffer: &'a mut [u8]) -> Result<Self, Error> {
-        let blocks_max: u32 = driver.blocks_max();
-        let mut disk: Self = Self::new(Blocking(driver), buffer)?;
+        let blocks_max = driver.blocks_max();
+        let mut disk = Self::new(Blocking(driver), buffer)?;
         disk.transfer_blocks = disk.transfer_blocks.min(blocks_max);
         Ok(disk)
     }

@@ -97,9 +97,10 @@ enum RequestState {
 
 impl RequestState {
     fn waiting(request: PendingRequest, now: Instant) -> Self {
-        match now < request.not_before {
-            true => Self::Paused(request),
-            false => Self::Queued(request),
+        if now < request.not_before {
+            Self::Paused(request)
+        } else {
+            Self::Queued(request)
         }
     }
 }
@@ -247,7 +248,7 @@ impl<D: AsyncDriver> Disk for AsyncDisk<'_, D> {
         };
         self.state = state;
         let buffer = self.buffer.as_deref().unwrap_or_default();
-        let transferred: Result<&[u8], DiskError> = transferred.map(|length| &buffer[..length]);
+        let transferred = transferred.map(|length| &buffer[..length]);
         self.failures.record(clock, transferred.err());
         if request.end_attempt(clock, &mut self.failures, transferred, on_complete) {
             self.state = RequestState::waiting(request, clock.now());
@@ -295,7 +296,7 @@ pub(super) async fn serve<C: Clock, D: AsyncDriver, B, N>(
                 || kit.clock.now(),
                 &request,
                 transferred.map(|length| &buffer[..length]),
-            )
+            );
         });
         shared.with(|kit| kit.disk.end(transferred, buffer, needs_flush));
         shared.has_input.set(true);
@@ -315,15 +316,15 @@ async fn confirm_volume<C: Clock, D: AsyncDriver, B, N>(
             return Ok(());
         };
         let block: &mut SavedBlock = buffer.first_chunk_mut().ok_or(DiskError::Failed)?;
-        let saved: SavedBlock = *block;
+        let saved = *block;
         let time_left = || shared.with(|kit| probe.time_left(&kit.clock));
         // A probe without time would fail unread, and skip an anchor that works.
         time_left()?;
-        let result: Result<usize, DiskError> = execute(driver, &probe, block, &mut false, time_left).await;
+        let result = execute(driver, &probe, block, &mut false, time_left).await;
         shared.with(|kit| {
             kit.disk
                 .guard
-                .record(|| kit.clock.now(), &probe, result.map(|_| &block[..]))
+                .record(|| kit.clock.now(), &probe, result.map(|_| &block[..]));
         });
         *block = saved;
     }
@@ -345,7 +346,7 @@ async fn execute(
     if *needs_flush {
         *needs_flush = driver.flush(time_left()?).await.is_err();
     }
-    let sector: u64 = request.first_block << shift;
+    let sector = request.first_block << shift;
     *needs_flush |= request.action == DiskOp::WriteAndFlush;
     match request.action {
         DiskOp::Read => {

@@ -17,7 +17,7 @@ use core::ops::ControlFlow;
 use core::pin::pin;
 use core::task::{Context, Poll};
 
-use ostrakon_core::volume::{Opened, Opener, Slot};
+use ostrakon_core::volume::{Opened, Slot};
 use ostrakon_core::{Config, Duration, Elector, Instant, Unmounted};
 
 use crate::{Board, Clock, Disk, Error, Kit, StartError};
@@ -54,7 +54,8 @@ impl<'k, 'a, C, D, B, N> RunState<'k, 'a, C, D, B, N> {
 
     /// Waits for I/O input or the end of `sleep`. Yields to other tasks even if `sleep` is already ready.
     async fn wait_for_input(&self, sleep: impl Future<Output = ()>) {
-        let (mut sleep, mut is_over) = (pin!(sleep), false);
+        let mut sleep = pin!(sleep);
+        let mut is_over = false;
         poll_fn(|context| {
             if is_over || self.has_input.take() {
                 return Poll::Ready(());
@@ -79,14 +80,15 @@ impl<C: Clock, D: AsyncDriver, B: Board, N> RunState<'_, '_, C, D, B, N> {
         let _step_down = OnDrop(|| self.with(Kit::final_step_down));
         let mut driver = self.with(|kit| kit.disk.driver.take()).ok_or(Error::DiskLost)?;
         let outcome = {
-            let (mut turns, mut port) = (pin!(turns), pin!(port));
+            let mut turns = pin!(turns);
+            let mut port = pin!(port);
             let mut disk = pin!(disk::serve(self, &mut driver));
             let mut poll_all = |context: &mut Context<'_>| {
                 // Poll the I/O futures after `turns`, so that they see new requests without needing a waker.
                 let outcome = turns.as_mut().poll(context);
                 if outcome.is_pending() {
-                    let (Poll::Pending, Poll::Pending) =
-                        (disk.as_mut().poll(context), port.as_mut().poll(context));
+                    let Poll::Pending = disk.as_mut().poll(context);
+                    let Poll::Pending = port.as_mut().poll(context);
                     if self.has_input.get() {
                         context.waker().wake_by_ref();
                     }
@@ -140,10 +142,10 @@ impl<C: Clock, D: AsyncDriver, B: Board> Kit<C, AsyncDisk<'_, D>, B> {
         adjust: impl FnOnce(&mut Config),
         mut sleep: impl AsyncFnMut(Duration),
     ) -> Result<Opened, StartError> {
-        let mut opener: Opener = self.start_opener(slot, adjust)?;
+        let mut opener = self.start_opener(slot, adjust)?;
         let shared: RunState<'_, '_, C, D, B, ()> = RunState::new(self);
         let turns = async {
-            let outcome: Result<Opened, StartError> = loop {
+            let outcome = loop {
                 match shared.with(|kit| kit.poll_opener(&mut opener)) {
                     ControlFlow::Continue(time) => shared.wait_for_input(sleep(time)).await,
                     ControlFlow::Break(outcome) => break outcome,

@@ -119,7 +119,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     }
 
     async fn receive(&self, receiver: &mut R) -> Infallible {
-        let (mut bytes, mut has_failed) = ([0; CHUNK_BYTES], false);
+        let mut bytes = [0; CHUNK_BYTES];
+        let mut has_failed = false;
         loop {
             poll_until(|| self.port(|port| (port.incoming.len() + CHUNK_BYTES <= QUEUE_BYTES).then_some(())))
                 .await;
@@ -219,10 +220,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
             Ok(how)
         };
         let port = async {
-            let (mut input, mut output) = (
-                pin!(shared.receive(&mut receiver)),
-                pin!(shared.send(&mut sender)),
-            );
+            let mut input = pin!(shared.receive(&mut receiver));
+            let mut output = pin!(shared.send(&mut sender));
             poll_fn(|context| {
                 let Poll::Pending = output.as_mut().poll(context);
                 input.as_mut().poll(context)

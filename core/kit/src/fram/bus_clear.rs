@@ -37,9 +37,9 @@ fn is_high(pin: &mut impl InputPin) -> bool {
 }
 
 fn pulse(pin: &mut impl OutputPin, delay: &mut impl DelayNs) -> bool {
-    let is_driven: bool = pin.set_low().is_ok();
+    let is_driven = pin.set_low().is_ok();
     delay.delay_us(HALF_PERIOD_US);
-    let is_released: bool = pin.set_high().is_ok();
+    let is_released = pin.set_high().is_ok();
     delay.delay_us(HALF_PERIOD_US);
     is_driven && is_released
 }

@@ -33,10 +33,9 @@ impl Part {
     /// Copies offset and data into one message. Some HALs send a START between two write operations, after
     /// which the chip would take the data for an offset.
     fn encode<'a>(&self, data: &[u8], message: &'a mut Message) -> &'a [u8] {
-        message
-            .iter_mut()
-            .zip(self.offset.iter().chain(data))
-            .for_each(|(to, from)| *to = *from);
+        for (to, from) in message.iter_mut().zip(self.offset.iter().chain(data)) {
+            *to = *from;
+        }
         &message[..OFFSET_BYTES + data.len()]
     }
 }
@@ -54,8 +53,8 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
 
     /// Clears the bus for the next part of a transfer.
     fn begin(&mut self, offset: u32, length: usize) -> Result<Part, DiskError> {
-        let bank: u32 = offset / BANK_BYTES;
-        let is_valid: bool = self.address <= DEVICE_ADDRESS_MAX
+        let bank = offset / BANK_BYTES;
+        let is_valid = self.address <= DEVICE_ADDRESS_MAX
             && bank < BANKS_MAX
             && self.address & bank as u8 == 0
             && length <= TRANSFER_BYTES_MAX;
@@ -73,8 +72,8 @@ impl<I, C: FnMut() -> bool> I2cFram<I, C> {
 impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
     fn read(&mut self, mut offset: u32, mut bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
         while !bytes.is_empty() {
-            let part: Part = self.begin(offset, bytes.len())?;
-            let (data, rest): (&mut [u8], &mut [u8]) = bytes.split_at_mut(part.length);
+            let part = self.begin(offset, bytes.len())?;
+            let (data, rest) = bytes.split_at_mut(part.length);
             self.bus
                 .write_read(part.address, &part.offset, data)
                 .map_err(transfer_failed)?;
@@ -86,9 +85,9 @@ impl<I: I2c, C: FnMut() -> bool> SharedMemory for I2cFram<I, C> {
     fn write(&mut self, mut offset: u32, mut bytes: &[u8], _: Duration) -> Result<(), DiskError> {
         let mut message: Message = [0; _];
         while !bytes.is_empty() {
-            let part: Part = self.begin(offset, bytes.len())?;
-            let (data, rest): (&[u8], &[u8]) = bytes.split_at(part.length);
-            let sent: Result<(), I::Error> = self.bus.write(part.address, part.encode(data, &mut message));
+            let part = self.begin(offset, bytes.len())?;
+            let (data, rest) = bytes.split_at(part.length);
+            let sent = self.bus.write(part.address, part.encode(data, &mut message));
             // A HAL may return before its last byte is sent. This read keeps the bus held until then.
             self.bus.read(part.address, &mut [0]).map_err(transfer_failed)?;
             sent.map_err(classify)?;
@@ -104,8 +103,8 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
 {
     async fn read(&mut self, mut offset: u32, mut bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
         while !bytes.is_empty() {
-            let part: Part = self.begin(offset, bytes.len())?;
-            let (data, rest): (&mut [u8], &mut [u8]) = bytes.split_at_mut(part.length);
+            let part = self.begin(offset, bytes.len())?;
+            let (data, rest) = bytes.split_at_mut(part.length);
             self.bus
                 .write_read(part.address, &part.offset, data)
                 .await
@@ -118,9 +117,9 @@ impl<I: embedded_hal_async::i2c::I2c, C: FnMut() -> bool> crate::shared_memory::
     async fn write(&mut self, mut offset: u32, mut bytes: &[u8], _: Duration) -> Result<(), DiskError> {
         let mut message: Message = [0; _];
         while !bytes.is_empty() {
-            let part: Part = self.begin(offset, bytes.len())?;
-            let (data, rest): (&[u8], &[u8]) = bytes.split_at(part.length);
-            let sent: Result<(), I::Error> = self
+            let part = self.begin(offset, bytes.len())?;
+            let (data, rest) = bytes.split_at(part.length);
+            let sent = self
                 .bus
                 .write(part.address, part.encode(data, &mut message))
                 .await;

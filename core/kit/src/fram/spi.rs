@@ -53,15 +53,15 @@ impl<S> SpiFram<S> {
         {
             return Err(DiskError::Failed);
         }
-        let (mut bytes, start): ([u8; 4], usize) =
-            (offset.to_be_bytes(), (self.chip_bytes <= BANK_BYTES).into());
+        let mut bytes = offset.to_be_bytes();
+        let start: usize = (self.chip_bytes <= BANK_BYTES).into();
         bytes[start] = opcode;
         Ok(Command { bytes, start })
     }
 }
 
 fn check_latch(opcode: u8, [status]: [u8; 1]) -> Result<(), DiskError> {
-    let has_followed: bool = (status & WRITE_LATCH != 0) == (opcode == WRITE_ENABLE);
+    let has_followed = (status & WRITE_LATCH != 0) == (opcode == WRITE_ENABLE);
     has_followed.then_some(()).ok_or(DiskError::Failed)
 }
 
@@ -76,7 +76,7 @@ fn set_latch(device: &mut impl SpiDevice, opcode: u8) -> Result<(), DiskError> {
 
 impl<S: SpiDevice> SharedMemory for SpiFram<S> {
     fn read(&mut self, offset: u32, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
-        let command: Command = self.command(READ, offset, bytes.len())?;
+        let command = self.command(READ, offset, bytes.len())?;
         // The latch ends up clear, because one flipped bit turns a read command into a write.
         set_latch(&mut self.device, WRITE_ENABLE)?;
         set_latch(&mut self.device, WRITE_DISABLE)?;
@@ -86,7 +86,7 @@ impl<S: SpiDevice> SharedMemory for SpiFram<S> {
     }
 
     fn write(&mut self, offset: u32, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
-        let command: Command = self.command(WRITE, offset, bytes.len())?;
+        let command = self.command(WRITE, offset, bytes.len())?;
         set_latch(&mut self.device, WRITE_ENABLE)?;
         self.device
             .transaction(&mut [Write(command.as_bytes()), Write(bytes)])
@@ -113,7 +113,7 @@ async fn set_latch_async(
 #[cfg(feature = "embedded-hal-async")]
 impl<S: embedded_hal_async::spi::SpiDevice> crate::shared_memory::AsyncSharedMemory for SpiFram<S> {
     async fn read(&mut self, offset: u32, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
-        let command: Command = self.command(READ, offset, bytes.len())?;
+        let command = self.command(READ, offset, bytes.len())?;
         set_latch_async(&mut self.device, WRITE_ENABLE).await?;
         set_latch_async(&mut self.device, WRITE_DISABLE).await?;
         self.device
@@ -123,7 +123,7 @@ impl<S: embedded_hal_async::spi::SpiDevice> crate::shared_memory::AsyncSharedMem
     }
 
     async fn write(&mut self, offset: u32, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
-        let command: Command = self.command(WRITE, offset, bytes.len())?;
+        let command = self.command(WRITE, offset, bytes.len())?;
         set_latch_async(&mut self.device, WRITE_ENABLE).await?;
         self.device
             .transaction(&mut [Write(command.as_bytes()), Write(bytes)])

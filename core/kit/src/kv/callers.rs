@@ -24,15 +24,15 @@ pub(super) struct CallerQueue {
 
 impl CallerQueue {
     const fn join(&mut self) -> Ticket {
-        let ticket: Ticket = self.end;
+        let ticket = self.end;
         self.end = ticket.wrapping_add(1);
         ticket
     }
 
     /// Returns whether the caller may begin, and then removes it. One that was overtaken always may.
     const fn admit(&mut self, ticket: Ticket, may_overtake: bool) -> bool {
-        let callers_ahead: i32 = ticket.wrapping_sub(self.first).cast_signed();
-        let is_admitted: bool = callers_ahead <= 0 || may_overtake;
+        let callers_ahead = ticket.wrapping_sub(self.first).cast_signed();
+        let is_admitted = callers_ahead <= 0 || may_overtake;
         if is_admitted && callers_ahead >= 0 {
             self.first = ticket.wrapping_add(1);
         }
@@ -59,10 +59,10 @@ pub fn call_in_order<H: CallerHooks>(
     visit: &mut dyn FnMut(Progress<'_>),
 ) -> Result<bool, H::Error> {
     // Refuse bad arguments at once, and not after the queue.
-    let ticket: Ticket = hooks.with_engine(|engine| engine.check(call).map(|()| engine.callers.join()))??;
+    let ticket = hooks.with_engine(|engine| engine.check(call).map(|()| engine.callers.join()))??;
     let mut sleeps: u8 = 0;
     loop {
-        let may_overtake: bool = sleep_one_tick.is_none() || sleeps == SLEEPS_MAX;
+        let may_overtake = sleep_one_tick.is_none() || sleeps == SLEEPS_MAX;
         if let Some(succeeded) = hooks.lock_call(|| try_call(hooks, ticket, may_overtake, call, visit))? {
             return Ok(succeeded);
         }

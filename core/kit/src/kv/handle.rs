@@ -71,9 +71,9 @@ impl SharedEngine {
     /// Borrows the engine, after freeing the abandoned lanes.
     fn with<R>(&self, work: impl FnOnce(&mut Engine) -> R) -> R {
         let mut engine = self.engine.borrow_mut();
-        (0..LANES)
-            .filter(|&lane| self.abandoned[lane].take())
-            .for_each(|lane| engine.free(lane));
+        for lane in (0..LANES).filter(|&lane| self.abandoned[lane].take()) {
+            engine.free(lane);
+        }
         work(&mut engine)
     }
 
@@ -99,9 +99,9 @@ impl SharedEngine {
 
     fn wake_readers(&self) {
         let is_ready = |&lane: &usize| self.with(|engine| engine.has_progress(lane));
-        (0..LANES)
-            .filter(is_ready)
-            .for_each(|lane| wake(&self.readers[lane]));
+        for lane in (0..LANES).filter(is_ready) {
+            wake(&self.readers[lane]);
+        }
     }
 
     async fn until_progress(&self, lane: usize) {
@@ -333,7 +333,7 @@ impl<C, D, B, N> Node<C, D, B, N> {
     /// a call of [`begin`](Self::begin).
     pub fn split(self) -> (Handle, Runner<C, D, B, N>) {
         self.engine.free(CALL);
-        let shared: &'static SharedEngine = self.shared.write(SharedEngine {
+        let shared = self.shared.write(SharedEngine {
             engine: RefCell::new(self.engine),
             calls: RefCell::default(),
             next_ticket: Cell::new(0),
@@ -366,7 +366,8 @@ impl<C: Clock, D: AsyncDriver, B: Board, R: Read, W: Write>
     /// If the disk or the clock has failed. Reset the machine.
     pub async fn run(mut self, mut sleep: impl AsyncFnMut(Duration)) -> Result<Unmounted, Error> {
         let shared = self.shared;
-        let (busy_polls, has_turned): (bool, Cell<bool>) = (self.busy_polls, Cell::new(false));
+        let busy_polls = self.busy_polls;
+        let has_turned = Cell::new(false);
         let sleep_until_call = async |time: Duration| {
             let mut sleep = pin!(sleep(time));
             poll_fn(|context| {

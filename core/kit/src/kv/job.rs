@@ -196,7 +196,7 @@ impl Job {
         operation: Operation,
         encode: impl FnOnce(&mut [u8]) -> (usize, usize),
     ) {
-        let (subject_bytes, request_bytes): (usize, usize) = encode(self.buffer);
+        let (subject_bytes, request_bytes) = encode(self.buffer);
         self.start(operation, subject_bytes);
         self.state.request_end = subject_bytes + request_bytes;
     }
@@ -208,7 +208,8 @@ impl Job {
 
     /// Reads from the first key again.
     fn start_over(&mut self) {
-        let (operation, deadline) = (self.state.operation, self.state.deadline);
+        let operation = self.state.operation;
+        let deadline = self.state.deadline;
         self.start(
             if self.is_watch() {
                 Operation::WatchLoad
@@ -284,16 +285,18 @@ impl Job {
         if self.is_maintenance() && is_connected {
             self.state.deadline = None;
         }
-        let deadline = match self.is_watch() {
-            true => Instant::NEVER,
-            false => *self.state.deadline.get_or_insert(now + timeout),
+        let deadline = if self.is_watch() {
+            Instant::NEVER
+        } else {
+            *self.state.deadline.get_or_insert(now + timeout)
         };
         if now >= deadline {
             self.abort(Error::Unavailable);
         }
-        match now < self.state.not_before {
-            true => deadline.min(self.state.not_before),
-            false => deadline,
+        if now < self.state.not_before {
+            deadline.min(self.state.not_before)
+        } else {
+            deadline
         }
     }
 
@@ -304,8 +307,10 @@ impl Job {
             return false;
         }
         self.is_settled &= !self.is_write();
-        let (is_at_barrier, state): (bool, &mut JobState) = (self.is_at_barrier(), &mut self.state);
-        let (mut cursor, mut end) = ([0; store::KEY_BYTES_MAX], [0; KEY_BYTES_MAX]);
+        let is_at_barrier = self.is_at_barrier();
+        let state = &mut self.state;
+        let mut cursor = [0; store::KEY_BYTES_MAX];
+        let mut end = [0; KEY_BYTES_MAX];
         let mut from: &[u8] = &[];
         // Resume a listing at the last queued key. Copy it, because the new request overwrites the queue.
         if matches!(state.operation, Operation::List | Operation::WatchLoad) && !state.queue.is_unused() {
@@ -385,7 +390,7 @@ impl Job {
         let state = &mut self.state;
         match (piece, state.operation) {
             (Piece::Outcome { succeeded: true, .. }, Operation::Compare) => {
-                state.stage = Stage::Ended(Ok(false))
+                state.stage = Stage::Ended(Ok(false));
             }
             // The write is durable, even if the rest of the response is lost.
             (
@@ -414,7 +419,8 @@ impl Job {
 
     /// Queues corruption found by a verification or repair. What cannot be queued is reported as `Unlisted`.
     fn handle_finding(&mut self, piece: &Piece<'_>) {
-        let (state, number) = (&mut self.state, &mut [0; 8]);
+        let state = &mut self.state;
+        let number = &mut [0; 8];
         let (kind, key, value): (RecordKind, &[u8], &[u8]) = match Finding::of(piece) {
             Some(Finding::Block(block) | Finding::Unrepairable(block)) => {
                 *number = block.0.to_le_bytes();
@@ -449,7 +455,7 @@ impl Job {
         } else {
             RecordKind::Put
         };
-        let length: [u8; 4] = item.value_bytes.to_le_bytes();
+        let length = item.value_bytes.to_le_bytes();
         if state.skip > 0 {
             state.skip -= 1;
         } else if item.key.len() > store::KEY_BYTES_MAX {

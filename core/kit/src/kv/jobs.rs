@@ -135,9 +135,11 @@ pub(super) fn drive(
 ) -> Instant {
     let mut due = Instant::NEVER;
     for index in 0..LANES {
-        let (lane, job) = (Lane(index as u8), &mut client.application.lanes[index]);
+        let lane = Lane(index as u8);
+        let job = &mut client.application.lanes[index];
         due = due.min(job.tick(now, timeout, may_send));
-        let (was_sent, begins) = (job.is_sent(), may_send && job.prepare(now));
+        let was_sent = job.is_sent();
+        let begins = may_send && job.prepare(now);
         if !was_sent && client.is_busy(lane) {
             client.cancel(lane);
             due = now;

@@ -207,8 +207,10 @@ impl<
             sizes
         };
         // One by one, because an array would be built on the stack, at 2 KiB per slot.
-        let calls: &mut heapless::Vec<CallSlot, CALLS> = memory.calls.write(heapless::Vec::new());
-        (0..CALLS).for_each(|_| _ = calls.push(CallSlot::EMPTY));
+        let calls = memory.calls.write(heapless::Vec::new());
+        for _ in 0..CALLS {
+            let _ = calls.push(CallSlot::EMPTY);
+        }
         Self {
             sizes,
             fixed: &mut memory.fixed,

@@ -69,11 +69,11 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
             return Err(crate::Error::FenceParam.into());
         }
         let (config, seed, ()) = kit.prepare_mount(Some(options.server_addr), adjust)?;
-        let store_bytes: usize = (sizes.pages + LOG_BLOCKS_MIN) * size_of::<Block>()
+        let store_bytes = (sizes.pages + LOG_BLOCKS_MIN) * size_of::<Block>()
             + 2 * sizes.layout.map_bytes()
             + sizes.layout.request_bytes();
-        let (store, bytes): (&mut [u8], &mut [u8]) = bytes.split_at_mut(store_bytes);
-        let areas: Pool = Pool::new(store, frames, calls, fixed.seats.write([SeatSlot::EMPTY; _]));
+        let (store, bytes) = bytes.split_at_mut(store_bytes);
+        let areas = Pool::new(store, frames, calls, fixed.seats.write([SeatSlot::EMPTY; _]));
         let jobs = Jobs::new(bytes, sizes.job_bytes, sizes.value_bytes);
         let places = (&mut fixed.engine, &mut fixed.mount);
         Ok(Self {
@@ -209,7 +209,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// Only [`Error::Kit`] and [`Error::Stopped`], which are permanent.
     pub fn poll(&mut self) -> Result<Duration, Error> {
         loop {
-            let time: Duration = self.turn()?;
+            let time = self.turn()?;
             if !(self.engine.is_catching_up() && self.engine.has_call()) {
                 return Ok(time);
             }
@@ -221,7 +221,7 @@ impl<C: Clock, D: Disk, B: Board, N: Network> Node<C, D, B, N> {
     /// for twice the delay, and for at most 200 ms.
     pub fn wait(&mut self, time_max: Duration) -> Result<(), Error> {
         loop {
-            let time: Duration = self.turn()?;
+            let time = self.turn()?;
             self.kit.board.sleep(time.min(time_max));
             if !self.engine.is_catching_up() {
                 return Ok(());

@@ -35,13 +35,13 @@ impl Pool {
 
     /// The size of the cache beside the other buffers of this layout. `None` if the memory is too small.
     pub(super) fn cache_pages_for(&self, layout: &Layout) -> Option<usize> {
-        let needs: Needs = Needs::of(layout, 0);
-        let blocks: usize = self
+        let needs = Needs::of(layout, 0);
+        let blocks = self
             .bytes
             .len()
             .checked_sub(needs.map_bytes + needs.request_bytes)?
             / size_of::<Block>();
-        let pages: usize = blocks.checked_sub(LOG_BLOCKS_MIN)?.min(self.frames.len());
+        let pages = blocks.checked_sub(LOG_BLOCKS_MIN)?.min(self.frames.len());
         (pages >= layout.cache_pages_min()).then_some(pages)
     }
 }
@@ -54,12 +54,11 @@ impl StoreMemory for Pool {
     }
 
     fn areas(&mut self) -> Areas<'_> {
-        let (blocks, rest): (&mut [u8], &mut [u8]) = self
+        let (blocks, rest) = self
             .bytes
             .split_at_mut((self.cache_pages + LOG_BLOCKS_MIN) * size_of::<Block>());
-        let (pages, log): (&mut [Block], &mut [Block]) =
-            blocks.as_chunks_mut().0.split_at_mut(self.cache_pages);
-        let (maps, requests): (&mut [u8], &mut [u8]) = rest.split_at_mut(self.map_bytes);
+        let (pages, log) = blocks.as_chunks_mut().0.split_at_mut(self.cache_pages);
+        let (maps, requests) = rest.split_at_mut(self.map_bytes);
         Areas {
             pages,
             frames: &mut self.frames[..self.cache_pages],

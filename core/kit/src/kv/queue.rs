@@ -121,7 +121,7 @@ impl ResultQueue {
         if self.is_empty() || buffer[self.next] != RecordKind::Oversized as u8 {
             return None;
         }
-        let (key, length): (&[u8], &[u8]) = key_and_value(&buffer[self.next..]);
+        let (key, length) = key_and_value(&buffer[self.next..]);
         self.pop(buffer);
         Some(
             key.len()

@@ -39,7 +39,7 @@ impl<'a> ValueBuffer<'a> {
     }
 
     pub(super) fn finish(self) -> Result<Option<&'a [u8]>, Error> {
-        let buffer: &'a [u8] = self.buffer;
+        let buffer = self.buffer;
         let value = |needed: usize| buffer.get(..needed).ok_or(Error::BufferTooSmall { needed });
         self.length.map(value).transpose()
     }
@@ -51,11 +51,11 @@ pub(super) fn copy_change<'a>(
     buffer: &'a mut [u8],
 ) -> Result<Option<Change<'a>>, Error> {
     let copy = move |key: &[u8], value: &[u8]| -> Result<(&'a [u8], &'a [u8]), Error> {
-        let needed: usize = key.len() + value.len();
-        let target: &mut [u8] = { buffer }
+        let needed = key.len() + value.len();
+        let target = { buffer }
             .get_mut(..needed)
             .ok_or(Error::BufferTooSmall { needed })?;
-        let (key_copy, value_copy): (&mut [u8], &mut [u8]) = target.split_at_mut(key.len());
+        let (key_copy, value_copy) = target.split_at_mut(key.len());
         key_copy.copy_from_slice(key);
         value_copy.copy_from_slice(value);
         Ok((key_copy, value_copy))

@@ -4,7 +4,7 @@
 use core::ops::ControlFlow;
 
 use ostrakon_core::store::Maintenance;
-use ostrakon_core::{Duration, FenceParam, Unmounted};
+use ostrakon_core::{FenceParam, Unmounted};
 
 use super::callers::{CallerHooks, call_in_order};
 use super::engine::Engine;
@@ -88,10 +88,9 @@ impl<R: Rtos, C: Clock, D: Disk, B: Board, N: Network> NodeTask<'_, R, C, D, B, 
     /// If the disk or the clock has failed. Reset the machine.
     pub fn run(mut self) -> Result<Unmounted, Error> {
         loop {
-            let (polled, has_result): (ControlFlow<Result<Unmounted, crate::Error>, Duration>, bool) =
-                with_engine(self.rtos, |engine| {
-                    (engine.poll(&mut self.kit), engine.announce(CALL))
-                });
+            let (polled, has_result) = with_engine(self.rtos, |engine| {
+                (engine.poll(&mut self.kit), engine.announce(CALL))
+            });
             if has_result {
                 self.rtos.signal_result();
             }
@@ -129,7 +128,7 @@ impl<R> Copy for Client<'_, R> {}
 impl<R: Rtos> Client<'_, R> {
     /// See [`Node::get`].
     pub fn get<'a>(self, key: &[u8], buffer: &'a mut [u8]) -> Result<Option<&'a [u8]>, Error> {
-        let mut found: ValueBuffer<'a> = ValueBuffer::new(buffer);
+        let mut found = ValueBuffer::new(buffer);
         self.call(&Call::Get(key), &mut entry_visitor(|_, value| found.set(value)))?;
         found.finish()
     }
@@ -223,7 +222,7 @@ impl<R: Rtos> Client<'_, R> {
     }
 
     fn with_and_wake<T>(self, work: impl FnOnce(&mut Engine) -> T) -> T {
-        let result: T = with_engine(self.0, work);
+        let result = with_engine(self.0, work);
         self.0.wake_node();
         result
     }

@@ -4,7 +4,7 @@
 use ostrakon_core::store::{Compare, Field, Keys, LIST_LENGTH_MAX, Op, Relation, Request};
 
 use super::Error;
-use super::job::{Job, Operation, encode};
+use super::job::{Operation, encode};
 use super::jobs::{CALL, Call, Jobs};
 
 /// The most steps in one transaction.
@@ -92,12 +92,13 @@ impl<'a, I: Iterator<Item = Step<'a>> + Clone> Transaction<I> {
 
 impl<'a, I: Iterator<Item = Step<'a>> + Clone> Update for Transaction<I> {
     fn check(&self, jobs: &Jobs) -> Result<(), Error> {
-        let steps: usize = self.0.clone().count();
+        let steps = self.0.clone().count();
         if steps > STEPS_MAX {
             return Err(Error::TooManySteps { found: steps });
         }
         self.0.clone().try_for_each(|step| step.check(jobs))?;
-        let (found, max): (usize, usize) = (self.encode(&mut []), jobs.lanes[CALL].request_bytes_max());
+        let found = self.encode(&mut []);
+        let max = jobs.lanes[CALL].request_bytes_max();
         (found <= max)
             .then_some(())
             .ok_or(Error::TransactionLength { found, max })
@@ -118,7 +119,7 @@ impl Update for PutIfChanged<'_> {
     }
 
     fn begin(&self, jobs: &mut Jobs) {
-        let job: &mut Job = &mut jobs.lanes[CALL];
+        let job = &mut jobs.lanes[CALL];
         let is_equal: Option<Compare<'_>> = Step::IfEqual(self.0, self.1).condition();
         let compare: Request<'_> = Request::Txn {
             compares: is_equal.as_slice(),
@@ -126,7 +127,7 @@ impl Update for PutIfChanged<'_> {
             otherwise: &[],
         };
         job.start_encoded(Operation::Compare, |buffer| {
-            let put_bytes: usize = encode(&Request::of(&[Op::put(self.0, self.1)]), buffer);
+            let put_bytes = encode(&Request::of(&[Op::put(self.0, self.1)]), buffer);
             (put_bytes, encode(&compare, &mut buffer[put_bytes..]))
         });
     }

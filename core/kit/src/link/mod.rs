@@ -287,7 +287,9 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
     fn restart(&mut self, seed: u64) {
         (self.is_listening, self.conn_number) = (false, seed as u32);
         self.monitor.restart(self.conn_number);
-        self.channels.iter_mut().for_each(Channel::restart);
+        for channel in &mut self.channels {
+            channel.restart();
+        }
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {
@@ -302,7 +304,11 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
                 self.conn_number = self.conn_number.wrapping_add(1).max(1);
                 self.channels[Role::Client as usize].connect(conn, self.conn_number);
             }
-            NetRequest::Close(conn) => self.channels.iter_mut().for_each(|channel| channel.close(conn)),
+            NetRequest::Close(conn) => {
+                for channel in &mut self.channels {
+                    channel.close(conn);
+                }
+            }
         }
         Ok(())
     }
@@ -334,7 +340,8 @@ impl<P: Read + ReadReady + Write + WriteReady> Network for Link<'_, P> {
         if !is_written || self.needs_flush {
             return more.or_else(|| Some(self.retry_at(now)));
         }
-        let ([client, server], probe) = (&self.channels, Some(self.monitor.probe_at));
+        let [client, server] = &self.channels;
+        let probe = Some(self.monitor.probe_at);
         earliest(&[more, probe, client.next_deadline(now), server.next_deadline(now)])
     }
 

@@ -65,7 +65,7 @@ struct Wait {
 
 impl Wait {
     fn new(clock: &impl Clock, limit: Duration) -> Self {
-        let start: Instant = clock.now();
+        let start = clock.now();
         Self {
             start,
             deadline: start + limit,
@@ -115,7 +115,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     /// After `limit`, if a pin or the clock fails, or if the peer's request stays high despite a reset.
     /// The bus is then released.
     pub fn acquire(&mut self, clock: &impl Clock, limit: Duration) -> Result<Duration, DiskError> {
-        let mut wait: Wait = Wait::new(clock, limit);
+        let mut wait = Wait::new(clock, limit);
         loop {
             match self.poll(clock, &mut wait) {
                 Ok(None) => self.delay.delay_us(POLL_INTERVAL_US),
@@ -135,11 +135,11 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     where
         D: embedded_hal_async::delay::DelayNs,
     {
-        let mut wait: Wait = Wait::new(clock, limit);
+        let mut wait = Wait::new(clock, limit);
         loop {
             match self.poll(clock, &mut wait) {
                 Ok(None) => {
-                    embedded_hal_async::delay::DelayNs::delay_us(&mut self.delay, POLL_INTERVAL_US).await
+                    embedded_hal_async::delay::DelayNs::delay_us(&mut self.delay, POLL_INTERVAL_US).await;
                 }
                 Ok(Some(time_left)) => return Ok(time_left),
                 Err(error) => return self.release().and(Err(error)),
@@ -168,7 +168,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         limit: Duration,
         work: impl FnOnce(Duration) -> T,
     ) -> Result<T, DiskError> {
-        let output: T = work(self.acquire(clock, limit)?);
+        let output = work(self.acquire(clock, limit)?);
         self.release().map(|()| output)
     }
 
@@ -177,13 +177,14 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
         // The wait counts from the end of its first poll to the start of this one. So the peer is not blamed if
         // this board is preempted between reading the lines and reading the clock.
         if let Some(counted_until) = &mut wait.counted_until {
-            let now: Instant = clock.now();
+            let now = clock.now();
             self.blocked_for = self.blocked_for + now.since(core::mem::replace(counted_until, now));
         }
-        let is_held: bool = self.try_take()?;
-        let hold_max: Duration = match self.is_stuck {
-            true => self.hold_max.max(STUCK_HOLD_MAX),
-            false => self.hold_max,
+        let is_held = self.try_take()?;
+        let hold_max = if self.is_stuck {
+            self.hold_max.max(STUCK_HOLD_MAX)
+        } else {
+            self.hold_max
         };
         if is_held {
             self.blocked_for = Duration::ZERO;
@@ -200,12 +201,12 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
             self.is_stuck &= self.peer.request.is_high().map_err(transfer_failed)?;
             self.blocked_for = Duration::ZERO;
         }
-        let now: Instant = clock.now();
+        let now = clock.now();
         if wait.counted_until.is_none() || self.blocked_for == Duration::ZERO {
             wait.counted_until = Some(now);
         }
         // One `hold_max` precedes the reset, and the second lets a slow reset take effect.
-        let gives_up: bool = self.is_stuck && now.since(wait.start) >= self.hold_max + self.hold_max;
+        let gives_up = self.is_stuck && now.since(wait.start) >= self.hold_max + self.hold_max;
         if gives_up || clock.has_failed() || now >= wait.deadline {
             // The peer's turn line then reveals any transfer that it makes before the next call.
             self.yield_priority()?;
@@ -238,7 +239,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
     }
 
     fn read_peer_turn(&mut self) -> Result<(), DiskError> {
-        let level: bool = self.peer.turn.is_high().map_err(transfer_failed)?;
+        let level = self.peer.turn.is_high().map_err(transfer_failed)?;
         if core::mem::replace(&mut self.peer_turn, level) != level {
             self.blocked_for = Duration::ZERO;
         }
@@ -251,7 +252,7 @@ impl<O: OutputPin, I: InputPin, R: ResetPeer, D: DelayNs> Arbiter<O, I, R, D> {
 
     fn yield_priority(&mut self) -> Result<(), DiskError> {
         self.read_peer_turn()?;
-        let level: bool = self.own_turn ^ self.has_priority();
+        let level = self.own_turn ^ self.has_priority();
         self.own.turn.set_state(level.into()).map_err(transfer_failed)?;
         self.own_turn = level;
         Ok(())

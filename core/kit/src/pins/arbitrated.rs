@@ -112,14 +112,14 @@ where
     D: embedded_hal_async::delay::DelayNs,
 {
     async fn read(&mut self, offset: u32, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        let limit: Duration = self.arbiter.acquire_async(&self.clock, limit).await?;
-        let result: Result<(), DiskError> = self.driver.read(offset, bytes, limit).await;
+        let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
+        let result = self.driver.read(offset, bytes, limit).await;
         self.arbiter.release().and(result)
     }
 
     async fn write(&mut self, offset: u32, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
-        let limit: Duration = self.arbiter.acquire_async(&self.clock, limit).await?;
-        let result: Result<(), DiskError> = self.driver.write(offset, bytes, limit).await;
+        let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
+        let result = self.driver.write(offset, bytes, limit).await;
         self.arbiter.release().and(result)
     }
 }
@@ -141,14 +141,14 @@ where
     }
 
     async fn read(&mut self, sector: u64, bytes: &mut [u8], limit: Duration) -> Result<(), DiskError> {
-        let limit: Duration = self.arbiter.acquire_async(&self.clock, limit).await?;
-        let result: Result<(), DiskError> = self.driver.read(sector, bytes, limit).await;
+        let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
+        let result = self.driver.read(sector, bytes, limit).await;
         self.arbiter.release().and(result)
     }
 
     async fn write(&mut self, sector: u64, bytes: &[u8], limit: Duration) -> Result<(), DiskError> {
-        let limit: Duration = self.arbiter.acquire_async(&self.clock, limit).await?;
-        let result: Result<(), DiskError> = self.driver.write(sector, bytes, limit).await;
+        let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
+        let result = self.driver.write(sector, bytes, limit).await;
         self.arbiter.release().and(result)
     }
 
@@ -159,7 +159,7 @@ where
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
         self.arbiter.acquire_async(&self.clock, time_left()?).await?;
-        let result: Result<(), DiskError> = self.driver.read_before(sector, bytes, time_left).await;
+        let result = self.driver.read_before(sector, bytes, time_left).await;
         self.arbiter.release().and(result)
     }
 
@@ -170,13 +170,13 @@ where
         time_left: impl Fn() -> Result<Duration, DiskError>,
     ) -> Result<(), DiskError> {
         self.arbiter.acquire_async(&self.clock, time_left()?).await?;
-        let result: Result<(), DiskError> = self.driver.write_before(sector, bytes, time_left).await;
+        let result = self.driver.write_before(sector, bytes, time_left).await;
         self.arbiter.release().and(result)
     }
 
     async fn flush(&mut self, limit: Duration) -> Result<(), DiskError> {
-        let limit: Duration = self.arbiter.acquire_async(&self.clock, limit).await?;
-        let result: Result<(), DiskError> = self.driver.flush(limit).await;
+        let limit = self.arbiter.acquire_async(&self.clock, limit).await?;
+        let result = self.driver.flush(limit).await;
         self.arbiter.release().and(result)
     }
 }

@@ -8,7 +8,7 @@ use crate::{Board, Error};
 
 /// The fence parameter of the [`PinBoard`] in this slot: `A` or `B`.
 pub const fn fence_param(slot: Slot) -> FenceParam {
-    let mut param: FenceParam = FenceParam([0; _]);
+    let mut param = FenceParam([0; _]);
     param.0[0] = if matches!(slot, Slot::First) { b'A' } else { b'B' };
     param
 }
@@ -82,13 +82,13 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
     }
 
     fn fence(&mut self, _: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        let peer: Slot = if self.slot == Slot::First {
+        let peer = if self.slot == Slot::First {
             Slot::Second
         } else {
             Slot::First
         };
         // The reset line cannot stop a third machine.
-        let is_reset: bool = request.victim.fence_param == fence_param(peer) && self.reset.reset_peer();
+        let is_reset = request.victim.fence_param == fence_param(peer) && self.reset.reset_peer();
         Some(if is_reset {
             self.outcome_after_reset
         } else {
@@ -97,7 +97,7 @@ impl<R: ResetPeer, E: FnMut(&mut [u8]) -> bool, L: FnMut(bool)> Board for PinBoa
     }
 
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
-        let is_leader: bool = matches!(leadership, Leadership::Lead { .. });
+        let is_leader = matches!(leadership, Leadership::Lead { .. });
         if core::mem::replace(&mut self.is_leader, is_leader) != is_leader {
             (self.on_leadership)(is_leader);
         }

@@ -52,10 +52,10 @@ impl<P: OutputPin + InputPin, D: DelayNs> ResetPeer for &ResetLine<P, D> {
         let Ok(mut parts) = self.parts.try_borrow_mut() else {
             return false;
         };
-        let (pin, delay): &mut (P, D) = &mut parts;
-        let is_driven: bool = pin.set_low().is_ok();
+        let (pin, delay) = &mut *parts;
+        let is_driven = pin.set_low().is_ok();
         delay.delay_us(self.pulse_us);
-        let was_low: bool = pin.is_low().unwrap_or(false);
+        let was_low = pin.is_low().unwrap_or(false);
         pin.set_high().is_ok() && is_driven && was_low
     }
 }

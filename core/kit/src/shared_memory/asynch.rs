@@ -48,7 +48,7 @@ impl<M: AsyncSharedMemory> Bus for Async<M> {
         if core::mem::replace(&mut self.is_transferring, true) {
             return Err(DiskError::Failed);
         }
-        let result: Result<(), DiskError> = match direction {
+        let result = match direction {
             Direction::Read => self.memory.read(offset, bytes, limit).await,
             Direction::Write => self.memory.write(offset, bytes, limit).await,
         };
@@ -67,7 +67,7 @@ impl<'a, M: AsyncSharedMemory> MemoryDisk<'a, Async<M>> {
         area: Area,
         buffer: &'a mut [u8; BUFFER_BYTES],
     ) -> Result<Self, Error> {
-        let mut disk: Self = Self::unopened(
+        let mut disk = Self::unopened(
             Async {
                 is_transferring: false,
                 memory,

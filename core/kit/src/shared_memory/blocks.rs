@@ -106,10 +106,10 @@ impl<M: Bus> Chip<'_, M> {
         (kind, first): (BlockKind, u8),
     ) -> impl Future<Output = Result<Option<Range<usize>>, DiskError>> {
         async move {
-            let (frames, frame_bytes): (u8, usize) = kind.frames();
+            let (frames, frame_bytes) = kind.frames();
             // The length of the next read, if the first frame is not valid in `bytes`.
             let longer = move |bytes: &[u8]| -> Option<usize> {
-                let length: usize = match frame::claimed_length(bytes) {
+                let length = match frame::claimed_length(bytes) {
                     claimed if claimed > bytes.len() && claimed <= frame_bytes => claimed,
                     _ if kind == BlockKind::Super && frame::payload(first, bytes).is_none() => {
                         2 * frame_bytes
@@ -119,14 +119,14 @@ impl<M: Bus> Chip<'_, M> {
                 (length > bytes.len()).then_some(length)
             };
             let proof: Proof<'_> = &move |bytes, _| frame::is_proven(first, bytes) || longer(bytes).is_some();
-            let mut length: usize = FIRST_READ_BYTES;
+            let mut length = FIRST_READ_BYTES;
             // Each longer read starts over, because the peer may write between two transfers.
             loop {
                 self.read(clock, operation, (self.area.frame_offset(first), length), proof)
                     .await?;
-                let bytes: &[u8] = self.received(length);
+                let bytes = self.received(length);
                 for index in 0..frames {
-                    let at: usize = usize::from(index) * frame_bytes;
+                    let at = usize::from(index) * frame_bytes;
                     if let Some(payload) = frame::payload(first + index, bytes.get(at..).unwrap_or_default())
                     {
                         return Ok(Some(at + PAYLOAD_AT..at + PAYLOAD_AT + payload.len()));
@@ -153,15 +153,15 @@ impl<M: Bus> Chip<'_, M> {
         block: &mut [u8],
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
-            let (action, at): (DiskOp, BlockNo) =
-                (pending.request.action, BlockNo(pending.request.first_block));
+            let action = pending.request.action;
+            let at = BlockNo(pending.request.first_block);
             if action == DiskOp::Flush {
                 return Ok(());
             }
-            let (kind, first): (BlockKind, u8) = locate(at.0).ok_or(DiskError::Failed)?;
-            let operation: &mut Operation = &mut pending.operation;
+            let (kind, first) = locate(at.0).ok_or(DiskError::Failed)?;
+            let operation = &mut pending.operation;
             if let Some(claim) = swap.claim_to_check(clock.now()) {
-                let payload: Option<Range<usize>> = self
+                let payload = self
                     .read_frames(clock, operation, (BlockKind::Super, claim.frame))
                     .await?;
                 swap.check_claim(clock.now(), self.hash_of(payload));
@@ -187,13 +187,13 @@ impl<M: Bus> Chip<'_, M> {
                 }
                 return Ok(());
             }
-            let (frames, frame_bytes): (u8, usize) = kind.frames();
+            let (frames, frame_bytes) = kind.frames();
             let mut bytes: [u8; REGION_FRAME_BYTES] = [0; _];
-            let length: usize =
+            let length =
                 PAYLOAD_AT + pack(block, &mut bytes[PAYLOAD_AT..frame_bytes]).ok_or(DiskError::Failed)?;
-            let bytes: &mut [u8] = &mut bytes[..length];
+            let bytes = &mut bytes[..length];
             // The frame that readers currently use is overwritten last.
-            let spare: u8 = u8::from(matches!(
+            let spare = u8::from(matches!(
                 current,
                 Some(Range {
                     start: PAYLOAD_AT,
@@ -202,9 +202,11 @@ impl<M: Bus> Chip<'_, M> {
             ));
             // A retry may undo a peer's write to a doorbell, on which safety does not depend, or to the one region
             // block that R2 allows this write to erase. Only the superblock needs more care.
-            let (mut claim, mut effect): (Option<Claim>, Effect) = (swap.claim, Effect::Harmless);
+            let mut claim = swap.claim;
+            let mut effect = Effect::Harmless;
             if kind == BlockKind::Super {
-                let (old, new): (u32, u32) = (self.hash_of(current).unwrap_or(0), hash(&bytes[PAYLOAD_AT..]));
+                let old = self.hash_of(current).unwrap_or(0);
+                let new = hash(&bytes[PAYLOAD_AT..]);
                 (swap.claim, claim) = (
                     None,
                     is_claim(at, block).then_some(Claim {
@@ -223,7 +225,7 @@ impl<M: Bus> Chip<'_, M> {
                 }
             }
             for step in 0..frames {
-                let frame: u8 = first + (step ^ spare);
+                let frame = first + (step ^ spare);
                 frame::finish(frame, bytes);
                 self.write(clock, operation, (self.area.frame_offset(frame), bytes), effect)
                     .await?;

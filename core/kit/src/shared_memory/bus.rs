@@ -69,7 +69,7 @@ impl<M: SharedMemory> Bus for M {
         bytes: &mut [u8],
         limit: Duration,
     ) -> impl Future<Output = Result<(), DiskError>> {
-        let result: Result<(), DiskError> = match direction {
+        let result = match direction {
             Direction::Read => self.read(offset, bytes, limit),
             Direction::Write => self.write(offset, bytes, limit),
         };

@@ -61,7 +61,7 @@ impl<'a, M: SharedMemory> MemoryDisk<'a, M> {
     /// If the area holds foreign data, if the chip was formatted with another area or layout version, or
     /// if it does not work. Trying again is safe.
     pub fn open_or_format(memory: M, area: Area, buffer: &'a mut [u8; BUFFER_BYTES]) -> Result<Self, Error> {
-        let mut disk: Self = Self::unopened(memory, area, buffer);
+        let mut disk = Self::unopened(memory, area, buffer);
         run_blocking(pin!(disk.chip.open_or_format()))?;
         Ok(disk)
     }
@@ -102,25 +102,25 @@ impl<'a, M: Bus> MemoryDisk<'a, M> {
             while matches!(self.progress, Progress::Paused(until) if until <= clock.now()) {
                 // If this future is dropped, the request fails and is not repeated.
                 self.progress = Progress::Done(Err(DiskError::Failed));
-                let result: Result<(), DiskError> = self
+                let result = self
                     .chip
                     .attempt(clock, pending, &mut self.swap, self.block)
                     .await;
-                let time_left: Result<Duration, DiskError> = pending.operation.time_left(clock);
+                let time_left = pending.operation.time_left(clock);
                 let Err(error) = time_left.and(result) else {
                     self.progress = Progress::Done(Ok(()));
                     return;
                 };
                 // Some protected chips fail each write instead of ignoring it. A restart would not help.
-                let cause: DiskError = if pending.operation.is_refused() {
+                let cause = if pending.operation.is_refused() {
                     DiskError::Medium
                 } else {
                     error
                 };
                 self.failures.record(clock, Some(cause));
                 // Once that is known, retrying each write for W would only make a candidate look dead.
-                let now: Instant = clock.now();
-                let error: DiskError = if now < self.reports_refusal_from {
+                let now = clock.now();
+                let error = if now < self.reports_refusal_from {
                     cause
                 } else {
                     error
@@ -148,7 +148,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
             return Err(crate::Error::FenceParamLength(last as u32 + 1));
         }
         // Only fencing frees a full log, and frames have no space for the other fields.
-        let is_supported: bool = voter.can_fence
+        let is_supported = voter.can_fence
             && voter.lease.is_none()
             && (config.host.0, config.boot.0) == (0, [0; _])
             && voter.server_addr == ([0; 4], 0).into();
@@ -185,7 +185,7 @@ impl<M: Bus> Disk for MemoryDisk<'_, M> {
         else {
             return;
         };
-        let result: Result<(), DiskError> = match self.progress {
+        let result = match self.progress {
             // Core must not act on another chip's content.
             _ if self.swap.is_swapped => Err(DiskError::Failed),
             Progress::Done(result) => result,

@@ -7,7 +7,7 @@ use ostrakon_core::{DiskError, Duration, Instant};
 
 use super::bus::{Bus, Chip};
 use super::frame::{MARKER_AT, is_written_as, marker};
-use super::layout::{FRAMES, LABEL_BYTES, Label};
+use super::layout::{FRAMES, LABEL_BYTES};
 use super::verify::{Operation, Proof};
 use super::{Area, Error, TRANSFER_BYTES_MAX};
 use crate::retry::Effect;
@@ -51,17 +51,17 @@ struct Scan {
 impl Scan {
     /// Checks the next bytes of the chip. Each byte of the area must be blank, or as a format writes it.
     fn check(&mut self, area: &Area, first: u32, bytes: &[u8]) -> Result<(), Error> {
-        let label: Label = area.label();
+        let label = area.label();
         for (index, &byte) in bytes.iter().enumerate().take(SCAN_STEP_BYTES) {
-            let offset: u32 = first + index as u32;
+            let offset = first + index as u32;
             area.reject_other_label(offset, &bytes[index..])?;
             if offset < area.start || offset >= area.end {
                 continue;
             }
-            let in_label: u32 = offset
+            let in_label = offset
                 .checked_sub(area.label_offsets()[1])
                 .unwrap_or(offset - area.start);
-            let mut formatted: Option<u8> = label.get(in_label as usize).copied();
+            let mut formatted = label.get(in_label as usize).copied();
             if self.frame < FRAMES && offset == area.frame_offset(self.frame) + MARKER_AT as u32 {
                 formatted = Some(marker(self.frame));
                 self.lacks_marker |= !is_marker(byte, self.frame);
@@ -80,12 +80,13 @@ impl Scan {
 impl<M: Bus> Chip<'_, M> {
     pub(super) fn open_or_format(&mut self) -> impl Future<Output = Result<(), Error>> {
         async move {
-            let (mut blank_scans, mut foreign_before): (u8, Option<u32>) = (0, None);
-            let mut scan: Scan = Scan::default();
+            let mut blank_scans: u8 = 0;
+            let mut foreign_before: Option<u32> = None;
+            let mut scan = Scan::default();
             for _ in 0..=SCANS_MAX {
                 // The peer may have finished its format during a scan, and begun an election.
                 // The advice for both errors is to erase or repair the chip, so two scans must agree.
-                let is_confirmed: bool =
+                let is_confirmed =
                     core::mem::replace(&mut foreign_before, scan.first_foreign) == scan.first_foreign;
                 match (self.count_labels().await?, scan.first_foreign, scan.lacks_marker) {
                     (0, Some(offset), _) if is_confirmed => return Err(Error::Foreign { offset }),
@@ -115,7 +116,8 @@ impl<M: Bus> Chip<'_, M> {
     /// Writes the first `count` of these: the first label, each frame's marker, and the last label.
     fn write_constants(&mut self, count: u8) -> impl Future<Output = Result<(), Error>> {
         async move {
-            let (label, [first, last]): (Label, [u32; 2]) = (self.area.label(), self.area.label_offsets());
+            let label = self.area.label();
+            let [first, last] = self.area.label_offsets();
             for index in 0..count {
                 let (offset, bytes): (u32, &[u8]) = match index.checked_sub(1) {
                     None => (first, &label),
@@ -139,9 +141,10 @@ impl<M: Bus> Chip<'_, M> {
 
     fn count_labels(&mut self) -> impl Future<Output = Result<u8, DiskError>> {
         async move {
-            let (area, mut count): (Area, u8) = (self.area, 0);
+            let area = self.area;
+            let mut count: u8 = 0;
             for index in 0..2 {
-                let place: (u32, usize) = (area.label_offsets()[index], LABEL_BYTES);
+                let place = (area.label_offsets()[index], LABEL_BYTES);
                 self.read(&stopped_clock, &mut new_operation(), place, &|bytes, _| {
                     area.has_label(bytes)
                 })
@@ -155,9 +158,10 @@ impl<M: Bus> Chip<'_, M> {
     /// Scans the whole chip, because a peer that uses another part of it would elect a second leader.
     fn scan(&mut self, is_first: bool) -> impl Future<Output = Result<Scan, Error>> {
         async move {
-            let (mut scan, mut offset): (Scan, u32) = (Scan::default(), 0);
+            let mut scan = Scan::default();
+            let mut offset: u32 = 0;
             while offset < self.area.chip_bytes {
-                let length: usize = TRANSFER_BYTES_MAX.min((self.area.chip_bytes - offset) as usize);
+                let length = TRANSFER_BYTES_MAX.min((self.area.chip_bytes - offset) as usize);
                 // A later scan need not reread bytes that it finds blank again.
                 let proof: Proof<'_> = &|bytes, reads| {
                     reads > 1 || !is_first && bytes.iter().all(|&byte| Some(byte) == scan.blank)

@@ -28,10 +28,10 @@ pub(super) fn claimed_length(bytes: &[u8]) -> usize {
 
 /// Completes a frame that fills `bytes`, and whose payload is in place.
 pub(super) fn finish(frame: u8, bytes: &mut [u8]) {
-    let length: u16 = (bytes.len() - PAYLOAD_AT) as u16;
+    let length = (bytes.len() - PAYLOAD_AT) as u16;
     bytes[LENGTH_AT..MARKER_AT].copy_from_slice(&length.to_le_bytes());
     bytes[MARKER_AT] = marker(frame);
-    let sum: u32 = checksum::compact(&bytes[LENGTH_AT..]);
+    let sum = checksum::compact(&bytes[LENGTH_AT..]);
     bytes[..LENGTH_AT].copy_from_slice(&sum.to_le_bytes());
 }
 
@@ -43,10 +43,10 @@ pub(super) fn payload(frame: u8, bytes: &[u8]) -> Option<&[u8]> {
     if bytes.starts_with(&[0; MARKER_AT]) || bytes.starts_with(&[0xff; MARKER_AT]) {
         return Some(&[]);
     }
-    let bytes: &[u8] = bytes.get(..claimed_length(bytes))?;
+    let bytes = bytes.get(..claimed_length(bytes))?;
     // A late format can tear the marker of a frame that is in use, so the checksum covers the expected one.
     let mut buffer: [u8; TRANSFER_BYTES_MAX] = [0; _];
-    let repaired: &mut [u8] = buffer.get_mut(..bytes.len())?;
+    let repaired = buffer.get_mut(..bytes.len())?;
     repaired.copy_from_slice(bytes);
     repaired[MARKER_AT] = marker(frame);
     (read_u32(bytes, 0) == checksum::compact(&repaired[LENGTH_AT..])).then(|| &bytes[PAYLOAD_AT..])

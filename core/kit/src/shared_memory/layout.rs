@@ -58,7 +58,7 @@ impl Area {
     /// # Errors
     /// If the range is shorter than [`AREA_BYTES_MIN`], or ends beyond the chip.
     pub const fn new(chip_bytes: u32, range: Range<u32>) -> Result<Self, Error> {
-        let Range { start, end }: Range<u32> = range;
+        let Range { start, end } = range;
         match end.saturating_sub(start) {
             found @ ..AREA_BYTES_MIN => Err(Error::AreaTooSmall { found }),
             _ if end > chip_bytes => Err(Error::ChipTooSmall {
@@ -105,7 +105,7 @@ impl Area {
         label[8..12].copy_from_slice(&VERSION.to_le_bytes());
         label[12..16].copy_from_slice(&self.start.to_le_bytes());
         label[16..20].copy_from_slice(&self.end.to_le_bytes());
-        let sum: u32 = checksum::compact(&label[..LABEL_CHECKSUM_AT]);
+        let sum = checksum::compact(&label[..LABEL_CHECKSUM_AT]);
         label[LABEL_CHECKSUM_AT..].copy_from_slice(&sum.to_le_bytes());
         label
     }
@@ -129,8 +129,9 @@ impl Area {
         {
             return Ok(());
         }
-        let (found, start, end): (u32, u32, u32) =
-            (read_u32(bytes, 8), read_u32(bytes, 12), read_u32(bytes, 16));
+        let found = read_u32(bytes, 8);
+        let start = read_u32(bytes, 12);
+        let end = read_u32(bytes, 16);
         if found != VERSION {
             Err(Error::Version { found })
         } else if (start, end) != (self.start, self.end) {

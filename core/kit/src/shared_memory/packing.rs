@@ -12,11 +12,12 @@ type Word = [u8; WORD_BYTES];
 /// Returns the packed length, or `None` if `packed` is too short.
 pub(super) fn pack(block: &[u8], packed: &mut [u8]) -> Option<usize> {
     let words: &[Word] = block.as_chunks().0;
-    let used: usize = words
+    let used = words
         .iter()
         .rposition(|word| *word != [0; _])
         .map_or(0, |last| last + 1);
-    let (mut length, mut group_map): (usize, usize) = (0, 0);
+    let mut length: usize = 0;
+    let mut group_map: usize = 0;
     let mut push = |packed: &mut [u8], byte: u8| -> Option<usize> {
         *packed.get_mut(length)? = byte;
         length += 1;
@@ -30,7 +31,7 @@ pub(super) fn pack(block: &[u8], packed: &mut [u8]) -> Option<usize> {
             continue;
         }
         packed[group_map] |= 1 << (index % GROUP_WORDS);
-        let word_map: usize = push(packed, 0)?;
+        let word_map = push(packed, 0)?;
         for (bit, &byte) in word.iter().enumerate() {
             if byte != 0 {
                 packed[word_map] |= 1 << bit;
@@ -48,7 +49,7 @@ pub(super) fn unpack(packed: &[u8], block: &mut [u8]) -> Option<()> {
     let mut at: usize = 0;
     while let Some(group_map) = input.next() {
         for word in 0..GROUP_WORDS {
-            let mut word_map: u8 = if group_map >> word & 1 == 1 {
+            let mut word_map = if group_map >> word & 1 == 1 {
                 *input.next()?
             } else {
                 0
@@ -83,15 +84,17 @@ mod tests {
     fn longest_frame(fields: &Fields, log_at: usize, entries: u8) -> usize {
         let mut block: [u8; BLOCK_BYTES] = [0; _];
         let mut fill = |base: usize, fields: &Fields| {
-            fields
-                .iter()
-                .for_each(|&(at, length)| block[base + at..][..length].fill(0xff));
+            for &(at, length) in fields {
+                block[base + at..][..length].fill(0xff);
+            }
         };
         fill(0, HEADER);
         fill(0, fields);
-        (0..usize::from(entries)).for_each(|entry| fill(log_at + 108 * entry, ENTRY));
+        for entry in 0..usize::from(entries) {
+            fill(log_at + 108 * entry, ENTRY);
+        }
         let [mut packed, mut unpacked]: [[u8; BLOCK_BYTES]; 2] = [[1; _]; _];
-        let length: usize = pack(&block, &mut packed).unwrap();
+        let length = pack(&block, &mut packed).unwrap();
         assert_eq!(unpack(&packed[..length - 1], &mut unpacked), None);
         assert_eq!(unpack(&packed[..length], &mut unpacked), Some(()));
         assert_eq!(unpacked, block);

@@ -36,7 +36,7 @@ struct Header {
 
 impl Header {
     fn decode(area: &Area, copy: usize, tail: &[u8]) -> Option<Self> {
-        let payload: &[u8] = frame::payload(HEADER_FRAME + copy as u8, &tail[copy * HEADER_FRAME_BYTES..])?;
+        let payload = frame::payload(HEADER_FRAME + copy as u8, &tail[copy * HEADER_FRAME_BYTES..])?;
         if payload.len() != HEADER_BYTES {
             return payload.is_empty().then_some(Self {
                 sequence: 0,
@@ -44,7 +44,7 @@ impl Header {
                 hash: FNV_BASIS,
             });
         }
-        let header: Self = Self {
+        let header = Self {
             sequence: u64::from_le_bytes(*payload.first_chunk()?),
             length: read_u32(payload, 8) as usize,
             hash: read_u32(payload, 12),
@@ -54,7 +54,7 @@ impl Header {
 
     fn encode(frame: u8, sequence: u64, settings: &[u8]) -> [u8; PAYLOAD_AT + HEADER_BYTES] {
         let mut bytes: [u8; PAYLOAD_AT + HEADER_BYTES] = [0; _];
-        let payload: &mut [u8] = &mut bytes[PAYLOAD_AT..];
+        let payload = &mut bytes[PAYLOAD_AT..];
         payload[..8].copy_from_slice(&sequence.to_le_bytes());
         payload[8..12].copy_from_slice(&(settings.len() as u32).to_le_bytes());
         payload[12..].copy_from_slice(&extend_hash(FNV_BASIS, settings).to_le_bytes());
@@ -95,7 +95,7 @@ impl<C: Clock, M: SharedMemory, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         elector: &mut Elector,
         buffer: &'b mut [u8],
     ) -> Result<Option<&'b [u8]>, Error> {
-        let newest: Newest = run_blocking(pin!(self.read_newest(elector, buffer)))?;
+        let newest = run_blocking(pin!(self.read_newest(elector, buffer)))?;
         self.accept(&newest, buffer)
     }
 
@@ -116,14 +116,14 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         elector: &mut Elector,
         buffer: &'b mut [u8],
     ) -> Result<Option<&'b [u8]>, Error> {
-        let newest: Newest = self.read_newest(elector, buffer).await?;
+        let newest = self.read_newest(elector, buffer).await?;
         self.accept(&newest, buffer)
     }
 
     /// Ends a load. A caller that has seen the record, or its corruption, may replace it.
     fn accept<'b>(&mut self, newest: &Newest, buffer: &'b [u8]) -> Result<Option<&'b [u8]>, Error> {
-        let needed: usize = newest.length.unwrap_or(0);
-        let settings: &[u8] = buffer.get(..needed).ok_or(Error::BufferTooSmall { needed })?;
+        let needed = newest.length.unwrap_or(0);
+        let settings = buffer.get(..needed).ok_or(Error::BufferTooSmall { needed })?;
         self.disk.known_sequence = newest.sequence;
         newest.length.ok_or(Error::SettingsCorrupt)?;
         Ok((newest.sequence > 0).then_some(settings))
@@ -135,36 +135,38 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         settings: &[u8],
     ) -> impl Future<Output = Result<(), Error>> {
         async move {
-            let (found, capacity): (usize, usize) = (settings.len(), self.disk.chip.area.settings_bytes());
+            let found = settings.len();
+            let capacity = self.disk.chip.area.settings_bytes();
             if found > capacity {
                 return Err(Error::TooLong { found, capacity });
             }
-            let ballot: Ballot = self.leads_under(elector).ok_or(Error::NotLeader)?;
-            let newest: Newest = self.read_newest(elector, &mut []).await?;
+            let ballot = self.leads_under(elector).ok_or(Error::NotLeader)?;
+            let newest = self.read_newest(elector, &mut []).await?;
             if newest.sequence != self.disk.known_sequence {
                 return Err(Error::Stale);
             }
             for step in 0..2 {
-                let copy: usize = (1 - newest.copy) ^ step;
-                let frame: u8 = HEADER_FRAME + copy as u8;
-                let header: [u8; PAYLOAD_AT + HEADER_BYTES] =
-                    Header::encode(frame, newest.sequence + 1, settings);
+                let copy = (1 - newest.copy) ^ step;
+                let frame = HEADER_FRAME + copy as u8;
+                let header = Header::encode(frame, newest.sequence + 1, settings);
                 // One more write than there are chunks: the header.
                 for chunk in 0..found.div_ceil(CHUNK_BYTES) + 1 {
                     self.run_due_turns(elector).await?;
                     if self.leads_under(elector) != Some(ballot) {
                         return Err(Error::Deposed);
                     }
-                    let (area, at): (&Area, usize) = (&self.disk.chip.area, chunk * CHUNK_BYTES);
-                    let (offset, bytes): (u32, &[u8]) = match at < found {
-                        true => (
+                    let area = &self.disk.chip.area;
+                    let at = chunk * CHUNK_BYTES;
+                    let (offset, bytes): (u32, &[u8]) = if at < found {
+                        (
                             area.settings_offset(copy) + at as u32,
                             &settings[at..found.min(at + CHUNK_BYTES)],
-                        ),
-                        false => (area.frame_offset(frame), &header),
+                        )
+                    } else {
+                        (area.frame_offset(frame), &header)
                     };
                     // No turn runs between the retries, so the peer cannot take over without a fence.
-                    let operation: &mut Operation = &mut self.new_operation();
+                    let operation = &mut self.new_operation();
                     self.disk
                         .chip
                         .write(&self.clock, operation, (offset, bytes), Effect::Harmless)
@@ -190,7 +192,7 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
     ) -> impl Future<Output = Result<(), Error>> {
         async move {
             self.run_due_turns(elector).await?;
-            let operation: &mut Operation = &mut self.new_operation();
+            let operation = &mut self.new_operation();
             Ok(self.disk.chip.read(&self.clock, operation, place, proof).await?)
         }
     }
@@ -210,21 +212,22 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
         buffer: &mut [u8],
     ) -> impl Future<Output = Result<Newest, Error>> {
         async move {
-            let (area, mut failures): (Area, Streak) = (self.disk.chip.area, Streak::NEW);
+            let area = self.disk.chip.area;
+            let mut failures = Streak::NEW;
             for attempt in 0..ATTEMPTS_MAX {
                 // One transfer shows both headers at the same instant. Even valid ones need a second read: a
                 // misread bit can complete a torn header, whose record the next load would not return.
-                let place: (u32, usize) = (area.frame_offset(HEADER_FRAME), 2 * HEADER_FRAME_BYTES);
+                let place = (area.frame_offset(HEADER_FRAME), 2 * HEADER_FRAME_BYTES);
                 self.read_chunk(elector, place, &|bytes, reads| reads > 1 && are_proven(bytes))
                     .await?;
-                let tail: &[u8] = &self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES];
-                let headers: [Option<Header>; 2] = [0, 1].map(|copy| Header::decode(&area, copy, tail));
-                let mut all_reads: u32 = extend_hash(FNV_BASIS, tail);
+                let tail = &self.disk.chip.buffer[..2 * HEADER_FRAME_BYTES];
+                let headers = [0, 1].map(|copy| Header::decode(&area, copy, tail));
+                let mut all_reads = extend_hash(FNV_BASIS, tail);
                 // The record's hash proves its chunks. On a noisy bus, a long record needs two equal reads of each.
                 let proof: Proof<'_> = &|_, reads| attempt == 0 || reads > 1;
                 let sequence_of = |copy: usize| -> u64 { headers[copy].map_or(0, |header| header.sequence) };
-                let sequence: u64 = sequence_of(0).max(sequence_of(1));
-                let mut newest: Newest = Newest {
+                let sequence = sequence_of(0).max(sequence_of(1));
+                let mut newest = Newest {
                     sequence,
                     copy: 0,
                     length: None,
@@ -233,12 +236,13 @@ impl<C: Clock, M: Bus, B: Board> Kit<C, MemoryDisk<'_, M>, B> {
                     let Some(header) = header.as_ref().filter(|header| header.sequence == sequence) else {
                         continue;
                     };
-                    let (mut hash, mut at): (u32, usize) = (FNV_BASIS, 0);
+                    let mut hash = FNV_BASIS;
+                    let mut at: usize = 0;
                     while at < header.length {
-                        let length: usize = CHUNK_BYTES.min(header.length - at);
+                        let length = CHUNK_BYTES.min(header.length - at);
                         self.read_chunk(elector, (area.settings_offset(copy) + at as u32, length), proof)
                             .await?;
-                        let chunk: &[u8] = self.disk.chip.received(length);
+                        let chunk = self.disk.chip.received(length);
                         hash = extend_hash(hash, chunk);
                         if let Some(target) = buffer.get_mut(at..at + length) {
                             target.copy_from_slice(chunk);

@@ -53,7 +53,7 @@ impl SwapDetector {
     }
 
     pub(super) fn check_superblock(&mut self, copy: usize, block: &[u8]) {
-        let sequence: u32 = read_u32(block, SEQUENCE_AT);
+        let sequence = read_u32(block, SEQUENCE_AT);
         self.is_swapped |= sequence < core::mem::replace(&mut self.sequences[copy], sequence);
     }
 }

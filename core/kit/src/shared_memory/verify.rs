@@ -33,7 +33,7 @@ impl Streak {
 
     /// Returns the streak's new length.
     pub(super) const fn extend(&mut self, hash: u32) -> u8 {
-        let before: u8 = if hash == self.hash { self.length } else { 0 };
+        let before = if hash == self.hash { self.length } else { 0 };
         (self.hash, self.length) = (hash, before.saturating_add(1));
         self.length
     }
@@ -109,17 +109,17 @@ impl<M: Bus> Chip<'_, M> {
         proof: Proof<'_>,
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
-            let mut agreement: Agreement = Agreement {
+            let mut agreement = Agreement {
                 streak: Streak::NEW,
                 label: None,
             };
             for _ in 0..TRANSFERS_MAX {
-                let limit: Duration = operation.time_left(clock)?;
-                let (at, bytes): (u32, usize) = match agreement.label {
+                let limit = operation.time_left(clock)?;
+                let (at, bytes) = match agreement.label {
                     Some(index) => (self.area.label_offsets()[index % 2], LABEL_BYTES),
                     None => (offset, length),
                 };
-                let result: Result<(), DiskError> = self.transfer(Direction::Read, at, bytes, limit).await;
+                let result = self.transfer(Direction::Read, at, bytes, limit).await;
                 match result.and_then(|()| self.evaluate(&mut agreement, length, proof)) {
                     Ok(true) => return Ok(()),
                     Ok(false) => {}
@@ -154,8 +154,8 @@ impl<M: Bus> Chip<'_, M> {
             }
             None if proof(self.received(length), 1) => return Ok(true),
             None => {
-                let bytes: &[u8] = self.received(length);
-                let reads: u8 = agreement.streak.extend(hash(bytes));
+                let bytes = self.received(length);
+                let reads = agreement.streak.extend(hash(bytes));
                 // A bus that alternates between dead and working must not pass with a single check.
                 agreement.label = self.is_formatted.then_some(0);
                 return Ok(reads >= EQUAL_READS || proof(bytes, reads));
@@ -178,19 +178,18 @@ impl<M: Bus> Chip<'_, M> {
             // A dead bus could read uniform bytes back without having written them.
             let proof: Proof<'_> = &|found, _| found == bytes && !is_dead_bus_pattern(bytes);
             loop {
-                let limit: Duration = operation.time_left(clock)?;
+                let limit = operation.time_left(clock)?;
                 self.buffer[..bytes.len()].copy_from_slice(bytes);
-                let result: Result<(), DiskError> =
-                    self.transfer(Direction::Write, offset, bytes.len(), limit).await;
+                let result = self.transfer(Direction::Write, offset, bytes.len(), limit).await;
                 // Even a failed write may have landed. A retry could then tear what the peer has already read.
                 self.read(clock, operation, (offset, bytes.len()), proof).await?;
-                let found: &[u8] = self.received(bytes.len());
+                let found = self.received(bytes.len());
                 if found == bytes {
                     operation.refusals = Streak::NEW;
                     return Ok(());
                 }
                 operation.refusals.extend(hash(found));
-                let error: DiskError = match result {
+                let error = match result {
                     Ok(()) | Err(DiskError::Medium) if operation.is_refused() => DiskError::Medium,
                     Ok(()) | Err(DiskError::Medium) => DiskError::Failed,
                     Err(error) => error,

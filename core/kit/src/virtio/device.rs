@@ -100,7 +100,8 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
         };
         let slot = &mut self.slots[slot];
         assert!(slot.in_flight.is_none(), "the device has returned the buffer");
-        let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
+        let (header, response) = &mut *slot.head;
+        let bytes = &mut slot.buffer[..transfer.bytes];
         let token = if transfer.is_read {
             // SAFETY: the memory is static, and `in_flight` prevents access until `next_completed`.
             unsafe { self.driver.read_blocks_nb(sector, header, bytes, response) }
@@ -121,7 +122,8 @@ impl<H: Hal, T: Transport> Device for Virtio<H, T> {
         let index = self.slots.iter().position(holds)?;
         let slot = &mut self.slots[index];
         let (_, transfer) = slot.in_flight.take()?;
-        let ((header, response), bytes) = (&mut *slot.head, &mut slot.buffer[..transfer.bytes]);
+        let (header, response) = &mut *slot.head;
+        let bytes = &mut slot.buffer[..transfer.bytes];
         let ended = if transfer.is_read {
             // SAFETY: the same header, bytes and response that this token was given for.
             unsafe { self.driver.complete_read_blocks(token, header, bytes, response) }

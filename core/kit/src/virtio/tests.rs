@@ -55,7 +55,9 @@ fn at(ms: u64) -> Instant {
 }
 
 fn read(first: u64, count: u32) -> DiskRequest {
-    let (id, first, limit) = (IoId(1), BlockNo(first), W);
+    let id = IoId(1);
+    let first = BlockNo(first);
+    let limit = W;
     DiskRequest::Read {
         id,
         first,

@@ -50,9 +50,9 @@ impl Backplane {
 #[test]
 fn resets_hung_peer_and_deducts_wait_from_timeout() {
     for board in 0..2 {
-        let plane: Backplane = Backplane::default();
+        let plane = Backplane::default();
         plane.request[1 - board].set(true);
-        let left: Duration = plane.arbiter(board).acquire(&plane.clock(), LIMIT).unwrap();
+        let left = plane.arbiter(board).acquire(&plane.clock(), LIMIT).unwrap();
         assert_eq!((plane.resets.get(), left.0), (1, LIMIT.0 - plane.now_us.get()));
         assert!((50_000..50_200).contains(&plane.now_us.get()));
     }
@@ -60,7 +60,7 @@ fn resets_hung_peer_and_deducts_wait_from_timeout() {
 
 #[test]
 fn never_takes_the_bus_if_the_reset_has_no_effect() {
-    let plane: Backplane = Backplane {
+    let plane = Backplane {
         is_reset_broken: true,
         ..Backplane::default()
     };
@@ -82,7 +82,7 @@ fn never_takes_the_bus_if_the_reset_has_no_effect() {
 
 #[test]
 fn stuck_input_pin_does_not_block_peer() {
-    let plane: Backplane = Backplane {
+    let plane = Backplane {
         is_reset_broken: true,
         ..Backplane::default()
     };
@@ -111,8 +111,9 @@ fn enables_bus_buffer_after_dead_time() {
 #[test]
 fn short_bus_waits_accumulate_only_while_peer_is_hung() {
     for is_hung in [true, false] {
-        let plane: Backplane = Backplane::default();
-        let ([mut own, mut peer], clock) = ([0, 1].map(|board| plane.arbiter(board)), plane.clock());
+        let plane = Backplane::default();
+        let [mut own, mut peer] = [0, 1].map(|board| plane.arbiter(board));
+        let clock = plane.clock();
         for call in 0..8 {
             if call == 0 || !is_hung {
                 peer.release().and_then(|()| peer.acquire(&clock, LIMIT)).unwrap();
@@ -125,7 +126,7 @@ fn short_bus_waits_accumulate_only_while_peer_is_hung() {
 
 #[test]
 fn arbiter_starts_no_transfer_after_timeout_or_clock_failure() {
-    let plane: Backplane = Backplane::default();
+    let plane = Backplane::default();
     assert_eq!(
         plane.arbiter(0).acquire(&plane.clock(), Duration(1)),
         Err(DiskError::TimedOut)
@@ -140,7 +141,7 @@ fn arbiter_starts_no_transfer_after_timeout_or_clock_failure() {
 
 #[test]
 fn holds_bus_request_if_buffer_cannot_be_disabled() {
-    let plane: Backplane = Backplane::default();
+    let plane = Backplane::default();
     let mut arbiter = plane
         .arbiter(0)
         .with_buffer(Pin::new(|level| level.filter(|is_high| !is_high)));
@@ -173,14 +174,16 @@ impl<F: Fn() -> bool> BlockDevice for Card<F> {
 
 #[test]
 fn connects_an_sd_card_only_during_calls() {
-    let (plane, enable): (Backplane, Cell<bool>) = (Backplane::default(), Cell::new(true));
+    let plane = Backplane::default();
+    let enable = Cell::new(true);
     let card = Card(RefCell::default(), || plane.request[0].get() && !enable.get());
     let mut arbiter = plane.arbiter(0).with_buffer(Pin::wire(&enable));
     let card = arbiter
         .with_bus(&plane.clock(), LIMIT, |_| Sdmmc::new(card))
         .unwrap()
         .unwrap();
-    let (mut card, mut found) = (arbiter.wrap(card, plane.clock()), [0; 512]);
+    let mut card = arbiter.wrap(card, plane.clock());
+    let mut found = [0; 512];
     Driver::write(&mut card, 3, &[7; 512], LIMIT).unwrap();
     Driver::read(&mut card, 3, &mut found, LIMIT).unwrap();
     assert_eq!(
@@ -199,7 +202,9 @@ fn pin_board_with_sd_card_rejects_leader_lease() {
     let mut buffer: [u8; 4096] = [0; _];
     let card = Sdmmc::new(Card(RefCell::default(), || true)).unwrap();
     let board = WithRng::from_fn(PinBoard::new(Slot::First, || true, |_| false, |_| {}), |bytes| {
-        bytes.iter_mut().zip(1..).for_each(|(byte, value)| *byte = value);
+        for (byte, value) in bytes.iter_mut().zip(1..) {
+            *byte = value;
+        }
         true
     });
     let mut kit = Kit::new(
@@ -209,9 +214,9 @@ fn pin_board_with_sd_card_rejects_leader_lease() {
         (),
     );
     for (lease, expected) in [(Some(LIMIT), Some(Error::Lease)), (None, None)] {
-        let error: Option<Error> = kit
+        let error = kit
             .start_elector(&mut MaybeUninit::uninit(), |config| {
-                config.voter.as_mut().unwrap().lease = lease
+                config.voter.as_mut().unwrap().lease = lease;
             })
             .err();
         assert_eq!(error, expected);

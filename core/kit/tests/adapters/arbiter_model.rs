@@ -45,12 +45,12 @@ fn replay(slot: Slot, inputs: &[bool]) -> (Step, [bool; 2]) {
             Step::Pause
         } else {
             Step::Settle
-        })
+        });
     });
-    let now: Cell<Instant> = Cell::new(Instant(0));
+    let now = Cell::new(Instant(0));
     let clock = || -> Instant {
         // Only a reading after a pin access can end the wait.
-        let is_relevant: bool = !matches!(steps.borrow().last(), Some(Step::Idle | Step::Pause));
+        let is_relevant = !matches!(steps.borrow().last(), Some(Step::Idle | Step::Pause));
         if is_relevant && take(Step::Clock) == Some(true) {
             now.set(now.get() + LIMIT);
         }
@@ -63,7 +63,8 @@ fn replay(slot: Slot, inputs: &[bool]) -> (Step, [bool; 2]) {
             _ = arbiter.with_bus(&clock, LIMIT, |_| take(Step::Transfer));
         }
     }
-    let (steps, mut driven): (Vec<Step>, [bool; 2]) = (steps.take(), [false; 2]);
+    let steps = steps.take();
+    let mut driven = [false; 2];
     for step in &steps[..inputs.len()] {
         if let Step::Drive(line, level) = *step {
             driven[line] = level;
@@ -82,7 +83,7 @@ struct Node {
 
 /// Adds the node that `inputs` lead to, and all its successors. Returns its index.
 fn unfold(slot: Slot, inputs: &[bool], nodes: &mut Vec<Node>) -> usize {
-    let (step, driven): (Step, [bool; 2]) = replay(slot, inputs);
+    let (step, driven) = replay(slot, inputs);
     if matches!(step, Step::Idle | Step::Pause | Step::Transfer)
         && let Some(known) = nodes
             .iter()
@@ -90,14 +91,14 @@ fn unfold(slot: Slot, inputs: &[bool], nodes: &mut Vec<Node>) -> usize {
     {
         return known;
     }
-    let index: usize = nodes.len();
+    let index = nodes.len();
     nodes.push(Node {
         step,
         driven,
         next: [0; 2],
     });
     let mut after = |input: bool| -> usize { unfold(slot, &[inputs, &[input]].concat(), nodes) };
-    let next: [usize; 2] = match step {
+    let next = match step {
         Step::Idle | Step::Read(_) | Step::Clock => [after(false), after(true)],
         _ => [after(false); 2],
     };
@@ -130,7 +131,7 @@ struct Model {
 
 impl Model {
     fn explore(slots: [Slot; 2]) -> Self {
-        let mut model: Self = Self {
+        let mut model = Self {
             automata: Default::default(),
             states: vec![State::default()],
             predecessors: vec![Vec::new()],
@@ -138,10 +139,11 @@ impl Model {
         for (slot, nodes) in slots.into_iter().zip(&mut model.automata) {
             unfold(slot, &[], nodes);
         }
-        let (mut known, mut from): (HashMap<State, usize>, usize) = ([(State::default(), 0)].into(), 0);
+        let mut known: HashMap<State, usize> = [(State::default(), 0)].into();
+        let mut from: usize = 0;
         while let Some(&state) = model.states.get(from) {
             for (next, cause) in [0, 1].map(|board| model.moves(state, board)).concat() {
-                let to: usize = *known.entry(next).or_insert_with(|| {
+                let to = *known.entry(next).or_insert_with(|| {
                     model.states.push(next);
                     model.predecessors.push(Vec::new());
                     model.states.len() - 1
@@ -158,10 +160,11 @@ impl Model {
     }
 
     fn moves(&self, state: State, board: usize) -> Vec<(State, Cause)> {
-        let Node { step, driven, next }: Node = self.node(&state, board);
-        let (at, wires, own): (usize, [bool; 2], Cause) =
-            (state.node[board], state.wires[board], Cause::StepOf(board));
-        let mut moves: Vec<(usize, [bool; 2], Cause)> = match step {
+        let Node { step, driven, next } = self.node(&state, board);
+        let at = state.node[board];
+        let wires = state.wires[board];
+        let own = Cause::StepOf(board);
+        let mut moves = match step {
             Step::Idle => vec![(next[0], driven, own), (next[1], wires, own)],
             Step::Read(line) => vec![(next[usize::from(state.wires[1 - board][line])], wires, own)],
             Step::Settle | Step::Pause => vec![(next[0], driven, own)],
@@ -170,11 +173,14 @@ impl Model {
         };
         moves.push((0, wires, Cause::Fault));
         moves.extend([[driven[0], wires[1]], [wires[0], driven[1]]].map(|wires| (at, wires, Cause::Wire)));
-        Vec::from_iter(moves.into_iter().map(|(node, wires, cause)| {
-            let mut next: State = state;
-            (next.node[board], next.wires[board]) = (node, wires);
-            (next, cause)
-        }))
+        moves
+            .into_iter()
+            .map(|(node, wires, cause)| {
+                let mut next = state;
+                (next.node[board], next.wires[board]) = (node, wires);
+                (next, cause)
+            })
+            .collect()
     }
 
     fn has_state_with_transfers(&self, expected: [bool; 2]) -> bool {
@@ -189,7 +195,7 @@ impl Model {
             |state: &State| -> bool { !matches!(self.node(state, waiter).step, Step::Idle | Step::Transfer) };
         let mut candidates: Vec<bool> = self.states.iter().map(is_waiting).collect();
         loop {
-            let remaining: Vec<bool> = self.can_step(1, &self.can_step(0, &candidates));
+            let remaining = self.can_step(1, &self.can_step(0, &candidates));
             if remaining == candidates {
                 return remaining.contains(&true);
             }
@@ -205,7 +211,7 @@ impl Model {
         let mut pending: Vec<&(usize, Cause)> = edges
             .filter(|(_, cause)| *cause == Cause::StepOf(board))
             .collect();
-        let mut found: Vec<bool> = vec![false; within.len()];
+        let mut found = vec![false; within.len()];
         while let Some(&(from, cause)) = pending.pop() {
             if cause != Cause::Fault && within[from] && !std::mem::replace(&mut found[from], true) {
                 pending.extend(&self.predecessors[from]);
@@ -217,7 +223,7 @@ impl Model {
 
 #[test]
 fn arbiter_is_exclusive_and_starvation_free() {
-    let model: Model = Model::explore([Slot::First, Slot::Second]);
+    let model = Model::explore([Slot::First, Slot::Second]);
     println!("{} states", model.states.len());
     assert!(model.has_state_with_transfers([true, false]) && model.has_state_with_transfers([false, true]));
     assert!(!model.has_state_with_transfers([true, true]));
@@ -226,7 +232,7 @@ fn arbiter_is_exclusive_and_starvation_free() {
 
 #[test]
 fn boards_with_same_slot_can_deadlock_but_keep_mutual_exclusion() {
-    let model: Model = Model::explore([Slot::First; 2]);
+    let model = Model::explore([Slot::First; 2]);
     assert!(!model.has_state_with_transfers([true, true]));
     assert!(model.can_starve(0));
 }

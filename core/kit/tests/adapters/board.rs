@@ -18,7 +18,7 @@ fn ballot() -> Ballot {
 }
 
 fn fence(board: &mut impl Board, fence_param: FenceParam) -> FenceOutcome {
-    let victim: format::LogEntry = format::LogEntry {
+    let victim = format::LogEntry {
         ballot: ballot(),
         host: HostId(0),
         boot: BootId([0; _]),
@@ -34,7 +34,8 @@ fn fence(board: &mut impl Board, fence_param: FenceParam) -> FenceOutcome {
 
 #[test]
 fn fences_only_its_peer_and_drains_only_on_request() {
-    let (level, low_us): (Cell<bool>, Cell<u64>) = (Cell::new(true), Cell::new(0));
+    let level = Cell::new(true);
+    let low_us: Cell<u64> = Cell::new(0);
     let line = ResetLine::new(
         Pin::wire(&level),
         Delay::new(|time_us| low_us.set(time_us * u64::from(!level.get()))),
@@ -64,14 +65,16 @@ fn fence_fails_unless_reset_line_reads_low() {
 
 #[test]
 fn reports_each_leadership_change_once() {
-    let (ballot, until, mut changes): (Ballot, Instant, Vec<bool>) = (ballot(), Instant::NEVER, Vec::new());
+    let ballot = ballot();
+    let until = Instant::NEVER;
+    let mut changes: Vec<bool> = Vec::new();
     let mut board = PinBoard::new(
         Slot::First,
         || true,
         |_| true,
         |is_leader| changes.push(is_leader),
     );
-    let lead: Leadership = Leadership::Lead { ballot, until };
+    let lead = Leadership::Lead { ballot, until };
     for leadership in [Leadership::None, lead, lead] {
         board.follow(Instant(0), leadership);
     }

@@ -1,7 +1,5 @@
 //! The I²C driver, without resets.
 
-use std::cell::RefCell;
-
 use embassy_futures::block_on;
 use ostrakon_core::DiskError;
 use ostrakon_kit::fram::{I2cFram, clear_i2c_bus};
@@ -13,8 +11,9 @@ use crate::pair::{CHIP_BYTES, Pair, area};
 
 #[test]
 fn splits_transfers_at_a_bank_boundary() {
-    let chip: RefCell<Chip> = Chip::new(vec![0; 128 << 10]);
-    let (mut fram, mut found) = (driver(&chip, || {}), [0; 4]);
+    let chip = Chip::new(vec![0; 128 << 10]);
+    let mut fram = driver(&chip, || {});
+    let mut found = [0; 4];
     SharedMemory::write(&mut fram, 0xfffe, b"abcd", LIMIT).unwrap();
     block_on(AsyncSharedMemory::read(&mut fram, 0xfffe, &mut found, LIMIT)).unwrap();
     assert_eq!(&found, b"abcd");
@@ -28,7 +27,7 @@ fn splits_transfers_at_a_bank_boundary() {
 
 #[test]
 fn rejects_bad_addresses_and_lengths() {
-    let chip: RefCell<Chip> = Chip::new(vec![0; 128 << 10]);
+    let chip = Chip::new(vec![0; 128 << 10]);
     for (address, offset, length) in [
         (0xd0, 0, 1),
         (0x57, 0, 1),
@@ -54,7 +53,7 @@ fn rejects_bad_addresses_and_lengths() {
 
 #[test]
 fn transfers_nothing_on_a_shorted_line() {
-    let chip: RefCell<Chip> = Chip::new(vec![0; CHIP_BYTES]);
+    let chip = Chip::new(vec![0; CHIP_BYTES]);
     for levels in [[false, true], [true, false]] {
         let [mut scl, mut sda]: [Pin<'_>; 2] = levels.map(|level| Pin::new(move |_| Some(level)));
         let clear = || clear_i2c_bus(&mut scl, &mut sda, &mut Delay::new(drop));
@@ -76,10 +75,9 @@ fn transfers_nothing_on_a_shorted_line() {
 #[test]
 fn format_reports_write_protection() {
     for protection in [Protection::Silent, Protection::Nack, Protection::NackAsOther] {
-        let chip: RefCell<Chip> = Chip::new(vec![0; CHIP_BYTES]);
+        let chip = Chip::new(vec![0; CHIP_BYTES]);
         chip.borrow_mut().protection = Some(protection);
-        let error: Option<Error> =
-            MemoryDisk::open_or_format(driver(&chip, || {}), area(), &mut [0; _]).err();
+        let error = MemoryDisk::open_or_format(driver(&chip, || {}), area(), &mut [0; _]).err();
         assert!(
             matches!(error, Some(Error::Unwritable { .. })),
             "{protection:?}: {error:?}"
@@ -89,7 +87,7 @@ fn format_reports_write_protection() {
 
 #[test]
 fn async_format_matches_blocking_format() {
-    let [one, other]: [Pair; 2] = [(); 2].map(|()| Pair::new(vec![0; CHIP_BYTES]));
+    let [one, other] = [(); 2].map(|()| Pair::new(vec![0; CHIP_BYTES]));
     MemoryDisk::open_or_format(one.memory(0, &|_| {}), area(), &mut [0; _]).unwrap();
     block_on(MemoryDisk::open_or_format_async(
         other.memory(0, &|_| {}),

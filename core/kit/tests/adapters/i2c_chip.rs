@@ -83,11 +83,13 @@ impl Chip {
     }
 
     pub(crate) fn release(&mut self, order: [Line; 2]) {
-        order.into_iter().for_each(|line| self.drive(line, true));
+        for line in order {
+            self.drive(line, true);
+        }
     }
 
     pub(crate) fn drive(&mut self, line: Line, level: bool) {
-        let before: bool = self.level(line);
+        let before = self.level(line);
         self.protocol.board_pulls[line as usize] = !level;
         match line {
             _ if self.level(line) == before => {}
@@ -106,7 +108,7 @@ impl Chip {
     }
 
     fn sample(&mut self) {
-        let bit: bool = self.level(Line::Sda);
+        let bit = self.level(Line::Sda);
         self.protocol.shift = self.protocol.shift << 1 | u8::from(bit);
         self.protocol.clocks = (self.protocol.clocks + 1) % 9;
         match self.protocol.clocks {
@@ -125,7 +127,8 @@ impl Chip {
 
     /// Returns whether the chip acknowledges the byte.
     fn end_byte(&mut self, byte: u8) -> bool {
-        let (at, state): (usize, &mut Protocol) = (self.position(), &mut self.protocol);
+        let at = self.position();
+        let state = &mut self.protocol;
         match state.phase {
             Phase::Idle => {}
             Phase::Device => {
@@ -154,7 +157,8 @@ impl Chip {
 
 /// Runs `experiment`, and then undoes its effects on the chip.
 pub(crate) fn fork(chip: &RefCell<Chip>, experiment: impl FnOnce()) {
-    let (protocol, changes): (Protocol, usize) = (chip.borrow().protocol, chip.borrow().changes.len());
+    let protocol: Protocol = chip.borrow().protocol;
+    let changes = chip.borrow().changes.len();
     experiment();
     let chip: &mut Chip = &mut chip.borrow_mut();
     chip.protocol = protocol;
@@ -200,7 +204,7 @@ impl<E: FnMut()> Controller<'_, E> {
     fn bit(&mut self, level: bool) -> bool {
         self.drive(Line::Sda, level);
         self.drive(Line::Scl, true);
-        let seen: bool = self.chip.borrow().level(Line::Sda);
+        let seen = self.chip.borrow().level(Line::Sda);
         self.drive(Line::Scl, false);
         seen
     }
@@ -254,7 +258,7 @@ impl<E: FnMut()> I2c for Controller<'_, E> {
         if self.chip.borrow().is_busy() {
             return Err(ErrorKind::Bus);
         }
-        let result: Result<(), ErrorKind> = operations
+        let result = operations
             .iter_mut()
             .try_for_each(|operation| self.execute(address, operation));
         self.condition(true);

@@ -74,7 +74,7 @@ impl Pair {
     }
 
     fn stop(&self, board: usize) -> bool {
-        let state: &BoardState = &self.boards[board];
+        let state = &self.boards[board];
         for flag in [&state.request, &state.turn, &state.is_running, &state.is_leader] {
             flag.set(false);
         }
@@ -119,9 +119,9 @@ impl Pair {
 
     /// One boot. It yields whenever the board sleeps.
     async fn firmware(&self, board: usize, on_edge: &dyn Fn(usize)) {
-        let state: &BoardState = &self.boards[board];
-        let (mut buffer, mut place): ([u8; BUFFER_BYTES], MaybeUninit<Elector>) =
-            ([0; _], MaybeUninit::uninit());
+        let state = &self.boards[board];
+        let mut buffer: [u8; BUFFER_BYTES] = [0; _];
+        let mut place: MaybeUninit<Elector> = MaybeUninit::uninit();
         let disk = MemoryDisk::open_or_format(self.memory(board, on_edge), area(), &mut buffer).unwrap();
         let entropy = |bytes: &mut [u8]| -> bool {
             Xoshiro256PlusPlus::seed_from_u64(self.now_us.get()).fill_bytes(bytes);
@@ -138,7 +138,7 @@ impl Pair {
             },
         );
         let mut kit = Kit::new(self.clock(), disk, pins.drained(), ());
-        let elector: &mut Elector = kit
+        let elector = kit
             .start_elector(&mut place, |config| config.write_time_max = LIMIT)
             .unwrap();
         loop {
@@ -168,7 +168,7 @@ impl Pair {
     pub(crate) fn power_on(&self, on_edge: &dyn Fn(usize)) -> impl FnMut(&dyn Fn() -> bool) {
         let mut boots = [0, 1].map(|board| Box::pin(self.firmware(board, on_edge)));
         move |is_done| {
-            let deadline_us: u64 = self.now_us.get() + RUN_TIME_MAX_US;
+            let deadline_us = self.now_us.get() + RUN_TIME_MAX_US;
             while !is_done() {
                 let board: usize = (self.boards[1].wakes_at_us < self.boards[0].wakes_at_us).into();
                 self.now_us

@@ -32,14 +32,15 @@ struct Contents {
 /// Runs a format, an election and two saves. At every edge it tries a reset, and checks the bus clear. Only
 /// the chip's contents remain after that, so it returns each distinct one.
 fn contents_after_resets(blank: u8) -> Vec<Contents> {
-    let pair: Pair = Pair::new(vec![blank; CHIP_BYTES]);
-    let (chip, clear) = (&pair.chip, RefCell::new(bus_clear(&pair.chip)));
+    let pair = Pair::new(vec![blank; CHIP_BYTES]);
+    let chip = &pair.chip;
+    let clear = RefCell::new(bus_clear(&pair.chip));
     let (edges, newest): (Cell<u64>, Cell<u32>) = Default::default();
     let seen: RefCell<BTreeSet<(usize, LastChange, u32)>> = RefCell::default();
     let contents: RefCell<Vec<Contents>> = RefCell::default();
     let reset = |order: [Line; 2]| {
         chip.borrow_mut().release(order);
-        let changes: usize = chip.borrow().changes.len();
+        let changes = chip.borrow().changes.len();
         assert!(clear.borrow_mut()());
         let chip: &Chip = &chip.borrow();
         assert!(
@@ -47,7 +48,7 @@ fn contents_after_resets(blank: u8) -> Vec<Contents> {
             "edge {}",
             edges.get()
         );
-        let last: LastChange = chip.changes.last().map(|&(at, _)| (at, chip.memory[at]));
+        let last = chip.changes.last().map(|&(at, _)| (at, chip.memory[at]));
         if seen.borrow_mut().insert((changes, last, pair.acknowledged.get())) {
             contents.borrow_mut().push(Contents {
                 memory: chip.memory.clone(),
@@ -58,9 +59,9 @@ fn contents_after_resets(blank: u8) -> Vec<Contents> {
     };
     let on_edge = |_: usize| {
         edges.update(|count| count + 1);
-        RELEASE_ORDERS
-            .into_iter()
-            .for_each(|order| fork(chip, || reset(order)));
+        for order in RELEASE_ORDERS {
+            fork(chip, || reset(order));
+        }
     };
     let mut run_until = pair.power_on(&on_edge);
     for record in RECORDS {
@@ -78,7 +79,7 @@ fn contents_after_resets(blank: u8) -> Vec<Contents> {
 
 /// Boots both boards, and returns the record that the leader loads.
 fn record_after_boot(memory: Vec<u8>) -> u32 {
-    let pair: Pair = Pair::new(memory);
+    let pair = Pair::new(memory);
     pair.now_us.set(REBOOT_AT_US);
     pair.power_on(&|_| {})(&|| pair.leader().is_some());
     pair.leader().unwrap().1
@@ -87,25 +88,27 @@ fn record_after_boot(memory: Vec<u8>) -> u32 {
 /// A board can be reset while it repeats a format that its peer has finished. Nothing repairs that marker.
 #[test]
 fn torn_format_markers_do_not_corrupt_unused_frames() {
-    let chip: RefCell<Chip> = Chip::new(vec![0; CHIP_BYTES]);
+    let chip = Chip::new(vec![0; CHIP_BYTES]);
     MemoryDisk::open_or_format(driver(&chip, || {}), area(), &mut [0; _]).unwrap();
-    let mut memory: Vec<u8> = chip.take().memory;
-    let frames: &mut [u8] = &mut memory[MARGIN_BYTES + LABEL_BYTES..CHIP_BYTES - MARGIN_BYTES - LABEL_BYTES];
-    frames
-        .iter_mut()
-        .filter(|byte| **byte != 0)
-        .for_each(|marker| *marker ^= 1);
+    let mut memory = chip.take().memory;
+    let frames = &mut memory[MARGIN_BYTES + LABEL_BYTES..CHIP_BYTES - MARGIN_BYTES - LABEL_BYTES];
+    for marker in frames.iter_mut().filter(|byte| **byte != 0) {
+        *marker ^= 1;
+    }
     assert_eq!(record_after_boot(memory), 0);
 }
 
 /// Shows that the model detects the fault that `clear_i2c_bus` avoids.
 #[test]
 fn naive_bus_clear_writes_stray_byte() {
-    let (chip, mut has_stray_byte): (RefCell<Chip>, bool) = (Chip::new(vec![0; CHIP_BYTES]), false);
+    let chip = Chip::new(vec![0; CHIP_BYTES]);
+    let mut has_stray_byte = false;
     let mut clear_blindly = || {
         let chip: &mut Chip = &mut chip.borrow_mut();
         chip.release(RELEASE_ORDERS[0]);
-        (0..18).for_each(|edge| chip.drive(Line::Scl, edge % 2 == 1));
+        for edge in 0..18 {
+            chip.drive(Line::Scl, edge % 2 == 1);
+        }
         has_stray_byte |= chip.memory[1] == 0xff;
     };
     driver(&chip, || fork(&chip, &mut clear_blindly))
@@ -141,7 +144,8 @@ mod slow {
     #[ignore = "slow"]
     fn failover_survives_resets_during_a_save() {
         for order in RELEASE_ORDERS {
-            let (pair, edges_left): (Pair, Cell<u32>) = (Pair::new(vec![0; CHIP_BYTES]), Cell::new(0));
+            let pair = Pair::new(vec![0; CHIP_BYTES]);
+            let edges_left: Cell<u32> = Cell::new(0);
             let on_edge = |board: usize| {
                 if pair.is_saving.get() && edges_left.replace(edges_left.get().wrapping_sub(1)) == 1 {
                     pair.reset(board, order);
@@ -150,7 +154,7 @@ mod slow {
             let mut run_until = pair.power_on(&on_edge);
             run_until(&|| pair.leader().is_some());
             for edge in (1..).step_by(Scale::from_env().stride(101)) {
-                let old: u32 = pair.leader().unwrap().1;
+                let old = pair.leader().unwrap().1;
                 edges_left.set(edge);
                 pair.to_save.set(Some(edge));
                 run_until(&|| pair.to_save.get().is_none() && pair.leader().is_some());

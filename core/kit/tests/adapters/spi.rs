@@ -36,9 +36,9 @@ impl Chip {
         match &earlier[..] {
             [0x05, ..] => reply = u8::from(self.write_latch) << 1 | u8::from(self.protects_upper_half) << 3,
             [opcode @ (0x02 | 0x03), rest @ ..] if rest.len() >= self.address_bytes => {
-                let (address, data): (&[u8], &[u8]) = rest.split_at(self.address_bytes);
+                let (address, data) = rest.split_at(self.address_bytes);
                 let start: usize = address.iter().fold(0, |sum, &byte| sum << 8 | usize::from(byte));
-                let at: usize = (start + data.len()) % self.memory.len();
+                let at = (start + data.len()) % self.memory.len();
                 reply = self.memory[at];
                 if *opcode == 0x02
                     && self.write_latch
@@ -63,7 +63,11 @@ impl SpiDevice for Chip {
         let mut sent: Vec<u8> = Vec::new();
         for operation in operations {
             match operation {
-                Operation::Write(bytes) => bytes.iter().for_each(|&byte| _ = self.exchange(&mut sent, byte)),
+                Operation::Write(bytes) => {
+                    for &byte in *bytes {
+                        self.exchange(&mut sent, byte);
+                    }
+                }
                 Operation::Read(bytes) => bytes.fill_with(|| self.exchange(&mut sent, 0)),
                 _ => return Err(ErrorKind::Other),
             }
@@ -82,8 +86,9 @@ impl embedded_hal_async::spi::SpiDevice for Chip {
 #[test]
 fn addresses_each_chip_size_and_never_wraps() {
     for (bytes, address_bytes) in [(32 << 10, 2), (64 << 10, 2), (128 << 10, 3)] {
-        let mut chip: Chip = Chip::new(bytes as usize, address_bytes);
-        let (mut fram, mut found): (SpiFram<&mut Chip>, [u8; 2]) = (SpiFram::new(&mut chip, bytes), [0; _]);
+        let mut chip = Chip::new(bytes as usize, address_bytes);
+        let mut fram = SpiFram::new(&mut chip, bytes);
+        let mut found: [u8; 2] = [0; _];
         SharedMemory::write(&mut fram, bytes - 4, b"ab", LIMIT).unwrap();
         block_on(AsyncSharedMemory::read(
             &mut fram,
@@ -109,12 +114,12 @@ fn format(chip: &mut Chip) -> Option<Error> {
 #[test]
 fn unreadable_chip_is_not_mistaken_for_blank() {
     for floating in [Some(0), Some(0xff)] {
-        let mut chip: Chip = Chip {
+        let mut chip = Chip {
             floating,
             ..Chip::new(CHIP_BYTES, 2)
         };
         assert_eq!(format(&mut chip), Some(Error::Bus(DiskError::Failed)));
-        let mut fram: SpiFram<&mut Chip> = SpiFram::new(&mut chip, 1);
+        let mut fram = SpiFram::new(&mut chip, 1);
         assert!(block_on(AsyncSharedMemory::read(&mut fram, 0, &mut [0], LIMIT)).is_err());
         assert!(chip.memory.iter().all(|&byte| byte == 0));
     }
@@ -122,7 +127,7 @@ fn unreadable_chip_is_not_mistaken_for_blank() {
 
 #[test]
 fn format_reports_block_protection() {
-    let mut chip: Chip = Chip {
+    let mut chip = Chip {
         protects_upper_half: true,
         ..Chip::new(CHIP_BYTES, 2)
     };

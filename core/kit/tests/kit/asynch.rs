@@ -63,7 +63,7 @@ pub(crate) struct PortHalf {
 }
 
 pub(crate) fn async_port(port: Port, at_eof: Rc<Cell<bool>>) -> AsyncPort<PortHalf, PortHalf> {
-    let half: PortHalf = PortHalf { port, at_eof };
+    let half = PortHalf { port, at_eof };
     AsyncPort::new(half.clone(), half)
 }
 
@@ -143,10 +143,8 @@ async fn firmware(time: VirtualClock, shared: SharedBoard, number: u8, port: Opt
         until(|| time.now() >= end || !shared.0.board.borrow().orders.is_empty()).await;
     };
     let Some(port) = port else {
-        let (mut kit, mut place) = (
-            Kit::new(time.clone(), disk, shared.clone(), ()),
-            Box::new_uninit(),
-        );
+        let mut kit = Kit::new(time.clone(), disk, shared.clone(), ());
+        let mut place = Box::new_uninit();
         let elector = kit.start_elector(&mut place, |config| config.checksum = checksum::portable)?;
         return kit.run_elector_async(elector, sleep).await;
     };
@@ -193,9 +191,9 @@ fn run(medium: &RamDisk, seconds: u64, tasks: &mut [&mut Task]) {
 fn pair(has_line: bool) -> (RamDisk, [Port; 2], [Task; 2]) {
     let medium = RamDisk::formatted(&VirtualClock::default(), if has_line { 8 } else { 0 });
     let ports = line(&medium.time, 115_200, None, 1);
-    ports
-        .iter()
-        .for_each(|port| port.outgoing.borrow_mut().unflushed = Some(Vec::new()));
+    for port in &ports {
+        port.outgoing.borrow_mut().unflushed = Some(Vec::new());
+    }
     let mut first = Task::start(&medium, 1, has_line.then_some(&ports[0]));
     run(&medium, 3, &mut [&mut first]);
     ports[1].incoming.borrow_mut().bytes.clear();

@@ -169,14 +169,14 @@ fn detects_echoing_line() {
 
 #[test]
 fn leader_keeps_leadership_if_serial_link_never_came_up() {
-    let medium: RamDisk = RamDisk::formatted(&VirtualClock::default(), 8);
-    let ports: [Port; 2] = line(&medium.time, 115_200, None, 1);
-    ports
-        .iter()
-        .for_each(|port| port.incoming.borrow_mut().receive_capacity = 0);
-    let mut first: Voter<Link<'static, Port>> = Voter::start(&medium, 1, 1, ports[0].link(0));
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+    let ports = line(&medium.time, 115_200, None, 1);
+    for port in &ports {
+        port.incoming.borrow_mut().receive_capacity = 0;
+    }
+    let mut first = Voter::start(&medium, 1, 1, ports[0].link(0));
     run(&medium, 2, &mut [&mut first]);
-    let mut second: Voter<Link<'static, Port>> = Voter::start(&medium, 2, 2, ports[1].link(0));
+    let mut second = Voter::start(&medium, 2, 2, ports[1].link(0));
     run(&medium, 15, &mut [&mut first, &mut second]);
     assert!(first.leads());
     assert_eq!(first.kit.board().warning, Some(Error::LinkDown));

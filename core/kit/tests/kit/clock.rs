@@ -71,7 +71,8 @@ fn tick_wait_rounds_up_and_skips_zero_delay() {
         (10_001, Some(2)),
         (u64::MAX, Some(0xfffe)),
     ] {
-        let (mut blocked, mut awaited) = (None, None);
+        let mut blocked = None;
+        let mut awaited = None;
         rate.wait(Duration(time_us), |ticks| blocked = Some(ticks));
         embassy_futures::block_on(rate.wait_async(Duration(time_us), async |ticks| awaited = Some(ticks)));
         assert_eq!((blocked, awaited), (ticks, ticks), "{time_us} us");

@@ -22,7 +22,8 @@ fn write(first: u64, count: u32, durable: bool) -> DiskRequest {
 
 /// Executes a request after a delay. Returns its error, and the calls of the driver.
 fn outcome(medium: &RamDisk, request: DiskRequest, delay: Duration) -> (Option<DiskError>, Vec<DiskCall>) {
-    let (mut disk, mut errors) = (medium.disk(2), Vec::new());
+    let mut disk = medium.disk(2);
+    let mut errors = Vec::new();
     disk.submit(medium.time.now(), request);
     assert!(disk.buffer().is_none() && disk.next_deadline() <= Some(medium.time.now()));
     medium.time.advance(delay);
@@ -41,7 +42,8 @@ fn outcome(medium: &RamDisk, request: DiskRequest, delay: Duration) -> (Option<D
 fn both_sector_sizes_pass_conformance_test() {
     for sector_bytes in [512, 4096] {
         let medium = RamDisk::new(&VirtualClock::default(), sector_bytes);
-        let (time, mut sides) = (&medium.time, [medium.disk(4), medium.disk(4)]);
+        let time = &medium.time;
+        let mut sides = [medium.disk(4), medium.disk(4)];
         let mut test = Conformance::new(BlockNo(DISK_BLOCKS - 4), 4, LIMIT, 7);
         let mut bytes = [0; 4 * BLOCK_BYTES];
         while let Some((side, request)) = test.poll_disk(time.now(), &mut bytes) {
@@ -89,9 +91,11 @@ fn write_past_its_deadline_times_out() {
 
 #[test]
 fn no_write_starts_after_freeze_beyond_counter_range() {
-    let (medium, counter) = (RamDisk::new(&VirtualClock::default(), 512), Cell::new(0));
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
+    let counter = Cell::new(0);
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
-    let (mut disk, mut has_timed_out) = (medium.disk(1), false);
+    let mut disk = medium.disk(1);
+    let mut has_timed_out = false;
     disk.submit(clock.now(), write(3, 1, true));
     counter.set(9 * 4_096);
     disk.complete(&clock, |_, outcome| {
@@ -101,7 +105,10 @@ fn no_write_starts_after_freeze_beyond_counter_range() {
 }
 
 fn read(disk: &mut impl Disk, time: &VirtualClock) {
-    let (id, first, count, limit) = (IoId(2), BlockNo(0), 1, LIMIT.times(3));
+    let id = IoId(2);
+    let first = BlockNo(0);
+    let count = 1;
+    let limit = LIMIT.times(3);
     disk.submit(
         time.now(),
         DiskRequest::Read {
@@ -121,7 +128,9 @@ fn deferred_flush_precedes_next_request() {
     let mut disk = medium.disk(1);
     disk.submit(medium.time.now(), write(3, 1, true));
     disk.complete(&medium.time, |_, _| {});
-    (0..2).for_each(|_| read(&mut disk, &medium.time));
+    for _ in 0..2 {
+        read(&mut disk, &medium.time);
+    }
     assert_eq!(
         medium.calls.take(),
         [
@@ -157,9 +166,10 @@ fn disk_is_lost_after_failing_for_write_timeout() {
 #[test]
 fn read_retries_are_bounded() {
     for (failures, attempt_ms, expected) in [(7, 1, (8, true)), (99, 1, (8, false)), (99, 100, (2, false))] {
-        let mut medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+        let mut medium = RamDisk::new(&VirtualClock::default(), 512);
         medium.latency = Duration::from_millis(attempt_ms);
-        let (mut disk, mut succeeded): (BlockingDisk<'_, RamDisk>, bool) = (medium.disk(1), false);
+        let mut disk: BlockingDisk<'_, RamDisk> = medium.disk(1);
+        let mut succeeded = false;
         medium.read_error.set(Some(DiskError::Failed));
         read(&mut disk, &medium.time);
         while disk.next_deadline().is_some() {
@@ -167,7 +177,7 @@ fn read_retries_are_bounded() {
                 medium.read_error.set(None);
             }
             disk.complete(&medium.time, |_, outcome| {
-                succeeded = matches!(outcome, DiskOutcome::Read(_))
+                succeeded = matches!(outcome, DiskOutcome::Read(_));
             });
         }
         assert_eq!((medium.calls.take().len(), succeeded), expected);
@@ -176,10 +186,10 @@ fn read_retries_are_bounded() {
 
 #[test]
 fn pauses_between_attempts_only_after_a_failed_request() {
-    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
     let mut disk: BlockingDisk<'_, RamDisk> = medium.disk(1);
     for (fails, took_ms) in [(true, 0), (true, 185), (true, 185), (false, 0), (true, 0)] {
-        let end: Instant = medium.time.now() + Duration::from_millis(took_ms);
+        let end = medium.time.now() + Duration::from_millis(took_ms);
         medium.read_error.set(fails.then_some(DiskError::Failed));
         read(&mut disk, &medium.time);
         for _ in 0..100 {
@@ -196,7 +206,7 @@ fn pauses_between_attempts_only_after_a_failed_request() {
 
 #[test]
 fn never_repeats_a_write() {
-    let mut medium: RamDisk = RamDisk::new(&VirtualClock::default(), 4096);
+    let mut medium = RamDisk::new(&VirtualClock::default(), 4096);
     medium.flush_error = Some(DiskError::Failed);
     assert_eq!(
         outcome(&medium, write(3, 1, true), Duration::ZERO),

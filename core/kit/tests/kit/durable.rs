@@ -43,9 +43,9 @@ fn service<C>(config: &mut Config, caller: C) -> Service<C> {
 #[test]
 fn counter_continues_after_a_failover() {
     let (time, ids): (VirtualClock, RefCell<Vec<u8>>) = Default::default();
-    let medium: RamDisk = RamDisk::formatted(&time, 8);
-    let ([near, far], [mut near_memory, mut far_memory]) =
-        (line(&time, 115_200, None, 1), [LinkMemory::EMPTY; 2]);
+    let medium = RamDisk::formatted(&time, 8);
+    let [near, far] = line(&time, 115_200, None, 1);
+    let [mut near_memory, mut far_memory] = [LinkMemory::EMPTY; 2];
     let mut kit = Kit::new(
         time.clone(),
         medium.disk(1),
@@ -61,7 +61,8 @@ fn counter_continues_after_a_failover() {
     first.service().caller.send(b"").unwrap();
 
     let mut second = pin!(async {
-        let (mut buffer, client) = (vec![0; 64 * 4096], RefCell::new(Client::new(SPEC)));
+        let mut buffer = vec![0; 64 * 4096];
+        let client = RefCell::new(Client::new(SPEC));
         far.incoming.borrow_mut().bytes.clear();
         far.outgoing.borrow_mut().unflushed = Some(Vec::new());
         let port = async_port(far, Rc::default());
@@ -82,15 +83,13 @@ fn counter_continues_after_a_failover() {
                     .take_response()
                     .map(|response| response.unwrap()[0]),
             );
-            let (end, has_sent): (Instant, bool) = (
-                time.now() + span,
-                ids.borrow().len() < 20 && client.borrow_mut().send(b"").is_ok(),
-            );
+            let end = time.now() + span;
+            let has_sent = ids.borrow().len() < 20 && client.borrow_mut().send(b"").is_ok();
             until(|| has_sent || time.now() >= end).await;
         };
         kit.run_mount_async(mount, sleep).await
     });
-    let woken: WakeFlag = WakeFlag::new(false);
+    let woken = WakeFlag::new(false);
     while ids.borrow().len() < 20 {
         time.advance(Duration::from_millis(1));
         assert!(time.now() < Instant(60_000_000), "{ids:?}");
@@ -110,5 +109,5 @@ fn counter_continues_after_a_failover() {
             assert!(progress.is_pending(), "{progress:?}, {ids:?}, {:?}", time.now());
         }
     }
-    assert_eq!(ids.take(), Vec::from_iter(1..=20));
+    assert_eq!(ids.take(), (1..=20).collect::<Vec<_>>());
 }

@@ -91,7 +91,8 @@ impl ErrorType for Port {
 
 impl ReadReady for Port {
     fn read_ready(&mut self) -> Result<bool, ErrorKind> {
-        let (wire, now) = (&mut *self.incoming.borrow_mut(), self.time.now());
+        let wire = &mut *self.incoming.borrow_mut();
+        let now = self.time.now();
         while wire
             .bytes
             .get(wire.receive_capacity)
@@ -142,7 +143,9 @@ impl Write for Port {
         }
         let bytes = wire.unflushed.as_mut().map(std::mem::take);
         drop(wire);
-        bytes.into_iter().flatten().for_each(|byte| self.transmit(byte));
+        for byte in bytes.into_iter().flatten() {
+            self.transmit(byte);
+        }
         Ok(())
     }
 }
@@ -151,7 +154,8 @@ impl Port {
     fn transmit(&self, byte: u8) {
         let wire = &mut *self.outgoing.borrow_mut();
         wire.busy_until = wire.busy_until.max(self.time.now()) + self.byte_time();
-        let (at, random) = (wire.busy_until, wire.random.next_u32());
+        let at = wire.busy_until;
+        let random = wire.random.next_u32();
         let is_hit = wire
             .noise
             .is_some_and(|noise| wire.random.next_u32().is_multiple_of(noise));

@@ -120,7 +120,9 @@ impl Pair {
         assert!(self.until(5, |ends| {
             ends[client].sink.events.ends_with(&[NetEvent::Connected])
         }));
-        self.ends.iter_mut().for_each(|end| end.sink.events.clear());
+        for end in &mut self.ends {
+            end.sink.events.clear();
+        }
     }
 
     /// Returns whether `is_done` came true in time.
@@ -173,9 +175,9 @@ fn exchange(noise: Option<u32>, seed: u64, message_bytes: usize, messages: usize
     ];
     let bytes = [0, 1, 2, 3].map(|stream| random_bytes(4 * seed + stream, messages * message_bytes));
     let mut rests = bytes.each_ref().map(|bytes| bytes.chunks(message_bytes));
-    pair.ends
-        .iter_mut()
-        .for_each(|end| end.sink.message_bytes = message_bytes);
+    for end in &mut pair.ends {
+        end.sink.message_bytes = message_bytes;
+    }
     let is_done = pair.until(600, |ends| {
         for (&(from, conn, _), rest) in streams.iter().zip(&mut rests) {
             while let Some(message) = ends[from].link.has_room(conn).then(|| rest.next()).flatten() {
@@ -215,7 +217,8 @@ fn delivers_bytes_once_and_in_order_on_noisy_line() {
 
 #[test]
 fn retransmits_after_receiver_overflow() {
-    let (mut pair, bytes) = (Pair::connected(None, 1), random_bytes(1, 1_000));
+    let mut pair = Pair::connected(None, 1);
+    let bytes = random_bytes(1, 1_000);
     pair.ends[1].port.incoming.borrow_mut().receive_capacity = 128;
     pair.ends[0].port.outgoing.borrow_mut().queue_bytes = 1_024;
     pair.ends[0].send(CLIENT, &bytes).unwrap();
@@ -234,7 +237,9 @@ fn retransmits_after_receiver_overflow() {
 #[test]
 fn clean_line_needs_no_retransmission() {
     let mut pair = Pair::connected(None, 1);
-    (0..4).for_each(|_| pair.ends[0].send(CLIENT, &[1; MESSAGE_BYTES_MAX]).unwrap());
+    for _ in 0..4 {
+        pair.ends[0].send(CLIENT, &[1; MESSAGE_BYTES_MAX]).unwrap();
+    }
     pair.run_for(2);
     assert_eq!(
         (
@@ -255,7 +260,8 @@ fn sustains_throughput_across_sequence_number_wrap() {
 #[test]
 fn restart_of_either_end_resets_connection() {
     for seed in 0..20 {
-        let (mut pair, lost) = (Pair::connected(Some(500), seed), seed as usize % 2);
+        let mut pair = Pair::connected(Some(500), seed);
+        let lost = seed as usize % 2;
         let conn = [SERVED, CLIENT][lost];
         // In half of the runs the connection is quiet.
         pair.ends[1 - lost]
@@ -291,7 +297,8 @@ fn restarted_client_replaces_its_old_connection() {
 #[test]
 fn delivers_data_sent_before_close() {
     for seed in 0..10 {
-        let (mut pair, bytes) = (Pair::connected(Some(500), seed), random_bytes(seed, 1_000));
+        let mut pair = Pair::connected(Some(500), seed);
+        let bytes = random_bytes(seed, 1_000);
         pair.ends[1].send(SERVED, &bytes).unwrap();
         pair.ends[1].request(NetRequest::Close(SERVED));
         assert!(
@@ -324,7 +331,8 @@ fn reconnect_waits_for_unsent_data() {
 #[test]
 fn read_errors_do_not_cause_busy_loop() {
     let mut pair = Pair::connected(None, 1);
-    let (now, end) = (pair.time.now(), &mut pair.ends[1]);
+    let now = pair.time.now();
+    let end = &mut pair.ends[1];
     end.port.incoming.borrow_mut().bytes.extend([(now, None); 1_000]);
     end.link.receive(now, &mut end.sink);
     let sleep = end.link.flush(now).unwrap().since(now);
@@ -340,7 +348,8 @@ fn stalled_port_reports_link_down_without_busy_loop() {
     let end = &mut pair.ends[0];
     end.port.outgoing.borrow_mut().queue_bytes = 0;
     end.port.incoming.borrow_mut().receive_capacity = 0;
-    let (until, mut turns) = (pair.time.now() + Duration::from_secs(5), 0);
+    let until = pair.time.now() + Duration::from_secs(5);
+    let mut turns = 0;
     while pair.time.now() < until {
         end.link.receive(pair.time.now(), &mut end.sink);
         pair.time
@@ -353,7 +362,8 @@ fn stalled_port_reports_link_down_without_busy_loop() {
 
 #[test]
 fn buffered_port_delivers_all_data_despite_flush_errors() {
-    let (mut pair, bytes) = (Pair::new(None, 1), random_bytes(1, 1_000));
+    let mut pair = Pair::new(None, 1);
+    let bytes = random_bytes(1, 1_000);
     for end in &pair.ends {
         let mut wire = end.port.outgoing.borrow_mut();
         (wire.unflushed, wire.flush_errors) = (Some(Vec::new()), 3);
@@ -394,7 +404,9 @@ fn output_backlog_pauses_input_and_overflow_closes_connection() {
     // The client consumes nothing.
     pair.ends[0].sink.message_bytes = usize::MAX;
     let message = [1; MESSAGE_BYTES_MAX];
-    (0..4).for_each(|_| pair.ends[1].send(SERVED, &message).unwrap());
+    for _ in 0..4 {
+        pair.ends[1].send(SERVED, &message).unwrap();
+    }
     pair.ends[0].send(CLIENT, b"more").unwrap();
     pair.run_for(1);
     assert!(pair.ends[1].input(SERVED).is_empty() && !pair.ends[1].link.has_room(SERVED));
@@ -408,7 +420,8 @@ fn output_backlog_pauses_input_and_overflow_closes_connection() {
 #[test]
 fn noise_flood_takes_bounded_work_and_keeps_connection() {
     let mut pair = Pair::connected(None, 1);
-    let (now, end) = (pair.time.now(), &mut pair.ends[1]);
+    let now = pair.time.now();
+    let end = &mut pair.ends[1];
     let noise = random_bytes(1, 20_000).into_iter().map(|byte| (now, Some(byte)));
     end.port.incoming.borrow_mut().bytes.extend(noise);
     end.link.receive(now, &mut end.sink);
@@ -420,6 +433,7 @@ fn noise_flood_takes_bounded_work_and_keeps_connection() {
 
 #[test]
 fn rejects_too_low_baud_rate() {
-    let ([port, _], mut memory) = (line(&VirtualClock::default(), 9_600, None, 1), LinkMemory::EMPTY);
+    let [port, _] = line(&VirtualClock::default(), 9_600, None, 1);
+    let mut memory = LinkMemory::EMPTY;
     assert_eq!(Link::new(port, 0, &mut memory).err(), Some(Error::LineSpeed(0)));
 }

@@ -29,7 +29,8 @@ pub(crate) fn ip(number: u8) -> Ipv4Addr {
 }
 
 fn mount(kit: &mut TestKit<impl Network>, number: u8) -> Node {
-    let (place, addr) = (Box::leak(Box::new_uninit()), (ip(number), 7000).into());
+    let place = Box::leak(Box::new_uninit());
+    let addr = (ip(number), 7000).into();
     let mount = kit.start_mount(place, Some(addr), |config| {
         // The same checksums as the kit's default, in less time.
         config.checksum = platform::checksum::portable;
@@ -116,10 +117,8 @@ pub(crate) fn fail_over<N: Network>(medium: &RamDisk, seed: u64, network: impl F
 #[test]
 fn voters_fail_over_on_a_noisy_line_of_any_speed() {
     for seed in 0..4 {
-        let (time, (speed, noise)) = (
-            VirtualClock::default(),
-            [(9_600, 2_000), (115_200, 300)][seed as usize % 2],
-        );
+        let time = VirtualClock::default();
+        let (speed, noise) = [(9_600, 2_000), (115_200, 300)][seed as usize % 2];
         let ports = line(&time, speed, Some(noise), seed);
         fail_over(&RamDisk::formatted(&time, 8), seed, |number| {
             ports[usize::from(number) - 1].link(0)
@@ -176,7 +175,8 @@ fn duplicate_fence_parameter_is_not_mistaken_for_own_restart() {
 
 #[test]
 fn no_message_is_sent_after_clock_failure() {
-    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 8), Cell::new(1));
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+    let counter = Cell::new(1);
     let clock = CounterClock::new(|| counter.get(), 16, 4_096).unwrap();
     let link = line(&medium.time, 115_200, None, 1)[0].link(0);
     let mut kit = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), link);
@@ -184,7 +184,9 @@ fn no_message_is_sent_after_clock_failure() {
         .unwrap();
     counter.set(0);
     assert_eq!(kit.now(), Instant(0));
-    (0..2).for_each(|_| kit.send(ConnId::CLIENT, 1_000).unwrap());
+    for _ in 0..2 {
+        kit.send(ConnId::CLIENT, 1_000).unwrap();
+    }
     assert!(kit.network().has_room(ConnId::CLIENT));
 }
 
@@ -258,7 +260,8 @@ fn voters_fail_over_on_smoltcp_device() {
 
 #[test]
 fn small_socket_pool_connects_and_delivers_data_before_close() {
-    let (cable, time) = (Default::default(), VirtualClock::default());
+    let cable = Default::default();
+    let time = VirtualClock::default();
     let mut ends = [1, 2].map(|number| (tcp::<4>(&cable, number), Sink::new()));
     let exchange_frames = |ends: &mut [(Tcp<Nic, 4>, Sink); 2]| {
         for _ in 0..100 {
@@ -279,8 +282,11 @@ fn small_socket_pool_connects_and_delivers_data_before_close() {
         .unwrap();
     exchange_frames(&mut ends);
     // These bytes need several frames.
-    let (server, served) = (&mut ends[1].0, ConnId(0));
-    (0..4).for_each(|_| server.send(served, 1_000).unwrap());
+    let server = &mut ends[1].0;
+    let served = ConnId(0);
+    for _ in 0..4 {
+        server.send(served, 1_000).unwrap();
+    }
     server.request(NetRequest::Close(served)).unwrap();
     exchange_frames(&mut ends);
     assert_eq!(ends[0].1.input[&ConnId::CLIENT].len(), 4_000);
@@ -307,18 +313,17 @@ fn leader_with_dead_nic_steps_down_and_exits() {
 #[test]
 fn leader_hands_over_on_link_loss_from_nic_or_board() {
     for by_card in [true, false] {
-        let (medium, cable) = (
-            RamDisk::formatted(&VirtualClock::default(), 8),
-            Default::default(),
-        );
+        let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+        let cable = Default::default();
         let mut first = Voter::start(&medium, 1, 1, tcp::<10>(&cable, 1));
         run(&medium, 3, &mut [&mut first]);
         let mut second = Voter::start(&medium, 2, 2, tcp::<10>(&cable, 2));
         run(&medium, 3, &mut [&mut first, &mut second]);
         *first.kit.network().device() = Nic(Frames::default(), Frames::default());
-        match by_card {
-            true => first.kit.network().watch(|_| false, Duration::from_secs(60)),
-            false => first.kit.board().orders.push(Order::Reachable(false)),
+        if by_card {
+            first.kit.network().watch(|_| false, Duration::from_secs(60));
+        } else {
+            first.kit.board().orders.push(Order::Reachable(false));
         }
         run(&medium, 4, &mut [&mut first, &mut second]);
         assert!(second.leads() && second.kit.board().fenced.is_empty());
@@ -327,7 +332,8 @@ fn leader_hands_over_on_link_loss_from_nic_or_board() {
 
 #[test]
 fn full_transmit_ring_does_not_cause_busy_loop() {
-    let (cable, now): ([Frames; 2], _) = (Default::default(), Instant(1_000_000));
+    let cable: [Frames; 2] = Default::default();
+    let now = Instant(1_000_000);
     let mut tcp = tcp::<4>(&cable, 1);
     cable[1].borrow_mut().resize(RING_FRAMES, Vec::new());
     tcp.request(NetRequest::Connect(ConnId::CLIENT, (ip(2), 7000).into()))
@@ -337,7 +343,8 @@ fn full_transmit_ring_does_not_cause_busy_loop() {
 
 #[test]
 fn one_flush_sends_all_frames_of_a_connection() {
-    let (cable, time) = (Default::default(), VirtualClock::default());
+    let cable = Default::default();
+    let time = VirtualClock::default();
     let mut ends = [1, 2].map(|number| (tcp::<4>(&cable, number), Sink::new()));
     let addr = (ip(2), 7000).into();
     ends[1].0.request(NetRequest::Listen(addr)).unwrap();
@@ -347,11 +354,14 @@ fn one_flush_sends_all_frames_of_a_connection() {
         .unwrap();
     for _ in 0..100 {
         time.advance(Duration::from_millis(2));
-        ends.iter_mut()
-            .for_each(|(tcp, sink)| tcp.receive(time.now(), sink));
+        for (tcp, sink) in &mut ends {
+            tcp.receive(time.now(), sink);
+        }
     }
     // The last turn of a mount has only one flush.
-    (0..2).for_each(|_| ends[0].0.send(ConnId::CLIENT, 1_000).unwrap());
+    for _ in 0..2 {
+        ends[0].0.send(ConnId::CLIENT, 1_000).unwrap();
+    }
     ends[0].0.flush(time.now());
     let (server, sink) = &mut ends[1];
     server.receive(time.now(), sink);

@@ -35,7 +35,9 @@ fn start(medium: &RamDisk, number: u8, seed: u64) -> Controller {
 }
 
 fn run(medium: &RamDisk, seconds: u64, controllers: &mut [&mut Controller]) {
-    (0..seconds * 500).for_each(|_| step(medium, controllers));
+    for _ in 0..seconds * 500 {
+        step(medium, controllers);
+    }
 }
 
 fn step(medium: &RamDisk, controllers: &mut [&mut Controller]) {
@@ -88,9 +90,13 @@ fn late_heartbeat_after_reset_is_not_mistaken_for_duplicate_node() {
     }
     let with_late_beat = medium.bytes.replace(before);
     let mut again = start(&medium, 1, 2);
-    (0..150).for_each(|_| step(&medium, &mut [&mut again]));
+    for _ in 0..150 {
+        step(&medium, &mut [&mut again]);
+    }
     medium.bytes.replace(with_late_beat);
-    (0..100).for_each(|_| step(&medium, &mut [&mut again]));
+    for _ in 0..100 {
+        step(&medium, &mut [&mut again]);
+    }
     assert!(again.elector.follows().is_some());
     run(&medium, 10, &mut [&mut again]);
     assert!(again.kit.board().leads);
@@ -197,7 +203,8 @@ fn invalid_setup_fails_without_panic() {
 
 #[test]
 fn narrow_counter_limits_lease_and_failed_counter_blocks_start() {
-    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 0), Cell::new(0));
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let counter = Cell::new(0);
     // It wraps after 16 s, and W is 4 s.
     let clock = counter_clock(|| counter.get());
     let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
@@ -223,7 +230,8 @@ fn freeze_beyond_counter_range_ends_lease() {
     // A turn that writes a heartbeat, and the wait after it, read the clock more often than this.
     for freeze_at in 1..=9 {
         let medium = RamDisk::formatted(&VirtualClock::default(), 0);
-        let (counter, readings_left) = (Cell::new(0), Cell::new(u32::MAX));
+        let counter = Cell::new(0);
+        let readings_left = Cell::new(u32::MAX);
         let read = || {
             readings_left.set(readings_left.get().wrapping_sub(1));
             counter.set(counter.get() + if readings_left.get() == 0 { 9 * 4_096 } else { 0 });
@@ -259,7 +267,8 @@ fn freeze_beyond_counter_range_ends_lease() {
 
 #[test]
 fn backward_counter_reports_clock_lost() {
-    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 0), Cell::new(1));
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let counter = Cell::new(1);
     let clock = counter_clock(|| counter.get());
     let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
     let elector = kit.start_elector(elector_memory(), |_| {}).unwrap();
@@ -270,11 +279,13 @@ fn backward_counter_reports_clock_lost() {
 
 #[test]
 fn no_disk_request_is_issued_after_clock_failure() {
-    let (medium, counter) = (RamDisk::formatted(&VirtualClock::default(), 0), Cell::new(1));
+    let medium = RamDisk::formatted(&VirtualClock::default(), 0);
+    let counter = Cell::new(1);
     let clock = counter_clock(|| counter.get());
     let mut kit: TestKit<_> = Kit::new(clock, medium.disk(1), MockBoard::new(1, 1), ());
     counter.set(0);
-    let (id, limit) = (IoId(1), Duration::from_secs(4));
+    let id = IoId(1);
+    let limit = Duration::from_secs(4);
     kit.disk(DiskRequest::Flush { id, limit });
     assert!(kit.disk_buffer().is_some());
 }
@@ -385,7 +396,7 @@ fn custom_event_loop_steps_down_on_disk_loss() {
 
 #[test]
 fn leader_survives_read_error_burst() {
-    let (medium, mut leader): (RamDisk, Controller) = start_leader();
+    let (medium, mut leader) = start_leader();
     for burst_ms in [30, 300, 400, 500] {
         for elapsed_ms in (0..3_000).step_by(2) {
             medium

@@ -55,7 +55,7 @@ fn crc(bytes: &[u8], width: u32, polynomial: u32) -> u32 {
     let mut sum: u32 = 0;
     for byte in bytes {
         for bit in (0..8).rev() {
-            let feedback: u32 = (sum >> (width - 1) ^ u32::from(byte >> bit)) & 1;
+            let feedback = (sum >> (width - 1) ^ u32::from(byte >> bit)) & 1;
             sum = sum << 1 ^ (feedback * polynomial);
         }
     }
@@ -64,7 +64,7 @@ fn crc(bytes: &[u8], width: u32, polynomial: u32) -> u32 {
 
 impl State {
     fn reply_with_data(&mut self, data: &[u8]) {
-        let sum: u16 = crc(data, 16, 0x1021) as u16 ^ u16::from(take(&mut self.corrupts_next_read));
+        let sum = crc(data, 16, 0x1021) as u16 ^ u16::from(take(&mut self.corrupts_next_read));
         self.replies
             .extend([&[IDLE_BYTE, SINGLE_TOKEN], data, &sum.to_be_bytes()].concat());
     }
@@ -73,7 +73,7 @@ impl State {
         if matches!(self.mode, Mode::Streaming(_)) && index != 12 {
             return;
         }
-        let is_initializing: bool = matches!(index, 0 | 8 | 59);
+        let is_initializing = matches!(index, 0 | 8 | 59);
         (self.mode, self.replies) = (Mode::Commands, [IDLE_BYTE, is_initializing.into()].into());
         match index {
             8 => self.replies.extend((sector as u32).to_be_bytes()),
@@ -101,7 +101,7 @@ impl State {
         }
         self.received.push(byte);
         if let Mode::Receiving(sector) = self.mode {
-            let token: u8 = self.received[0];
+            let token = self.received[0];
             if self.received.len() == 1 + SECTOR + 2 {
                 self.buffered.push((sector, self.received[1..=SECTOR].into()));
                 self.replies.push_back(DATA_ACCEPTED);
@@ -124,9 +124,9 @@ impl State {
 impl SpiCard {
     fn exchange(&self, byte: u8) -> u8 {
         self.0.time.advance(Duration(1));
-        let now: Instant = self.0.time.now();
-        let (state, flash): (&mut State, &mut [u8]) =
-            (&mut self.1.borrow_mut(), &mut self.0.bytes.borrow_mut());
+        let now = self.0.time.now();
+        let state: &mut State = &mut self.1.borrow_mut();
+        let flash: &mut [u8] = &mut self.0.bytes.borrow_mut();
         if state.programmed_at.is_some_and(|end| now < end) {
             return state.replies.pop_front().unwrap_or(0);
         } else if state.programmed_at.take().is_some() {
@@ -142,7 +142,7 @@ impl SpiCard {
             state.reply_with_data(&flash[sector * SECTOR % flash.len()..][..SECTOR]);
             state.mode = Mode::Streaming(sector + 1);
         }
-        let reply: u8 = state.replies.pop_front().unwrap_or(IDLE_BYTE);
+        let reply = state.replies.pop_front().unwrap_or(IDLE_BYTE);
         state.receive(now, byte, flash);
         reply
     }
@@ -157,13 +157,20 @@ impl SpiDevice for SpiCard {
         for operation in operations {
             match operation {
                 Operation::Read(input) => input.fill_with(|| self.exchange(IDLE_BYTE)),
-                Operation::Write(output) => output.iter().for_each(|&byte| _ = self.exchange(byte)),
-                Operation::Transfer(input, output) => input
-                    .iter_mut()
-                    .zip(*output)
-                    .for_each(|(to, &byte)| *to = self.exchange(byte)),
+                Operation::Write(output) => {
+                    for &byte in *output {
+                        self.exchange(byte);
+                    }
+                }
+                Operation::Transfer(input, output) => {
+                    for (to, &byte) in input.iter_mut().zip(*output) {
+                        *to = self.exchange(byte);
+                    }
+                }
                 Operation::TransferInPlace(bytes) => {
-                    bytes.iter_mut().for_each(|byte| *byte = self.exchange(*byte))
+                    for byte in bytes.iter_mut() {
+                        *byte = self.exchange(*byte);
+                    }
                 }
                 Operation::DelayNs(time_ns) => self.delay_ns(*time_ns),
             }

@@ -63,10 +63,8 @@ fn network<S: Stack<'static>>(stack: S) -> SharedTcp<'static, S, 10> {
 
 #[test]
 fn voters_fail_over_on_firmware_network_stack() {
-    let (medium, cable) = (
-        RamDisk::formatted(&VirtualClock::default(), 8),
-        Default::default(),
-    );
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+    let cable = Default::default();
     fail_over(&medium, 1, |number| {
         network(firmware(&medium.time, &cable, number))
     });
@@ -74,10 +72,8 @@ fn voters_fail_over_on_firmware_network_stack() {
 
 #[test]
 fn management_connection_survives_remount() {
-    let (medium, cable) = (
-        RamDisk::formatted(&VirtualClock::default(), 8),
-        Default::default(),
-    );
+    let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+    let cable = Default::default();
     let stacks = [1, 2].map(|number| RefCell::new(firmware(&medium.time, &cable, number)));
     let manage = |end: usize, work: &mut dyn FnMut(&mut tcp::Socket<'_>, &mut Interface)| {
         let stack = &mut *stacks[end].borrow_mut();
@@ -85,18 +81,18 @@ fn management_connection_survives_remount() {
     };
     manage(0, &mut |socket, _| socket.listen(23).unwrap());
     manage(1, &mut |socket, interface| {
-        socket.connect(interface.context(), (ip(1), 23), 1_024).unwrap()
+        socket.connect(interface.context(), (ip(1), 23), 1_024).unwrap();
     });
     let mut voters = [1, 2].map(|n| Voter::start(&medium, n, n.into(), network(&stacks[usize::from(n) - 1])));
     run(&medium, 5, &mut voters.each_mut());
     assert!(voters.iter().any(Voter::is_client));
     voters[0].restart(1);
     manage(1, &mut |socket, _| {
-        assert_eq!(socket.send_slice(b"status"), Ok(6))
+        assert_eq!(socket.send_slice(b"status"), Ok(6));
     });
     run(&medium, 1, &mut voters.each_mut());
     manage(0, &mut |socket, _| {
-        assert_eq!(socket.peek(64), Ok(&b"status"[..]))
+        assert_eq!(socket.peek(64), Ok(&b"status"[..]));
     });
 }
 
@@ -104,10 +100,8 @@ fn management_connection_survives_remount() {
 fn flapping_link_hands_over_only_to_stable_controller() {
     // Milliseconds down in every 1.5 s, the number of drops, and how many controllers they hit.
     for (down_ms, drops, victims, moves) in [(1_200, 6, 1, true), (300, 3, 1, false), (1_200, 6, 2, false)] {
-        let (medium, cable) = (
-            RamDisk::formatted(&VirtualClock::default(), 8),
-            Default::default(),
-        );
+        let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+        let cable = Default::default();
         let start = |number: u8| {
             let network = network(firmware(&medium.time, &cable, number));
             Voter::start(&medium, number, number.into(), network)
@@ -132,10 +126,8 @@ fn flapping_link_hands_over_only_to_stable_controller() {
 #[test]
 fn leader_hands_over_on_address_or_carrier_loss() {
     for loses_address in [true, false] {
-        let (medium, cable) = (
-            RamDisk::formatted(&VirtualClock::default(), 8),
-            Default::default(),
-        );
+        let medium = RamDisk::formatted(&VirtualClock::default(), 8);
+        let cable = Default::default();
         let start = |number| {
             Voter::start(
                 &medium,
@@ -149,9 +141,10 @@ fn leader_hands_over_on_address_or_carrier_loss() {
         let mut second = start(2);
         run(&medium, 3, &mut [&mut first, &mut second]);
         let stack = first.kit.network().stack();
-        match loses_address {
-            true => stack.interface.update_ip_addrs(|addresses| addresses.clear()),
-            false => stack.has_carrier = false,
+        if loses_address {
+            stack.interface.update_ip_addrs(|addresses| addresses.clear());
+        } else {
+            stack.has_carrier = false;
         }
         run(&medium, 5, &mut [&mut first, &mut second]);
         assert!(second.leads() && second.kit.board().fenced.is_empty());
@@ -172,7 +165,8 @@ fn leader_hands_over_on_address_or_carrier_loss() {
 
 #[test]
 fn input_received_during_flush_prevents_sleep() {
-    let (time, cable) = (VirtualClock::default(), Default::default());
+    let time = VirtualClock::default();
+    let cable = Default::default();
     let mut ends = [1, 2].map(|number| (network(firmware(&time, &cable, number)), Sink::new()));
     let addr = (ip(2), 7000).into();
     ends[1].0.request(NetRequest::Listen(addr)).unwrap();
@@ -182,8 +176,9 @@ fn input_received_during_flush_prevents_sleep() {
         .unwrap();
     for _ in 0..1_000 {
         time.advance(Duration::from_millis(2));
-        ends.iter_mut()
-            .for_each(|(network, sink)| network.receive(time.now(), sink));
+        for (network, sink) in &mut ends {
+            network.receive(time.now(), sink);
+        }
     }
     assert_eq!(ends[0].1.events, [NetEvent::Connected]);
     let now = time.now();
@@ -195,7 +190,8 @@ fn input_received_during_flush_prevents_sleep() {
 
 #[test]
 fn full_transmit_ring_does_not_cause_busy_loop() {
-    let (time, cable): (_, [Frames; 2]) = (VirtualClock::default(), Default::default());
+    let time = VirtualClock::default();
+    let cable: [Frames; 2] = Default::default();
     let mut network = network(firmware(&time, &cable, 1));
     cable[1].borrow_mut().resize(RING_FRAMES, Vec::new());
     network

@@ -85,7 +85,8 @@ fn elector_leads_with_sd_card_and_rng_adapters() {
         ..MockBoard::new(1, 1)
     };
     let board = WithRng::new(board, Generator(Xoshiro256PlusPlus::seed_from_u64(1)));
-    let (mut buffer, mut place) = (vec![0; 8 * 4096], MaybeUninit::uninit());
+    let mut buffer = vec![0; 8 * 4096];
+    let mut place = MaybeUninit::uninit();
     let disk = BlockingDisk::new(card(&medium, 0..0, 0), &mut buffer).unwrap();
     assert_eq!(disk.transfer_blocks(), 1);
     let mut kit = Kit::new(medium.time.clone(), disk, board, ());
@@ -122,9 +123,11 @@ fn board_without_any_source_of_random_bytes_does_not_start() {
 
 #[test]
 fn multi_sector_requests_round_trip_within_card_bounds() {
-    let (medium, limit) = (RamDisk::new(&VirtualClock::default(), 512), Duration::ZERO);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
+    let limit = Duration::ZERO;
     let bytes: Vec<u8> = (0..19 * 512).map(|at| (at % 251) as u8).collect();
-    let (mut card, mut read) = (card(&medium, 0..0, 0), vec![0; bytes.len()]);
+    let mut card = card(&medium, 0..0, 0);
+    let mut read = vec![0; bytes.len()];
     card.write(5, &bytes, limit).unwrap();
     card.read(5, &mut read, limit).unwrap();
     assert!(read == bytes && medium.bytes.borrow()[5 * 512..][..bytes.len()] == bytes);

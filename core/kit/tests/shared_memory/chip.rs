@@ -60,14 +60,14 @@ impl Chip {
     }
 
     pub(crate) fn open(&self, range: Range<u32>) -> Result<(), Error> {
-        let area: Area = Area::new(CHIP_BYTES.max(self.0.borrow().bytes.len() as u32), range)?;
+        let area = Area::new(CHIP_BYTES.max(self.0.borrow().bytes.len() as u32), range)?;
         MemoryDisk::open_or_format(self.clone(), area, &mut [0; BUFFER_BYTES]).map(drop)
     }
 
     /// Runs `work` with a failure after `bytes` written bytes.
     pub(crate) fn cut_after<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
         self.0.borrow_mut().write_budget = Some(bytes);
-        let result: T = work();
+        let result = work();
         self.0.borrow_mut().write_budget = None;
         result
     }
@@ -98,9 +98,9 @@ impl SharedMemory for Chip {
         let State {
             bytes: chip, wire, ..
         }: &mut State = &mut self.0.borrow_mut();
-        (offset as usize..)
-            .zip(bytes.iter_mut())
-            .for_each(|(at, byte)| *byte = chip[at & (chip.len() - 1)]);
+        for (at, byte) in (offset as usize..).zip(bytes.iter_mut()) {
+            *byte = chip[at & (chip.len() - 1)];
+        }
         wire.as_mut().map_or(Ok(()), |wire| wire(bytes))
     }
 
@@ -109,8 +109,8 @@ impl SharedMemory for Chip {
             return Ok(());
         }
         let state: &mut State = &mut self.0.borrow_mut();
-        let size: usize = state.bytes.len();
-        let mut bytes: Vec<u8> = bytes.to_vec();
+        let size = state.bytes.len();
+        let mut bytes = bytes.to_vec();
         state.wire.as_mut().map_or(Ok(()), |wire| wire(&mut bytes))?;
         if state.is_write_protected {
             return Ok(());
@@ -134,23 +134,23 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn new(chip: &Chip, number: u8) -> Self {
-        let time: VirtualClock = VirtualClock::default();
+        let time = VirtualClock::default();
         let mut kit: Kit<_, _, _> = Kit::new(
             time.clone(),
             chip.disk(),
             MockBoard::new(number, number.into()),
             (),
         );
-        let elector: &mut Elector = kit
+        let elector = kit
             .start_elector(Box::leak(Box::new_uninit()), |config| {
-                config.checksum = checksum::portable
+                config.checksum = checksum::portable;
             })
             .unwrap();
         Self { kit, elector, time }
     }
 
     pub(crate) fn leader(chip: &Chip, number: u8) -> Self {
-        let mut node: Self = Self::new(chip, number);
+        let mut node = Self::new(chip, number);
         for _ in 0..100_000 {
             match node.kit.poll_elector(node.elector) {
                 ControlFlow::Continue(time) if time > Duration::ZERO && node.kit.board().leads => {

@@ -16,13 +16,13 @@ pub(crate) const LABELS: [usize; 2] = [256, 32_744];
 
 #[track_caller]
 fn assert_refused(chip: &Chip, range: Range<u32>, error: Error) {
-    let before: Vec<u8> = chip.bytes();
+    let before = chip.bytes();
     assert_eq!(chip.open(range), Err(error));
     assert!(chip.bytes() == before, "a refused chip was written");
 }
 
 fn formatted(fill: u8) -> Chip {
-    let chip: Chip = Chip::blank(fill);
+    let chip = Chip::blank(fill);
     chip.open(RANGE).unwrap();
     chip
 }
@@ -31,7 +31,7 @@ fn formatted(fill: u8) -> Chip {
 fn interrupted_format_completes_on_next_open() {
     for fill in [0, 0xff] {
         for bytes in 0..3 * 24 + 72 {
-            let chip: Chip = Chip::blank(fill);
+            let chip = Chip::blank(fill);
             assert_eq!(
                 chip.cut_after(bytes, || chip.open(RANGE)),
                 Err(Error::Bus(DiskError::Failed))
@@ -44,13 +44,13 @@ fn interrupted_format_completes_on_next_open() {
 /// A reset of a late formatter can flip the lowest bit of a marker.
 #[test]
 fn torn_format_markers_do_not_corrupt_used_frames() {
-    let chip: Chip = formatted(0);
-    let empty: Vec<u8> = chip.bytes();
+    let chip = formatted(0);
+    let empty = chip.bytes();
     Node::leader(&chip, 1).save(b"kept").unwrap();
     for at in (RANGE.start as usize + 24..empty.len() - 24).filter(|&at| empty[at] != 0) {
         chip.0.borrow_mut().bytes[at] ^= 1;
     }
-    let mut node: Node = Node::leader(&chip, 2);
+    let mut node = Node::leader(&chip, 2);
     assert_eq!(node.kit.board().fenced, [fence_param(1)]);
     assert_eq!(node.load(), Ok(Some(b"kept".to_vec())));
 }
@@ -58,10 +58,10 @@ fn torn_format_markers_do_not_corrupt_used_frames() {
 #[test]
 fn format_that_stalls_does_not_harm_the_peer() {
     for transfers in (0..450).step_by(7) {
-        let chip: Chip = Chip::blank(0xff);
-        let peer: Chip = chip.clone();
+        let chip = Chip::blank(0xff);
+        let peer = chip.clone();
         chip.interrupt_after(transfers, move || Node::leader(&peer, 1).save(b"kept").unwrap());
-        let mut node: Node = Node::leader(&chip, 2);
+        let mut node = Node::leader(&chip, 2);
         assert_eq!(node.kit.board().fenced, [fence_param(1)]);
         assert_eq!(node.load(), Ok(Some(b"kept".to_vec())));
     }
@@ -75,19 +75,20 @@ fn one_foreign_byte_anywhere_in_the_area_is_rejected() {
         .chain(32_690..CHIP_BYTES)
         .collect();
     for offset in offsets {
-        let chip: Chip = Chip::blank(if offset % 2 == 0 { 0 } else { 0xff });
+        let chip = Chip::blank(if offset % 2 == 0 { 0 } else { 0xff });
         chip.0.borrow_mut().bytes[offset as usize] = 0x33;
         assert_refused(&chip, RANGE, Error::Foreign { offset });
     }
-    let chip: Chip = Chip::blank(0xff);
+    let chip = Chip::blank(0xff);
     chip.0.borrow_mut().bytes[9_000] = 0;
     assert_refused(&chip, RANGE, Error::Foreign { offset: 9_000 });
 }
 
 #[test]
 fn rejects_second_volume_on_chip_even_without_overlap() {
-    let chip: Chip = Chip::with(vec![0; 128 << 10]);
-    let (start, end): (u32, u32) = (40_000, 70_000);
+    let chip = Chip::with(vec![0; 128 << 10]);
+    let start: u32 = 40_000;
+    let end: u32 = 70_000;
     chip.open(start..end).unwrap();
     for range in [
         start - 1..end,
@@ -99,8 +100,8 @@ fn rejects_second_volume_on_chip_even_without_overlap() {
         assert_refused(&chip, range, Error::OtherArea { start, end });
     }
     for transfers in (0..600).step_by(20) {
-        let chip: Chip = Chip::with(vec![0; 64 << 10]);
-        let peer: Chip = chip.clone();
+        let chip = Chip::with(vec![0; 64 << 10]);
+        let peer = chip.clone();
         chip.interrupt_after(transfers, move || _ = peer.open(0..30_000));
         assert!(chip.open(30_000..60_000).is_err() || chip.open(0..30_000).is_err());
     }
@@ -109,11 +110,11 @@ fn rejects_second_volume_on_chip_even_without_overlap() {
 #[test]
 fn newer_layout_is_not_mistaken_for_corruption() {
     for at in LABELS {
-        let chip: Chip = formatted(0);
+        let chip = formatted(0);
         Node::leader(&chip, 1);
         chip.0.borrow_mut().bytes[at + 8] = 2;
         assert_eq!(chip.open(RANGE), Ok(()), "one corrupt byte is tolerated");
-        let sum: u32 = checksum::compact(&chip.bytes()[at..at + 20]);
+        let sum = checksum::compact(&chip.bytes()[at..at + 20]);
         chip.0.borrow_mut().bytes[at + 20..at + 24].copy_from_slice(&sum.to_le_bytes());
         assert_refused(&chip, RANGE, Error::Version { found: 2 });
     }
@@ -125,13 +126,13 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
         .into_iter()
         .flat_map(|at| [(at, 0), (at, 0x33), (at, 0xff)])
     {
-        let chip: Chip = formatted(0);
-        let mut leader: Node = Node::leader(&chip, 1);
+        let chip = formatted(0);
+        let mut leader = Node::leader(&chip, 1);
         leader.save(b"old").unwrap();
         chip.0.borrow_mut().bytes[at..at + 24].fill(fill);
         // A torn header must not look like a failed transfer now.
         chip.cut_after(10, || leader.save(b"torn")).unwrap_err();
-        let mut successor: Node = Node::leader(&chip, 2);
+        let mut successor = Node::leader(&chip, 2);
         assert_eq!(successor.kit.board().fenced, [fence_param(1)]);
         assert_eq!(successor.load(), Ok(Some(b"old".to_vec())));
         successor.save(b"new").unwrap();
@@ -143,7 +144,7 @@ fn one_destroyed_label_loses_nothing_and_is_not_overwritten() {
 #[test]
 fn volume_opens_with_one_label_lost_and_bit_flip_in_doorbell_marker() {
     const DOORBELL_MARKER: usize = 24_350;
-    let chip: Chip = formatted(0);
+    let chip = formatted(0);
     Node::leader(&chip, 1).save(b"kept").unwrap();
     chip.0.borrow_mut().bytes[LABELS[0]..][..24].fill(0);
     chip.0.borrow_mut().bytes[DOORBELL_MARKER] ^= 0x10;
@@ -156,7 +157,7 @@ fn volume_opens_with_one_label_lost_and_bit_flip_in_doorbell_marker() {
 #[test]
 fn foreign_data_beyond_one_label_is_rejected_until_label_is_restored() {
     for (damage, intact) in [(256..320, 1), (32_720..32_768, 0)] {
-        let chip: Chip = formatted(0);
+        let chip = formatted(0);
         Node::leader(&chip, 1).save(b"kept").unwrap();
         chip.0.borrow_mut().bytes[damage].fill(0x33);
         assert_refused(&chip, RANGE, Error::LabelCorrupt);
@@ -166,7 +167,7 @@ fn foreign_data_beyond_one_label_is_rejected_until_label_is_restored() {
             .copy_within(LABELS[intact]..LABELS[intact] + 24, LABELS[1 - intact]);
         assert_eq!(Node::leader(&chip, 2).load(), Ok(Some(b"kept".to_vec())));
     }
-    let chip: Chip = formatted(0);
+    let chip = formatted(0);
     for at in LABELS {
         chip.0.borrow_mut().bytes[at..at + 24].fill(0x33);
     }
@@ -194,7 +195,7 @@ fn small_or_protected_chip_is_rejected() {
         Chip::with(vec![0; 8_192]).open(RANGE),
         Err(Error::Aliased { offset: 8_448 })
     );
-    let chip: Chip = Chip::blank(0xff);
+    let chip = Chip::blank(0xff);
     chip.0.borrow_mut().is_write_protected = true;
     assert_refused(&chip, RANGE, Error::Unwritable { offset: 256 });
 }
@@ -202,7 +203,7 @@ fn small_or_protected_chip_is_rejected() {
 #[test]
 fn configuration_that_could_overflow_a_frame_is_rejected() {
     let start = |param_bytes: usize, adjust: fn(&mut Config)| -> Option<ostrakon_kit::Error> {
-        let mut board: MockBoard = MockBoard::new(1, 1);
+        let mut board = MockBoard::new(1, 1);
         board.param.0[param_bytes - 1] = 1;
         Kit::new(VirtualClock::default(), Chip::blank(0).disk(), board, ())
             .start_elector(&mut MaybeUninit::uninit(), adjust)
@@ -224,12 +225,15 @@ fn configuration_that_could_overflow_a_frame_is_rejected() {
 
 /// Reads a block, or writes one that begins with `data`.
 pub(crate) fn transfer(disk: &mut impl Disk, block: u64, data: Option<&[u8]>) -> Result<Vec<u8>, DiskError> {
-    let (id, first, count, limit): (IoId, BlockNo, u32, Duration) = (IoId(0), BlockNo(block), 1, Duration(1));
+    let id = IoId(0);
+    let first = BlockNo(block);
+    let count: u32 = 1;
+    let limit = Duration(1);
     disk.buffer().unwrap().fill(0);
     if let Some(data) = data {
         disk.buffer().unwrap()[..data.len()].copy_from_slice(data);
     }
-    let write: DiskRequest = DiskRequest::Write {
+    let write = DiskRequest::Write {
         id,
         first,
         count,
@@ -259,16 +263,16 @@ pub(crate) fn transfer(disk: &mut impl Disk, block: u64, data: Option<&[u8]>) ->
 
 #[test]
 fn superblock_survives_consecutive_torn_writes() {
-    let chip: Chip = Chip::blank(0);
+    let chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     for cuts in (0..110).flat_map(|first| (0..110).map(move |second| [first, second])) {
         transfer(disk, 16, Some(&[1; 40])).unwrap();
         let mut old: u8 = 1;
         for (new, cut) in [(2, cuts[0]), (3, cuts[1])] {
-            let has_failed: bool = chip
+            let has_failed = chip
                 .cut_after(cut, || transfer(disk, 16, Some(&[new; 40])))
                 .is_err();
-            let found: Vec<u8> = transfer(disk, 16, None).unwrap();
+            let found = transfer(disk, 16, None).unwrap();
             assert!(found[..40] == [new; 40] || has_failed && found[..40] == [old; 40]);
             old = found[0];
         }
@@ -278,23 +282,23 @@ fn superblock_survives_consecutive_torn_writes() {
 #[test]
 fn recovers_from_election_log_overflow() {
     const BALLOTS: u8 = 20;
-    let chip: Chip = Chip::blank(0);
+    let chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     for number in 1..=BALLOTS {
-        let at: u64 = 64 + u64::from(number);
-        let mut block: Vec<u8> = transfer(disk, at, None).unwrap();
+        let at = 64 + u64::from(number);
+        let mut block = transfer(disk, at, None).unwrap();
         // The writer, and its log entry's rid and fence parameter.
         for offset in [64, 216, 276] {
             block[offset..][..8].fill(number);
         }
         // The vote's kind, the log's length, and the entry's term and address family.
         (block[158], block[160], block[208], block[248]) = (1, 1, number, 4);
-        let sum: u32 = checksum::compact(&block[4..]);
+        let sum = checksum::compact(&block[4..]);
         block[..4].copy_from_slice(&sum.to_le_bytes());
         transfer(disk, at, Some(&block)).unwrap();
     }
-    let mut node: Node = Node::leader(&chip, 99);
-    let board: &MockBoard = node.kit.board();
+    let mut node = Node::leader(&chip, 99);
+    let board = node.kit.board();
     assert!(board.events.contains(&Event::Fault(Fault::LogFull)));
     assert!((1..=BALLOTS).all(|number| board.fenced.iter().any(|param| param.0[7] == number)));
 }
@@ -302,8 +306,9 @@ fn recovers_from_election_log_overflow() {
 #[test]
 fn dead_bus_does_not_look_like_a_new_volume() {
     for fill in [0, 0xff] {
-        let chip: Chip = Chip::blank(fill);
-        let (disk, mut node): (&mut _, Node) = (&mut chip.disk(), Node::new(&chip, 1));
+        let chip = Chip::blank(fill);
+        let disk: &mut _ = &mut chip.disk();
+        let mut node = Node::new(&chip, 1);
         chip.0.borrow_mut().bytes.fill(fill);
         for block in [16, 32, 64, 127, 128, 129] {
             assert_eq!(transfer(disk, block, None), Err(DiskError::Failed));
@@ -328,14 +333,14 @@ fn golden() -> Vec<u8> {
 
 #[test]
 fn chip_of_layout_1_keeps_its_leader_and_its_settings() {
-    let mut node: Node = Node::leader(&Chip::with(golden()), 2);
+    let mut node = Node::leader(&Chip::with(golden()), 2);
     assert_eq!(node.kit.board().fenced, [fence_param(1)]);
     assert_eq!(node.load(), Ok(Some(b"fan=70".to_vec())));
 }
 
 #[test]
 fn this_release_writes_layout_1() {
-    let chip: Chip = Chip::blank(0);
+    let chip = Chip::blank(0);
     Node::leader(&chip, 1).save(b"fan=70").unwrap();
     // The election's frames depend on its random choices, so only labels and settings are compared.
     for range in [0..280, 24_600..32_768] {
@@ -365,8 +370,10 @@ fn unused_frames_decode_to_golden_blocks() {
         let mut expected: Vec<u8> = vec![0; 4096];
         expected[4..9].copy_from_slice(b"OSTR\x01");
         expected[32] = block;
-        fields.iter().for_each(|&(at, byte)| expected[at] = byte);
-        let sum: u32 = checksum::compact(&expected[4..]);
+        for &(at, byte) in fields {
+            expected[at] = byte;
+        }
+        let sum = checksum::compact(&expected[4..]);
         expected[..4].copy_from_slice(&sum.to_le_bytes());
         assert_eq!(transfer(disk, block.into(), None), Ok(expected));
     }

@@ -19,7 +19,7 @@ fn with_wire<T>(
 ) -> T {
     let mut numbers: std::ops::RangeFrom<usize> = 0..;
     chip.0.borrow_mut().wire = Some(Box::new(move |bytes| wire(numbers.next().unwrap(), bytes)));
-    let result: T = work();
+    let result = work();
     chip.0.borrow_mut().wire = None;
     result
 }
@@ -42,7 +42,9 @@ const FLIP: Glitch = |bytes| {
 const FAIL: Glitch = |_| Err(DiskError::Failed);
 /// The bus recovers just before a frame's marker.
 const LATE_START: Glitch = |bytes| {
-    bytes.iter_mut().take(6).for_each(|byte| *byte = 0xff);
+    for byte in bytes.iter_mut().take(6) {
+        *byte = 0xff;
+    }
     Ok(())
 };
 
@@ -52,7 +54,7 @@ fn glitches(transfers: usize) -> impl Iterator<Item = (usize, Glitch)> {
 
 /// Returns the error that ends the run within `seconds`, if any.
 fn run(node: &mut Node, seconds: u64) -> Option<ostrakon_kit::Error> {
-    let end: ostrakon_core::Instant = node.time.now() + Duration::from_secs(seconds);
+    let end = node.time.now() + Duration::from_secs(seconds);
     while node.time.now() < end {
         match node.kit.poll_elector(node.elector) {
             ControlFlow::Continue(time) => node.time.advance(time.max(Duration(200))),
@@ -64,10 +66,10 @@ fn run(node: &mut Node, seconds: u64) -> Option<ostrakon_kit::Error> {
 
 #[test]
 fn bus_glitch_does_not_affect_formatting() {
-    let clean: Chip = Chip::blank(0);
+    let clean = Chip::blank(0);
     clean.open(RANGE).unwrap();
     for (at, glitch) in glitches(460) {
-        let chip: Chip = Chip::blank(0);
+        let chip = Chip::blank(0);
         assert_eq!(
             with_glitch(&chip, at, glitch, || chip.open(RANGE)),
             Ok(()),
@@ -80,10 +82,10 @@ fn bus_glitch_does_not_affect_formatting() {
 #[test]
 fn misread_does_not_hide_foreign_data() {
     for at in 0..20 {
-        let chip: Chip = Chip::blank(0);
+        let chip = Chip::blank(0);
         // The first byte of the scan's second read.
         chip.0.borrow_mut().bytes[344] = 1;
-        let before: Vec<u8> = chip.bytes();
+        let before = chip.bytes();
         assert_eq!(
             with_glitch(&chip, at, FLIP, || chip.open(RANGE)),
             Err(Error::Foreign { offset: 344 })
@@ -96,9 +98,9 @@ fn misread_does_not_hide_foreign_data() {
 fn glitch_does_not_change_a_block() {
     for block in [16, 64, 128] {
         for (at, glitch) in glitches(7) {
-            let chip: Chip = Chip::blank(0);
+            let chip = Chip::blank(0);
             let disk: &mut _ = &mut chip.disk();
-            let found: Result<Vec<u8>, DiskError> = with_glitch(&chip, at, glitch, || {
+            let found = with_glitch(&chip, at, glitch, || {
                 transfer(disk, block, Some(&[1; 40]))?;
                 transfer(disk, block, None)
             });
@@ -113,8 +115,8 @@ fn glitch_does_not_change_a_block() {
 
 #[test]
 fn glitch_neither_fails_a_save_nor_returns_an_older_record() {
-    let chip: Chip = Chip::blank(0);
-    let mut leader: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
     for (at, glitch) in glitches(14) {
         assert_eq!(with_glitch(&chip, at, glitch, || leader.save(b"old")), Ok(()));
         // Only the first copy has the newest record.
@@ -129,10 +131,10 @@ fn glitch_neither_fails_a_save_nor_returns_an_older_record() {
 
 #[test]
 fn inconsistent_reads_fail_load_and_save() {
-    let chip: Chip = Chip::blank(0);
-    let mut leader: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
     leader.save(&[1; 77]).unwrap();
-    let before: Vec<u8> = chip.bytes();
+    let before = chip.bytes();
     let misread = |number: usize, bytes: &mut [u8]| {
         if bytes.len() == 77 {
             bytes[number % 77] ^= 1;
@@ -148,18 +150,18 @@ fn inconsistent_reads_fail_load_and_save() {
 
 #[test]
 fn retried_clean_stop_does_not_overwrite_superblock_of_successor() {
-    let chip: Chip = Chip::blank(0);
-    let mut leader: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
     let disk: &mut _ = &mut chip.disk();
-    let claim: Vec<u8> = transfer(disk, 32, None).unwrap();
+    let claim = transfer(disk, 32, None).unwrap();
     leader.elector.resign(leader.time.now());
     run(&mut leader, 1);
-    let stop: Vec<u8> = transfer(disk, 32, None).unwrap();
+    let stop = transfer(disk, 32, None).unwrap();
     assert!(stop != claim);
     let disk: &mut _ = &mut chip.disk();
     transfer(&mut chip.disk(), 32, Some(&claim)).unwrap();
     // The peer takes over between the write of the second frame and its read-back.
-    let peer: Chip = chip.clone();
+    let peer = chip.clone();
     chip.interrupt_after(4, move || _ = Node::leader(&peer, 2));
     assert_eq!(transfer(disk, 32, Some(&stop)), Err(DiskError::Failed));
     assert!(![claim, stop].contains(&transfer(disk, 32, None).unwrap()));
@@ -169,8 +171,8 @@ fn retried_clean_stop_does_not_overwrite_superblock_of_successor() {
 fn write_protection_is_reported_once_and_is_not_fatal() {
     // An SPI chip ignores the write, and some I²C chips do not acknowledge it.
     for (is_write_protected, write_budget) in [(true, None), (false, Some(0))] {
-        let chip: Chip = Chip::blank(0);
-        let mut leader: Node = Node::leader(&chip, 1);
+        let chip = Chip::blank(0);
+        let mut leader = Node::leader(&chip, 1);
         chip.0.borrow_mut().is_write_protected = is_write_protected;
         chip.0.borrow_mut().write_budget = write_budget;
         assert_eq!(run(&mut leader, 30), None);
@@ -182,8 +184,8 @@ fn write_protection_is_reported_once_and_is_not_fatal() {
 
 #[test]
 fn dead_bus_after_failed_writes_is_not_reported_as_write_protection() {
-    let chip: Chip = Chip::blank(0);
-    let mut leader: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
     assert_eq!(chip.cut_after(0, || run(&mut leader, 1)), None);
     assert_eq!(
         with_wire(&chip, |_, _| Err(DiskError::Failed), || run(&mut leader, 30)),
@@ -200,9 +202,11 @@ fn dead_bus_after_failed_writes_is_not_reported_as_write_protection() {
 
 #[test]
 fn swapped_chip_stops_both_boards() {
-    let (chip, other): (Chip, Chip) = (Chip::blank(0), Chip::blank(0));
+    let chip = Chip::blank(0);
+    let other = Chip::blank(0);
     other.open(RANGE).unwrap();
-    let (leader, mut standby): (Node, Node) = (Node::leader(&chip, 1), Node::new(&chip, 2));
+    let leader = Node::leader(&chip, 1);
+    let mut standby = Node::new(&chip, 2);
     assert!((0..5).all(|_| standby.kit.poll_elector(standby.elector).is_continue()));
     chip.0.borrow_mut().bytes = other.bytes();
     for mut node in [leader, standby] {
@@ -220,8 +224,8 @@ fn swapped_chip_stops_both_boards() {
 
 #[test]
 fn misread_does_not_complete_a_torn_header() {
-    let chip: Chip = Chip::blank(0);
-    let mut leader: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
     leader.save(b"old").unwrap();
     // The next save begins with the first copy, whose header then lacks one bit.
     chip.0.borrow_mut().bytes[24_600] ^= 1;

@@ -20,7 +20,7 @@ fn ticking(time: &VirtualClock) -> impl Fn() -> Instant {
 
 #[test]
 fn two_boards_that_start_together_format_one_volume() {
-    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
     let mut boards: [(Kit<_, _, _>, Opener); 2] =
         [(1, Slot::First), (2, Slot::Second)].map(|(number, slot)| {
             let mut kit: Kit<_, _, _> = Kit::new(
@@ -29,7 +29,7 @@ fn two_boards_that_start_together_format_one_volume() {
                 MockBoard::new(number, number.into()),
                 (),
             );
-            let opener: Opener = kit.start_opener(slot, |_| {}).unwrap();
+            let opener = kit.start_opener(slot, |_| {}).unwrap();
             (kit, opener)
         });
     for _ in 0..100_000 {
@@ -46,7 +46,7 @@ fn two_boards_that_start_together_format_one_volume() {
 
 #[test]
 fn peer_that_stalls_in_its_format_is_fenced() {
-    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 4096);
+    let medium = RamDisk::new(&VirtualClock::default(), 4096);
     let [mut stalled, mut kit]: [Kit<_, _, _>; 2] = [1, 2].map(|number| {
         Kit::new(
             ticking(&medium.time),
@@ -55,7 +55,7 @@ fn peer_that_stalls_in_its_format_is_fenced() {
             (),
         )
     });
-    let mut opener: Opener = stalled.start_opener(Slot::First, |_| {}).unwrap();
+    let mut opener = stalled.start_opener(Slot::First, |_| {}).unwrap();
     while !medium.calls.take().contains(&DiskCall::Write(70)) {
         assert!(stalled.poll_opener(&mut opener).is_continue());
     }
@@ -67,7 +67,7 @@ fn peer_that_stalls_in_its_format_is_fenced() {
 
 #[test]
 fn async_board_refuses_foreign_data_and_formats_blank_disk_once() {
-    let medium: RamDisk = RamDisk::new(&VirtualClock::default(), 512);
+    let medium = RamDisk::new(&VirtualClock::default(), 512);
     let disk: AsyncDisk<'_, _> = AsyncDisk::new(AsyncRamDisk::new(&medium), vec![0; 4096].leak()).unwrap();
     let mut kit: Kit<_, _, _> = Kit::new(ticking(&medium.time), disk, MockBoard::new(1, 1), ());
     let mut open = || -> Result<Opened, StartError> {

@@ -12,9 +12,9 @@ use crate::format::{LABELS, transfer};
 
 /// Runs `work` with `length` dead transfers, which follow `start` good ones.
 fn with_outage<T>(chip: &Chip, (start, length): (usize, usize), work: impl FnOnce() -> T) -> T {
-    let shared: Chip = chip.clone();
+    let shared = chip.clone();
     chip.interrupt_after(start, move || shared.0.borrow_mut().dead_transfers = length);
-    let result: T = work();
+    let result = work();
     chip.0.borrow_mut().interruption = None;
     chip.0.borrow_mut().dead_transfers = 0;
     result
@@ -26,11 +26,11 @@ fn outages() -> impl Iterator<Item = (usize, usize)> {
 
 #[test]
 fn only_a_corrupt_frame_is_a_medium_error() {
-    let chip: Chip = Chip::blank(0);
+    let chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     transfer(disk, 64, Some(&[1; 200])).unwrap();
     for outage in outages() {
-        let error: Option<DiskError> = with_outage(&chip, outage, || transfer(disk, 64, None)).err();
+        let error = with_outage(&chip, outage, || transfer(disk, 64, None)).err();
         assert_ne!(error, Some(DiskError::Medium), "{outage:?}");
     }
     chip.0.borrow_mut().bytes[256..648].fill(0xff);
@@ -39,7 +39,7 @@ fn only_a_corrupt_frame_is_a_medium_error() {
 
 #[test]
 fn bus_outage_does_not_overwrite_sole_valid_superblock() {
-    let chip: Chip = Chip::blank(0);
+    let chip = Chip::blank(0);
     let disk: &mut _ = &mut chip.disk();
     transfer(disk, 16, Some(&[1; 40])).unwrap();
     for length in [0, 1] {
@@ -53,8 +53,8 @@ fn bus_outage_does_not_overwrite_sole_valid_superblock() {
 
 #[test]
 fn bus_outage_does_not_commit_torn_all_ones_record() {
-    let chip: Chip = Chip::blank(0);
-    let mut leader: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
     for outage in outages() {
         leader.save(&[1; 8]).unwrap();
         _ = with_outage(&chip, outage, || chip.cut_after(25, || leader.save(&[0xff; 8])));
@@ -65,8 +65,8 @@ fn bus_outage_does_not_commit_torn_all_ones_record() {
 #[test]
 fn bus_outage_is_not_reported_as_corruption_even_with_one_label() {
     for at in LABELS {
-        let chip: Chip = Chip::blank(0);
-        let mut leader: Node = Node::leader(&chip, 1);
+        let chip = Chip::blank(0);
+        let mut leader = Node::leader(&chip, 1);
         leader.save(b"kept").unwrap();
         chip.0.borrow_mut().bytes[at..at + 24].fill(0xff);
         for outage in outages() {
@@ -81,12 +81,13 @@ fn bus_outage_is_not_reported_as_corruption_even_with_one_label() {
 
 #[test]
 fn load_overlapping_bus_outage_and_save_reports_no_corruption() {
-    let chip: Chip = Chip::blank(0);
-    let (mut leader, mut standby): (Node, Node) = (Node::leader(&chip, 1), Node::new(&chip, 2));
+    let chip = Chip::blank(0);
+    let mut leader = Node::leader(&chip, 1);
+    let mut standby = Node::new(&chip, 2);
     leader.save(b"old").unwrap();
     // The elector has no transfers of its own to shift these counts.
     standby.elector.force();
-    let shared: Chip = chip.clone();
+    let shared = chip.clone();
     chip.interrupt_after(3, move || {
         shared.0.borrow_mut().dead_transfers = 2;
         shared.interrupt_after(4, move || leader.save(b"new").unwrap());
@@ -96,8 +97,8 @@ fn load_overlapping_bus_outage_and_save_reports_no_corruption() {
 
 #[test]
 fn chip_loss_during_load_stops_elector() {
-    let chip: Chip = Chip::blank(0);
-    let mut node: Node = Node::leader(&chip, 1);
+    let chip = Chip::blank(0);
+    let mut node = Node::leader(&chip, 1);
     assert!(with_outage(&chip, (0, usize::MAX), || (0..1_000).any(|_| {
         node.time.advance(Duration::from_millis(20));
         node.load() == Err(Error::Kit(DiskLost))
@@ -110,6 +111,6 @@ fn chip_loss_during_load_stops_elector() {
         assert!(!node.kit.board().leads);
     }
     let mut place: MaybeUninit<Elector> = MaybeUninit::uninit();
-    let elector: &mut Elector = node.kit.start_elector(&mut place, |_| {}).unwrap();
+    let elector = node.kit.start_elector(&mut place, |_| {}).unwrap();
     assert!(node.kit.poll_elector(elector).is_continue());
 }

@@ -15,19 +15,19 @@ const HEADER_BYTES: usize = 23;
 
 /// A record that ends with its own CRC, as many settings structures do.
 fn record(fill: u8, length: usize) -> Vec<u8> {
-    let mut bytes: Vec<u8> = vec![fill; length - 4];
+    let mut bytes = vec![fill; length - 4];
     bytes.extend(checksum::compact(&bytes).to_le_bytes());
     bytes
 }
 
 fn pair() -> (Chip, Node, Node) {
-    let chip: Chip = Chip::blank(0xff);
+    let chip = Chip::blank(0xff);
     (chip.clone(), Node::leader(&chip, 1), Node::new(&chip, 2))
 }
 
 #[test]
 fn leader_saves_and_both_boards_load_settings() {
-    let (_, mut leader, mut standby): (Chip, Node, Node) = pair();
+    let (_, mut leader, mut standby) = pair();
     assert_eq!(standby.load(), Ok(None));
     assert_eq!(standby.save(b"x"), Err(Error::NotLeader));
     for length in [0, 1, 127, 128, 129, 4_048] {
@@ -50,9 +50,9 @@ fn leader_saves_and_both_boards_load_settings() {
 
 #[test]
 fn successor_must_load_settings_before_saving() {
-    let (chip, mut leader, _): (Chip, Node, Node) = pair();
+    let (chip, mut leader, _) = pair();
     leader.save(b"old").unwrap();
-    let mut successor: Node = Node::leader(&chip, 2);
+    let mut successor = Node::leader(&chip, 2);
     assert_eq!(successor.save(b"new"), Err(Error::Stale));
     assert_eq!(successor.load(), Ok(Some(b"old".to_vec())));
     assert_eq!(successor.save(b"new"), Ok(()));
@@ -60,7 +60,7 @@ fn successor_must_load_settings_before_saving() {
 
 #[test]
 fn save_fails_after_leadership_loss() {
-    let (_, mut leader, mut standby): (Chip, Node, Node) = pair();
+    let (_, mut leader, mut standby) = pair();
     leader.kit.board().orders.push(Order::Unmount);
     assert_eq!(leader.save(b"late"), Err(Error::Deposed));
     assert_eq!(standby.load(), Ok(None));
@@ -68,7 +68,7 @@ fn save_fails_after_leadership_loss() {
 
 #[test]
 fn save_to_a_protected_chip_is_not_acknowledged() {
-    let (chip, mut leader, _): (Chip, Node, Node) = pair();
+    let (chip, mut leader, _) = pair();
     chip.0.borrow_mut().is_write_protected = true;
     assert!(matches!(leader.save(b"lost"), Err(Error::Unwritable { .. })));
 }
@@ -76,19 +76,19 @@ fn save_to_a_protected_chip_is_not_acknowledged() {
 #[test]
 fn consecutive_torn_saves_never_roll_back_visible_record() {
     const SAVE_BYTES: usize = 2 * (12 + HEADER_BYTES);
-    let (chip, mut leader, mut standby): (Chip, Node, Node) = pair();
-    let unused: Vec<u8> = chip.bytes();
+    let (chip, mut leader, mut standby) = pair();
+    let unused = chip.bytes();
     leader.save(&record(1, 12)).unwrap();
     for start in [unused, chip.bytes()] {
         for cuts in (0..=SAVE_BYTES).flat_map(|first| (0..=SAVE_BYTES).map(move |second| [first, second])) {
             chip.0.borrow_mut().bytes.clone_from(&start);
             for (new, cut) in [(record(2, 12), cuts[0]), (record(3, 12), cuts[1])] {
-                let old: Option<Vec<u8>> = leader.load().unwrap();
+                let old = leader.load().unwrap();
                 assert_eq!(
                     chip.cut_after(cut, || leader.save(&new)).is_ok(),
                     cut == SAVE_BYTES
                 );
-                let found: Option<Vec<u8>> = standby.load().unwrap();
+                let found = standby.load().unwrap();
                 assert!(
                     found == old && cut < SAVE_BYTES || found == Some(new) && cut > 12,
                     "{cuts:?}"
@@ -100,17 +100,18 @@ fn consecutive_torn_saves_never_roll_back_visible_record() {
 
 #[test]
 fn load_that_races_a_save_returns_the_old_or_the_new_record() {
-    let (chip, leader, mut standby): (Chip, Node, Node) = pair();
-    let leader: Rc<RefCell<Node>> = Rc::new(RefCell::new(leader));
+    let (chip, leader, mut standby) = pair();
+    let leader = Rc::new(RefCell::new(leader));
     for transfers in 0..6 {
         for cut in 0..=2 * (300 + HEADER_BYTES) {
             leader.borrow_mut().load().unwrap();
             leader.borrow_mut().save(&record(1, 300)).unwrap();
-            let (shared, saver): (Chip, Rc<RefCell<Node>>) = (chip.clone(), leader.clone());
+            let shared = chip.clone();
+            let saver = leader.clone();
             chip.interrupt_after(transfers, move || {
-                _ = shared.cut_after(cut, || saver.borrow_mut().save(&record(2, 300)))
+                _ = shared.cut_after(cut, || saver.borrow_mut().save(&record(2, 300)));
             });
-            let during: Vec<u8> = standby.load().unwrap().unwrap();
+            let during = standby.load().unwrap().unwrap();
             assert!(chip.0.borrow().interruption.is_none());
             assert!(during == record(1, 300) || during == record(2, 300));
             assert!(standby.load().unwrap().unwrap() >= during);
@@ -121,7 +122,7 @@ fn load_that_races_a_save_returns_the_old_or_the_new_record() {
 #[test]
 fn one_corrupt_copy_is_tolerated_and_two_are_reported() {
     for [one, other] in [COPIES, HEADERS, [COPIES[1], HEADERS[0]], [HEADERS[1], COPIES[0]]] {
-        let (chip, mut leader, _): (Chip, Node, Node) = pair();
+        let (chip, mut leader, _) = pair();
         leader.save(b"first").unwrap();
         chip.0.borrow_mut().bytes[one] ^= 1;
         chip.cut_after(3, || leader.save(b"torn")).unwrap_err();
@@ -136,12 +137,12 @@ fn one_corrupt_copy_is_tolerated_and_two_are_reported() {
 #[test]
 fn load_that_races_two_saves_reports_no_corruption() {
     const COPY_BYTES: usize = 12 + HEADER_BYTES;
-    let (chip, mut leader, mut standby): (Chip, Node, Node) = pair();
+    let (chip, mut leader, mut standby) = pair();
     leader.save(&record(1, 12)).unwrap();
     // The chip after each write of two consecutive saves.
     let mut states: Vec<Vec<u8>> = Vec::new();
     for fill in [2, 3] {
-        let start: Vec<u8> = chip.bytes();
+        let start = chip.bytes();
         for cut in [12, COPY_BYTES, COPY_BYTES + 12, 2 * COPY_BYTES] {
             chip.0.borrow_mut().bytes.clone_from(&start);
             _ = chip.cut_after(cut, || leader.save(&record(fill, 12)));
@@ -149,8 +150,8 @@ fn load_that_races_two_saves_reports_no_corruption() {
         }
     }
     // Each attempt reads the headers, and then finds their data overwritten.
-    let [first, second, third]: [Vec<u8>; 3] = [1, 4, 6].map(|index| states[index].clone());
-    let shared: Chip = chip.clone();
+    let [first, second, third] = [1, 4, 6].map(|index| states[index].clone());
+    let shared = chip.clone();
     chip.0.borrow_mut().bytes = first;
     chip.interrupt_after(3, move || {
         shared.0.borrow_mut().bytes = second;

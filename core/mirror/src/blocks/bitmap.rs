@@ -29,8 +29,8 @@ pub(crate) struct Bitmap {
 impl Codec {
     pub(crate) fn bitmap(&self, id: BitmapId, bitmap: &Bitmap) -> Block {
         let [older, newer] = bitmap.points.map(encode_id);
-        let shared_checkpoint: u64 = bitmap.shared_checkpoint.map_or(0, |seq| seq + 1);
-        let mut block: Block = self.write(Kind::Bitmap, BITMAP, &[id.get(), older, newer, shared_checkpoint]);
+        let shared_checkpoint = bitmap.shared_checkpoint.map_or(0, |seq| seq + 1);
+        let mut block = self.write(Kind::Bitmap, BITMAP, &[id.get(), older, newer, shared_checkpoint]);
         for &region in &bitmap.marks {
             block[BITS_FROM + usize::from(region / 8)] |= 1 << (region % 8);
         }
@@ -41,7 +41,7 @@ impl Codec {
         let block: &Block = bytes.try_into().ok()?;
         let [id, older, newer, shared_checkpoint, ..] = fields_of(block)?;
         let is_marked = |region: &Region| block[BITS_FROM + usize::from(region / 8)] >> (region % 8) & 1 == 1;
-        let id: BitmapId = BitmapId::new(id)?;
+        let id = BitmapId::new(id)?;
         let bitmap = Bitmap {
             points: [older, newer].map(SyncPointId::new),
             shared_checkpoint: shared_checkpoint.checked_sub(1),

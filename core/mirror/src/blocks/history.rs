@@ -65,7 +65,7 @@ impl WitnessView {
 
     /// The history of a seat's replica, or of the previous one if it is blank now.
     pub fn latest(&self, seat: SeatNumber) -> Option<&History> {
-        let histories: &SeatHistories = self.of(seat)?;
+        let histories = self.of(seat)?;
         histories.present.as_ref().or(histories.served.as_ref())
     }
 
@@ -92,15 +92,13 @@ pub const fn seat_history_block(seat: SeatNumber) -> BlockNo {
 }
 
 fn encode(history: &History, out: &mut [u8]) {
-    let (
-        Position {
-            committed,
-            logged,
-            revision,
-        },
-        [state, epoch],
-    ) = (history.position, encode_rank(Some(history.rank)));
-    let tip: [u64; TIP_WORDS] = [
+    let Position {
+        committed,
+        logged,
+        revision,
+    } = history.position;
+    let [state, epoch] = encode_rank(Some(history.rank));
+    let tip = [
         history.tip.get(),
         state,
         epoch,
@@ -160,12 +158,14 @@ fn decode_both(bytes: &[u8]) -> [Option<History>; 2] {
 
 impl Codec {
     fn write_histories(&self, kind: Kind, at: BlockNo, fields: &[u64], both: [&Option<History>; 2]) -> Block {
-        let mut block: Block = self.write(kind, at, fields);
+        let mut block = self.write(kind, at, fields);
         for (history, out) in both
             .into_iter()
             .zip(block[HISTORIES_FROM..].chunks_mut(HISTORY_BYTES))
         {
-            history.iter().for_each(|history| encode(history, out));
+            if let Some(history) = history {
+                encode(history, out);
+            }
         }
         self.with_checksum(block)
     }
@@ -206,8 +206,8 @@ impl Codec {
 
     /// Encodes a [`seat_history_block`].
     pub fn seat_histories(&self, seat: SeatNumber, histories: &SeatHistories) -> Block {
-        let fields: [u64; 2] = [histories.stamp, histories.has_diverged.into()];
-        let both: [&Option<History>; 2] = [&histories.present, &histories.served];
+        let fields = [histories.stamp, histories.has_diverged.into()];
+        let both = [&histories.present, &histories.served];
         self.write_histories(Kind::SeatHistories, seat_history_block(seat), &fields, both)
     }
 
@@ -222,7 +222,8 @@ impl Codec {
 
     /// Decodes a [`seat_history_block`]. `None` if it is invalid.
     pub fn read_seat_histories(&self, seat: SeatNumber, bytes: &[u8]) -> Option<SeatHistories> {
-        let ([stamp, has_diverged, ..], [present, served]) = (fields_of(bytes)?, decode_both(bytes));
+        let [stamp, has_diverged, ..] = fields_of(bytes)?;
+        let [present, served] = decode_both(bytes);
         Some(SeatHistories {
             stamp,
             has_diverged: has_diverged != 0,

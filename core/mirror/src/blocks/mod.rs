@@ -260,8 +260,10 @@ pub fn identify(labels: [&[u8]; 2], checksum: Checksum) -> Option<(Identity, Lab
 impl Codec {
     fn write(&self, kind: Kind, at: BlockNo, fields: &[u64]) -> Block {
         let mut block = [0; BLOCK_BYTES];
-        let (version, kind) = (kind.version().to_le_bytes(), (kind as u16).to_le_bytes());
-        let (volume, mirror) = (self.identity.volume.0, self.identity.mirror);
+        let version = kind.version().to_le_bytes();
+        let kind = (kind as u16).to_le_bytes();
+        let volume = self.identity.volume.0;
+        let mirror = self.identity.mirror;
         let header = [
             &MAGIC[..],
             &version,
@@ -287,7 +289,7 @@ impl Codec {
 
     /// Validates a block by encoding its fields again and comparing all bytes.
     fn read(&self, kind: Kind, at: BlockNo, bytes: &[u8]) -> Option<Fields> {
-        let fields: Fields = fields_of(bytes)?;
+        let fields = fields_of(bytes)?;
         (self.write(kind, at, &fields) == bytes).then_some(fields)
     }
 
@@ -307,11 +309,13 @@ impl Codec {
                 extent,
                 names_histories,
             }) => {
-                let flags: u64 =
+                let flags =
                     u64::from(has_diverged) * DIVERGED_FLAG + u64::from(names_histories) * HISTORIES_FLAG;
-                let resync_state: u64 = u64::from(RESYNC_VERSION) | flags | encode_id(undo) << UNDO_ID_SHIFT;
-                let (seat, replica_state) = (seat.map_or(0, |seat| seat.index() + 1), header.standing as u64);
-                let (pair, witness) = (encode_id(header.pair), encode_id(header.witness));
+                let resync_state = u64::from(RESYNC_VERSION) | flags | encode_id(undo) << UNDO_ID_SHIFT;
+                let seat = seat.map_or(0, |seat| seat.index() + 1);
+                let replica_state = header.standing as u64;
+                let pair = encode_id(header.pair);
+                let witness = encode_id(header.witness);
                 let fields = [
                     seq,
                     seat,
@@ -355,7 +359,7 @@ impl Codec {
             bitmap,
             extent,
         ] = self.read(Kind::ReplicaLabel, at, bytes)?;
-        let is_known_version: bool = u16::from(resync_state as u8) == RESYNC_VERSION;
+        let is_known_version = u16::from(resync_state as u8) == RESYNC_VERSION;
         Some(Label::Copy(CopyLabel {
             seq: checked_counter(seq)?,
             seat: choose(seat, [None, Some(SeatNumber::One), Some(SeatNumber::Two)])?,
@@ -388,8 +392,9 @@ impl Codec {
 
     /// Encodes a seat's status record.
     pub fn card(&self, seat: SeatNumber, record: &Card) -> Block {
-        let (own, newest) = (encode_rank(record.own), encode_rank(Some(record.newest)));
-        let version: u64 = u64::from(record.names_histories) * u64::from(HISTORY_VERSION);
+        let own = encode_rank(record.own);
+        let newest = encode_rank(Some(record.newest));
+        let version = u64::from(record.names_histories) * u64::from(HISTORY_VERSION);
         let fields = [
             &[record.stamp][..],
             &own,
@@ -531,10 +536,8 @@ mod tests {
 
     #[test]
     fn newest_valid_label_wins() {
-        let (old, new) = (
-            replica_label(4, "10.0.0.1:341"),
-            replica_label(5, "[fd00::1]:341"),
-        );
+        let old = replica_label(4, "10.0.0.1:341");
+        let new = replica_label(5, "[fd00::1]:341");
         let [first, second] = [CODEC.label(LABELS[0], &old), CODEC.label(LABELS[1], &new)];
         let found = |labels| identify(labels, portable).map(|(_, label)| label);
         assert_eq!(identify([&first, &second], portable), Some((CODEC.identity, new)));
@@ -554,18 +557,18 @@ mod tests {
 
     #[test]
     fn format_version_3_matches_documented_bytes() {
-        let label: Block = CODEC.label(LABELS[0], &replica_label(1, ""));
+        let label = CODEC.label(LABELS[0], &replica_label(1, ""));
         assert_eq!(label[8..12], [2, 0, 1, 0]);
         assert_eq!(label[144..153], [3, 1, 255, 255, 255, 255, 255, 255, 10]);
         assert_eq!(label[160], 11);
 
-        let id: NonZeroU64 = NonZeroU64::new(10).unwrap();
+        let id = NonZeroU64::new(10).unwrap();
         let bitmap = Bitmap {
             points: [NonZeroU64::new(11), NonZeroU64::new(12)],
             shared_checkpoint: Some(12),
             marks: [0, 9, 30_719].into(),
         };
-        let mut block: Block = CODEC.bitmap(id, &bitmap);
+        let mut block = CODEC.bitmap(id, &bitmap);
         assert_eq!(
             [8, 10, 32, 64, 72, 80, 88, 256, 257, 4095].map(|at| block[at]),
             [3, 5, 20, 10, 11, 12, 13, 1, 2, 128]

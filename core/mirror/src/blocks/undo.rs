@@ -34,19 +34,20 @@ impl Codec {
 
     /// The entry for a block of the replica. A block that is not intact is saved as empty.
     pub fn undo_entry(&self, id: UndoId, at: BlockNo, old: Block) -> Block {
-        match is_whole(&old, at, &self.identity.volume, self.checksum) {
-            true => toggle_tag(id, old),
-            false => self.write(Kind::UndoEmpty, at, &[id.get()]),
+        if is_whole(&old, at, &self.identity.volume, self.checksum) {
+            toggle_tag(id, old)
+        } else {
+            self.write(Kind::UndoEmpty, at, &[id.get()])
         }
     }
 
     /// The block's content before the resync. `None` if `bytes` is not an entry of this undo file.
     pub fn read_undo_entry(&self, id: UndoId, at: BlockNo, bytes: &[u8]) -> Option<Block> {
-        let old: Block = toggle_tag(id, bytes.try_into().ok()?);
+        let old = toggle_tag(id, bytes.try_into().ok()?);
         if is_whole(&old, at, &self.identity.volume, self.checksum) {
             return Some(old);
         }
-        let is_empty: bool =
+        let is_empty =
             super::fields_of(bytes)?[0] == id.get() && self.read(Kind::UndoEmpty, at, bytes).is_some();
         is_empty.then_some([0; BLOCK_BYTES])
     }

@@ -134,11 +134,11 @@ impl History {
     /// The history of a replica that begins to serve standalone in `epoch`. `header` and `before` are its
     /// state until then. This migrates a replica without a history, which descends from its last pairing.
     pub fn standalone(before: Option<&Self>, header: &Head, at: Position, tip: BranchId, epoch: u64) -> Self {
-        let rank: Rank = Rank {
+        let rank = Rank {
             epoch,
             is_alone: true,
         };
-        let paired: Head = header.with(Standing::Paired);
+        let paired = header.with(Standing::Paired);
         match (before, header.pair, header.standing) {
             (Some(before), ..) => before.fork(at.logged, tip, rank),
             (None, Some(pair), Standing::Paired | Standing::Alone) => {
@@ -154,7 +154,7 @@ impl History {
     /// The history of both replicas after a resync from this one.
     #[must_use]
     pub fn paired(&self, invitation: Invitation) -> Self {
-        let rank: Rank = Rank {
+        let rank = Rank {
             epoch: invitation.epoch,
             is_alone: false,
         };
@@ -163,11 +163,12 @@ impl History {
     }
 
     fn fork(&self, end: u64, tip: BranchId, rank: Rank) -> Self {
-        let kind: BranchKind = match self.rank.is_alone {
-            true => BranchKind::Standalone,
-            false => BranchKind::Paired,
+        let kind = if self.rank.is_alone {
+            BranchKind::Standalone
+        } else {
+            BranchKind::Paired
         };
-        let mut next: Self = Self {
+        let mut next = Self {
             tip,
             rank,
             is_open: false,
@@ -204,7 +205,7 @@ impl History {
 
     /// Records that a promotion abandons `other`. If that is open, its [`BRANCH_LEASE`] must have expired.
     pub fn abandon(&mut self, other: &Self) {
-        let tip_end: u64 = if other.is_open {
+        let tip_end = if other.is_open {
             ENTIRE
         } else {
             other.position.logged
@@ -217,7 +218,7 @@ impl History {
             // An abandoned branch is recorded again, so that the older ones cannot displace it.
             let is_known = |own: &Ancestor| own.id == id && own.end >= end;
             if !(self.ancestors.iter()).any(|own| own.kind != BranchKind::Abandoned && is_known(own)) {
-                let kind: BranchKind = BranchKind::Abandoned;
+                let kind = BranchKind::Abandoned;
                 self.ancestors
                     .retain(|own| (own.id, own.kind) != (id, kind) || own.end > end);
                 self.add(Ancestor { id, kind, end });

@@ -36,12 +36,13 @@ impl Position {
     /// cannot serve before its peer repairs it. Any other one serves what the scan has found.
     #[must_use]
     pub fn or_recorded(self, recorded: Self) -> Self {
-        match self == Self::default() {
-            true => Self {
+        if self == Self::default() {
+            Self {
                 logged: recorded.committed,
                 ..recorded
-            },
-            false => self,
+            }
+        } else {
+            self
         }
     }
 }
@@ -70,7 +71,7 @@ impl LogTracker {
         checksum: Checksum,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<Self, E> {
-        let mut tracker: Self = Self::default();
+        let mut tracker = Self::default();
         for at in Codec::LABELS {
             if tracker.codec.is_none() {
                 tracker.codec = Codec::of_label(state, checksum, read(at)?.as_ref(), at).map(|it| it.0);
@@ -79,7 +80,8 @@ impl LogTracker {
         let Some(codec) = tracker.codec else {
             return Ok(tracker);
         };
-        let (codec, mut newest): (Codec, Option<Root>) = (codec.following_roots(&mut read)?, None);
+        let codec = codec.following_roots(&mut read)?;
+        let mut newest: Option<Root> = None;
         for at in codec.root_blocks() {
             let checkpoints = newest.into_iter().chain(codec.read_root(read(at)?.as_ref(), at));
             newest =
@@ -99,13 +101,13 @@ impl LogTracker {
         checkpoint: &Root,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<(), E> {
-        let mut end: u64 = checkpoint.log_from;
+        let mut end = checkpoint.log_from;
         for number in codec.log_numbers(checkpoint) {
             if number > end + codec.log_overshoot() {
                 break;
             }
             for at in codec.log_blocks(checkpoint.name, number) {
-                let bytes: B = read(at)?;
+                let bytes = read(at)?;
                 if let Some((name, durable)) = codec.read_log(bytes.as_ref(), at)
                     && (name.generation, name.number) == (checkpoint.name.generation, number)
                     && (number == end || durable.max(checkpoint.log_until) > end)
@@ -159,8 +161,7 @@ impl LogTracker {
 
     /// The log was durable below block `durable` when this one was written.
     fn observe_log_block(&mut self, name: LogName, durable: u64, last: Option<RecordSummary>) {
-        let previous: Option<(LogName, u64)> =
-            self.last_header.filter(|it| it.0.generation == name.generation);
+        let previous = self.last_header.filter(|it| it.0.generation == name.generation);
         self.position = self.position.merged(Position {
             committed: previous.filter(|it| it.0.number < durable).map_or(0, |it| it.1),
             logged: last.map_or(0, |record| record.index),

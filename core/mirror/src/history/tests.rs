@@ -17,7 +17,7 @@ fn written(history: &History, logged: u64) -> History {
 }
 
 fn in_sync(logged: u64) -> History {
-    let header: Head = Invitation {
+    let header = Invitation {
         epoch: 3,
         pair: id(1),
     }
@@ -31,7 +31,7 @@ fn standalone(before: &History, tip: u64) -> History {
 
 #[test]
 fn restored_replica_diverges_if_peer_is_two_commits_ahead() {
-    let source: History = standalone(&in_sync(10), 2);
+    let source = standalone(&in_sync(10), 2);
     assert_eq!(
         [9, 10, 11, 12].map(|logged| in_sync(logged).relation(Rules::ALL, &source)),
         [
@@ -45,7 +45,7 @@ fn restored_replica_diverges_if_peer_is_two_commits_ahead() {
 
 #[test]
 fn label_does_not_hide_that_the_log_was_rolled_back() {
-    let [scanned, recorded]: [Position; 2] = [3, 23].map(|logged| in_sync(logged).position);
+    let [scanned, recorded] = [3, 23].map(|logged| in_sync(logged).position);
     assert_eq!(scanned.or_recorded(recorded), scanned);
     assert_eq!(
         Position::default().or_recorded(recorded).logged,
@@ -55,9 +55,9 @@ fn label_does_not_hide_that_the_log_was_rolled_back() {
 
 #[test]
 fn promotion_does_not_discard_writes_made_after_it() {
-    let lost: History = written(&standalone(&in_sync(10), 2), 20);
+    let lost = written(&standalone(&in_sync(10), 2), 20);
     for is_open in [false, true] {
-        let mut promoted: History = standalone(&in_sync(10), 3);
+        let mut promoted = standalone(&in_sync(10), 3);
         promoted.abandon(&History {
             is_open,
             ..lost.clone()
@@ -72,9 +72,11 @@ fn promotion_does_not_discard_writes_made_after_it() {
 fn history_keeps_absent_and_abandoned_peers_across_restarts() {
     let restarted =
         |first: History, from: u64| (from..from + 1_000).fold(first, |it, tip| standalone(&it, tip));
-    let (lost, mut promoted): (History, History) =
-        (restarted(in_sync(10), 5_000), standalone(&in_sync(10), 2));
-    (0..2).for_each(|_| promoted.abandon(&lost));
-    let kept: History = restarted(promoted, 3);
+    let lost = restarted(in_sync(10), 5_000);
+    let mut promoted = standalone(&in_sync(10), 2);
+    for _ in 0..2 {
+        promoted.abandon(&lost);
+    }
+    let kept = restarted(promoted, 3);
     assert!(kept.is_valid() && kept.covers(Rules::ALL, &in_sync(10)) && kept.covers(Rules::ALL, &lost));
 }

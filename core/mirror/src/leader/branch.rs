@@ -20,21 +20,21 @@ impl Leader {
     /// Whether tasks may run. If the lease of their branch has expired, this begins a new one.
     pub(super) fn poll_branch(&mut self, now: Instant, node: &mut Node) -> bool {
         let standalone = node.replica.history().filter(|history| history.rank.is_alone);
-        let Some(branch): Option<BranchId> = standalone.map(|history| history.tip) else {
+        let Some(branch) = standalone.map(|history| history.tip) else {
             return true;
         };
-        let has_expired: bool =
+        let has_expired =
             node.witness.has_branch_expired(now, branch) && node.io.rules().hold(Rule::BranchLease);
         // Wait briefly for a working witness. It should receive a new branch, so that a promotion can
         // abandon it. It also shows a leader that was paused whether a promotion has done so.
         self.witness_wait
             .take_if(|wait| (wait.branch, wait.has_expired) != (branch, has_expired));
-        let wait: &WitnessWait = self.witness_wait.get_or_insert(WitnessWait {
+        let wait = self.witness_wait.get_or_insert(WitnessWait {
             branch,
             has_expired,
             until: now + SLOW_AFTER,
         });
-        let has_waited: bool = now >= wait.until || !node.witness.is_usable(now);
+        let has_waited = now >= wait.until || !node.witness.is_usable(now);
         if has_expired
             && has_waited
             && !self.tasks.is_empty()

@@ -213,7 +213,7 @@ impl Leader {
                 SessionStage::Inviting(invitation)
             }
         };
-        let id: Ticket = io.ticket();
+        let id = io.ticket();
         io.send(Body::Command(id, Command::Open(session_request)));
         self.session = Some(Session {
             id,
@@ -241,7 +241,7 @@ impl Leader {
             SessionStage::AwaitingConsent => self.request_consent_at = now + ATTEMPT_TIMEOUT,
             SessionStage::Consented => {}
             _ if now.since(session.since) > INVITATION_BACKOFF_MAX.times(2) => {
-                self.invitation_backoff = Duration::ZERO
+                self.invitation_backoff = Duration::ZERO;
             }
             _ => self.invite_at = self.invite_at.max(now + CLAIM_DELAY),
         }
@@ -252,7 +252,7 @@ impl Leader {
         if node.resync_failures.recent(now).is_none() {
             self.invitation_backoff = Duration::ZERO;
         }
-        let claim_delay: Duration = node.io.settings.remaining_cut_off_delay();
+        let claim_delay = node.io.settings.remaining_cut_off_delay();
         self.drop_peer(now, &mut node.io, claim_delay);
     }
 
@@ -299,7 +299,7 @@ impl Leader {
                 self.forget_session(now, CLAIM_DELAY);
             }
             (Reply::MarkedOutOfDate, SessionStage::AwaitingConsent) => {
-                session.stage = SessionStage::Consented
+                session.stage = SessionStage::Consented;
             }
             (reply @ (Reply::MarkedOutOfDate | Reply::Accepted(_)), SessionStage::Inviting(invitation)) => {
                 let summary = match &reply {
@@ -382,7 +382,7 @@ impl Leader {
         if node.peer_extent() < node.replica.extent() {
             return;
         }
-        let is_store_busy: bool = now.since(self.requested_at) < STORE_IDLE_TIME;
+        let is_store_busy = now.since(self.requested_at) < STORE_IDLE_TIME;
         match stage {
             SessionStage::Resyncing(_) => {
                 if self
@@ -405,14 +405,15 @@ impl Leader {
     /// Advances the session. The leader's header records a pairing before the peer learns of it (C8).
     fn poll_session(&mut self, now: Instant, node: &mut Node, header: Head) {
         let Some(session) = &mut self.session else { return };
-        let (age, witness) = (now.since(session.since), node.witness.id());
+        let age = now.since(session.since);
+        let witness = node.witness.id();
         match session.stage {
             SessionStage::Consented => {
                 node.replica.begin_branch(&mut node.io, header, Occasion::Other);
                 self.close(now, &mut node.io);
             }
             SessionStage::AwaitingConsent if age > ATTEMPT_TIMEOUT && node.could_claim(&header) => {
-                self.drop_peer(now, &mut node.io, Duration::ZERO)
+                self.drop_peer(now, &mut node.io, Duration::ZERO);
             }
             SessionStage::AwaitingConsent | SessionStage::Inviting(_)
                 if age > node.io.settings.write_time_max.times(INVITATION_WRITES) =>
@@ -421,11 +422,11 @@ impl Leader {
             }
             // Closing makes the leader ask for consent, while the departing peer can still give it.
             SessionStage::Paired(_) if node.is_peer_shutting_down() && !node.is_shutting_down => {
-                self.close(now, &mut node.io)
+                self.close(now, &mut node.io);
             }
             SessionStage::Resyncing(_) if node.is_peer_shutting_down() => self.close(now, &mut node.io),
             SessionStage::Resyncing(invitation) => {
-                let has_resynced: bool = session
+                let has_resynced = session
                     .sync
                     .as_ref()
                     .is_some_and(|sync| sync.has_resynced(&self.tasks));
@@ -450,7 +451,7 @@ impl Leader {
                 }
             }
             SessionStage::Pairing(invitation) => {
-                let command: Command = match node.replica.history() {
+                let command = match node.replica.history() {
                     Some(history) => Command::PairWithHistory(header.witness, history.clone()),
                     None => Command::Pair(header.witness),
                 };
@@ -480,8 +481,8 @@ impl Leader {
         });
         let cannot_open = !self.has_written && now.since(self.since) > STORE_OPEN_TIMEOUT;
         // A resync must cover all that either replica may hold (C15).
-        let is_same_size: bool = node.peer_extent() == node.replica.extent();
-        let may_pair: bool = is_peer_ready && is_same_size && !node.is_peer_shutting_down();
+        let is_same_size = node.peer_extent() == node.replica.extent();
+        let may_pair = is_peer_ready && is_same_size && !node.is_peer_shutting_down();
         // The peer checks the invitation against the last status that it has received (C10).
         if may_pair
             && node.covers_peer(&header)
@@ -489,18 +490,18 @@ impl Leader {
             && now >= self.invite_at
             && (self.has_recovered || cannot_open)
         {
-            let random: PairId = node.io.random_id();
+            let random = node.io.random_id();
             // A removed replica may have left a higher rank on the witness, which older releases obey.
-            let epoch: u64 = header.epoch.max(node.highest_rank.epoch);
+            let epoch = header.epoch.max(node.highest_rank.epoch);
             let invitation = node.io.rules().invitation(&Head { epoch, ..header }, random);
-            let theirs: Head = node.link.peer().and_then(|peer| peer.header).unwrap_or_default();
-            let lineage: Lineage = match self.last_invitation {
+            let theirs = node.link.peer().and_then(|peer| peer.header).unwrap_or_default();
+            let lineage = match self.last_invitation {
                 // The peer's header is from an unfinished resync, and no longer shows its lineage.
                 Some((pair, lineage)) if theirs.pair == Some(pair) && header.pair != Some(pair) => lineage,
                 _ => Lineage::of_heads(&header, &theirs),
             };
             self.last_invitation = Some((invitation.pair, lineage));
-            let session_request: SessionRequest = match node.link.peer().and_then(|peer| peer.extension) {
+            let session_request = match node.link.peer().and_then(|peer| peer.extension) {
                 Some(_) => SessionRequest::InviteIncremental(invitation),
                 None => SessionRequest::Invite(invitation),
             };

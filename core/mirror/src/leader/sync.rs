@@ -56,14 +56,14 @@ impl Scan {
     fn next_chunk(&mut self, regions: RegionMap) -> Option<Range<u64>> {
         if self.current.is_empty() {
             self.cursor = *self.due.range(self.cursor..).next().or(self.due.first())?;
-            let start: u64 = regions.blocks(self.cursor).start;
+            let start = regions.blocks(self.cursor).start;
             self.current = start..start;
             while self.current.end - start < CHUNK_BLOCKS && self.due.remove(&self.cursor) {
                 self.current.end = regions.blocks(self.cursor).end;
                 self.cursor += 1;
             }
         }
-        let chunk: Range<u64> = self.current.start..self.current.end.min(self.current.start + CHUNK_BLOCKS);
+        let chunk = self.current.start..self.current.end.min(self.current.start + CHUNK_BLOCKS);
         self.current.start = chunk.end;
         Some(chunk)
     }
@@ -103,7 +103,9 @@ impl Synchronizer {
         replica: &Replica,
         theirs: Option<&BitmapSummary>,
     ) -> Self {
-        let (ours, rules, all) = (replica.intent.summary(), io.rules(), io.regions.all());
+        let ours = replica.intent.summary();
+        let rules = io.rules();
+        let all = io.regions.all();
         let shared =
             theirs.and_then(|theirs| Some((theirs, rules.shared_point(ours.points, theirs.points)?)));
         let is_due = |region: &Region| {
@@ -169,8 +171,8 @@ impl Synchronizer {
     }
 
     pub(super) fn poll_resync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, is_store_busy: bool) {
-        let is_throttled: bool = is_store_busy && now.since(self.since) > BURST_TIME;
-        let limit: usize = if is_throttled {
+        let is_throttled = is_store_busy && now.since(self.since) > BURST_TIME;
+        let limit = if is_throttled {
             COMPARISONS_WHILE_BUSY
         } else {
             COMPARISONS_MAX
@@ -196,7 +198,7 @@ impl Synchronizer {
     }
 
     pub(super) fn poll_in_sync(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: usize) {
-        let has_many_marks: bool = marks > IDLE_MARKS_MAX.min(io.regions.all().len() / 8);
+        let has_many_marks = marks > IDLE_MARKS_MAX.min(io.regions.all().len() / 8);
         if (self.points_due > 0 || has_many_marks && now >= self.point_at) && self.can_set_point(tasks) {
             self.points_due = self.points_due.saturating_sub(1);
             self.set_point(now, io, tasks, Regions::new());
@@ -207,8 +209,9 @@ impl Synchronizer {
     }
 
     fn continue_scrub(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks) {
-        let (period, blocks) = (io.settings.scrub_period, io.regions.store());
-        let chunks: u64 = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
+        let period = io.settings.scrub_period;
+        let blocks = io.regions.store();
+        let chunks = (blocks.end - blocks.start).div_ceil(CHUNK_BLOCKS).max(1);
         self.scrub_at = now + SCRUB_INTERVAL.min(Duration(period.0 / (2 * chunks)));
         if now >= self.pass_at {
             (self.scrub.due, self.pass_at) = (io.regions.all().collect(), now + period);
@@ -217,7 +220,7 @@ impl Synchronizer {
             self.batch.due.append(&mut batch);
         }
         self.is_batch_next = !self.batch.is_empty() && (!self.is_batch_next || self.scrub.is_empty());
-        let scan: &mut Scan = if self.is_batch_next {
+        let scan = if self.is_batch_next {
             &mut self.batch
         } else {
             &mut self.scrub
@@ -232,8 +235,8 @@ impl Synchronizer {
     }
 
     fn set_point(&mut self, now: Instant, io: &mut Io, tasks: &mut Tasks, marks: Regions) {
-        let id: SyncPointId = io.random_id();
-        let previous: Option<SyncPointId> = self.point.replace(id);
+        let id = io.random_id();
+        let previous = self.point.replace(id);
         self.point_at = now + POINT_INTERVAL;
         tasks.add(
             now,

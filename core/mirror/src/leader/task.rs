@@ -173,7 +173,7 @@ impl Task {
 
     fn read(&mut self, context: &mut Context<'_>) {
         self.local_pending += 1;
-        let policy: ReadPolicy = match self.stage {
+        let policy = match self.stage {
             _ if !self.is_comparison() => ReadPolicy::FailFast,
             Stage::Rereading(_) => ReadPolicy::Isolate,
             _ => ReadPolicy::SkipKnownBad,
@@ -191,8 +191,9 @@ impl Task {
     }
 
     pub(super) fn begin(&mut self, context: &mut Context<'_>) {
-        let (first, count) = (self.blocks.start, self.count());
-        let is_current: bool = context.replica.is_standalone()
+        let first = self.blocks.start;
+        let count = self.count();
+        let is_current = context.replica.is_standalone()
             || context.peer.is_some_and(|peer| peer.is_in_sync)
                 && context.replica.state() > Some(Standing::Behind);
         assert!(
@@ -228,9 +229,10 @@ impl Task {
                 let seed = context.peer.map_or(0, |peer| peer.seed);
                 self.stage = Stage::Reading;
                 self.read(context);
-                let operation: Operation = match context.peer.is_some_and(|peer| peer.has_bitmap) {
-                    true => Operation::Digest { first, count, seed },
-                    false => Operation::Hash { first, count, seed },
+                let operation = if context.peer.is_some_and(|peer| peer.has_bitmap) {
+                    Operation::Digest { first, count, seed }
+                } else {
+                    Operation::Hash { first, count, seed }
                 };
                 return self.command(context, operation);
             }
@@ -315,7 +317,7 @@ impl Task {
                 }
                 (Stage::Reading, Some(peer)) => self.compare(context, peer),
                 (Stage::Fetching(to_repair) | Stage::Rereading(to_repair), Some(peer)) => {
-                    self.repair(context, peer, to_repair)
+                    self.repair(context, peer, to_repair);
                 }
             }
             self.since = context.now;
@@ -347,7 +349,7 @@ impl Task {
                 None
             },
         };
-        let ours: Option<Version> = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
+        let ours = self.ours.as_ref().ok().and_then(|ours| ours.version(index));
         match checkpoints.newer(ours, theirs) {
             // The store verifies a page or map against the pointer to it, so a wrong one does no further
             // harm.
@@ -371,7 +373,8 @@ impl Task {
 
     /// Whether an unreadable local block may become readable again, and be newer than the peer's (C9).
     fn may_be_only_current(&self, context: &Context<'_>, peer: Peer, index: usize) -> bool {
-        let (at, replica) = (self.blocks.start + index as u64, &context.replica);
+        let at = self.blocks.start + index as u64;
+        let replica = &context.replica;
         !self.is_rejected(context, index)
             && (replica.mismatched.contains(&at) || !peer.is_in_sync && replica.fails_slowly(at))
     }
@@ -379,7 +382,8 @@ impl Task {
     /// Finds the blocks that need repair. Sends them if the local ones clearly win, and otherwise fetches
     /// the peer's.
     fn compare(&mut self, context: &mut Context<'_>, peer: Peer) {
-        let (all, io) = (0..self.count() as usize, &*context.io);
+        let all = 0..self.count() as usize;
+        let io = &*context.io;
         let to_repair =
             match &self.theirs {
                 OperationResult::Hashes(theirs) | OperationResult::Digests(theirs, _) => {
@@ -388,7 +392,7 @@ impl Task {
                         .as_ref()
                         .map_or(vec![None; all.end], |ours| ours.hashes(peer.seed));
                     // An unreadable block of an unrelated peer may become readable later.
-                    let is_trusted: bool = io.rules().may_take(peer.lineage, false);
+                    let is_trusted = io.rules().may_take(peer.lineage, false);
                     mask_of(all.filter(|&index| {
                         ours[index] != theirs[index] || theirs[index].is_none() && !is_trusted
                     }))
@@ -401,7 +405,7 @@ impl Task {
             context.replica.mismatched.retain(|at| !is_rechecked(at));
         }
         let does_local_win = |index: usize| {
-            let theirs: Option<Version> = match &self.theirs {
+            let theirs = match &self.theirs {
                 OperationResult::Digests(_, versions) => versions[index],
                 _ => None,
             };
@@ -414,7 +418,8 @@ impl Task {
             self.stage = Stage::Completing;
             return self.copy_to_peer(context, to_repair, false);
         }
-        let (first, count) = (self.blocks.start, self.count());
+        let first = self.blocks.start;
+        let count = self.count();
         self.stage = Stage::Fetching(to_repair);
         self.command(context, Operation::Fetch { first, count });
     }
@@ -430,26 +435,29 @@ impl Task {
         else {
             return self.stage = Stage::Completing;
         };
-        let (io, rules) = (&*context.io, context.io.rules());
-        let (mut from_peer, mut to_peer, mut unresolved, mut repaired): (Mask, Mask, Mask, u64) =
-            (0, 0, 0, 0);
-        let mut has_refused: bool = false;
+        let io = &*context.io;
+        let rules = context.io.rules();
+        let mut from_peer: Mask = 0;
+        let mut to_peer: Mask = 0;
+        let mut unresolved: Mask = 0;
+        let mut repaired: u64 = 0;
+        let mut has_refused = false;
         for index in indices(to_repair) {
-            let (ours, other) = (
-                self.own_condition(io, index),
-                self.condition(io, Some(&theirs), index),
-            );
-            let own: Option<&[u8]> = self.ours.as_ref().ok().and_then(|blocks| blocks.get(index));
-            let are_both_intact: bool = [ours, other] == [Condition::Intact; 2];
-            let repair: Repair = match are_both_intact {
+            let ours = self.own_condition(io, index);
+            let other = self.condition(io, Some(&theirs), index);
+            let own = self.ours.as_ref().ok().and_then(|blocks| blocks.get(index));
+            let are_both_intact = [ours, other] == [Condition::Intact; 2];
+            let repair = if !are_both_intact {
+                rules.repair(ours, other, peer.is_in_sync)
+            } else if own == theirs.get(index) {
                 // One of the first reads was garbled.
-                true if own == theirs.get(index) => continue,
-                true => self.arbitrate(context, peer, index, theirs.version(index)),
-                false => rules.repair(ours, other, peer.is_in_sync),
+                continue;
+            } else {
+                self.arbitrate(context, peer, index, theirs.version(index))
             };
-            let is_leap_ahead: bool =
+            let is_leap_ahead =
                 other == Condition::Intact && context.replica.is_leap_ahead(theirs.version(index));
-            let confined: Repair = rules.confine(repair, peer.lineage, is_leap_ahead);
+            let confined = rules.confine(repair, peer.lineage, is_leap_ahead);
             has_refused |= repair == Repair::Take && confined != repair;
             match confined {
                 // The versions are inconclusive, but the store has rejected the local block (C13).
@@ -461,7 +469,7 @@ impl Task {
                 Repair::Take
                     if ours == Condition::Unreadable && self.may_be_only_current(context, peer, index) =>
                 {
-                    unresolved |= 1 << index
+                    unresolved |= 1 << index;
                 }
                 Repair::Take => {
                     from_peer |= 1 << index;
@@ -478,8 +486,7 @@ impl Task {
             }
         }
         // A misread block must neither be replaced, nor reach the peer.
-        let has_corrupt: bool =
-            indices(to_repair).any(|index| self.own_condition(io, index) == Condition::Invalid);
+        let has_corrupt = indices(to_repair).any(|index| self.own_condition(io, index) == Condition::Invalid);
         if (from_peer != 0 || has_refused || has_corrupt)
             && rules.reads_again(peer.is_in_sync)
             && self.stage == Stage::Fetching(to_repair)
@@ -488,14 +495,14 @@ impl Task {
             return self.read(context);
         }
         debug_assert!(from_peer & to_peer == 0, "a block is repaired in one direction");
-        let free: usize = MISMATCHED_MAX - context.replica.mismatched.len();
+        let free = MISMATCHED_MAX - context.replica.mismatched.len();
         let unresolved = indices(unresolved).map(|index| self.blocks.start + index as u64);
         context.replica.mismatched.extend(unresolved.take(free));
         *context.repaired_blocks += repaired;
         self.stage = Stage::Completing;
         self.copy_to_peer(context, to_peer, peer.is_in_sync);
         // The peer is in sync before the label says so.
-        let was_paired: bool = context
+        let was_paired = context
             .replica
             .header()
             .is_some_and(|header| header.pair.is_some());
@@ -582,7 +589,10 @@ mod tests {
 
     #[test]
     fn bit_runs_include_last_bit_of_mask() {
-        assert_eq!(Vec::from_iter(runs(0b1_0110 | 1 << 127)), [1..3, 4..5, 127..128]);
-        assert_eq!(Vec::from_iter(runs(Mask::MAX).map(|run| run.len())), [128]);
+        assert_eq!(
+            runs(0b1_0110 | 1 << 127).collect::<Vec<_>>(),
+            [1..3, 4..5, 127..128]
+        );
+        assert_eq!(runs(Mask::MAX).map(|run| run.len()).collect::<Vec<_>>(), [128]);
     }
 }

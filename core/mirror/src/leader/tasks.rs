@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use ostrakon_core::{DiskError, Duration, Instant};
+use ostrakon_core::{DiskError, Instant};
 
 use super::task::{Context, ResyncFailed, Task, TaskKind};
 use crate::io::Io;
@@ -68,7 +68,7 @@ impl Tasks {
     /// Whether the peer has timed out. A comparison may hit a slow block that its next write could
     /// repair, so it also gets the disk timeout, unless a store request is blocked.
     pub(super) fn has_peer_timed_out(&self, now: Instant, io: &Io) -> bool {
-        let peer_timeout: Duration = io.settings.peer_timeout();
+        let peer_timeout = io.settings.peer_timeout();
         let is_blocked = |task: &Task| {
             task.request_id().is_some() && task.is_waiting() && now.since(task.since) > peer_timeout
         };
@@ -98,10 +98,8 @@ impl Tasks {
         if outcome.is_err() || context.peer.is_none() && !context.replica.is_standalone() {
             return outcome;
         }
-        let (rules, waiting) = (
-            context.io.rules(),
-            self.0.iter().filter(|(_, task)| task.is_waiting()),
-        );
+        let rules = context.io.rules();
+        let waiting = self.0.iter().filter(|(_, task)| task.is_waiting());
         let may_begin = |(&ticket, task): (&Ticket, &Task)| {
             let blocks = |(_, earlier): (_, &Task)| {
                 let overlaps =
@@ -110,7 +108,7 @@ impl Tasks {
             };
             (!self.0.range(..ticket).any(blocks)).then_some(ticket)
         };
-        for ticket in Vec::from_iter(waiting.filter_map(may_begin)) {
+        for ticket in waiting.filter_map(may_begin).collect::<Vec<_>>() {
             self.0.entry(ticket).and_modify(|task| task.begin(context));
         }
         outcome

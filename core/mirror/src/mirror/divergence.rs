@@ -7,7 +7,7 @@ use super::Mirror;
 use crate::history::History;
 use crate::legacy;
 use crate::node::Node;
-use crate::rules::{Head, Occasion, Rank, Standing};
+use crate::rules::{Head, Occasion, Standing};
 use crate::verdict::Verdict;
 
 impl Mirror {
@@ -19,12 +19,12 @@ impl Mirror {
         let Some(history) = self.node.replica.history() else {
             return self.demote_by_rank(now, header);
         };
-        let has_old_proof: bool =
+        let has_old_proof =
             legacy::is_abandoned(history, &self.node.witness.view, self.node.io.settings.seat);
         if header.standing == Standing::Behind || !has_old_proof && !self.node.verdict().is_superseded {
             return;
         }
-        let is_serving: bool = header.standing == Standing::Alone
+        let is_serving = header.standing == Standing::Alone
             && self.leader().is_some_and(|leader| leader.is_serving)
             && !self.node.witness.has_branch_expired(now, history.tip);
         if is_serving {
@@ -46,7 +46,7 @@ impl Mirror {
     /// C18: for a replica without a history.
     fn demote_by_rank(&mut self, now: Instant, header: Head) {
         if self.node.is_protected(&header) {
-            let peer: Option<Rank> = self.node.peer_header().and_then(|peer| peer.rank());
+            let peer = self.node.peer_header().and_then(|peer| peer.rank());
             if let Some(next) = legacy::next_protected_header(header, peer, self.node.witness.id().is_some())
             {
                 self.node.replica.set_diverged(&mut self.node.io, next, true);
@@ -65,11 +65,11 @@ impl Mirror {
 
     /// Records split brain in the label, because the evidence may be gone after a restart.
     pub(super) fn record_split_brain(&mut self) {
-        let node: &mut Node = &mut self.node;
+        let node = &mut self.node;
         if node.replica.header().is_none() {
             return;
         }
-        let is_split_brain: bool = node.is_split_brain();
+        let is_split_brain = node.is_split_brain();
         if !is_split_brain {
             node.replica.diverged_peer = None;
         } else if let Verdict {
@@ -85,7 +85,7 @@ impl Mirror {
             });
         }
         // The position of a running leader changes with each write. The periodic label write covers that.
-        let is_peer_history_due: bool = node.replica.has_unrecorded_diverged_peer()
+        let is_peer_history_due = node.replica.has_unrecorded_diverged_peer()
             && !node.link.peer().is_some_and(|peer| peer.is_serving);
         if let Some(header) = node.replica.settled_header()
             && (is_split_brain != node.replica.has_diverged() || is_peer_history_due)

@@ -8,8 +8,9 @@ impl Mirror {
     /// The size to which the platform should extend the replica: the peer's, or the one that the operator
     /// has `requested`. `None` if it is large enough.
     pub fn missing_extent(&self, requested: u64) -> Option<u64> {
-        let (replica, wanted) = (&self.node.replica, requested.max(self.node.peer_extent()));
-        let wanted: u64 = wanted.min(self.node.io.regions.extended(wanted).store().end);
+        let replica = &self.node.replica;
+        let wanted = requested.max(self.node.peer_extent());
+        let wanted = wanted.min(self.node.io.regions.extended(wanted).store().end);
         (replica.header().is_some() && wanted > replica.extent().max(replica.allocated)).then_some(wanted)
     }
 

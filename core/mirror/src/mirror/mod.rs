@@ -28,7 +28,7 @@ use crate::message::{Body, Command, Extension, Message, Operation, Reply, Sessio
 use crate::node::Node;
 use crate::replica::Replica;
 use crate::report::{ReplicaTrouble, Report, Stall};
-use crate::rules::{Head, Occasion, Rank, Standing};
+use crate::rules::{Occasion, Rank, Standing};
 use crate::shadow::Shadow;
 use crate::stall::ResyncFailures;
 use crate::witness::{Activity, ProbeInput, Witness};
@@ -100,11 +100,11 @@ impl Mirror {
 
     /// Submits a disk request of the `Mount`, with the data of a write. It may complete after its time limit.
     pub fn submit(&mut self, now: Instant, request: DiskRequest, bytes: &[u8]) {
-        match request.id().is_of_backend() {
-            true => self.new_requests.push((request, bytes.to_vec())),
-            false => self
-                .shadow
-                .submit(now, &mut self.node.io, &self.node.link, request, bytes),
+        if request.id().is_of_backend() {
+            self.new_requests.push((request, bytes.to_vec()));
+        } else {
+            self.shadow
+                .submit(now, &mut self.node.io, &self.node.link, request, bytes);
         }
     }
 
@@ -118,11 +118,10 @@ impl Mirror {
             Device::Witness => {
                 witness.handle(now, io, id, outcome);
                 self.shadow.handle(now, io, witness, id, outcome);
-                if let Role::Leader(leader) = &mut self.role {
-                    leader
-                        .claim
-                        .iter_mut()
-                        .for_each(|claim| claim.handle(io, id, outcome));
+                if let Role::Leader(leader) = &mut self.role
+                    && let Some(claim) = &mut leader.claim
+                {
+                    claim.handle(io, id, outcome);
                 }
             }
         }
@@ -156,8 +155,10 @@ impl Mirror {
     fn witness_changed(&mut self, now: Instant, is_open: bool) {
         self.node.witness.set_open(now, is_open);
         self.shadow.witness_changed(&mut self.node.io);
-        if let Role::Leader(leader) = &mut self.role {
-            leader.claim.iter_mut().for_each(|claim| claim.interrupt());
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(claim) = &mut leader.claim
+        {
+            claim.interrupt();
         }
     }
 
@@ -216,10 +217,10 @@ impl Mirror {
             (Body::ShadowWrite(write), _) => self.shadow.handle_peer_write(io, &write)?,
             (Body::ShadowAck(ticket), _) => self.shadow.handle_peer_ack(io, ticket),
             (Body::Reply(session, reply), Role::Leader(leader)) => {
-                leader.handle_reply(now, &mut self.node, session, reply)?
+                leader.handle_reply(now, &mut self.node, session, reply)?;
             }
             (Body::Command(session, Command::Open(session_request)), _) => {
-                self.pending_session = Some((session, session_request))
+                self.pending_session = Some((session, session_request));
             }
             (Body::Command(session, command), Role::Follower(follower)) if session == follower.session => {
                 match command {
@@ -227,7 +228,7 @@ impl Mirror {
                         if matches!(operation, Operation::Write { .. }) {
                             resync_failures.clear();
                         }
-                        let leader: Option<Head> = link.peer().and_then(|peer| peer.header);
+                        let leader = link.peer().and_then(|peer| peer.header);
                         follower.execute(now, io, replica, leader, (ticket, operation))?;
                     }
                     Command::Pair(witness) => follower.pair(witness, None)?,
@@ -236,7 +237,7 @@ impl Mirror {
                 }
             }
             (Body::Command(session, Command::End), _) => {
-                _ = self.pending_session.take_if(|(open, _)| *open == session)
+                _ = self.pending_session.take_if(|(open, _)| *open == session);
             }
             // The rest belongs to a session that has ended here.
             (Body::Status(..) | Body::Command(..) | Body::Reply(..), _) => {}
@@ -361,7 +362,8 @@ impl Mirror {
 
     /// Refuses the peer's session request, or ends the current role and becomes its follower (C5, C6).
     fn open_session(&mut self, now: Instant) {
-        let (header, rules) = (self.node.replica.settled_header(), self.node.io.rules());
+        let header = self.node.replica.settled_header();
+        let rules = self.node.io.rules();
         // Wait for a pending header write. An unusable replica refuses at once.
         if header.is_none() && self.node.replica.header().is_some() {
             return;
@@ -384,7 +386,7 @@ impl Mirror {
                 }
             }
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
-                let is_covered: bool = (self.node.peer())
+                let is_covered = (self.node.peer())
                     .is_some_and(|source| source.may_overwrite(rules, &header, self.node.replica.history()));
                 if is_covered {
                     rules.accept(&header, invitation)
@@ -397,15 +399,16 @@ impl Mirror {
             return self.node.io.send(Body::Reply(session, Reply::End));
         };
         self.end_role(now);
-        let [own, leader]: [Head; 2] = [header, self.node.peer_header()].map(Option::unwrap_or_default);
+        let [own, leader] = [header, self.node.peer_header()].map(Option::unwrap_or_default);
         self.node.witness.inherited.begin_session(&own, &next, &leader);
         let Node {
             io, replica, link, ..
         } = &mut self.node;
-        match link.peer_supports_history() {
-            true => replica.write_header(io, next, Occasion::Role),
+        if link.peer_supports_history() {
+            replica.write_header(io, next, Occasion::Role);
+        } else {
             // An older release leads, so the pair is ordered by rank again (C18).
-            false => replica.write_header_and_history(io, next, None, Occasion::Role),
+            replica.write_header_and_history(io, next, None, Occasion::Role);
         }
         self.role = Role::Follower(Follower::new(session, session_request));
     }
@@ -446,13 +449,13 @@ impl Mirror {
     }
 
     fn poll_components(&mut self, now: Instant) {
-        let (is_serving, resync_percent) = (
-            self.leader().is_some_and(|leader| leader.is_serving),
-            self.resync_percent(),
-        );
-        let (peer, highest_rank) = (self.node.peer_addr(), self.node.highest_rank);
-        let (is_in_sync, is_shutting_down) = (self.node.is_in_sync(), self.node.is_shutting_down);
-        let activity: Activity = match (&self.role, self.node.replica.state()) {
+        let is_serving = self.leader().is_some_and(|leader| leader.is_serving);
+        let resync_percent = self.resync_percent();
+        let peer = self.node.peer_addr();
+        let highest_rank = self.node.highest_rank;
+        let is_in_sync = self.node.is_in_sync();
+        let is_shutting_down = self.node.is_shutting_down;
+        let activity = match (&self.role, self.node.replica.state()) {
             (Role::Leader(_), Some(Standing::Alone)) if is_serving => Activity::LeadingStandalone,
             (Role::Leader(_), Some(Standing::Paired)) if is_serving => Activity::Replicating,
             (Role::Follower(follower), Some(Standing::Paired)) if follower.has_paired() => {
@@ -472,7 +475,8 @@ impl Mirror {
         } = &mut self.node;
         replica.peer = peer;
         replica.poll(now, io);
-        let (header, peer_record) = (replica.header(), link.peer().and_then(|peer| peer.record));
+        let header = replica.header();
+        let peer_record = link.peer().and_then(|peer| peer.record);
         witness.poll(
             now,
             io,

@@ -30,13 +30,13 @@ impl Mirror {
     /// Requests a shutdown, and returns whether the node may unmount: a leader first finishes a resync.
     /// The platform repeats the call in each event loop iteration.
     pub fn request_shutdown(&mut self, now: Instant) -> bool {
-        let (since, until): (Instant, Instant) = match self.shutdown {
+        let (since, until) = match self.shutdown {
             Shutdown::NotRequested => (now, now + LINK_TIME),
             Shutdown::FinishingResync { since, until } => (since, until),
             Shutdown::Announced { .. } => return true,
         };
-        let is_source: bool = self.leader().is_some() || self.node.replica.is_standalone();
-        let until: Instant = match self.report(now).replicas {
+        let is_source = self.leader().is_some() || self.node.replica.is_standalone();
+        let until = match self.report(now).replicas {
             _ if !is_source || self.node.is_peer_shutting_down() => now,
             Redundancy::Resyncing(_) | Redundancy::One(Degraded::Resync) => now + LINK_TIME,
             Redundancy::One(Degraded::Peer) if self.node.peer_addr().is_some() => until,
@@ -44,9 +44,10 @@ impl Mirror {
             Redundancy::One(_) | Redundancy::Two => now,
         };
         self.node.is_shutting_down = now >= until.min(since + RESYNC_TIME_MAX);
-        self.shutdown = match self.node.is_shutting_down {
-            true => Shutdown::Announced { since: now },
-            false => Shutdown::FinishingResync { since, until },
+        self.shutdown = if self.node.is_shutting_down {
+            Shutdown::Announced { since: now }
+        } else {
+            Shutdown::FinishingResync { since, until }
         };
         self.node.is_shutting_down
     }

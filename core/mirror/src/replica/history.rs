@@ -7,7 +7,7 @@ use ostrakon_core::{DiskError, Instant};
 
 use super::Replica;
 use super::reads::{ReadPolicy, Reader};
-use crate::history::{History, LogTracker, Position};
+use crate::history::{History, LogTracker};
 use crate::io::Io;
 use crate::message::Blocks;
 use crate::report::ReplicaTrouble;
@@ -30,8 +30,9 @@ impl Replica {
 
     /// Schedules a standalone header with a new branch.
     pub(crate) fn begin_branch(&mut self, io: &mut Io, header: Head, reason: Occasion) {
-        let (before, at): (Option<&History>, Position) = (self.history(), self.log.position);
-        let next: Option<History> = (io.rules().hold(Rule::Ancestry))
+        let before = self.history();
+        let at = self.log.position;
+        let next = (io.rules().hold(Rule::Ancestry))
             .then(|| History::standalone(before, &header, at, io.random_id(), header.epoch));
         self.write_header_and_history(io, header.with(Standing::Alone), next, reason);
     }
@@ -58,7 +59,8 @@ impl Replica {
     }
 
     pub(super) fn observe_write(&mut self, io: &Io, first: u64, bytes: &[u8]) {
-        let (state, checksum) = (&io.settings.state, io.settings.codec.checksum);
+        let state = &io.settings.state;
+        let checksum = io.settings.codec.checksum;
         for (at, block) in (first.saturating_sub(state.geometry.reserved.0)..).zip(bytes.as_chunks().0) {
             self.log.observe(state, checksum, at, block);
         }
@@ -81,8 +83,9 @@ impl Replica {
         let (Some(scanned), Some(label)) = (&self.scanned, self.label) else {
             return;
         };
-        let (state, checksum) = (io.settings.state, io.settings.codec.checksum);
-        let end: u64 = state.geometry.total_blocks().max(label.extent);
+        let state = io.settings.state;
+        let checksum = io.settings.codec.checksum;
+        let end = state.geometry.total_blocks().max(label.extent);
         let read = |offset: u64| match state.geometry.reserved.0 + offset {
             at if at >= end => Ok(&[][..]),
             at => scanned.get(&at).map(Vec::as_slice).ok_or(at),
@@ -96,7 +99,7 @@ impl Replica {
                 ReadPolicy::SkipKnownBad,
             ),
             Ok(log) => {
-                let recorded: Position = self
+                let recorded = self
                     .histories
                     .own
                     .as_ref()

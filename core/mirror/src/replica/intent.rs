@@ -99,7 +99,7 @@ impl IntentBitmap {
         else {
             return;
         };
-        let next: &mut Bitmap = &mut self.next;
+        let next = &mut self.next;
         let kept = if next.points.contains(&point.previous) {
             point.previous
         } else {
@@ -140,7 +140,7 @@ impl IntentBitmap {
     }
 
     pub(super) fn set_replica_state(&mut self, replica_state: Standing) {
-        let is_paired: bool = replica_state == Standing::Paired;
+        let is_paired = replica_state == Standing::Paired;
         self.is_dirty |= core::mem::replace(&mut self.is_paired, is_paired) != is_paired;
         // Going standalone keeps them shared until the next checkpoint record is written.
         self.are_checkpoints_shared =

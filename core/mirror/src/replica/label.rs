@@ -17,7 +17,6 @@ use super::history::Scanned;
 use super::intent::IntentBitmap;
 use super::{IoPurpose, Replica};
 use crate::blocks::{self, BITMAP, CopyLabel, LABELS, Label, ReplicaHistories, history_blocks, undo_id};
-use crate::history::BranchId;
 use crate::io::{Device, Io, Settings};
 use crate::regions::RegionMap;
 use crate::report::ReplicaTrouble;
@@ -31,7 +30,7 @@ const BLOCKS_READ_MAX: usize = 7;
 
 /// The bitmap and the histories are read only when the replica is opened.
 fn blocks_read() -> [BlockNo; BLOCKS_READ_MAX] {
-    let [even, odd]: [[BlockNo; 2]; 2] = [0, 1].map(history_blocks);
+    let [even, odd] = [0, 1].map(history_blocks);
     [LABELS[0], LABELS[1], BITMAP, even[0], even[1], odd[0], odd[1]]
 }
 
@@ -68,10 +67,10 @@ impl Replica {
     /// - `Occasion::Other`: no flush, because the header does not depend on earlier writes.
     pub(crate) fn write_header(&mut self, io: &mut Io, header: Head, reason: Occasion) {
         let Some(label) = self.label else { return };
-        let is_out_of_date: bool = header.standing == Standing::Behind;
+        let is_out_of_date = header.standing == Standing::Behind;
         // In an out-of-date header, a new pair id means that this replica accepts an invitation, so a
         // resync is about to overwrite it. The leader's header gets that id later, with the pairing.
-        let has_new_pair_id: bool = header.pair.is_some() && header.pair != label.head.pair;
+        let has_new_pair_id = header.pair.is_some() && header.pair != label.head.pair;
         if is_out_of_date && label.head.standing == Standing::Alone {
             // Its history is abandoned, so no sync point relates it to the peer's.
             self.intent = IntentBitmap::empty(io.random_id());
@@ -87,7 +86,7 @@ impl Replica {
             rival: self.diverged_peer.clone(),
         };
         // Only a consistent replica is worth saving. A resumed resync keeps its first undo file (C12).
-        let starts_undo: bool = has_new_pair_id && io.rules().starts_undo(label.is_consistent);
+        let starts_undo = has_new_pair_id && io.rules().starts_undo(label.is_consistent);
         let next = CopyLabel {
             seq: label.seq + 1,
             head: header,
@@ -133,7 +132,9 @@ impl Replica {
     }
 
     pub(super) fn label_step_done(&mut self) {
-        self.update.iter_mut().for_each(|update| update.in_flight -= 1);
+        if let Some(update) = &mut self.update {
+            update.in_flight -= 1;
+        }
     }
 
     pub(super) fn poll_label(&mut self, now: Instant, io: &mut Io) {
@@ -150,7 +151,7 @@ impl Replica {
         {
             self.write_header(io, header, Occasion::Other);
         }
-        let step: Step = match self.pending_label {
+        let step = match self.pending_label {
             Some((_, Occasion::Role)) if !io.rules().may_take_role(self.has_writes_in_flight()) => return,
             // The removal in flight could delete the new undo file.
             Some((next, _)) if next.undo.is_some() && self.is_removing_undo() => return,
@@ -174,17 +175,17 @@ impl Replica {
             self.update.is_none(),
             "a label step starts after the previous one has completed"
         );
-        let before: usize = self.transfers.len();
+        let before = self.transfers.len();
         match (step, self.pending_label) {
             (Step::Flush, _) => self.track(now, io.flush(Device::Copy), IoPurpose::LabelStep),
             (Step::PrepareUndo, Some((CopyLabel { undo: Some(id), .. }, _))) => {
-                self.prepare_undo(now, io, id)
+                self.prepare_undo(now, io, id);
             }
             (Step::WriteHistories, Some((mut label, reason))) => {
                 label.names_histories = true;
                 self.pending_label = Some((label, reason));
                 for at in history_blocks(label.seq) {
-                    let block: Vec<u8> = io
+                    let block = io
                         .settings
                         .codec
                         .replica_histories(at, label.seq, &self.pending_histories)
@@ -200,7 +201,7 @@ impl Replica {
                     "C1: a role begins when the writes of the last one have ended"
                 );
                 for at in LABELS {
-                    let block: Vec<u8> = io.settings.codec.label(at, &Label::Copy(label)).to_vec();
+                    let block = io.settings.codec.label(at, &Label::Copy(label)).to_vec();
                     self.track(now, io.write(Device::Copy, at, block, true), IoPurpose::LabelStep);
                 }
             }
@@ -260,9 +261,8 @@ impl Replica {
                     _ => IntentBitmap::empty(io.random_id()),
                 };
                 if io.rules().hold(Rule::Ancestry) {
-                    let copies: [&[u8]; 2] =
-                        [0, 1].map(|copy| &histories[found.seq as usize % 2 * 2 + copy][..]);
-                    let random: BranchId = io.random_id();
+                    let copies = [0, 1].map(|copy| &histories[found.seq as usize % 2 * 2 + copy][..]);
+                    let random = io.random_id();
                     self.histories = io.settings.codec.read_replica_histories(&found, copies, random);
                 }
                 (self.diverged_peer, self.scanned) = (self.histories.rival.clone(), Some(Scanned::new()));
@@ -272,7 +272,7 @@ impl Replica {
             // A new label would hide that the replica was wiped or replaced.
             (_, known, found) if known != found => self.fail(io, ReplicaTrouble::Foreign),
             (Step::Check, ..) if self.pending_histories.own.is_some() => {
-                self.begin_step(now, io, Step::WriteHistories)
+                self.begin_step(now, io, Step::WriteHistories);
             }
             (Step::Check, ..) => self.begin_step(now, io, Step::Write),
             (Step::Probe, Some(label), _) => {

@@ -132,7 +132,7 @@ impl Replica {
 
     fn note_generations(&mut self, io: &Io, first: u64, bytes: &[u8]) {
         for (at, block) in (first..).zip(bytes.chunks(BLOCK_BYTES)) {
-            let generation: Option<u64> = Version::of(block).and_then(Version::generation);
+            let generation = Version::of(block).and_then(Version::generation);
             if generation > self.newest_generation && io.settings.is_intact(at, block) {
                 self.newest_generation = generation;
             }
@@ -268,8 +268,8 @@ impl Replica {
             DiskOutcome::Done => Ok(&[]),
             DiskOutcome::Failed(error) => Err(error),
         };
-        let is_slow: bool = now.since(begun) > SLOW_AFTER;
-        let shows_disk_speed: bool = match &purpose {
+        let is_slow = now.since(begun) > SLOW_AFTER;
+        let shows_disk_speed = match &purpose {
             IoPurpose::Read(read) => bytes.is_ok() || !read.tolerates_bad_blocks(),
             IoPurpose::Undo(_) => false,
             _ => true,
@@ -286,7 +286,7 @@ impl Replica {
             ) => self.fail(io, ReplicaTrouble::Fails),
             (IoPurpose::Undo(step), _) => self.continue_undo(now, io, step, bytes.ok()),
             (IoPurpose::LabelRead(index), Ok(_) | Err(DiskError::Medium)) => {
-                self.label_read(index, bytes.unwrap_or_default())
+                self.label_read(index, bytes.unwrap_or_default());
             }
             (_, Err(_)) => self.fail(io, ReplicaTrouble::Fails),
             (IoPurpose::Write(ticket, blocks), _) => {
@@ -295,7 +295,7 @@ impl Replica {
             }
             (IoPurpose::LabelStep, _) => self.label_step_done(),
             (IoPurpose::Bitmap, _) => {
-                let point: Option<Ticket> = self.intent.end_write();
+                let point = self.intent.end_write();
                 self.completions
                     .extend(point.map(|ticket| (ticket, Ok(Blocks::default()))));
             }

@@ -92,8 +92,8 @@ impl Replica {
     ) {
         self.slow_bad_blocks
             .retain(|_, at| now.since(*at) < BAD_BLOCK_TIME);
-        let has_known_bad: bool = self.slow_bad_blocks.range(blocks.clone()).next().is_some();
-        let step: Step = match policy {
+        let has_known_bad = self.slow_bad_blocks.range(blocks.clone()).next().is_some();
+        let step = match policy {
             ReadPolicy::SkipKnownBad if has_known_bad => Step::Control {
                 at: blocks.start,
                 failures: 0,
@@ -112,7 +112,7 @@ impl Replica {
     }
 
     fn issue_read(&mut self, now: Instant, io: &mut Io, read: Read, step: Step) {
-        let (first, count): (BlockNo, u32) = match step {
+        let (first, count) = match step {
             Step::All => (BlockNo(read.blocks.start), read.count()),
             Step::Single { at, .. } => (BlockNo(at), 1),
             Step::Control { .. } => (LABELS[0], 1),
@@ -132,7 +132,7 @@ impl Replica {
         bytes: Result<&[u8], DiskError>,
         was_slow: bool,
     ) {
-        let first: u64 = read.blocks.start;
+        let first = read.blocks.start;
         match (read.step, bytes) {
             (Step::All, Ok(bytes)) => {
                 self.slow_bad_blocks
@@ -151,7 +151,7 @@ impl Replica {
                 self.read_block_by_block(now, io, read, at + 1, 0);
             }
             (Step::Single { at, .. }, Err(DiskError::Medium)) if !was_slow => {
-                self.read_block_by_block(now, io, read, at + 1, 0)
+                self.read_block_by_block(now, io, read, at + 1, 0);
             }
             (Step::Single { at, .. }, Err(DiskError::Medium))
             | (
@@ -167,7 +167,7 @@ impl Replica {
                 self.read_block_by_block(now, io, read, at + 1, 0);
             }
             (Step::Control { at, failures }, Ok(_) | Err(DiskError::Medium)) => {
-                self.read_block_by_block(now, io, read, at, failures)
+                self.read_block_by_block(now, io, read, at, failures);
             }
             (Step::All, Err(_)) if read.tolerates_bad_blocks() => {
                 self.issue_read(
@@ -204,11 +204,11 @@ impl Replica {
             |at: &u64| read.policy != ReadPolicy::SkipKnownBad || !self.slow_bad_blocks.contains_key(at);
         match (from..read.blocks.end).find(is_due) {
             Some(at) => {
-                let failures: u8 = if at == from { failures } else { 0 };
+                let failures = if at == from { failures } else { 0 };
                 self.issue_read(now, io, read, Step::Single { at, failures });
             }
             None => {
-                let found: Blocks = core::mem::take(&mut read.found);
+                let found = core::mem::take(&mut read.found);
                 self.end_read(now, io, &read, Ok(found));
             }
         }

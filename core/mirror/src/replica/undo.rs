@@ -7,7 +7,6 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
@@ -68,7 +67,7 @@ impl Replica {
                 IoPurpose::Undo(UndoStep::Verify(id)),
             );
         }
-        let header: Vec<u8> = io.settings.codec.undo_header(id).to_vec();
+        let header = io.settings.codec.undo_header(id).to_vec();
         self.track(
             now,
             io.write(Device::Undo, UNDO_HEADER, header, true),
@@ -97,8 +96,7 @@ impl Replica {
         key: Ticket,
         blocks: &Range<u64>,
     ) -> bool {
-        let is_saved: bool =
-            self.undo_id().is_none() || blocks.clone().all(|block| self.undo.has_saved(block));
+        let is_saved = self.undo_id().is_none() || blocks.clone().all(|block| self.undo.has_saved(block));
         if !is_saved {
             let reader = Reader::Undo {
                 key,
@@ -156,7 +154,7 @@ impl Replica {
                 self.label_step_done();
             }
             (UndoStep::Lookup(key, _) | UndoStep::Save(key), None) => {
-                self.undo.has_failed |= self.unsaved(key).is_some()
+                self.undo.has_failed |= self.unsaved(key).is_some();
             }
             (UndoStep::Lookup(key, old), Some(entries)) => self.save(now, io, key, old, entries),
             (UndoStep::Save(key), Some(_)) => {
@@ -177,18 +175,20 @@ impl Replica {
         let Some((undo, blocks)) = self.unsaved(key) else {
             return;
         };
-        let (codec, first) = (io.settings.codec, BlockNo(blocks.start));
+        let codec = io.settings.codec;
+        let first = BlockNo(blocks.start);
         for ((at, block), entry) in blocks
             .map(BlockNo)
             .zip(old.bytes.as_chunks_mut().0)
             .zip(entries.as_chunks().0)
         {
-            *block = match io
+            *block = if io
                 .rules()
                 .keeps_undo_entry(codec.read_undo_entry(undo, at, entry).is_some())
             {
-                true => *entry,
-                false => codec.undo_entry(undo, at, *block),
+                *entry
+            } else {
+                codec.undo_entry(undo, at, *block)
             };
         }
         self.track(

@@ -36,7 +36,7 @@ impl Replica {
         (first, bytes): (u64, Vec<u8>),
         durable: bool,
     ) {
-        let blocks: Range<u64> = first..first + u64::from(blocks_in(&bytes));
+        let blocks = first..first + u64::from(blocks_in(&bytes));
         self.corrupt.retain(|block| !blocks.contains(block));
         self.mismatched.retain(|block| !blocks.contains(block));
         self.intent.mark(io.regions.covering(&blocks));
@@ -46,8 +46,8 @@ impl Replica {
             self.newest_checkpoint = self.newest_checkpoint.max(seq);
             self.intent.checkpoint_written(seq);
         }
-        let key: Ticket = io.ticket();
-        let is_saved: bool = self.begin_saving(now, io, key, &blocks);
+        let key = io.ticket();
+        let is_saved = self.begin_saving(now, io, key, &blocks);
         self.queue.insert(
             key,
             QueuedWrite {
@@ -85,9 +85,10 @@ impl Replica {
             marks.extend(unfinished.flat_map(|blocks| io.regions.covering(blocks)));
         }
         self.intent.begin_point(ticket, point, marks);
-        match io.rules().hold(Rule::FlushSyncPoint) {
-            true => self.track(now, io.flush(Device::Copy), IoPurpose::SyncPointFlush(ticket)),
-            false => self.intent.commit_point(ticket),
+        if io.rules().hold(Rule::FlushSyncPoint) {
+            self.track(now, io.flush(Device::Copy), IoPurpose::SyncPointFlush(ticket));
+        } else {
+            self.intent.commit_point(ticket);
         }
     }
 
@@ -102,11 +103,11 @@ impl Replica {
     }
 
     pub(super) fn poll_writes(&mut self, now: Instant, io: &mut Io) {
-        let is_writing_bitmap: bool = self
+        let is_writing_bitmap = self
             .purposes()
             .any(|purpose| matches!(purpose, IoPurpose::Bitmap));
         if !is_writing_bitmap && let Some((id, bitmap)) = self.intent.begin_write() {
-            let block: Vec<u8> = io.settings.codec.bitmap(id, bitmap).to_vec();
+            let block = io.settings.codec.bitmap(id, bitmap).to_vec();
             self.track(
                 now,
                 io.write(Device::Copy, BITMAP, block, true),
@@ -114,7 +115,7 @@ impl Replica {
             );
         }
         for (key, write) in core::mem::take(&mut self.queue) {
-            let is_marked: bool = self.intent.are_durable(io.regions.covering(&write.blocks));
+            let is_marked = self.intent.are_durable(io.regions.covering(&write.blocks));
             if io
                 .rules()
                 .may_write(is_marked, write.is_saved || self.undo_id().is_none())

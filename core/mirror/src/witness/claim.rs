@@ -58,10 +58,11 @@ impl Claim {
         if id != self.transfer.0 || self.outcome.is_some() {
             return;
         }
-        let (settings, peer_block) = (io.settings, peer_slot(io, &self.header));
+        let settings = io.settings;
+        let peer_block = peer_slot(io, &self.header);
         match (self.transfer.1, outcome) {
             (None, DiskOutcome::Done) => {
-                self.transfer = (io.read(Device::Witness, peer_block, 1), Some(Reading::After))
+                self.transfer = (io.read(Device::Witness, peer_block, 1), Some(Reading::After));
             }
             (Some(reading), DiskOutcome::Read(bytes)) => match settings.codec.read_slot(peer_block, bytes) {
                 Some(found) if found.witness != self.witness => self.interrupt(),
@@ -77,7 +78,9 @@ impl Claim {
     }
 
     fn write(&mut self, io: &mut Io) {
-        let (settings, epoch, witness) = (io.settings, self.header.epoch, self.witness);
+        let settings = io.settings;
+        let epoch = self.header.epoch;
+        let witness = self.witness;
         let at = slot_block(
             &settings.state.geometry,
             settings.seat,

@@ -243,7 +243,7 @@ impl Witness {
                 if state.is_err() {
                     self.written = None;
                 }
-                let interval: Duration = match state {
+                let interval = match state {
                     Ok(_) if self.input.is_in_sync && self.is_usable(now) => IN_SYNC_PROBE_INTERVAL,
                     _ => PROBE_INTERVAL,
                 };
@@ -264,7 +264,7 @@ impl Witness {
             return Next::Done(Err(WitnessTrouble::Invalid));
         };
         self.view = codec.read_witness(|at: BlockNo| nth_block(bytes, (at.0 - LABELS[0].0) as usize));
-        let theirs: Option<Card> = self.view.card(other(io.settings.seat));
+        let theirs = self.view.card(other(io.settings.seat));
         self.is_shared = expected.map(|(id, stamp)| {
             id == witness && theirs.is_some_and(|record| record.stamp.wrapping_sub(stamp) < STAMPS_MAX)
         });

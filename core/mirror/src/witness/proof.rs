@@ -19,7 +19,7 @@ impl InheritedProof {
 
     /// This host begins to follow `leader`, and replaces its header `own` by `next`.
     pub(crate) fn begin_session(&mut self, own: &Head, next: &Head, leader: &Head) {
-        let is_resumed: bool = leader.pair.is_some() && self.pairs.contains(&leader.pair);
+        let is_resumed = leader.pair.is_some() && self.pairs.contains(&leader.pair);
         // A leader that names no witness has seen the proof refuted.
         let remembered = if is_resumed && leader.witness == self.witness {
             self.witness

@@ -45,12 +45,13 @@ impl Witness {
     }
 
     pub(super) fn publish(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
-        let (seat, header): (SeatNumber, Option<Head>) = (io.settings.seat, self.input.header);
+        let seat = io.settings.seat;
+        let header = self.input.header;
         if legacy::must_keep_status_record(header, self.history.as_ref(), &self.view, seat) {
             return Next::Done(Ok(witness));
         }
         // Beside newer histories, a promotion's proof would appear to apply to them.
-        let has_proof: bool = legacy::has_proof(&self.view, seat);
+        let has_proof = legacy::has_proof(&self.view, seat);
         let histories = match self.due_histories(seat) {
             Some(histories) if io.rules().hold(Rule::Ancestry) && !has_proof => histories,
             _ => return self.write_status_record(now, io, witness),
@@ -74,17 +75,17 @@ impl Witness {
 
     /// A replica that could serve without its peer writes in each probe, for `promote` and `status` to see.
     fn due_histories(&self, seat: SeatNumber) -> Option<SeatHistories> {
-        let found: Option<&SeatHistories> = self.view.of(seat);
-        let mut next: SeatHistories = found.cloned().unwrap_or_default();
+        let found = self.view.of(seat);
+        let mut next = found.cloned().unwrap_or_default();
         if self.input.header.is_some() {
-            let is_open: bool = self.input.open_branch().is_some();
+            let is_open = self.input.open_branch().is_some();
             next.present = self.history.clone().map(|own| History { is_open, ..own });
             next.has_diverged = self.input.has_diverged;
             if self.input.activity != Activity::Idle {
                 next.served.clone_from(&next.present);
             }
         }
-        let could_serve: bool = self.input.header.is_some_and(|header| header.rank().is_some());
+        let could_serve = self.input.header.is_some_and(|header| header.rank().is_some());
         (could_serve && !self.input.is_in_sync || found != Some(&next)).then(|| SeatHistories {
             stamp: next.stamp.wrapping_add(1),
             ..next
@@ -101,9 +102,9 @@ impl Witness {
     }
 
     pub(super) fn write_status_record(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
-        let seat: SeatNumber = io.settings.seat;
+        let seat = io.settings.seat;
         let ranks = self.view.cards.iter().flatten().map(|record| record.newest);
-        let mut record: Card = Card {
+        let mut record = Card {
             stamp: self.stamp,
             addr: io.settings.addr,
             own: self.input.header.as_ref().and_then(Head::rank),
@@ -111,7 +112,7 @@ impl Witness {
             names_histories: io.rules().hold(Rule::Ancestry)
                 && (self.view.of(seat).is_some() || !legacy::has_proof(&self.view, seat)),
         };
-        let is_fresh: bool = self
+        let is_fresh = self
             .written
             .is_some_and(|(_, at)| now.since(at) < STATUS_RECORD_INTERVAL);
         if is_fresh && self.view.card(seat) == Some(record) {

@@ -214,7 +214,7 @@ fn repeated_welcome_reports_only_promotion_to_voter() {
         pair.welcome(ballot(server), voter);
         assert_eq!(
             pair.drain_events(),
-            Vec::from_iter(drain_events),
+            drain_events.into_iter().collect::<Vec<_>>(),
             "{server} {voter}"
         );
     }
@@ -256,11 +256,12 @@ fn repeated_unmount_keeps_deadline_and_result() {
 
 #[test]
 fn unmount_deadline_depends_on_admission_state() {
-    let (serves, gone) = (names(ballot(2)), {
+    let serves = names(ballot(2));
+    let gone = {
         let mut view = names(ballot(2));
         view.state.silent_up_to = Mark::at(ballot(2));
         view
-    });
+    };
     let patience = Config::client(rid(0)).recovery_time;
     // Each case: whether the client was welcomed, the superblock, and how long the client waits.
     for (welcomed, view, waits) in [

@@ -142,7 +142,8 @@ fn waits_without_a_server() -> [Duration; 30] {
 
 #[test]
 fn server_discovery_backs_off_exponentially() {
-    let (waits, mut longest) = (waits_without_a_server(), RECONNECT_WAIT_MIN);
+    let waits = waits_without_a_server();
+    let mut longest = RECONNECT_WAIT_MIN;
     for wait in waits {
         assert!(wait <= longest && wait.times(4) >= longest.times(3), "{waits:?}");
         longest = longest.divided(2).times(3).min(RECONNECT_WAIT_MAX);
@@ -164,7 +165,8 @@ fn earlier_backoff_does_not_slow_retries_after_server_loss() {
     world.settle();
     let view = world.view();
     world.kill_server(0);
-    let (lost_at, mut tries) = (world.now, 0);
+    let lost_at = world.now;
+    let mut tries = 0;
     let client = &mut world.nodes[plain].client;
     let mut now = lost_at;
     while now.since(lost_at) < Duration::from_secs(2) {

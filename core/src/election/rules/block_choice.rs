@@ -31,7 +31,9 @@ mod tests {
 
     fn blocks(indices: impl IntoIterator<Item = usize>) -> Blocks {
         let mut set = Blocks::NONE;
-        indices.into_iter().for_each(|index| set.set(index, true));
+        for index in indices {
+            set.set(index, true);
+        }
         set
     }
 
@@ -57,7 +59,8 @@ mod tests {
             .into_iter()
             .flat_map(|high| (0..200).map(move |low| high | low))
         {
-            let (bad, refused) = (blocks([9, 10]), blocks([9, 61]));
+            let bad = blocks([9, 10]);
+            let refused = blocks([9, 61]);
             assert!([10, 60, 62, 63].contains(&choose(blocks(0..60), bad, refused, random)));
             assert_ne!(
                 choose(Blocks::ALL, Blocks::NONE, blocks([random as usize % 64]), random),

@@ -159,7 +159,7 @@ impl Log {
             // The rids are equal, so the terms decide.
             Some(at) if self.entries[at].ballot().term < ballot.term => self.entries[at] = *entry,
             Some(at) if self.entries[at].ballot().term == ballot.term && entry.fence_confirmed() => {
-                self.entries[at].confirm_fence()
+                self.entries[at].confirm_fence();
             }
             Some(_) => {}
             None => {
@@ -283,9 +283,9 @@ mod tests {
             [(4, 2), (5, 1), (3, 1)],
         ] {
             let mut log = Log::new();
-            order
-                .iter()
-                .for_each(|&(term, rid)| log.add(&entry(term, rid), Mark::NONE, &no_void));
+            for &(term, rid) in &order {
+                log.add(&entry(term, rid), Mark::NONE, &no_void);
+            }
             log.settle(Mark::NONE, &no_void, None).unwrap();
             assert_eq!(ballots(&log), [(5, 1), (4, 2)]);
         }
@@ -295,9 +295,9 @@ mod tests {
     #[test]
     fn log_drops_quiesced_and_void_ballots() {
         let mut log = Log::new();
-        [(1, 9), (2, 3), (2, 4), (6, 5)]
-            .iter()
-            .for_each(|&(t, r)| log.add(&entry(t, r), Mark::NONE, &no_void));
+        for &(t, r) in &[(1, 9), (2, 3), (2, 4), (6, 5)] {
+            log.add(&entry(t, r), Mark::NONE, &no_void);
+        }
         let silent_up_to = Mark {
             term: Term(2),
             rid: 3,
@@ -323,7 +323,9 @@ mod tests {
     #[test]
     fn log_overflow_is_reported_and_void_entries_free_space() {
         let mut log = Log::new();
-        (1..=LOG_ENTRIES_MAX as u64).for_each(|rid| log.add(&entry(1, rid), Mark::NONE, &no_void));
+        for rid in 1..=LOG_ENTRIES_MAX as u64 {
+            log.add(&entry(1, rid), Mark::NONE, &no_void);
+        }
         assert!(!log.has_room_for(Rid::new(99).unwrap(), 1));
         assert!(log.has_room_for(Rid::new(3).unwrap(), 1));
         let void_one = |rid: Rid| Term(u64::from(rid.value() == 5));
@@ -347,9 +349,9 @@ mod tests {
     fn fence_confirmation_applies_only_to_its_ballot() {
         for order in [[entry(4, 1), fenced(4, 1)], [fenced(4, 1), entry(4, 1)]] {
             let mut log = Log::new();
-            order
-                .iter()
-                .for_each(|entry| log.add(entry, Mark::NONE, &no_void));
+            for entry in &order {
+                log.add(entry, Mark::NONE, &no_void);
+            }
             log.add(&entry(3, 2), Mark::NONE, &no_void);
             assert!(log.fence_confirmed(entry(4, 1).ballot()));
             assert!(!log.fence_confirmed(entry(3, 2).ballot()));
@@ -384,20 +386,22 @@ mod tests {
     #[test]
     fn finds_each_node_id_regardless_of_insertion_order() {
         let mut log = Log::new();
-        [9, 5, 7, 1, 3]
-            .iter()
-            .for_each(|&rid| log.add(&entry(1, rid), Mark::NONE, &no_void));
+        for &rid in &[9, 5, 7, 1, 3] {
+            log.add(&entry(1, rid), Mark::NONE, &no_void);
+        }
         assert_eq!(ballots(&log), [(1, 1), (1, 3), (1, 5), (1, 7), (1, 9)]);
-        [1, 9, 5]
-            .iter()
-            .for_each(|&rid| log.add(&entry(2, rid), Mark::NONE, &no_void));
+        for &rid in &[1, 9, 5] {
+            log.add(&entry(2, rid), Mark::NONE, &no_void);
+        }
         assert_eq!(ballots(&log), [(2, 1), (1, 3), (2, 5), (1, 7), (2, 9)]);
     }
 
     #[test]
     fn log_reserves_space_for_voters_that_can_fence() {
         let mut log = Log::new();
-        (1..LOG_ENTRIES_MAX as u64).for_each(|rid| log.add(&entry(1, rid), Mark::NONE, &no_void));
+        for rid in 1..LOG_ENTRIES_MAX as u64 {
+            log.add(&entry(1, rid), Mark::NONE, &no_void);
+        }
         let newcomer = Rid::new(99).unwrap();
         assert!(log.has_room_for(newcomer, 1));
         assert!(

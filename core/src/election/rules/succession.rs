@@ -83,7 +83,8 @@ pub fn is_silent(
 
 /// How long to wait for `quiet_ms` if both clocks may be wrong by `clock_error_ppm`.
 pub const fn quiet_time(quiet_ms: u32, clock_error_ppm: u32) -> Duration {
-    let (quiet, error) = (Duration::from_millis(quiet_ms as u64), 2 * clock_error_ppm as u64);
+    let quiet = Duration::from_millis(quiet_ms as u64);
+    let error = 2 * clock_error_ppm as u64;
     Duration(quiet.0 + quiet.divided(1_000).divided(1_000).0 * error + error)
 }
 
@@ -186,9 +187,9 @@ mod tests {
 
     fn log(ballots: &[(u64, u64)]) -> Log {
         let mut log = Log::new();
-        ballots
-            .iter()
-            .for_each(|&(term, rid)| log.add(&entry(term, rid, 0), Mark::NONE, &|_| Term(0)));
+        for &(term, rid) in ballots {
+            log.add(&entry(term, rid, 0), Mark::NONE, &|_| Term(0));
+        }
         log
     }
 
@@ -223,7 +224,8 @@ mod tests {
     /// Covers safety rule R5.
     #[test]
     fn fenced_higher_ballot_still_aborts_candidacy() {
-        let (own, mut log) = (ballot(4, 5), log(&[(4, 5), (4, 6), (5, 1)]));
+        let own = ballot(4, 5);
+        let mut log = log(&[(4, 5), (4, 6), (5, 1)]);
         log.confirm_fence(ballot(5, 1));
         assert_eq!(aborts_for(&log, own), Some(ballot(5, 1)));
     }
@@ -241,7 +243,8 @@ mod tests {
     /// Covers safety rule R7.
     #[test]
     fn ballot_is_quiesced_only_if_void_stopped_fenced_or_expired() {
-        let (at, below) = (Mark::at(ballot(4, 5)), Mark::below(ballot(4, 5)));
+        let at = Mark::at(ballot(4, 5));
+        let below = Mark::below(ballot(4, 5));
         let second = Duration::from_secs(1);
         for ((quiet_ms, fence_confirmed), void_term, silent_up_to, waited, silent) in [
             ((0, false), 3, below, second.times(99), None),
@@ -284,7 +287,9 @@ mod tests {
     #[test]
     fn clean_stop_completes_when_both_copies_record_it() {
         let own = ballot(4, 5);
-        let (at, below, other) = (Mark::at(own), Mark::below(own), Some(ballot(5, 1)));
+        let at = Mark::at(own);
+        let below = Mark::below(own);
+        let other = Some(ballot(5, 1));
         for (server, silent_up_to, copies, expected) in [
             (Some(own), below, Copies::Equal, Stopping::Named),
             (Some(own), at, Copies::Newer(1), Stopping::Named),

@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn peak_latency_is_kept_for_two_sampling_intervals() {
-        let (slow, quick) = (Duration::from_secs(3), Duration::from_millis(1));
+        let slow = Duration::from_secs(3);
+        let quick = Duration::from_millis(1);
         for (times, longest) in [
             (&[1][..], slow),
             (&[1, 2], slow),

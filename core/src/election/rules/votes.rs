@@ -498,7 +498,9 @@ mod tests {
             peers.note(Instant(0), &head(1, 1, 1, VoteKind::Vote, 0));
             peers.settle();
             peers.note(Instant(1), &head(1, 2, 1, VoteKind::Vote, 0));
-            (2..200).for_each(|writer| peers.note(Instant(1), &head(writer, 1, 1, VoteKind::Vote, 0)));
+            for writer in 2..200 {
+                peers.note(Instant(1), &head(writer, 1, 1, VoteKind::Vote, 0));
+            }
             assert!(peers.find(rid(1)).is_some());
             assert_eq!(peers.iter().count(), limits.peers);
         }

@@ -24,7 +24,7 @@ impl Candidate {
     pub(super) fn begin(now: Instant, voter: &mut Voter) -> Option<Self> {
         let rid = voter.config.rid;
         // In a crowded log, a winner with a seat needs no entry, and one that can fence frees entries first.
-        let can_free_log: bool = voter.seen.has_seats() || voter.settings.can_fence;
+        let can_free_log = voter.seen.has_seats() || voter.settings.can_fence;
         let term = voter.highest_term().next();
         if term.0 > crate::bounds::TERM_MAX || !(can_free_log || voter.has_log_space(now)) {
             voter.emit(Event::Fault(Fault::LogAlmostFull));

@@ -146,8 +146,7 @@ impl Silence {
     pub(in crate::election) fn advance(&self, now: Instant, voter: &mut Voter) -> Transition {
         let has_active_peer = voter.has_active_peer(now);
         // Each further candidacy would cost another seal. The first one has reported the timeout.
-        let is_overdue: bool =
-            self.until < now && !(voter.is_blocked_alone(now) && voter.holdoff.is_retrying());
+        let is_overdue = self.until < now && !(voter.is_blocked_alone(now) && voter.holdoff.is_retrying());
         let mut refused = None;
         for at in 0..voter.victims.len() {
             let mut victim = voter.victims[at];
@@ -187,7 +186,7 @@ impl Silence {
                 |entry: &PackedEntry| voter.victims.iter().all(|victim| victim.ballot != entry.ballot());
             if succession::victims(&voter.seen.log, self.ballot).any(is_new) {
                 // R12: more ballots now fit into the log, and must be fenced too.
-                let next_round: Self = Self::begin(now, self.ballot, false, voter);
+                let next_round = Self::begin(now, self.ballot, false, voter);
                 return (Some(VoterStage::Silence(next_round)), Next::Vote);
             }
             if voter.seen.may_purge() && now < self.until {
@@ -254,7 +253,8 @@ impl VoterStage {
         }
         // Retry a fence only after rereading the region. Another leader may have silenced the victim
         // while this node was frozen or had no disk, and the victim's host may be in use again.
-        let (began, completed) = (voter.seen.collect_began, voter.seen.seal.has_completed());
+        let began = voter.seen.collect_began;
+        let completed = voter.seen.seal.has_completed();
         let log = &mut voter.seen.log;
         for victim in &mut voter.victims {
             if let VictimState::FenceDue { attempt } = victim.state
@@ -265,7 +265,8 @@ impl VoterStage {
                 && let Some(entry) = &log.of_rid(victim.ballot.rid)
             {
                 victim.state = VictimState::Fencing { attempt };
-                let (victim, attempt) = (victim.ballot, attempt.into());
+                let victim = victim.ballot;
+                let attempt = attempt.into();
                 if safety::left_out(Rule::FenceConfirmed) {
                     log.confirm_fence(victim);
                 }

@@ -63,10 +63,11 @@ impl VoterStage {
         voter.yielded.expire(now);
         let on_disk = voter.highest_term();
         voter.published.abstain_up_to.get_or_insert(on_disk);
-        let (voted, rival) = (voter.adopt_term_and_vote(), voter.seen.rival());
+        let voted = voter.adopt_term_and_vote();
+        let rival = voter.seen.rival();
         let beaten = voted || rival.is_some();
         let is_unwilling = voter.eagerness() == Eagerness::Unwilling;
-        let stage: Self = match self {
+        let stage = match self {
             Self::Entry(entry) => return entry.advance(now, voter),
             Self::PreVote(_) | Self::BackOff(_) if is_unwilling => voter.become_follower(now),
             Self::PreVote(pre_vote) if !beaten || (!voted && Ballot::same(&rival, &pre_vote.leader)) => {
@@ -123,9 +124,10 @@ impl Entry {
             self.wait_until = None;
             return (None, Next::Pause(CROWDED_ENTRY_WAIT_MAX));
         }
-        let kind: TimerKind = match voter.is_board_elector() {
-            true => TimerKind::Fresh,
-            false => TimerKind::Plain,
+        let kind = if voter.is_board_elector() {
+            TimerKind::Fresh
+        } else {
+            TimerKind::Plain
         };
         (Some(VoterStage::Follow(voter.timer(now, kind))), Next::Vote)
     }
@@ -174,7 +176,8 @@ impl Voter {
     /// whose heartbeat has stopped.
     fn awaits_sealed(&self, now: Instant) -> bool {
         let timeout = self.detection.for_leader(Detection::default()).micros();
-        let (seen, lately) = (&self.seen, now.back(Duration(timeout.into())));
+        let seen = &self.seen;
+        let lately = now.back(Duration(timeout.into()));
         let is_above = |ballot| {
             !seen.silent_up_to().covers(ballot) && seen.server().is_none_or(|server| ballot > server)
         };
@@ -228,7 +231,8 @@ impl Voter {
     /// Adopts the newest candidate's term, and votes for an active candidate once in each term.
     /// Returns whether this call cast the vote.
     fn adopt_term_and_vote(&mut self) -> bool {
-        let (peers, published) = (&self.seen.peers, &mut self.published);
+        let peers = &self.seen.peers;
+        let published = &mut self.published;
         let newest = peers.candidates_term();
         if newest > published.term {
             published.term = newest;

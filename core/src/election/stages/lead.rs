@@ -86,9 +86,10 @@ impl Lead {
     pub(in crate::election) fn begin(now: Instant, ballot: Ballot, voter: &mut Voter) -> VoterStage {
         voter.inputs.facts = LeaderFacts::default();
         voter.yielded.has_helped = false;
-        let refresh_at = match voter.inputs.is_cut_off {
-            true => now,
-            false => voter.first_refresh_at(now),
+        let refresh_at = if voter.inputs.is_cut_off {
+            now
+        } else {
+            voter.first_refresh_at(now)
         };
         VoterStage::Lead(Self {
             ballot,
@@ -154,7 +155,7 @@ impl Lead {
     /// so values from a stall must be replaced later.
     pub(in crate::election) fn plan_refresh(&mut self, now: Instant, voter: &Voter) {
         self.owes_answer = false;
-        let published: Duration = voter.latency.cycle().max(voter.latency.longest_io());
+        let published = voter.latency.cycle().max(voter.latency.longest_io());
         self.refreshed_us = match self.refresh {
             Refresh::Publishes => u32::try_from(published.0).unwrap_or(u32::MAX),
             Refresh::Waits | Refresh::Measures => u32::MAX,
@@ -169,9 +170,8 @@ impl Lead {
     /// Cancels a repeated refresh if its reads show that the disk is about as slow as published. An idle
     /// leader would otherwise keep writing to a disk that is always slow.
     fn skip_needless_refresh(&mut self, now: Instant, voter: &Voter) {
-        let tolerance: Duration = HIGH_LATENCY.min(voter.detection.scale(BELL_INTERVAL));
-        let is_current: bool =
-            Duration(self.refreshed_us.into()) <= voter.latency.cycle().times(2) + tolerance;
+        let tolerance = HIGH_LATENCY.min(voter.detection.scale(BELL_INTERVAL));
+        let is_current = Duration(self.refreshed_us.into()) <= voter.latency.cycle().times(2) + tolerance;
         if self.refresh_at <= now && is_current && !voter.inputs.is_cut_off {
             (self.refresh, self.refresh_at) = (Refresh::Waits, self.checked_at + LOOK_INTERVAL);
         }
@@ -209,9 +209,10 @@ impl Lead {
             base
         };
         // Electors detect failure by the heartbeat, so they need no faster doorbell polls.
-        let pause = match voter.inputs.has_heartbeat {
-            true => pause,
-            false => pause.min(voter.detection.scale(BELL_INTERVAL)),
+        let pause = if voter.inputs.has_heartbeat {
+            pause
+        } else {
+            pause.min(voter.detection.scale(BELL_INTERVAL))
         };
         let renewal = voter.settings.lease.map(|lease| {
             let renew_at = self.checked_at + lease.divided(RENEWALS_PER_LEASE);
@@ -268,7 +269,8 @@ impl Lead {
         if now.since(self.since) < UNREACHABLE_AFTER {
             return false;
         }
-        let (alone, before) = (voter.yielded.was_alone(), voter.yielded.to);
+        let alone = voter.yielded.was_alone();
+        let before = voter.yielded.to;
         let asker = voter.seen.peers.active(voter.seen.collect_began).find(|peer| {
             peer.kind == VoteKind::Ask && !peer.unreachable() && (!alone || before != Some(peer.rid))
         });
@@ -288,7 +290,8 @@ impl Lead {
         };
         let active = voter.seen.peers.active(voter.seen.collect_began);
         let pre_candidates = active.filter(|peer| peer.kind == VoteKind::Ask).count();
-        let (quorum, in_reach) = (voter.seen.quorum_count(), voter.inputs.facts.in_reach.max(1));
+        let quorum = voter.seen.quorum_count();
+        let in_reach = voter.inputs.facts.in_reach.max(1);
         let all = usize::from(in_reach) + pre_candidates;
         // A lone leader gains nothing from pre-candidates that reach nobody either.
         let helps = pre_candidates > 0 && (in_reach > 1 || voter.has_reachable_pre_candidate());
@@ -400,9 +403,10 @@ impl Voter {
     /// A short failure-detection time is announced again, because voters may have overwritten the
     /// leader's blocks.
     fn first_refresh_at(&self, now: Instant) -> Instant {
-        match self.detection.is_short() && !self.inputs.has_heartbeat {
-            true => now + ANNOUNCE_AFTER,
-            false => self.refresh_at(now, REFRESH_AFTER),
+        if self.detection.is_short() && !self.inputs.has_heartbeat {
+            now + ANNOUNCE_AFTER
+        } else {
+            self.refresh_at(now, REFRESH_AFTER)
         }
     }
 
@@ -410,9 +414,10 @@ impl Voter {
     fn refresh_at(&self, now: Instant, wait: Duration) -> Instant {
         let is_stretched =
             self.latency.is_stretched() || self.latency.cycle() > self.detection.scale(BELL_INTERVAL);
-        match is_stretched && !self.inputs.has_heartbeat {
-            true => now + wait,
-            false => Instant::NEVER,
+        if is_stretched && !self.inputs.has_heartbeat {
+            now + wait
+        } else {
+            Instant::NEVER
         }
     }
 
@@ -442,7 +447,8 @@ impl Voter {
 
     /// Whether a quorum has elected another leader, with more voters than reach this one.
     fn is_outvoted(&self, own: Ballot, own_voters: u16) -> bool {
-        let (quorum, peers) = (self.seen.quorum_count(), &self.seen.peers);
+        let quorum = self.seen.quorum_count();
+        let peers = &self.seen.peers;
         let votes = |ballot: Ballot| 1 + peers.votes(ballot.term, ballot.rid);
         let is_enough = |votes: u16| -> bool { votes >= quorum && votes > own_voters };
         peers.active(self.seen.collect_began).any(|peer| {

@@ -167,12 +167,12 @@ impl VoterStage {
         // must end its ballot by itself.
         let fenced = voter.seen.log.fence_confirmed(own);
         // R12: a partial collect may have missed any ballot. With seats, a claim needs no seal.
-        let is_partial: bool = voter.seen.overflow.is_partial
+        let is_partial = voter.seen.overflow.is_partial
             && self.ballot_in_log().is_some()
             && !(voter.seen.has_seats() && matches!(self, Self::Claim(_)));
         if self.is_claimed() {
             // Any higher ballot ends this one, even if the higher one is not sealed.
-            let by: Option<Ballot> = match (fenced || is_partial, higher) {
+            let by = match (fenced || is_partial, higher) {
                 (true, _) => None,
                 (false, Some(_)) => higher,
                 (false, None) => return (None, Next::ReadSuperAgain),

@@ -112,11 +112,10 @@ impl PreVote {
         let gap = RINGING_TIME.max(voter.latency.cycle().times(CYCLES_PER_RING_MAX));
         self.rang.take_if(|(_, last)| now.since(*last) >= gap);
         let since = self.since.max(voter.recently(now));
-        let (me, round) = (voter.config.rid, voter.published.round);
-        let (votes, needed) = (
-            1 + voter.seen.peers.supporters(me, round, since),
-            voter.seen.quorum_count(),
-        );
+        let me = voter.config.rid;
+        let round = voter.published.round;
+        let votes = 1 + voter.seen.peers.supporters(me, round, since);
+        let needed = voter.seen.quorum_count();
         if votes != self.votes {
             voter.emit(Event::Asking { votes, needed });
         }
@@ -168,9 +167,10 @@ impl PreVote {
         if voter.holdoff.is_turn_of_others(now) && voter.has_active_peer(now) {
             return true;
         }
-        let (recently, own) = (voter.recently(now), voter.latency.cycle());
-        let slowest: Duration = voter.seen.peers.slowest_cycle(recently);
-        let timeout: Duration = voter.latency.election_timeout(slowest, 0);
+        let recently = voter.recently(now);
+        let own = voter.latency.cycle();
+        let slowest = voter.seen.peers.slowest_cycle(recently);
+        let timeout = voter.latency.election_timeout(slowest, 0);
         if let Some(waits) = voter.awaits_last_leader(now, now.since(self.since), timeout) {
             return waits;
         }
@@ -295,7 +295,7 @@ impl BackOff {
         let should_take_over =
             !voter.seems_unreachable() && voter.seen.peers.owner(self.leader).is_some_and(is_cut_off);
         if self.until <= now || voter.seen.pre_candidate().is_some() || should_take_over {
-            let backoff: Duration = self.backoff.times(2).min(BACKOFF_MAX);
+            let backoff = self.backoff.times(2).min(BACKOFF_MAX);
             let stage = VoterStage::PreVote(PreVote::begin(now, backoff, voter));
             return (Some(stage), voter.vote_as_follower(now));
         }
@@ -323,9 +323,10 @@ impl Voter {
         let is_remount = self.inputs.lost.is_none() && answer.is_some_and(|answer| answer.voters == 1);
         let is_answering =
             is_remount || stalls && peer.is_some_and(|peer| peer.is_active(since.back(RINGING_TIME)));
-        let (usual, with_seats) = match stalls {
-            false => (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN),
-            true => (STALLED_MIN, SEAT_STALLED_MIN),
+        let (usual, with_seats) = if stalls {
+            (STALLED_MIN, SEAT_STALLED_MIN)
+        } else {
+            (DEAD_AFTER_MIN, SEAT_DEAD_AFTER_MIN)
         };
         let least = if self.seen.has_seats() {
             detection.scale(usual).min(with_seats)

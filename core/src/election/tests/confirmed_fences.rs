@@ -79,7 +79,8 @@ fn fenced_leader_stops_writing() {
         supers(&world) == before,
         "what it does not know to be its own it does not write"
     );
-    let (writes, now) = (world.hosts[leader].writes, world.now);
+    let writes = world.hosts[leader].writes;
+    let now = world.now;
     for wanted in [false, true] {
         world.nodes[leader].election.set_wanted(now, wanted, None);
         world.pass(SECOND.times(3));

@@ -202,7 +202,8 @@ fn leader_ignores_invalid_doorbell() {
         let mut world = World::voters(1, 1);
         let leader = world.expect_leader(SECOND);
         world.pass(SECOND);
-        let (bell, writes) = (geometry().doorbell, world.hosts[leader].writes);
+        let bell = geometry().doorbell;
+        let writes = world.hosts[leader].writes;
         world.hosts[leader].fault = trouble.on(move |io| io.reads(bell) || io.writes(bell));
         world.pass(SECOND.times(20));
         assert_eq!(world.leaders(), [leader]);
@@ -289,7 +290,7 @@ fn log_overflow_is_reported_keeps_entries_and_allows_shutdown() {
         let log: Vec<_> = (0..each).map(|n| ballot(2, 100 + each * block + n)).collect();
         world.write_as(block, rid(40), |head| head.write_nr = WriteNr(block + 1), &log);
     }
-    let unmerged: Vec<u8> = world.disk.block(in_region(1)).to_vec();
+    let unmerged = world.disk.block(in_region(1)).to_vec();
     world.pass(SECOND.times(5));
     assert_eq!(
         world.disk.view(in_region(1))[..],
@@ -310,14 +311,14 @@ fn candidate_retries_after_log_overflow_and_fences_all_leaders() {
     let seals = |voter: &Voter| matches!(voter.election.stage, VoterStage::Seal(_));
     world.write_as(63, rid(40), |head| head.term = Term(9), &[]);
     world.expect(SECOND.times(5), |world| world.nodes.iter().any(seals));
-    let first: Option<Ballot> = world.nodes.iter().find_map(|voter| voter.election.own());
+    let first = world.nodes.iter().find_map(|voter| voter.election.own());
     let log: Vec<Ballot> = (0..2 * LOG_ENTRIES_MAX as u64)
         .map(|n| ballot(2, 100 + n))
         .collect();
     for (block, entries) in (0..8).zip(log.chunks(LOG_ENTRIES_MAX).cycle()) {
         world.write_as(block, rid(40), |head| head.write_nr = WriteNr(block + 1), entries);
     }
-    let leader: usize = world.expect_leader(SECOND.times(60));
+    let leader = world.expect_leader(SECOND.times(60));
     assert!(world.nodes[leader].election.own() > first);
     assert!(
         log.iter()
@@ -351,7 +352,7 @@ fn partial_scan_does_not_renew_lease() {
     world.add(|voter| (voter.can_fence, voter.lease) = (false, Some(SECOND)));
     world.expect_leader(SECOND.times(5));
     let voter = &mut world.nodes[0].election.voter;
-    let before: Instant = voter.lease_until;
+    let before = voter.lease_until;
     (voter.seen.collect_began, voter.seen.overflow.is_partial) = (before, true);
     voter.renew_lease(true);
     assert_eq!(voter.lease_until, before);
@@ -440,7 +441,8 @@ fn excess_voters_with_highest_node_ids_abstain() {
 fn ignores_unsolicited_fence_result() {
     let mut world = World::voters(1, 2);
     let first = world.expect_leader(SECOND.times(3));
-    let (other, led) = (1 - first, world.nodes[first].served.unwrap());
+    let other = 1 - first;
+    let led = world.nodes[first].served.unwrap();
     let answered = |world: &mut World, victim| {
         let now = world.now;
         let voter = &mut world.nodes[other];

@@ -56,7 +56,8 @@ fn in_region(index: u64) -> BlockNo {
 
 impl Node for Voter {
     fn turn(&mut self, host: &mut Host) -> bool {
-        let (now, election) = (host.now(), &mut self.election);
+        let now = host.now();
+        let election = &mut self.election;
         election.set_facts(now, self.facts);
         election.poll(now);
         let elected = election.elected();
@@ -100,7 +101,8 @@ impl Node for Voter {
 
     fn io_ended(&mut self, now: Instant, id: IoId, outcome: DiskOutcome<'_>) {
         if self.strays {
-            let (wrong, failed) = (IoId(id.0.wrapping_sub(1)), DiskOutcome::Failed(DiskError::Failed));
+            let wrong = IoId(id.0.wrapping_sub(1));
+            let failed = DiskOutcome::Failed(DiskError::Failed);
             for outcome in [failed, DiskOutcome::Read(&[]), DiskOutcome::Done] {
                 self.election.handle_disk(now, &mut self.supers, wrong, outcome);
             }
@@ -123,7 +125,9 @@ impl World {
             let leaders = world.leaders();
             assert!(leaders.len() <= 1, "two leaders: {leaders:?}");
         };
-        (0..count).for_each(|_| _ = world.add(|_| {}));
+        for _ in 0..count {
+            world.add(|_| {});
+        }
         world
     }
 
@@ -216,7 +220,8 @@ impl World {
 
     /// The other voters lose their connections to the leader.
     fn lose(&mut self, leader: usize, died: bool) {
-        let (server, heard) = (self.nodes[leader].served.expect("it serves"), self.now);
+        let server = self.nodes[leader].served.expect("it serves");
+        let heard = self.now;
         let lost = Some(Lost { server, heard, died });
         for n in (0..self.nodes.len()).filter(|&n| n != leader) {
             self.nodes[n].election.set_wanted(self.now, true, lost);

@@ -15,7 +15,8 @@ fn leader_stops_for_sealed_higher_ballot() {
     world.add(|voter| voter.lease = Some(SECOND.times(3)));
     let leader = world.expect_leader(SECOND.times(3));
     let own = world.nodes[leader].served.expect("it serves");
-    let (theirs, rest) = (ballot(own.term.0 + 1, 40), ballot(own.term.0 + 2, 40));
+    let theirs = ballot(own.term.0 + 1, 40);
+    let rest = ballot(own.term.0 + 2, 40);
     // A sealed block counts only for the ballot that its writer owns now, not for its log entries.
     for claims in [None, Some(rest)] {
         let sealed =

@@ -61,7 +61,8 @@ fn clean_stop_waits_for_late_writes_of_previous_leader() {
         world.lose(first, true);
         world.hosts[first].alive = false;
         let next = world.expect_leader(SECOND.times(5));
-        let (now, ballot) = (world.now, world.nodes[next].served.expect("it serves"));
+        let now = world.now;
+        let ballot = world.nodes[next].served.expect("it serves");
         let quiet = world.nodes[next].election.voter.config.write_time_max;
         world.nodes[next].election.resign(now);
         world.pass(quiet - SECOND.divided(2));
@@ -102,7 +103,9 @@ fn stopping_leader_is_not_fenced() {
         ] {
             let mut world = World::voters(1, 0);
             world.latency = Duration(io);
-            (0..3).for_each(|_| _ = world.add(|voter| voter.lease = lease));
+            for _ in 0..3 {
+                world.add(|voter| voter.lease = lease);
+            }
             let first = world.expect_leader(SECOND.times(60));
             world.connect_all(first);
             world.pass(SECOND);
@@ -174,15 +177,21 @@ fn higher_ballot_prevents_leadership_claim() {
 
 #[test]
 fn failed_leadership_check_prevents_claim() {
-    (0..15).for_each(|tenths| claim_after_failed_checks(Duration::from_millis(100 * tenths)));
+    for tenths in 0..15 {
+        claim_after_failed_checks(Duration::from_millis(100 * tenths));
+    }
 }
 
 /// A fence is confirmed `before` the end of the leases that a successor waits for.
 fn claim_after_failed_checks(before: Duration) {
     let mut world = leased();
     world.add(|voter| voter.lease = Some(SECOND.times(2)));
-    let (dead, successor, fences) = (0, 1, 2);
-    (successor..=fences).for_each(|n| world.nodes[n].election.set_wanted(Instant(0), false, None));
+    let dead = 0;
+    let successor = 1;
+    let fences = 2;
+    for n in successor..=fences {
+        world.nodes[n].election.set_wanted(Instant(0), false, None);
+    }
     assert_eq!(world.expect_leader(SECOND.times(5)), dead);
     world.pass(SECOND);
     let lost = Lost {
@@ -322,7 +331,8 @@ fn candidate_abandons_candidacy_on_unmount() {
     let mut world = World::voters(2, 2);
     let standing = |world: &World| (0..2).find(|&n| world.nodes[n].election.own().is_some());
     world.expect(SECOND.times(5), |world| standing(world).is_some());
-    let (candidate, now) = (standing(&world).unwrap(), world.now);
+    let candidate = standing(&world).unwrap();
+    let now = world.now;
     world.nodes[candidate].election.leave(now);
     world.pass(SECOND);
     let leaving = |event: &Event| {
@@ -343,7 +353,8 @@ fn candidate_leaves_only_after_voiding_its_ballot() {
     let mut world = World::voters(2, 2);
     let standing = |world: &World| (0..2).find(|&n| world.nodes[n].election.own().is_some());
     world.expect(SECOND.times(5), |world| standing(world).is_some());
-    let (candidate, now) = (standing(&world).unwrap(), world.now);
+    let candidate = standing(&world).unwrap();
+    let now = world.now;
     world.hosts[candidate].fault = FAILS.on(Io::is_write);
     world.nodes[candidate].election.set_wanted(now, false, None);
     world.pass(SECOND.times(20));
@@ -372,10 +383,9 @@ fn leadership_claim_persisted_despite_write_error_is_completed() {
 #[test]
 fn slow_starting_leader_is_not_replaced() {
     let mut world = World::voters(2, 3);
-    world
-        .nodes
-        .iter_mut()
-        .for_each(|voter| voter.starts_slowly = true);
+    for voter in &mut world.nodes {
+        voter.starts_slowly = true;
+    }
     let first = world.expect_leader(SECOND.times(3));
     let fence_time = world.nodes[first].election.voter.settings.fence_time_max;
     let serves = |world: &World| {
@@ -417,9 +427,9 @@ fn thawed_candidate_votes_again_after_missed_term() {
 
     // Seven others are left, and overwrite the region's contents. They need one more vote.
     let others = (0..15).filter(|&n| n != first && n != frozen);
-    others
-        .take(7)
-        .for_each(|n| world.nodes[n].election.set_wanted(now, true, None));
+    for n in others.take(7) {
+        world.nodes[n].election.set_wanted(now, true, None);
+    }
     world.pass(SECOND.times(20));
     assert!(world.leaders().is_empty());
     world.nodes[frozen].election.set_wanted(world.now, true, None);
@@ -432,7 +442,8 @@ fn thawed_candidate_votes_again_after_missed_term() {
 fn failed_leadership_claim_is_voided_only_after_write_timeout() {
     let mut world = World::voters(1, 0);
     let leased = |voter: &mut VoterConfig| voter.lease = Some(SECOND.times(2));
-    let (leader, other) = (world.add(leased), world.add(leased));
+    let leader = world.add(leased);
+    let other = world.add(leased);
     world.nodes[other].election.set_wanted(world.now, false, None);
     let claims = |io: &Io| SUPER_COPIES.iter().any(|&at| io.writes(at));
     let claim = world.intercept(leader, SECOND.times(5), claims);

@@ -34,7 +34,9 @@ fn clock_crosses_32_bit_boundary_without_events() {
     let mut world = World::electors(1, 2, |_| {});
     world.now = Instant(1 << 32).back(SECOND.times(16));
     world.pass(SECOND.times(15));
-    world.hosts.iter_mut().for_each(|host| host.events.clear());
+    for host in &mut world.hosts {
+        host.events.clear();
+    }
     world.pass(SECOND.times(5));
     world.expect_lead(Duration::ZERO);
     assert!(world.hosts.iter().all(|host| host.events.is_empty()));

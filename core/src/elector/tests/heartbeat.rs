@@ -23,7 +23,8 @@ fn is_declared_dead(
         }
         DiskRequest::Flush { .. } => unreachable!("a beat is durable"),
     };
-    let (term, rid_of_leader) = (Term(1), rid(0));
+    let term = Term(1);
+    let rid_of_leader = rid(0);
     let leader = Ballot {
         term,
         rid: rid_of_leader,

@@ -51,7 +51,8 @@ impl World {
 
     /// Writes the claim of a successor, as if it had silenced the leader.
     fn replace_leader(&mut self) {
-        let (term, rid) = (Term(9), rid(9));
+        let term = Term(9);
+        let rid = rid(9);
         let successor = Ballot { term, rid };
         self.disk.change_super(|state| {
             (state.server, state.silent_up_to) = (Some(successor), Mark::below(successor));
@@ -212,7 +213,8 @@ fn fenced_leader_exits_without_clean_stop() {
         fence_confirmed: true,
         ..fencing(0).entry(&BaseConfig::from(&Config::client(own.rid)), own)
     };
-    let (head, at) = (QuorumHead::first_of(rid(9)), Disk::geometry(0).region);
+    let head = QuorumHead::first_of(rid(9));
+    let at = Disk::geometry(0).region;
     encode_quorum(&head, &[entry], at, VOLUME, portable, world.disk.block(at));
     world.expect_end(Unmounted::Superseded);
     assert!(!world.has_stopped_cleanly());

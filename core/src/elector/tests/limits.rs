@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bounds::{ELECTORS_MAX, LOG_ENTRIES_MAX, Limits, REGION_BLOCKS, VOTERS_MAX};
-use crate::format::{PackedEntry, RegionBlock, SUPER_COPIES, SuperBlock};
+use crate::format::{PackedEntry, RegionBlock, SUPER_COPIES};
 
 const ENTRIES: usize = Limits::ELECTOR.log_entries;
 
@@ -52,13 +52,13 @@ fn electors_fence_all_leaders_of_overflowed_log() {
         let mut world = World::electors(count as u16, count, |config| {
             config.write_time_max = Duration::from_millis(250);
         });
-        let mut log: Vec<Ballot> = leftovers((blocks - 1) * step + length);
+        let mut log = leftovers((blocks - 1) * step + length);
         // A ballot that does not fit must also be below the winner's.
         log.last_mut().expect("an entry").term = Term(50);
         for index in 0..REGION_BLOCKS {
             world.write_region(index, 1, &log[index % blocks * step..][..length]);
         }
-        let leader: usize = world.expect_lead(SECOND.times(120));
+        let leader = world.expect_lead(SECOND.times(120));
         let is_fenced = |ballot: &Ballot| world.hosts.iter().any(|host| host.fenced.contains(ballot));
         assert!(log.iter().all(is_fenced));
         assert!(world.saw(
@@ -72,12 +72,14 @@ fn electors_fence_all_leaders_of_overflowed_log() {
 #[test]
 fn fences_full_log_and_leader_named_only_in_superblock() {
     let mut world = World::electors(2, 2, |config| config.write_time_max = Duration::from_millis(250));
-    let log: Vec<Ballot> = leftovers(ENTRIES + 1);
-    (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[1..]));
+    let log = leftovers(ENTRIES + 1);
+    for index in 0..REGION_BLOCKS {
+        world.write_region(index, 1, &log[1..]);
+    }
     let named: PackedEntry =
         (&fencing(0).entry(&BaseConfig::from(&Config::client(log[0].rid)), log[0])).into();
     world.disk.change_super(|state| state.server = Some(log[0]));
-    let state: SuperBlock = world.disk.super_block();
+    let state = world.disk.super_block();
     for at in SUPER_COPIES {
         state.encode_led(Some(&named), at, portable, world.disk.block(at));
     }
@@ -92,8 +94,10 @@ fn fences_full_log_and_leader_named_only_in_superblock() {
 #[test]
 fn evicted_log_entries_remain_until_late_writes_expire() {
     let mut world = World::electors(1, 1, |_| {});
-    let log: Vec<Ballot> = leftovers(ENTRIES + 1);
-    (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log[index % 2..][..ENTRIES]));
+    let log = leftovers(ENTRIES + 1);
+    for index in 0..REGION_BLOCKS {
+        world.write_region(index, 1, &log[index % 2..][..ENTRIES]);
+    }
     assert!(world.run_until(SECOND.times(3), |world| !world.hosts[0].fenced.is_empty()));
     let is_shorter = |world: &World| entries_in_blocks(world).any(|entries| entries < ENTRIES);
     assert!(!world.run_until(Config::client(rid(0)).write_time_max, is_shorter));
@@ -135,9 +139,13 @@ fn entries_in_blocks(world: &World) -> impl Iterator<Item = usize> {
 fn leader_whose_fence_is_not_confirmed_stays_in_the_log() {
     let mut world = World::electors(1, 1, |_| {});
     world.fence = None;
-    (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &leftovers(ENTRIES)));
+    for index in 0..REGION_BLOCKS {
+        world.write_region(index, 1, &leftovers(ENTRIES));
+    }
     assert!(world.run_until(SECOND.times(3), |world| world.hosts[0].fencing.len() == ENTRIES));
-    (1..ENTRIES).for_each(|_| world.answer_fence(0, 0, FenceOutcome::Done));
+    for _ in 1..ENTRIES {
+        world.answer_fence(0, 0, FenceOutcome::Done);
+    }
     world.pass(SECOND.times(10));
     assert!(entries_in_blocks(&world).all(|entries| entries == 1));
     assert!(!world.saw(0, |event| matches!(event, Event::Elected(_))));
@@ -149,7 +157,9 @@ fn electors_fence_all_leaders_of_nearly_full_log() {
     for count in [1, ELECTORS_MAX] {
         let mut world = World::electors(count as u16, count, |_| {});
         let log = leftovers(ENTRIES - count);
-        (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log));
+        for index in 0..REGION_BLOCKS {
+            world.write_region(index, 1, &log);
+        }
         let leader = world.expect_lead(SECOND.times(10));
         let mut fenced = world.hosts[leader].fenced.clone();
         fenced.sort_unstable();
@@ -164,7 +174,9 @@ fn joining_elector_does_not_vote_while_voter_limit_is_reached() {
     let leader = leftovers(1).pop();
     world.disk.change_super(|state| state.server = leader);
     for write_nr in 1..400 {
-        (0..VOTERS_MAX - 1).for_each(|index| world.write_region(index, write_nr, &[]));
+        for index in 0..VOTERS_MAX - 1 {
+            world.write_region(index, write_nr, &[]);
+        }
         world.pass(Duration::from_millis(10));
     }
     assert!(world.saw(0, |event| matches!(
@@ -182,7 +194,9 @@ fn elector_reports_too_many_voters_when_lower_node_ids_join() {
     let mut world = World::electors(2, 1, |config| config.rid = rid(999));
     world.pass(SECOND);
     for write_nr in 1..400 {
-        (0..VOTERS_MAX + 4).for_each(|index| world.write_region(index, write_nr, &[]));
+        for index in 0..VOTERS_MAX + 4 {
+            world.write_region(index, write_nr, &[]);
+        }
         world.pass(Duration::from_millis(10));
     }
     assert!(world.saw(0, |event| matches!(
@@ -201,7 +215,9 @@ mod slow {
         for count in [1, 3] {
             let mut world = World::electors(count as u16, count, |_| {});
             let log = leftovers(ENTRIES);
-            (0..REGION_BLOCKS).for_each(|index| world.write_region(index, 1, &log));
+            for index in 0..REGION_BLOCKS {
+                world.write_region(index, 1, &log);
+            }
             let has_fenced = |world: &World| world.hosts.iter().any(|host| !host.fenced.is_empty());
             assert!(world.run_until(SECOND.times(3), has_fenced));
             let is_shorter = |world: &World| entries_in_blocks(world).any(|entries| entries < ENTRIES);

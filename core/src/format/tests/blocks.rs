@@ -330,7 +330,8 @@ fn detects_repeated_log_and_validates_changed_log() {
             other => panic!("expected a vote, found {other:?}"),
         }
     }
-    let (first, same) = (encode(&sample_log()), encode(&sample_log()));
+    let first = encode(&sample_log());
+    let same = encode(&sample_log());
     let before = entries(&first, None);
     assert!(!before.repeats());
     let again = entries(&same, Some(&before));

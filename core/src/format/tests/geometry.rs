@@ -52,7 +52,8 @@ fn elector_volume_has_two_doorbells_and_no_client_table() {
         clients: BlockNo(129),
         ..geometry
     };
-    let (name, found) = (Field::Clients, 129);
+    let name = Field::Clients;
+    let found = 129;
     assert_eq!(validate(overlaps), Err(BlockError::Field { name, found }));
 }
 
@@ -94,7 +95,7 @@ fn rejects_invalid_geometry() {
         (Field::ClientsBlocks, 2, |g, v| g.clients_blocks = v as u32),
         (Field::ClientsBlocks, 0, |g, v| g.clients_blocks = v as u32),
         (Field::ClientsBlocks, u32::MAX as u64, |g, v| {
-            g.clients_blocks = v as u32
+            g.clients_blocks = v as u32;
         }),
         (Field::ClientsMax, CLIENTS_LIMIT as u64 + 1, |g, v| {
             g.clients_max = v as u32;

@@ -20,7 +20,8 @@ use crate::format::wire::{
 #[test]
 fn superblocks_round_trip() {
     arbtest(|u| {
-        let (written, at) = (any_super(u)?, BlockNo(u.arbitrary()?));
+        let written = any_super(u)?;
+        let at = BlockNo(u.arbitrary()?);
         let mut block = [0xa5; BLOCK_BYTES];
         written.encode(at, portable, &mut block);
         for volume in [None, Some(written.volume)] {
@@ -36,7 +37,9 @@ fn superblocks_round_trip() {
 #[test]
 fn quorum_blocks_round_trip() {
     arbtest(|u| {
-        let (head, log, at) = (any_head(u)?, any_log(u)?, BlockNo(u.arbitrary()?));
+        let head = any_head(u)?;
+        let log = any_log(u)?;
+        let at = BlockNo(u.arbitrary()?);
         let mut block = [0xa5; BLOCK_BYTES];
         encode_quorum(&head, &log, at, VOLUME, portable, &mut block);
         match RegionBlock::decode(&block, at, VOLUME, hardware) {
@@ -70,7 +73,8 @@ fn client_tables_round_trip() {
         for _ in 0..u.int_in_range(0..=CLIENTS_PER_BLOCK)? {
             records.push(maybe(u, any_record)?);
         }
-        let (seq, at) = (u.arbitrary()?, BlockNo(u.arbitrary()?));
+        let seq = u.arbitrary()?;
+        let at = BlockNo(u.arbitrary()?);
         let mut block = [0xa5; BLOCK_BYTES];
         encode_table_block(seq, records.iter().copied(), at, VOLUME, portable, &mut block);
         let table = TableBlock::decode(&block, at, VOLUME, hardware).expect("what was just written");
@@ -126,7 +130,8 @@ fn greetings_and_welcomes_round_trip() {
 #[test]
 fn pongs_and_offers_round_trip() {
     arbtest(|u| {
-        let (ping_ms, offer) = (any_ping_ms(u)?, any_offer(u)?);
+        let ping_ms = any_ping_ms(u)?;
+        let offer = any_offer(u)?;
         assert_eq!(decode_pong(&encode_pong(ping_ms)), Ok(ping_ms));
         assert_eq!(Offer::decode(&offer.encode()), offer);
         Ok(())

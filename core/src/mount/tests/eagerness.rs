@@ -34,7 +34,8 @@ fn preferred_successor_takes_over_immediately_even_after_resigning() {
 fn preferred_successor_skips_pause_between_election_cycles() {
     let mut world = World::with_voters(1, 2);
     for _ in 0..4 {
-        let (leader, heir) = (world.leader(), world.followers()[0]);
+        let leader = world.leader();
+        let heir = world.followers()[0];
         world.nodes[heir].set_eagerness(Eagerness::Invited);
         world.nodes[leader].set_eagerness(Eagerness::Reluctant);
         let before = world.hosts[heir].asked.len();
@@ -51,7 +52,8 @@ fn preferred_successor_skips_pause_between_election_cycles() {
 fn low_priority_voter_leads_after_delay_and_non_candidate_only_votes() {
     let mut world = World::with_voters(2, 3);
     let first = leader(&world).unwrap();
-    let (reluctant, unwilling) = ((first + 1) % 3, (first + 2) % 3);
+    let reluctant = (first + 1) % 3;
+    let unwilling = (first + 2) % 3;
     world.nodes[reluctant].set_eagerness(Eagerness::Reluctant);
     for host in [first, unwilling] {
         world.nodes[host].set_eagerness(Eagerness::Unwilling);

@@ -54,7 +54,8 @@ fn election_starts_after_second_failed_connect() {
         let at = world.voter(|_| {});
         let joined = joins(&mut world, at, SECOND.times(5)).expect("it asks");
         let connects = &world.hosts[at].connects;
-        let (first, second) = (connects[0], connects[1]);
+        let first = connects[0];
+        let second = connects[1];
         let failed = second.since(Instant(1_000_000)) + took;
         assert!(second > first);
         assert!(
@@ -119,7 +120,8 @@ fn expired_reconnect_wait_leaves_no_past_deadline() {
 #[test]
 fn leader_resignation_triggers_immediate_election() {
     let mut world = World::with_voters(1, 2);
-    let (leader, at) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let at = world.followers()[0];
     world.nodes[leader].resign(world.now);
     let lost = world.until(at, SECOND, disconnected);
     let Link::Seeking { parting, .. } = world.nodes[at].client.link() else {
@@ -134,7 +136,8 @@ fn leader_resignation_triggers_immediate_election() {
 #[test]
 fn leader_with_failed_device_stops_without_announcement() {
     let mut world = World::with_voters(1, 2);
-    let (leader, at) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let at = world.followers()[0];
     world.hosts[leader].fault = FAILS.always();
     world.until(at, SECOND.times(30), disconnected);
     let link = world.nodes[at].client.link();
@@ -154,7 +157,8 @@ fn leader_with_failed_device_stops_without_announcement() {
 fn confirmed_leader_crash_fails_over_faster_than_timeout() {
     let took = |port| {
         let mut world = World::with_voters(2, 3);
-        let (leader, others) = (world.leader(), world.followers());
+        let leader = world.leader();
+        let others = world.followers();
         world.fence = Some(crate::FenceOutcome::Done);
         world.hosts[leader].port = port;
         world.kill(leader);
@@ -165,7 +169,8 @@ fn confirmed_leader_crash_fails_over_faster_than_timeout() {
         }
         world.now.since(began)
     };
-    let (proven, silent) = (took(Port::Refuses), took(Port::Silent));
+    let proven = took(Port::Refuses);
+    let silent = took(Port::Silent);
     assert!(
         proven + SECOND < silent,
         "{proven:?} with a proof, {silent:?} without"

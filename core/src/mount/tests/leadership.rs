@@ -132,7 +132,8 @@ fn unmount_waits_for_platform_step_down_unless_forced() {
 fn successor_waits_for_leader_cache_drain() {
     for unmount in [false, true] {
         let mut world = World::with_voters(1, 2);
-        let (leader, next) = (world.leader(), world.followers()[0]);
+        let leader = world.leader();
+        let next = world.followers()[0];
         world.hosts[leader].busy = true;
         if unmount {
             world.nodes[leader].unmount(world.now);
@@ -268,7 +269,8 @@ fn replaced_leader_must_stop_writing_immediately() {
     let (mut world, ballot) = leads();
     replace(&mut world, ballot);
     assert!(world.run_until(SECOND.times(900), |world| world.leads(0).is_none()));
-    let (by, until) = (world.now, world.now);
+    let by = world.now;
+    let until = world.now;
     assert_eq!(
         world.nodes[0].leadership(world.now),
         Leadership::StepDown { ballot, by, until }
@@ -325,7 +327,8 @@ fn node_stops_if_leader_work_still_runs_after_lease_expiry() {
 #[test]
 fn evicted_node_is_never_told_to_lead() {
     let mut world = World::with_voters(1, 2);
-    let (leader, other) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let other = world.followers()[0];
     world.hosts[other].frozen = true;
     world.cut(other);
     world.pass(SECOND.times(60));
@@ -346,7 +349,8 @@ fn evicted_node_is_never_told_to_lead() {
 fn leadership_waits_for_late_writes_of_fenced_leader() {
     for (outcome, waits) in [(FenceOutcome::Done, true), (FenceOutcome::Drained, false)] {
         let mut world = World::with_voters(1, 2);
-        let (leader, next) = (world.leader(), world.followers()[0]);
+        let leader = world.leader();
+        let next = world.followers()[0];
         world.fence = Some(outcome);
         world.kill(leader);
         world.until(next, SECOND.times(9), serving);

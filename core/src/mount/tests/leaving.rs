@@ -4,7 +4,7 @@ use super::world::{World, connected, serving, stopped};
 use crate::bounds::{DRAIN_TIME, RESIGNING_TIME};
 use crate::mount::Lifecycle;
 use crate::platform::event::{Event, Unmounted};
-use crate::platform::time::{Duration, Instant};
+use crate::platform::time::Duration;
 use crate::testing::{FAILS, Port, SECOND, Trouble};
 
 /// W, by default.
@@ -63,7 +63,8 @@ fn waiting_for_disk_does_not_busy_loop() {
 #[test]
 fn follower_and_leader_unmount_while_quorum_remains() {
     let mut world = World::with_voters(2, 4);
-    let (leader, others) = (world.leader(), world.followers());
+    let leader = world.leader();
+    let others = world.followers();
     for at in [others[0], leader] {
         world.nodes[at].unmount(world.now);
         let began = world.now;
@@ -88,7 +89,8 @@ fn follower_and_leader_unmount_while_quorum_remains() {
 #[test]
 fn deferred_leave_request_is_sent_when_election_ends() {
     let mut world = World::with_voters(1, 2);
-    let (leader, voter) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let voter = world.followers()[0];
     let votes = |world: &World| !world.nodes[voter].election.as_ref().unwrap().is_off();
     (world.hosts[leader].frozen, world.hosts[voter].fault) = (true, FAILS.always());
     assert!(world.run_until(SECOND.times(2), votes));
@@ -109,7 +111,8 @@ fn deferred_leave_request_is_sent_when_election_ends() {
 #[test]
 fn last_leader_waits_until_all_nodes_are_released() {
     let mut world = World::with_voters(2, 2);
-    let (leader, other) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let other = world.followers()[0];
     world.nodes[other].unmount(world.now);
     world.pass(SECOND);
     assert!(
@@ -132,7 +135,8 @@ fn last_leader_waits_until_all_nodes_are_released() {
 #[test]
 fn last_leader_does_not_wait_for_frozen_node() {
     let mut world = World::with_voters(2, 2);
-    let (leader, other) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let other = world.followers()[0];
     world.nodes[other].unmount(world.now);
     world.pass(SECOND);
     world.nodes[leader].unmount(world.now);
@@ -147,7 +151,8 @@ fn last_leader_does_not_wait_for_frozen_node() {
 #[test]
 fn waiting_for_quorum_is_reported_once_on_unmount() {
     let mut world = World::with_voters(2, 2);
-    let (leader, other) = (world.leader(), world.followers()[0]);
+    let leader = world.leader();
+    let other = world.followers()[0];
     world.kill(leader);
     world.until(other, SECOND.times(9), |event| {
         matches!(event, Event::Asking { votes: 1, .. })
@@ -169,7 +174,8 @@ fn waiting_for_quorum_is_reported_once_on_unmount() {
 #[test]
 fn no_quorum_warning_while_quorum_waits_for_fence() {
     let mut world = World::with_voters(2, 3);
-    let (leader, others) = (world.leader(), world.followers());
+    let leader = world.leader();
+    let others = world.followers();
     // Without a proof of death, the voters ask for a while although they have a quorum.
     world.hosts[leader].port = Port::Silent;
     world.kill(leader);
@@ -216,7 +222,7 @@ fn shutdown_with_hung_device_is_bounded() {
     world.nodes[at].unmount(world.now);
     let began = world.now;
     let ended = world.until(at, SECOND.times(9), unmounted(Unmounted::NeverMounted));
-    let took: Duration = ended.since(began);
+    let took = ended.since(began);
     let most = time + WRITE_TIME_MAX;
     assert!(took >= most && took < most + Duration::from_millis(1), "{took:?}");
 }
@@ -230,7 +236,7 @@ fn lone_voter_that_cannot_serve_still_unmounts() {
     assert!(world.nodes[0].connected_to().is_none());
     assert!(!world.nodes[0].has_ended());
     world.nodes[0].unmount(world.now);
-    let began: Instant = world.now;
+    let began = world.now;
     let ended = world.until(0, SECOND.times(9), unmounted(Unmounted::LeftRecord));
     assert!(ended.since(began) < SECOND);
 }

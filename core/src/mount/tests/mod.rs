@@ -27,7 +27,9 @@ fn messages_per_iteration_are_bounded() {
     world.until(0, SECOND.times(3), connected);
     world.pass(Duration::from_millis(20));
     // The server owes each connection a challenge.
-    (0..CROWD).for_each(|_| assert!(world.raw(0).is_some()));
+    for _ in 0..CROWD {
+        assert!(world.raw(0).is_some());
+    }
     world.turn(0);
     assert_eq!(world.hosts[0].messages, MESSAGES_PER_TURN);
     assert!(world.nodes[0].next_deadline().is_some_and(|due| due <= world.now));
@@ -106,7 +108,8 @@ fn resigned_lone_voter_is_reelected_in_higher_term() {
 #[test]
 fn voter_with_too_little_memory_stops_running_for_leader() {
     let mut world = World::alone(1, |_| {});
-    let (volume, memory) = (CLIENTS as u32 + 1, CLIENTS as u32);
+    let volume = CLIENTS as u32 + 1;
+    let memory = CLIENTS as u32;
     world.disk = Disk::format(VOLUME, 1, volume);
     let too_large = Event::Fault(Fault::TableTooLarge { volume, memory });
     world.until(0, SECOND.times(3), |event| *event == too_large);

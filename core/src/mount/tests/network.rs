@@ -152,7 +152,8 @@ fn idle_cluster_sends_only_pings() {
 fn failed_send_schedules_immediate_poll() {
     let mut world = World::with_voters(1, 1);
     world.hosts[0].sends_fail = true;
-    let (now, mount) = (world.now, &mut world.nodes[0]);
+    let now = world.now;
+    let mount = &mut world.nodes[0];
     assert!(mount.next_deadline() > Some(now));
     mount.handle_accept(now).expect("there is room");
     mount.turn(&mut world.hosts[0]);

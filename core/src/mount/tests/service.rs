@@ -2,7 +2,7 @@
 
 use super::world::{World, connected, serving, stopped};
 use crate::format::wire::{RequestId, Status};
-use crate::testing::sessions::{ADD, Counter, LONG};
+use crate::testing::sessions::{ADD, LONG};
 use crate::testing::{SECOND, rid};
 use crate::{Event, FenceOutcome};
 
@@ -12,8 +12,8 @@ const fn answered(id: RequestId, status: Status, length: usize) -> Event {
 
 /// Voter 1 has just fenced voter 0. Node 2 is a plain client.
 fn after_fence(tolerates_late_writes: bool) -> World {
-    let mut world: World = World::with_voters(1, 2);
-    let client: usize = world.add(|_| {});
+    let mut world = World::with_voters(1, 2);
+    let client = world.add(|_| {});
     world.until(client, SECOND, connected);
     world.nodes[1].service().tolerates_late_writes = tolerates_late_writes;
     world.fence = Some(FenceOutcome::Done);
@@ -25,8 +25,8 @@ fn after_fence(tolerates_late_writes: bool) -> World {
 #[test]
 fn service_waits_for_late_writes_unless_it_tolerates_them() {
     for tolerates in [false, true] {
-        let mut world: World = after_fence(tolerates);
-        let id: RequestId = world.nodes[2].submit(ADD, &[1]).unwrap();
+        let mut world = after_fence(tolerates);
+        let id = world.nodes[2].submit(ADD, &[1]).unwrap();
         world.pass(SECOND.times(3));
         assert_eq!(world.nodes[1].service().started.is_some(), tolerates);
         assert_eq!(world.told(2, &answered(id, Status::Ok, 1)), tolerates);
@@ -37,13 +37,13 @@ fn service_waits_for_late_writes_unless_it_tolerates_them() {
 
 #[test]
 fn departures_are_delivered_after_delayed_service_start() {
-    let mut world: World = after_fence(false);
+    let mut world = after_fence(false);
     world.nodes[2].unmount(world.now);
     world.pass(SECOND.times(2));
     assert!(world.nodes[2].has_ended());
-    let newcomer: usize = world.add(|_| {});
+    let newcomer = world.add(|_| {});
     world.until(newcomer, SECOND, connected);
-    let service: &Counter = world.nodes[1].service();
+    let service = world.nodes[1].service();
     assert!(service.started.is_none() && service.gone.is_empty());
     world.pass(SECOND.times(3));
     assert_eq!(world.nodes[1].service().gone, [rid(0), rid(2)]);
@@ -51,7 +51,7 @@ fn departures_are_delivered_after_delayed_service_start() {
 
 #[test]
 fn service_never_starts_if_leader_resigns_during_post_fence_delay() {
-    let mut world: World = after_fence(false);
+    let mut world = after_fence(false);
     world.nodes[1].resign(world.now);
     world.until(1, SECOND.times(9), stopped);
     assert_eq!(world.nodes[1].service().started, None);
@@ -59,9 +59,8 @@ fn service_never_starts_if_leader_resigns_during_post_fence_delay() {
 
 #[test]
 fn oversized_response_is_an_error_on_both_sides() {
-    let mut world: World = World::with_voters(1, 2);
-    let [fits, oversized]: [RequestId; 2] =
-        [48, 49].map(|bytes| world.nodes[1].submit(LONG, &[bytes]).unwrap());
+    let mut world = World::with_voters(1, 2);
+    let [fits, oversized] = [48, 49].map(|bytes| world.nodes[1].submit(LONG, &[bytes]).unwrap());
     world.pass(SECOND);
     assert!(world.told(1, &answered(fits, Status::Ok, 48)));
     assert!(world.told(1, &answered(oversized, Status::ServiceError, 0)));
@@ -71,13 +70,13 @@ fn oversized_response_is_an_error_on_both_sides() {
 #[cfg(feature = "store")]
 #[test]
 fn admin_command_never_reaches_application_even_when_resent() {
-    let mut world: World = World::with_voters(1, 2);
+    let mut world = World::with_voters(1, 2);
     world.nodes[0].service().handles_admin_commands = true;
-    let tool: usize = world.add(|_| {});
-    let first: RequestId = world.nodes[tool].submit_admin(ADD, &[1]).unwrap();
+    let tool = world.add(|_| {});
+    let first = world.nodes[tool].submit_admin(ADD, &[1]).unwrap();
     world.pass(SECOND);
     assert!(world.told(tool, &answered(first, Status::Ok, 1)) && !world.nodes[tool].leader_lacks_admin());
-    let resent: RequestId = world.nodes[tool].submit_admin(ADD, &[1]).unwrap();
+    let resent = world.nodes[tool].submit_admin(ADD, &[1]).unwrap();
     world.fence = Some(FenceOutcome::Drained);
     world.kill(0);
     world.pass(SECOND.times(9));

@@ -22,7 +22,8 @@ fn evicted(event: &Event) -> bool {
 #[test]
 fn leader_that_died_is_fenced_and_the_next_one_serves() {
     let mut world = World::with_voters(1, 2);
-    let (dead, next) = (world.leader(), world.followers()[0]);
+    let dead = world.leader();
+    let next = world.followers()[0];
     let led = world.leads(dead).unwrap();
     world.kill(dead);
     // The successor does not serve until its platform has answered.
@@ -49,7 +50,8 @@ fn leader_that_died_is_fenced_and_the_next_one_serves() {
 #[test]
 fn fenced_leader_is_evicted_immediately() {
     let mut world = World::with_voters(1, 2);
-    let (dead, next) = (world.leader(), world.followers()[0]);
+    let dead = world.leader();
+    let next = world.followers()[0];
     world.fence = Some(FenceOutcome::Done);
     world.kill(dead);
     world.until(next, SECOND.times(9), serving);
@@ -142,7 +144,8 @@ fn dead_client_is_evicted_only_after_timeout() {
 fn successor_waits_for_longest_write_timeout() {
     for (others, seconds) in [(20, 20), (1, 4)] {
         let mut world = World::with_voters(1, 2);
-        let (dead, next) = (world.leader(), world.followers()[0]);
+        let dead = world.leader();
+        let next = world.followers()[0];
         world.nodes[next].set_others_write_time(SECOND.times(others));
         world.fence = Some(FenceOutcome::Done);
         world.kill(dead);

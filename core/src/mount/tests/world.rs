@@ -62,7 +62,8 @@ impl<const CONNS: usize> WorldWith<CONNS> {
         let mut world = Self::new(quorum_count);
         world.voter(change);
         world.after_turn = |world, n| {
-            let (mount, host) = (&mut world.nodes[n], &world.hosts[n]);
+            let mount = &mut world.nodes[n];
+            let host = &world.hosts[n];
             assert!(!host.asked_to_fence(), "there is nobody to fence");
             assert!(mount.has_ended() || mount.next_deadline().is_some() || !host.ios.is_empty());
         };

@@ -10,7 +10,7 @@ use crate::format::wire::{BODY_BYTES_MAX, Command, Message, RequestId, Status, W
 use crate::platform::event::{Event, Fault};
 use crate::platform::net::ConnId;
 use crate::platform::time::Instant;
-use crate::server::memory::{ConnSlot, Due, NONE, Role};
+use crate::server::memory::{Due, NONE, Role};
 use crate::server::service::{RESPONSE_BYTES_MAX, Reply, Request, Service};
 use crate::server::{Parts, State};
 use crate::session;
@@ -85,10 +85,12 @@ impl<S: Service> Parts<'_, S> {
 
     fn send_handshake_reply(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let crypto = &mut self.slots[slot as usize].crypto;
-        let (secret, identity) = (self.run.publisher.secret(), &self.run.publisher.identity);
-        let offer: Offer = match self.service.handles_admin_commands() {
-            true => Offer::OURS,
-            false => Offer::WITHOUT_ADMIN,
+        let secret = self.run.publisher.secret();
+        let identity = &self.run.publisher.identity;
+        let offer = if self.service.handles_admin_commands() {
+            Offer::OURS
+        } else {
+            Offer::WITHOUT_ADMIN
         };
         let (length, incompatible) = crypto.reply(&secret, identity, offer, self.entropy, buffer)?;
         if let Some(offer) = incompatible {
@@ -137,7 +139,7 @@ impl<S: Service> Parts<'_, S> {
 
     fn send_welcome(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
         let ping_ms = self.next_ping(slot);
-        let conn: &ConnSlot = &self.slots[slot as usize];
+        let conn = &self.slots[slot as usize];
         let (record, voter) = match conn.client {
             NONE => (None, false),
             client => {
@@ -158,12 +160,13 @@ impl<S: Service> Parts<'_, S> {
     }
 
     fn send_response(&mut self, slot: u32, buffer: &mut [u8]) -> Option<usize> {
-        let may_execute: bool = self.state == State::Serving && !self.is_service_delayed();
+        let may_execute = self.state == State::Serving && !self.is_service_delayed();
         let client = match self.slots[slot as usize].client {
             NONE => return None,
             client => &mut self.clients[client as usize],
         };
-        let (rid, mounted) = (client.record?.rid, client.is_mounted());
+        let rid = client.record?.rid;
+        let mounted = client.is_mounted();
         match client.window.next_due(may_execute)? {
             session::Due::Answer(id, command, status, body) => {
                 let length = response(command, status, id, body).encode(buffer);

@@ -204,7 +204,8 @@ impl<S: Service> Parts<'_, S> {
     /// of them would make a new record.
     pub(crate) fn close_abandoned(&mut self, conn: u32) {
         for slot in 0..self.slots.len() {
-            let (own, other) = (&self.slots[conn as usize], &self.slots[slot]);
+            let own = &self.slots[conn as usize];
+            let other = &self.slots[slot];
             if other.role == Role::Authenticated && other.crypto.peer() == own.crypto.peer() {
                 self.conns.close(self.slots, slot as u32);
             }
@@ -215,8 +216,9 @@ impl<S: Service> Parts<'_, S> {
     pub(crate) fn depart(&mut self, now: Instant, slot: u32) {
         self.notify_client_gone(slot);
         let client = &self.clients[slot as usize];
-        let (conn, farewell) = (client.conn, client.farewell);
-        let is_deferred: bool = self.is_service_delayed() && client.in_service;
+        let conn = client.conn;
+        let farewell = client.farewell;
+        let is_deferred = self.is_service_delayed() && client.in_service;
         let deferred = match &client.record {
             Some(record) if is_deferred => Some(record.rid),
             _ => None,

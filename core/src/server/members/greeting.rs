@@ -59,7 +59,8 @@ mod tests {
             term: Term(term),
             rid: Rid::new(7).unwrap(),
         };
-        let (this, other) = (Some(ballot(5)), Some(ballot(4)));
+        let this = Some(ballot(5));
+        let other = Some(ballot(4));
         // standing, server met last, wants to leave => verdict
         let table = [
             (Free, None, false, Admit),

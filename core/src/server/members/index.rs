@@ -15,9 +15,9 @@ fn bucket(rid: Rid, slots: usize) -> Option<usize> {
 
 /// Rebuilds the index from all occupied slots.
 pub(crate) fn build(clients: &mut [ClientSlot]) {
-    clients
-        .iter_mut()
-        .for_each(|client| client.links = Links::default());
+    for client in clients.iter_mut() {
+        client.links = Links::default();
+    }
     for slot in 0..clients.len() as u32 {
         insert(clients, slot);
     }
@@ -114,9 +114,9 @@ mod tests {
             let mut clients: [ClientSlot; SLOTS] = core::array::from_fn(|_| ClientSlot::default());
             // All on slot 3; the one in it is none of them.
             let rids = [3, 3 + SLOTS as u64, 3 + 2 * SLOTS as u64];
-            rids.iter()
-                .enumerate()
-                .for_each(|(slot, &rid)| arrive(&mut clients, slot as u32, rid));
+            for (slot, &rid) in rids.iter().enumerate() {
+                arrive(&mut clients, slot as u32, rid);
+            }
             arrive(&mut clients, 3, 5);
             leave(&mut clients, gone);
             for (slot, &rid) in rids.iter().enumerate() {

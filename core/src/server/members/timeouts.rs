@@ -39,7 +39,8 @@ impl<S: Service> Parts<'_, S> {
 
     /// Counts the mounted clients. Several timeouts grow with their number.
     pub(crate) fn update_client_counts(&mut self, now: Instant) {
-        let (mounted, interval) = (self.member_counts().mounted, self.scan_interval());
+        let mounted = self.member_counts().mounted;
+        let interval = self.scan_interval();
         self.run.client_counts.update(now, mounted, interval);
     }
 
@@ -157,7 +158,8 @@ impl<S: Service> Parts<'_, S> {
 
     /// Evicts clients that were disconnected too long. Returns `false` if the event queue filled up first.
     fn evict_absent(&mut self, now: Instant) -> bool {
-        let (reconnect_timeout, absence_max) = (self.reconnect_timeout(), self.absence_max());
+        let reconnect_timeout = self.reconnect_timeout();
+        let absence_max = self.absence_max();
         for slot in 0..self.clients.len() {
             let client = &self.clients[slot];
             if client.state != MemberState::Mounted || client.conn != NONE {

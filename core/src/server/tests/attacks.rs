@@ -18,7 +18,7 @@ fn record(world: &mut World) -> (usize, Vec<Vec<u8>>) {
     let raw = world.newcomer(0, Offer::OURS);
     let from = world.insider_on(raw).said.len();
     world.settle();
-    let mut messages: Vec<Vec<u8>> = world.insider_on(raw).said[from..].to_vec();
+    let mut messages = world.insider_on(raw).said[from..].to_vec();
     for plain in [
         greeting(99, |_| {}),
         frame(ADD, 1, &[1]),
@@ -60,7 +60,9 @@ fn rejects_replay_on_another_connection() {
     }
     let raw = world.raw(0).unwrap();
     world.settle();
-    messages.iter().for_each(|message| world.say_raw(raw, message));
+    for message in &messages {
+        world.say_raw(raw, message);
+    }
     assert_closed_silently(&mut world, raw, "the whole session");
 }
 

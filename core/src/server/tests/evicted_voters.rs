@@ -34,7 +34,9 @@ fn with_evicted(evicted: &[usize]) -> World {
     for host in 1..VOTERS_MAX {
         voter_on(&mut world, host as u64, 1);
     }
-    evicted.iter().for_each(|&evicted| world.kill(evicted));
+    for &evicted in evicted {
+        world.kill(evicted);
+    }
     world.pass(EVICTED_BY);
     assert!(
         evicted
@@ -191,10 +193,14 @@ fn fenced_voter_loses_record_and_slot_immediately() {
 fn every_fenced_voter_gets_eviction_event() {
     let mut world = World::with_voters(1, EVENTS_MAX + 4);
     let last = EVENTS_MAX + 3;
-    (0..last).for_each(|node| world.kill(node));
+    for node in 0..last {
+        world.kill(node);
+    }
     world.serve(last, 2);
     world.settle();
-    (0..last).for_each(|node| world.server(last).remove_fenced(rid(node)));
+    for node in 0..last {
+        world.server(last).remove_fenced(rid(node));
+    }
     world.pass(EVICTED_BY);
     let told = (0..last).filter(|&node| world.told(last, &Event::ClientEvicted(rid(node))));
     assert_eq!(told.count(), last);
@@ -204,12 +210,16 @@ fn every_fenced_voter_gets_eviction_event() {
 fn recovered_event_survives_full_event_queue() {
     let mut world = World::with_voters(1, EVENTS_MAX + 1);
     let last = EVENTS_MAX;
-    (0..last).for_each(|node| world.kill(node));
+    for node in 0..last {
+        world.kill(node);
+    }
     world.serve(last, 2);
     world.settle();
     let recovered = Event::Recovered { clients: 1 };
     assert!(!world.told(last, &recovered));
-    (0..last).for_each(|node| world.server(last).remove_fenced(rid(node)));
+    for node in 0..last {
+        world.server(last).remove_fenced(rid(node));
+    }
     let now = world.now;
     world.server(last).poll(now, true);
     let told: Vec<_> = core::iter::from_fn(|| world.server(last).poll_event()).collect();

@@ -126,7 +126,8 @@ fn accept_readiness_reflects_unauthenticated_capacity() {
     let grace = UNAUTHENTICATED_GRACE
         .times(STRANGERS as u64)
         .divided(UNAUTHENTICATED_MAX as u16);
-    let (before, then) = (Instant(full.0 + grace.0 - 1), full + grace);
+    let before = Instant(full.0 + grace.0 - 1);
+    let then = full + grace;
     assert!(!world.server(0).may_accept(before));
     assert!(world.server(0).may_accept(then), "the oldest had its time");
     world.server(0).stop(full, false);
@@ -207,7 +208,7 @@ fn idle_authenticated_peers_do_not_lock_out_clients() {
 
 #[test]
 fn unauthenticated_garbage_closes_only_its_connection() {
-    let table: [(&str, Vec<u8>); 6] = [
+    let table = [
         ("noise", std::vec![0xa5; 2_000]),
         ("another protocol", b"GET / HTTP/1.1\r\n\r\n".to_vec()),
         ("another handshake", [b"oS".as_slice(), &[2, 0]].concat()),
@@ -239,7 +240,7 @@ fn authenticated_garbage_closes_only_its_connection() {
         body[..16].fill(7);
         frame(Command::GREETING, 0, &body)
     };
-    let table: [(&str, Vec<u8>); 5] = [
+    let table = [
         ("a short greeting", frame(Command::GREETING, 0, &[0; 8])),
         ("a greeting from nobody", zero_rid),
         ("a ping before the greeting", frame(Command::PING, 0, &[])),
@@ -282,7 +283,7 @@ fn protocol_violation_closes_connection_but_keeps_membership() {
         bytes.truncate(length);
         bytes
     };
-    let table: [(&str, Vec<u8>); 6] = [
+    let table = [
         ("a request without a number", frame(ADD, 0, &[1])),
         ("a request beyond the window", frame(ADD, 5, &[1])),
         (

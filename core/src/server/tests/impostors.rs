@@ -102,9 +102,9 @@ fn new_server_verifies_identities_from_client_table() {
     let victim = world.plain();
     world.settle();
     // The old server's mount and the victim are alive, but have not found the new server yet.
-    [0, victim]
-        .iter()
-        .for_each(|&node| world.hosts[node].frozen = true);
+    for &node in &[0, victim] {
+        world.hosts[node].frozen = true;
+    }
     world.kill_server(0);
     world.serve(1, 2);
     world.settle();

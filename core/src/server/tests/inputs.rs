@@ -109,7 +109,8 @@ fn start_reading(reads: impl Fn(u32) -> Option<DiskOutcome<'static>>) -> (AnySer
     server.start(NOW, &world.view().state, ballot, addr(0));
     let mut buffer = std::vec![0; BLOCK_BYTES * 8];
     let mut writer = SuperWriter::new(&world.view());
-    let (mut now, mut count) = (NOW, 0);
+    let mut now = NOW;
+    let mut count = 0;
     for _ in 0..200 {
         server.poll(now, true);
         while let Some(request) = server.poll_disk(now, true, &mut writer, IoId(count), None, &mut buffer) {

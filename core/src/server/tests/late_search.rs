@@ -54,7 +54,8 @@ fn run_case(case: Case, lands_after: u32) -> bool {
         world.fault = FAILS.on(move |io| io.writes(bad));
     }
     world.serve(1, 2);
-    let (now, write_time) = (world.now, world.nodes[1].config.write_time_max);
+    let now = world.now;
+    let write_time = world.nodes[1].config.write_time_max;
     world.server(1).expect_late_write(now, now + write_time);
     let nodes = [Some(1), Some(client), case.has_newcomer.then(|| world.plain())];
     // A step is a completed disk request, or a change of a connection.

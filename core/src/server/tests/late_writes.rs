@@ -70,7 +70,8 @@ fn server_that_loads_two_records_of_a_client_deletes_one() {
 fn succeed_a_fenced_server(world: &mut World) {
     world.kill(0);
     world.serve(1, 2);
-    let (now, write_time) = (world.now, world.nodes[1].config.write_time_max);
+    let now = world.now;
+    let write_time = world.nodes[1].config.write_time_max;
     world.server(1).expect_late_write(now, now + write_time);
     world.pass(Duration::from_secs(1));
 }

@@ -60,7 +60,8 @@ fn disconnected_client_counts_as_mounted() {
 #[test]
 fn disconnected_client_gets_full_timeout_while_others_remain() {
     let mut world = World::with_voters(2, 2);
-    let (dead, _stays) = (world.plain(), world.plain());
+    let dead = world.plain();
+    let _stays = world.plain();
     world.settle();
     world.kill(dead);
     world.unmount(0);

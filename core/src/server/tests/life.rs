@@ -170,7 +170,8 @@ fn write_failure_closes_connections_and_waits_for_write_timeout() {
 #[test]
 fn aborted_server_waits_for_in_flight_write() {
     let mut world = World::with_voters(1, 2);
-    let (writes, flushes) = (world.disk.writes, world.disk.flushes);
+    let writes = world.disk.writes;
+    let flushes = world.disk.flushes;
     world.disk.hung = true;
     world.informed();
     world.settle();
@@ -300,7 +301,8 @@ fn rejects_client_table_larger_than_memory() {
     );
     server.start(world.now, &view.state, FIRST, addr(0));
     assert_eq!(server.state(), State::Failed);
-    let (volume, memory) = (CLIENTS as u32, 8);
+    let volume = CLIENTS as u32;
+    let memory = 8;
     let fault = Event::Fault(Fault::TableTooLarge { volume, memory });
     assert_eq!(server.poll_event(), Some(fault));
     assert!(server.is_off() && server.is_too_small());
@@ -356,7 +358,8 @@ fn idle_cluster_does_no_disk_io() {
         writes + 2,
         "after W it writes both copies of the table once more"
     );
-    let (reads, writes) = (world.disk.reads, world.disk.writes);
+    let reads = world.disk.reads;
+    let writes = world.disk.writes;
     world.pass(Duration::from_secs(60));
     assert_eq!((world.disk.reads, world.disk.writes), (reads, writes));
     assert!((0..4).all(|node| world.is_connected(node)));

@@ -341,10 +341,14 @@ fn suspended_leadership_does_not_count_toward_eviction() {
     world.pass(world.nodes[0].config.recovery_time.times(2));
     assert!((1..=3).all(|node| !world.is_connected(node)), "they gave it up");
     // The clients return only after the server's next timeout scan.
-    (1..=3).for_each(|node| world.hosts[node].frozen = true);
+    for node in 1..=3 {
+        world.hosts[node].frozen = true;
+    }
     world.nodes[0].may_act = true;
     world.pass(Duration::from_secs(2));
-    (1..=3).for_each(|node| world.hosts[node].frozen = false);
+    for node in 1..=3 {
+        world.hosts[node].frozen = false;
+    }
     world.pass(Duration::from_secs(8));
     assert!((1..=3).all(|node| world.is_connected(node)));
     assert!((1..=3).all(|node| !world.told(0, &Event::ClientEvicted(rid(node)))));

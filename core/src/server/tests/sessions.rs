@@ -200,7 +200,8 @@ fn voters_rejected_by_full_table_count_as_reachable() {
 #[test]
 fn concurrent_admissions_are_batched() {
     let mut world = World::with_voters(1, 1);
-    let (writes, flushes) = (world.disk.writes, world.disk.flushes);
+    let writes = world.disk.writes;
+    let flushes = world.disk.flushes;
     let durable = world.disk.durable_writes;
     world.disk.hung = true;
     for _ in 0..15 {

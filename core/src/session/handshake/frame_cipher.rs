@@ -70,9 +70,10 @@ mod tests {
     fn matches_portable_cipher_and_rejects_tampering() {
         let plain: [u8; MESSAGE_BYTES_MAX] = core::array::from_fn(|at| (at * 7) as u8);
         for length in TAG_BYTES..=MESSAGE_BYTES_MAX {
-            let key: Key = Sensitive(core::array::from_fn(|at| (at + length) as u8));
+            let key = Sensitive(core::array::from_fn(|at| (at + length) as u8));
             let number = u64::MAX / length as u64;
-            let (mut chosen, mut portable) = (plain, plain);
+            let mut chosen = plain;
+            let mut portable = plain;
             seal(&key, number, &mut chosen[..length]);
             ChaChaPoly::encrypt_in_place(&key, number, &[], &mut portable, length - TAG_BYTES);
             assert_eq!(chosen, portable, "{length}");

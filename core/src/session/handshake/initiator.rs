@@ -110,7 +110,8 @@ impl Initiator {
             State::Challenged(_) if !bytes.is_empty() => Err(Broken),
             State::Challenged(_) => Ok((Heard::Nothing, 0)),
             State::AwaitingReply { challenge, ephemeral } => {
-                let (challenge, ephemeral) = (*challenge, ephemeral.clone());
+                let challenge = *challenge;
+                let ephemeral = ephemeral.clone();
                 let keys = Keys {
                     ephemeral: Some(&ephemeral),
                     identity: Some(identity),

@@ -45,7 +45,8 @@ impl Hello {
     // Not inlined: two handshakes at once take more stack than a firmware has.
     #[inline(never)]
     fn write(&self, secret: &Secret<'_>, shake: &mut [u8]) -> Result<(), Broken> {
-        let (ephemeral, identity) = (KeyPair::of_peer(self.ephemeral), KeyPair::of_peer(self.identity));
+        let ephemeral = KeyPair::of_peer(self.ephemeral);
+        let identity = KeyPair::of_peer(self.identity);
         let theirs = Keys {
             ephemeral: Some(&ephemeral),
             identity: Some(&identity),

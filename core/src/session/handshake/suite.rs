@@ -153,10 +153,8 @@ pub(super) fn handshake(initiates: bool, prologue: &[u8], psk: &[u8; 32], keys: 
     let hello: &[_] = &[Token::PSK, Token::E, Token::S];
     let reply: &[_] = &[Token::E, Token::EE, Token::SE, Token::S, Token::ES];
     let pattern = HandshakePattern::new(&[], &[], &[hello, reply], "IXpsk0");
-    let (identity, ephemeral) = (
-        keys.identity.map(|pair| Sensitive(pair.0)),
-        keys.ephemeral.map(|pair| Sensitive(pair.0)),
-    );
+    let identity = keys.identity.map(|pair| Sensitive(pair.0));
+    let ephemeral = keys.ephemeral.map(|pair| Sensitive(pair.0));
     let mut handshake = HandshakeState::new(pattern, initiates, prologue, identity, ephemeral, None, None);
     handshake.push_psk(psk);
     handshake

@@ -37,8 +37,9 @@ fn handshake_matches_snow_test_vector() {
     let mut initiator = suite::handshake(true, &prologue, &psk, &keys(Some(&first), Some(&identity)));
     let mut responder = suite::handshake(false, &prologue, &psk, &keys(Some(&second), Some(&known)));
 
-    let payload: [u8; 16] = hex("4c756477696720766f6e204d69736573");
-    let (mut sent, mut got) = ([0; 112], [0; 16]);
+    let payload = hex("4c756477696720766f6e204d69736573");
+    let mut sent = [0; 112];
+    let mut got = [0; 16];
     initiator.write_message(&payload, &mut sent).unwrap();
     assert_eq!(
         sent,
@@ -51,7 +52,7 @@ fn handshake_matches_snow_test_vector() {
     );
     responder.read_message(&sent, &mut got).unwrap();
     assert_eq!(got, payload);
-    let public: Option<[u8; 32]> = responder.get_rs();
+    let public = responder.get_rs();
     assert_eq!(
         public,
         Some(hex(
@@ -59,8 +60,9 @@ fn handshake_matches_snow_test_vector() {
         ))
     );
 
-    let payload: [u8; 15] = hex("4d757272617920526f746862617264");
-    let (mut sent, mut got) = ([0; 111], [0; 15]);
+    let payload = hex("4d757272617920526f746862617264");
+    let mut sent = [0; 111];
+    let mut got = [0; 15];
     responder.write_message(&payload, &mut sent).unwrap();
     assert_eq!(
         sent,
@@ -259,7 +261,8 @@ fn any_corrupted_byte_fails_handshake() {
     for at in 0..REPLY_BYTES {
         let mut entropy = Entropy::new([1; 32]);
         let mut initiator = Initiator::new(Offer::OURS);
-        let (mut challenge, mut hello) = (pair.challenge, [0; HELLO_BYTES]);
+        let mut challenge = pair.challenge;
+        let mut hello = [0; HELLO_BYTES];
         assert!(initiator.take(&SECRET, &identity(), &mut challenge).is_ok());
         assert!(
             initiator
@@ -424,7 +427,8 @@ fn rejects_authentic_frame_if_short_or_key_is_exhausted() {
 
 #[test]
 fn exhausted_key_cannot_decrypt() {
-    let (one, other) = ([1; 32], [2; 32]);
+    let one = [1; 32];
+    let other = [2; 32];
     let mut sender = Channel::new(Sensitive(one), Sensitive(other));
     let mut receiver = Channel::new(Sensitive(other), Sensitive(one));
     for worn in [false, true] {
@@ -460,7 +464,8 @@ fn encryption_requires_space_for_tag() {
 
 #[test]
 fn crash_notice_is_bound_to_connection_and_unforgeable() {
-    let (mut pair, other) = (Pair::connected(1), Pair::connected(2));
+    let mut pair = Pair::connected(1);
+    let other = Pair::connected(2);
     let proves = |initiator: &Initiator, frame: &mut [u8]| {
         let taken = initiator.clone().take(&SECRET, &identity(), frame);
         matches!(taken, Ok((Heard::Death, FRAME_BYTES)))
@@ -496,7 +501,8 @@ fn incompatible_peers_still_exchange_versions() {
         ..Offer::OURS
     };
     let mut entropy = Entropy::new([3; 32]);
-    let (mut initiator, mut responder) = (Initiator::new(newer), Responder::default());
+    let mut initiator = Initiator::new(newer);
+    let mut responder = Responder::default();
     let mut bytes = [0; MESSAGE_BYTES_MAX];
     let length = responder.challenge(&mut entropy, &mut bytes).unwrap();
     initiator

@@ -13,7 +13,8 @@ use crate::store::disk::RecordHeader;
 use crate::store::limits::{CHUNK_BYTES, Format, LEASES_PER_REVISION, SERVES_LARGE};
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::extension::Extension;
-use crate::store::protocol::request::{Control, InternalRequest, Keys, LeaseId, Op, Parsed};
+use crate::store::protocol::parsed::{InternalRequest, Parsed};
+use crate::store::protocol::request::{Control, Keys, LeaseId, Op};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, ZoneEnd, skip_row};
 
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +80,7 @@ impl KeyChange {
             self.branches = level;
             return Ok(self.is_done());
         }
-        let levels: u8 = names::levels(key.len());
+        let levels = names::levels(key.len());
         self.next = match self.next {
             // The checkpoint may have captured the key's row, but not yet its branches.
             NextRow::Old if levels > 0 && old.stamp == stamp && old.number == 1 => {
@@ -176,7 +177,9 @@ fn put_versions(
 ) -> Result<bool, Stall> {
     let mut value = [0; 2 * VERSION_BYTES_MAX];
     let mut out = Output::new(&mut value);
-    versions.iter().for_each(|version| version.encode(&mut out));
+    for version in versions {
+        version.encode(&mut out);
+    }
     let length = out.length;
     data.tree.put_at(end, row, &value[..length])
 }
@@ -299,7 +302,7 @@ impl Applier {
         stamp: Stamp,
         keys: Keys<'_>,
     ) -> Result<Option<Stage>, Stall> {
-        let stage: Stage = self.stage;
+        let stage = self.stage;
         match stage {
             Stage::Begin => data.start_at(&mut self.cursor, Table::KEYS, keys.start()),
             Stage::Find => {
@@ -313,7 +316,7 @@ impl Applier {
                 }
             }
             _ if self.change_at_cursor(data, Table::KEYS, stamp, KeyMutation::Delete)? => {
-                skip_row(&mut self.cursor)
+                skip_row(&mut self.cursor);
             }
             _ => return Ok(Some(Stage::Delete)),
         }
@@ -358,9 +361,10 @@ impl Applier {
                 }
             },
             (Stage::Delete, _) => {
-                match self.change_at_cursor(data, &prefix, stamp, KeyMutation::Revoke(lease))? {
-                    true => Stage::Detach,
-                    false => Stage::Delete,
+                if self.change_at_cursor(data, &prefix, stamp, KeyMutation::Revoke(lease))? {
+                    Stage::Detach
+                } else {
+                    Stage::Delete
                 }
             }
             (Stage::Detach, _) => data.tree.remove(&self.cursor).map(|_| Stage::Find)?,
@@ -399,7 +403,7 @@ fn save_result(data: &mut Data<'_, '_>, header: &RecordHeader, request: &Parsed<
         _ => {
             _ = data
                 .tree
-                .put(&SavedResult::key(header.client, header.lane), &saved)?
+                .put(&SavedResult::key(header.client, header.lane), &saved)?;
         }
     }
     let counters = &mut *data.counters;

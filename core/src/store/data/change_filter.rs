@@ -61,7 +61,8 @@ impl ChangeFilter {
     /// Builds the filter for the revisions in `(above, up_to]`. `None` if their history is too long,
     /// uncached or gone.
     pub(in crate::store) fn of(data: &mut Data<'_, '_>, above: u64, up_to: u64) -> Option<Self> {
-        let (mut filter, mut cursor) = (Self([0; _]), Stamp::after(above).history(&[]));
+        let mut filter = Self([0; _]);
+        let mut cursor = Stamp::after(above).history(&[]);
         let is_within = |row: &[u8]| {
             Table::History
                 .number(row)

@@ -20,7 +20,7 @@ pub const LEASE_CHARGE: u64 = leaf_share(9, 24);
 
 /// The bytes that a key counts against the quota.
 pub fn put_charge(key_bytes: usize, value_bytes: u32, lease: LeaseId) -> u64 {
-    let attachment: u64 = match lease {
+    let attachment = match lease {
         LeaseId::NONE => 0,
         _ => attachment_charge(key_bytes),
     };
@@ -70,8 +70,8 @@ fn attachment_charge(key_bytes: usize) -> u64 {
 /// The charge of the rows that store one key in one table. A long key pays for all its trie branches,
 /// even if it shares them with other keys.
 fn keyed_rows(prefix_bytes: usize, key_bytes: usize, value_bytes: usize) -> u64 {
-    let branches: u8 = levels(key_bytes);
-    let last_row_bytes: usize = match branches.checked_sub(1) {
+    let branches = levels(key_bytes);
+    let last_row_bytes = match branches.checked_sub(1) {
         None => prefix_bytes + key_bytes,
         Some(level) => NODE_BYTES + key_bytes - stem_bytes(level),
     };
@@ -80,7 +80,7 @@ fn keyed_rows(prefix_bytes: usize, key_bytes: usize, value_bytes: usize) -> u64 
 
 /// A row's share of its leaf, and of half-full inner pages whose separators are as long as its key.
 const fn leaf_share(key_bytes: usize, value_bytes: usize) -> u64 {
-    let rows_per_leaf: usize = PAGE_CAPACITY / row_bytes(key_bytes, value_bytes);
+    let rows_per_leaf = PAGE_CAPACITY / row_bytes(key_bytes, value_bytes);
     (BLOCK_BYTES * PAGE_CAPACITY).div_ceil(rows_per_leaf * (PAGE_CAPACITY - key_bytes * 5 / 2)) as u64
 }
 
@@ -88,9 +88,10 @@ const fn leaf_share(key_bytes: usize, value_bytes: usize) -> u64 {
 /// last chunk can displace a full one.
 fn chunks_charge(value_bytes: u32, chunks: u16) -> u64 {
     const LEAVES: u64 = 12;
-    let (mut index, mut placed): (u16, u64) = (0, 0);
+    let mut index: u16 = 0;
+    let mut placed: u64 = 0;
     for _ in 0..LEAVES {
-        let mut free: usize = PAGE_CAPACITY;
+        let mut free = PAGE_CAPACITY;
         while let Some(left) =
             free.checked_sub(row_bytes(CHUNK_KEY_BYTES, rows::chunk_bytes(value_bytes, index)))
         {
@@ -107,7 +108,7 @@ mod tests {
 
     #[test]
     fn format_4_space_charges_are_stable() {
-        let charges: [u64; 6] = [
+        let charges = [
             (20, 0),
             (50, 150),
             (50, 1024),

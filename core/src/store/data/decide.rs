@@ -17,7 +17,8 @@ use crate::format::ids::Rid;
 use crate::store::limits::Format;
 use crate::store::protocol::extension::{Extension, StoreStatus};
 use crate::store::protocol::frames::Outcome;
-use crate::store::protocol::request::{Control, InternalRequest, LeaseId, Op, Parsed, Txn, Watch};
+use crate::store::protocol::parsed::{InternalRequest, Parsed, Txn};
+use crate::store::protocol::request::{Control, LeaseId, Op, Watch};
 use crate::store::protocol::response::{Failure, Piece, Role};
 use crate::store::rules::Rule;
 use crate::store::tree::{Flow, RowKey, Scanned, skip_row};
@@ -224,7 +225,7 @@ impl Decider {
                 if lease != LeaseId::NONE && !is_own {
                     data.lease(lease)?.ok_or(Failure::NoSuchLease)?;
                 }
-                let is_new: bool = data.newest(key, |version| version.exists())? != Some(true);
+                let is_new = data.newest(key, |version| version.exists())? != Some(true);
                 if is_long(key) {
                     if is_new && self.branches < names::levels(key.len()) {
                         data.verify_branch(key, self.branches)?;
@@ -256,11 +257,11 @@ impl Decider {
     }
 
     fn check_space(&mut self, data: &mut Data<'_, '_>, call_id: CallId) -> Decided {
-        let depth: usize = data.tree.depth()?;
-        let is_full: bool = !data.has_space_for(&mut self.demand, call_id.client, depth as u32)
+        let depth = data.tree.depth()?;
+        let is_full = !data.has_space_for(&mut self.demand, call_id.client, depth as u32)
             || data.tree.is_too_deep(depth);
         // Garbage collection never frees saved results, so very many mounts could overfill the tree.
-        let is_overfull: bool = data.tree.space.state.used > data.context.layout.admitted_pages_max();
+        let is_overfull = data.tree.space.state.used > data.context.layout.admitted_pages_max();
         if is_full && self.demand.pages > 0 || is_overfull && self.adds_result {
             return Err(Failure::Full.into());
         }
@@ -440,11 +441,14 @@ impl Decider {
             self.cursor = Lease::key(above);
             skip_row(&mut self.cursor);
         }
-        let (ends, now) = (data.lease_ends(), data.lease_clock.now);
+        let ends = data.lease_ends();
+        let now = data.lease_clock.now;
         let is_lease = |row: &[u8]| Table::Leases.within(row).is_some();
         let scanned = data.scan_while(&mut self.cursor, is_lease, |row, value| {
-            let (id, lease) = (LeaseId(Table::Leases.number(row)?.0), Lease::decode(value)?);
-            let (time_ms, left_ms) = (lease.time_ms, ends(&lease).since(now).as_millis_ceil());
+            let id = LeaseId(Table::Leases.number(row)?.0);
+            let lease = Lease::decode(value)?;
+            let time_ms = lease.time_ms;
+            let left_ms = ends(&lease).since(now).as_millis_ceil();
             Some(if response.add(&Piece::Lease { id, time_ms, left_ms }) {
                 Flow::Next
             } else {
@@ -516,7 +520,8 @@ const fn fresh_lease(id: LeaseId, time_ms: u64) -> Piece<'static> {
 }
 
 fn check_revision(data: &Data<'_, '_>, revision: u64) -> Result<(), StepError> {
-    let (oldest, newest) = (data.counters.oldest(), data.counters.revision);
+    let oldest = data.counters.oldest();
+    let newest = data.counters.revision;
     if revision > newest {
         Err(Failure::Future(newest).into())
     } else if revision < oldest {

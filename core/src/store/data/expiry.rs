@@ -10,7 +10,8 @@ use super::{Data, LeaseClock};
 use crate::format::ids::Rid;
 use crate::platform::time::{Duration, Instant, earliest};
 use crate::server::stream::IsMounted;
-use crate::store::protocol::request::{InternalRequest, LeaseId};
+use crate::store::protocol::parsed::InternalRequest;
+use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, skip_row};
 
 /// The minimum pause between lease scans, and its increase per leaf of the previous scan.
@@ -112,7 +113,10 @@ impl ExpiryScan {
         data: &mut Data<'_, '_>,
         is_mounted: IsMounted<'_>,
     ) -> Result<Option<InternalRequest>, Stall> {
-        let (table, ends, now, mut found) = (self.cursor[0], data.lease_ends(), data.lease_clock.now, None);
+        let table = self.cursor[0];
+        let ends = data.lease_ends();
+        let now = data.lease_clock.now;
+        let mut found = None;
         let scanned = data.scan_while(
             &mut self.cursor,
             |row| row.starts_with(&[table]),

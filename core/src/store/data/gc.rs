@@ -54,7 +54,7 @@ impl HistoryGc {
         if self.row.is_empty() {
             set_key(&mut self.row, &[&[Table::History as u8]]);
         }
-        let oldest: u64 = data.counters.oldest();
+        let oldest = data.counters.oldest();
         let result = self.remove_oldest(data, below);
         if data.context.layout.is_large() {
             count_young_revisions(data, oldest);
@@ -72,7 +72,8 @@ impl HistoryGc {
     /// Removes the replaced value's chunks, then the tombstone and its trie branches, and the history row
     /// last. That row is the only pointer to the others, so a checkpoint between steps leaks nothing.
     fn remove_oldest(&mut self, data: &mut Data<'_, '_>, below: u64) -> Result<bool, Stall> {
-        let (change, row) = (oldest(data, &mut self.row)?, &self.row);
+        let change = oldest(data, &mut self.row)?;
+        let row = &self.row;
         self.oldest = change.map_or(data.counters.revision + 1, |change| change.stamp.revision);
         if !self.has_work_below(below) {
             return Ok(false);
@@ -118,7 +119,7 @@ impl HistoryGc {
 fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u16) -> Result<bool, Stall> {
     let result = data.tree.remove(&value.chunk(index));
     if data.context.layout.is_large() && result == Err(Stall::Wait) {
-        let end: RowKey = value.chunk(chunks);
+        let end = value.chunk(chunks);
         let within = |row: &[u8]| row < &end[..];
         data.tree
             .read_leaves_ahead(value.chunk(index), &within, LEAVES_AHEAD, LEAVES_AHEAD);
@@ -128,18 +129,19 @@ fn remove_chunk(data: &mut Data<'_, '_>, (value, chunks): (Stamp, u16), index: u
 
 /// Counts the uncompacted revisions, less than five minutes old, that a step has dropped.
 fn count_young_revisions(data: &mut Data<'_, '_>, oldest_before: u64) {
-    let swept: u64 = data.counters.swept;
+    let swept = data.counters.swept;
     if let Some(ledger) = data.tree.space.ledger()
         && swept > oldest_before
     {
-        let young_above: u64 = ledger.ages.young_above(data.lease_clock.now);
+        let young_above = ledger.ages.young_above(data.lease_clock.now);
         data.tree.space.state.young_revisions_dropped += swept.saturating_sub(young_above.max(oldest_before));
     }
 }
 
 /// Removes the leaf of a row, if it has only changes below this revision that own no other rows.
 fn remove_leaf(data: &mut Data<'_, '_>, row: &[u8], below: u64) -> Result<bool, Stall> {
-    let (mut swept, mut bytes) = (data.counters.swept, 0);
+    let mut swept = data.counters.swept;
+    let mut bytes = 0;
     let is_removable = |row: &[u8], value: &[u8]| {
         Change::decode(row, value).is_some_and(|change @ Change { new, old, .. }| {
             (swept, bytes) = (swept.max(new.stamp.revision), bytes + change.history_bytes());

@@ -39,7 +39,9 @@ impl Data<'_, '_> {
 
     /// Returns a function that computes a lease's expiry time.
     pub(super) fn lease_ends(&self) -> impl Fn(&Lease) -> Instant + use<> {
-        let (format, term, clock) = (self.format(), self.context.generation.term, self.lease_clock);
+        let format = self.format();
+        let term = self.context.generation.term;
+        let clock = self.lease_clock;
         move |lease| {
             let time = lease.time_ms.saturating_mul(1000);
             match format {

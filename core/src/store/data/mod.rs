@@ -45,7 +45,8 @@ pub(super) use response::{Progress, ResponseCursor};
 use super::counters::Counters;
 use super::disk::{Context, Disk};
 use super::limits::{Format, SERVES_LARGE};
-use super::protocol::request::{Keys, LeaseId, Parsed};
+use super::protocol::parsed::Parsed;
+use super::protocol::request::{Keys, LeaseId};
 use super::protocol::response::Failure;
 use super::tree::{Flow, RowKey, Scanned, Stall, Tree};
 use long::names::{Tail, branch_bytes};
@@ -94,7 +95,8 @@ impl<'a, 'b> Data<'a, 'b> {
         lease_clock: LeaseClock,
     ) -> Self {
         let corrupt_page = disk.checkpoint.corrupt_page;
-        let (tree, context) = (&mut disk.tree, disk.context);
+        let tree = &mut disk.tree;
+        let context = disk.context;
         Self {
             tree,
             counters,
@@ -146,11 +148,10 @@ impl<'a, 'b> Data<'a, 'b> {
         mut visit: impl FnMut(&[u8], Version<'_>) -> Flow,
     ) -> Result<Scanned, Stall> {
         // Dynamic dispatch keeps firmware small. Other builds monomorphize the scan for speed.
-        match SERVES_LARGE {
-            true => self.scan_keys_with(keys, cursor, visit),
-            false => {
-                self.scan_keys_with::<&mut dyn FnMut(&[u8], Version<'_>) -> Flow>(keys, cursor, &mut visit)
-            }
+        if SERVES_LARGE {
+            self.scan_keys_with(keys, cursor, visit)
+        } else {
+            self.scan_keys_with::<&mut dyn FnMut(&[u8], Version<'_>) -> Flow>(keys, cursor, &mut visit)
         }
     }
 
@@ -160,8 +161,9 @@ impl<'a, 'b> Data<'a, 'b> {
         cursor: &mut RowKey,
         mut visit: V,
     ) -> Result<Scanned, Stall> {
-        let (key_bytes, is_large) = (self.key_bytes_max(), self.context.layout.is_large());
-        let skips_branches: bool = is_large && !self.follows_branches();
+        let key_bytes = self.key_bytes_max();
+        let is_large = self.context.layout.is_large();
+        let skips_branches = is_large && !self.follows_branches();
         let within = |row: &[u8]| Table::Keys.within(row).is_some_and(|key| !keys.ends_before(key));
         self.scan_while(cursor, within, |row, value| {
             if skips_branches && branch_bytes(row).is_some() {
@@ -202,7 +204,7 @@ impl<'a, 'b> Data<'a, 'b> {
 
     /// Moves the cursor towards the next row that begins with `prefix`.
     fn seek(&mut self, cursor: &mut RowKey, prefix: &[u8]) -> Result<Scanned, Stall> {
-        let key_bytes: usize = self.key_bytes_max();
+        let key_bytes = self.key_bytes_max();
         let is_valid = |row: &[u8]| row.len() <= prefix.len() + key_bytes;
         self.scan_while(
             cursor,
@@ -213,9 +215,10 @@ impl<'a, 'b> Data<'a, 'b> {
 
     /// A row with a longer key is invalid.
     const fn key_bytes_max(&self) -> usize {
-        match self.follows_branches() {
-            true => super::LARGE_KEY_BYTES_MAX,
-            false => super::KEY_BYTES_MAX,
+        if self.follows_branches() {
+            super::LARGE_KEY_BYTES_MAX
+        } else {
+            super::KEY_BYTES_MAX
         }
     }
 
@@ -226,7 +229,8 @@ impl<'a, 'b> Data<'a, 'b> {
 
 /// The lease whose keys a request deletes.
 pub(super) fn revoked(request: &Parsed<'_>) -> Option<LeaseId> {
-    use super::protocol::request::{Control, InternalRequest};
+    use super::protocol::parsed::InternalRequest;
+    use super::protocol::request::Control;
     match *request {
         Parsed::Control(Control::Revoke(lease)) | Parsed::Internal(InternalRequest::Expire(lease)) => {
             Some(lease)

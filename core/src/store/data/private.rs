@@ -32,7 +32,8 @@ impl<'a> PrivatePart<'a> {
 
     pub(super) fn decode(index: u16, value: &'a [u8]) -> Option<Self> {
         let mut input = Input(value);
-        let (record, value_bytes) = (input.u64()?, input.u32()?);
+        let record = input.u64()?;
+        let value_bytes = input.u32()?;
         let is_valid = (usize::from(index) * CHUNK_BYTES + 1..=VALUE_BYTES_LIMIT)
             .contains(&(value_bytes as usize))
             && input.0.len() == rows::chunk_bytes(value_bytes, index);

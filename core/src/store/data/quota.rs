@@ -44,10 +44,11 @@ impl Demand {
     pub(super) fn add_put(&mut self, key_bytes: usize, value_bytes: usize, lease: LeaseId) {
         self.pages += (2 + value_bytes / (BLOCK_BYTES / 2)) as u32 + u32::from(levels(key_bytes));
         self.rows += (1 + u32::from(levels(key_bytes))) * (1 + u32::from(lease != LeaseId::NONE));
-        self.bytes += match SERVES_LARGE {
-            true => put_charge(key_bytes, value_bytes as u32, lease) as u32,
+        self.bytes += if SERVES_LARGE {
+            put_charge(key_bytes, value_bytes as u32, lease) as u32
+        } else {
             // An upper bound on the charge of any key that firmware accepts, with its lease index row.
-            false => (5 * key_bytes + 2 * value_bytes + 128) as u32,
+            (5 * key_bytes + 2 * value_bytes + 128) as u32
         };
     }
 }
@@ -56,15 +57,16 @@ impl Data<'_, '_> {
     /// Whether a request is within the limits on usage and pages, and its record can be applied to a
     /// tree of this `depth` (S10).
     pub(super) fn has_space_for(&mut self, demand: &mut Demand, client: Option<Rid>, depth: u32) -> bool {
-        let (layout, used) = (&self.context.layout, self.tree.space.state.used);
+        let layout = &self.context.layout;
+        let used = self.tree.space.state.used;
         // The margin is the smaller of two bounds: every row splits a page on every level, or the tree is
         // repacked while the record is applied, and ends up less dense than now.
-        let split_pages: u32 = demand.rows * depth * u32::from(self.context.rules.hold(Rule::RecordFits));
+        let split_pages = demand.rows * depth * u32::from(self.context.rules.hold(Rule::RecordFits));
         let fits = |pages: u32, divisor: u32| {
             pages + split_pages.min(pages / divisor) <= layout.admitted_pages_max()
         };
-        let charged: u32 = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
-        let is_restore: bool = self
+        let charged = demand.bytes.div_ceil(BLOCK_BYTES as u32).max(PUT_PAGES_MIN);
+        let is_restore = self
             .tree
             .space
             .state
@@ -72,9 +74,8 @@ impl Data<'_, '_> {
             .get()
             .is_some_and(|&rid| client == Some(rid));
         if !layout.is_large() {
-            let reserve: u32 =
-                u32::from(demand.uses_reserve) * ((layout.tree_capacity() - layout.used_max()) / 2);
-            let pages_max: u32 = if is_restore {
+            let reserve = u32::from(demand.uses_reserve) * ((layout.tree_capacity() - layout.used_max()) / 2);
+            let pages_max = if is_restore {
                 layout.reserve_pages_max()
             } else {
                 layout.used_max() + reserve
@@ -82,19 +83,19 @@ impl Data<'_, '_> {
             return used + demand.pages <= pages_max && fits(used + charged, REPACK_DIVISOR);
         }
         // Reclaim only this many pages up front. A record that needs more drops history as it is applied.
-        let new_pages: u32 = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
+        let new_pages = demand.pages.min(2 * charged + layout.tree_capacity() / 10);
         if demand.uses_reserve || is_restore {
             return used + new_pages <= layout.reserve_pages_max() && fits(used + charged, REPACK_DIVISOR);
         }
-        let is_counted: bool = self.tree.space.state.is_counted;
-        let divisor: u32 = if is_counted {
+        let is_counted = self.tree.space.state.is_counted;
+        let divisor = if is_counted {
             CHARGED_REPACK_DIVISOR
         } else {
             REPACK_DIVISOR
         };
         let has_pages =
             |used: u32| used + new_pages <= layout.put_pages_max() && fits(used + charged, divisor);
-        let usage: u32 = layout.usage_pages(self.tree.space.state, self.counters);
+        let usage = layout.usage_pages(self.tree.space.state, self.counters);
         demand.exceeds_quota = demand.pages > 0
             && is_counted
             && (usage + charged > layout.used_max() || !has_pages(usage.min(used)));
@@ -111,15 +112,16 @@ impl Data<'_, '_> {
 
     pub(super) fn usage(&self) -> Usage {
         let layout = &self.context.layout;
-        let pages: u32 = layout.usage_pages(self.tree.space.state, self.counters);
+        let pages = layout.usage_pages(self.tree.space.state, self.counters);
         Usage {
             oldest: self.counters.oldest(),
             used_bytes: u64::from(pages) * BLOCK_BYTES as u64,
             used_bytes_max: layout.capacity_bytes(),
             history_bytes: self.counters.history_bytes,
-            history_bytes_max: match layout.has_elastic_history() {
-                true => layout.elastic_history_bytes(self.tree.space.state, self.counters),
-                false => layout.history_bytes,
+            history_bytes_max: if layout.has_elastic_history() {
+                layout.elastic_history_bytes(self.tree.space.state, self.counters)
+            } else {
+                layout.history_bytes
             },
             request_bytes_max: layout.request_bytes.into(),
         }
@@ -134,13 +136,14 @@ impl Data<'_, '_> {
         let Some(ledger) = self.tree.space.ledger() else {
             return false;
         };
-        let (mut cursor, mut bytes): (RowKey, u64) = (RowKey::new(), 0);
+        let mut cursor = RowKey::new();
+        let mut bytes: u64 = 0;
         set_key(&mut cursor, &[ledger.recount_cursor()]);
         let scanned = self.tree.scan(&mut cursor, &mut |row, value| {
             bytes += row_charge(row, value);
             Some(Flow::Next)
         });
-        let scanned: Scanned = match scanned {
+        let scanned = match scanned {
             Ok(scanned) => scanned,
             Err(Stall::Corrupt(_)) => self.tree.skip_corrupt(&mut cursor),
             Err(Stall::Wait) => {
@@ -149,7 +152,7 @@ impl Data<'_, '_> {
                 return false;
             }
         };
-        let has_more: bool = scanned == Scanned::More && may_be_charged(&cursor);
+        let has_more = scanned == Scanned::More && may_be_charged(&cursor);
         self.tree.space.add_recounted(bytes, has_more.then_some(&cursor));
         true
     }

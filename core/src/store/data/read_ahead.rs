@@ -73,10 +73,8 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
         if rest.is_some_and(|rest| self.prefetch_value(rest).is_some()) {
             self.prefetch_changes(watch, &mut cursor);
         }
-        let (within, leaves) = (
-            |row: &[u8]| Table::History.within(row).is_some(),
-            self.leaves_left,
-        );
+        let within = |row: &[u8]| Table::History.within(row).is_some();
+        let leaves = self.leaves_left;
         self.data.tree.read_leaves_ahead(cursor, &within, leaves, leaves) || self.has_missed
     }
 
@@ -179,7 +177,8 @@ impl<'d, 'a, 'b> ReadAheadScan<'d, 'a, 'b> {
     }
 
     fn prefetch_value(&mut self, ((stamp, value_bytes), first): ChunkOf) -> Option<()> {
-        let (mut cursor, end) = (stamp.chunk(first), stamp.chunk(rows::chunks(value_bytes)));
+        let mut cursor = stamp.chunk(first);
+        let end = stamp.chunk(rows::chunks(value_bytes));
         while cursor < end {
             self.step()?;
             if self.prefetch_leaf(&mut cursor)? == Scanned::End {

@@ -76,7 +76,7 @@ const WIDE_OP: u8 = 0x80;
 
 fn with_op_bytes<T>(op: u16, visit: impl FnOnce(&[u8]) -> T) -> T {
     let [high, low] = op.to_be_bytes();
-    let is_narrow: bool = !SERVES_LARGE || high == 0 && low < WIDE_OP;
+    let is_narrow = !SERVES_LARGE || high == 0 && low < WIDE_OP;
     visit(&[high | WIDE_OP, low][usize::from(is_narrow)..])
 }
 
@@ -114,7 +114,7 @@ impl Stamp {
     pub(super) fn of_row(table: Table, row: &[u8]) -> Option<(Self, &[u8])> {
         let (revision, rest) = table.number(row)?;
         let mut rest = Input(rest);
-        let op: u16 = decode_op(&mut rest)?;
+        let op = decode_op(&mut rest)?;
         Some((Self { revision, op }, rest.0))
     }
 
@@ -230,7 +230,8 @@ impl<'a> Change<'a> {
 
     pub(super) fn at(stamp: Stamp, key: &'a [u8], value: &'a [u8]) -> Option<Self> {
         let mut input = Input(value);
-        let (new, old) = (Version::decode(&mut input)?, Version::decode(&mut input)?);
+        let new = Version::decode(&mut input)?;
+        let old = Version::decode(&mut input)?;
         // Strictly decreasing stamps guarantee that every version chain terminates.
         (new.stamp == stamp && old.stamp < new.stamp).then_some(Self { key, new, old })
     }
@@ -241,7 +242,7 @@ impl<'a> Change<'a> {
     }
 
     pub(super) const fn history_bytes_for(&self, key_bytes: usize) -> u64 {
-        let nodes: usize = names::levels(key_bytes) as usize * row_bytes(names::NODE_BYTES + 1, 0);
+        let nodes = names::levels(key_bytes) as usize * row_bytes(names::NODE_BYTES + 1, 0);
         let row = row_bytes(10 + key_bytes, 2 * FIELDS_BYTES) + nodes;
         (row + self.new.inline.len()) as u64 + self.old.value_bytes as u64
     }
@@ -273,7 +274,9 @@ impl Lease {
 
     pub(super) fn decode(value: &[u8]) -> Option<Self> {
         let mut input = Input(value);
-        let (time_ms, term, renewed) = (input.u64()?, input.u64()?, input.u64()?);
+        let time_ms = input.u64()?;
+        let term = input.u64()?;
+        let renewed = input.u64()?;
         input.end(Self {
             time_ms,
             term,
@@ -310,7 +313,9 @@ impl SavedResult {
 
     pub(super) fn decode(value: &[u8]) -> Option<Self> {
         let mut input = Input(value);
-        let (ticket, index, outcome) = (input.u64()?, input.u64()?, Outcome::decode(&mut input)?);
+        let ticket = input.u64()?;
+        let index = input.u64()?;
+        let outcome = Outcome::decode(&mut input)?;
         input.end(Self {
             ticket,
             index,

@@ -104,7 +104,8 @@ impl Data<'_, '_> {
         let from = self
             .hint(hash)
             .map_or(past.before, |stamp| stamp.max(past.before));
-        let (mut cursor, mut position) = (from.history(&[]), from);
+        let mut cursor = from.history(&[]);
+        let mut position = from;
         let mut scanned = Ok(Scanned::More);
         for _ in 0..LEAVES_PER_HOP {
             let mut finds = heapless::Vec::<(u64, Stamp), FINDS_MAX>::new();
@@ -132,7 +133,7 @@ impl Data<'_, '_> {
             }
             // A stamp cannot name a position inside a large deletion.
             Ok(Scanned::More | Scanned::Stopped) if position == from => {
-                position = Stamp::after(from.revision)
+                position = Stamp::after(from.revision);
             }
             _ => {}
         }

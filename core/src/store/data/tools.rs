@@ -91,7 +91,7 @@ impl<'a> Row<'a> {
 
 /// The revision that wrote a key row or history row.
 pub fn revision_of_row(key: &[u8], value: &[u8]) -> Option<u64> {
-    let key: &[u8] = Tail::of(key).map_or(key, |tail| tail.prefix);
+    let key = Tail::of(key).map_or(key, |tail| tail.prefix);
     let version = Table::Keys.within(key).and_then(|_| Version::of_key(value));
     let stamp = version.map(|version| version.stamp);
     Some(stamp.or(Stamp::of_history(key).map(|(stamp, _)| stamp))?.revision)
@@ -130,9 +130,10 @@ pub struct Packing {
 impl Packing {
     /// Adds a key. `shared_bytes` is the length of its common prefix with the previous key.
     pub fn add(&mut self, key_bytes: usize, shared_bytes: usize, value_bytes: u32) {
-        let (chunks, stamp_bytes) = (rows::chunks(value_bytes), Stamp::default().chunk(0).len());
+        let chunks = rows::chunks(value_bytes);
+        let stamp_bytes = Stamp::default().chunk(0).len();
         let version_bytes = FIELDS_BYTES + if chunks == 0 { value_bytes as usize } else { 0 };
-        let mut last_row_bytes: usize = 1 + key_bytes;
+        let mut last_row_bytes = 1 + key_bytes;
         for level in 0..levels(key_bytes) {
             self.add_row(
                 0,
@@ -169,7 +170,7 @@ impl Packing {
             row_bytes(PREFIX_BYTES + key_bytes, 0),
             PREFIX_BYTES + 1 + shared_bytes,
         );
-        let inline_bytes: u32 = if rows::chunks(value_bytes) == 0 {
+        let inline_bytes = if rows::chunks(value_bytes) == 0 {
             value_bytes
         } else {
             0

@@ -186,7 +186,7 @@ impl Headers {
         };
         let is_closed = label.is_closed;
         self.write(block, Kind::StoreLabel, at, |out| {
-            Label { layout, is_closed }.encode(out)
+            Label { layout, is_closed }.encode(out);
         });
     }
 
@@ -293,7 +293,7 @@ impl Headers {
 
     pub(super) fn write_map(&self, block: &mut Block, at: u64, checkpoint: RootName, part: &[u8]) {
         self.write(block, Kind::StoreMap, at, |out| {
-            _ = write_name(out, checkpoint).bytes(part)
+            _ = write_name(out, checkpoint).bytes(part);
         });
     }
 
@@ -311,7 +311,7 @@ impl Headers {
 }
 
 fn limit(input: &mut Input<'_>, low: usize, high: usize) -> Option<u16> {
-    let limit: u32 = input.u32()?;
+    let limit = input.u32()?;
     (low as u32..=high as u32)
         .contains(&limit)
         .then_some(limit as u16)
@@ -328,8 +328,7 @@ fn write_layout(out: &mut Output<'_>, layout: Option<&Layout>) {
 fn read_layout(input: &mut Input<'_>) -> Option<LargeOnly<Layout>> {
     let mut found = LargeOnly::NONE;
     if input.flag()? {
-        let label: Label =
-            Label::decode(input).filter(|label| label.layout.is_large() && !label.is_closed)?;
+        let label = Label::decode(input).filter(|label| label.layout.is_large() && !label.is_closed)?;
         found.set(Some(label.layout));
     }
     Some(found)

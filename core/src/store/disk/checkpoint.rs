@@ -119,8 +119,10 @@ impl Disk<'_> {
     /// Whether a checkpoint can and should start: the log is long, the noted corrupt page has changed, or
     /// the cache or allocation zone is full. `log_from` is as in [`Root::log_from`].
     pub(in crate::store) fn is_checkpoint_due(&self, log_from: u64, is_appending: bool) -> bool {
-        let (cache, log, layout) = (&self.tree.cache.state, &self.log.state, &self.context.layout);
-        let (end, blocks_max): (u64, u64) = match (self.defers_checkpoints(), is_appending) {
+        let cache = &self.tree.cache.state;
+        let log = &self.log.state;
+        let layout = &self.context.layout;
+        let (end, blocks_max) = match (self.defers_checkpoints(), is_appending) {
             (false, _) => (log.end, layout.tail_blocks()),
             // A record must not wait for ever in a full ring.
             (true, true) if log.end - log.from == layout.ring() => (log.end, 0),
@@ -130,7 +132,7 @@ impl Disk<'_> {
                 layout.tail_blocks().max(SHORT_LOG_BLOCKS).min(layout.ring()),
             ),
         };
-        let frees_log: bool = log_from > log.from && end - log.from >= blocks_max;
+        let frees_log = log_from > log.from && end - log.from >= blocks_max;
         let corrupt_page_changed = self.checkpoint.corrupt_page != self.checkpoint.record.damaged;
         self.recovery.allows_checkpoints()
             && self.checkpoint.is_settled()
@@ -162,7 +164,8 @@ impl Disk<'_> {
             counters.applied >= self.checkpoint.record.counters.applied && log_from <= self.log.state.end,
             "a root has all records of the one before, and a log that exists"
         );
-        let (generation, seq) = (self.context.generation, self.checkpoint.record.name.seq + 1);
+        let generation = self.context.generation;
+        let seq = self.checkpoint.record.name.seq + 1;
         self.tree.freeze(
             self.context.block_set(),
             checkpoint_tag(RootName {
@@ -172,17 +175,19 @@ impl Disk<'_> {
         );
         self.frozen_map.copy_from_slice(self.tree.space.map);
         (self.checkpoint.stage, self.checkpoint.written) = (Stage::Pages { map_next: 0 }, 0);
-        let (layout, space) = (&self.context.layout, &*self.tree.space.state);
-        let (usage_pages, charged_bytes): (u32, u64) = match layout.is_large() {
-            true => (
+        let layout = &self.context.layout;
+        let space = &*self.tree.space.state;
+        let (usage_pages, charged_bytes) = if layout.is_large() {
+            (
                 layout.usage_pages(space, counters),
                 if space.is_counted {
                     space.charged_bytes + 1
                 } else {
                     0
                 },
-            ),
-            false => (0, 0),
+            )
+        } else {
+            (0, 0)
         };
         self.checkpoint.record = Root {
             name: RootName { generation, seq },
@@ -239,12 +244,15 @@ impl Disk<'_> {
     /// while the log is busy, a batch starts only together with a log write, and is just large enough to
     /// stay ahead of the newly dirtied pages.
     fn next_batch(&self, log_has_begun: bool) -> WriteBatch {
-        let (most, changed) = (self.context.batch, self.tree.cache.state.changed_pages());
+        let most = self.context.batch;
+        let changed = self.tree.cache.state.changed_pages();
         let backlog = (changed + changed / 4).saturating_sub(self.checkpoint.written);
-        let blocks = match self.log.writing().is_empty() {
-            true => most.blocks,
-            false if log_has_begun => backlog.max(BATCH_BLOCKS_MIN).min(most.blocks),
-            false => 0,
+        let blocks = if self.log.writing().is_empty() {
+            most.blocks
+        } else if log_has_begun {
+            backlog.max(BATCH_BLOCKS_MIN).min(most.blocks)
+        } else {
+            0
         };
         WriteBatch { blocks, ..most }
     }
@@ -280,7 +288,8 @@ impl Disk<'_> {
     }
 
     fn write_map(&mut self, map_next: u64, out: &mut [Block]) -> Transfer {
-        let (context, name) = (self.context, self.checkpoint.record.name);
+        let context = self.context;
+        let name = self.checkpoint.record.name;
         let first = context
             .layout
             .map(context.block_set(), context.rules.slot(name.seq))
@@ -297,11 +306,13 @@ impl Disk<'_> {
     }
 
     fn write_record(&mut self, copy: u64, out: &mut [Block]) -> Transfer {
-        let (context, checkpoint) = (self.context, &self.checkpoint.record);
+        let context = self.context;
+        let checkpoint = &self.checkpoint.record;
         let first = context.checkpoint_copies(checkpoint.name)[copy as usize];
-        let count = match context.layout.has_distant_copies() {
-            true => 1,
-            false => (COPIES - copy).min(out.len() as u64),
+        let count = if context.layout.has_distant_copies() {
+            1
+        } else {
+            (COPIES - copy).min(out.len() as u64)
         };
         for (block, at) in out.iter_mut().zip(first..first + count) {
             context.headers.write_checkpoint(block, at, checkpoint);

@@ -33,9 +33,10 @@ impl CheckpointScan {
 
     /// The first block and the length of the next read. Its length is 0 at the end.
     pub(super) const fn next_read(&self, context: &Context) -> (u64, u64) {
-        let end = match self.next < MAPS {
-            true => MAPS,
-            false => context.layout.page(context.layout.first_page()),
+        let end = if self.next < MAPS {
+            MAPS
+        } else {
+            context.layout.page(context.layout.first_page())
         };
         (self.next, end - self.next)
     }
@@ -55,7 +56,7 @@ impl CheckpointScan {
 
     /// Ranks a valid copy against the two newest records so far.
     fn count(&mut self, context: &Context, checkpoint: &Root) {
-        let older: Option<RootName> = match &self.newest {
+        let older = match &self.newest {
             Some(newest) if newest.name == checkpoint.name => return self.copies += 1,
             Some(newest) if !context.rules.is_newer(checkpoint.name, newest.name) => Some(checkpoint.name),
             _ => {
@@ -162,7 +163,8 @@ impl LossScan {
             Stage::Map(slot) => {
                 let map = context.headers.read_map(bytes, at).map(|(name, _)| name);
                 if let Some(slot) = self.check_map(context, newest.name, slot, map, bytes.is_empty()) {
-                    let ([at, _], content) = (context.layout.checkpoint_copies(slot), None);
+                    let [at, _] = context.layout.checkpoint_copies(slot);
+                    let content = None;
                     return Some(Err(LostRoot { at, content }));
                 }
                 self.stage = match slot + 1 {
@@ -204,12 +206,14 @@ impl LossScan {
                         log_until: copied,
                         ..*newest
                     };
-                    let ([at, _], content) = (context.checkpoint_copies(checkpoint.name), Some(checkpoint));
+                    let [at, _] = context.checkpoint_copies(checkpoint.name);
+                    let content = Some(checkpoint);
                     return Some(Err(LostRoot { at, content }));
                 } else if copy + 1 == context.layout.log_copies() {
-                    return match self.is_ring_unreadable {
-                        true => Some(Err(LostRoot { at, content: None })),
-                        false => self.next_successor(block_set + 1, copied),
+                    return if self.is_ring_unreadable {
+                        Some(Err(LostRoot { at, content: None }))
+                    } else {
+                        self.next_successor(block_set + 1, copied)
                     };
                 }
                 let copy = copy + 1;

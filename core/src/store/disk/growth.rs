@@ -22,17 +22,18 @@ const fn transfer(action: Action, first: u64, count: u32) -> Transfer {
 impl Context {
     /// The page numbers that must never be allocated (G2).
     pub(in crate::store) fn retired(&self) -> Retired {
-        match self.rules.hold(Rule::RetireBlocks) {
-            true => self.layout.retired,
-            false => Retired::NONE,
+        if self.rules.hold(Rule::RetireBlocks) {
+            self.layout.retired
+        } else {
+            Retired::NONE
         }
     }
 
     /// The layout in this checkpoint record, if it differs from the current one (G3).
     #[inline(always)]
     pub(super) fn other_layout(&self, checkpoint: &Root) -> Option<Layout> {
-        let named: &Layout = checkpoint.layout.get()?;
-        let differs: bool = named.is_same_store(&self.layout) && *named != self.layout;
+        let named = checkpoint.layout.get()?;
+        let differs = named.is_same_store(&self.layout) && *named != self.layout;
         (differs && self.rules.hold(Rule::RootDecidesLayout)).then_some(*named)
     }
 
@@ -43,7 +44,9 @@ impl Context {
         reserved_blocks: u64,
         out: &mut Block,
     ) -> Option<Transfer> {
-        let (at, layout, is_closed) = (self.layout.labels().nth(copy)?, self.layout, false);
+        let at = self.layout.labels().nth(copy)?;
+        let layout = self.layout;
+        let is_closed = false;
         self.headers
             .write_label(out, at, Label { layout, is_closed }, reserved_blocks);
         Some(transfer(action, at, 1))
@@ -72,8 +75,8 @@ impl Disk<'_> {
     }
 
     pub(in crate::store) fn may_commit(&self, new: &Layout) -> bool {
-        let is_announced: bool = self.checkpoint.record.planned.get() == Some(new);
-        let is_log_empty: bool = self.log.state.from == self.log.state.end;
+        let is_announced = self.checkpoint.record.planned.get() == Some(new);
+        let is_log_empty = self.log.state.from == self.log.state.end;
         self.checkpoint.is_settled() && self.context.rules.may_commit_growth(is_announced, is_log_empty)
     }
 
@@ -85,17 +88,19 @@ impl Disk<'_> {
         written: u64,
         out: &mut [Block],
     ) -> Option<Transfer> {
-        let (context, mut checkpoint) = (self.context, self.checkpoint.record);
+        let context = self.context;
+        let mut checkpoint = self.checkpoint.record;
         checkpoint.name.seq += 1;
         checkpoint.layout.set(Some(*new));
         checkpoint.planned.set(None);
         if let Some(copy) = written.checked_sub(new.map_blocks()) {
-            let at: u64 = *context.checkpoint_copies(checkpoint.name).get(copy as usize)?;
+            let at = *context.checkpoint_copies(checkpoint.name).get(copy as usize)?;
             context.headers.write_checkpoint(&mut out[0], at, &checkpoint);
             return Some(transfer(Action::WriteDurably, at, 1));
         }
-        let map: u64 = new.map(context.block_set(), context.rules.slot(checkpoint.name.seq));
-        let (zones, mut count) = ([context.layout.zone_pages, new.zone_pages], 0);
+        let map = new.map(context.block_set(), context.rules.slot(checkpoint.name.seq));
+        let zones = [context.layout.zone_pages, new.zone_pages];
+        let mut count = 0;
         for (block, index) in out.iter_mut().zip(written..new.map_blocks()) {
             let part: [u8; MAP_BYTES] = core::array::from_fn(|at| {
                 grown_map_byte(self.frozen_map, zones, index as usize * MAP_BYTES + at)

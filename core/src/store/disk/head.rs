@@ -57,7 +57,8 @@ impl HeadBlock {
         checksum: Checksum,
     ) -> Result<Self, BlockError> {
         let headers = Headers::of(state, checksum);
-        let (volume, index) = (state.volume, at.0.saturating_sub(headers.first.0));
+        let volume = state.volume;
+        let index = at.0.saturating_sub(headers.first.0);
         let (kind, block) = match index {
             LAST_LABEL if headers.verify(bytes, Kind::StoreLabel, index).is_some() => (
                 Kind::StoreLabel,
@@ -112,14 +113,14 @@ pub enum HeadEvidence {
 impl HeadEvidence {
     /// Examines the store's block `index`. `None` if it does not name the volume.
     pub fn of(bytes: &[u8], index: u64, state: &SuperBlock, checksum: Checksum) -> Option<Self> {
-        let headers: Headers = Headers::of(state, checksum);
+        let headers = Headers::of(state, checksum);
         let fields = |kind: Kind| {
             Some(Input(
                 &headers.verify(bytes, kind, index)?[header::HEADER_BYTES..],
             ))
         };
         if let Some(mut input) = fields(Kind::StoreLabel) {
-            let format: u32 = input.u32()?;
+            let format = input.u32()?;
             return Some(match headers.read_any_label(bytes, index) {
                 None => Self::NewerLabel(format),
                 Some(label) if !label.layout.is_supported() => Self::UnsupportedLabel(format),

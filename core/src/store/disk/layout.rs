@@ -330,7 +330,8 @@ impl Layout {
     pub const fn cache_pages_min(&self) -> usize {
         // With the longest keys, an inner page splits at its seventh child, and each half keeps at
         // least three. So a sixth level needs 7 subtrees of 1 + 3 + 9 + 27 pages.
-        let (mut levels, mut subtree_pages) = (5, 40);
+        let mut levels = 5;
+        let mut subtree_pages = 40;
         while levels < DEPTH_LIMIT && 7 * subtree_pages < self.tree_capacity() {
             (levels, subtree_pages) = (levels + 1, 3 * subtree_pages + 1);
         }
@@ -417,9 +418,10 @@ impl Layout {
     /// The blocks of a checkpoint record's copies. Slots are numbered across all block sets.
     pub(super) const fn checkpoint_copies(&self, slot: u64) -> [u64; COPIES as usize] {
         let first = CHECKPOINT_RECORDS + slot * COPIES;
-        match self.has_distant_copies() {
-            true => [first, self.page(1 + slot as u32)],
-            false => [first, first + 1],
+        if self.has_distant_copies() {
+            [first, self.page(1 + slot as u32)]
+        } else {
+            [first, first + 1]
         }
     }
 
@@ -488,9 +490,10 @@ impl Layout {
     /// copies, the first copies of all four rings precede the second copies.
     pub(super) const fn log(&self, block_set: u64, number: u64, copy: u64) -> (u64, u64) {
         let index = number % self.ring();
-        let offset = match self.has_distant_copies() {
-            true => (copy * TURNS + block_set) * self.ring() + index,
-            false => block_set * self.ring_blocks as u64 + index * self.log_copies() + copy,
+        let offset = if self.has_distant_copies() {
+            (copy * TURNS + block_set) * self.ring() + index
+        } else {
+            block_set * self.ring_blocks as u64 + index * self.log_copies() + copy
         };
         (self.map(TURNS, 0) + offset, self.ring() - index)
     }

@@ -168,8 +168,10 @@ impl Log<'_> {
     /// The next write. A batch starts once the previous one is durable. Its two copies need separate
     /// writes, unless they are adjacent and the platform allows multi-block transfers.
     pub(super) fn poll_disk(&mut self, context: &Context, out: &mut [Block]) -> Option<Transfer> {
-        let (state, layout) = (&mut *self.state, &context.layout);
-        let (from, blocks_max) = (state.copied, out.len() as u64);
+        let state = &mut *self.state;
+        let layout = &context.layout;
+        let from = state.copied;
+        let blocks_max = out.len() as u64;
         let (copies, count) = if state.copied < state.issued {
             (1..2, (state.issued - from).min(blocks_max))
         } else if state.issued < state.end && state.durable == state.issued {
@@ -202,7 +204,8 @@ impl Log<'_> {
         copies: Range<u64>,
         out: &mut [Block],
     ) -> Transfer {
-        let (generation, layout) = (context.generation, &context.layout);
+        let generation = context.generation;
+        let layout = &context.layout;
         let (first, to_ring_end) = layout.log(context.block_set(), numbers.start, copies.start);
         assert!(
             numbers.end - self.state.from <= layout.ring() && numbers.end - numbers.start <= to_ring_end,

@@ -74,7 +74,8 @@ impl LogScan {
     /// The first block and length of the next read. The caller can accept `capacity` log blocks.
     pub(super) fn next_read(&self, context: &Context, capacity: u64) -> (u64, u64) {
         let layout = &context.layout;
-        let (number, tried) = (self.next / layout.log_copies(), self.next % layout.log_copies());
+        let number = self.next / layout.log_copies();
+        let tried = self.next % layout.log_copies();
         let (first, to_ring_end) = layout.log(self.block_set(context), number, tried ^ self.preferred);
         let wanted = self
             .end
@@ -89,12 +90,12 @@ impl LogScan {
             // Not the copy that the scan needs next.
             return LogStep::Nothing;
         }
-        let (copies, generation) = (context.layout.log_copies(), self.generation);
-        let (number, copy) = (self.next / copies, self.next % copies);
-        let (expected, block) = (
-            LogName { generation, number },
-            context.headers.read_log(bytes, at),
-        );
+        let copies = context.layout.log_copies();
+        let generation = self.generation;
+        let number = self.next / copies;
+        let copy = self.next % copies;
+        let expected = LogName { generation, number };
+        let block = context.headers.read_log(bytes, at);
         let continues = |block: &&LogBlock| context.rules.continues_log(expected, block.name());
         if let Some(block) = block.filter(continues)
             && self.end.is_none()
@@ -134,9 +135,10 @@ impl LogScan {
             );
         }
         self.end = Some(end);
-        match self.next / copies > end + Self::overshoot(context) {
-            true => LogStep::Ends(end),
-            false => LogStep::Nothing,
+        if self.next / copies > end + Self::overshoot(context) {
+            LogStep::Ends(end)
+        } else {
+            LogStep::Nothing
         }
     }
 

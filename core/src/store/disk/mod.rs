@@ -122,7 +122,8 @@ impl Tag {
     ];
 
     const fn transfer(self, action: Action, first: u64, count: u64) -> Transfer {
-        let (tag, count) = (self as u8, count as u32);
+        let tag = self as u8;
+        let count = count as u32;
         Transfer {
             tag,
             action,
@@ -225,7 +226,8 @@ impl Disk<'_> {
     fn poll_read(&mut self, now: Instant, blocks_max: usize) -> Option<Transfer> {
         if self.reads.checks.current != CheckState::None {
             self.reads.checks.current = CheckState::Issued;
-            let (next_block, records) = (self.next_epoch_block(), &mut self.reads.epoch_records);
+            let next_block = self.next_epoch_block();
+            let records = &mut self.reads.epoch_records;
             let read = match self.context.seat {
                 Some(_) => records.poll(now, blocks_max as u64),
                 None => records.reader.read(now, next_block, 1),
@@ -288,7 +290,8 @@ impl Disk<'_> {
             },
         };
         if let Some(error) = outcome.write_error() {
-            let (first, write) = (self.context.headers.block(at), true);
+            let first = self.context.headers.block(at);
+            let write = true;
             // With a seat there is no retry: the leader stops, and waits out the failed write (F2).
             if purpose == Tag::EpochRecord && error != DiskError::TimedOut && self.context.seat.is_none() {
                 self.retry_epoch_record(now);
@@ -333,7 +336,7 @@ impl Disk<'_> {
     /// Counts a bad page read. Unless the device itself has responded, a leadership check between attempts
     /// must prove that it still does.
     fn has_failed_often(&mut self, tag: u8, outcome: DiskOutcome<'_>) -> bool {
-        let checks: Option<u8> = match outcome {
+        let checks = match outcome {
             DiskOutcome::Read(_) | DiskOutcome::Failed(DiskError::Medium) => None,
             _ => {
                 self.reads.checks.require();
@@ -380,7 +383,8 @@ impl Disk<'_> {
             .reads
             .suspect_reads
             .filter(|&(_, check)| self.reads.checks.confirms(check))?;
-        let (tag, others) = (reads.trailing_zeros() as u8, reads & (reads - 1));
+        let tag = reads.trailing_zeros() as u8;
+        let others = reads & (reads - 1);
         self.reads.suspect_reads = (others != 0).then_some((others, check));
         let link = self.tree.cache.link_of_read(tag)?;
         self.tree.cache.end_read(tag, None);

@@ -63,8 +63,10 @@ impl NewStore {
 
     /// Puts the block of this step into `block`, and returns its number. `None` after the last step.
     pub(crate) fn write(&self, step: u64, block: &mut Block) -> Option<BlockNo> {
-        let (layout, mut step) = (&self.layout, step);
-        let ([checkpoint, copy], leaf) = (layout.checkpoint_copies(0), layout.page(layout.first_page()));
+        let layout = &self.layout;
+        let mut step = step;
+        let [checkpoint, copy] = layout.checkpoint_copies(0);
+        let leaf = layout.page(layout.first_page());
         let runs = [
             EPOCH_RECORDS..CHECKPOINT_RECORDS,
             checkpoint..checkpoint + 1,
@@ -105,8 +107,11 @@ impl NewStore {
 
     /// Generates block `at` of the empty store with this checkpoint record. Unused blocks are zeroed.
     pub(super) fn fill(&self, block: &mut Block, at: u64, checkpoint: &Root) {
-        let (headers, layout, number) = (&self.headers, self.layout, checkpoint.name.generation.number);
-        let (block_set, slot) = (Rules::ALL.turn(number), Rules::ALL.slot(checkpoint.name.seq));
+        let headers = &self.headers;
+        let layout = self.layout;
+        let number = checkpoint.name.generation.number;
+        let block_set = Rules::ALL.turn(number);
+        let slot = Rules::ALL.slot(checkpoint.name.seq);
         let map = layout.map(block_set, slot);
         if layout.labels().any(|label| label == at) {
             let is_closed = false;
@@ -118,7 +123,8 @@ impl NewStore {
         } else if layout.has_seats && (SEAT_EPOCH_RECORDS..SEATS_END).contains(&at) {
             headers.write_seat_epoch_record(block, at, Marker { number, host: None });
         } else if (map..map + layout.map_blocks()).contains(&at) {
-            let ((byte, bit), mut part) = (bit_of(checkpoint.tree.place, layout.zone_pages), [0; MAP_BYTES]);
+            let (byte, bit) = bit_of(checkpoint.tree.place, layout.zone_pages);
+            let mut part = [0; MAP_BYTES];
             part[byte % MAP_BYTES] = if (byte / MAP_BYTES) as u64 == at - map {
                 bit
             } else {

@@ -120,7 +120,7 @@ impl Opening {
     /// The next attempt after a memory shortage. Such retries cannot stall the disk, so the pause stays
     /// short.
     pub(in crate::store) fn repeat_soon(&self, now: Instant) -> Self {
-        let mut next: Self = self.repeat(now);
+        let mut next = self.repeat(now);
         next.reader.retry_at = next.reader.retry_at.min(Some(now + MEMORY_PAUSE_MAX));
         next.reader.pause = next.reader.pause.min(Some(MEMORY_PAUSE_MAX));
         next
@@ -187,7 +187,7 @@ impl Opening {
         }
         for (at, bytes) in self.reader.blocks(now, outcome) {
             // A label proves that there are epoch records, and an epoch record that there is a label.
-            let must_exist: bool = match self.layout {
+            let must_exist = match self.layout {
                 Some(_) => at < CHECKPOINT_RECORDS,
                 None => at == LAST_LABEL && self.last_generation.is_some(),
             };

@@ -160,11 +160,9 @@ impl Probe {
     }
 
     fn validate(&self, disk: &Disk<'_>, at: u64, bytes: &[u8], target: Target) -> Option<u32> {
-        let (headers, name, generation) = (
-            &disk.context.headers,
-            disk.checkpoint.record.name,
-            disk.context.generation,
-        );
+        let headers = &disk.context.headers;
+        let name = disk.checkpoint.record.name;
+        let generation = disk.context.generation;
         let is_intact = match target {
             Target::Label | Target::NewLabel => headers.read_label(bytes, at).is_some(),
             Target::Checkpoint => headers.read_checkpoint(bytes, at)?.name == name,
@@ -185,7 +183,8 @@ impl Probe {
 impl Disk<'_> {
     /// Enumerates the blocks other than pages that recovery from the newest checkpoint needs.
     pub(in crate::store) fn metadata_block(&self, index: u64) -> Option<(u64, Target)> {
-        let (layout, checkpoint) = (&self.context.layout, &self.checkpoint.record);
+        let layout = &self.context.layout;
+        let checkpoint = &self.checkpoint.record;
         let Some(index) = index.checked_sub(layout.labels().count() as u64) else {
             return Some((layout.labels().nth(index as usize)?, Target::Label));
         };
@@ -195,10 +194,8 @@ impl Disk<'_> {
         let Some(index) = index.checked_sub(layout.map_blocks()) else {
             return Some((self.old_map() + index, Target::Map));
         };
-        let (number, copy) = (
-            checkpoint.log_from + index / layout.log_copies(),
-            index % layout.log_copies(),
-        );
+        let number = checkpoint.log_from + index / layout.log_copies();
+        let copy = index % layout.log_copies();
         (number < self.log.state.durable).then(|| {
             (
                 layout.log(self.context.block_set(), number, copy).0,

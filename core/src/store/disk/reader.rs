@@ -59,9 +59,10 @@ impl BlockReader {
         if self.issued.is_some() || self.retry_at.is_some() || count == 0 {
             return None;
         }
-        let (first, count) = match self.needs_control {
-            true => (CONTROLS[usize::from(self.control)], 1),
-            false => (first, if self.singles > 0 { 1 } else { count }),
+        let (first, count) = if self.needs_control {
+            (CONTROLS[usize::from(self.control)], 1)
+        } else {
+            (first, if self.singles > 0 { 1 } else { count })
         };
         self.issued = Some((first, count));
         Some(Tag::Recovery.transfer(Action::Read, first, count))
@@ -85,9 +86,10 @@ impl BlockReader {
     /// Whether to discard this block and the rest of its read, and read it again: the transfer may have
     /// corrupted it. An unreadable block has had its retries.
     pub(super) const fn rereads(&mut self, bytes: &[u8], is_invalid: bool) -> bool {
-        self.rereads = match is_invalid && !bytes.is_empty() {
-            true => (self.rereads + 1) % RETRY_BUDGET,
-            false => 0,
+        self.rereads = if is_invalid && !bytes.is_empty() {
+            (self.rereads + 1) % RETRY_BUDGET
+        } else {
+            0
         };
         self.singles |= (self.rereads > 0) as u64;
         self.rereads > 0
@@ -101,11 +103,9 @@ impl BlockReader {
         outcome: DiskOutcome<'a>,
     ) -> impl Iterator<Item = (u64, &'a [u8])> + use<'a> {
         let (first, count) = self.issued.take().unwrap_or_default();
-        let (is_control, is_bad) = (
-            self.needs_control,
-            outcome == DiskOutcome::Failed(DiskError::Medium),
-        );
-        let spent: u8 = self.tries + retry_cost(outcome);
+        let is_control = self.needs_control;
+        let is_bad = outcome == DiskOutcome::Failed(DiskError::Medium);
+        let spent = self.tries + retry_cost(outcome);
         let (bytes, count) = match outcome {
             _ if core::mem::take(&mut self.is_ignored) => (&[][..], 0),
             _ if is_control && (is_bad || matches!(outcome, DiskOutcome::Read(_))) => {

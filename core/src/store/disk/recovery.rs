@@ -241,11 +241,11 @@ impl Disk<'_> {
     ) -> Option<u64> {
         let context = self.context;
         for (at, bytes) in self.recovery.reader.blocks(now, outcome) {
-            let must_exist: bool = matches!(
+            let must_exist = matches!(
                 self.recovery.stage,
                 RecoveryStage::Map { .. } | RecoveryStage::Replay(_)
             );
-            let is_corrupt: bool = context.headers.is_corrupt(bytes, at, must_exist);
+            let is_corrupt = context.headers.is_corrupt(bytes, at, must_exist);
             if self.recovery.reader.rereads(bytes, is_corrupt) {
                 break;
             }
@@ -254,9 +254,10 @@ impl Disk<'_> {
             let continues = match self.recovery.stage {
                 _ if self.recovery.stuck.is_some() => false,
                 RecoveryStage::Checkpoints => {
-                    match self.recovery.checkpoints.handle_block(context, at, bytes) {
-                        true => return self.adopt_checkpoint(counters),
-                        false => true,
+                    if self.recovery.checkpoints.handle_block(context, at, bytes) {
+                        return self.adopt_checkpoint(counters);
+                    } else {
+                        true
                     }
                 }
                 RecoveryStage::LostCheckpoint(ref mut scan) => {
@@ -346,7 +347,7 @@ impl Disk<'_> {
         (self.checkpoint.record, *self.tree.root, *counters) =
             (checkpoint, checkpoint.tree, checkpoint.counters);
         (self.tree.space.state.used, self.checkpoint.corrupt_page) = (checkpoint.used, checkpoint.damaged);
-        let charged_bytes: Option<u64> = checkpoint.charged_bytes.checked_sub(1);
+        let charged_bytes = checkpoint.charged_bytes.checked_sub(1);
         self.tree.space.reset_meter(charged_bytes, counters.revision);
         self.recovery.stage = match number {
             Some(_) => RecoveryStage::EpochRecord { is_issued: false },

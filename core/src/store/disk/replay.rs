@@ -9,7 +9,7 @@ use super::{Context, Disk};
 use crate::store::limits::{Format, SERVES_LARGE};
 use crate::store::protocol::bytes::Input;
 use crate::store::protocol::list::Limits;
-use crate::store::protocol::request::Parsed;
+use crate::store::protocol::parsed::Parsed;
 use crate::store::rules::LogName;
 use crate::store::tree::Tree;
 
@@ -56,7 +56,8 @@ impl Replay {
 
     /// Buffers a copy of the next block. Returns `false` if all its copies are invalid.
     pub(super) fn load(&mut self, context: &Context, log: &mut Log<'_>, at: u64, bytes: &[u8]) -> bool {
-        let (generation, number) = (context.generation, self.loaded);
+        let generation = context.generation;
+        let number = self.loaded;
         if at != context.layout.log(context.block_set(), number, self.bad_copies).0 || number == log.state.end
         {
             // Not the copy that is needed next.
@@ -177,7 +178,7 @@ impl Disk<'_> {
 }
 
 fn is_valid(header: &RecordHeader, request: &[u8], format: Format) -> bool {
-    let format: Format = if SERVES_LARGE {
+    let format = if SERVES_LARGE {
         format.max(Format::Three)
     } else {
         Format::Three

@@ -191,7 +191,8 @@ impl Reset {
         let Some(Transfer { first, count, .. }) = self.issued.take() else {
             return Ok(());
         };
-        let (headers, end) = (&self.store.headers, first + u64::from(count));
+        let headers = &self.store.headers;
+        let end = first + u64::from(count);
         self.step = match (self.step, outcome.write_error()) {
             (Step::ReadLabel(at), _) => match outcome {
                 DiskOutcome::Read(bytes) if self.is_label(bytes, at) => self.step_at(end),

@@ -106,11 +106,13 @@ impl Disk<'_> {
     /// Moves to the next page of this level, or else to the next level.
     fn advance_scrub(&mut self, now: Instant, next: Option<RowKey>, ends_pass: bool) {
         let pause = Duration(PASS_TIME.0 / u64::from(self.tree.space.state.used.max(1)));
-        let (scrub, pause) = (&mut self.reads.scrub, pause.clamp(PAUSE_MIN, PAUSE_MAX));
+        let scrub = &mut self.reads.scrub;
+        let pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
         scrub.failures = 0;
-        scrub.steps_left = match scrub.cursor.is_empty() {
-            true => self.tree.space.state.used,
-            false => scrub.steps_left.saturating_sub(1),
+        scrub.steps_left = if scrub.cursor.is_empty() {
+            self.tree.space.state.used
+        } else {
+            scrub.steps_left.saturating_sub(1)
         };
         let next = if scrub.steps_left > 0 { next } else { None };
         scrub.level = if ends_pass {
@@ -144,8 +146,8 @@ impl Disk<'_> {
         let Stage::Issued(link) = self.reads.scrub.stage else {
             return;
         };
-        let spent: u8 = self.reads.scrub.failures + retry_cost(outcome);
-        let is_corrupt: bool =
+        let spent = self.reads.scrub.failures + retry_cost(outcome);
+        let is_corrupt =
             !matches!(outcome, DiskOutcome::Read(bytes) if self.verify_page(bytes, link).is_some());
         // Retry after the leadership check, which proves that the device still responds.
         self.reads.scrub.failures = if is_corrupt && spent < RETRY_BUDGET {

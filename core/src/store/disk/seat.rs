@@ -85,7 +85,8 @@ impl Headers {
 
     pub(super) fn read_seat_epoch_record(&self, bytes: &[u8], at: u64) -> Option<Marker<SeatHolder>> {
         self.read(bytes, (Kind::StoreMarker, at), |input| {
-            let (number, host) = (counter(input)?, HostId(input.u64()?));
+            let number = counter(input)?;
+            let host = HostId(input.u64()?);
             let addr = AddrBytes::ref_from_bytes(input.bytes(size_of::<AddrBytes>())?).ok()?;
             addr.validate().ok()?;
             let host = addr.get().map(|addr| SeatHolder { host, addr });

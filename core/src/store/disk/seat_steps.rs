@@ -37,10 +37,8 @@ pub(super) struct EpochRecordReader {
 
 impl EpochRecordReader {
     pub(super) fn poll(&mut self, now: Instant, blocks_max: u64) -> Option<Transfer> {
-        let (first, readable) = (
-            SEAT_EPOCH_RECORDS + self.done,
-            (self.unreadable >> self.done).trailing_zeros(),
-        );
+        let first = SEAT_EPOCH_RECORDS + self.done;
+        let readable = (self.unreadable >> self.done).trailing_zeros();
         let count = blocks_max.min(SEAT_CLAIMS - first).min(readable.into());
         self.reader.read(now, first, count)
     }
@@ -66,7 +64,8 @@ impl EpochRecordReader {
         if self.done < TURNS * COPIES {
             return None;
         }
-        let (records, has_skipped) = (self.records, self.unreadable != 0);
+        let records = self.records;
+        let has_skipped = self.unreadable != 0;
         let lacks_record = records.contains(&[None, None]);
         self.unreadable = if lacks_record {
             0
@@ -129,7 +128,8 @@ pub(super) struct SeatRecovery {
 impl Disk<'_> {
     /// Writes the next copy of this generation's epoch record (F3).
     pub(super) fn write_seat_epoch_record(&self, seat: &OwnSeat, out: &mut Block) -> Transfer {
-        let (number, host) = (self.context.generation.number, Some(seat.holder));
+        let number = self.context.generation.number;
+        let host = Some(seat.holder);
         let at = self.own_epoch_block();
         self.context
             .headers
@@ -158,7 +158,8 @@ impl Disk<'_> {
         (seat, outcome): (&OwnSeat, DiskOutcome<'_>),
         counters: &Counters,
     ) -> Option<DiskEvent> {
-        let (context, rules) = (self.context, self.context.rules);
+        let context = self.context;
+        let rules = self.context.rules;
         let records = self
             .reads
             .epoch_records
@@ -184,7 +185,8 @@ impl Disk<'_> {
     /// Chooses the next recovery step, after the checkpoint records were read and a check has passed (F1,
     /// F4).
     fn choose_recovery_step(&mut self, seat: &OwnSeat, records: &EpochRecords) -> DiskEvent {
-        let (own, rules) = (self.context.generation.number, self.context.rules);
+        let own = self.context.generation.number;
+        let rules = self.context.rules;
         let state = &mut self.recovery.seat;
         let found = self.recovery.checkpoints.found();
         self.recovery.stage = match rules.after_roots(own, found, true) {

@@ -142,9 +142,8 @@ impl Codec {
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<Self, E> {
         if self.layout.is_large() {
-            let newest: Option<Root> = self.scan_checkpoints(&mut read)?.newest;
-            let named: Option<Layout> =
-                newest.and_then(|checkpoint| self.context(0).other_layout(&checkpoint));
+            let newest = self.scan_checkpoints(&mut read)?.newest;
+            let named = newest.and_then(|checkpoint| self.context(0).other_layout(&checkpoint));
             self.layout = named.unwrap_or(self.layout);
         }
         Ok(self)
@@ -154,7 +153,8 @@ impl Codec {
         &self,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<CheckpointScan, E> {
-        let (context, mut checkpoints) = (self.context(0), CheckpointScan::NEW);
+        let context = self.context(0);
+        let mut checkpoints = CheckpointScan::NEW;
         while let (at, 1..) = checkpoints.next_read(&context) {
             checkpoints.handle_block(&context, at, read(at)?.as_ref());
         }
@@ -193,7 +193,8 @@ impl Codec {
         number: u64,
         mut read: impl FnMut(u64) -> Result<B, E>,
     ) -> Result<Option<(Root, Option<LostRoot>)>, E> {
-        let (context, checkpoints) = (self.context(number), self.scan_checkpoints(&mut read)?);
+        let context = self.context(number);
+        let checkpoints = self.scan_checkpoints(&mut read)?;
         let (Some(newest), mut losses) = (checkpoints.newest, LossScan::new(&checkpoints)) else {
             return Ok(None);
         };
@@ -237,7 +238,7 @@ impl Codec {
                     is_closed,
                 },
                 self.reserved_blocks,
-            )
+            );
         })
     }
 
@@ -274,7 +275,7 @@ impl Codec {
     /// Encodes one of the [`seat_blocks`](Self::seat_blocks).
     pub fn seat_marker(&self, at: u64, record: Marker<SeatHolder>) -> Placed {
         placed(at, |block| {
-            self.headers.write_seat_epoch_record(block, at, record)
+            self.headers.write_seat_epoch_record(block, at, record);
         })
     }
 
@@ -320,9 +321,9 @@ impl Codec {
         pages: impl Iterator<Item = u32>,
         buffer: &mut [u8],
     ) -> impl Iterator<Item = Placed> {
-        pages
-            .map(|page_no| tools::bit_of(page_no, self.layout.zone_pages))
-            .for_each(|(byte, bit)| buffer[byte] |= bit);
+        for (byte, bit) in pages.map(|page_no| tools::bit_of(page_no, self.layout.zone_pages)) {
+            buffer[byte] |= bit;
+        }
         let parts = self.map_blocks(checkpoint).zip(buffer.chunks(MAP_BYTES));
         parts.map(move |(at, part)| placed(at, |block| self.headers.write_map(block, at, checkpoint, part)))
     }
@@ -397,7 +398,8 @@ impl Codec {
         bytes: &'a [u8],
         at: u64,
     ) -> impl Iterator<Item = RecordSummary> + use<'a> {
-        let (block, format) = (self.headers.read_log(bytes, at), self.layout.format);
+        let block = self.headers.read_log(bytes, at);
+        let format = self.layout.format;
         let mut input = Input(block.map_or(&[], |block| &block.records()[block.continued.get().into()..]));
         core::iter::from_fn(move || {
             let header = RecordHeader::decode(&mut input, format)?;
@@ -422,7 +424,8 @@ impl Codec {
 
     /// Encodes a page as written by `checkpoint`, and returns it with its link.
     pub fn page(&self, mut page: Sheet, page_no: u32, checkpoint: RootName) -> (Placed, Link) {
-        let (at, birth) = (self.page_block(page_no), checkpoint_tag(checkpoint));
+        let at = self.page_block(page_no);
+        let birth = checkpoint_tag(checkpoint);
         page.set_checkpoint_tag(birth);
         self.headers.finish(&mut page.0, Kind::StorePage, at);
         (

@@ -150,9 +150,9 @@ impl Commands {
     }
 
     pub(super) fn end_stream(&mut self, seat: Seat) {
-        self.all
-            .iter_mut()
-            .for_each(|command| _ = command.seat.take_if(|own| *own == seat));
+        for command in &mut self.all {
+            _ = command.seat.take_if(|own| *own == seat);
+        }
         self.drop_unreachable();
     }
 
@@ -182,10 +182,9 @@ impl Commands {
     }
 
     pub(super) fn unlisten(&mut self) {
-        self.all
-            .iter_mut()
-            .filter(|command| command.listens())
-            .for_each(|command| command.state = State::Queued);
+        for command in self.all.iter_mut().filter(|command| command.listens()) {
+            command.state = State::Queued;
+        }
     }
 
     pub(super) fn has_listener(&self) -> bool {
@@ -244,7 +243,8 @@ impl Commands {
                 command.state = State::FindingSent;
             }
         }
-        let (pieces_bytes, mark) = (out.length, command.seat.map(|_| ResumeMark::default()));
+        let pieces_bytes = out.length;
+        let mark = command.seat.map(|_| ResumeMark::default());
         let header_bytes = ServerFrame::Pieces {
             ticket: command.ticket,
             mark,

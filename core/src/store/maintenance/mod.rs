@@ -82,10 +82,8 @@ impl<M: StoreMemory> Maintained<M> {
     /// Resumes a reset or repair that the newest checkpoint record marks as unfinished, or starts the
     /// next request.
     fn choose_task(&mut self, now: Instant, site: &Site) {
-        let (next, is_opening) = (
-            self.commands.next(),
-            matches!(&self.store.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry()),
-        );
+        let next = self.commands.next();
+        let is_opening = matches!(&self.store.lifecycle, Lifecycle::Opening(opening) if !opening.is_retry());
         let Some(mut engine) = self.store.engine() else {
             if is_opening || self.outstanding > 0 || self.failure().is_some() {
                 return;
@@ -263,7 +261,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
             match (&self.task, phase) {
                 (Task::None, Phase::Starting) => return Phase::Starting,
                 (&Task::Reopen(bad_block), Phase::Off | Phase::Unavailable) => {
-                    self.end_reset(now, Err(site.first), bad_block)
+                    self.end_reset(now, Err(site.first), bad_block);
                 }
                 (&Task::Reopen(bad_block), _) => {
                     if let Some(result) = self.store.engine().and_then(|engine| engine.recovery_result()) {
@@ -388,7 +386,7 @@ impl<M: StoreMemory> Backend for Maintained<M> {
         }
         match (&mut self.task, self.store.engine()) {
             (Task::Inspect(inspection), Some(mut engine)) => {
-                inspection.probe.handle_disk(now, &mut engine.disk, outcome)
+                inspection.probe.handle_disk(now, &mut engine.disk, outcome);
             }
             (Task::Reset(reset), _) => {
                 if let Err(fault) = reset.handle_disk(outcome) {

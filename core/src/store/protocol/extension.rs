@@ -99,7 +99,8 @@ impl StoreStatus {
     /// Decodes the value of the response's item. Later releases may append fields.
     pub fn decode(value: &[u8]) -> Option<Self> {
         let mut input = Input(value);
-        let (has_version, version) = (input.flag()?, input.u64()?);
+        let has_version = input.flag()?;
+        let version = input.u64()?;
         Some(Self {
             private_version: has_version.then_some(version),
             is_guarded: input.flag()?,

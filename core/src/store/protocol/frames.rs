@@ -118,7 +118,9 @@ impl ResumeMark {
     }
 
     fn decode(input: &mut Input<'_>) -> Option<Option<Self>> {
-        let (is_present, outcome, pieces) = (input.flag()?, Outcome::decode(input)?, input.u32()?);
+        let is_present = input.flag()?;
+        let outcome = Outcome::decode(input)?;
+        let pieces = input.u32()?;
         Some(is_present.then_some(Self { outcome, pieces }))
     }
 }

@@ -43,9 +43,10 @@ impl<'a, T: Element<'a>> List<'a, T> {
     }
 
     pub(super) fn is_valid(&self, limits: Limits) -> bool {
-        let (mut input, mut budget) = (Input(self.0), 0..limits.list_length);
+        let mut input = Input(self.0);
+        let mut budget = 0..limits.list_length;
         while !input.0.is_empty() {
-            let element: Option<T> = budget.next().and_then(|_| T::decode(&mut input));
+            let element = budget.next().and_then(|_| T::decode(&mut input));
             if element.is_none_or(|element| element.key_bytes() > limits.key_bytes) {
                 return false;
             }

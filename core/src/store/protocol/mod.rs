@@ -6,5 +6,6 @@ pub(super) mod extension;
 pub(super) mod frames;
 pub(super) mod list;
 pub(super) mod maintenance;
+pub(super) mod parsed;
 pub(super) mod request;
 pub(super) mod response;

@@ -254,7 +254,7 @@ impl<'a> KeyPart<'a> {
     const HEADER_BYTES: usize = 5;
 
     pub(in crate::store) fn encode_if_fits(&self, out: &mut Output<'_>) -> bool {
-        let fits: bool = Self::HEADER_BYTES + self.bytes.len() <= out.remaining();
+        let fits = Self::HEADER_BYTES + self.bytes.len() <= out.remaining();
         if fits {
             out.u8(Self::KIND)
                 .bytes(&(self.offset as u16).to_le_bytes())
@@ -266,7 +266,8 @@ impl<'a> KeyPart<'a> {
     /// Leaves the input as it is, unless it begins with a valid part.
     pub(in crate::store) fn decode(input: &mut Input<'a>) -> Option<Self> {
         let mut rest = Input(input.0.strip_prefix(&[Self::KIND])?);
-        let (offset, bytes) = (usize::from(rest.u16()?), rest.short()?);
+        let offset = usize::from(rest.u16()?);
+        let bytes = rest.short()?;
         (offset + bytes.len() <= LARGE_KEY_BYTES_MAX).then(|| {
             *input = rest;
             Self { offset, bytes }

@@ -11,7 +11,8 @@ use crate::store::data::{Data, StepError, Verdict, revoked};
 use crate::store::disk::RecordHeader;
 use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::Outcome;
-use crate::store::protocol::request::{Control, LeaseId, Op, Parsed, Range};
+use crate::store::protocol::parsed::Parsed;
+use crate::store::protocol::request::{Control, LeaseId, Op, Range};
 use crate::store::protocol::response::Failure;
 use crate::store::tree::Stall;
 
@@ -58,9 +59,10 @@ impl Engine<'_> {
     fn try_overtake(&mut self, call: u32, running: Option<u32>) {
         let Some(request) = self.request(call) else { return };
         if let Some(failure) = self.stuck_failure() {
-            return match only_reads(&request, |range| range.revision > 0) {
-                true => self.overtake(call, None),
-                false => self.conclude(call, Some(failure)),
+            return if only_reads(&request, |range| range.revision > 0) {
+                self.overtake(call, None);
+            } else {
+                self.conclude(call, Some(failure));
             };
         }
         let is_short = matches!(
@@ -135,7 +137,8 @@ impl Engine<'_> {
             }
         };
         let slot = &self.calls.slots[call as usize];
-        let (call_id, request) = (slot.call_id, slot.request(self.calls.long));
+        let call_id = slot.call_id;
+        let request = slot.request(self.calls.long);
         let header = RecordHeader {
             request_bytes: request.len() as u32,
             index,

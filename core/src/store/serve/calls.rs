@@ -321,12 +321,10 @@ impl Calls<'_> {
         while self.state.refused > 0 && self.has_free_slot() {
             let client_no = self.state.next_refused;
             self.state.next_refused = (client_no + 1) % self.clients.len();
-            let (
-                SeatSlot {
-                    refused, next_lane, ..
-                },
-                client_no,
-            ) = (self.clients[client_no], client_no as u32);
+            let SeatSlot {
+                refused, next_lane, ..
+            } = self.clients[client_no];
+            let client_no = client_no as u32;
             let lane =
                 (next_lane.wrapping_add(refused.rotate_right(next_lane).trailing_zeros()) % u64::BITS) as u8;
             if let Some(call) = (refused != 0).then(|| self.assign(client_no, lane)).flatten() {
@@ -365,7 +363,8 @@ impl Calls<'_> {
     /// Reports a failure to the current call's client through another slot, while the call itself is kept
     /// without a client. If no slot is free, the client is asked to resend its request.
     pub(super) fn detach_and_fail(&mut self, call: u32, failure: Failure) {
-        let (client_no, call_id) = (self.slot(call).client_no, self.slot(call).call_id);
+        let client_no = self.slot(call).client_no;
+        let call_id = self.slot(call).call_id;
         self.detach(call);
         if let Some(other) = (client_no != NONE)
             .then(|| self.open(client_no, call_id.lane))

@@ -6,7 +6,7 @@
 
 use super::execute::Job;
 use super::{Engine, Mode};
-use crate::platform::time::{Duration, Instant};
+use crate::platform::time::Duration;
 
 /// The longest that a log record waits for a checkpoint to start, so that an idle store needs no replay.
 const LOG_TIME_MAX: Duration = Duration::from_secs(5);
@@ -16,9 +16,9 @@ const SHORT_LOG_IDLE_TIME: Duration = Duration::from_secs(120);
 
 impl Engine<'_> {
     pub(super) fn checkpoint_if_due(&mut self) -> bool {
-        let log_from: u64 = self.log_from();
-        let is_appending: bool = matches!(self.work.job, Job::Log(..));
-        let is_due: bool = !matches!(self.work.mode, Mode::Stuck(_))
+        let log_from = self.log_from();
+        let is_appending = matches!(self.work.job, Job::Log(..));
+        let is_due = !matches!(self.work.mode, Mode::Stuck(_))
             && (self.is_log_old(log_from) || self.disk.is_checkpoint_due(log_from, is_appending));
         if is_due {
             self.disk.begin_checkpoint(self.counters, log_from);
@@ -34,12 +34,14 @@ impl Engine<'_> {
     }
 
     fn is_log_old(&mut self, log_from: u64) -> bool {
-        let waits: bool = self.work.mode == Mode::Serving && self.disk.can_free_log(log_from);
-        let time_max: Duration = match self.disk.has_short_log() {
-            true => SHORT_LOG_IDLE_TIME,
-            false => LOG_TIME_MAX,
+        let waits = self.work.mode == Mode::Serving && self.disk.can_free_log(log_from);
+        let time_max = if self.disk.has_short_log() {
+            SHORT_LOG_IDLE_TIME
+        } else {
+            LOG_TIME_MAX
         };
-        let (now, at): (Instant, &mut Option<Instant>) = (self.work.times.now, &mut self.work.checkpoint_at);
+        let now = self.work.times.now;
+        let at = &mut self.work.checkpoint_at;
         *at = waits.then(|| at.unwrap_or(now + time_max));
         at.take_if(|at| now >= *at).is_some()
     }

@@ -5,13 +5,13 @@
 
 use super::calls::{INTERNAL_CALL, Queue};
 use super::{Closing, Engine, Mode};
-use crate::format::ids::BlockNo;
 use crate::platform::time::Duration;
 use crate::store::data::{Applier, Data, Decider, StepError, Verdict, prefetch_leaf};
-use crate::store::disk::{Context, RecordHeader};
+use crate::store::disk::RecordHeader;
 use crate::store::limits::NONE;
 use crate::store::protocol::extension::{Extension, split_precondition};
-use crate::store::protocol::request::{Control, InternalRequest, Parsed};
+use crate::store::protocol::parsed::{InternalRequest, Parsed};
+use crate::store::protocol::request::Control;
 use crate::store::protocol::response::Failure;
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
@@ -92,7 +92,8 @@ impl Engine<'_> {
     /// Pins the history that a call needs, and returns its decider. A call that resumes a response, or
     /// whose client is locked out as too old, needs no decision and is concluded here.
     pub(super) fn prepare(&mut self, call: u32) -> Option<Decider> {
-        let (slot, revision) = (&mut self.calls.slots[call as usize], self.counters.revision);
+        let slot = &mut self.calls.slots[call as usize];
+        let revision = self.counters.revision;
         let (request, response) = slot.split(self.calls.long);
         let (precondition, _) = split_precondition(request);
         if let Some(Parsed::Txn(txn)) = Parsed::read(request) {
@@ -139,8 +140,8 @@ impl Engine<'_> {
                     clock: self.record_clock(),
                 };
                 let begins = self.disk.log_position();
-                let context: &Context = self.disk.context;
-                let fits: bool = self.disk.tree.space.state.used <= context.layout.tree_capacity()
+                let context = self.disk.context;
+                let fits = self.disk.tree.space.state.used <= context.layout.tree_capacity()
                     && context.rules.hold(Rule::RecordFits);
                 self.work.job = Job::Log(Record { header, begins, fits }, 0);
             }
@@ -157,7 +158,7 @@ impl Engine<'_> {
                 Err(Stall::Wait) if !self.disk.tree.space.take_exhaustion() => return false,
                 Ok(false) | Err(_) => {
                     let space = &mut *self.disk.tree.space.state;
-                    let usage: u32 = self.disk.context.layout.usage_pages(space, self.counters);
+                    let usage = self.disk.context.layout.usage_pages(space, self.counters);
                     (space.refused_at, self.work.refusals) = (Some(usage), self.work.refusals + 1);
                     self.finish(call, Some(Failure::Full));
                 }
@@ -240,11 +241,11 @@ impl Engine<'_> {
     /// Handles a stall while applying. A logged record cannot be skipped, so a corrupt page or a lack of
     /// free pages halts the store. Returns `false` for an ordinary wait.
     fn stall(&mut self, call: Option<u32>, stall: Stall) -> bool {
-        let block: BlockNo = match stall {
+        let block = match stall {
             Stall::Corrupt(page_no) => self.disk.context.page_block(page_no),
             Stall::Wait if self.disk.tree.space.take_exhaustion() => {
                 // S10 does not cover a record that an older release logged, or a tree that it overfilled.
-                let must_fit: bool = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
+                let must_fit = matches!(&self.work.job, Job::Apply(record, _) if record.fits);
                 // Corrupt pages can also defeat packing, so a release build reports the store as stuck
                 // instead.
                 debug_assert!(
@@ -255,7 +256,7 @@ impl Engine<'_> {
             }
             Stall::Wait => return false,
         };
-        let revision: u64 = self.counters.revision;
+        let revision = self.counters.revision;
         match call {
             // Keep the job and its request for the retry.
             Some(call) => self

@@ -13,7 +13,6 @@ use super::execute::Job;
 use super::{Engine, Mode};
 use crate::platform::time::{Duration, Instant};
 use crate::store::data::{Data, HistoryGc};
-use crate::store::disk::{Context, Layout};
 use crate::store::rules::Rule;
 use crate::store::tree::Stall;
 
@@ -53,18 +52,20 @@ impl GcState {
 impl Engine<'_> {
     /// The revision below which history should be collected.
     fn due_below(&self) -> u64 {
-        let layout: &Layout = &self.disk.context.layout;
-        self.due_for_size(match layout.has_elastic_history() {
-            true => layout.elastic_history_bytes(self.disk.tree.space.state, self.counters),
-            false => layout.history_bytes,
+        let layout = &self.disk.context.layout;
+        self.due_for_size(if layout.has_elastic_history() {
+            layout.elastic_history_bytes(self.disk.tree.space.state, self.counters)
+        } else {
+            layout.history_bytes
         })
     }
 
     /// Like `due_below`, for a given size limit.
     const fn due_for_size(&self, bytes_max: u64) -> u64 {
-        match self.counters.history_bytes > bytes_max {
-            true => self.counters.revision + 1,
-            false => self.counters.compacted,
+        if self.counters.history_bytes > bytes_max {
+            self.counters.revision + 1
+        } else {
+            self.counters.compacted
         }
     }
 
@@ -89,14 +90,16 @@ impl Engine<'_> {
 
     /// One background step of garbage collection, and of any usage recount. Returns whether to call again.
     pub(super) fn gc_step(&mut self) -> bool {
-        let recounts: bool = self.disk.context.layout.is_large()
+        let recounts = self.disk.context.layout.is_large()
             && self.work.mode == Mode::Serving
             && Data::new(&mut self.disk, self.counters, self.work.times).recount_usage();
         self.gc_if_due() || recounts
     }
 
     fn gc_if_due(&mut self) -> bool {
-        let (due_below, times, gc) = (self.due_below(), self.work.times, &mut self.work.gc);
+        let due_below = self.due_below();
+        let times = self.work.times;
+        let gc = &mut self.work.gc;
         gc.retry_at = None;
         if self.work.mode != Mode::Serving || !gc.collector.has_work_below(due_below) {
             return false;
@@ -119,16 +122,17 @@ impl Engine<'_> {
     /// One step to free space for a put: first trims the history, then packs the tree, and last drops the
     /// remaining elastic history. Returns whether admission is worth retrying.
     pub(super) fn reclaim_for_put(&mut self) -> Result<bool, Stall> {
-        let layout: &Layout = &self.disk.context.layout;
-        let is_elastic: bool = layout.has_elastic_history();
+        let layout = &self.disk.context.layout;
+        let is_elastic = layout.has_elastic_history();
         if layout.is_large() && matches!(&self.work.job, Job::Decide(decider) if decider.demand.exceeds_quota)
         {
             // Only history of a fixed size counts against the quota.
             return Ok(!is_elastic && self.trim_history(layout.history_bytes)?);
         }
-        let kept_bytes: u64 = match is_elastic {
-            true => layout.history_bytes_min(self.disk.tree.space.state, self.counters),
-            false => layout.history_bytes,
+        let kept_bytes = if is_elastic {
+            layout.history_bytes_min(self.disk.tree.space.state, self.counters)
+        } else {
+            layout.history_bytes
         };
         match self.trim_history(kept_bytes) {
             Ok(false) | Err(Stall::Corrupt(_)) => match self
@@ -145,10 +149,8 @@ impl Engine<'_> {
 
     /// One step of trimming the history to `kept_bytes`. Returns whether it removed anything.
     fn trim_history(&mut self, kept_bytes: u64) -> Result<bool, Stall> {
-        let (due_below, revision) = (
-            self.due_for_size(kept_bytes).max(self.counters.compacted + 1),
-            self.counters.revision,
-        );
+        let due_below = self.due_for_size(kept_bytes).max(self.counters.compacted + 1);
+        let revision = self.counters.revision;
         if self.gc_below(due_below.min(revision))? {
             return Ok(true);
         }
@@ -162,9 +164,10 @@ impl Engine<'_> {
         let Job::Apply(record, applier) = &self.work.job else {
             return Ok(false);
         };
-        let (context, is_within_key): (&Context, bool) = (self.disk.context, applier.is_within_key());
+        let context = self.disk.context;
+        let is_within_key = applier.is_within_key();
         // History cannot be collected mid-key, so free the pages for the longest possible value first.
-        let value_pages: u32 = record.header.request_bytes / VALUE_BYTES_PER_PAGE;
+        let value_pages = record.header.request_bytes / VALUE_BYTES_PER_PAGE;
         if !is_within_key
             && self.disk.tree.space.state.used + value_pages > context.layout.tree_capacity()
             && self.gc_below(u64::MAX)?
@@ -172,9 +175,10 @@ impl Engine<'_> {
             return Ok(true);
         }
         // Dropping history is cheaper than packing, so a small excess waits for the end of the key.
-        let packs: bool = match context.rules.hold(Rule::RecordFits) {
-            true => !is_within_key || self.disk.tree.space.state.used > context.layout.admitted_pages_max(),
-            false => !is_within_key && context.layout.is_large(),
+        let packs = if context.rules.hold(Rule::RecordFits) {
+            !is_within_key || self.disk.tree.space.state.used > context.layout.admitted_pages_max()
+        } else {
+            !is_within_key && context.layout.is_large()
         };
         Ok(packs && self.pack_if_overfull()?)
     }

@@ -322,7 +322,8 @@ impl Inspection {
     }
 
     fn visit(&mut self, engine: &mut Engine<'_>, purpose: Purpose, visit: Visit) -> Result<Stage, Stall> {
-        let (disk, then) = (&mut engine.disk, |visit| Stage::Traverse(purpose, visit));
+        let disk = &mut engine.disk;
+        let then = |visit| Stage::Traverse(purpose, visit);
         match (purpose, visit) {
             (_, Visit::Leave) if self.traversal.advance(&mut disk.tree)? => return Ok(then(Visit::Find)),
             (_, Visit::Leave) => return Ok(self.after_traversal(engine, purpose)),
@@ -334,10 +335,8 @@ impl Inspection {
                 Err(stall) => return Err(stall),
             },
             (_, Visit::Read(link)) => {
-                let (at, target) = (
-                    disk.context.layout.page(link.place),
-                    Target::Page(Some(link.birth), self.traversal.level),
-                );
+                let at = disk.context.layout.page(link.place);
+                let target = Target::Page(Some(link.birth), self.traversal.level);
                 if self.probe.check(disk, at, target)?.is_none() {
                     return Ok(self.emit(
                         Finding::Block(disk.context.headers.block(at)),

@@ -31,7 +31,7 @@ use super::disk::{Checkpoint, Context, Disk, DiskEvent, Log, LogState, Reads, Re
 use super::large_only::LargeOnly;
 use super::limits::Block;
 use super::memory::{Areas, Needs};
-use super::protocol::request::InternalRequest;
+use super::protocol::parsed::InternalRequest;
 use super::tree::{Cache, CacheState, Link, Meter, Packer, Space, SpaceState, Tree, TreeState};
 use super::{Notice, Notices};
 use crate::bounds::BLOCK_BYTES;
@@ -138,7 +138,7 @@ pub(super) struct Engine<'a> {
 
 impl RunState {
     pub(super) fn new(context: Context, recovery: Recovery, areas: Areas<'_>, reads_max: usize) -> Self {
-        let shared_bytes: usize = key_buffers::shared_bytes(&areas, &context.layout);
+        let shared_bytes = key_buffers::shared_bytes(&areas, &context.layout);
         Self {
             phase: Phase::Running,
             context,
@@ -201,7 +201,9 @@ impl RunState {
         if self.context.layout.is_large() {
             meter.set(Some(Meter::new(after_maps, row_charge)));
         }
-        let (frames, pages, tree) = (areas.frames, areas.pages, &mut self.tree);
+        let frames = areas.frames;
+        let pages = areas.pages;
+        let tree = &mut self.tree;
         let tree = Tree {
             root: &mut tree.root,
             dirty_tag: &mut tree.dirty_tag,
@@ -363,7 +365,9 @@ impl Engine<'_> {
         self.observe_revision();
         // Let reads and keep-alives overtake first: the slow request would use all that a checkpoint freed.
         self.bypass();
-        let (mut gc_active, mut scan_active, mut log_first) = (true, true, false);
+        let mut gc_active = true;
+        let mut scan_active = true;
+        let mut log_first = false;
         self.work.is_busy = (0..ROUNDS_PER_POLL).all(|_| {
             let was_logging = matches!(self.work.job, Job::Log(..));
             let executed = self.execute();
@@ -396,10 +400,8 @@ impl Engine<'_> {
     pub(super) fn obstacle(&self) -> Option<Notice> {
         let context = self.disk.context;
         if self.disk.checkpoint.is_under_repair() {
-            let (block, revision) = (
-                context.page_block(self.disk.tree.root.place),
-                self.counters.revision,
-            );
+            let block = context.page_block(self.disk.tree.root.place);
+            let revision = self.counters.revision;
             return Some(Notice::Stuck { block, revision });
         }
         let needs = || Notice::LacksMemory(Needs::of(&context.layout, self.calls.clients.len() as u32));

@@ -8,7 +8,6 @@ use crate::format::ids::Rid;
 use crate::platform::time::Instant;
 use crate::server::stream::IsMounted;
 use crate::store::data::row_repair::{RowVisitor, Rows};
-use crate::store::disk::Context;
 use crate::store::protocol::request::LeaseId;
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, Tree, set_key};
 
@@ -53,7 +52,7 @@ impl Engine<'_> {
 
     /// One step of packing, if the tree exceeds its capacity. Returns whether more may be gained.
     pub(super) fn pack_if_overfull(&mut self) -> Result<bool, Stall> {
-        let context: &Context = self.disk.context;
+        let context = self.disk.context;
         self.work
             .packer
             .force(&mut self.disk.tree, context.layout.tree_capacity(), context.rules)

@@ -13,7 +13,7 @@ use crate::store::limits::{Format, LONG_WATCH_BYTES, SERVES_LARGE, SMALL_REQUEST
 use crate::store::protocol::extension::{Extension, split_precondition};
 use crate::store::protocol::frames::{ClientFrame, ResumeMark, TAKES_LONG_KEYS};
 use crate::store::protocol::list::Limits;
-use crate::store::protocol::request::Parsed;
+use crate::store::protocol::parsed::Parsed;
 use crate::store::protocol::response::Failure;
 
 /// The memory for long requests is handed out in at most this many units.
@@ -50,7 +50,8 @@ impl RequestPool {
 
     /// First-fit allocation.
     pub(super) fn allocate(&mut self, length: usize) -> Option<Extent> {
-        let (unit_bytes, mut offset) = (self.unit_bytes(), 0);
+        let unit_bytes = self.unit_bytes();
+        let mut offset = 0;
         for unit in (0..UNITS_MAX).take_while(|_| self.is_open) {
             let end = ((unit + 1) * unit_bytes).min(self.bytes);
             if self.used[unit / 8] & 1 << (unit % 8) != 0 {
@@ -228,7 +229,8 @@ impl Calls<'_> {
         let watches_max = (self.slots.len() - 1) * 3 / 4;
         let slot = &mut self.slots[call as usize];
         let resumes = slot.resumes;
-        let (bytes, format) = (slot.split(self.long).0, layout.format);
+        let bytes = slot.split(self.long).0;
+        let format = layout.format;
         let is_possible = format >= Format::Three || split_precondition(bytes).0.is_none();
         let limits = Limits {
             key_bytes: layout.key_bytes(),
@@ -240,7 +242,7 @@ impl Calls<'_> {
             _ => FilterBit::ANY,
         };
         // A lease's key list can break off only within its single long key. Restart it after the outcome.
-        let restarts: bool = layout.is_large()
+        let restarts = layout.is_large()
             && resumes
             && matches!(request, Some(Parsed::Extension(Extension::KeysOf { .. })));
         (slot.failure, slot.is_watch) = match request {
@@ -273,7 +275,7 @@ impl Calls<'_> {
 
     /// Moves a long watch request from the shared pool to its call's own buffer.
     fn set_watch_aside(&mut self, call: u32) {
-        let offset: usize = self.state.pool.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
+        let offset = self.state.pool.bytes + (call as usize - 1) * LONG_WATCH_BYTES;
         if let Some(extent) = &mut self.slots[call as usize].extent {
             self.long
                 .copy_within(extent.offset..extent.offset + extent.length, offset);

@@ -12,7 +12,7 @@ use crate::store::data::{ChangeFilter, Data, Progress, StepError};
 use crate::store::limits::NONE;
 use crate::store::protocol::bytes::Output;
 use crate::store::protocol::frames::{PIECES_FROM, ServerFrame};
-use crate::store::protocol::request::Parsed;
+use crate::store::protocol::parsed::Parsed;
 use crate::store::protocol::response::Failure;
 use crate::store::tree::Stall;
 
@@ -29,7 +29,8 @@ impl Engine<'_> {
         if !self.disk.may_begin_check() {
             return;
         }
-        let (rules, durable) = (self.disk.context.rules, self.disk.log.state.durable);
+        let rules = self.disk.context.rules;
+        let durable = self.disk.log.state.durable;
         while let Some(call) = self.calls.state.first(Queue::Unconfirmed)
             && rules.look_confirms(durable, self.calls.slot(call).depends_on.1)
         {
@@ -69,7 +70,8 @@ impl Engine<'_> {
     /// Builds a Bloom filter of the new changes, and wakes the watches that match or owe a progress
     /// notification. This relies on every caught-up watch having reached `dispatched`.
     fn wake_matching_watches(&mut self) {
-        let (confirmed, oldest) = (self.work.confirmed, self.counters.oldest());
+        let confirmed = self.work.confirmed;
+        let oldest = self.counters.oldest();
         let above = core::mem::replace(&mut self.work.dispatched, confirmed);
         debug_assert!(
             above <= confirmed,
@@ -110,7 +112,8 @@ impl Engine<'_> {
     pub(in crate::store) fn next_frame(&mut self, frame: &mut FrameBuffer) -> Option<usize> {
         let call = self.calls.state.first(Queue::Ready)?;
         let slot = self.calls.slot(call);
-        let (lane, ticket) = (slot.call_id.lane, slot.call_id.ticket);
+        let lane = slot.call_id.lane;
+        let ticket = slot.call_id.ticket;
         if slot.awaits_resend {
             self.calls.move_to(call, Queue::Receiving);
             return Some(ServerFrame::Resend.encode(lane, frame));
@@ -123,7 +126,8 @@ impl Engine<'_> {
         }
         let mut out = Output::new(&mut frame[PIECES_FROM..]);
         let read = self.fill_frame(call, &mut out);
-        let (length, slot) = (out.length, self.calls.slot(call));
+        let length = out.length;
+        let slot = self.calls.slot(call);
         let mark = (!matches!(read, Ok(Progress::Ended))).then(|| slot.response.mark());
         slot.failure = match read {
             Err(StepError::Stall(Stall::Corrupt(page_no))) => {

@@ -39,7 +39,8 @@ impl Stuck {
 impl Engine<'_> {
     /// Halts the store at this block, and schedules a retry or decides to step down.
     pub(super) fn mark_stuck(&mut self, block: BlockNo) {
-        let (now, before) = (self.work.times.now, self.work.stuck);
+        let now = self.work.times.now;
+        let before = self.work.stuck;
         if before.is_none_or(|before| before.block != block) {
             let revision = self.counters.revision;
             self.emit(Notice::Stuck { block, revision });
@@ -69,9 +70,10 @@ impl Engine<'_> {
         {
             self.pause_clock();
             self.disk.retry();
-            self.work.mode = match self.disk.is_recovered() {
-                true => Mode::Serving,
-                false => Mode::Recovering,
+            self.work.mode = if self.disk.is_recovered() {
+                Mode::Serving
+            } else {
+                Mode::Recovering
             };
         }
     }

@@ -129,7 +129,9 @@ impl CacheState {
             (frame.state, frame.bucket, frame.next) = (State::Empty, NONE, index + 1);
         }
         let last = frames.get_mut(tree_pages(frames.len()).wrapping_sub(1));
-        last.into_iter().for_each(|last| last.next = NONE);
+        if let Some(last) = last {
+            last.next = NONE;
+        }
         Self {
             empty: 0,
             untouched: 0,
@@ -189,7 +191,7 @@ impl<'a> Cache<'a> {
 
     /// `None` in a small cache.
     pub(in crate::store) fn hints(&mut self) -> Option<Hints<'_>> {
-        let used_frames: usize = self.state.untouched as usize;
+        let used_frames = self.state.untouched as usize;
         Hints::of(self.pages.get_mut(self.frames.len()..)?, used_frames)
     }
 
@@ -259,7 +261,9 @@ impl<'a> Cache<'a> {
         if self.spare() == 0 || self.state.reads_left() == 0 {
             return;
         }
-        let (frame, stage, follower) = (self.evict(true), LoadStage::Due, None);
+        let frame = self.evict(true);
+        let stage = LoadStage::Due;
+        let follower = None;
         self.enter(frame, link, State::Loading);
         let free = self.state.loads.iter_mut().find(|load| load.is_none());
         *free.expect("reads are counted") = Some(Load {
@@ -277,7 +281,8 @@ impl<'a> Cache<'a> {
             return None;
         }
         let (mut first, mut page_no, stage) = self.issue(|stage, _| stage != LoadStage::Issued)?;
-        let (mut last, mut count) = (first, 1);
+        let mut last = first;
+        let mut count = 1;
         while stage == LoadStage::Due
             && (count as usize) < pages_max
             && let Some((next, ..)) = self.issue(|stage, at| stage == LoadStage::Due && at == page_no + count)
@@ -406,7 +411,8 @@ impl<'a> Cache<'a> {
     /// is left for the frozen pages. A small cache lends that half while it is unused, or each put
     /// would need a checkpoint.
     pub(super) fn can_dirty(&self, pages: usize) -> bool {
-        let (dirty, shared) = (self.state.dirty.count, self.frames.len() - FRAMES_FOR_READERS);
+        let dirty = self.state.dirty.count;
+        let shared = self.frames.len() - FRAMES_FOR_READERS;
         let unfrozen = shared.saturating_sub(self.state.frozen.count);
         let dirty_max = (shared / 2).max(unfrozen.min((CACHE_PAGES_MIN - FRAMES_FOR_READERS) / 2));
         pages == 0 || (self.spare() >= pages && (dirty == 0 || dirty + pages <= dirty_max))
@@ -475,7 +481,8 @@ impl<'a> Cache<'a> {
 
     /// Copies the next run of adjacent frozen pages into `buffer`. Returns its first page number and length.
     pub(in crate::store) fn next_write(&mut self, buffer: &mut [Block]) -> Option<(u32, usize)> {
-        let (mut first, mut count) = (None, 0);
+        let mut first = None;
+        let mut count = 0;
         while let Some(frame) = self.frames.get(self.state.unwritten as usize) {
             if frame.state != State::Dropped {
                 let follows = *first.get_or_insert(frame.link.place) + count as u32 == frame.link.place;
@@ -496,7 +503,8 @@ impl<'a> Cache<'a> {
     /// Unpins the frozen pages once they are durable. History is rarely re-read, so it is evicted first.
     pub(in crate::store) fn thaw(&mut self) {
         let frozen = core::mem::replace(&mut self.state.frozen, List::EMPTY);
-        let (mut index, mut history) = (frozen.head, 0..frozen.high);
+        let mut index = frozen.head;
+        let mut history = 0..frozen.high;
         while let Some(frame) = self.frames.get_mut(index as usize) {
             let next = frame.next;
             history.next().inspect(|_| frame.passes = 0);
@@ -528,7 +536,7 @@ impl<'a> Cache<'a> {
             (None, _) => (dirty.head, dirty.tail) = (frame, frame),
             (Some(last), ZoneEnd::Low) => (last.next, dirty.tail) = (frame, frame),
             (Some(_), ZoneEnd::High) => {
-                self.frames[frame as usize].next = core::mem::replace(&mut dirty.head, frame)
+                self.frames[frame as usize].next = core::mem::replace(&mut dirty.head, frame);
             }
         }
         dirty.count += 1;

@@ -87,7 +87,8 @@ impl Tree<'_> {
     ) -> Result<bool, Stall> {
         let mut path = Path::new();
         let Hop { frame, .. } = self.descend(key, &mut path)?;
-        let (leaf, link) = (self.cache.page(frame), self.cache.link(frame));
+        let leaf = self.cache.page(frame);
+        let link = self.cache.link(frame);
         path.pop();
         if path.is_empty() || !(0..leaf.count()).all(|row| is_removable(leaf.key(row), leaf.value(row))) {
             return Ok(false);
@@ -116,7 +117,7 @@ impl Tree<'_> {
     /// whether a page has moved.
     pub(super) fn relocate(&mut self, hops: &mut [Hop], new_pages: usize) -> Result<bool, Stall> {
         let moves = hops.iter().filter(|hop| !self.cache.is_dirty(hop.frame)).count();
-        let lacks_pages: bool = self.space.left() < moves + new_pages;
+        let lacks_pages = self.space.left() < moves + new_pages;
         if lacks_pages || !self.cache.can_dirty(moves + new_pages) {
             self.cache.state.needs_checkpoint = true;
             // Only changes free pages, so without dirty pages a checkpoint could not refill the zone.
@@ -178,17 +179,20 @@ impl Tree<'_> {
         let Some(mut right) = self.insert(*leaf, end, key, value) else {
             return;
         };
-        let (left, first) = (self.cache.page(leaf.frame), self.cache.page(right).key(0));
+        let left = self.cache.page(leaf.frame);
+        let first = self.cache.page(right).key(0);
         let mut separator = separator(left.key(left.count() - 1), first);
         for &Hop { frame, index } in above.iter().rev() {
-            let (index, link) = (index + 1, self.cache.link(right).to_bytes());
+            let index = index + 1;
+            let link = self.cache.link(right).to_bytes();
             let Some(next) = self.insert(Hop { frame, index }, end, &separator, &link) else {
                 return;
             };
             right = next;
             set_key(&mut separator, &[self.cache.page(right).key(0)]);
         }
-        let (old_root, right) = (self.root.to_bytes(), self.cache.link(right).to_bytes());
+        let old_root = self.root.to_bytes();
+        let right = self.cache.link(right).to_bytes();
         let frame = self.new_page(path.len() as u8, end);
         *self.root = self.cache.link(frame);
         self.cache.page_mut(frame).insert(0, &[], &old_root);
@@ -230,7 +234,8 @@ impl Tree<'_> {
         let is_right = neighbour.index > parent.index;
         own.copy_rows(if is_right { own.count() } else { 0 }, other, 0);
         self.drop_page(neighbour.frame);
-        let (left, link) = (parent.index.min(neighbour.index), self.cache.link(leaf.frame));
+        let left = parent.index.min(neighbour.index);
+        let link = self.cache.link(leaf.frame);
         let page = self.cache.page_mut(parent.frame);
         page.set_link(left, link);
         page.remove(left + 1);

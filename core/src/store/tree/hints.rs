@@ -23,17 +23,18 @@ pub(in crate::store) struct Hints<'a>(&'a mut [[[u8; ENTRY_BYTES]; WAYS]]);
 
 /// How many of a cache's pages hold the tree.
 pub(super) const fn tree_pages(cache_pages: usize) -> usize {
-    match SERVES_LARGE && cache_pages >= CACHE_PAGES_MIN {
-        true => cache_pages - cache_pages / SHARE,
-        false => cache_pages,
+    if SERVES_LARGE && cache_pages >= CACHE_PAGES_MIN {
+        cache_pages - cache_pages / SHARE
+    } else {
+        cache_pages
     }
 }
 
 impl<'a> Hints<'a> {
     /// Hashing touches all of the table's memory, so it doubles as the cache fills. That loses its hints.
     pub(super) fn of(pages: &'a mut [Block], used_frames: usize) -> Option<Self> {
-        let wanted: usize = (used_frames / SHARE).max(INITIAL_PAGES).next_power_of_two();
-        let length: usize = wanted.min(pages.len());
+        let wanted = (used_frames / SHARE).max(INITIAL_PAGES).next_power_of_two();
+        let length = wanted.min(pages.len());
         let entries = pages[..length].as_flattened_mut().as_chunks_mut().0;
         (SERVES_LARGE && !entries.is_empty()).then_some(Self(entries.as_chunks_mut().0))
     }

@@ -125,7 +125,8 @@ impl Tree<'_> {
         let mut frame = self.fetch(*self.root, None)?;
         loop {
             let index = self.cache.search(frame, key);
-            let (hop, page) = (Hop { frame, index }, self.cache.page(frame));
+            let hop = Hop { frame, index };
+            let page = self.cache.page(frame);
             path.push(hop).map_err(|_| Stall::Corrupt(self.root.place))?;
             let Some(level) = page.level.checked_sub(1) else {
                 return Ok(hop);
@@ -207,7 +208,8 @@ impl Tree<'_> {
 
     /// The link to the page on `level` that covers `key`. That page is not read, unless it is the root.
     fn link_at(&mut self, level: u8, key: &[u8], path: &mut Path) -> Result<Link, Stall> {
-        let (mut link, top) = (*self.root, self.depth()? as u8 - 1);
+        let mut link = *self.root;
+        let top = self.depth()? as u8 - 1;
         for above in (level + 1..=top).rev() {
             let frame = self.fetch(link, Some(above))?;
             let index = self.cache.search(frame, key);

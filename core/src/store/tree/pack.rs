@@ -45,7 +45,7 @@ impl Packer {
         capacity: u32,
         rules: Rules,
     ) -> Result<bool, Stall> {
-        let excess: u32 = tree.space.state.used.saturating_sub(capacity);
+        let excess = tree.space.state.used.saturating_sub(capacity);
         if excess > core::mem::replace(&mut self.excess, excess) && rules.hold(Rule::RecordFits) {
             // A logged record cannot be refused, so the search for gaps covers the whole tree.
             tree.space.state.pack_budget = u32::MAX;
@@ -96,7 +96,7 @@ impl Tree<'_> {
         {
             path.pop();
         }
-        let above: usize = path.len() - 1;
+        let above = path.len() - 1;
         if let Some((next, rows)) = self.rows_to_move(&path)? {
             self.space.take_exhaustion();
             match self.move_rows(&mut path, next, rows) {
@@ -113,8 +113,8 @@ impl Tree<'_> {
     /// Moves the first rows of the sibling in frame `next` to the last page of the path. Returns `None`
     /// if that page is a leaf, and is full now.
     fn move_rows(&mut self, path: &mut Path, next: u32, rows: usize) -> Result<Option<Packed>, Stall> {
-        let above: usize = path.len() - 1;
-        let takes_all: bool = rows == self.cache.page(next).count();
+        let above = path.len() - 1;
+        let takes_all = rows == self.cache.page(next).count();
         let mut sibling = Hop {
             frame: next,
             index: 0,
@@ -131,18 +131,24 @@ impl Tree<'_> {
             // The copy of a frozen page may evict the sibling.
             return self.make_dirty(path, 0).map(|_| Some(Packed::Stays));
         }
-        let (parent, mut bound): (Hop, RowKey) = (path[above - 1], RowKey::new());
+        let parent = path[above - 1];
+        let mut bound = RowKey::new();
         set_key(&mut bound, &[self.cache.page(parent.frame).key(parent.index + 1)]);
         self.cache.page_mut(parent.frame).remove(parent.index + 1);
         let [own, other] = self.cache.two_pages(path[above].frame, sibling.frame);
-        (0..rows).for_each(|row| own.insert(own.count(), moved_key(other, row, &bound), other.value(row)));
+        for row in 0..rows {
+            own.insert(own.count(), moved_key(other, row, &bound), other.value(row));
+        }
         if takes_all {
             self.drop_page(sibling.frame);
             self.drop_empty(path);
             return Ok(Some(Packed::FreedPage));
         }
-        let (bound, is_inner): (RowKey, bool) = (bound_at(other, rows), other.level > 0);
-        (0..rows).rev().for_each(|row| other.remove(row));
+        let bound = bound_at(other, rows);
+        let is_inner = other.level > 0;
+        for row in (0..rows).rev() {
+            other.remove(row);
+        }
         let link = self.cache.link(sibling.frame).to_bytes();
         self.cache
             .page_mut(parent.frame)
@@ -156,19 +162,20 @@ impl Tree<'_> {
         let [.., parent, last] = *path else {
             return Ok(None);
         };
-        let (page, own): (&Page, &Page) = (self.cache.page(parent.frame), self.cache.page(last.frame));
-        let (level, mut gap): (u8, usize) = (own.level, PAGE_CAPACITY - own.used());
+        let page = self.cache.page(parent.frame);
+        let own = self.cache.page(last.frame);
+        let level = own.level;
+        let mut gap = PAGE_CAPACITY - own.used();
         if parent.index + 1 == page.count() || gap < GAP_BYTES_MIN {
             return Ok(None);
         }
         gap -= usize::from(level > 0) * GAP_BYTES_MIN;
-        let next: u32 = match self.fetch(page.link(parent.index + 1), Some(level)) {
+        let next = match self.fetch(page.link(parent.index + 1), Some(level)) {
             Err(Stall::Corrupt(_)) => return Ok(None),
             next => next?,
         };
-        let [page, own, other]: [&Page; 3] =
-            [parent.frame, last.frame, next].map(|frame| self.cache.page(frame));
-        let bound: &[u8] = page.key(parent.index + 1);
+        let [page, own, other] = [parent.frame, last.frame, next].map(|frame| self.cache.page(frame));
+        let bound = page.key(parent.index + 1);
         let fits = |&row: &usize| {
             gap.checked_sub(row_bytes(
                 moved_key(other, row, bound).len(),
@@ -177,21 +184,21 @@ impl Tree<'_> {
             .inspect(|&left| gap = left)
             .is_some()
         };
-        let rows: usize = (0..other.count()).take_while(fits).count();
+        let rows = (0..other.count()).take_while(fits).count();
         // Valid checksums do not prove that the two pages' keys are in order.
-        let ignored: usize = usize::from(level > 0);
-        let is_in_order: bool = (own.count() == ignored || own.key(own.count() - 1) < bound)
+        let ignored = usize::from(level > 0);
+        let is_in_order = (own.count() == ignored || own.key(own.count() - 1) < bound)
             && (other.count() == ignored || moved_key(other, 0, bound) >= bound)
             && (level == 0 || other.count() == 1 || bound < other.key(1));
         if !is_in_order {
             return Ok(None);
         }
-        let parent_bytes: usize = page.used() - page.bytes_of(parent.index + 1);
+        let parent_bytes = page.used() - page.bytes_of(parent.index + 1);
         let fits_parent = |&rows: &usize| {
             rows == other.count()
                 || parent_bytes + row_bytes(bound_at(other, rows).len(), size_of::<u64>()) <= PAGE_CAPACITY
         };
-        let rows: Option<usize> = (1..=rows).rev().find(fits_parent);
+        let rows = (1..=rows).rev().find(fits_parent);
         Ok(rows.map(|rows| (next, rows)))
     }
 }

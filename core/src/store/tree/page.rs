@@ -162,7 +162,8 @@ impl Page {
             self.used() + row_bytes(key.len(), value.len()) <= PAGE_CAPACITY,
             "the row fits"
         );
-        let (count, end) = (self.count(), usize::from(self.rows_from.get()));
+        let count = self.count();
+        let end = usize::from(self.rows_from.get());
         let offset = end - ROW_HEADER_BYTES - key.len() - value.len();
         self.body
             .copy_within(index * SLOT_BYTES..count * SLOT_BYTES, (index + 1) * SLOT_BYTES);
@@ -176,8 +177,10 @@ impl Page {
     }
 
     pub(super) fn remove(&mut self, index: usize) {
-        let (count, from) = (self.count() - 1, usize::from(self.rows_from.get()));
-        let (offset, length) = (self.offset(index), self.bytes_of(index) - SLOT_BYTES);
+        let count = self.count() - 1;
+        let from = usize::from(self.rows_from.get());
+        let offset = self.offset(index);
+        let length = self.bytes_of(index) - SLOT_BYTES;
         self.body.copy_within(from..offset, from + length);
         self.body[from..from + length].fill(0);
         self.body.copy_within(
@@ -204,7 +207,9 @@ impl Page {
         let kept = self.rows_to_keep(index, row_bytes(key.len(), value.len()));
         let first_moved = kept - usize::from(index < kept);
         right.copy_rows(0, self, first_moved);
-        (first_moved..self.count()).rev().for_each(|row| self.remove(row));
+        for row in (first_moved..self.count()).rev() {
+            self.remove(row);
+        }
         match index.checked_sub(kept) {
             None => self.insert(index, key, value),
             Some(index) => right.insert(index, key, value),
@@ -220,7 +225,8 @@ impl Page {
         }
         let old = |rows: core::ops::Range<usize>| rows.map(|row| self.bytes_of(row));
         let all = old(0..index).chain([new_bytes]).chain(old(index..self.count()));
-        let (half, mut sum) = ((self.used() + new_bytes) / 2, 0);
+        let half = (self.used() + new_bytes) / 2;
+        let mut sum = 0;
         let kept = all.take_while(|bytes| {
             sum += bytes;
             sum - bytes / 2 <= half
@@ -240,7 +246,8 @@ impl Page {
 
     /// Validates the structure that all other methods rely on. A checksum does not prove it.
     pub(super) fn is_valid(&self) -> bool {
-        let (count, from) = (self.count(), usize::from(self.rows_from.get()));
+        let count = self.count();
+        let from = usize::from(self.rows_from.get());
         let inner = usize::from(self.level > 0);
         let header_fits =
             usize::from(self.level) < DEPTH_LIMIT && (count * SLOT_BYTES..=PAGE_CAPACITY).contains(&from);
@@ -250,9 +257,11 @@ impl Page {
 
     fn has_a_slot_for_each_row(&self) -> bool {
         let mut starts = [0_u8; PAGE_CAPACITY / 8];
-        let (mut offset, mut rows) = (usize::from(self.rows_from.get()), 0);
+        let mut offset = usize::from(self.rows_from.get());
+        let mut rows = 0;
         while offset + ROW_HEADER_BYTES <= PAGE_CAPACITY {
-            let (key, value) = (self.u16_at(offset), self.u16_at(offset + 2));
+            let key = self.u16_at(offset);
+            let value = self.u16_at(offset + 2);
             let is_link = self.level == 0 || value == size_of::<u64>();
             if key > ROW_KEY_BYTES_MAX || row_bytes(key, value) > ROW_BYTES_MAX || !is_link {
                 return false;
@@ -261,7 +270,8 @@ impl Page {
             (offset, rows) = (offset + ROW_HEADER_BYTES + key + value, rows + 1);
         }
         let mut claim = |offset: usize| {
-            let (byte, bit) = (starts.get_mut(offset / 8), 1 << (offset % 8));
+            let byte = starts.get_mut(offset / 8);
+            let bit = 1 << (offset % 8);
             byte.is_some_and(|byte| core::mem::replace(byte, *byte & !bit) & bit != 0)
         };
         offset == PAGE_CAPACITY && rows == self.count() && (0..rows).all(|index| claim(self.offset(index)))

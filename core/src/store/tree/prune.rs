@@ -124,7 +124,8 @@ impl Tree<'_> {
     /// and for an inner page.
     pub(in crate::store) fn adopt(&mut self, orphan: Link, index: usize) -> Result<bool, Stall> {
         let frame = self.fetch(orphan, None)?;
-        let (page, mut row) = (self.cache.page(frame), [0; ROW_BYTES_MAX]);
+        let page = self.cache.page(frame);
+        let mut row = [0; ROW_BYTES_MAX];
         if page.level > 0 || index >= page.count() {
             return Ok(false);
         }

@@ -26,7 +26,8 @@ impl Retired {
     }
 
     pub(in crate::store) const fn page_count(&self) -> u32 {
-        let (mut sum, mut rest): (u32, &[[u32; 2]]) = (0, &self.0);
+        let mut sum: u32 = 0;
+        let mut rest: &[[u32; 2]] = &self.0;
         while let [[start, end @ 1..=u32::MAX], others @ ..] = rest {
             (sum, rest) = (sum + (*end - *start), others);
         }
@@ -39,7 +40,8 @@ impl Retired {
 
     /// `None` if the list is full, or the range does not follow the others. It may be empty.
     pub(in crate::store) fn with(mut self, range: Range<u32>) -> Option<Self> {
-        let (index, lowest) = (self.growths(), self.ranges().last().map_or(1, |last| last.end));
+        let index = self.growths();
+        let lowest = self.ranges().last().map_or(1, |last| last.end);
         *self.0.get_mut(index)? = [range.start, range.end];
         (lowest <= range.start && range.start <= range.end).then_some(self)
     }

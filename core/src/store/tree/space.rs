@@ -21,7 +21,7 @@ pub(in crate::store) const fn map_bytes(pages: u32, zone_pages: u32) -> usize {
 /// empty, and the added pages are free.
 pub(in crate::store) fn grown_map_byte(map: &[u8], [old, new]: [u32; 2], index: usize) -> u8 {
     let [old_zone, new_zone] = [old, new].map(|entries| entries as usize * ENTRY_BYTES);
-    let source: Option<usize> = match index.checked_sub(map_bytes(0, new)) {
+    let source = match index.checked_sub(map_bytes(0, new)) {
         Some(in_bits) => Some(map_bytes(0, old) + in_bits),
         None => (index % new_zone < old_zone).then(|| index / new_zone * old_zone + index % new_zone),
     };
@@ -166,12 +166,11 @@ impl Space<'_> {
     /// Refills this block set's zone with free pages. They may be written only after the checkpoint with
     /// this map has settled, because the previous one may still use them (S4).
     pub(super) fn refill(&mut self, block_set: u64) {
-        let (pages, size, mut cursor) = (
-            self.state.pages,
-            self.state.zone_pages as usize,
-            self.state.cursor,
-        );
-        let (valid, retired) = (self.state.first..pages, self.state.retired);
+        let pages = self.state.pages;
+        let size = self.state.zone_pages as usize;
+        let mut cursor = self.state.cursor;
+        let valid = self.state.first..pages;
+        let retired = self.state.retired;
         let (zones, bits) = self.split();
         let zone = &mut zones[block_set as usize * size..][..size];
         let mut filled = 0;
@@ -184,7 +183,8 @@ impl Space<'_> {
         }
         let mut unseen = i64::from(pages);
         while filled < size && unseen > 0 {
-            let (byte, bit) = (&mut bits[cursor as usize / 8], 1 << (cursor % 8));
+            let byte = &mut bits[cursor as usize / 8];
+            let bit = 1 << (cursor % 8);
             let step = if *byte == u8::MAX { 8 - cursor % 8 } else { 1 };
             if *byte & bit == 0 && cursor >= valid.start && !retired.contains(cursor) {
                 *byte |= bit;

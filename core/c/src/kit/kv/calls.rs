@@ -8,7 +8,7 @@ use ::ostrakon_kit::kv::raw::{Call, Engine, Progress};
 use ::ostrakon_kit::kv::{Change, KEY_BYTES_MAX};
 use ostrakon_core::Duration;
 
-use super::tasks::{MaybeShared, sharing};
+use super::tasks::sharing;
 use super::{engine, run_call};
 use crate::convert::{Outcome, bytes, bytes_mut, check_pointer, read_bool, write_out};
 use crate::kit::error::{KitOutcome, code};
@@ -201,10 +201,8 @@ pub unsafe extern "C" fn ostrakon_kv_compare_and_swap(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        let (old, new) = (
-            optional_bytes(old_value, old_length)?,
-            optional_bytes(new_value, new_length)?,
-        );
+        let old = optional_bytes(old_value, old_length)?;
+        let new = optional_bytes(new_value, new_length)?;
         let has_swapped = run_call(kit, &Call::CompareAndSwap(read_key(key)?, old, new), &mut |_| ())?;
         require(has_swapped, ostrakon_kv_error::Mismatch)
     };
@@ -274,7 +272,7 @@ pub unsafe extern "C" fn ostrakon_kv_next_change(
         write_out(change, ostrakon_kv_change::None)?;
         check_pointer(entry)?;
         enter_on_node_task(kit, |body| {
-            let (kind, key, value): (ostrakon_kv_change, &[u8], &[u8]) = take_change(body, watch)?;
+            let (kind, key, value) = take_change(body, watch)?;
             change.write(kind);
             entry.write(ostrakon_kv_entry::new(key, value));
             Ok(())
@@ -301,10 +299,10 @@ pub unsafe extern "C" fn ostrakon_kv_copy_change(
     let call = || unsafe {
         write_out(change, ostrakon_kv_change::None)?;
         check_pointer(entry)?;
-        let buffer: &mut [u8] = bytes_mut(buffer.cast(), capacity)?;
+        let buffer = bytes_mut(buffer.cast(), capacity)?;
         enter(kit, |body| {
-            let (kind, key, value): (ostrakon_kv_change, &[u8], &[u8]) = take_change(body, watch)?;
-            let copy: &mut [u8] = buffer
+            let (kind, key, value) = take_change(body, watch)?;
+            let copy = buffer
                 .get_mut(..key.len() + value.len() + 2)
                 .ok_or(ostrakon_kv_error::BufferTooSmall)?;
             copy.fill(0);
@@ -323,7 +321,7 @@ pub unsafe extern "C" fn ostrakon_kv_copy_change(
 
 /// A watch's next event, with its key and its value.
 fn take_change(body: &mut KitBody, watch: u32) -> KitOutcome<(ostrakon_kv_change, &[u8], &[u8])> {
-    let empty: &[u8] = c"".to_bytes();
+    let empty = c"".to_bytes();
     Ok(match engine_with_watch(body, watch)?.progress(watch as usize)? {
         Progress::Next(Change::Reset) => (ostrakon_kv_change::Reset, empty, empty),
         Progress::Next(Change::Put { key, value }) => (ostrakon_kv_change::Put, key, value),
@@ -360,7 +358,7 @@ pub unsafe extern "C" fn ostrakon_kv_unwatch(kit: *mut ostrakon_kit, watch: u32)
 pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u64) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        let tasks: MaybeShared = sharing(kit);
+        let tasks = sharing(kit);
         loop {
             let (sleep, context, time_us, is_catching_up): (Option<_>, *mut c_void, u64, bool) =
                 enter_on_node_task(kit, |body| {
@@ -368,14 +366,14 @@ pub unsafe extern "C" fn ostrakon_kv_wait(kit: *mut ostrakon_kit, time_max_us: u
                     let ControlFlow::Continue(time) = body.turn()? else {
                         return Err(ostrakon_kv_error::Stopped.into());
                     };
-                    let engine: &mut Engine = engine(body)?;
-                    let is_catching_up: bool = engine.is_catching_up();
-                    let must_not_sleep: bool = is_catching_up
+                    let engine = engine(body)?;
+                    let is_catching_up = engine.is_catching_up();
+                    let must_not_sleep = is_catching_up
                         || match tasks {
                             Some(tasks) => tasks.has_new_changes(engine),
                             None => engine.has_changes(),
                         };
-                    let time_us: u64 = if must_not_sleep {
+                    let time_us = if must_not_sleep {
                         0
                     } else {
                         time.0.min(time_max_us)

@@ -166,8 +166,8 @@ pub unsafe extern "C" fn ostrakon_kv_reformat(kit: *mut ostrakon_kit, peer: *con
 /// # Safety
 /// As for [`bytes`].
 pub(super) unsafe fn read_peer(peer: *const u8, length: usize) -> KitOutcome<FenceParam> {
-    let mut param: FenceParam = FenceParam::default();
-    let start: &mut [u8] = param.0.get_mut(..length).ok_or(ostrakon_error::UnknownValue)?;
+    let mut param = FenceParam::default();
+    let start = param.0.get_mut(..length).ok_or(ostrakon_error::UnknownValue)?;
     // SAFETY: the caller guarantees the pointer.
     start.copy_from_slice(unsafe { bytes(peer, length) }?);
     Ok(param)

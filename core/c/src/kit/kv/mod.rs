@@ -51,7 +51,9 @@ unsafe fn run_call(
             .ok()
             .and_then(ControlFlow::continue_value)
             .unwrap_or_default();
-        let (sleep, context, engine) = (body.sleep, body.context, engine(body)?);
+        let sleep = body.sleep;
+        let context = body.context;
+        let engine = engine(body)?;
         let sleep = match sleep {
             Some(_) if engine.has_progress(CALL) => None,
             sleep => sleep,

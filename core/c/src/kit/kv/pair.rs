@@ -1,6 +1,6 @@
 //! The C entry point for the state of the controller pair.
 
-use ::ostrakon_kit::kv::{PairState, Role};
+use ::ostrakon_kit::kv::Role;
 
 use super::engine;
 use crate::convert::write_out;
@@ -48,7 +48,7 @@ pub unsafe extern "C" fn ostrakon_kv_pair_state(kit: *mut ostrakon_kit, pair: *m
                 is_standby_ready: 0,
             },
         )?;
-        let state: PairState = enter(kit, |body| Ok(engine(body)?.pair_state()))?;
+        let state = enter(kit, |body| Ok(engine(body)?.pair_state()))?;
         (*pair).role = match state.role {
             Role::Active => ostrakon_kv_role::Active,
             Role::Standby => ostrakon_kv_role::Standby,

@@ -2,8 +2,8 @@
 
 use core::ffi::{c_char, c_void};
 
+use ::ostrakon_kit::kv::Change;
 use ::ostrakon_kit::kv::raw::{Call, Progress, PutIfChanged};
-use ::ostrakon_kit::kv::{Change, Error};
 use ostrakon_core::store::Maintenance;
 
 use super::calls::{read_key, require};
@@ -150,18 +150,18 @@ pub unsafe extern "C" fn ostrakon_kv_result(
     // SAFETY: the caller guarantees the pointers.
     code(unsafe {
         enter(kit, |body| {
-            let call: PolledCall = polled_call(body)?.ok_or(ostrakon_kv_error::NoCall)?;
-            let result: Result<bool, Error> = engine(body)?
+            let call = polled_call(body)?.ok_or(ostrakon_kv_error::NoCall)?;
+            let result = engine(body)?
                 .finish(&mut |progress| match (progress, visit, report) {
                     (Progress::Next(Change::Put { key, value }), Some(visit), _) => {
-                        visit(context, &ostrakon_kv_entry::new(key, value))
+                        visit(context, &ostrakon_kv_entry::new(key, value));
                     }
                     (Progress::Found(damage), _, Some(report)) => report(context, &damage_for_c(damage)),
                     _ => {}
                 })
                 .ok_or(ostrakon_kv_error::Pending)?;
             *polled_call(body)? = None;
-            let is_met: bool = result?;
+            let is_met = result?;
             call.unmet.map_or(Ok(()), |error| require(is_met, error))
         })
     })

@@ -121,7 +121,9 @@ unsafe fn allocate_slice<T>(next: &mut *mut c_void, count: usize, value: impl Fn
     let first = next.cast::<T>();
     // SAFETY: the caller guarantees the memory.
     unsafe {
-        (0..count).for_each(|index| first.add(index).write(value()));
+        for index in 0..count {
+            first.add(index).write(value());
+        }
         *next = first.add(count).cast();
         slice::from_raw_parts_mut(first, count)
     }
@@ -242,7 +244,8 @@ unsafe fn start<N: NodeNetwork>(
     // SAFETY: the caller guarantees the pointers. `init` checks the alignment, and that the memory
     // is unused, before its closure runs.
     unsafe {
-        let (memory, board) = (&*memory, ostrakon_board::read(board)?);
+        let memory = &*memory;
+        let board = ostrakon_board::read(board)?;
         let sizes = memory.sizes().ok_or(ostrakon_kv_error::Memory)?;
         let mut config = voter_config(config, &board)?;
         if link.is_some() && config.server_addr.family == 0 {

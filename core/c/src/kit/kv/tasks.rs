@@ -85,7 +85,7 @@ impl Sharing for Tasks {
     fn unlock(&self) {
         // SAFETY: the kit and the hooks are valid, and this task has the lock while it enters the body.
         unsafe {
-            let has_result: bool = enter_body(self.kit, |body| {
+            let has_result = enter_body(self.kit, |body| {
                 engine(body).is_ok_and(|engine| engine.announce(CALL))
             }) == Ok(true);
             (self.rtos.unlock)(self.rtos.node_mutex);
@@ -126,7 +126,7 @@ impl CallerHooks for Tasks {
         // SAFETY: the hooks are valid.
         unsafe {
             (self.rtos.lock)(self.rtos.call_mutex);
-            let result: T = work();
+            let result = work();
             (self.rtos.unlock)(self.rtos.call_mutex);
             result
         }
@@ -172,7 +172,7 @@ impl Drop for NodeLock {
 /// As for [`sharing`].
 pub(in crate::kit) unsafe fn require_node_task(kit: *mut ostrakon_kit) -> KitOutcome {
     // SAFETY: the caller guarantees the pointer.
-    let tasks: MaybeShared = unsafe { sharing(kit) };
+    let tasks = unsafe { sharing(kit) };
     require(
         tasks.is_none_or(Sharing::is_node_task),
         ostrakon_kv_error::WrongTask,
@@ -217,14 +217,14 @@ pub unsafe extern "C" fn ostrakon_kv_share_ordered(
     // SAFETY: the caller guarantees the pointers. A kit with an engine has space at `TASKS_OFFSET`, to
     // which nothing refers until the kit is shared.
     let share = || unsafe {
-        let rtos: ostrakon_kv_rtos = read_callbacks(rtos, &HOOKS).map_err(|_| ostrakon_kv_error::Rtos)?;
+        let rtos = read_callbacks(rtos, &HOOKS).map_err(|_| ostrakon_kv_error::Rtos)?;
         let objects: [*mut c_void; 4] = [
             rtos.node_mutex,
             rtos.call_mutex,
             rtos.node_semaphore,
             rtos.result_semaphore,
         ];
-        let are_distinct: bool =
+        let are_distinct =
             (0..objects.len()).all(|at| !objects[at].is_null() && !objects[..at].contains(&objects[at]));
         enter(kit, |body| {
             require(!engine(body)?.has_call(), ostrakon_kv_error::Busy)?;

@@ -132,7 +132,8 @@ impl Connection {
             return false;
         }
         let free_space = &mut self.incoming[self.incoming_bytes..];
-        let (length, mut count) = (free_space.len(), 0);
+        let length = free_space.len();
+        let mut count = 0;
         if length > 0 {
             // SAFETY: see `Sockets`.
             let result = unsafe { (tcp.read)(tcp.context, self.socket, free_space.as_mut_ptr(), length) };
@@ -235,7 +236,9 @@ fn socket(result: i32) -> Result<i32, Closed> {
 impl Network for Sockets {
     fn restart(&mut self, _seed: u64) {
         self.unlisten();
-        self.connections.iter_mut().for_each(|it| it.close(&self.tcp));
+        for it in self.connections.iter_mut() {
+            it.close(&self.tcp);
+        }
     }
 
     fn request(&mut self, request: NetRequest) -> Result<(), Closed> {

@@ -51,7 +51,7 @@ impl ostrakon_kv_step {
         use ostrakon_kv_step_kind as Kind;
         // SAFETY: the caller guarantees the pointers.
         unsafe {
-            let key: &[u8] = read_key(self.key)?;
+            let key = read_key(self.key)?;
             let value = || -> Outcome<&'a [u8]> { bytes(self.value.cast(), self.length) };
             Ok(match self.kind {
                 kind if kind == Kind::IfEqual as u32 => Step::IfEqual(key, value()?),
@@ -98,7 +98,7 @@ pub unsafe extern "C" fn ostrakon_kv_transaction(
 ) -> i32 {
     // SAFETY: the caller guarantees the pointers.
     let call = || unsafe {
-        let is_applied: bool = run_call(kit, &Call::Update(&read_transaction(steps, count)?), &mut |_| ())?;
+        let is_applied = run_call(kit, &Call::Update(&read_transaction(steps, count)?), &mut |_| ())?;
         require(is_applied, ostrakon_kv_error::Mismatch)
     };
     code(call())

@@ -72,8 +72,7 @@ pub(super) unsafe extern "C" fn fence(
     // SAFETY: the kit passes the state and a request.
     let (state, request): (&State, &ostrakon_fence_request) = unsafe { (&*state.cast(), &*request) };
     // The reset line cannot stop a third machine.
-    let is_reset: bool =
-        request.fence_param == fence_param(state.body.peer).0 && Gpio(&state.pins).reset_peer();
+    let is_reset = request.fence_param == fence_param(state.body.peer).0 && Gpio(&state.pins).reset_peer();
     match (is_reset, state.pins.is_drained) {
         (false, _) => ostrakon_fence_outcome::Failed as u32,
         (true, 0) => ostrakon_fence_outcome::Done as u32,
@@ -96,7 +95,7 @@ unsafe extern "C" fn follow(state: *mut c_void, _: u64, leadership: *const ostra
     // SAFETY: the kit passes the state and a leadership, and the C caller guarantees its callback.
     unsafe {
         let state: &State = &*state.cast();
-        let is_leader: bool = (*leadership).kind == ostrakon_leadership_kind::Lead;
+        let is_leader = (*leadership).kind == ostrakon_leadership_kind::Lead;
         if state.body.is_leader.replace(is_leader) != is_leader {
             (state.pins.on_leadership)(state.pins.context, is_leader.into());
         }

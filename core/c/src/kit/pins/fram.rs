@@ -54,7 +54,7 @@ impl State {
         transfer: impl FnOnce(Chip, Gpio, Duration) -> Result<(), DiskError>,
     ) -> u32 {
         self.with_bus(limit_us, |limit| {
-            let chip: Result<Chip, DiskError> = self.body.chip.get().ok_or(DiskError::Failed);
+            let chip = self.body.chip.get().ok_or(DiskError::Failed);
             chip.and_then(|chip| transfer(chip, Gpio(&self.pins), limit))
                 .map_or_else(failure, |()| ostrakon_disk_outcome::Done as u32)
         })
@@ -101,7 +101,7 @@ unsafe fn init<P: Protocol>(
     check_pointer(chip)?;
     // SAFETY: the caller guarantees the pointers.
     unsafe {
-        let state: Option<&State> = State::from_c(pin_board)?.filter(|state| state.body.chip.get().is_none());
+        let state = State::from_c(pin_board)?.filter(|state| state.body.chip.get().is_none());
         let (Some(state), Some(transfer), ..0x80) = (state, transfer, address) else {
             return Err(ostrakon_kit_error::Fram.into());
         };

@@ -113,7 +113,7 @@ pub(super) struct Bus {
 
 impl Bus {
     fn run(&self, address: u8, command: &[u8], data: &[u8], reply: &mut [u8]) -> u32 {
-        let transfer: ostrakon_transfer = ostrakon_transfer {
+        let transfer = ostrakon_transfer {
             command: command.as_ptr(),
             command_length: command.len(),
             data: data.as_ptr(),
@@ -134,7 +134,7 @@ impl i2c::ErrorType for Bus {
 impl i2c::I2c for Bus {
     fn transaction(&mut self, address: u8, operations: &mut [i2c::Operation<'_>]) -> Result<(), Self::Error> {
         use i2c::Operation::{Read, Write};
-        let result: u32 = match operations {
+        let result = match operations {
             [Write(command)] => self.run(address, command, &[], &mut []),
             [Write(command), Read(reply)] => self.run(address, command, &[], reply),
             [Read(reply)] => self.run(address, &[], &[], reply),
@@ -156,7 +156,7 @@ impl spi::ErrorType for Bus {
 impl spi::SpiDevice for Bus {
     fn transaction(&mut self, operations: &mut [spi::Operation<'_, u8>]) -> Result<(), Self::Error> {
         use spi::Operation::{Read, Write};
-        let result: u32 = match operations {
+        let result = match operations {
             [Write(command)] => self.run(0, command, &[], &mut []),
             [Write(command), Write(data)] => self.run(0, command, data, &mut []),
             [Write(command), Read(reply)] => self.run(0, command, &[], reply),

@@ -161,7 +161,7 @@ unsafe fn read_board(board: *const ostrakon_board, slot: Slot) -> KitOutcome<ost
         {
             return Err(ostrakon_kit_error::PinBoard.into());
         }
-        let mut copy: MaybeUninit<ostrakon_board> = board.cast::<MaybeUninit<ostrakon_board>>().read();
+        let mut copy = board.cast::<MaybeUninit<ostrakon_board>>().read();
         let copy: *mut ostrakon_board = copy.as_mut_ptr();
         (&raw mut (*copy).fence).write(callbacks::fence);
         (&raw mut (*copy).follow).write(callbacks::FOLLOW);
@@ -190,13 +190,13 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
     // SAFETY: the caller guarantees the pointers, and `State` fits the pin board.
     let init = || unsafe {
         check_pointer(pin_board)?;
-        let pins: ostrakon_pins = read_pins(pins)?;
-        let (slot, peer): (Slot, Slot) = match pins.slot {
+        let pins = read_pins(pins)?;
+        let (slot, peer) = match pins.slot {
             1 => (Slot::First, Slot::Second),
             2 => (Slot::Second, Slot::First),
             _ => return Err(ostrakon_kit_error::Slot.into()),
         };
-        let inner: ostrakon_board = read_board(board, slot)?;
+        let inner = read_board(board, slot)?;
         inner.clock()?;
         let state: *mut State = pin_board.cast();
         (&raw mut (*state).pins).write(pins);
@@ -215,8 +215,8 @@ pub unsafe extern "C" fn ostrakon_pin_board_init(
 }
 
 fn arbiter(slot: Slot, gpio: Gpio) -> Arbiter<Pin, Pin, Gpio, Gpio> {
-    let own: Lines<Pin> = Lines::new(gpio.pin(ostrakon_pin::Request), gpio.pin(ostrakon_pin::Turn));
-    let peer: Lines<Pin> = Lines::new(
+    let own = Lines::new(gpio.pin(ostrakon_pin::Request), gpio.pin(ostrakon_pin::Turn));
+    let peer = Lines::new(
         gpio.pin(ostrakon_pin::PeerRequest),
         gpio.pin(ostrakon_pin::PeerTurn),
     );

@@ -31,9 +31,9 @@ impl Counter {
             return;
         }
         self.next_poll = kit.now() + Self::POLL_INTERVAL;
-        let is_down: bool = self.button.is_low();
-        let is_pressed: bool = !core::mem::replace(&mut self.was_down, is_down) && is_down;
-        let result: Result<u8, Error> = match self.count.take() {
+        let is_down = self.button.is_low();
+        let is_pressed = !core::mem::replace(&mut self.was_down, is_down) && is_down;
+        let result = match self.count.take() {
             _ if !is_leader => return,
             None => match kit.load(elector, &mut [0]) {
                 Ok(Some(&[count])) => Ok(count),
@@ -46,7 +46,7 @@ impl Counter {
             }
             .inspect(|&count| defmt::info!("loaded count {=u8}", count)),
             Some(count) if is_pressed => {
-                let count: u8 = count.wrapping_add(1);
+                let count = count.wrapping_add(1);
                 kit.save(elector, &[count])
                     .inspect(|()| defmt::info!("saved count {=u8}", count))
                     .and(Ok(count))

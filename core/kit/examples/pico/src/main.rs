@@ -61,7 +61,7 @@ async fn run(p: embassy_rp::Peripherals) -> Result<Unmounted, Error> {
 
 #[embassy_executor::main]
 async fn main(_spawner: embassy_executor::Spawner) {
-    let outcome: Result<Unmounted, Error> = run(embassy_rp::init(Default::default())).await;
+    let outcome = run(embassy_rp::init(Default::default())).await;
     defmt::error!("rebooting after {}", outcome);
     Timer::after_millis(500).await; // Lets the probe read the log.
     system::wait_while_peer_request_is_stuck();

@@ -20,7 +20,7 @@ pub fn now() -> Instant {
 
 /// Reboots if the strap is open, because two boards with the same slot could both lead.
 pub fn slot(mut strap: Peri<'_, impl Pin>) -> Slot {
-    let levels: [bool; 2] = [Pull::Down, Pull::Up].map(|pull| {
+    let levels = [Pull::Down, Pull::Up].map(|pull| {
         let input: Input<'_> = Input::new(strap.reborrow(), pull);
         block_for(PULL_SETTLE_TIME);
         input.is_high()
@@ -37,7 +37,7 @@ pub fn slot(mut strap: Peri<'_, impl Pin>) -> Slot {
 }
 
 pub fn i2c_at_400_khz() -> i2c::Config {
-    let mut config: i2c::Config = i2c::Config::default();
+    let mut config = i2c::Config::default();
     config.frequency = 400_000;
     config
 }
@@ -57,7 +57,7 @@ pub fn entropy(bytes: &mut [u8]) -> bool {
 /// Returns the function that feeds the watchdog. The HAL's I²C calls have no timeout, and there may be no
 /// peer to reset this board.
 pub fn start_watchdog(peripheral: Peri<'static, WATCHDOG>) -> impl FnMut() {
-    let mut watchdog: Watchdog = Watchdog::new(peripheral);
+    let mut watchdog = Watchdog::new(peripheral);
     watchdog.start(WATCHDOG_TIMEOUT);
     move || watchdog.feed(WATCHDOG_TIMEOUT)
 }
@@ -67,7 +67,8 @@ pub fn start_watchdog(peripheral: Peri<'static, WATCHDOG>) -> impl FnMut() {
 pub fn wait_while_peer_request_is_stuck() {
     // SAFETY: the run has dropped its drivers.
     let (pin, watchdog) = unsafe { (PIN_12::steal(), WATCHDOG::steal()) };
-    let (request, mut feed_watchdog) = (Input::new(pin, Pull::Down), start_watchdog(watchdog));
+    let request = Input::new(pin, Pull::Down);
+    let mut feed_watchdog = start_watchdog(watchdog);
     for _ in (0..STUCK_WAIT_MS).take_while(|_| request.is_high()) {
         feed_watchdog();
         block_for(Duration::from_millis(1));
@@ -77,7 +78,7 @@ pub fn wait_while_peer_request_is_stuck() {
 /// Uses the watchdog, because `SCB::sys_reset` would reset only the core, and leave the outputs driven.
 pub fn reboot() -> ! {
     // SAFETY: the watchdog's owner never runs again.
-    let mut watchdog: Watchdog = Watchdog::new(unsafe { WATCHDOG::steal() });
+    let mut watchdog = Watchdog::new(unsafe { WATCHDOG::steal() });
     loop {
         watchdog.trigger_reset();
     }

@@ -220,7 +220,7 @@ impl Engine {
 
     /// The store's format version, if this node leads and does not support it.
     fn unsupported_format(&mut self) -> Option<u32> {
-        let mount: &mut StoreMount = expect_mount(self.mount);
+        let mount = expect_mount(self.mount);
         mount
             .connected_to()
             .filter(|(leader, _)| leader.rid == self.config.rid)?;
@@ -228,7 +228,9 @@ impl Engine {
     }
 
     fn abort_jobs(&mut self, error: Error) {
-        self.jobs().lanes.iter_mut().for_each(|job| job.abort(error));
+        for job in &mut self.jobs().lanes {
+            job.abort(error);
+        }
     }
 
     /// Ends the node, unless it has ended already.
@@ -252,7 +254,7 @@ impl Engine {
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> ControlFlow<Result<Unmounted, crate::Error>, Duration> {
-        let began: Instant = kit.now();
+        let began = kit.now();
         if let Some(pause) = self.pacer.begin_turn(began)
             && !kit.clock.has_failed()
         {
@@ -268,10 +270,10 @@ impl Engine {
         let sleep = turned
             .inspect_err(|&error| self.end(Err(error)))
             .unwrap_or_default();
-        let mut now: Instant = kit.now();
+        let mut now = kit.now();
         // A write must not wait for the application, or it would need another swap probe. No request with a
         // short deadline may wait for a pause.
-        let is_urgent: bool = take(&mut kit.has_new_write)
+        let is_urgent = take(&mut kit.has_new_write)
             || self.config.write_time_max < AMPLE_WRITE_TIME && self.pacer.is_pause_due(now);
         if is_urgent && sleep == Duration::ZERO && self.check_alive().is_ok() {
             self.complete_disk(kit);
@@ -284,7 +286,7 @@ impl Engine {
         match self.phase {
             Phase::Ended(outcome) => ControlFlow::Break(outcome),
             _ => {
-                let sleep: Duration = sleep.min(self.drive_jobs(now).since(now));
+                let sleep = sleep.min(self.drive_jobs(now).since(now));
                 ControlFlow::Continue(
                     self.pacer
                         .end_turn(now, sleep, kit.disk.next_deadline().is_some()),
@@ -307,7 +309,8 @@ impl Engine {
         }
         self.fail_unservable_jobs();
         let mount = expect_mount(self.mount);
-        let (leader, service) = (mount.connected_to(), mount.service());
+        let leader = mount.connected_to();
+        let service = mount.service();
         let is_released = leader.is_some_and(|(leader, _)| service.check_leader(leader));
         let due = jobs::drive(&mut service.client, now, self.options.timeout, leader.is_some());
         if is_released { now } else { due }
@@ -339,7 +342,7 @@ impl Engine {
                 self.phase = Phase::Closed { until: Instant(0) }
             }
             ControlFlow::Break(Ok(Unmounted::Evicted | Unmounted::Superseded)) if !kit.is_unmounting => {
-                self.remount(kit)?
+                self.remount(kit)?;
             }
             ControlFlow::Break(outcome) => self.end(outcome),
         }

@@ -73,12 +73,12 @@ impl Pacer {
             Pace::Paused => (self.busy_since, self.wakeups) = (now, 0),
             // Only time that really passed counts as a pause: between back-to-back calls, none does.
             Pace::Idle => {
-                let idle: Duration = now.since(self.turn_ended_at);
+                let idle = now.since(self.turn_ended_at);
                 self.busy_since = if idle < PAUSE { self.busy_since + idle } else { now };
             }
             Pace::Busy => {}
         }
-        let delay: Duration = now.since(self.due);
+        let delay = now.since(self.due);
         if delay >= DELAY_MIN {
             (self.pace, self.due) = (Pace::CatchingUp, now + CATCH_UP_MAX.min(delay + delay));
         }
@@ -115,7 +115,9 @@ mod tests {
 
     /// The turns of one poll that comes late, if the node always has more work.
     fn turns(delay: Duration, turn_time: Duration) -> u32 {
-        let (mut pacer, mut now, mut count): (Pacer, Instant, u32) = (Pacer::NEW, Instant(delay.0), 0);
+        let mut pacer = Pacer::NEW;
+        let mut now = Instant(delay.0);
+        let mut count: u32 = 0;
         pacer.end_turn(Instant(0), Duration::ZERO, true);
         while count == 0 || pacer.is_catching_up() {
             assert_eq!(pacer.begin_turn(now), None);
@@ -135,17 +137,17 @@ mod tests {
 
     #[test]
     fn pacing_pause_ends_if_board_cannot_sleep() {
-        let mut pacer: Pacer = Pacer::NEW;
+        let mut pacer = Pacer::NEW;
         for now in [Instant(100_000), Instant(200_000)] {
             assert_eq!(pacer.end_turn(now, Duration::ZERO, true), PAUSE);
-            let refused: usize = (0..1_000).map_while(|_| pacer.begin_turn(now)).count();
+            let refused = (0..1_000).map_while(|_| pacer.begin_turn(now)).count();
             assert_eq!(refused, usize::from(WAKEUPS_MAX));
         }
     }
 
     #[test]
     fn pause_survives_wakeup_but_not_backward_clock_step() {
-        let mut pacer: Pacer = Pacer::NEW;
+        let mut pacer = Pacer::NEW;
         assert_eq!(pacer.end_turn(Instant(100_000), Duration::ZERO, true), PAUSE);
         assert_eq!(pacer.begin_turn(Instant(100_500)), Some(Duration(1_500)));
         assert_eq!(pacer.begin_turn(Instant(5)), None);

@@ -2,7 +2,7 @@
 
 use ostrakon_core::{Leadership, Spares};
 
-use super::{Engine, Phase, StoreMount, expect_mount};
+use super::{Engine, Phase, expect_mount};
 
 /// A controller's role in the pair.
 #[cfg_attr(feature = "defmt", derive(defmt::Format))]
@@ -34,8 +34,8 @@ pub struct PairState {
 impl Engine {
     /// See [`PairState`].
     pub fn pair_state(&mut self) -> PairState {
-        let mount: &StoreMount = expect_mount(self.mount);
-        let (role, is_standby_ready): (Role, bool) = match (
+        let mount = expect_mount(self.mount);
+        let (role, is_standby_ready) = match (
             &self.phase,
             mount.leadership(self.polled_at),
             mount.connected_to(),

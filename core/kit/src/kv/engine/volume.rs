@@ -11,17 +11,15 @@ use activity::idle_tag;
 use examiner::{Conclusion, Examiner, Reformat};
 use ostrakon_core::Eagerness;
 use ostrakon_core::format::LogEntry;
-use ostrakon_core::format::ids::BootId;
 use ostrakon_core::volume::{Opener, Step};
 use ostrakon_core::{
-    Ballot, Duration, FenceOutcome, FenceParam, Geometry, Instant, SEED_BYTES, Unmounted, VolumeId, VolumeKey,
+    Ballot, Duration, FenceOutcome, FenceParam, Instant, SEED_BYTES, Unmounted, VolumeId, VolumeKey,
 };
 use verdict::Capacity;
 
 use super::{Engine, Phase, StoreMount, expect_mount};
 use crate::kit::StartEntropy;
 use crate::kv::Error;
-use crate::kv::job::Job;
 use crate::kv::jobs::CALL;
 use crate::kv::pool::Pool;
 use crate::{Board, Clock, Disk, Kit, Network, Order};
@@ -100,15 +98,17 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<(), crate::Error> {
         let seed = self.renew_identity(kit)?;
-        self.jobs().lanes.iter_mut().for_each(Job::interrupt);
+        for job in &mut self.jobs().lanes {
+            job.interrupt();
+        }
         let jobs = take(self.jobs());
-        let areas: Pool = take(pool(self.mount));
+        let areas = take(pool(self.mount));
         if let Some(volume) = self.volume.id {
             kit.disk.bind_volume(volume);
         }
         (self.polled_at, self.phase) = (kit.now(), Phase::Mounted);
         // A boot ID is compared only together with a host ID.
-        let boot: BootId = self.config.boot;
+        let boot = self.config.boot;
         if self.volume.obstacle.is_some() && self.config.host.0 == 0 {
             self.config.boot = idle_tag(&kit.board.fence_param(), self.config.checksum);
         }
@@ -138,8 +138,8 @@ impl Engine {
         &mut self,
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
     ) -> Result<(), crate::Error> {
-        let (before, peer): (VolumeState, Option<FenceParam>) =
-            (take(&mut self.volume), self.pending_reformat());
+        let before = take(&mut self.volume);
+        let peer = self.pending_reformat();
         let Some(peer) = peer else {
             return self.begin_opening(kit, None);
         };
@@ -150,7 +150,7 @@ impl Engine {
         self.volume.is_reformatting = true;
         self.jobs().lanes[CALL].begin_erasure();
         self.renew_identity(kit)?;
-        let reformat: Reformat = Reformat {
+        let reformat = Reformat {
             peer,
             slot: self.options.slot,
             unfenceable: before.id.zip(before.unfenceable),
@@ -165,8 +165,8 @@ impl Engine {
         kit: &Kit<impl Clock, impl Disk, impl Board, impl Network>,
         reformat: Option<Reformat>,
     ) {
-        let declared: Geometry = self.sizes.plan.geometry();
-        let capacity: Capacity = Capacity {
+        let declared = self.sizes.plan.geometry();
+        let capacity = Capacity {
             declared_blocks: declared.total_blocks(),
             declared_store_blocks: declared.reserved_blocks,
             // The declared size was checked at the start. A driver may report less while its card is out.
@@ -177,7 +177,7 @@ impl Engine {
                 .max(declared.total_blocks()),
             is_networked: !kit.network.is_point_to_point(),
         };
-        let examiner: Examiner = Examiner::new(&self.config, capacity, reformat);
+        let examiner = Examiner::new(&self.config, capacity, reformat);
         self.phase = Phase::Opening(Startup::Examiner(examiner));
     }
 
@@ -188,7 +188,8 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
         peer: Option<FenceParam>,
     ) -> Result<(), crate::Error> {
-        let (key, mut id) = (VolumeKey(self.renew_identity(kit)?), VolumeId([0; _]));
+        let key = VolumeKey(self.renew_identity(kit)?);
+        let mut id = VolumeId([0; _]);
         if !kit.board.random(&mut id.0) {
             return Err(crate::Error::Entropy);
         }
@@ -250,7 +251,7 @@ impl Engine {
         kit: &mut Kit<impl Clock, impl Disk, impl Board, impl Network>,
         conclusion: Conclusion,
     ) -> Result<(), crate::Error> {
-        let error: Error = match conclusion {
+        let error = match conclusion {
             Conclusion::Open(peer) => return self.begin_opening(kit, Some(peer)),
             Conclusion::Mount(id, obstacle) => {
                 (self.volume.id, self.volume.obstacle) = (Some(id), obstacle);
@@ -284,17 +285,17 @@ impl Engine {
 
     /// Fails calls at once if the store is known to be unusable, instead of letting them time out.
     pub(super) fn fail_unservable_jobs(&mut self) {
-        let (format, obstacle): (Option<u32>, Option<Error>) =
-            (self.unsupported_format(), self.volume.obstacle);
+        let format = self.unsupported_format();
+        let obstacle = self.volume.obstacle;
         // A refusal counts once, because the leader's store may start at any time. A reformat acts on it itself.
-        let is_refused: bool =
+        let is_refused =
             self.reformat_peer.is_none() && take(&mut expect_mount(self.mount).service().is_refused);
-        let is_alone: bool = self
+        let is_alone = self
             .volume
             .follows_by
             .is_some_and(|deadline| self.polled_at >= deadline)
             && expect_mount(self.mount).service().leader.is_none();
-        let error: Option<Error> = match self.phase {
+        let error = match self.phase {
             Phase::Closed { .. } => obstacle,
             Phase::Mounted if is_refused || is_alone => format.map(Error::StoreFormat).or(obstacle),
             Phase::Mounted => format.map(Error::StoreFormat),
@@ -302,12 +303,12 @@ impl Engine {
         };
         let Some(error) = error else { return };
         if is_refused {
-            self.jobs().lanes[CALL + 1..]
-                .iter_mut()
-                .for_each(|watch| watch.abort(error));
+            for watch in &mut self.jobs().lanes[CALL + 1..] {
+                watch.abort(error);
+            }
         }
         // A factory reset creates a missing store.
-        let allows_maintenance: bool =
+        let allows_maintenance =
             matches!(self.phase, Phase::Mounted) && !is_alone && !matches!(error, Error::StoreFormat(_));
         if self.reformat_peer.is_none() && !(allows_maintenance && self.jobs().lanes[CALL].is_maintenance()) {
             self.jobs().lanes[CALL].abort(error);
@@ -329,7 +330,7 @@ impl Engine {
         if kit.is_unmounting {
             return;
         }
-        let mount: &mut StoreMount = expect_mount(self.mount);
+        let mount = expect_mount(self.mount);
         let is_stranger = |leader: &LogEntry| ![peer, kit.board.fence_param()].contains(&leader.fence_param);
         self.volume.unfenceable = mount
             .unfenceable_predecessor()
@@ -354,7 +355,7 @@ impl Engine {
         kit.complete_disk(|now, id, outcome| match &mut self.phase {
             Phase::Opening(Startup::Opener(opener)) => opener.handle_disk(now, id, outcome),
             Phase::Opening(Startup::Examiner(examiner)) => {
-                examiner.handle_disk(now, id, outcome, &self.config, pool(self.mount))
+                examiner.handle_disk(now, id, outcome, &self.config, pool(self.mount));
             }
             Phase::Mounted => expect_mount(self.mount).handle_disk(now, id, outcome),
             _ => {}

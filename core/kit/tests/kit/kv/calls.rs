@@ -9,18 +9,19 @@ use super::*;
 
 #[test]
 fn both_boards_match_reference_map() {
-    let ((chassis, ..), mut map) = (Chassis::pair(), BTreeMap::<Vec<u8>, Vec<u8>>::new());
+    let (chassis, ..) = Chassis::pair();
+    let mut map = BTreeMap::<Vec<u8>, Vec<u8>>::new();
     let mut random = Xoshiro256PlusPlus::seed_from_u64(1);
     let mut below = |limit: usize| random.next_u32() as usize % limit;
     for round in 0..800 {
-        let mut key = Vec::from_iter((0..=below(4)).map(|_| [0, b'a', 0xff][below(3)]));
-        let (slot, prefix) = (below(2), key[1..].to_vec());
+        let mut key: Vec<_> = (0..=below(4)).map(|_| [0, b'a', 0xff][below(3)]).collect();
+        let slot = below(2);
+        let prefix = key[1..].to_vec();
         key.resize([key.len(), kv::KEY_BYTES_MAX][below(4) / 3], b'k');
-        let value = Vec::from_iter(
-            (round..)
-                .map(|at: u32| at as u8)
-                .take([0, 3, 9, 330, VALUE_BYTES][below(5)]),
-        );
+        let value: Vec<_> = (round..)
+            .map(|at: u32| at as u8)
+            .take([0, 3, 9, 330, VALUE_BYTES][below(5)])
+            .collect();
         match below(10) {
             0 => assert_eq!(chassis.get(slot, &key), Ok(map.get(&key).cloned())),
             1 => assert_eq!(chassis.node(slot).delete(&key), Ok(map.remove(&key).is_some())),
@@ -37,7 +38,8 @@ fn both_boards_match_reference_map() {
             }
             4 | 5 => {
                 let old = [None, Some(Vec::new()), map.get(&key).cloned()][below(3)].clone();
-                let (new, holds) = ((below(4) > 0).then_some(value), map.get(&key) == old.as_ref());
+                let new = (below(4) > 0).then_some(value);
+                let holds = map.get(&key) == old.as_ref();
                 assert_eq!(
                     chassis
                         .node(slot)
@@ -61,8 +63,11 @@ fn both_boards_match_reference_map() {
 fn enforces_exact_key_and_value_limits() {
     let chassis = Chassis::blank();
     chassis.boot(0);
-    let (mut node, key, value) = (chassis.node(0), [1; kv::KEY_BYTES_MAX + 1], [2; VALUE_BYTES + 1]);
-    let (found, max) = (value.len(), VALUE_BYTES);
+    let mut node = chassis.node(0);
+    let key = [1; kv::KEY_BYTES_MAX + 1];
+    let value = [2; VALUE_BYTES + 1];
+    let found = value.len();
+    let max = VALUE_BYTES;
     assert_eq!(node.put(b"", b""), Err(Error::KeyLength { found: 0 }));
     assert_eq!(node.delete(&key), Err(Error::KeyLength { found: 129 }));
     assert_eq!(node.watch(&key).err(), Some(Error::KeyLength { found: 129 }));
@@ -73,7 +78,8 @@ fn enforces_exact_key_and_value_limits() {
     );
     assert_eq!(chassis.medium.time.now(), Instant(0));
 
-    let (key, value) = (&key[1..], &value[1..]);
+    let key = &key[1..];
+    let value = &value[1..];
     node.put(key, value).unwrap();
     assert_eq!(node.compare_and_swap(key, Some(value), Some(value)), Ok(true));
     assert_eq!(
@@ -106,7 +112,9 @@ fn compare_and_swap_applies_once_across_leader_crash() {
 #[test]
 fn listing_keeps_its_snapshot_across_a_write_and_a_failover() {
     let (chassis, active, standby) = Chassis::pair();
-    (0..50).for_each(|key| chassis.node(active).put(&[key], b"old").unwrap());
+    for key in 0..50 {
+        chassis.node(active).put(&[key], b"old").unwrap();
+    }
     let mut found = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
         found.push((key[0], value == b"old"));
@@ -117,7 +125,7 @@ fn listing_keeps_its_snapshot_across_a_write_and_a_failover() {
         }
     };
     chassis.node(standby).list(b"", visit).unwrap();
-    assert_eq!(found, Vec::from_iter((0..50).map(|key| (key, true))));
+    assert_eq!(found, (0..50).map(|key| (key, true)).collect::<Vec<_>>());
     assert!(chassis.node(standby).board().leads);
 }
 
@@ -141,7 +149,9 @@ fn delete_frees_space_in_full_store() {
     let put = |key: u16| chassis.node(active).put(&key.to_be_bytes(), &[7; VALUE_BYTES]);
     let count = (0..2000).find(|&key| put(key).is_err()).unwrap();
     assert_eq!(put(count), Err(Error::Full));
-    (0..8).for_each(|key| assert_eq!(chassis.node(active).delete(&[0, key]), Ok(true)));
+    for key in 0..8 {
+        assert_eq!(chassis.node(active).delete(&[0, key]), Ok(true));
+    }
     assert_eq!(put(count), Ok(()));
 }
 

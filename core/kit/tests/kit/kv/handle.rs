@@ -54,7 +54,10 @@ impl Executor {
     }
 
     fn finish<'a>(&mut self, tasks: impl IntoIterator<Item = Task<'a>>) {
-        let mut tasks = Vec::from_iter(tasks.into_iter().map(|task| (task, WakeFlag::new(true))));
+        let mut tasks: Vec<_> = tasks
+            .into_iter()
+            .map(|task| (task, WakeFlag::new(true)))
+            .collect();
         let runner = WakeFlag::new(true);
         while !tasks.is_empty() {
             tasks.retain_mut(|(task, woken)| !woken.replace(false) || woken.poll(task.as_mut()).is_pending());
@@ -74,7 +77,8 @@ impl Executor {
 
 #[test]
 fn tasks_are_served_round_robin_across_failover() {
-    let ((mut executor, store), order) = (Executor::start(), &RefCell::new(Vec::new()));
+    let (mut executor, store) = Executor::start();
+    let order = &RefCell::new(Vec::new());
     let chassis = &executor.chassis.clone();
     executor.finish((0..3).map(|task| -> Task<'_> {
         Box::pin(async move {
@@ -113,7 +117,8 @@ fn async_handle_supports_every_operation() {
             Ok(true)
         );
         assert_eq!(store.delete(b"cfg/a").await, Ok(true));
-        let (mut keys, mut other) = (Vec::new(), store.watch(b"").await.ok());
+        let mut keys = Vec::new();
+        let mut other = store.watch(b"").await.ok();
         let visit = |key: &[u8], _: &[u8]| keys.push((key.to_vec(), other.take().is_some()));
         store.list(b"", visit).await.unwrap();
         assert_eq!(keys, [(b"cfg/b".to_vec(), true)]);
@@ -133,10 +138,12 @@ fn async_handle_supports_every_operation() {
 #[test]
 fn dropped_calls_free_slots_and_dropped_runner_fails_pending_calls() {
     let (mut executor, store) = Executor::start();
-    let mut calls = Vec::from_iter((0..WAITING_CALLS_MAX).map(|_| Box::pin(store.delete(b"cfg/a"))));
-    calls
-        .iter_mut()
-        .for_each(|call| assert!(poll_once(call.as_mut()).is_pending()));
+    let mut calls: Vec<_> = (0..WAITING_CALLS_MAX)
+        .map(|_| Box::pin(store.delete(b"cfg/a")))
+        .collect();
+    for call in &mut calls {
+        assert!(poll_once(call.as_mut()).is_pending());
+    }
     assert_eq!(after_yield(store.delete(b"k")), Err(Error::Busy));
     let last = calls.pop().unwrap();
     drop(calls);

@@ -54,9 +54,9 @@ impl Chassis {
         let medium = RamDisk::new(&VirtualClock::default(), 512);
         medium.bytes.borrow_mut().resize(VOLUME_BYTES, 0);
         let ports = line(&medium.time, 1_000_000, None, 1);
-        ports
-            .iter()
-            .for_each(|port| port.outgoing.borrow_mut().queue_bytes = 1024);
+        for port in &ports {
+            port.outgoing.borrow_mut().queue_bytes = 1024;
+        }
         Rc::new(Self {
             medium,
             ports,
@@ -71,8 +71,12 @@ impl Chassis {
     /// Returns the chassis, the active slot and the standby's.
     fn pair() -> (Rc<Self>, usize, usize) {
         let chassis = Self::blank();
-        (0..2).for_each(|slot| chassis.boot(slot));
-        (0..2).for_each(|slot| assert_eq!(chassis.get(slot, b"none"), Ok(None)));
+        for slot in 0..2 {
+            chassis.boot(slot);
+        }
+        for slot in 0..2 {
+            assert_eq!(chassis.get(slot, b"none"), Ok(None));
+        }
         let active = usize::from(chassis.node(1).board().leads);
         assert_ne!(chassis.node(0).board().leads, active == 1);
         (chassis, active, 1 - active)
@@ -80,7 +84,8 @@ impl Chassis {
 
     fn controller(self: &Rc<Self>, slot: usize) -> MockBoard {
         self.boots.set(self.boots.get() + 1);
-        let (fencer, sleeper): (Rc<Self>, Rc<Self>) = (self.clone(), self.clone());
+        let fencer = self.clone();
+        let sleeper = self.clone();
         MockBoard {
             on_fence: Box::new(move |victim| fencer.fence(victim)),
             on_sleep: Box::new(move |time_max| sleeper.step(time_max)),
@@ -96,10 +101,11 @@ impl Chassis {
     }
 
     fn boot_with(self: &Rc<Self>, slot: usize, options: Options) -> Result<(), Error> {
-        let (time, link) = (self.medium.time.clone(), self.ports[slot].link(0));
+        let time = self.medium.time.clone();
+        let link = self.ports[slot].link(0);
         let kit = Kit::new(time, self.medium.disk(1), self.controller(slot), link);
         let node = Node::with_config(kit, memory(), options, |config| {
-            config.checksum = checksum::portable
+            config.checksum = checksum::portable;
         })?;
         self.nodes[slot].replace(Some(node));
         Ok(())
@@ -154,7 +160,8 @@ impl Chassis {
 
     /// The changes up to and including `last`.
     fn changes_until(&self, slot: usize, watch: &Watch, last: &str) -> Vec<String> {
-        let (mut node, mut changes) = (self.node(slot), Vec::new());
+        let mut node = self.node(slot);
+        let mut changes = Vec::new();
         while changes.last().is_none_or(|change| change != last) {
             changes.extend(node.next_change(watch).unwrap().map(text));
             node.wait(STEP).unwrap();

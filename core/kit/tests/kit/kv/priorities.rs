@@ -36,11 +36,11 @@ struct Kernel {
 impl Kernel {
     fn running(&self) -> Option<usize> {
         (0..=CALLERS).rev().find_map(|priority| {
-            let task: usize = match self.tasks[priority] {
+            let task = match self.tasks[priority] {
                 Task::WantsMutex => self.owner.unwrap_or(priority),
                 _ => priority,
             };
-            let can_run: bool = match self.tasks[task] {
+            let can_run = match self.tasks[task] {
                 Task::Ready | Task::WantsMutex => true,
                 Task::WantsSemaphore => self.is_given,
                 Task::Suspended => {
@@ -72,13 +72,13 @@ thread_local! {
 impl<const IS_ORDERED: bool> Scheduler<IS_ORDERED> {
     /// Applies `change`, and returns when this task runs again, with the object that it wants.
     fn switch(&self, state: Task, change: fn(&mut Kernel)) {
-        let (own, mut kernel): (usize, MutexGuard<'_, Kernel>) =
-            (PRIORITY.get(), self.kernel.lock().unwrap());
+        let own = PRIORITY.get();
+        let mut kernel: MutexGuard<'_, Kernel> = self.kernel.lock().unwrap();
         change(&mut kernel);
         kernel.tasks[own] = state;
         self.changed.notify_all();
         if state != Task::Ended {
-            let limit: std::time::Duration = std::time::Duration::from_secs(120);
+            let limit = std::time::Duration::from_secs(120);
             kernel = self
                 .changed
                 .wait_timeout_while(kernel, limit, |kernel| kernel.running() != Some(own))
@@ -95,9 +95,10 @@ impl<const IS_ORDERED: bool> Scheduler<IS_ORDERED> {
 }
 
 impl<const IS_ORDERED: bool> Rtos for Scheduler<IS_ORDERED> {
-    const SLEEP_ONE_TICK: Option<fn(&Self)> = match IS_ORDERED {
-        true => Some(|rtos| rtos.switch(Task::Sleeping, |_| ())),
-        false => None,
+    const SLEEP_ONE_TICK: Option<fn(&Self)> = if IS_ORDERED {
+        Some(|rtos| rtos.switch(Task::Sleeping, |_| ()))
+    } else {
+        None
     };
 
     fn lock_node<T>(&self, work: impl FnOnce(&mut SharedNode) -> T) -> T {
@@ -112,7 +113,7 @@ impl<const IS_ORDERED: bool> Rtos for Scheduler<IS_ORDERED> {
             self.switch(Task::Suspended, |kernel| kernel.to_suspend = None);
         }
         self.switch(Task::WantsMutex, |_| ());
-        let result: T = work();
+        let result = work();
         self.switch(Task::Ready, |kernel| kernel.owner = None);
         result
     }
@@ -120,7 +121,7 @@ impl<const IS_ORDERED: bool> Rtos for Scheduler<IS_ORDERED> {
     fn wait_for_result(&self) {
         // Hooks may rely on this, for example to notify the owner of the mutex.
         self.switch(Task::WantsSemaphore, |kernel| {
-            assert_eq!(kernel.owner, Some(PRIORITY.get()))
+            assert_eq!(kernel.owner, Some(PRIORITY.get()));
         });
     }
 
@@ -133,8 +134,8 @@ impl<const IS_ORDERED: bool> Rtos for Scheduler<IS_ORDERED> {
 
 /// Each caller makes back-to-back calls. Returns their priorities, as they arrived and as they were served.
 fn run_callers<const IS_ORDERED: bool>(to_suspend: Option<usize>) -> [Vec<usize>; 2] {
-    let (chassis, active, _): (Rc<Chassis>, usize, usize) = Chassis::pair();
-    let rtos: &Scheduler<IS_ORDERED> = &Scheduler {
+    let (chassis, active, _) = Chassis::pair();
+    let rtos = &Scheduler {
         kernel: Mutex::new(Kernel {
             tasks: [Task::Ready; _],
             owner: None,
@@ -173,14 +174,14 @@ fn run_callers<const IS_ORDERED: bool>(to_suspend: Option<usize>) -> [Vec<usize>
 
 #[test]
 fn back_to_back_calls_do_not_starve_lower_priorities() {
-    let [arrived, served]: [Vec<usize>; 2] = run_callers::<true>(None);
+    let [arrived, served] = run_callers::<true>(None);
     assert_eq!(served[..CALLERS + 1], [4, 3, 2, 1, 4]);
     assert_eq!(served, arrived);
 }
 
 #[test]
 fn callers_run_in_priority_order_without_sleep_hook() {
-    let [_, served]: [Vec<usize>; 2] = run_callers::<false>(None);
+    let [_, served] = run_callers::<false>(None);
     assert_eq!(served, [4, 3, 2, 1].map(|priority| [priority; ROUNDS]).concat());
 }
 

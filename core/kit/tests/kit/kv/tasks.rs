@@ -36,7 +36,7 @@ impl Threads {
     }
 
     fn when(&self, holds: fn(&Signals) -> bool, change: fn(&mut Signals)) {
-        let limit: std::time::Duration = std::time::Duration::from_secs(120);
+        let limit = std::time::Duration::from_secs(120);
         let signals: &mut Signals = &mut self
             .changed
             .wait_timeout_while(self.state.lock().unwrap(), limit, |signals| !holds(signals))
@@ -111,11 +111,17 @@ fn increment(store: Client<'_, Threads>) {
 }
 
 fn application(store: Client<'_, Threads>) {
-    let watch: Watch = store.watch(b"net/b").unwrap();
+    let watch = store.watch(b"net/b").unwrap();
     store.put(b"net/a", &[0]).unwrap();
     assert_eq!(store.put_if_changed(b"net/b", &[0]), Ok(true));
     scope(|threads| {
-        (0..3).for_each(|_| drop(spawn(threads, move || (0..10).for_each(|_| increment(store)))))
+        for _ in 0..3 {
+            spawn(threads, move || {
+                for _ in 0..10 {
+                    increment(store);
+                }
+            });
+        }
     });
     assert_eq!(store.get(b"net/a", &mut [0]), Ok(Some(&[30][..])));
     assert_eq!(store.pair_state().role, Role::Active);
@@ -133,14 +139,14 @@ fn application(store: Client<'_, Threads>) {
 
 #[test]
 fn threads_with_small_stacks_lose_no_update_across_failover() {
-    let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
-    let rtos: &Threads = &Threads::new();
+    let (chassis, _, standby) = Chassis::pair();
+    let rtos = &Threads::new();
     let (store, node): (Client<'_, Threads>, _) = chassis.nodes[standby].take().unwrap().share(rtos).unwrap();
     chassis.cut_after.set(Some(100));
     scope(|threads| {
         let tasks: ScopedJoinHandle<'_, ()> = spawn(threads, move || application(store));
         spawn(threads, move || {
-            let outcome: std::thread::Result<()> = tasks.join();
+            let outcome = tasks.join();
             store.unmount();
             rtos.when(|_| true, |now| now.is_shutting_down = true);
             outcome.unwrap();
@@ -153,8 +159,11 @@ fn threads_with_small_stacks_lose_no_update_across_failover() {
 
 #[test]
 fn dropped_node_task_fails_the_waiting_call() {
-    let (chassis, rtos): (Rc<Chassis>, &Threads) = (Chassis::blank(), &Threads::new());
-    (0..2).for_each(|slot| chassis.boot(slot));
+    let chassis = Chassis::blank();
+    let rtos = &Threads::new();
+    for slot in 0..2 {
+        chassis.boot(slot);
+    }
     let (store, node): (Client<'_, Threads>, _) = chassis.nodes[0].take().unwrap().share(rtos).unwrap();
     assert_eq!(
         chassis.nodes[1].take().unwrap().share(rtos).err(),
@@ -162,7 +171,7 @@ fn dropped_node_task_fails_the_waiting_call() {
     );
     scope(|threads| {
         spawn(threads, move || {
-            assert_eq!(store.put(b"a", b""), Err(Error::Stopped(Unmounted::Forced)))
+            assert_eq!(store.put(b"a", b""), Err(Error::Stopped(Unmounted::Forced)));
         });
         rtos.when(|now| now.is_waiting, |_| ());
         drop(node);

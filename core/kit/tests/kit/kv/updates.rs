@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn transaction_checks_conditions_then_writes_in_order() {
-    let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
+    let (chassis, _, standby) = Chassis::pair();
     let run = |steps: &[Step<'_>]| -> bool { chassis.node(standby).transaction(steps).unwrap() };
     assert!(run(&[]));
     assert!(run(&[
@@ -42,9 +42,10 @@ fn transaction_checks_conditions_then_writes_in_order() {
 
 #[test]
 fn transaction_may_reach_each_limit_but_not_exceed_it() {
-    let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
+    let (chassis, _, standby) = Chassis::pair();
     let run = |steps: &[Step<'_>]| -> Result<bool, Error> { chassis.node(standby).transaction(steps) };
-    let (long, max): (&[u8], usize) = (&[7; VALUE_BYTES], 2 * VALUE_BYTES + 320);
+    let long: &[u8] = &[7; VALUE_BYTES];
+    let max = 2 * VALUE_BYTES + 320;
     let steps = |extra: usize| -> [Step<'_>; 3] {
         [
             Step::Put(b"a", long),
@@ -78,7 +79,7 @@ fn transaction_may_reach_each_limit_but_not_exceed_it() {
 
 #[test]
 fn put_if_changed_distinguishes_missing_empty_and_long_values() {
-    let (chassis, _, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
+    let (chassis, _, standby) = Chassis::pair();
     let key: &[u8] = &[b'k'; KEY_BYTES_MAX];
     for value in [&[][..], &[7; VALUE_BYTES], &[7; VALUE_BYTES - 1]] {
         assert_eq!(chassis.node(standby).put_if_changed(key, value), Ok(true));
@@ -89,12 +90,13 @@ fn put_if_changed_distinguishes_missing_empty_and_long_values() {
 
 #[test]
 fn pending_call_blocks_new_calls_until_result_is_taken() {
-    let (chassis, active, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
+    let (chassis, active, standby) = Chassis::pair();
     chassis.node(active).put(b"a", b"1").unwrap();
     chassis.node(standby).begin(Request::Get(b"a")).unwrap();
     assert_eq!(chassis.node(standby).result(|_| ()), None);
     chassis.run(standby, 1);
-    let (node, mut entries): (&mut TestNode, u32) = (&mut chassis.node(standby), 0);
+    let node = &mut chassis.node(standby);
+    let mut entries: u32 = 0;
     assert_eq!(node.poll(), Ok(Duration::ZERO));
     assert_eq!(node.put(b"a", b"2"), Err(Error::Busy));
     assert_eq!(

@@ -8,7 +8,9 @@ use super::*;
 /// Where the disk has this text.
 fn find_on_disk(chassis: &Chassis, text: &[u8]) -> Vec<usize> {
     let bytes = chassis.medium.bytes.borrow();
-    Vec::from_iter((0..bytes.len()).filter(|&at| bytes[at] == text[0] && bytes[at..].starts_with(text)))
+    (0..bytes.len())
+        .filter(|&at| bytes[at] == text[0] && bytes[at..].starts_with(text))
+        .collect()
 }
 
 #[test]
@@ -37,7 +39,9 @@ fn foreign_disk_is_erased_only_on_request() {
     let chassis = Chassis::blank();
     chassis.medium.bytes.borrow_mut()[3..8].copy_from_slice(b"FAT32");
     let before = chassis.medium.bytes.borrow().clone();
-    (0..2).for_each(|slot| chassis.boot(slot));
+    for slot in 0..2 {
+        chassis.boot(slot);
+    }
     assert_eq!(
         chassis.node(0).put(b"k", b""),
         Err(Error::Volume(OpenError::Foreign(BlockNo(0))))
@@ -73,9 +77,13 @@ fn either_board_can_factory_reset() {
     let (chassis, ..) = Chassis::pair();
     let watches = [0, 1].map(|slot| chassis.node(slot).watch(b"").unwrap());
     for resetter in 0..2 {
-        (0..2).for_each(|slot| chassis.node(slot).put(b"password", b"swordfish").unwrap());
+        for slot in 0..2 {
+            chassis.node(slot).put(b"password", b"swordfish").unwrap();
+        }
         assert_ne!(find_on_disk(&chassis, b"swordfish"), []);
-        (0..2).for_each(|slot| drop(chassis.changes_until(slot, &watches[slot], "password=swordfish")));
+        for (slot, watch) in watches.iter().enumerate() {
+            chassis.changes_until(slot, watch, "password=swordfish");
+        }
         chassis.node(resetter).factory_reset().unwrap();
         assert_eq!(find_on_disk(&chassis, b"swordfish"), []);
         for (slot, watch) in watches.iter().enumerate() {
@@ -91,7 +99,9 @@ fn maintenance_must_be_enabled_on_both_boards() {
     chassis.boot_with(0, Options::serial(Slot::First)).unwrap();
     chassis.node(0).put(b"k", b"").unwrap();
     chassis.boot(1);
-    (0..2).for_each(|slot| assert_eq!(chassis.node(slot).factory_reset(), Err(Error::NoMaintenance)));
+    for slot in 0..2 {
+        assert_eq!(chassis.node(slot).factory_reset(), Err(Error::NoMaintenance));
+    }
     assert_eq!(chassis.get(1, b"k"), Ok(Some(Vec::new())));
 }
 
@@ -99,11 +109,16 @@ fn maintenance_must_be_enabled_on_both_boards() {
 fn repair_reports_exactly_the_keys_that_it_drops() {
     let chassis = Chassis::blank();
     chassis.boot(0);
-    let keys = Vec::from_iter((0..100).map(|number| format!("key{number:03}").into_bytes()));
-    keys.iter()
-        .for_each(|key| chassis.node(0).put(key, &[0; 200]).unwrap());
+    let keys: Vec<_> = (0..100)
+        .map(|number| format!("key{number:03}").into_bytes())
+        .collect();
+    for key in &keys {
+        chassis.node(0).put(key, &[0; 200]).unwrap();
+    }
     // The log and the history then have no other key.
-    (0..100).for_each(|_| chassis.node(0).put(b"z", &[0; VALUE_BYTES]).unwrap());
+    for _ in 0..100 {
+        chassis.node(0).put(b"z", &[0; VALUE_BYTES]).unwrap();
+    }
     assert_eq!(chassis.node(0).verify(|damage| panic!("{damage:?}")), Ok(true));
     chassis.node(0).unmount().unwrap();
     for at in find_on_disk(&chassis, &keys[50]) {
@@ -116,7 +131,8 @@ fn repair_reports_exactly_the_keys_that_it_drops() {
         Some(ostrakon_kit::Error::StoreDamaged)
     );
     chassis.boot(1);
-    let (mut has_block, mut kept) = (false, keys.clone());
+    let mut has_block = false;
+    let mut kept = keys.clone();
     assert_eq!(
         chassis
             .node(1)
@@ -131,7 +147,12 @@ fn repair_reports_exactly_the_keys_that_it_drops() {
     chassis.node(1).repair(forget).unwrap();
     assert!(has_block && (70..100).contains(&kept.len()), "{}", kept.len());
     assert_eq!(
-        Vec::from_iter(chassis.list(0, b"key").unwrap().into_iter().map(|(key, _)| key)),
+        chassis
+            .list(0, b"key")
+            .unwrap()
+            .into_iter()
+            .map(|(key, _)| key)
+            .collect::<Vec<_>>(),
         kept
     );
     assert_eq!(chassis.node(1).put(&keys[50], b"again"), Ok(()));

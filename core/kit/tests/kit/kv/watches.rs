@@ -5,12 +5,12 @@ use super::*;
 #[test]
 fn watch_reports_each_change_once_although_its_queue_overflows() {
     let (chassis, active, standby) = Chassis::pair();
-    let keys = Vec::from_iter((0..150).map(|number| format!("cfg/{number:060}")));
+    let keys: Vec<_> = (0..150).map(|number| format!("cfg/{number:060}")).collect();
     let put = |key: &String| {
         chassis.node(active).put(key.as_bytes(), b"1").unwrap();
         format!("{key}=1")
     };
-    let loaded = Vec::from_iter(keys[..40].iter().map(put));
+    let loaded: Vec<_> = keys[..40].iter().map(put).collect();
     let watches = [0, 1].map(|slot| chassis.node(slot).watch(b"cfg/").unwrap());
     for slot in [active, standby] {
         let changes = chassis.changes_until(slot, &watches[slot], "Synced");
@@ -19,7 +19,7 @@ fn watch_reports_each_change_once_although_its_queue_overflows() {
             ("Reset", &loaded[..])
         );
     }
-    let mut expected = Vec::from_iter(keys[40..].iter().map(put));
+    let mut expected: Vec<_> = keys[40..].iter().map(put).collect();
     chassis.node(active).put(b"other", b"").unwrap();
     // One revision with more changes than the queue holds.
     chassis.node(active).delete_prefix(b"cfg/").unwrap();
@@ -47,7 +47,9 @@ fn watch_that_falls_behind_the_history_starts_over() {
     chassis.run(active, 11);
     let watch = chassis.node(active).watch(b"").unwrap();
     chassis.changes_until(active, &watch, "Synced");
-    (0..200).for_each(|_| chassis.node(active).put(b"k", &[b'x'; VALUE_BYTES]).unwrap());
+    for _ in 0..200 {
+        chassis.node(active).put(b"k", &[b'x'; VALUE_BYTES]).unwrap();
+    }
     chassis.node(active).put(b"k", b"last").unwrap();
     chassis.changes_until(active, &watch, "Reset");
     assert_eq!(
@@ -78,13 +80,13 @@ fn watch_count_is_limited_per_board() {
     let (chassis, ..) = Chassis::pair();
     let watches = [0, 0, 1, 1].map(|slot| (slot, chassis.node(slot).watch(b"").unwrap()));
     chassis.run(0, 1);
-    watches
-        .iter()
-        .for_each(|(slot, watch)| drop(chassis.changes_until(*slot, watch, "Synced")));
+    for (slot, watch) in &watches {
+        drop(chassis.changes_until(*slot, watch, "Synced"));
+    }
     chassis.node(0).put(b"k", b"1").unwrap();
-    watches
-        .iter()
-        .for_each(|(slot, watch)| drop(chassis.changes_until(*slot, watch, "k=1")));
+    for (slot, watch) in &watches {
+        drop(chassis.changes_until(*slot, watch, "k=1"));
+    }
     assert_eq!(chassis.node(0).watch(b"").err(), Some(Error::TooManyWatches));
     let [(_, first), ..] = watches;
     chassis.node(0).unwatch(first);
@@ -94,10 +96,10 @@ fn watch_count_is_limited_per_board() {
 
 #[test]
 fn value_above_lowered_limit_blocks_neither_listings_nor_watches() {
-    let (chassis, active, standby): (Rc<Chassis>, usize, usize) = Chassis::pair();
+    let (chassis, active, standby) = Chassis::pair();
     chassis.medium.bytes.borrow_mut().resize(2 * VOLUME_BYTES, 0);
-    let (time, link): (VirtualClock, Link<'_, Port>) =
-        (chassis.medium.time.clone(), chassis.ports[standby].link(0));
+    let time = chassis.medium.time.clone();
+    let link: Link<'_, Port> = chassis.ports[standby].link(0);
     let kit: Kit<_, _, _, _> = Kit::new(time, chassis.medium.disk(1), chassis.controller(standby), link);
     let memory: Box<kv::memory!(volume_bytes: 2 * VOLUME_BYTES as u64)> = Box::new(kv::Memory::EMPTY);
     chassis.nodes[standby].replace(Node::new(kit, Box::leak(memory), options(standby)).ok());
@@ -105,22 +107,24 @@ fn value_above_lowered_limit_blocks_neither_listings_nor_watches() {
         chassis
             .node(active)
             .put(&[letter; 100], &[0; VALUE_BYTES])
-            .unwrap()
+            .unwrap();
     };
     let put_short = |key: &[u8]| chassis.node(active).put(key, b"1").unwrap();
-    b"acdf".iter().copied().for_each(put_long);
+    for letter in b"acdf".iter().copied() {
+        put_long(letter);
+    }
     put_short(b"b");
     put_short(b"e");
 
     let mut listed: Vec<u8> = Vec::new();
-    let result: Result<(), Error> = chassis.node(standby).list(b"", |key, _| listed.extend(key));
+    let result = chassis.node(standby).list(b"", |key, _| listed.extend(key));
     assert_eq!((result, &listed[..]), (Err(Error::VolumeMismatch), &b"be"[..]));
     assert_eq!(chassis.get(standby, &[b'a'; 100]), Err(Error::VolumeMismatch));
 
-    let watch: Watch = chassis.node(standby).watch(b"").unwrap();
+    let watch = chassis.node(standby).watch(b"").unwrap();
     let expect = |changes: &str| {
         for expected in changes.split(' ') {
-            let found: Option<String> = (0..10_000).find_map(|_| {
+            let found = (0..10_000).find_map(|_| {
                 chassis.node(standby).wait(STEP).unwrap();
                 match chassis.node(standby).next_change(&watch) {
                     Err(Error::BufferTooSmall { needed: 2100 }) => Some("long".into()),

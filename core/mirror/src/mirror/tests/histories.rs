@@ -1,15 +1,15 @@
 //! Which replicas a resync may overwrite (C10, C17), also beside an older release (C18).
 
+use ostrakon_core::Duration;
 use ostrakon_core::store::SeatNumber;
-use ostrakon_core::{Duration, IoId};
 
-use super::rig::{CODEC, Disk, Rig, test_block, version};
+use super::rig::{CODEC, Rig, test_block, version};
 use super::{EPOCH, OTHER_PAIR, before_resync, header, paired, resync};
 use crate::blocks::{Card, CopyLabel, ReplicaHistories, card_block, history_blocks};
 use crate::history::{BRANCH_LEASE, BranchId, History, Position};
 use crate::message::{Body, Command, SessionRequest};
 use crate::rules::Standing::{Alone, Behind, Paired};
-use crate::rules::{Head, Invitation, Rank, Rule, Rules};
+use crate::rules::{Head, Invitation, Rule, Rules};
 use crate::{Device, Message, Obstacle, legacy};
 
 const RELEASE_0_7_0: Rules = Rules::ALL.without(Rule::Ancestry);
@@ -25,13 +25,13 @@ fn history(rig: &Rig, host: usize) -> Option<History> {
 }
 
 fn put_replica(rig: &mut Rig, host: usize, header: Head, own: Option<History>) {
-    let label: CopyLabel = CopyLabel {
+    let label = CopyLabel {
         head: header,
         names_histories: own.is_some(),
         bitmap: None,
         ..rig.label(host)
     };
-    let histories: ReplicaHistories = ReplicaHistories { own, rival: None };
+    let histories = ReplicaHistories { own, rival: None };
     let blocks = history_blocks(label.seq).map(|at| (at, CODEC.replica_histories(at, label.seq, &histories)));
     rig.hosts[host].replica.durable.extend(blocks);
     rig.put_label(host, label);
@@ -43,13 +43,13 @@ fn restart_with(rig: &mut Rig, host: usize, rules: Rules) {
 }
 
 pub(super) fn returned_disk_does_not_stop_the_leader(rules: Rules) -> bool {
-    let foreign: History = History::unknown(&PROMOTED, BranchId::MIN);
+    let foreign = History::unknown(&PROMOTED, BranchId::MIN);
     [Some(foreign), None].into_iter().all(|history| {
-        let mut rig: Rig = paired(rules);
+        let mut rig = paired(rules);
         put_replica(&mut rig, 1, PROMOTED, history);
         rig.power_cycle(1);
         rig.run_for(Duration::from_secs(1));
-        let write: IoId = rig.write(0, 3, true);
+        let write = rig.write(0, 3, true);
         rig.succeeds(0, write)
             && rig.hosts[1].replica.block(test_block()) == version(2)
             && (0..2).all(|host| rig.report(host).obstacle == Some(Obstacle::Split))
@@ -58,8 +58,8 @@ pub(super) fn returned_disk_does_not_stop_the_leader(rules: Rules) -> bool {
 
 /// The leader has left the pairing at record 0. The invitation bypasses its own check.
 pub(super) fn newer_replica_refuses_a_restored_leader(rules: Rules) -> bool {
-    let mut rig: Rig = before_resync(rules);
-    let newer: History = History {
+    let mut rig = before_resync(rules);
+    let newer = History {
         position: Position {
             committed: 1,
             logged: 2,
@@ -69,7 +69,7 @@ pub(super) fn newer_replica_refuses_a_restored_leader(rules: Rules) -> bool {
     };
     put_replica(&mut rig, 1, header(Paired), Some(newer));
     rig.power_cycle(1);
-    let request: SessionRequest = SessionRequest::Invite(Invitation {
+    let request = SessionRequest::Invite(Invitation {
         epoch: EPOCH + 1,
         pair: OTHER_PAIR,
     });
@@ -79,9 +79,9 @@ pub(super) fn newer_replica_refuses_a_restored_leader(rules: Rules) -> bool {
 }
 
 pub(super) fn leader_changes_its_branch_after_missed_heartbeats(rules: Rules) -> bool {
-    let mut rig: Rig = before_resync(rules);
-    let first: Option<History> = history(&rig, 0);
-    let is_same_branch: [bool; 2] = [false, true].map(|witness_hangs| {
+    let mut rig = before_resync(rules);
+    let first = history(&rig, 0);
+    let is_same_branch = [false, true].map(|witness_hangs| {
         if witness_hangs {
             rig.hosts[0].holds_io = |device, _| device == Device::Witness;
         }
@@ -89,7 +89,7 @@ pub(super) fn leader_changes_its_branch_after_missed_heartbeats(rules: Rules) ->
         rig.run_for(BRANCH_LEASE + Duration::from_secs(1));
         rig.hosts[0].holds_io = |_, _| false;
         rig.settle();
-        let write: IoId = rig.write(0, 4, true);
+        let write = rig.write(0, 4, true);
         assert!(rig.succeeds(0, write));
         history(&rig, 0) == first
     });
@@ -98,8 +98,8 @@ pub(super) fn leader_changes_its_branch_after_missed_heartbeats(rules: Rules) ->
 
 #[test]
 fn serving_leader_survives_promotion_that_missed_its_heartbeats() {
-    let mut rig: Rig = before_resync(Rules::ALL);
-    let mut promoted: History = History::unknown(&PROMOTED, BranchId::MIN);
+    let mut rig = before_resync(Rules::ALL);
+    let mut promoted = History::unknown(&PROMOTED, BranchId::MIN);
     promoted.abandon(&History {
         is_open: true,
         ..history(&rig, 0).unwrap()
@@ -114,17 +114,17 @@ fn serving_leader_survives_promotion_that_missed_its_heartbeats() {
 
 #[test]
 fn each_leader_starts_new_history_branch() {
-    let mut rig: Rig = before_resync(Rules::ALL);
-    let before: History = history(&rig, 0).unwrap();
+    let mut rig = before_resync(Rules::ALL);
+    let before = history(&rig, 0).unwrap();
     rig.power_cycle(0);
-    let read: IoId = rig.elect(0, 2);
+    let read = rig.elect(0, 2);
     assert!(rig.succeeds(0, read) && !before.covers(Rules::ALL, &history(&rig, 0).unwrap()));
 }
 
 #[test]
 fn witness_blocks_restored_replica_from_leading() {
-    let mut rig: Rig = before_resync(Rules::ALL);
-    let snapshot: Disk = rig.hosts[0].replica.clone();
+    let mut rig = before_resync(Rules::ALL);
+    let snapshot = rig.hosts[0].replica.clone();
     rig.elect(0, 2);
     rig.settle();
     for _ in 0..2 {
@@ -137,7 +137,7 @@ fn witness_blocks_restored_replica_from_leading() {
 #[test]
 fn pair_migrates_rolls_back_and_migrates_again() {
     for old_host in 0..2 {
-        let mut rig: Rig = paired(Rules::ALL);
+        let mut rig = paired(Rules::ALL);
         for (term, rules) in [(2, RELEASE_0_7_0), (3, Rules::ALL)] {
             restart_with(&mut rig, old_host, rules);
             rig.elect(0, term);
@@ -155,17 +155,18 @@ fn pair_migrates_rolls_back_and_migrates_again() {
 fn old_release_promotion_never_overwrites_newer_writes() {
     // A proof that names the histories is from this release, whose host was rolled back afterwards.
     for (has_served, names_histories) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut rig: Rig = before_resync(Rules::ALL);
+        let mut rig = before_resync(Rules::ALL);
         rig.hosts[0].holds_io = |device, _| device == Device::Witness;
         if has_served {
             rig.elect(0, 2);
             rig.settle();
         }
-        let (seat, rank): (SeatNumber, Rank) = (SeatNumber::One, PROMOTED.rank().unwrap());
-        let record: Card = CODEC
+        let seat = SeatNumber::One;
+        let rank = PROMOTED.rank().unwrap();
+        let record = CODEC
             .read_card(seat, &rig.witness.block(card_block(seat)))
             .unwrap();
-        let proof: Card = Card {
+        let proof = Card {
             names_histories,
             ..legacy::superseded(record, rank)
         };

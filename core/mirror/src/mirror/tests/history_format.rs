@@ -1,7 +1,7 @@
 //! The bytes of the history blocks.
 
 use ostrakon_core::BlockNo;
-use ostrakon_core::store::{Block, SeatNumber};
+use ostrakon_core::store::SeatNumber;
 
 use super::rig::CODEC;
 use crate::blocks::{CopyLabel, LABELS, Label, ReplicaHistories, SeatHistories, history_blocks};
@@ -9,7 +9,7 @@ use crate::history::{BranchId, History, Position};
 use crate::rules::{Head, Invitation, PairId};
 
 fn in_sync(logged: u64) -> History {
-    let header: Head = Invitation {
+    let header = Invitation {
         epoch: 3,
         pair: PairId::MIN,
     }
@@ -26,7 +26,7 @@ fn in_sync(logged: u64) -> History {
 
 #[test]
 fn format_version_4_matches_documented_bytes() {
-    let histories: ReplicaHistories = ReplicaHistories {
+    let histories = ReplicaHistories {
         own: Some(History::standalone(
             Some(&in_sync(10)),
             &Head::default(),
@@ -36,7 +36,7 @@ fn format_version_4_matches_documented_bytes() {
         )),
         rival: Some(in_sync(20)),
     };
-    let label: CopyLabel = CopyLabel {
+    let label = CopyLabel {
         seq: 5,
         names_histories: true,
         ..CopyLabel::default()
@@ -46,7 +46,7 @@ fn format_version_4_matches_documented_bytes() {
         [4, 5].map(history_blocks),
         [[21, 37], [22, 38]].map(|both| both.map(BlockNo))
     );
-    let block: Block = CODEC.replica_histories(BlockNo(38), 5, &histories);
+    let block = CODEC.replica_histories(BlockNo(38), 5, &histories);
     let words = |from: usize| -> [u8; 12] { core::array::from_fn(|index| block[from + 8 * index]) };
     assert_eq!([8, 10, 32, 64].map(|at| block[at]), [4, 8, 38, 5]);
     assert_eq!(words(256), [7, 2, 3, 9, 10, 11, 0, 1, 1, 1, 10, 0]);
@@ -56,13 +56,13 @@ fn format_version_4_matches_documented_bytes() {
         histories
     );
 
-    let published: SeatHistories = SeatHistories {
+    let published = SeatHistories {
         stamp: 6,
         has_diverged: true,
         present: histories.own,
         served: histories.rival,
     };
-    let on_witness: Block = CODEC.seat_histories(SeatNumber::Two, &published);
+    let on_witness = CODEC.seat_histories(SeatNumber::Two, &published);
     assert_eq!([8, 10, 32, 64, 72].map(|at| on_witness[at]), [4, 9, 21, 6, 1]);
     assert_eq!(on_witness[256..], block[256..]);
     assert_eq!(
@@ -73,12 +73,12 @@ fn format_version_4_matches_documented_bytes() {
 
 #[test]
 fn corrupt_or_stale_history_is_not_mistaken_for_old_format() {
-    let label: CopyLabel = CopyLabel {
+    let label = CopyLabel {
         seq: 5,
         names_histories: true,
         ..CopyLabel::default()
     };
-    let stale: Block = CODEC.replica_histories(
+    let stale = CODEC.replica_histories(
         BlockNo(22),
         3,
         &ReplicaHistories {
@@ -86,7 +86,6 @@ fn corrupt_or_stale_history_is_not_mistaken_for_old_format() {
             rival: None,
         },
     );
-    let found: ReplicaHistories =
-        CODEC.read_replica_histories(&label, [&stale, &[0xAA; 4096]], BranchId::MAX);
+    let found = CODEC.read_replica_histories(&label, [&stale, &[0xAA; 4096]], BranchId::MAX);
     assert_eq!(found.own.map(|own| own.tip), Some(BranchId::MAX));
 }

@@ -27,7 +27,7 @@ const OUTRANKED: Head = Head {
 
 /// Host 0 leads, and has not invited its peer yet. Each has one of these blocks.
 fn before_resync(rules: [Rules; 2], headers: [Head; 2], blocks: [Block; 2]) -> Rig {
-    let mut rig: Rig = Rig::new(Rules::ALL, headers);
+    let mut rig = Rig::new(Rules::ALL, headers);
     for ((host, rules), block) in rig.hosts.iter_mut().zip(rules).zip(blocks) {
         host.mirror.node.io.settings.rules = rules;
         host.replica
@@ -42,7 +42,7 @@ fn before_resync(rules: [Rules; 2], headers: [Head; 2], blocks: [Block; 2]) -> R
 
 /// The blocks after the resync and a pass of the scrub.
 fn outcome(rig: Rig) -> [Block; 2] {
-    let mut rig: Rig = resync(rig);
+    let mut rig = resync(rig);
     rig.run_for(Duration::from_secs(3));
     rig.hosts.each_ref().map(|host| host.replica.block(test_block()))
 }
@@ -58,33 +58,33 @@ pub(super) fn a_promoted_replica_takes_nothing(rules: Rules) -> bool {
 
 #[test]
 fn promoted_leader_on_old_release_is_not_repaired_from_peer() {
-    let rig: Rig = before_resync([OLD, Rules::ALL], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
+    let rig = before_resync([OLD, Rules::ALL], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
     assert!(outcome(rig) == [BLANK; 2]);
 }
 
 #[test]
 fn replica_that_missed_last_pairing_is_no_repair_source() {
-    let of_earlier_epoch: Head = Head {
+    let of_earlier_epoch = Head {
         epoch: EPOCH - 1,
         ..OUTRANKED
     };
-    let of_unfinished_resync: Head = Head {
+    let of_unfinished_resync = Head {
         pair: Some(OTHER_PAIR),
         ..OUTRANKED
     };
-    let of_unflushed_resync: Head = Head {
+    let of_unflushed_resync = Head {
         witness: None,
         ..header(Behind)
     };
     for theirs in [of_earlier_epoch, of_unfinished_resync, of_unflushed_resync] {
-        let rig: Rig = before_resync([Rules::ALL; 2], [header(Alone), theirs], [BLANK, map(9)]);
+        let rig = before_resync([Rules::ALL; 2], [header(Alone), theirs], [BLANK, map(9)]);
         assert!(outcome(rig) == [BLANK; 2], "{theirs:?}");
     }
 }
 
 #[test]
 fn rejected_block_is_not_replaced_from_an_abandoned_history() {
-    let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [map(3), map(9)]);
+    let mut rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [map(3), map(9)]);
     rig.hosts[0]
         .mirror
         .handle_notice(rig.now, &Notice::Damaged(test_block()));
@@ -94,7 +94,7 @@ fn rejected_block_is_not_replaced_from_an_abandoned_history() {
 #[test]
 fn resync_overwrites_abandoned_block_despite_read_errors() {
     for unreadable in [&[0][..], &[1], &[0, 1]] {
-        let mut rig: Rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
+        let mut rig = before_resync([Rules::ALL, OLD], [PROMOTED, OUTRANKED], [BLANK, map(9)]);
         for &host in unreadable {
             rig.hosts[host].replica.timeouts = Vec::from([test_block()]);
         }
@@ -114,8 +114,8 @@ fn resync_overwrites_abandoned_block_despite_read_errors() {
 #[test]
 fn peer_is_repair_source_unless_its_promotion_has_begun() {
     for (generation, is_taken) in [(4, true), (GENERATIONS_PER_LEAP + 1, false)] {
-        let blocks: [Block; 2] = [CORRUPT, map_of(generation)];
-        let rig: Rig = before_resync([Rules::ALL; 2], [header(Alone), OUTRANKED], blocks);
+        let blocks = [CORRUPT, map_of(generation)];
+        let rig = before_resync([Rules::ALL; 2], [header(Alone), OUTRANKED], blocks);
         assert!(outcome(rig) == [blocks[usize::from(is_taken)]; 2], "{generation}");
     }
 }
@@ -123,7 +123,7 @@ fn peer_is_repair_source_unless_its_promotion_has_begun() {
 #[test]
 fn resumed_resync_keeps_the_lineage_of_the_first_attempt() {
     for (own, expected) in [(header(Alone), map(9)), (PROMOTED, CORRUPT)] {
-        let mut rig: Rig = before_resync([Rules::ALL, OLD], [own, OUTRANKED], [CORRUPT, map(9)]);
+        let mut rig = before_resync([Rules::ALL, OLD], [own, OUTRANKED], [CORRUPT, map(9)]);
         rig.hosts[1].holds_io = reads_store;
         rig.notify_recovered(0);
         rig.run_for(Duration::from_millis(600));
@@ -143,8 +143,8 @@ const fn protected(epoch: u64) -> Head {
 
 /// The state and the split brain flag of each replica, after a later promotion has met a higher one.
 fn after_missed_promotion(rules: Rules) -> [(Standing, bool); 2] {
-    let headers: [Head; 2] = [2_048, 4_096].map(protected);
-    let mut rig: Rig = Rig::new(rules, headers);
+    let headers = [2_048, 4_096].map(protected);
+    let mut rig = Rig::new(rules, headers);
     rig.link();
     rig.run_for(Duration::from_secs(3));
     [0, 1].map(|host| (rig.label(host).head.standing, rig.label(host).has_diverged))
@@ -159,7 +159,7 @@ fn promoted_replica_does_not_yield_to_independent_promotion() {
 #[test]
 fn promoted_replica_restored_to_older_epoch_reports_split_brain() {
     let epoch: u64 = 2_049;
-    let mut rig: Rig = Rig::new(Rules::ALL, [protected(2_048), Head { epoch, ..OUTRANKED }]);
+    let mut rig = Rig::new(Rules::ALL, [protected(2_048), Head { epoch, ..OUTRANKED }]);
     rig.hosts[1].mirror.node.highest_rank = Rank {
         epoch,
         is_alone: true,
@@ -174,7 +174,7 @@ fn promoted_replica_restored_to_older_epoch_reports_split_brain() {
 
 #[test]
 fn promoted_replica_with_lower_epoch_waits_for_witness() {
-    let mut rig: Rig = Rig::new(Rules::ALL, [2_048, 4_096].map(protected));
+    let mut rig = Rig::new(Rules::ALL, [2_048, 4_096].map(protected));
     rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
     rig.link();
     rig.run_for(Duration::from_secs(15));

@@ -91,7 +91,8 @@ fn waits_for_peer(rules: Rules, submit: fn(&mut Rig) -> IoId) -> bool {
 fn invited(rules: Rules, own: Head) -> Head {
     let mut rig = Rig::new(rules, [Head::default(), own]);
     rig.link();
-    let (epoch, pair) = (EPOCH + 1, OTHER_PAIR);
+    let epoch = EPOCH + 1;
+    let pair = OTHER_PAIR;
     let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
     rig.hosts[1]
         .mirror
@@ -199,13 +200,11 @@ fn scenario(rule: Rule) -> Option<Scenario> {
             rig.replica_states() == [Paired; 2]
         },
         Rule::SamePair => |rules| {
-            let (one, pair) = (
-                Head {
-                    witness: None,
-                    ..header(Paired)
-                },
-                Some(OTHER_PAIR),
-            );
+            let one = Head {
+                witness: None,
+                ..header(Paired)
+            };
+            let pair = Some(OTHER_PAIR);
             let mut rig = Rig::new(rules, [one, Head { pair, ..one }]);
             rig.link();
             !leads(rig, 0)
@@ -314,7 +313,7 @@ fn each_replication_safety_rule_is_necessary() {
         .filter_map(behaves)
         .filter(|(_, found)| *found != [true, false]);
     assert_eq!(
-        Vec::from_iter(failures),
+        failures.into_iter().collect::<Vec<_>>(),
         [],
         "whether the mirror behaves with the rule, and without it"
     );
@@ -387,7 +386,9 @@ fn resync_starts_only_after_store_recovery() {
     let mut rig = before_resync(Rules::ALL);
     rig.write(0, 3, true);
     // Longer than a store that has not written may take to open.
-    (0..50).for_each(|_| rig.settle());
+    for _ in 0..50 {
+        rig.settle();
+    }
     assert_eq!(rig.header(1), header(Behind));
     resync(rig);
 }
@@ -396,7 +397,9 @@ fn resync_starts_only_after_store_recovery() {
 fn out_of_range_epoch_closes_link() {
     let mut rig = Rig::new(Rules::ALL, [header(Paired); 2]);
     rig.link();
-    let (epoch, pair, mirror) = (u64::MAX, OTHER_PAIR, &mut rig.hosts[1].mirror);
+    let epoch = u64::MAX;
+    let pair = OTHER_PAIR;
+    let mirror = &mut rig.hosts[1].mirror;
     let command = Command::Open(SessionRequest::Invite(Invitation { epoch, pair }));
     mirror.handle_message(rig.now, Message(Body::Command(1, command)));
     assert!(matches!(mirror.next_output(), Some(Output::Disconnect)));
@@ -409,6 +412,8 @@ fn accepts_ipv4_mapped_peer_address() {
     let mut rig = before_resync(Rules::ALL);
     rig.hosts[1].mirror.node.io.settings.addr = "[::ffff:10.0.0.1]:341".parse().unwrap();
     let mut rig = resync(rig);
-    (0..20).for_each(|_| rig.settle());
+    for _ in 0..20 {
+        rig.settle();
+    }
     assert_eq!(rig.hosts[0].mirror.report(rig.now).replica, None);
 }

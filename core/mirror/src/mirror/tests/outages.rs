@@ -7,7 +7,7 @@ use crate::Obstacle;
 
 /// Host 0 resyncs host 1 without the witness, and dies. Then the witness returns.
 fn survivor_of_resync(leader: Head, peer: Head, is_interrupted: bool) -> Rig {
-    let mut rig: Rig = Rig::new(Rules::ALL, [leader, peer]);
+    let mut rig = Rig::new(Rules::ALL, [leader, peer]);
     rig.hosts[1].mirror.handle_vanished(rig.now, Device::Witness);
     rig.link();
     rig.elect(0, 1);
@@ -36,8 +36,8 @@ fn survivor_of_resync(leader: Head, peer: Head, is_interrupted: bool) -> Rig {
 #[test]
 fn surviving_replica_leads_with_witness_verified_in_previous_pairing() {
     for is_interrupted in [false, true] {
-        let mut rig: Rig = survivor_of_resync(header(Alone), header(Behind), is_interrupted);
-        let read: IoId = rig.elect(1, 2);
+        let mut rig = survivor_of_resync(header(Alone), header(Behind), is_interrupted);
+        let read = rig.elect(1, 2);
         assert!(rig.succeeds(1, read), "{is_interrupted}");
     }
 }
@@ -49,7 +49,7 @@ fn surviving_replica_needs_peer_unless_both_replicas_recorded_the_witness() {
         witness: None,
         ..header(replica_state)
     };
-    let of_other_pairing: Head = Head {
+    let of_other_pairing = Head {
         pair: Some(OTHER_PAIR),
         ..header(Behind)
     };
@@ -67,7 +67,7 @@ fn surviving_replica_needs_peer_unless_both_replicas_recorded_the_witness() {
 
 #[test]
 fn detecting_cloned_witness_invalidates_earlier_witness_verification() {
-    let mut rig: Rig = Rig::new(Rules::ALL, [header(Alone), header(Behind)]);
+    let mut rig = Rig::new(Rules::ALL, [header(Alone), header(Behind)]);
     rig.hosts[1].own_witness = Some(rig.witness.clone());
     rig.link();
     rig.elect(0, 1);
@@ -81,7 +81,7 @@ fn detecting_cloned_witness_invalidates_earlier_witness_verification() {
 
 #[test]
 fn raised_peer_timeout_keeps_replicas_paired_through_longer_stall() {
-    let mut rig: Rig = before_resync(Rules::ALL);
+    let mut rig = before_resync(Rules::ALL);
     rig.notify_recovered(0);
     rig.settle();
     for (silence_ms, timeout_ms) in [(50, 800), (1_500, 800), (60_000, 2_000), (3_000, 1_600)] {
@@ -90,7 +90,7 @@ fn raised_peer_timeout_keeps_replicas_paired_through_longer_stall() {
         assert_eq!(settings.link_timeout(), Duration::from_millis(timeout_ms));
     }
     rig.hosts[1].holds_messages = true;
-    let write: IoId = rig.write(0, 3, true);
+    let write = rig.write(0, 3, true);
     rig.run_for(Duration::from_millis(1_400));
     assert_eq!(rig.replica_states(), [Paired; 2]);
     rig.hosts[1].holds_messages = false;

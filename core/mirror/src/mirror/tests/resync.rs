@@ -89,7 +89,9 @@ pub(super) fn a_restored_replica_is_compared_in_full(rules: Rules) -> bool {
     let mut rig = paired(rules);
     let snapshot = rig.hosts[1].replica.clone();
     rig.write(0, 3, true);
-    (0..2).for_each(|_| force_sync_points(&mut rig));
+    for _ in 0..2 {
+        force_sync_points(&mut rig);
+    }
     rig.hosts[1].replica = snapshot;
     rig.power_cycle(1);
     both_have(&resync(standalone(rig, 0)), version(3))
@@ -112,7 +114,9 @@ pub(super) fn a_write_of_an_older_release_is_found(rules: Rules) -> bool {
 pub(super) fn a_cached_write_outlives_its_mark(rules: Rules) -> bool {
     let mut rig = paired(rules);
     rig.write(0, 3, false);
-    (0..2).for_each(|_| force_sync_points(&mut rig));
+    for _ in 0..2 {
+        force_sync_points(&mut rig);
+    }
     rig.power_cycle(1);
     both_have(&resync(standalone(rig, 0)), version(3))
 }
@@ -121,7 +125,9 @@ pub(super) fn a_hanging_write_stays_marked(rules: Rules) -> bool {
     let mut rig = paired(rules);
     rig.hosts[0].holds_io = writes_store;
     rig.write(0, 3, true);
-    (0..2).for_each(|_| force_sync_points(&mut rig));
+    for _ in 0..2 {
+        force_sync_points(&mut rig);
+    }
     rig.hosts[0].holds_io = |_, _| false;
     rig.power_cycle(0);
     both_have(&resync(standalone(rig, 0)), version(2))
@@ -230,7 +236,9 @@ fn resync_reads_only_the_changed_region() {
 fn full_resync_resumes_after_both_hosts_have_restarted() {
     let mut rig = stuck_resync(before_resync(Rules::ALL));
     rig.run_for(Duration::from_millis(1_200));
-    (0..2).for_each(|host| rig.power_cycle(host));
+    for host in 0..2 {
+        rig.power_cycle(host);
+    }
     rig.hosts[1].holds_io = |_, _| false;
     let mut rig = standalone(rig, 0);
     rig.hosts[0].replica.blocks_read.clear();
@@ -314,7 +322,9 @@ fn failed_disk_is_not_repaired_with_older_blocks() {
 #[test]
 fn flapping_link_reports_stalled_resync_until_progress() {
     let mut rig = before_resync(Rules::ALL);
-    (0..3).for_each(|_| rig.power_cycle(1));
+    for _ in 0..3 {
+        rig.power_cycle(1);
+    }
     assert_eq!(
         rig.report(0).replicas,
         Redundancy::One(Degraded::Stalled(Stall::Link))

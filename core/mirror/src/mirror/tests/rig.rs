@@ -57,7 +57,7 @@ fn of_checkpoint(kind: Kind, at: BlockNo, seq: u64) -> Block {
     block[10] = kind as u8;
     block[64..].fill(0);
     block[80..88].copy_from_slice(&seq.to_le_bytes());
-    let sum: u32 = portable(&block[4..]);
+    let sum = portable(&block[4..]);
     block[..4].copy_from_slice(&sum.to_le_bytes());
     block
 }
@@ -68,9 +68,9 @@ pub(super) fn map(seq: u64) -> Block {
 
 /// A map of another generation.
 pub(super) fn map_of(generation: u64) -> Block {
-    let mut block: Block = map(1);
+    let mut block = map(1);
     block[64..72].copy_from_slice(&generation.to_le_bytes());
-    let sum: u32 = portable(&block[4..]);
+    let sum = portable(&block[4..]);
     block[..4].copy_from_slice(&sum.to_le_bytes());
     block
 }
@@ -105,9 +105,9 @@ impl Disk {
             return false;
         };
         let mut blocks = (first.0..).take(count as usize).map(BlockNo);
-        blocks
-            .clone()
-            .for_each(|at| *self.blocks_read.entry(at).or_default() += 1);
+        for at in blocks.clone() {
+            *self.blocks_read.entry(at).or_default() += 1;
+        }
         blocks.any(|at| self.timeouts.contains(&at))
     }
 
@@ -121,7 +121,7 @@ impl Disk {
             }
             DiskRequest::Read { first, count, .. } => {
                 let blocks = (first.0..).take(count as usize).map(|at| self.block(BlockNo(at)));
-                return Some(Vec::from_iter(blocks).concat());
+                return Some(blocks.into_iter().collect::<Vec<_>>().concat());
             }
             DiskRequest::Write {
                 first: UNDO_HEADER, ..
@@ -232,7 +232,8 @@ impl Rig {
     pub(super) fn step(&mut self) {
         self.now += STEP;
         for index in 0..2 {
-            let (now, host) = (self.now, &mut self.hosts[index]);
+            let now = self.now;
+            let host = &mut self.hosts[index];
             host.mirror.poll(now, host.ballot);
             while let Some(output) = host.mirror.next_output() {
                 match output {
@@ -255,12 +256,15 @@ impl Rig {
                     Device::Witness => host.own_witness.as_mut().unwrap_or(&mut self.witness),
                 };
                 let read = disk.execute(request, &bytes);
-                let request_writes: bool =
+                let request_writes =
                     matches!(request, DiskRequest::Write { first, .. } if first != UNDO_HEADER);
-                let outcome = match disk.times_out(request) {
-                    _ if disk.is_full && request_writes => DiskOutcome::Failed(DiskError::Failed),
-                    true => DiskOutcome::Failed(DiskError::TimedOut),
-                    false => read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read),
+                let times_out = disk.times_out(request);
+                let outcome = if disk.is_full && request_writes {
+                    DiskOutcome::Failed(DiskError::Failed)
+                } else if times_out {
+                    DiskOutcome::Failed(DiskError::TimedOut)
+                } else {
+                    read.as_deref().map_or(DiskOutcome::Done, DiskOutcome::Read)
                 };
                 host.mirror.handle_transfer(now, device, request.id(), outcome);
             }
@@ -274,16 +278,21 @@ impl Rig {
 
     /// Long enough for any exchange, and too short for any time limit of the mirror.
     pub(super) fn settle(&mut self) {
-        (0..60).for_each(|_| self.step());
+        for _ in 0..60 {
+            self.step();
+        }
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
-        (0..time.0 / STEP.0).for_each(|_| self.step());
+        for _ in 0..time.0 / STEP.0 {
+            self.step();
+        }
     }
 
     /// A host loses its cache and its open transfers, restarts, and finds its peer again.
     pub(super) fn power_cycle(&mut self, index: usize) {
-        let (now, host) = (self.now, &mut self.hosts[index]);
+        let now = self.now;
+        let host = &mut self.hosts[index];
         let io = &mut host.mirror.node.io;
         host.mirror = Mirror::new(now, io.settings, &[], io.entropy.draw());
         host.mirror.handle_opened(now, Device::Copy);
@@ -306,7 +315,8 @@ impl Rig {
 
     /// The election names a leader, whose store begins with a read.
     pub(super) fn elect(&mut self, host: usize, term: u64) -> IoId {
-        let (term, rid) = (Term(term), Rid::new(1 + host as u64).unwrap());
+        let term = Term(term);
+        let rid = Rid::new(1 + host as u64).unwrap();
         self.hosts[host].ballot = Some(Ballot { term, rid });
         self.read(host)
     }
@@ -383,7 +393,8 @@ impl Rig {
     }
 
     pub(super) fn put_claim(&mut self, host: usize, epoch: u64) {
-        let (at, witness) = (Self::slot(host, epoch), WITNESS);
+        let at = Self::slot(host, epoch);
+        let witness = WITNESS;
         self.witness
             .durable
             .insert(at, CODEC.slot(at, Slot { witness, epoch }));

@@ -133,7 +133,8 @@ impl Conns {
     /// Removes a slot from its queue, if it is in one.
     fn unlink(&mut self, slots: &mut [ConnSlot], slot: u32) {
         let conn = &mut slots[slot as usize];
-        let (previous, next) = (conn.queue_previous, conn.queue_next);
+        let previous = conn.queue_previous;
+        let next = conn.queue_next;
         let Some(ends) = self.ends(core::mem::take(&mut conn.queue)) else {
             return;
         };
@@ -272,7 +273,8 @@ impl Conns {
             return;
         }
         conn.role = Role::Authenticated;
-        let (older, younger) = (conn.age_older, conn.age_younger);
+        let older = conn.age_older;
+        let younger = conn.age_younger;
         if older == NONE {
             self.unauthenticated.head = younger;
         } else {

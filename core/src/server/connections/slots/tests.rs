@@ -103,7 +103,9 @@ fn unauthenticated_connections_block_accept_for_bounded_time() {
     const MAX: usize = 16 * UNAUTHENTICATED_MAX;
     let mut slots = slots::<{ 4 + MAX }>();
     let mut conns = Conns::new(&mut slots, 4);
-    (0..MAX).for_each(|_| assert!(conns.open(Instant(0), &mut slots).is_some()));
+    for _ in 0..MAX {
+        assert!(conns.open(Instant(0), &mut slots).is_some());
+    }
     let bound = Instant(0) + UNAUTHENTICATED_GRACE_MAX;
     assert!(!conns.can_accept(Instant(bound.0 - 1), &slots));
     assert!(conns.can_accept(bound, &slots));
@@ -173,8 +175,12 @@ fn pending_handshakes_do_not_starve_authenticated_connections() {
         conns.rotate(&mut slots, slot, false);
         slots[slot as usize].due = Due::default();
     }
-    (0..5).for_each(|slot| conns.mark(&mut slots, slot, |due| due.reply = true));
-    (5..7).for_each(|slot| conns.mark(&mut slots, slot, |due| due.pong = true));
+    for slot in 0..5 {
+        conns.mark(&mut slots, slot, |due| due.reply = true);
+    }
+    for slot in 5..7 {
+        conns.mark(&mut slots, slot, |due| due.pong = true);
+    }
     let mut turns = heapless::Vec::<u32, 8>::new();
     while let Some(slot) = conns.first_ready() {
         turns.push(slot).unwrap();

@@ -42,7 +42,7 @@ impl Data<'_, '_> {
     /// Adds the branch of this level above a new row.
     pub(in crate::store::data) fn link(&mut self, prefix: &[u8], key: &[u8], level: u8) -> Result<(), Stall> {
         // History pages are allocated apart from the others, because they are freed in write order.
-        let end: ZoneEnd = Table::History
+        let end = Table::History
             .within(prefix)
             .map_or(ZoneEnd::Low, |_| ZoneEnd::High);
         match self.missing_row(branch_of(prefix, key, level))? {
@@ -58,7 +58,7 @@ impl Data<'_, '_> {
         key: &[u8],
         level: u8,
     ) -> Result<(), Stall> {
-        let branch: RowKey = branch_of(prefix, key, level);
+        let branch = branch_of(prefix, key, level);
         if self.is_empty(&node_below(&branch))? {
             if let Some(copy) = copy_of(&branch) {
                 self.tree.remove(&copy)?;
@@ -76,7 +76,7 @@ impl Data<'_, '_> {
         if let Some(tail) = self.tail_at(cursor)
             && self.is_empty(tail.node)?
         {
-            let branch: RowKey = self.branch_above(&tail);
+            let branch = self.branch_above(&tail);
             self.tree.remove(&branch)?;
         }
         Ok(())
@@ -87,8 +87,8 @@ impl Data<'_, '_> {
         let mut cursor = RowKey::new();
         set_key(&mut cursor, &[node]);
         loop {
-            let scanned: Scanned = self.tree.scan(&mut cursor, &mut |_, _| Some(Flow::Stop))?;
-            let has_left: bool = scanned == Scanned::End || !cursor.starts_with(node);
+            let scanned = self.tree.scan(&mut cursor, &mut |_, _| Some(Flow::Stop))?;
+            let has_left = scanned == Scanned::End || !cursor.starts_with(node);
             if has_left || scanned == Scanned::Stopped {
                 return Ok(has_left);
             }

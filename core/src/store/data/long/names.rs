@@ -38,9 +38,10 @@ const _: () = assert!(
 
 /// The number of branches above a key of this length.
 pub(in crate::store::data) const fn levels(key_bytes: usize) -> u8 {
-    match SERVES_LARGE {
-        true => key_bytes.saturating_sub(KEY_BYTES_MAX).div_ceil(SEGMENT_BYTES) as u8,
-        false => 0,
+    if SERVES_LARGE {
+        key_bytes.saturating_sub(KEY_BYTES_MAX).div_ceil(SEGMENT_BYTES) as u8
+    } else {
+        0
     }
 }
 
@@ -51,7 +52,7 @@ pub(in crate::store::data) const fn stem_bytes(level: u8) -> usize {
 
 /// The prefix and the key in a row of a table that has keys.
 fn split(row: &[u8]) -> Option<(&[u8], &[u8])> {
-    let key: &[u8] = Table::Keys
+    let key = Table::Keys
         .within(row)
         .or_else(|| Some(Table::Attached.number(row)?.1))
         .or_else(|| Some(Stamp::of_history(row)?.1))?;
@@ -88,7 +89,7 @@ impl<'a> Tail<'a> {
 
     /// The length of the whole key. `None` if no key can end in this row.
     pub(in crate::store::data) fn key_bytes(&self) -> Option<usize> {
-        let bytes: usize = stem_bytes(self.level) + self.segment.len();
+        let bytes = stem_bytes(self.level) + self.segment.len();
         ((1..=SEGMENT_BYTES).contains(&self.segment.len()) && bytes <= LARGE_KEY_BYTES_MAX).then_some(bytes)
     }
 }
@@ -98,7 +99,7 @@ impl<'a> Tail<'a> {
 /// A branch is a full head or segment and a zero. So it sorts where the keys below it belong.
 #[inline]
 pub fn branch_bytes(row: &[u8]) -> Option<&[u8]> {
-    let row: &[u8] = super::is_long(row).then_some(row)?.strip_suffix(&[0])?;
+    let row = super::is_long(row).then_some(row)?.strip_suffix(&[0])?;
     match Tail::of(row) {
         Some(Tail { segment, level, .. }) => {
             (segment.len() == SEGMENT_BYTES && usize::from(level) + 1 < LEVELS_MAX).then_some(segment)
@@ -112,7 +113,8 @@ pub fn branch_bytes(row: &[u8]) -> Option<&[u8]> {
 /// Deeper nodes sort first, so all rows below a branch lie between that branch and its copy. Losing a
 /// leaf that holds both therefore orphans no rows elsewhere.
 pub fn node_below(branch: &[u8]) -> RowKey {
-    let (hash, mut node) = (Blake2s256::digest(branch), RowKey::new());
+    let hash = Blake2s256::digest(branch);
+    let mut node = RowKey::new();
     match Tail::of(branch) {
         Some(above) => set_key(&mut node, &[&branch[..LEVEL_AT], &[!(above.level + 1)], &hash]),
         None => set_key(
@@ -131,11 +133,12 @@ pub fn node_below(branch: &[u8]) -> RowKey {
 
 /// The row that has the value for a key of any length.
 pub(in crate::store::data) fn row_of(prefix: &[u8], key: &[u8]) -> RowKey {
-    let (head, mut row) = (super::head(key), RowKey::new());
+    let head = super::head(key);
+    let mut row = RowKey::new();
     set_key(&mut row, &[prefix, head]);
     for segment in key[head.len()..].chunks(SEGMENT_BYTES) {
         skip_row(&mut row);
-        let node: RowKey = node_below(&row);
+        let node = node_below(&row);
         set_key(&mut row, &[&node, segment]);
     }
     row
@@ -143,7 +146,7 @@ pub(in crate::store::data) fn row_of(prefix: &[u8], key: &[u8]) -> RowKey {
 
 /// The branch that leads to a key's node of this level.
 pub(super) fn branch_of(prefix: &[u8], key: &[u8], level: u8) -> RowKey {
-    let mut branch: RowKey = row_of(prefix, &key[..stem_bytes(level)]);
+    let mut branch = row_of(prefix, &key[..stem_bytes(level)]);
     skip_row(&mut branch);
     branch
 }
@@ -159,8 +162,8 @@ pub fn copy_of(branch: &[u8]) -> Option<RowKey> {
 
 /// The rows that attach a key to a lease. Their values are empty.
 pub fn attachment_rows(lease: LeaseId, key: &[u8]) -> impl Iterator<Item = RowKey> {
-    let prefix: RowKey = Table::Attached.key(&[&lease.0.to_be_bytes()]);
-    let row: RowKey = row_of(&prefix, key);
+    let prefix = Table::Attached.key(&[&lease.0.to_be_bytes()]);
+    let row = row_of(&prefix, key);
     let branches = (0..levels(key.len())).map(move |level| branch_of(&prefix, key, level));
     branches.chain([row])
 }

@@ -11,7 +11,7 @@ use crate::store::tree::{Flow, RowKey, Scanned, Stall, Visit, set_key, skip_row}
 
 /// Reassembles the full row key of a position in this node.
 fn full_key<'k>(buffer: &'k mut [u8], node: &Tail<'_>, segment: &[u8]) -> &'k [u8] {
-    let from: usize = node.prefix.len() + stem_bytes(node.level);
+    let from = node.prefix.len() + stem_bytes(node.level);
     buffer[from..][..segment.len()].copy_from_slice(segment);
     &buffer[..from + segment.len()]
 }
@@ -53,8 +53,8 @@ impl<'a> Data<'a, '_> {
         work: impl FnOnce(&mut Self, &[u8]) -> T,
     ) -> T {
         if SERVES_LARGE && let Some(tail) = self.tail_at(cursor) {
-            let buffer: &mut [u8] = core::mem::take(&mut self.key_buffer);
-            let result: T = work(self, full_key(buffer, &tail, tail.segment));
+            let buffer = core::mem::take(&mut self.key_buffer);
+            let result = work(self, full_key(buffer, &tail, tail.segment));
             self.key_buffer = buffer;
             return result;
         }
@@ -68,11 +68,12 @@ impl<'a> Data<'a, '_> {
         within: impl Fn(&[u8]) -> bool,
         mut visit: impl FnMut(&[u8], &[u8]) -> Option<Flow>,
     ) -> Result<Scanned, Stall> {
-        let scanned: Scanned = self.tree.scan(cursor, &mut |row, value| match within(row)
-            && branch_bytes(row).is_none()
-        {
-            true => visit(row, value),
-            false => Some(Flow::Stop),
+        let scanned = self.tree.scan(cursor, &mut |row, value| {
+            if within(row) && branch_bytes(row).is_none() {
+                visit(row, value)
+            } else {
+                Some(Flow::Stop)
+            }
         })?;
         Ok(match scanned {
             _ if !within(cursor) => Scanned::End,
@@ -92,7 +93,7 @@ impl<'a> Data<'a, '_> {
         within: &dyn Fn(&[u8]) -> bool,
         visit: Visit<'_>,
     ) -> Result<Scanned, Stall> {
-        let start: RowKey = cursor.clone();
+        let start = cursor.clone();
         let Some(node) = self.tail_at(&start) else {
             return Ok(Scanned::End);
         };
@@ -100,11 +101,11 @@ impl<'a> Data<'a, '_> {
         if !within(full_key(buffer, &node, node.segment)) {
             return Ok(Scanned::End);
         }
-        let scanned: Scanned = self.tree.scan(cursor, &mut |row, value| {
+        let scanned = self.tree.scan(cursor, &mut |row, value| {
             let Some(segment) = row.strip_prefix(node.node) else {
                 return Some(Flow::Stop);
             };
-            let key: &[u8] = full_key(buffer, &node, segment);
+            let key = full_key(buffer, &node, segment);
             if !within(key) || branch_bytes(row).is_some() {
                 return Some(Flow::Stop);
             }
@@ -117,7 +118,7 @@ impl<'a> Data<'a, '_> {
             cursor.strip_prefix(node.node)
         };
         // All keys after the node sort above this position, so a lookup need not climb out of the trie.
-        let position: &[u8] = segment.unwrap_or(&[u8::MAX; SEGMENT_BYTES + 1]);
+        let position = segment.unwrap_or(&[u8::MAX; SEGMENT_BYTES + 1]);
         Ok(if !within(full_key(buffer, &node, position)) {
             Scanned::End
         } else if segment.is_none() {
@@ -147,8 +148,8 @@ impl<'a> Data<'a, '_> {
         if !self.follows_branches() {
             return self.tree.skip_corrupt(cursor);
         }
-        let start: RowKey = cursor.clone();
-        let scanned: Scanned = self.tree.skip_corrupt(cursor);
+        let start = cursor.clone();
+        let scanned = self.tree.skip_corrupt(cursor);
         match Tail::of(&start) {
             Some(node) if scanned == Scanned::End || !cursor.starts_with(node.node) => {
                 self.leave_node(&node, cursor)

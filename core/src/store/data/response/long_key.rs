@@ -32,7 +32,7 @@ impl Emitter {
             .enumerate()
             .skip(self.key_parts.into())
         {
-            let offset: usize = index * CHUNK_BYTES;
+            let offset = index * CHUNK_BYTES;
             if self.skip == 0 && !(KeyPart { offset, bytes }).encode_if_fits(out) {
                 return false;
             }
@@ -76,14 +76,15 @@ impl ResponseCursor {
             lease,
             ..Version::default()
         };
-        let is_emitted: bool = data.with_row(&self.cursor, |_, row| {
+        let is_emitted = data.with_row(&self.cursor, |_, row| {
             let (_, key) = Table::Attached.number(row).unwrap_or_default();
             self.emitter
                 .emit(out, &Piece::Item(version.item(Role::Found, key, false)))
         });
-        match is_emitted && self.emitter.emit(out, &Piece::Done { count: 1, more: true }) {
-            true => Progress::Ended,
-            false => Progress::Full,
+        if is_emitted && self.emitter.emit(out, &Piece::Done { count: 1, more: true }) {
+            Progress::Ended
+        } else {
+            Progress::Full
         }
     }
 }

@@ -17,7 +17,8 @@ use crate::store::limits::SERVES_LARGE;
 use crate::store::protocol::bytes::{Input, Output};
 use crate::store::protocol::extension::Extension;
 use crate::store::protocol::frames::{Outcome, ResumeMark};
-use crate::store::protocol::request::{Detail, Keys, LeaseId, Op, Parsed, Range, Txn};
+use crate::store::protocol::parsed::{Parsed, Txn};
+use crate::store::protocol::request::{Detail, Keys, LeaseId, Op, Range};
 use crate::store::protocol::response::{Failure, Piece, Role};
 use crate::store::tree::{Flow, RowKey, Scanned, Stall, skip_row};
 use long_key::LongKeys;
@@ -245,18 +246,17 @@ impl ResponseCursor {
     }
 
     fn emit_keys(&mut self, lease: LeaseId, out: &mut Output<'_>) -> Progress {
-        let (mut input, version) = (
-            Input(&self.cursor),
-            Version {
-                lease,
-                ..Version::default()
-            },
-        );
+        let mut input = Input(&self.cursor);
+        let version = Version {
+            lease,
+            ..Version::default()
+        };
         while let Some(key) = input.short() {
             self.emitter
                 .emit(out, &Piece::Item(version.item(Role::Found, key, false)));
         }
-        let (count, more) = (self.count, self.items > 0);
+        let count = self.count;
+        let more = self.items > 0;
         self.emitter.emit(out, &Piece::Done { count, more });
         Progress::Ended
     }
@@ -367,7 +367,7 @@ impl ResponseCursor {
             };
             // A large deletion may have dropped its own history to free space. Only its count is affected.
             let known = self.deleted.filter(|&(offset, _)| offset == self.offset);
-            let known: Option<u32> = known.map(|(_, count)| count).or_else(|| {
+            let known = known.map(|(_, count)| count).or_else(|| {
                 let ledger = data.tree.space.ledger()?;
                 if !self.outcome().changed {
                     return None;
@@ -425,7 +425,8 @@ impl ResponseCursor {
             skip_row(&mut self.cursor);
         }
         let mut stop = None;
-        let (emitter, count) = (&mut self.emitter, &mut self.count);
+        let emitter = &mut self.emitter;
+        let count = &mut self.count;
         let scanned = data.scan_keys(query.range.keys, &mut self.cursor, |key, version| {
             stop = query.visit(key, &version, (emitter, count), out);
             stop.map_or(Flow::Next, |_| Flow::Stop)
@@ -445,17 +446,17 @@ impl ResponseCursor {
         stamp: Stamp,
         out: &mut Output<'_>,
     ) -> Result<Progress, Stall> {
-        let (keys, before) = (query.range.keys, query.before);
-        let stamp = match SERVES_LARGE {
-            true => {
-                data.shortcut(Snapshot { keys, before }, &self.cursor, stamp)?
-                    .stamp
-            }
-            false => stamp,
+        let keys = query.range.keys;
+        let before = query.before;
+        let stamp = if SERVES_LARGE {
+            data.shortcut(Snapshot { keys, before }, &self.cursor, stamp)?
+                .stamp
+        } else {
+            stamp
         };
         let state = (&mut self.emitter, &mut self.count);
         let stop = data.with_row(&self.cursor, |data, row| {
-            let key: &[u8] = &row[1..];
+            let key = &row[1..];
             data.needed_row(&stamp.history(key), |value| {
                 Some(query.visit(key, &Change::at(stamp, key, value)?.old, state, out))
             })

@@ -5,7 +5,8 @@ use super::{Query, ResponseCursor, ResponseStage};
 use crate::store::data::Data;
 use crate::store::data::read_ahead::ReadAheadScan;
 use crate::store::limits::SERVES_LARGE;
-use crate::store::protocol::request::{Detail, Parsed};
+use crate::store::protocol::parsed::Parsed;
+use crate::store::protocol::request::Detail;
 use crate::store::tree::skip_row;
 
 impl ResponseCursor {
@@ -29,7 +30,8 @@ impl ResponseCursor {
         // emits nothing scans many leaves per frame, and repeats every time.
         let frames = data.tree.cache.state.leaves_ahead() as u8;
         let frames_if = |sends: bool| if sends { frames } else { 1 };
-        let (scan, mut cursor) = (ReadAheadScan::new(data), self.cursor.clone());
+        let scan = ReadAheadScan::new(data);
+        let mut cursor = self.cursor.clone();
         if SERVES_LARGE && let Parsed::Watch(watch) = request {
             self.ahead_in = frames_if(self.count > 0) * u8::from(scan.search_history(watch, rest, cursor));
         } else if let Parsed::Txn(txn) = request

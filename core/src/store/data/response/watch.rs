@@ -27,7 +27,9 @@ impl ResponseCursor {
             ResponseStage::Scan => {}
             _ => (self.cursor, self.stage) = (Stamp { revision, op: 0 }.history(&[]), ResponseStage::Scan),
         }
-        let (mut stop, emitter, items) = (None, &mut self.emitter, &mut self.items);
+        let mut stop = None;
+        let emitter = &mut self.emitter;
+        let items = &mut self.items;
         let is_confirmed = |row: &[u8]| {
             Table::History
                 .number(row)

@@ -17,7 +17,7 @@ impl Layout {
     /// and rings stay reserved, so this needs more blocks. Only format 4 grows online.
     pub fn grown_online(&self, blocks: u64, like: &Self) -> Option<Self> {
         // Allocation zones must not shrink: an earlier leader's writes may still land in its zone (S1).
-        let zone_pages: u32 = like.zone_pages.max(self.zone_pages);
+        let zone_pages = like.zone_pages.max(self.zone_pages);
         self.grown_around(self.retiring()?, blocks, &Self { zone_pages, ..*like })
             .filter(|grown| grown.can_follow(self))
     }
@@ -86,9 +86,10 @@ impl Layout {
         };
         grown.pages = left.checked_sub(grown.rings_end())?.min(PAGES_LIMIT.into()) as u32;
         grown.maps_from = grown.pages_from.checked_add(grown.pages + gap as u32)?;
-        grown.history_bytes = match self.has_default_history() {
-            true => grown.default_history_bytes(),
-            false => self.history_bytes,
+        grown.history_bytes = if self.has_default_history() {
+            grown.default_history_bytes()
+        } else {
+            self.history_bytes
         };
         (grown.is_valid() && grown.pages >= self.pages && grown.tree_capacity() > self.tree_capacity())
             .then_some(grown)

@@ -33,7 +33,7 @@ impl Layout {
     /// The number of blocks needed, if there are fewer.
     pub fn plan_large(blocks: u64, request_bytes: Option<usize>) -> Result<Self, u64> {
         let fit = |blocks: u64| {
-            let bytes: u64 = request_bytes.map_or(default_request_bytes(blocks), |bytes| bytes as u64);
+            let bytes = request_bytes.map_or(default_request_bytes(blocks), |bytes| bytes as u64);
             Self::fit_large(blocks, bytes, FORMAT)
         };
         fit(blocks).ok_or_else(|| {
@@ -104,7 +104,7 @@ impl Layout {
         if self.has_newest_format() {
             return self;
         }
-        let mut new: Self = self.in_format(self.newest_format());
+        let mut new = self.in_format(self.newest_format());
         new.has_elastic_history = new.is_large() && self.has_default_history();
         if self.request_bytes() == REQUEST_BYTES_LIMIT {
             new.request_bytes = new.request_bytes_in_place() as u32;
@@ -114,11 +114,11 @@ impl Layout {
 
     /// The highest request limit that needs no larger rings.
     pub const fn request_bytes_in_place(&self) -> usize {
-        let by_ring: u32 = self.record_blocks() + (self.ring_blocks - self.ring_blocks_min()) / 2;
-        let by_pages: u32 = (self.pages - 8 * self.zone_pages) / 4;
+        let by_ring = self.record_blocks() + (self.ring_blocks - self.ring_blocks_min()) / 2;
+        let by_pages = (self.pages - 8 * self.zone_pages) / 4;
         let blocks: u64 = clamp(by_ring as u64, 0, by_pages as u64);
-        let bytes: u64 = blocks * LOG_BYTES as u64 - RecordHeader::bytes(Format::One) as u64;
-        let whole_block_bytes: u64 = bytes - bytes % BLOCK_BYTES as u64;
+        let bytes = blocks * LOG_BYTES as u64 - RecordHeader::bytes(Format::One) as u64;
+        let whole_block_bytes = bytes - bytes % BLOCK_BYTES as u64;
         clamp(
             whole_block_bytes,
             self.request_bytes as u64,
@@ -136,11 +136,9 @@ mod tests {
     #[test]
     fn new_and_upgraded_layouts_keep_limits_and_most_capacity() {
         for mib in (3..2100).chain([40_000]) {
-            let old: Layout = Layout::plan(mib * MIB_BLOCKS).unwrap().for_large_caches();
-            let (new, upgraded) = (
-                Layout::plan_large(mib * MIB_BLOCKS, None).unwrap(),
-                old.upgraded(),
-            );
+            let old = Layout::plan(mib * MIB_BLOCKS).unwrap().for_large_caches();
+            let new = Layout::plan_large(mib * MIB_BLOCKS, None).unwrap();
+            let upgraded = old.upgraded();
             for layout in [new, upgraded] {
                 assert!(
                     layout.is_valid() && layout.has_elastic_history() && layout.has_default_request_bytes(),
@@ -164,7 +162,7 @@ mod tests {
                 .unwrap()
                 .in_third_format()
         };
-        let chosen: Layout = plan(100_000).with_history(5).upgraded();
+        let chosen = plan(100_000).with_history(5).upgraded();
         assert!(chosen.is_large() && !chosen.has_elastic_history());
         assert_eq!((chosen.request_bytes(), chosen.history_bytes), (100_000, 5));
         for firmware in [plan(4096), Layout::plan(256 * MIB_BLOCKS).unwrap()] {

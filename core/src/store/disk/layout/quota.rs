@@ -28,9 +28,10 @@ impl Layout {
 
     /// Bytes of pages that a [restore](crate::store::Extension::UseReserve) may fill.
     pub const fn restore_capacity_bytes(&self) -> u64 {
-        match self.version() >= 3 {
-            true => self.reserve_pages_max() as u64 * BLOCK_BYTES as u64,
-            false => self.capacity_bytes(),
+        if self.version() >= 3 {
+            self.reserve_pages_max() as u64 * BLOCK_BYTES as u64
+        } else {
+            self.capacity_bytes()
         }
     }
 
@@ -39,14 +40,16 @@ impl Layout {
         if !self.is_large() {
             return space.used;
         }
-        let history: u64 = match self.has_elastic_history() {
-            true => 0,
-            false => counters.history_bytes.min(self.history_bytes),
+        let history = if self.has_elastic_history() {
+            0
+        } else {
+            counters.history_bytes.min(self.history_bytes)
         };
-        let bytes: u64 = match space.is_counted {
-            true => space.charged_bytes + history,
+        let bytes = if space.is_counted {
+            space.charged_bytes + history
+        } else {
             // An estimate that includes fragmentation. No put is refused for it, so it stays below the quota.
-            false => (bytes_beside_history(space, counters) + history).min(self.capacity_bytes() / 20 * 19),
+            (bytes_beside_history(space, counters) + history).min(self.capacity_bytes() / 20 * 19)
         };
         bytes.div_ceil(BLOCK_BYTES as u64).clamp(1, (u32::MAX / 4).into()) as u32
     }
@@ -54,7 +57,7 @@ impl Layout {
     /// The floor for elastic history, which is undercut only if packing has failed. Otherwise
     /// fragmentation could displace all history.
     pub(in crate::store) fn history_bytes_min(&self, space: &SpaceState, counters: &Counters) -> u64 {
-        let usage: u32 = self.usage_pages(space, counters).min(self.used_max());
+        let usage = self.usage_pages(space, counters).min(self.used_max());
         u64::from(self.put_pages_max() - usage) * BLOCK_BYTES as u64 / 3
     }
 

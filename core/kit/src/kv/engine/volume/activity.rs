@@ -20,7 +20,7 @@ const TABLE_BLOCKS: u64 = 2;
 /// The boot ID of a store node on a volume that it cannot serve. Other firmware on the same board has
 /// the same fence parameter, so only this tag shows that a voter has no data of its own there.
 pub(super) fn idle_tag(param: &FenceParam, checksum: Checksum) -> BootId {
-    let mut tag: BootId = BootId(*b"kv-no-store-\0\0\0\0");
+    let mut tag = BootId(*b"kv-no-store-\0\0\0\0");
     tag.0[12..].copy_from_slice(&checksum(&param.0).to_le_bytes());
     tag
 }
@@ -60,13 +60,13 @@ impl Activity {
     pub(super) fn block(step: usize, geometry: &Geometry, head_blocks: u64) -> Option<BlockNo> {
         let run = |first: BlockNo, count: u64| -> Range<u64> { first.0..first.0 + count };
         // Only the doorbells of electors carry a heartbeat. The other kind is rung between the scans.
-        let heartbeats: u64 = if geometry.is_for_electors() {
+        let heartbeats = if geometry.is_for_electors() {
             geometry.doorbells()
         } else {
             0
         };
-        let table_blocks: u64 = TABLE_BLOCKS * u64::from(client_table_fits(geometry));
-        let runs: [Range<u64>; 6] = [
+        let table_blocks = TABLE_BLOCKS * u64::from(client_table_fits(geometry));
+        let runs = [
             run(geometry.reserved, head_blocks),
             run(geometry.region, REGION_BLOCKS as u64),
             run(geometry.doorbell, heartbeats),
@@ -86,7 +86,7 @@ impl Activity {
         checksum: Checksum,
     ) {
         // An intact block begins with its checksum.
-        let sum: u32 = intact_header(bytes, at, checksum)
+        let sum = intact_header(bytes, at, checksum)
             .and(bytes.first_chunk())
             .map_or(0, |&sum| u32::from_le_bytes(sum));
         if let Some(index) = at.0.checked_sub(state.geometry.reserved.0) {
@@ -106,11 +106,11 @@ impl Activity {
             }
             if !tags.contains(&head.boot) {
                 // Successive writes of one voter never have the same digest.
-                let digest: u8 = head.write_nr.0 as u8;
+                let digest = head.write_nr.0 as u8;
                 self.stranger_blocks[at.0 as usize % REGION_BLOCKS] = digest | 0x80;
             }
         } else if let Ok(table) = TableBlock::decode(bytes, at, state.volume, checksum) {
-            let has_stranger: bool = (0..CLIENTS_PER_BLOCK)
+            let has_stranger = (0..CLIENTS_PER_BLOCK)
                 .filter_map(|index| table.record(index))
                 .any(|client| {
                     !client.evicted && client.barrier >= state.unmount_barrier && !tags.contains(&client.boot)

@@ -174,8 +174,8 @@ impl Examiner {
 
     /// The next step, which is never `Done`: see [`conclusion`](Self::conclusion).
     pub(super) fn poll(&mut self, now: Instant, config: &Config, buffer: &mut [u8]) -> Step {
-        let block: &mut [u8] = &mut buffer[..BLOCK_BYTES];
-        let first: Option<BlockNo> = match (self.stage, &self.round.found) {
+        let block = &mut buffer[..BLOCK_BYTES];
+        let first = match (self.stage, &self.round.found) {
             _ if self.issued.is_some() => return Step::Wait(None),
             _ if now < self.paused_until => return Step::Wait(Some(self.paused_until)),
             (Stage::Supers(step), _) => Some(super_block(step % SUPER_PLACES)),
@@ -194,7 +194,7 @@ impl Examiner {
                 None
             }
             (Stage::Ring, Some((_, state))) => {
-                let bell: Doorbell = Doorbell {
+                let bell = Doorbell {
                     rid: Some(config.rid),
                     ring: self.rings.into(),
                     term: Term(0),
@@ -219,7 +219,9 @@ impl Examiner {
 
     fn issue(&mut self, now: Instant, first: BlockNo, is_control: bool) -> Step {
         (self.issued, self.issued_at, self.requests) = (Some((first, is_control)), now, self.requests + 1);
-        let (id, count, limit): (IoId, u32, Duration) = (IoId(self.requests), 1, self.write_time_max);
+        let id = IoId(self.requests);
+        let count: u32 = 1;
+        let limit = self.write_time_max;
         Step::Disk(match self.stage {
             Stage::Ring | Stage::Erase(_) => DiskRequest::Write {
                 id,
@@ -248,7 +250,7 @@ impl Examiner {
         self.stage = Stage::AwaitFence {
             until: now + voter.fence_time_max,
         };
-        let victim: LogEntry = LogEntry {
+        let victim = LogEntry {
             ballot: self.ballot,
             host: HostId(0),
             boot: BootId([0; _]),
@@ -263,9 +265,10 @@ impl Examiner {
     pub(super) fn handle_fence(&mut self, now: Instant, victim: Ballot, outcome: FenceOutcome) {
         if matches!(self.stage, Stage::AwaitFence { .. }) && victim == self.ballot {
             self.is_peer_fenced = outcome != FenceOutcome::Failed;
-            self.stage = match self.is_peer_fenced {
-                true => self.await_answer(now),
-                false => fail(OpenError::FenceFailed),
+            self.stage = if self.is_peer_fenced {
+                self.await_answer(now)
+            } else {
+                fail(OpenError::FenceFailed)
             };
         }
     }
@@ -290,7 +293,7 @@ impl Examiner {
             DiskOutcome::Failed(error) => (&[], Some(error)),
         };
         // A bad block counts as an invalid one. After any other error, its content is unknown.
-        let unreadable: Option<OpenError> = error
+        let unreadable = error
             .filter(|&error| error != DiskError::Medium)
             .map(|error| OpenError::Unreadable(at, error));
         self.stage = match (self.stage, self.round.found, unreadable) {
@@ -299,14 +302,15 @@ impl Examiner {
                 |error| fail(OpenError::Unwritable(at, error)),
             ),
             (stage, Some((place, state)), _) if is_control => {
-                let copy: BlockNo = SUPER_COPIES[place % SUPER_COPIES.len()];
-                match intact_header(bytes, copy, config.checksum) == Some((VERSION, state.volume)) {
-                    true => stage,
-                    false => fail(OpenError::Unreadable(at, error.unwrap_or(DiskError::Failed))),
+                let copy = SUPER_COPIES[place % SUPER_COPIES.len()];
+                if intact_header(bytes, copy, config.checksum) == Some((VERSION, state.volume)) {
+                    stage
+                } else {
+                    fail(OpenError::Unreadable(at, error.unwrap_or(DiskError::Failed)))
                 }
             }
             (Stage::Labels(step), Some((_, state)), _) => {
-                let labels: Labels = Labels::of(bytes, at, &state, config.checksum, pool);
+                let labels = Labels::of(bytes, at, &state, config.checksum, pool);
                 self.round.labels = self.round.labels.max(labels);
                 self.round.label_error = self.round.label_error.or(unreadable);
                 self.after_labels(step + 1, &state)
@@ -314,7 +318,7 @@ impl Examiner {
             (_, _, Some(error)) => fail(error),
             (Stage::Supers(step), ..) => self.add_super(step, bytes, config),
             (Stage::Scan(step), Some((place, state)), _) => {
-                let tags: [BootId; 2] = [
+                let tags = [
                     config.voter.as_ref().map(|voter| voter.fence_param),
                     self.reformat.map(|reformat| reformat.peer),
                 ]
@@ -330,9 +334,10 @@ impl Examiner {
     }
 
     fn add_super(&mut self, step: usize, bytes: &[u8], config: &Config) -> Stage {
-        let (place, round): (usize, &mut Round) = (step % SUPER_PLACES, &mut self.round);
-        let copy: BlockNo = SUPER_COPIES[place % SUPER_COPIES.len()];
-        let decoded: Result<SuperBlock, BlockError> = SuperBlock::decode(bytes, copy, None, config.checksum);
+        let place = step % SUPER_PLACES;
+        let round = &mut self.round;
+        let copy = SUPER_COPIES[place % SUPER_COPIES.len()];
+        let decoded = SuperBlock::decode(bytes, copy, None, config.checksum);
         if let Ok(state) = decoded {
             if !is_of_replica(place) || round.other_version == Some((REPLICA_VERSION, state.volume)) {
                 round.found = Some((place, state));
@@ -367,7 +372,7 @@ impl Examiner {
     }
 
     fn head_blocks(&self, geometry: &Geometry) -> u64 {
-        let fits: bool =
+        let fits =
             geometry.reserved.0 + HeadBlock::COUNT <= geometry.total_blocks().min(self.capacity.disk_blocks);
         if fits { HeadBlock::COUNT } else { 0 }
     }
@@ -382,8 +387,8 @@ impl Examiner {
 
     /// The stage after this many reads of `LABEL_PLACES`.
     fn after_labels(&self, reads: usize, state: &SuperBlock) -> Stage {
-        let are_found: bool = self.round.labels.are_found();
-        let reads_wanted: usize = if are_found {
+        let are_found = self.round.labels.are_found();
+        let reads_wanted = if are_found {
             Codec::LABELS.len()
         } else {
             PASSES * LABEL_PLACES.len()
@@ -398,7 +403,7 @@ impl Examiner {
         let is_blocked = |(volume, leader): (VolumeId, Ballot)| {
             volume == state.volume && !state.silent_up_to.covers(leader)
         };
-        let is_guest: bool = self.capacity.joins_as_guest(&state.geometry);
+        let is_guest = self.capacity.joins_as_guest(&state.geometry);
         match (self.verdict(state), &self.reformat) {
             (Verdict::Newer(error), None) if is_guest => Stage::Done(Conclusion::Follow(state.volume, error)),
             (Verdict::Newer(error), _) => refuse(error),
@@ -418,10 +423,10 @@ impl Examiner {
     }
 
     fn after_scan(&mut self, now: Instant, place: usize, state: &SuperBlock) -> Stage {
-        let (verdict, activity): (Verdict, Activity) = (self.verdict(state), self.round.activity);
-        let first: &(VolumeId, Verdict, Activity) =
-            self.first_round.get_or_insert((state.volume, verdict, activity));
-        let is_in_use: bool = activity.shows_service_since(&first.2)
+        let verdict = self.verdict(state);
+        let activity = self.round.activity;
+        let first = self.first_round.get_or_insert((state.volume, verdict, activity));
+        let is_in_use = activity.shows_service_since(&first.2)
             || match verdict {
                 Verdict::Servable => false,
                 // A peer with this declaration would not mount the volume, so any voter there may serve it.
@@ -438,7 +443,7 @@ impl Examiner {
             return refuse(Error::VolumeMismatch);
         }
         self.rings += 1;
-        let is_second: bool = self.reformat.is_some_and(|reformat| reformat.slot != Slot::First);
+        let is_second = self.reformat.is_some_and(|reformat| reformat.slot != Slot::First);
         if self.is_peer_fenced {
             Stage::Erase(0)
         } else if self.rings > RINGS + u8::from(is_second) {

@@ -67,7 +67,7 @@ pub(super) enum Labels {
 
 impl Labels {
     pub(super) fn of(bytes: &[u8], at: BlockNo, state: &SuperBlock, checksum: Checksum, pool: &Pool) -> Self {
-        let index: u64 = at.0 - state.geometry.reserved.0;
+        let index = at.0 - state.geometry.reserved.0;
         match HeadEvidence::of(bytes, index, state, checksum) {
             None => Self::Absent,
             Some(HeadEvidence::Label(layout)) if pool.cache_pages_for(&layout).is_some() => Self::Fitting,
@@ -93,8 +93,8 @@ impl Labels {
     }
 
     pub(super) fn verdict(self, state: &SuperBlock, capacity: &Capacity) -> Verdict {
-        let geometry: &Geometry = &state.geometry;
-        let can_elect: bool = client_table_fits(geometry)
+        let geometry = &state.geometry;
+        let can_elect = client_table_fits(geometry)
             && state.quorum_count <= QUORUM_MAX
             && !geometry.has_seats()
             && geometry.total_blocks() <= capacity.disk_blocks;

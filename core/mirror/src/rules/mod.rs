@@ -5,122 +5,10 @@
 //! of date (C5). The leader then *invites* the peer to a resync (C6), after which both record a new
 //! *pairing* (C8). Tests disable one [`Rule`] at a time to show that each is needed.
 
-use core::num::NonZeroU64;
+mod header;
 
-use serde::{Deserialize, Serialize};
-
-/// Identifies a witness. A recreated witness gets a new id.
-pub type WitnessId = NonZeroU64;
-
-/// Identifies an invitation, and the pairing that results from it.
-pub type PairId = NonZeroU64;
-
-/// Identifies a sync point: a position in the write stream that both replicas record (C11).
-pub type SyncPointId = NonZeroU64;
-
-/// Rejects an epoch or sequence number so large that incrementing it might overflow.
-pub(crate) fn checked_counter(number: u64) -> Option<u64> {
-    (number < 1 << 62).then_some(number)
-}
-
-/// The replica state: out of date, paired or standalone.
-#[doc(alias = "replica state")]
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Standing {
-    /// Out of date, or blank.
-    #[doc(alias = "out of date")]
-    #[default]
-    Behind,
-    /// It was in sync in its epoch. The other replica may have gone standalone since.
-    Paired,
-    /// Standalone: the only up-to-date replica.
-    #[doc(alias = "standalone")]
-    Alone,
-}
-
-/// The replica header: its durable replication state. The default describes a blank replica.
-#[doc(alias = "replica header")]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-pub struct Head {
-    /// The replica state.
-    pub standing: Standing,
-    /// Increases with each pairing, and with a promotion.
-    pub epoch: u64,
-    /// The id of the last pairing or accepted invitation.
-    pub pair: Option<PairId>,
-    /// The witness at which this replica may claim, or `legacy::PROMOTED`.
-    pub witness: Option<WitnessId>,
-}
-
-/// Orders the replica headers of one history by recency. Only unmigrated replicas yield to it (C18).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
-pub struct Rank {
-    /// The header's epoch.
-    pub epoch: u64,
-    /// Standalone ranks above paired, because it comes later within an epoch.
-    pub is_alone: bool,
-}
-
-impl Head {
-    /// `None` for an out-of-date replica.
-    pub fn rank(&self) -> Option<Rank> {
-        (self.standing != Standing::Behind).then_some(Rank {
-            epoch: self.epoch,
-            is_alone: self.standing == Standing::Alone,
-        })
-    }
-
-    /// C8: the witness that this header and the leader's name for the same pairing. One of the two hosts
-    /// was the peer then, and had proof that it is shared.
-    pub fn witness_shared_with(&self, leader: &Self) -> Option<WitnessId> {
-        let is_same_pairing: bool = Lineage::of_heads(leader, self) == Lineage::SamePairing;
-        if is_same_pairing && self.witness == leader.witness {
-            self.witness
-        } else {
-            None
-        }
-    }
-
-    /// The same header with another replica state.
-    #[must_use]
-    pub const fn with(self, replica_state: Standing) -> Self {
-        Self {
-            standing: replica_state,
-            ..self
-        }
-    }
-
-    /// The header of a superseded replica. Without its pair id, it cannot consent to another stale one.
-    #[must_use]
-    pub const fn out_of_date(self) -> Self {
-        Self {
-            pair: None,
-            ..self.with(Standing::Behind)
-        }
-    }
-}
-
-/// A leader's offer to resync its peer and then pair with it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Invitation {
-    /// The epoch of the new pair.
-    pub epoch: u64,
-    /// Its id.
-    pub pair: PairId,
-}
-
-impl Invitation {
-    /// The header that a replica records after the resync (C8).
-    pub const fn paired(self, witness: Option<WitnessId>) -> Head {
-        Head {
-            standing: Standing::Paired,
-            epoch: self.epoch,
-            pair: Some(self.pair),
-            witness,
-        }
-    }
-}
+pub(crate) use self::header::checked_counter;
+pub use self::header::{Head, Invitation, PairId, Rank, Standing, SyncPointId, WitnessId};
 
 /// A claim slot: a witness block in which one seat claims the right to run standalone (C4).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -223,14 +111,15 @@ impl Lineage {
     /// Derives the lineage from both headers as they were before the invitation. A promoted replica has
     /// no pair id, and an outranked one has dropped its own.
     pub fn of_heads(own: &Head, theirs: &Head) -> Self {
-        let was_paired_together: bool =
+        let was_paired_together =
             own.pair.is_some() && own.epoch == theirs.epoch && theirs.pair.or(own.pair) == own.pair;
         // The leader records the pairing first. Until the peer flushes, it can still lose the resync's
         // writes. Until then it keeps the invitation's header, which names no witness.
-        let has_paired: bool = theirs.standing == Standing::Paired || theirs.witness.is_some();
-        match was_paired_together && has_paired {
-            true => Self::SamePairing,
-            false => Self::Unrelated,
+        let has_paired = theirs.standing == Standing::Paired || theirs.witness.is_some();
+        if was_paired_together && has_paired {
+            Self::SamePairing
+        } else {
+            Self::Unrelated
         }
     }
 }
@@ -422,9 +311,10 @@ impl Rules {
 
     /// C4: whether a replica with this header may claim on this witness.
     pub fn may_claim_at(self, header: &Head, witness: WitnessId) -> bool {
-        match self.hold(Rule::NamedWitness) {
-            true => header.witness == Some(witness),
-            false => header.witness.is_some(),
+        if self.hold(Rule::NamedWitness) {
+            header.witness == Some(witness)
+        } else {
+            header.witness.is_some()
         }
     }
 
@@ -446,9 +336,10 @@ impl Rules {
     /// C5: the header that a peer writes before it consents. `None` if it refuses.
     pub fn consent(self, own: &Head, pair: PairId) -> Option<Head> {
         let is_same_pair = own.pair == Some(pair) || !self.hold(Rule::SamePair);
-        let replica_state = match self.hold(Rule::ConsentDurable) {
-            true => Standing::Behind,
-            false => own.standing,
+        let replica_state = if self.hold(Rule::ConsentDurable) {
+            Standing::Behind
+        } else {
+            own.standing
         };
         (self.hold(Rule::Consent) && is_same_pair && !self.refuses_sessions(own))
             .then_some(own.with(replica_state))
@@ -475,9 +366,10 @@ impl Rules {
 
     /// C6: the header that a peer writes before it accepts an invitation. `None` if it refuses.
     pub fn accept(self, own: &Head, invitation: Invitation) -> Option<Head> {
-        let header = match self.hold(Rule::BehindFirst) {
-            true => invitation.paired(None).with(Standing::Behind),
-            false => *own,
+        let header = if self.hold(Rule::BehindFirst) {
+            invitation.paired(None).with(Standing::Behind)
+        } else {
+            *own
         };
         (!self.refuses_sessions(own)).then_some(header)
     }
@@ -594,9 +486,10 @@ impl Rules {
     /// C16: overrides C9 and C13 for a block from another history. Even a blank or corrupt block
     /// overwrites it, because it could otherwise serve as a repair source once the replicas are in sync.
     pub fn confine(self, repair: Repair, lineage: Lineage, is_leap_ahead: bool) -> Repair {
-        match self.may_take(lineage, is_leap_ahead) {
-            true => repair,
-            false => Repair::Give,
+        if self.may_take(lineage, is_leap_ahead) {
+            repair
+        } else {
+            Repair::Give
         }
     }
 }
