@@ -69,7 +69,8 @@ pub(crate) async fn run(source: &Source, url: &Url) -> Result<(), String> {
 
 /// Reads the snapshot on standard input.
 pub(crate) fn load(checks_hash: bool) -> io::Result<()> {
-    let (input, mut out) = (io::stdin().as_fd().try_clone_to_owned()?, output()?);
+    let input = io::stdin().as_fd().try_clone_to_owned()?;
+    let mut out = output()?;
     let revision = snapshot::load(input.into(), checks_hash, |loaded| match loaded {
         Loaded::Key(kv) => record_of_key(&kv).write(&mut out),
         Loaded::Lease { id, seconds } => record_of_lease(id, seconds)
@@ -81,7 +82,7 @@ pub(crate) fn load(checks_hash: bool) -> io::Result<()> {
         }
         .write(&mut out),
     })?;
-    let newest: u64 = revision;
+    let newest = revision;
     Copied::End { revision, newest }.write(&mut out)?;
     out.flush()
 }
@@ -212,7 +213,8 @@ impl Etcd {
         &mut self,
         print: &mut impl FnMut(Copied<'_>) -> Result<(), Status>,
     ) -> Result<u64, Status> {
-        let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(NO_END));
+        let key = Bytes::from_static(&[0]);
+        let range_end = Bytes::from_static(NO_END);
         let mut next = RangeRequest {
             key,
             range_end,

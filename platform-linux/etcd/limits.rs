@@ -203,7 +203,8 @@ impl Claim {
     }
 
     pub(crate) fn grow(&mut self, more: usize) -> Result<()> {
-        let (limit, ledger) = (self.resource.limit(), &self.account.ledger);
+        let limit = self.resource.limit();
+        let ledger = &self.account.ledger;
         let own = self.account.used.get(self.resource) + more;
         if own > limit.per_connection {
             return Err(Error::TooManyRequests);
@@ -279,13 +280,13 @@ mod tests {
             Resource::EventBytes,
             Resource::ResponseBytes,
         ] {
-            let (ledger, limit) = (Arc::<Ledger>::default(), resource.limit());
+            let ledger = Arc::<Ledger>::default();
+            let limit = resource.limit();
             let connect = || Account::new(Arc::clone(&ledger));
             assert!(connect().claim(resource, limit.per_connection + 1).is_err());
-            let greedy = Vec::from_iter(
-                (0..limit.total / limit.per_connection)
-                    .map(|_| connect().claim(resource, limit.per_connection).unwrap()),
-            );
+            let greedy: Vec<_> = (0..limit.total / limit.per_connection)
+                .map(|_| connect().claim(resource, limit.per_connection).unwrap())
+                .collect();
             let mut modest = connect().claim(resource, limit.guaranteed).unwrap();
             assert!(modest.grow(1).is_err());
             drop(greedy);
@@ -297,16 +298,16 @@ mod tests {
 
     #[test]
     fn only_unsent_responses_count_toward_slow_reader_limit() {
-        let account: Arc<Account> = Account::new(Arc::default());
-        let claims: [Claim; 3] = [
+        let account = Account::new(Arc::default());
+        let claims = [
             Resource::RequestBytes,
             Resource::EventBytes,
             Resource::ResponseBytes,
         ]
         .map(|resource| account.claim(resource, 40 * MIB).unwrap());
         assert!(!account.holds_much(Direction::ToClient));
-        let [_, _, response]: [Claim; 3] = claims;
-        let unsent: Unsent = response.into_unsent();
+        let [_, _, response] = claims;
+        let unsent = response.into_unsent();
         assert!(account.holds_much(Direction::ToClient));
         drop(unsent);
         assert!(!account.holds_much(Direction::ToClient));
@@ -314,7 +315,7 @@ mod tests {
 
     #[test]
     fn requests_queued_behind_unread_response_count_toward_slow_reader_limit() {
-        let account: Arc<Account> = Account::new(Arc::default());
+        let account = Account::new(Arc::default());
         let _queued: Claim = account.claim(Resource::StreamBytes, MIB).unwrap();
         assert!(!account.holds_much(Direction::ToClient));
         let _unsent: Unsent = account.claim(Resource::ResponseBytes, 1).unwrap().into_unsent();

@@ -44,7 +44,7 @@ impl RateLimitedLog {
         let mut window: MutexGuard<'_, Option<Window>> =
             self.window.lock().unwrap_or_else(PoisonError::into_inner);
         window.take_if(|window| window.began.elapsed() >= INTERVAL);
-        let window: &mut Window = window.get_or_insert_with(|| Window {
+        let window = window.get_or_insert_with(|| Window {
             began: Instant::now(),
             warnings: 0,
         });

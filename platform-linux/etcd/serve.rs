@@ -92,7 +92,7 @@ fn log_startup(settings: &Settings, target: &Target) {
         log(format_args!("serving clients at {url}{warning}"));
     }
     let allowed = target.layout.request_bytes();
-    let needed: usize = Limit::Request.needed_for(REQUEST_BYTES_MAX, &target.layout);
+    let needed = Limit::Request.needed_for(REQUEST_BYTES_MAX, &target.layout);
     if settings.max_request_bytes == REQUEST_BYTES_MAX && allowed < needed {
         log(format_args!(
             "this store limits requests to {allowed} bytes, while etcd allows 1.5 MiB. {}",

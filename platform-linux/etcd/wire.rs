@@ -6,7 +6,6 @@ use std::ops::Deref;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -92,7 +91,7 @@ impl GrpcWriter {
     }
 
     fn starting_with(start: &[u8], spare_bytes: usize) -> Self {
-        let capacity: usize = start.len() + spare_bytes;
+        let capacity = start.len() + spare_bytes;
         if capacity >= HUGE_BYTES_MIN
             && let Ok(mut bytes) = MmapMut::map_anon(capacity)
         {
@@ -107,8 +106,8 @@ impl GrpcWriter {
     }
 
     pub(crate) fn append(&mut self, part: &impl Message) {
-        let end: usize = self.0.len() + part.encoded_len();
-        let must_move: bool = match &self.0 {
+        let end = self.0.len() + part.encoded_len();
+        let must_move = match &self.0 {
             // A longer one is on the heap because its mapping has failed.
             Encoded::Heap(bytes) => bytes.len() < HUGE_BYTES_MIN && end >= HUGE_BYTES_MIN,
             Encoded::HugePages(bytes, _) => end > bytes.len(),
@@ -123,7 +122,8 @@ impl GrpcWriter {
         match &mut self.0 {
             Encoded::Heap(bytes) => part.encode(bytes),
             Encoded::HugePages(bytes, length) => {
-                let (capacity, mut spare): (usize, &mut [u8]) = (bytes.len(), &mut bytes[*length..]);
+                let capacity = bytes.len();
+                let mut spare = &mut bytes[*length..];
                 part.encode(&mut spare).map(|()| *length = capacity - spare.len())
             }
         }
@@ -131,7 +131,7 @@ impl GrpcWriter {
     }
 
     pub(crate) fn finish(mut self) -> Encoded {
-        let length: u32 = (self.0.len() - GRPC_PREFIX_BYTES) as u32;
+        let length = (self.0.len() - GRPC_PREFIX_BYTES) as u32;
         let bytes: &mut [u8] = match &mut self.0 {
             Encoded::Heap(bytes) => {
                 // The quota is charged by length, so keep no spare capacity.
@@ -150,8 +150,7 @@ impl Wire {
     pub(crate) fn encode(self, message: &impl Message) -> Encoded {
         match self {
             Self::Grpc => {
-                let mut writer: GrpcWriter =
-                    GrpcWriter::starting_with(&[0; GRPC_PREFIX_BYTES], message.encoded_len());
+                let mut writer = GrpcWriter::starting_with(&[0; GRPC_PREFIX_BYTES], message.encoded_len());
                 writer.write(message);
                 writer.finish()
             }
@@ -233,9 +232,10 @@ impl Outbox {
 
     /// Like `send`. Returns how long it has waited.
     pub(crate) async fn send_timed(&self, response: impl Message) -> Result<Duration> {
-        let (mut send, mut blocked_at) = (pin!(unconstrained(self.send(response))), None::<Instant>);
+        let mut send = pin!(unconstrained(self.send(response)));
+        let mut blocked_at = None::<Instant>;
         poll_fn(|context| {
-            let sent: Poll<Result<()>> = send.as_mut().poll(context);
+            let sent = send.as_mut().poll(context);
             blocked_at = blocked_at.or_else(|| sent.is_pending().then(Instant::now));
             sent
         })
@@ -258,7 +258,8 @@ impl Outbox {
     /// Never waits: the caller checks `accepts_events` before it reads a batch. The events already hold a
     /// claim, and waiting for more memory while holding it could deadlock.
     pub(crate) fn send_events(&self, response: impl Message) -> Result<()> {
-        let (window, bytes) = (Arc::clone(&self.events), response.encoded_len() + OVERHEAD_BYTES);
+        let window = Arc::clone(&self.events);
+        let bytes = response.encoded_len() + OVERHEAD_BYTES;
         window.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.enqueue(
             response,
@@ -306,10 +307,12 @@ mod tests {
             ..RangeResponse::default()
         };
         for count in [0, 1, 2, 24] {
-            let mut writer: GrpcWriter = GrpcWriter::new();
-            (0..count).for_each(|_| writer.append(&response(1)));
-            let whole: Vec<u8> = response(count).encode_to_vec();
-            let expected: Vec<u8> = [&[0][..], &(whole.len() as u32).to_be_bytes(), &whole].concat();
+            let mut writer = GrpcWriter::new();
+            for _ in 0..count {
+                writer.append(&response(1));
+            }
+            let whole = response(count).encode_to_vec();
+            let expected = [&[0][..], &(whole.len() as u32).to_be_bytes(), &whole].concat();
             assert!(*writer.finish() == expected && *Wire::Grpc.encode(&response(count)) == expected);
         }
     }

@@ -17,7 +17,8 @@ use ostrakon_linux::offline::Volume;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let path = std::env::args_os().nth(1).ok_or("usage: follow_leader DEVICE")?;
-    let (volume, orders) = (Volume::open(path.as_ref(), Access::ReadWrite)?, Orders::default());
+    let volume = Volume::open(path.as_ref(), Access::ReadWrite)?;
+    let orders = Orders::default();
     let options = HostOptions::client(volume, orders.clone())?;
     std::thread::spawn(move || {
         let _ = std::io::stdin().read_line(&mut String::new());

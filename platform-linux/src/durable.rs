@@ -72,13 +72,14 @@ impl Connection {
     /// # Errors
     /// If the volume cannot be opened, or belongs to a store or another application.
     pub fn open(device: impl AsRef<Path>, spec: Spec, timeout: std::time::Duration) -> io::Result<Self> {
-        let volume: Volume = Volume::open(device.as_ref(), Access::Read).map_err(io::Error::other)?;
+        let volume = Volume::open(device.as_ref(), Access::Read).map_err(io::Error::other)?;
         check_owner(&volume, spec.label()).map_err(io::Error::other)?;
-        let (orders, (calls, queue)) = (Orders::default(), mpsc::channel());
-        let mut options: HostOptions = HostOptions::client(volume, orders.clone())?;
+        let orders = Orders::default();
+        let (calls, queue) = mpsc::channel();
+        let mut options = HostOptions::client(volume, orders.clone())?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
-        let rid: Rid = options.config.rid;
-        let service: ClientService = WithStreams {
+        let rid = options.config.rid;
+        let service = WithStreams {
             service: NoService,
             backend: (),
             caller: Client::new(spec),
@@ -86,16 +87,16 @@ impl Connection {
         let mut event_loop = Host::start(options, service)
             .map_err(io::Error::other)?
             .into_embedded();
-        let thread: JoinHandle<()> = std::thread::Builder::new()
+        let thread = std::thread::Builder::new()
             .name("ostrakon-client".to_owned())
             .spawn(move || {
-                let mut dispatcher: Dispatcher = Dispatcher { queue, current: None };
+                let mut dispatcher = Dispatcher { queue, current: None };
                 while event_loop
                     .turn(&mut dispatcher)
                     .is_some_and(|wait| event_loop.take_events(wait).is_ok())
                 {}
             })?;
-        let timeout: Duration = Duration(timeout.as_micros().min(TIMEOUT_MAX_MICROS) as u64);
+        let timeout = Duration(timeout.as_micros().min(TIMEOUT_MAX_MICROS) as u64);
         Ok(Self {
             rid,
             timeout,
@@ -112,7 +113,7 @@ impl Connection {
     /// See [`CallError`].
     pub fn call(&self, request: &[u8]) -> Result<Vec<u8>, CallError> {
         let (reply, response) = mpsc::channel();
-        let call: Call = Call {
+        let call = Call {
             request: request.to_vec(),
             deadline: clock::now() + self.timeout,
             reply,
@@ -153,7 +154,7 @@ struct Dispatcher {
 impl Dispatcher {
     /// Returns when the next turn is due.
     fn poll(&mut self, now: Instant, client: &mut Client) -> Option<Instant> {
-        let result: Result<Vec<u8>, CallError> = match (&self.current, client.take_response()) {
+        let result = match (&self.current, client.take_response()) {
             (Some(_), Some(response)) => response.map(<[u8]>::to_vec).map_err(CallError::Request),
             (Some(call), None) if now < call.deadline => return Some(call.deadline),
             (Some(_), None) => Err(CallError::TimedOut(client.problem())),

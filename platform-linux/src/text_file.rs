@@ -125,7 +125,8 @@ mod tests {
         for mark in ["", "\u{feff}"] {
             for end in ["\n", "\r\n", "\r"] {
                 let text = format!("{mark}{}", clean.replace('\n', end));
-                let wide = |bytes: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(bytes));
+                let wide =
+                    |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
                 for bytes in [
                     text.clone().into(),
                     wide(u16::to_le_bytes),

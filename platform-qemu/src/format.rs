@@ -38,10 +38,8 @@ pub(crate) fn run(slot: Option<Slot>, quorum_count: u16, entropy: &mut Entropy) 
             return Err(Exit::NoDevice);
         }
     }
-    let (id, key) = (
-        VolumeId(crate::random_bytes(entropy)?),
-        VolumeKey(crate::random_bytes(entropy)?),
-    );
+    let id = VolumeId(crate::random_bytes(entropy)?);
+    let key = VolumeKey(crate::random_bytes(entropy)?);
     let state = SuperBlock::of_new_volume(id, key, quorum_count, geometry);
     // Every write is durable when it completes, because the kit's `Plain` transport disables write caching.
     let mut write = |at: BlockNo, block: &[u8]| disk.write_blocks((at.0 * SECTORS_PER_BLOCK) as usize, block);

@@ -128,7 +128,8 @@ fn assemble(
         .net
         .and_then(Nic::start)
         .ok_or_else(|| missing_device("network card"))?;
-    let (seed, sockets) = (random_bytes(&mut entropy)?, host::SOCKET_MEMORY.take());
+    let seed = random_bytes(&mut entropy)?;
+    let sockets = host::SOCKET_MEMORY.take();
     let network = settings
         .net
         .network(nic, clock.now(), seed, sockets)

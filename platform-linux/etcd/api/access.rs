@@ -55,7 +55,8 @@ impl AuthContext {
 
 /// A token takes precedence over a client certificate.
 fn identify(caller: &Caller, registry: &Registry) -> Result<Identity> {
-    let (users, credentials) = (registry.users()?, &caller.credentials);
+    let users = registry.users()?;
+    let credentials = &caller.credentials;
     let Some(token) = &credentials.token else {
         return Ok(users.identity(credentials.common_name.as_deref().map(str::as_bytes)));
     };
@@ -126,7 +127,8 @@ pub(crate) async fn demand_root(caller: &Caller) -> Result<()> {
 /// Fresh metadata if available in time, or else the cache. For calls that must respond without a leader,
 /// or from a stuck store.
 pub(super) async fn fresh_or_cached(caller: &Caller) -> Option<Arc<Registry>> {
-    let (cache, link) = (&caller.gateway.registry, &caller.store().link);
+    let cache = &caller.gateway.registry;
+    let link = &caller.store().link;
     if link.is_leaderless() || !link.has_leader() && cache.last().is_some() {
         return cache.last();
     }

@@ -101,11 +101,9 @@ async fn change(caller: &Caller, change: Change) -> Result<Done> {
 pub(crate) async fn enable(caller: &Caller, _: Empty) -> Result<Done> {
     let has_new_key = &AtomicBool::new(false);
     let work = move |context: AuthContext| async move {
-        let (registry, store, requester) = (
-            &context.registry,
-            context.caller.store(),
-            context.caller.requester(),
-        );
+        let registry = &context.registry;
+        let store = context.caller.store();
+        let requester = context.caller.requester();
         if registry.is_enabled {
             return Ok(());
         } else if !registry.stamp.has_values() {
@@ -178,7 +176,7 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
         Ok(user) if !user.has_password() => return Err(AuthError::NoPassword.into()),
         Ok(user) if password::matches(login.password, user.password.clone()).await? => user.clone(),
         _ => {
-            let name = printable(String::from_iter(login.name.chars().take(64)));
+            let name = printable(login.name.chars().take(64).collect::<String>());
             WRONG_LOGIN.log(format_args!(
                 "authentication failed for user \"{name}\" from {}",
                 caller.origin
@@ -194,7 +192,8 @@ pub(crate) async fn authenticate(caller: &Caller, login: Login) -> Result<LoginR
             });
         }
         // There is no signing key yet, as when an import has enabled authentication.
-        let (stamped, tokens) = (caller.stamped(&registry), SharedTokens::fresh().encode_to_vec());
+        let stamped = caller.stamped(&registry);
+        let tokens = SharedTokens::fresh().encode_to_vec();
         match caller
             .store()
             .set_private(stamped.requester(), Slot::Tokens, &tokens)
@@ -255,12 +254,13 @@ pub(crate) async fn add_user(caller: &Caller, request: NewUser) -> Result<Done> 
 }
 
 pub(crate) async fn change_password(caller: &Caller, request: NewPassword) -> Result<Done> {
-    let hash = match request.password.is_empty() {
-        true => BASE64_STANDARD
+    let hash = if request.password.is_empty() {
+        BASE64_STANDARD
             .decode(request.hashed_password)
             .or(Err(AuthError::NoPassword))?
-            .into(),
-        false => hash(caller, request.password).await?,
+            .into()
+    } else {
+        hash(caller, request.password).await?
     };
     change(
         caller,

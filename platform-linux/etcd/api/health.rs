@@ -28,7 +28,8 @@ pub(crate) async fn check(caller: &Caller, request: HealthRequest) -> Result<Hea
 }
 
 pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let (request, mut last_sent) = (wire::single_request(requests).await?, None);
+    let request = wire::single_request(requests).await?;
+    let mut last_sent = None;
     loop {
         let status = serving(caller, &request);
         if last_sent.replace(status) != Some(status) {

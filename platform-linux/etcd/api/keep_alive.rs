@@ -10,18 +10,17 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
 use ostrakon_linux::kv::{self, Control};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use super::Caller;
 use super::access::{self, AuthContext};
 use super::lease::{TTL_MIN_SECONDS, demand_keys, granted_seconds};
-use super::pipeline::{Pipeline, Requests, STALL_TIME};
+use super::pipeline::{Pipeline, STALL_TIME};
 use crate::auth::Right;
 use crate::error::{AuthError, Error, Result};
-use crate::limits::{Claim, Resource};
+use crate::limits::Resource;
 use crate::log::RateLimitedLog;
 use crate::proto::{LeaseName, LeaseResponse};
 use crate::store::{Lanes, lease_id};
@@ -44,17 +43,17 @@ static FURTHER_REQUESTS: Semaphore = Semaphore::const_new(4 * REQUESTS_AT_ONCE);
 
 /// At shutdown, the stream ends after the requests that have arrived. So a single keep-alive still succeeds.
 pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let mut requests: Pipeline = Pipeline::new(requests, &caller.account);
-    let mut has_responded: bool = false;
+    let mut requests = Pipeline::new(requests, &caller.account);
+    let mut has_responded = false;
     loop {
-        let backlog: Option<Requests<LeaseName>> = tokio::select! {
+        let backlog = tokio::select! {
             biased;
             backlog = requests.next(BACKLOG_MAX) => backlog?,
             () = caller.gateway.stopping(), if has_responded => return Err(Error::Stopped),
             () = caller.gateway.grace_ended() => return Err(Error::Stopped),
         };
         let Some(backlog) = backlog else { return Ok(()) };
-        let is_last: bool = caller.gateway.is_stopping();
+        let is_last = caller.gateway.is_stopping();
         let mut rest: &[LeaseName] = &backlog.messages;
         while !rest.is_empty() {
             // Boxed, so that an idle stream stays small.
@@ -74,15 +73,16 @@ pub(crate) async fn serve(caller: &Caller, requests: Inbound, outbox: &Outbox) -
 /// shared, because the client or the leader has stalled, or memory is short.
 async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> Result<()> {
     let mut renewals: HashMap<i64, Renewal> = HashMap::new();
-    let mut memory: Claim = caller.account.open(Resource::StreamBytes);
-    let (mut revision, mut stalled): (Option<u64>, Duration) = (None, Duration::ZERO);
+    let mut memory = caller.account.open(Resource::StreamBytes);
+    let mut revision: Option<u64> = None;
+    let mut stalled = Duration::ZERO;
     while let Some(first) = rest.first() {
-        let part: &[LeaseName] = &rest[..rest.len().min(RESPONSES_AT_ONCE)];
-        let began: Instant = Instant::now();
-        let due: Vec<i64> = take_due(part, &mut renewals);
+        let part = &rest[..rest.len().min(RESPONSES_AT_ONCE)];
+        let began = Instant::now();
+        let due = take_due(part, &mut renewals);
         // Complete these renewals first, so that a slow reader holds no request slot.
         if due.first() == Some(&first.id) {
-            let renewed: Vec<Renewal> = renew_prefix(caller, &due).await?;
+            let renewed = renew_prefix(caller, &due).await?;
             renewals.extend(renewed.into_iter().map(|renewal| (renewal.id, renewal)));
         }
         for lease in part {
@@ -91,14 +91,14 @@ async fn respond(caller: &Caller, rest: &mut &[LeaseName], outbox: &Outbox) -> R
             };
             // A shared renewal must not report a later revision, at which its lease may be gone.
             revision = revision.or((renewal.ttl > 0).then_some(renewal.revision));
-            let revision: u64 = revision.unwrap_or(renewal.revision);
+            let revision = revision.unwrap_or(renewal.revision);
             stalled += outbox.send_timed(renewal.response(caller, revision)).await?;
             *rest = &rest[1..];
             if stalled >= STALL_TIME {
                 return Ok(());
             }
         }
-        let bytes: usize = renewals.capacity() * size_of::<(i64, Renewal)>();
+        let bytes = renewals.capacity() * size_of::<(i64, Renewal)>();
         if began.elapsed() >= LEADER_STALL_TIME || memory.grow(bytes.saturating_sub(memory.amount())).is_err()
         {
             break;
@@ -120,13 +120,14 @@ fn take_due(part: &[LeaseName], renewals: &mut HashMap<i64, Renewal>) -> Vec<i64
 
 /// Renews the leases before the first one that is refused. Fails if there are none.
 async fn renew_prefix(caller: &Caller, ids: &[i64]) -> Result<Vec<Renewal>> {
-    let renewed: Result<Vec<Renewal>> = access::permitted(caller, |context| async move {
-        let context: &AuthContext = &context;
+    let renewed = access::permitted(caller, |context| async move {
+        let context = &context;
         let check =
             |id: i64| demand_keys(context, Lanes::Urgent, lease_id::in_store(id), Right::Write).boxed();
-        let permitted: usize = match context.rights().is_unlimited() {
-            true => ids.len(),
-            false => until_failure(ids, check).await?.len(),
+        let permitted = if context.rights().is_unlimited() {
+            ids.len()
+        } else {
+            until_failure(ids, check).await?.len()
         };
         until_failure(&ids[..permitted], |id| renew(context, id).boxed()).await
     })
@@ -143,13 +144,13 @@ fn until_failure<'a, T: Send + 'a>(
     work: impl Fn(i64) -> BoxFuture<'a, Result<T>> + Send + 'a,
 ) -> BoxFuture<'a, Result<Vec<T>>> {
     let admitted = stream::iter(0..ids.len()).then(move |index: usize| async move {
-        let permit: Option<SemaphorePermit<'static>> = match index {
+        let permit = match index {
             0 => None,
             _ => FURTHER_REQUESTS.acquire().await.ok(),
         };
         (ids[index], permit)
     });
-    let mut running: BoxStream<'a, Result<T>> = admitted
+    let mut running = admitted
         .map(move |(id, permit)| work(id).inspect(move |_| drop(permit)))
         .buffered(REQUESTS_AT_ONCE)
         .boxed();
@@ -194,7 +195,8 @@ impl Renewal {
 }
 
 async fn renew(context: &AuthContext, id: i64) -> Result<Renewal> {
-    let (caller, request): (&Caller, Control) = (&context.caller, Control::KeepAlive(lease_id::in_store(id)));
+    let caller = &context.caller;
+    let request = Control::KeepAlive(lease_id::in_store(id));
     let (revision, ttl) = match caller
         .store()
         .control(caller.requester(), Lanes::Urgent, request)

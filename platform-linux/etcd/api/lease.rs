@@ -18,7 +18,7 @@ use crate::proto::{
     Done, Empty, GrantRequest, LeaseName, LeaseResponse, LeasesResponse, TimeToLiveRequest,
     TimeToLiveResponse,
 };
-use crate::store::{Lanes, Reply, lease_id};
+use crate::store::{Lanes, lease_id};
 
 pub(super) const TTL_MIN_SECONDS: i64 = 1;
 const TTL_MAX_SECONDS: i64 = 9_000_000_000;
@@ -105,8 +105,8 @@ pub(super) async fn demand_keys(
 }
 
 pub(crate) async fn revoke(caller: &Caller, request: LeaseName) -> Result<Done> {
-    let id: LeaseId = lease_id::in_store(request.id);
-    let reply: Reply = access::permitted(caller, move |context| async move {
+    let id = lease_id::in_store(request.id);
+    let reply = access::permitted(caller, move |context| async move {
         demand_keys(&context, Lanes::Ordinary, id, Right::Write).await?;
         caller
             .store()
@@ -185,7 +185,8 @@ pub(crate) async fn leases(caller: &Caller, _: Empty) -> Result<LeasesResponse> 
 async fn list(context: AuthContext) -> Result<LeasesResponse> {
     context.rights().demand_authenticated()?;
     let caller = &context.caller;
-    let (mut all, mut memory) = (Vec::<Lease>::new(), caller.account.open(Resource::ResponseBytes));
+    let mut all = Vec::<Lease>::new();
+    let mut memory = caller.account.open(Resource::ResponseBytes);
     let revision = loop {
         let next = Control::Leases(all.last().map_or(LeaseId::NONE, |last| last.id));
         let reply = caller
@@ -207,9 +208,12 @@ async fn list(context: AuthContext) -> Result<LeasesResponse> {
         .await?;
     }
     all.sort_by_key(|lease| lease.left_ms);
-    let leases = Vec::from_iter(all.iter().map(|lease| LeaseName {
-        id: lease_id::in_etcd(lease.id),
-    }));
+    let leases: Vec<_> = all
+        .iter()
+        .map(|lease| LeaseName {
+            id: lease_id::in_etcd(lease.id),
+        })
+        .collect();
     Ok(LeasesResponse {
         header: caller.header(revision),
         leases,

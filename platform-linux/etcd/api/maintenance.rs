@@ -45,7 +45,8 @@ pub(crate) async fn store_problems(caller: &Caller) -> Vec<StoreProblem> {
 pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> {
     let (problems, registry) = tokio::join!(store_problems(caller), access::fresh_or_cached(caller));
     access::demand_name_if_known(caller, registry.clone())?;
-    let (store, member_id) = (caller.store(), caller.gateway.member.id);
+    let store = caller.store();
+    let member_id = caller.gateway.member.id;
     let leader = match registry {
         _ if problems.contains(&StoreProblem::NoLeader) => 0,
         Some(registry) if registry.stamp.has_values() => cluster::leader(caller).await.unwrap_or(0),
@@ -63,7 +64,8 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
         .known_usage()
         .map_or(unknown, |usage| (usage.used_bytes, usage.used_bytes_max));
     // etcdctl divides by the size. Even a new store has a page and a revision.
-    let (used, revision) = (used.max(BLOCK_BYTES as u64), store.known_revision().max(1));
+    let used = used.max(BLOCK_BYTES as u64);
+    let revision = store.known_revision().max(1);
     Ok(StatusResponse {
         header: caller.header(revision),
         version: VERSION.to_owned(),
@@ -81,15 +83,19 @@ pub(crate) async fn status(caller: &Caller, _: Empty) -> Result<StatusResponse> 
 }
 
 pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<AlarmResponse> {
-    match request.action == i32::from(AlarmAction::Get) {
-        true => access::demand_name_if_known(caller, access::fresh_or_cached(caller).await)?,
-        false => access::demand_root(caller).await?,
+    if request.action == i32::from(AlarmAction::Get) {
+        access::demand_name_if_known(caller, access::fresh_or_cached(caller).await)?
+    } else {
+        access::demand_root(caller).await?
     }
     let found = match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Get) => alarms_now(caller).await?,
         Ok(AlarmAction::Deactivate) => {
             let alarm = AlarmType::try_from(request.alarm).ok();
-            Vec::from_iter(alarm.filter(|&alarm| caller.store().link.alarms.disarm(alarm)))
+            alarm
+                .filter(|&alarm| caller.store().link.alarms.disarm(alarm))
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         _ => {
             return Err(Error::Unimplemented(
@@ -104,7 +110,7 @@ pub(crate) async fn alarm(caller: &Caller, request: AlarmRequest) -> Result<Alar
     });
     Ok(AlarmResponse {
         header: caller.header(caller.store().known_revision()),
-        alarms: Vec::from_iter(alarms),
+        alarms: alarms.into_iter().collect(),
     })
 }
 
@@ -115,7 +121,8 @@ pub(crate) async fn defragment(caller: &Caller, _: Empty) -> Result<Done> {
 
 /// A checksum of all keys at one revision. It is equal on all gateways, but differs from etcd's.
 pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashResponse> {
-    let (store, revision) = (caller.store(), request.revision.try_into().unwrap_or(0));
+    let store = caller.store();
+    let revision = request.revision.try_into().unwrap_or(0);
     let (newest, usage) = store.usage(&caller.account).await?;
     let all = [Op::Range(Range {
         revision,
@@ -126,7 +133,8 @@ pub(crate) async fn hash(caller: &Caller, request: AtRevision) -> Result<HashRes
             store.send(&Request::of(&all))
         })
         .await;
-    let (mut hash, mut newest) = (0, newest);
+    let mut hash = 0;
+    let mut newest = newest;
     while let Some(part) = in_flight.next().await {
         match part? {
             Part::Outcome { revision, .. } => newest = revision,

@@ -99,7 +99,8 @@ impl fmt::Display for Origin {
 
 impl Gateway {
     pub(crate) fn new(settings: Settings, target: &Target, link: Link) -> Self {
-        let (store, ledger) = (Arc::new(Store::new(link)), Arc::<Ledger>::default());
+        let store = Arc::new(Store::new(link));
+        let ledger = Arc::<Ledger>::default();
         Self {
             feed: Feed::new(Arc::clone(&store), Account::new(Arc::clone(&ledger))),
             cluster_id: target.number,

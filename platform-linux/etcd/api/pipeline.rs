@@ -35,9 +35,9 @@ impl<M: Message> Requests<M> {
     /// Returns whether there is memory for another request.
     fn push(&mut self, request: Incoming) -> Result<bool> {
         let message: M = request.decode()?;
-        let bytes: usize = size_of::<M>() + message.encoded_len();
+        let bytes = size_of::<M>() + message.encoded_len();
         self.messages.push(message);
-        let fits: bool = self.memory.grow(bytes).is_ok();
+        let fits = self.memory.grow(bytes).is_ok();
         if !fits {
             self.memory.overdraw(bytes);
         }
@@ -60,7 +60,7 @@ impl Pipeline {
         let Some(first) = self.requests.next().await else {
             return Ok(None);
         };
-        let mut batch: Requests<M> = Requests {
+        let mut batch = Requests {
             messages: Vec::new(),
             memory: self.account.open(Resource::StreamBytes),
         };
@@ -86,12 +86,12 @@ mod tests {
 
     #[test]
     fn batch_reserves_memory_by_length_and_is_delivered_before_parse_error() {
-        let account: Arc<Account> = Account::new(Arc::default());
+        let account = Account::new(Arc::default());
         let requests: [&[u8]; 4] = [b"\x08\x01", b"\x08\x02", b"\x08", b"\x08\x03"];
         let requests = requests.map(|bytes| Ok(Incoming::Protobuf(Bytes::from_static(bytes))));
-        let mut pipeline: Pipeline = Pipeline::new(stream::iter(requests).boxed(), &account);
+        let mut pipeline = Pipeline::new(stream::iter(requests).boxed(), &account);
         let mut next = || pipeline.next::<LeaseName>(1 << 16).now_or_never().unwrap();
-        let batch: Requests<LeaseName> = next().unwrap().unwrap();
+        let batch = next().unwrap().unwrap();
         assert_eq!(batch.messages, [1, 2].map(|id| LeaseName { id }));
         assert!(batch.messages.capacity() < 16);
         assert_eq!(account.used(Resource::StreamBytes), 20);

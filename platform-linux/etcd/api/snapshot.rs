@@ -35,7 +35,8 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         let Empty {} = request?.decode()?;
     }
     let permit = PERMITS.acquire().await;
-    let (store, (send, mut chunks)) = (caller.store().link.connection().await, mpsc::channel(4));
+    let store = caller.store().link.connection().await;
+    let (send, mut chunks) = mpsc::channel(4);
     let producer = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         produce(&store, &send)
@@ -53,7 +54,7 @@ pub(crate) async fn save(caller: &Caller, mut requests: Inbound, outbox: &Outbox
         Ok(()) => Ok(()),
         Err(SaveError::Store(error)) => Err(error.into()),
         Err(SaveError::Files(error)) => {
-            let why: String = format!(
+            let why = format!(
                 "the gateway cannot spool the snapshot in {}: {error}. Set TMPDIR to a writable directory with enough free space",
                 tempfile::env::temp_dir().display()
             );

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ostrakon_linux::kv::Usage;
 use prost::Message;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -118,7 +117,8 @@ pub(crate) async fn watch(caller: &Caller, requests: Inbound, outbox: &Outbox) -
         shortened_to: None,
         pacer: Pacer::default(),
     };
-    let (mut requests, mut has_requests) = (Pipeline::new(requests, &caller.account), true);
+    let mut requests = Pipeline::new(requests, &caller.account);
+    let mut has_requests = true;
     loop {
         tokio::select! {
             batch = requests.next(REQUESTS_AT_ONCE), if has_requests => match batch? {
@@ -174,8 +174,7 @@ impl Stream<'_> {
     /// The inner error refuses the watch, and the outer one ends the stream.
     async fn read_baseline(&self) -> Result<Result<Baseline, AuthError>> {
         let read = access::permitted(self.caller, |context| async move {
-            let (revision, usage): (u64, Usage) =
-                context.caller.store().usage(context.caller.requester()).await?;
+            let (revision, usage) = context.caller.store().usage(context.caller.requester()).await?;
             Ok(Baseline {
                 context,
                 revision,
@@ -216,7 +215,7 @@ impl Stream<'_> {
 
     /// As in etcd, permission is checked only when the watch is created.
     async fn create(&mut self, mut request: WatchCreate) -> Result<()> {
-        let baseline: &Result<Baseline, AuthError> = match &self.baseline {
+        let baseline = match &self.baseline {
             Some(shared) => shared,
             None => {
                 let _announcement: Option<Announcement> =
@@ -229,7 +228,7 @@ impl Stream<'_> {
             request.key = Bytes::from_static(&[0]);
         }
         let need = &Right::Read.on(&request.key, &request.range_end);
-        let permitted: Result<&Baseline, AuthError> = match baseline {
+        let permitted = match baseline {
             Ok(baseline) => baseline.context.rights().demand(need).map(|()| baseline),
             Err(refusal) => Err(*refusal),
         };
@@ -286,13 +285,13 @@ impl Stream<'_> {
             }
             id => id,
         };
-        let key_bytes: usize = self.caller.key_bytes();
+        let key_bytes = self.caller.key_bytes();
         if key.len().max(request.range_end.len()) > key_bytes {
             self.shortened_to.get_or_insert(key_bytes);
         }
         let span = Span::new(key, request.range_end, key_bytes);
         let lacks = |filter: Filter| -> bool { !request.filters.contains(&filter.into()) };
-        let selection: Selection = Selection {
+        let selection = Selection {
             puts: lacks(Filter::NoPut),
             deletions: lacks(Filter::NoDelete),
             previous: request.prev_kv,
@@ -366,7 +365,7 @@ impl Stream<'_> {
         if let Some(revision) = self.next_horizon.take() {
             self.subscription.reach(revision).await;
         }
-        let horizon: u64 = self.horizon().await?;
+        let horizon = self.horizon().await?;
         Ok(Round {
             horizon,
             unserved: self.subscription.behind(horizon).into_iter(),
@@ -376,11 +375,11 @@ impl Stream<'_> {
 
     /// Continues the paused round, or begins one.
     async fn deliver(&mut self) -> Result<()> {
-        let mut round: Round = match self.paused.take() {
+        let mut round = match self.paused.take() {
             Some(round) => round,
             None => self.begin_round().await?,
         };
-        let horizon: u64 = round.horizon;
+        let horizon = round.horizon;
         while self.outbox.accepts_events()
             && let Some(id) = round.unserved.next()
         {
@@ -413,7 +412,8 @@ impl Stream<'_> {
         let Some(watch) = self.watches.get_mut(&id) else {
             return Ok(());
         };
-        let (is_backlog, fragments) = (watch.backlog_through.is_some(), watch.fragments);
+        let is_backlog = watch.backlog_through.is_some();
+        let fragments = watch.fragments;
         let size = if is_backlog { BACKLOG } else { BatchSize::DEFAULT };
         let Some(mut batch) = self.subscription.read(id, horizon, size)? else {
             return Ok(());
@@ -431,23 +431,23 @@ impl Stream<'_> {
             event.prev_kv = None;
         }
         watch.is_quiet &= batch.events.is_empty();
-        let merges: bool = self.is_lagging || batch.through < horizon;
-        let mut events: std::vec::IntoIter<Event> = batch.events.into_iter();
+        let merges = self.is_lagging || batch.through < horizon;
+        let mut events = batch.events.into_iter();
         while let rest @ [_, ..] = events.as_slice() {
-            let (count, revision): (usize, u64) = if is_backlog {
+            let (count, revision) = if is_backlog {
                 (rest.len(), batch.through)
             } else {
-                let count: usize = whole_revisions(rest, if merges { MERGED_BYTES_MAX } else { 0 });
+                let count = whole_revisions(rest, if merges { MERGED_BYTES_MAX } else { 0 });
                 (count, rest[count - 1].revision())
             };
-            let empty: WatchResponse = self.response(id, revision);
+            let empty = self.response(id, revision);
             send_events(self.outbox, &empty, events.by_ref().take(count), fragments).await?;
         }
         Ok(())
     }
 
     async fn notify_idle_watches(&mut self) -> Result<()> {
-        let horizon: u64 = self.horizon().await?;
+        let horizon = self.horizon().await?;
         let mut quiet = Vec::new();
         for (&id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
             let is_caught_up = watch.from <= horizon + 1 && !self.subscription.is_behind(id, horizon);
@@ -462,7 +462,8 @@ impl Stream<'_> {
 
 /// The number of events in the first revision, and in as many further ones as fit into `bytes_max` with it.
 fn whole_revisions(events: &[Event], bytes_max: usize) -> usize {
-    let (mut count, mut bytes): (usize, usize) = (0, 0);
+    let mut count: usize = 0;
+    let mut bytes: usize = 0;
     for revision in events.chunk_by(|one, next| one.revision() == next.revision()) {
         bytes += revision.iter().map(Event::bytes).sum::<usize>();
         if count > 0 && bytes > bytes_max {
@@ -481,9 +482,10 @@ async fn send_events(
     events: impl Iterator<Item = Event>,
     fragments: bool,
 ) -> Result<()> {
-    let (mut response, mut bytes): (WatchResponse, usize) = (empty.clone(), 0);
+    let mut response = empty.clone();
+    let mut bytes: usize = 0;
     for event in events {
-        let length: usize = event.encoded_len();
+        let length = event.encoded_len();
         if fragments && bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
             (response.fragment, bytes) = (true, 0);
             outbox.send_events(std::mem::replace(&mut response, empty.clone()))?;

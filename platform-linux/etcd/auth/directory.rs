@@ -142,9 +142,9 @@ impl Directory {
             }
             Change::DeleteRole(name) => {
                 remove(&mut next.roles, |role| role.name == name).ok_or(RoleNotFound)?;
-                next.users
-                    .iter_mut()
-                    .for_each(|user| user.roles.retain(|role| role != name));
+                for user in next.users.iter_mut() {
+                    user.roles.retain(|role| role != name);
+                }
             }
             Change::GrantPermission { role, permission } => next.permit(role, permission)?,
             Change::RevokePermission { role, key, range_end } => {

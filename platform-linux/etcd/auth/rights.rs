@@ -211,11 +211,10 @@ mod tests {
     fn range_is_covered_if_each_of_its_keys_is_in_a_permission() {
         let words = [&b"\0\0"[..], b"a", b"a\0", b"a\0\0", b"ab", b"b", b"b\0", b"c"].map(Bytes::from_static);
         // Between any two words, and above all, lies one of these keys.
-        let keys = Vec::from_iter(
-            words
-                .iter()
-                .flat_map(|word| [word.clone(), [word, &[0][..]].concat().into()]),
-        );
+        let keys: Vec<_> = words
+            .iter()
+            .flat_map(|word| [word.clone(), [word, &[0][..]].concat().into()])
+            .collect();
         let has = |(key, end): &(Bytes, Bytes), other: &Bytes| match &end[..] {
             [] => other == key,
             NO_END => other >= key,
@@ -229,10 +228,14 @@ mod tests {
                 .filter(|&end| *end > key)
                 .cloned()
                 .chain([Bytes::new(), NO_END.into()]);
-            (key.clone(), random.choice(Vec::from_iter(ends)).unwrap())
+            (
+                key.clone(),
+                random.choice(ends.into_iter().collect::<Vec<_>>()).unwrap(),
+            )
         };
         for _ in 0..5_000 {
-            let (granted, asked) = ([range(), range(), range()], range());
+            let granted = [range(), range(), range()];
+            let asked = range();
             let set = KeySet::of(
                 granted
                     .iter()

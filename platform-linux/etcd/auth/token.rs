@@ -95,9 +95,11 @@ impl TokenUses {
         now_ms: u64,
     ) -> Option<&'a User> {
         let (body, signature) = token.split_once('.')?;
-        let (body, signature) = (BASE64.decode(body).ok()?, BASE64.decode(signature).ok()?);
+        let body = BASE64.decode(body).ok()?;
+        let signature = BASE64.decode(signature).ok()?;
         let mut rest = &body[..];
-        let (id, issued_ms) = (rest.try_get_u64().ok()?, rest.try_get_u64().ok()?);
+        let id = rest.try_get_u64().ok()?;
+        let issued_ms = rest.try_get_u64().ok()?;
         let user = directory.user(rest).ok()?;
         hmac::verify(&shared.key()?, &signed(&body, user), &signature).ok()?;
         let shared_ms = shared
@@ -138,7 +140,10 @@ impl TokenUses {
                 .filter(|(id, own)| lag_ms(id, own) > 0)
                 .map(|(&id, own)| (id, own.last_ms)),
         );
-        let mut uses = Vec::from_iter(uses.into_iter().filter(|&(_, used_ms)| is_valid(used_ms)));
+        let mut uses: Vec<_> = uses
+            .into_iter()
+            .filter(|&(_, used_ms)| is_valid(used_ms))
+            .collect();
         uses.sort_by_key(|&(_, used_ms)| std::cmp::Reverse(used_ms));
         uses.truncate(SHARED_USES_MAX);
         Some(SharedTokens {
@@ -166,7 +171,9 @@ mod tests {
 
     #[test]
     fn rejects_tampered_or_foreign_token() {
-        let (shared, users, uses) = (SharedTokens::fresh(), directory("hash"), TokenUses::new(100));
+        let shared = SharedTokens::fresh();
+        let users = directory("hash");
+        let uses = TokenUses::new(100);
         let [app, root] = [0, 1].map(|index| shared.issue(&users.users[index], 0).unwrap());
         assert_eq!(uses.admit(&app, &shared, &users, 1), Some(&users.users[0]));
         let mixed = format!(
@@ -184,9 +191,11 @@ mod tests {
 
     #[test]
     fn token_use_extends_expiry_across_gateways() {
-        let (mut shared, users) = (SharedTokens::fresh(), directory("hash"));
+        let mut shared = SharedTokens::fresh();
+        let users = directory("hash");
         let [used, unused] = [0, 1].map(|index| shared.issue(&users.users[index], 0).unwrap());
-        let (first, mut writes) = (TokenUses::new(100), 0);
+        let first = TokenUses::new(100);
+        let mut writes = 0;
         for now_ms in (10..=500).step_by(10) {
             assert!(first.admit(&used, &shared, &users, now_ms).is_some());
             if let Some(next) = first.share(&shared, now_ms) {

@@ -12,7 +12,7 @@ use schedule::{Sample, Schedule};
 use crate::error::{Error, Result};
 use crate::limits::Account;
 use crate::log::RateLimitedLog;
-use crate::store::{Lanes, Reply, Store};
+use crate::store::{Lanes, Store};
 
 /// Background task: samples the store's revision, and compacts when it is this gateway's turn.
 pub(crate) async fn run(store: &Store, account: &Arc<Account>, retention: Option<Retention>) {
@@ -21,7 +21,8 @@ pub(crate) async fn run(store: &Store, account: &Arc<Account>, retention: Option
         return std::future::pending().await;
     };
     log(format_args!("automatic compaction keeps {retention} of history"));
-    let (mut schedule, began): (Schedule, Instant) = (Schedule::new(retention), Instant::now());
+    let mut schedule = Schedule::new(retention);
+    let began = Instant::now();
     loop {
         match step(store, account, &mut schedule, began).await {
             // A client or another gateway was faster, or `Link` has logged the cause.
@@ -36,15 +37,15 @@ pub(crate) async fn run(store: &Store, account: &Arc<Account>, retention: Option
 }
 
 async fn step(store: &Store, account: &Arc<Account>, schedule: &mut Schedule, began: Instant) -> Result<()> {
-    let (revision, Usage { oldest, .. }): (u64, Usage) = store.usage(account).await?;
+    let (revision, Usage { oldest, .. }) = store.usage(account).await?;
     // Read the clock after the response, so that a failover cannot make the sample look older.
-    let sample: Sample = Sample {
+    let sample = Sample {
         time: began.elapsed(),
         revision,
         oldest,
     };
     if let Some(target) = schedule.observe(sample) {
-        let reply: Reply = store
+        let reply = store
             .control(account.into(), Lanes::Ordinary, Control::Compact(target))
             .await?;
         if reply.succeeded {

@@ -69,23 +69,23 @@ impl Schedule {
             (self.next_turn, self.last_target) = (now.time + self.interval(), now.oldest);
         }
         self.samples.push_back(now);
-        let target: u64 = self.target(now)?;
+        let target = self.target(now)?;
         if now.time < self.next_turn {
             return None;
         }
         self.next_turn = now.time + self.interval();
-        let previous: u64 = std::mem::replace(&mut self.last_target, target.max(now.oldest));
+        let previous = std::mem::replace(&mut self.last_target, target.max(now.oldest));
         (now.oldest <= previous && now.oldest < target).then_some(target)
     }
 
     /// The newest revision that the retention allows. Drops the samples that are no longer needed.
     fn target(&mut self, now: Sample) -> Option<u64> {
-        let (time, revisions): (Duration, u64) = match self.retention {
+        let (time, revisions) = match self.retention {
             Retention::Time(time) => (time, 0),
             Retention::Revisions(count) => (Duration::ZERO, count),
             _ => return None,
         };
-        let expired: usize = self
+        let expired = self
             .samples
             .partition_point(|sample| now.time - sample.time >= time);
         self.samples.drain(..expired.checked_sub(1)?);
@@ -101,7 +101,8 @@ mod tests {
 
     /// The compactions of one gateway, as minute and revision, with one write per minute.
     fn compactions(retention: Retention, minutes: u32) -> Vec<(u32, u64)> {
-        let (mut schedule, mut oldest): (Schedule, u64) = (Schedule::new(retention), 1);
+        let mut schedule = Schedule::new(retention);
+        let mut oldest: u64 = 1;
         let turn = |minute: u32| -> Option<(u32, u64)> {
             oldest = schedule.observe(Sample {
                 time: minute * MINUTE,
@@ -128,15 +129,14 @@ mod tests {
 
     #[test]
     fn restored_store_keeps_its_history_for_the_full_retention() {
-        let mut schedule: Schedule = Schedule::new(Retention::Time(2 * MINUTE));
-        let targets: [Option<u64>; 4] =
-            [(0, 50), (1, 10), (2, 60), (3, 70)].map(|(minute, revision): (u32, u64)| {
-                schedule.observe(Sample {
-                    time: minute * MINUTE,
-                    revision,
-                    oldest: 1,
-                })
-            });
+        let mut schedule = Schedule::new(Retention::Time(2 * MINUTE));
+        let targets = [(0, 50), (1, 10), (2, 60), (3, 70)].map(|(minute, revision): (u32, u64)| {
+            schedule.observe(Sample {
+                time: minute * MINUTE,
+                revision,
+                oldest: 1,
+            })
+        });
         assert_eq!(targets, [None, None, None, Some(10)]);
     }
 
@@ -146,14 +146,16 @@ mod tests {
         const INTERVAL: u64 = 300;
         const END: u64 = 100 * INTERVAL;
         for seed in 0..40 {
-            let mut random: fastrand::Rng = fastrand::Rng::with_seed(seed);
-            let retention: Retention = match seed % 2 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let retention = match seed % 2 {
                 0 => Retention::Time(Duration::from_secs(INTERVAL)),
                 _ => Retention::Revisions(INTERVAL),
             };
-            let mut gateways: [Schedule; 3] = [(); 3].map(|()| Schedule::new(retention));
-            let phases: [u64; 3] = [(); 3].map(|()| random.u64(..30));
-            let (mut oldest, mut count, mut outage_until): (u64, u64, u64) = (1, 0, 0);
+            let mut gateways = [(); 3].map(|()| Schedule::new(retention));
+            let phases = [(); 3].map(|()| random.u64(..30));
+            let mut oldest: u64 = 1;
+            let mut count: u64 = 0;
+            let mut outage_until: u64 = 0;
             // One write per second, so that both retentions keep the same revisions.
             for second in 1..END {
                 if second % (5 * INTERVAL) == 0 {
@@ -161,7 +163,7 @@ mod tests {
                     outage_until = second + random.u64(..40);
                 }
                 for (gateway, phase) in gateways.iter_mut().zip(phases) {
-                    let sample: Sample = Sample {
+                    let sample = Sample {
                         time: Duration::from_secs(second),
                         revision: second,
                         oldest,

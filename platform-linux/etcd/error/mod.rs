@@ -162,12 +162,12 @@ impl From<kv::Error> for Error {
 
 impl Error {
     pub(crate) fn over_limit(limit: Limit, found: usize, allowed: usize, layout: &Layout) -> Self {
-        let what: String = match limit {
+        let what = match limit {
             Limit::Key => format!("a key of {found} bytes"),
             Limit::Request => format!("{found} bytes"),
             _ => format!("{found} compares or operations"),
         };
-        let remedy: String = limit.remedy(layout, found);
+        let remedy = limit.remedy(layout, found);
         Self::logged_over_limit(
             limit,
             format_args!("found {what}, expected at most {allowed}. {remedy}"),
@@ -179,7 +179,7 @@ impl Error {
         static LONG_KEY: RateLimitedLog = RateLimitedLog::new();
         static LONG_REQUEST: RateLimitedLog = RateLimitedLog::new();
         static LONG_LIST: RateLimitedLog = RateLimitedLog::new();
-        let log: &RateLimitedLog = match limit {
+        let log = match limit {
             Limit::Key => &LONG_KEY,
             Limit::Request => &LONG_REQUEST,
             _ => &LONG_LIST,

@@ -73,7 +73,7 @@ const ETCD_ERRORS: &[(Code, &[&str])] = &[
 fn error_codes_and_messages_match_etcd() {
     use AuthError::*;
     use Error::*;
-    let layout: Layout = Layout::plan(4096).unwrap();
+    let layout = Layout::plan(4096).unwrap();
     let over_limit = |limit: Limit| Error::check_limit(limit, 1 << 20, &layout).unwrap_err();
     let errors = [
         EmptyKey,

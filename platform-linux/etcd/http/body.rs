@@ -70,11 +70,11 @@ impl RequestBody {
     async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
         match self {
             Self::Http1(body) => {
-                let frame: Option<Frame<Bytes>> = body.frame().await.transpose().map_err(http1_error)?;
+                let frame = body.frame().await.transpose().map_err(http1_error)?;
                 Ok(frame.and_then(|frame| frame.into_data().ok()))
             }
             Self::Http2(body) => {
-                let chunk: Option<Bytes> = body.data().await.transpose().map_err(http2::transport_error)?;
+                let chunk = body.data().await.transpose().map_err(http2::transport_error)?;
                 // This fails only if the stream has ended.
                 let _ = body
                     .flow_control()
@@ -97,7 +97,7 @@ impl RequestBody {
                 "the gateway is low on memory, and the request is arriving too slowly".to_owned(),
             )
         };
-        let read: Result<(Bytes, Claim)> = tokio::select! {
+        let read = tokio::select! {
             biased;
             read = self.collect(&caller.account, bytes_max, announced) => read,
             // Boxed, to keep every call's future small.
@@ -121,17 +121,18 @@ impl RequestBody {
         bytes_max: usize,
         announced: impl Fn(&[u8]) -> Result<usize>,
     ) -> Result<(Bytes, Claim)> {
-        let (mut bytes, mut claim): (Vec<u8>, Claim) = (Vec::new(), account.open(Resource::RequestBytes));
+        let mut bytes: Vec<u8> = Vec::new();
+        let mut claim = account.open(Resource::RequestBytes);
         while let Some(chunk) = self.next_chunk().await? {
-            let found: usize = bytes.len() + chunk.len();
-            let expected: usize = announced(if bytes.is_empty() { &chunk } else { &bytes })?;
+            let found = bytes.len() + chunk.len();
+            let expected = announced(if bytes.is_empty() { &chunk } else { &bytes })?;
             if found > bytes_max {
                 return Err(Error::MessageTooLarge {
                     found,
                     allowed: bytes_max,
                 });
             }
-            let length: usize = expected.clamp(found, bytes_max);
+            let length = expected.clamp(found, bytes_max);
             claim.grow(length.saturating_sub(claim.amount()))?;
             bytes.reserve(length - bytes.len());
             bytes.extend_from_slice(&chunk);

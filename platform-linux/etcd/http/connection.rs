@@ -121,19 +121,19 @@ async fn run(
             Err(_) => return Err(Failure::TlsTimeout),
         },
     };
-    let caller: Caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
-    let cork: Corked = Corked::new(stream, Arc::clone(&caller.account));
+    let caller = Caller::new(Arc::clone(&server.gateway), peer, common_name);
+    let cork = Corked::new(stream, Arc::clone(&caller.account));
     let handle = |request: Request| -> BoxFuture<'static, Response> {
         Arc::clone(server).handle(caller.clone(), config.apis, config.tls.is_some(), request)
     };
-    let gateway: &Gateway = &server.gateway;
-    let is_http2: bool = tokio::select! {
+    let gateway = &server.gateway;
+    let is_http2 = tokio::select! {
         matches = cork.starts_with(http2::PREFACE) => matches?,
         () = gateway.grace_ended() => return Ok(()),
     };
     let connection: BoxFuture<'_, Result<(), Failure>> = if is_http2 {
-        let asked_streams: Option<u32> = server.gateway.settings.max_concurrent_streams;
-        let streams_max: u32 = asked_streams.filter(|&streams| streams > 0).unwrap_or(u32::MAX);
+        let asked_streams = server.gateway.settings.max_concurrent_streams;
+        let streams_max = asked_streams.filter(|&streams| streams > 0).unwrap_or(u32::MAX);
         Box::pin(
             http2::serve(cork.clone(), streams_max, handle, gateway.stopping())
                 .map(|end| end.map_err(Failure::Http2)),
@@ -168,7 +168,7 @@ async fn serve_http1(
             Ok::<Response, Infallible>(response)
         })
     });
-    let mut builder: http1::Builder = http1::Builder::new();
+    let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIME)

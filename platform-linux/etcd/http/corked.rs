@@ -54,7 +54,7 @@ impl Corked {
         let mut bytes: Vec<u8> = vec![0; prefix.len()];
         let mut buffer: ReadBuf<'_> = ReadBuf::new(&mut bytes);
         while buffer.remaining() > 0 && prefix.starts_with(buffer.filled()) {
-            let before: usize = buffer.remaining();
+            let before = buffer.remaining();
             poll_fn(|context| Pin::new(&mut self.inner().stream).poll_read(context, &mut buffer)).await?;
             if buffer.remaining() == before {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -137,11 +137,12 @@ impl AsyncRead for Corked {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (mut inner, before): (MutexGuard<'_, Inner>, usize) = (self.inner(), buffer.remaining());
+        let mut inner: MutexGuard<'_, Inner> = self.inner();
+        let before = buffer.remaining();
         if inner.peeked.is_empty() {
             ready!(Pin::new(&mut inner.stream).poll_read(context, buffer))?;
         } else {
-            let length: usize = inner.peeked.len().min(before);
+            let length = inner.peeked.len().min(before);
             buffer.put_slice(inner.peeked.drain(..length).as_slice());
         }
         inner
@@ -228,7 +229,8 @@ mod tests {
     /// Writes and flushes each response, while the socket gets this much room before each poll. Returns the
     /// writes of the socket.
     fn writes(answers: &[Vec<u8>], room: usize) -> Vec<Vec<u8>> {
-        let (socket, account) = (Socket::default(), Account::new(Arc::default()));
+        let socket = Socket::default();
+        let account = Account::new(Arc::default());
         let cork = Corked::new(Box::new(socket.clone()), Arc::clone(&account));
         let mut stream = cork.clone();
         let writer = pin!(async move {
@@ -258,7 +260,7 @@ mod tests {
 
     #[test]
     fn responses_of_one_poll_are_coalesced() {
-        let answers = Vec::from_iter((0..100).map(|number| vec![number; 300]));
+        let answers: Vec<_> = (0..100).map(|number| vec![number; 300]).collect();
         assert_eq!(writes(&answers, usize::MAX), [answers.concat()]);
     }
 
@@ -273,7 +275,7 @@ mod tests {
 
     #[test]
     fn slow_client_gets_all_bytes_in_order_before_close() {
-        let answers = Vec::from_iter((0..9).map(|number| vec![number; 50_001]));
+        let answers: Vec<_> = (0..9).map(|number| vec![number; 50_001]).collect();
         assert!(writes(&answers, 7_000).concat() == answers.concat());
     }
 }

@@ -49,7 +49,7 @@ impl Decoder for Undecoded {
 
 /// The size limit for a unary request.
 pub(super) fn message_bytes_max(caller: &Caller) -> usize {
-    let asked: usize = caller.gateway.settings.max_request_bytes;
+    let asked = caller.gateway.settings.max_request_bytes;
     asked.clamp(REQUEST_BYTES_MAX, Limit::Request.ceiling()) + MESSAGE_MARGIN_BYTES
 }
 
@@ -137,7 +137,7 @@ async fn only_message(
     compression: Option<CompressionEncoding>,
     caller: &Caller,
 ) -> Result<(Incoming, Claim)> {
-    let bytes_max: usize = message_bytes_max(caller);
+    let bytes_max = message_bytes_max(caller);
     let announced = |start: &[u8]| -> Result<usize> {
         let length = |&[_, ref length @ ..]: &[u8; GRPC_PREFIX_BYTES]| u32::from_be_bytes(*length) as usize;
         match start.first_chunk().map_or(0, length) {

@@ -65,7 +65,7 @@ fn strip_bom(bytes: &[u8]) -> &[u8] {
 
 /// 0 if the client has not announced a length.
 fn content_length(request: &Request) -> usize {
-    let text: Option<&str> = request
+    let text = request
         .headers()
         .get(CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok());
@@ -77,8 +77,8 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
         Handler::Unary(handler) => {
             let read = async {
                 // The gRPC size limit, with a margin for base64.
-                let bytes_max: usize = message_bytes_max(&call.caller) / 2 * 3;
-                let length: usize = content_length(&request);
+                let bytes_max = message_bytes_max(&call.caller) / 2 * 3;
+                let length = content_length(&request);
                 let (bytes, claim) = request
                     .into_body()
                     .read(&call.caller, bytes_max, |_| Ok(length))
@@ -92,8 +92,7 @@ pub(super) async fn handle(call: Call, request: Request) -> Result<Response> {
             Ok(body::full(StatusCode::OK, JSON, call.unary(handler, read).await?))
         }
         Handler::Streaming(handler) => {
-            let chunks: BoxStream<'static, Result<Bytes>> =
-                request.into_body().into_chunks(&call.caller.account);
+            let chunks = request.into_body().into_chunks(&call.caller.account);
             let mut responses = call.stream(handler, objects(chunks).boxed())?;
             // Wait for the first response, so that an early error can still set the HTTP status.
             let first = responses.next().await.transpose()?;
@@ -111,7 +110,7 @@ fn objects(body: BoxStream<'static, Result<Bytes>>) -> impl Stream<Item = Result
             let mut values = serde_json::Deserializer::from_slice(strip_bom(&text)).into_iter::<Value>();
             let incomplete = match values.next() {
                 Some(Ok(object)) => {
-                    let rest_bytes: usize = strip_bom(&text).len() - values.byte_offset();
+                    let rest_bytes = strip_bom(&text).len() - values.byte_offset();
                     text.advance(text.len() - rest_bytes);
                     return Ok(Some((Incoming::Json(object), (body, text))));
                 }

@@ -52,7 +52,8 @@ impl Page {
     }
 
     fn buckets(&mut self, name: &str, labels: &str, times: &Histogram) {
-        let (comma, mut all) = (if labels.is_empty() { "" } else { "," }, 0);
+        let comma = if labels.is_empty() { "" } else { "," };
+        let mut all = 0;
         for (end, count) in times.counts() {
             let end = end.map_or("+Inf".to_owned(), |seconds| seconds.to_string());
             self.sample(
@@ -73,7 +74,8 @@ impl Page {
 }
 
 pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
-    let (mut page, store) = (Page::default(), caller.store());
+    let mut page = Page::default();
+    let store = caller.store();
     let has_leader = store.link.has_leader()
         && !maintenance::store_problems(caller)
             .await
@@ -117,7 +119,8 @@ pub(super) async fn text(stats: &CallStats, caller: &Caller) -> String {
 }
 
 fn leader_metrics(page: &mut Page, store: &Store) {
-    let (link, meters) = (&store.link, &store.meters);
+    let link = &store.link;
+    let meters = &store.meters;
     page.gauge(
         "ostrakon_etcd_term",
         "The term of the last known leader",
@@ -282,7 +285,9 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
     let each = || ROUTES.iter().map(|route| (labels(route), &all[route.grpc]));
     let name = "grpc_server_started_total";
     page.head(name, "counter", "RPCs started, over gRPC or JSON");
-    each().for_each(|(labels, calls)| page.sample(name, &labels, calls.started));
+    for (labels, calls) in each() {
+        page.sample(name, &labels, calls.started);
+    }
     let name = "grpc_server_handled_total";
     page.head(name, "counter", "RPCs completed, over gRPC or JSON");
     for (labels, calls) in each() {
@@ -298,10 +303,9 @@ fn call_metrics(page: &mut Page, stats: &CallStats) {
     let name = "grpc_server_handling_seconds";
     page.head(name, "histogram", "RPC latency, excluding streams and lock waits");
     for (labels, calls) in each() {
-        calls
-            .times
-            .iter()
-            .for_each(|times| page.buckets(name, &labels, times));
+        for times in calls.times.iter() {
+            page.buckets(name, &labels, times);
+        }
     }
 }
 

@@ -147,12 +147,12 @@ impl Server {
             );
         }
         let origin = browsers::allowed_origin(&request, &settings.cors);
-        let mut response = match request.method() == Method::OPTIONS && origin.is_some() {
-            true => body::full(StatusCode::OK, TEXT, ""),
-            false => self
-                .route_http(caller, apis, request)
+        let mut response = if request.method() == Method::OPTIONS && origin.is_some() {
+            body::full(StatusCode::OK, TEXT, "")
+        } else {
+            self.route_http(caller, apis, request)
                 .await
-                .unwrap_or_else(|error| json::error_response(&error)),
+                .unwrap_or_else(|error| json::error_response(&error))
         };
         if let Some(origin) = origin {
             browsers::add_cors_headers(origin, &mut response);

@@ -25,7 +25,8 @@ const READY: &[Check] = &[
 pub(super) async fn handle(server: &Server, caller: &Caller, uri: &Uri) -> Option<Response> {
     let query = Query(uri.query().unwrap_or_default());
     let mut parts = uri.path().split('/').skip(1);
-    let (first, second) = (parts.next()?, parts.next());
+    let first = parts.next()?;
+    let second = parts.next();
     Some(match (first, second, parts.next()) {
         ("version", None, _) => {
             let versions = json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION });
@@ -77,9 +78,10 @@ async fn health(caller: &Caller, query: Query<'_>) -> Response {
         StoreProblem::NoLeader => !is_local,
         StoreProblem::Alarm(alarm) => !query.has("exclude", Some(AlarmType::NAMES[alarm as usize])),
     };
-    let problem = match is_local && !caller.store().link.has_leader() {
-        true => None,
-        false => maintenance::store_problems(caller).await.into_iter().find(counts),
+    let problem = if is_local && !caller.store().link.has_leader() {
+        None
+    } else {
+        maintenance::store_problems(caller).await.into_iter().find(counts)
     };
     let object =
         json!({ "health": problem.is_none().to_string(), "reason": problem.map(reason).unwrap_or_default() });
@@ -88,19 +90,23 @@ async fn health(caller: &Caller, query: Query<'_>) -> Response {
 
 async fn check(caller: &Caller, checks: &[Check], only: Option<&str>, query: Query<'_>) -> Option<Response> {
     let is_asked = |&&(name, _): &&Check| only.map_or(!query.has("exclude", Some(name)), |only| only == name);
-    let checks = Vec::from_iter(checks.iter().filter(is_asked));
+    let checks: Vec<_> = checks.iter().filter(is_asked).collect();
     if only.is_some() && checks.is_empty() {
         return None;
     }
-    let found = match checks.iter().any(|(_, fails_by)| fails_by.is_some()) {
-        true => maintenance::store_problems(caller).await,
-        false => Vec::new(),
+    let found = if checks.iter().any(|(_, fails_by)| fails_by.is_some()) {
+        maintenance::store_problems(caller).await
+    } else {
+        Vec::new()
     };
     let failure = |&&(_, fails_by): &&Check| fails_by.filter(|problem| found.contains(problem));
-    let lines = String::from_iter(checks.iter().map(|check| match failure(check) {
-        Some(problem) => format!("[-]{} failed: {}\n", check.0, reason(problem)),
-        None => format!("[+]{} ok\n", check.0),
-    }));
+    let lines: String = checks
+        .iter()
+        .map(|check| match failure(check) {
+            Some(problem) => format!("[-]{} failed: {}\n", check.0, reason(problem)),
+            None => format!("[+]{} ok\n", check.0),
+        })
+        .collect();
     let is_healthy = checks.iter().all(|check| failure(check).is_none());
     let text = match (is_healthy, query.has("verbose", None)) {
         (true, true) => lines + "ok\n",

@@ -17,10 +17,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn stalled(account: &Account, direction: Direction) {
     loop {
         account.shortage().await;
-        let before: usize = account.moved_bytes(direction);
+        let before = account.moved_bytes(direction);
         for check in 1.. {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let moved_bytes: usize = account.moved_bytes(direction).wrapping_sub(before);
+            let moved_bytes = account.moved_bytes(direction).wrapping_sub(before);
             if moved_bytes >= MOVED_BYTES_MIN || !account.holds_much(direction) {
                 break;
             } else if check >= CHECKS {

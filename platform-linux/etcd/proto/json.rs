@@ -110,7 +110,9 @@ impl<T: Field> Field for Option<T> {
     }
 
     fn write(&self, out: &mut String, names: Names) {
-        self.iter().for_each(|value| value.write(out, names));
+        for value in self.iter() {
+            value.write(out, names);
+        }
     }
 
     fn read(value: Value, names: Names) -> Result<Self, String> {

@@ -75,7 +75,8 @@ fn spool(mut input: impl Read) -> io::Result<File> {
     let mut first = [0; META_BYTES];
     input.read_exact(&mut first)?;
     let page_bytes = u64::from(Meta::decode(&first)?.page_bytes);
-    let (mut input, file) = (first.chain(input), tempfile::tempfile().map_err(temp_file_error)?);
+    let mut input = first.chain(input);
+    let file = tempfile::tempfile().map_err(temp_file_error)?;
     let mut copy = |bytes| {
         let mut out = BufWriter::new(&file);
         let copied = io::copy(&mut input.by_ref().take(bytes), &mut out);
@@ -110,11 +111,9 @@ fn check_length(file: &File, expected: u64, checks_hash: bool) -> io::Result<()>
 }
 
 fn check_hash(file: &File) -> io::Result<()> {
-    let (mut hash, mut part, hash_at) = (
-        Context::new(&SHA256),
-        vec![0; PART_BYTES],
-        file.metadata()?.len().saturating_sub(HASH_BYTES as u64),
-    );
+    let mut hash = Context::new(&SHA256);
+    let mut part = vec![0; PART_BYTES];
+    let hash_at = file.metadata()?.len().saturating_sub(HASH_BYTES as u64);
     for at in (0..hash_at).step_by(PART_BYTES) {
         let part = &mut part[..(hash_at - at).min(PART_BYTES as u64) as usize];
         file.read_exact_at(part, at)?;
@@ -142,9 +141,11 @@ fn each_of(
 /// deleted), and the last revision.
 fn locate_keys(reader: &Reader<'_>) -> io::Result<(Sorted, u64)> {
     let foreign = || io::Error::other("this bbolt file has no bucket \"key\", expected an etcd v3 snapshot");
-    let (mut locations, mut revision) = (Sorter::default(), 1);
+    let mut locations = Sorter::default();
+    let mut revision = 1;
     reader.each(&reader.bucket(schema::KEYS)?.ok_or_else(foreign)?, |item| {
-        let (change, Named { name: key }) = (RevisionKey::decode(item.key)?, decode(item.value)?);
+        let change = RevisionKey::decode(item.key)?;
+        let Named { name: key } = decode(item.value)?;
         revision = change.revision;
         let location = [item.offset, item.value.len() as u64].map(u64::to_be_bytes);
         match (key.is_empty(), change.is_tombstone) {
@@ -188,7 +189,9 @@ fn compacted(reader: &Reader<'_>) -> io::Result<u64> {
 }
 
 fn users(reader: &Reader<'_>) -> io::Result<Users> {
-    let (mut directory, mut users, mut bytes) = (Directory::default(), Users::default(), 0);
+    let mut directory = Directory::default();
+    let mut users = Users::default();
+    let mut bytes = 0;
     for (bucket, list) in [
         (schema::USERS, &mut directory.users),
         (schema::ROLES, &mut directory.roles),

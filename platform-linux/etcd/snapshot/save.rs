@@ -59,8 +59,11 @@ pub(crate) struct Capture {
 impl Capture {
     pub(crate) fn of(store: &Connection, is_abandoned: impl Fn() -> bool) -> Result<Self, SaveError> {
         let users = Users::read(store)?;
-        let (mut records, mut offset) = (BufWriter::new(tempfile::tempfile()?), 0);
-        let (mut order, mut leases, mut newest) = (Sorter::default(), Sorter::default(), 0);
+        let mut records = BufWriter::new(tempfile::tempfile()?);
+        let mut offset = 0;
+        let mut order = Sorter::default();
+        let mut leases = Sorter::default();
+        let mut newest = 0;
         for part in store.send(&Request::of(&[Op::Range(Range::of(Keys::Prefix(b"")))])) {
             match part? {
                 _ if is_abandoned() => return Err(SaveError::Abandoned),
@@ -71,7 +74,8 @@ impl Capture {
                     if entry.lease != LeaseId::NONE {
                         add_lease(&mut leases, entry.lease, ENDED_LEASE_MS)?;
                     }
-                    let (modified, record) = (entry.modified, key_value(entry).encode_to_vec());
+                    let modified = entry.modified;
+                    let record = key_value(entry).encode_to_vec();
                     let location = [modified, offset, record.len() as u64].map(u64::to_be_bytes);
                     order.insert(location.as_flattened(), &[])?;
                     records.write_all(&record)?;
@@ -142,12 +146,13 @@ impl Capture {
             if reads {
                 self.records.read_exact_at(&mut record, offset)?;
             }
-            last = match revision == last.revision {
-                true => RevisionKey {
+            last = if revision == last.revision {
+                RevisionKey {
                     sub_revision: last.sub_revision + 1,
                     ..last
-                },
-                false => RevisionKey::first_of(revision),
+                }
+            } else {
+                RevisionKey::first_of(revision)
             };
             writer.put(&last.encode(), &record)?;
         }
@@ -175,7 +180,8 @@ fn add_lease(leases: &mut Sorter, id: LeaseId, time_ms: u64) -> io::Result<()> {
 }
 
 fn list_leases(store: &Connection, leases: &mut Sorter) -> Result<(), SaveError> {
-    let (mut above, mut has_more) = (LeaseId::NONE, true);
+    let mut above = LeaseId::NONE;
+    let mut has_more = true;
     while std::mem::take(&mut has_more) {
         for part in store.send(&Request::Control(Control::Leases(above))) {
             match part? {

@@ -95,15 +95,15 @@ mod tests {
             count: COUNT_MIN,
         };
         let mut marks = Bookmarks::default();
-        (0..1000).for_each(|revision| {
+        for revision in 0..1000 {
             marks.add(
                 epoch(1, 1),
                 Bookmark {
                     revision,
                     ..mark.clone()
                 },
-            )
-        });
+            );
+        }
         let found =
             [epoch(1, 1), epoch(2, 1), epoch(1, 2)].map(|epoch| marks.before(epoch, b"b", None).count());
         assert_eq!(found, [BYTES_MAX / mark.bytes(), 0, 0]);

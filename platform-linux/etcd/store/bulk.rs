@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn concurrent_large_reads_are_limited() {
-        let queues: BulkQueues = BulkQueues::new();
+        let queues = BulkQueues::new();
         let mut running: Vec<ReadTurn<'_>> = (0..LARGE_READS_MAX).map(|_| queues.read_turn()).collect();
         assert!(running.iter_mut().all(|turn| turn.allows(usize::MAX)));
         let mut next: ReadTurn<'_> = queues.read_turn();

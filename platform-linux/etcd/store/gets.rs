@@ -96,9 +96,10 @@ fn share(shared: &Shared, followers: Followers) {
 /// Yields to the tasks that are ready now. Unlike tokio's `yield_now`, it costs no system call.
 async fn yield_once() {
     let mut has_waited = false;
-    let wait = |context: &mut std::task::Context<'_>| match std::mem::replace(&mut has_waited, true) {
-        true => Poll::Ready(()),
-        false => {
+    let wait = |context: &mut std::task::Context<'_>| {
+        if std::mem::replace(&mut has_waited, true) {
+            Poll::Ready(())
+        } else {
             context.waker().wake_by_ref();
             Poll::Pending
         }
@@ -164,7 +165,8 @@ mod tests {
     use super::*;
 
     fn get_key(key: &'static str, version: u64) -> GetKey {
-        let (mount, version) = (LeaseId(1), Some(version));
+        let mount = LeaseId(1);
+        let version = Some(version);
         (key.into(), Some(MetadataStamp { mount, version }))
     }
 
@@ -199,7 +201,10 @@ mod tests {
         let (followers, mut answers): (Followers, Vec<_>) = (0..5).map(|_| oneshot::channel()).unzip();
         share(&Arc::new((2, Some(entry))), followers);
         let served = answers.iter_mut().map(|answer| answer.try_recv().is_ok());
-        assert_eq!(Vec::from_iter(served), [true, true, true, false, false]);
+        assert_eq!(
+            served.into_iter().collect::<Vec<_>>(),
+            [true, true, true, false, false]
+        );
     }
 
     #[test]
@@ -209,7 +214,9 @@ mod tests {
         let Role::Follower(mut follower) = gets.join(get_key("a", 1)) else {
             panic!("the first is not sent");
         };
-        (0..10_000).for_each(|_| drop(gets.join(get_key("a", 1))));
+        for _ in 0..10_000 {
+            drop(gets.join(get_key("a", 1)));
+        }
         assert!(gets.unsent()[&get_key("a", 1)].len() < 10);
         drop(first);
         assert_eq!(follower.try_recv(), Err(oneshot::error::TryRecvError::Closed));

@@ -57,9 +57,10 @@ impl LeaseKeys<'_> {
             return Ok(None);
         };
         // Ranges use the ordinary request slots, for which a keep-alive must not wait.
-        let entries = match self.plain_requests == 0 && self.lanes == Lanes::Ordinary {
-            true => self.read_range(&above).await?,
-            false => self.read_attached(&above).await?,
+        let entries = if self.plain_requests == 0 && self.lanes == Lanes::Ordinary {
+            self.read_range(&above).await?
+        } else {
+            self.read_attached(&above).await?
         };
         Ok(Some(entries.into_iter().map(|entry| entry.key.into()).collect()))
     }
@@ -102,11 +103,11 @@ impl LeaseKeys<'_> {
         };
         self.position = Some(entries.last().map_or(above, |last| &last.key).to_vec());
         entries.retain(|entry| entry.lease == self.lease && *entry.key > *above);
-        (self.range_keys, self.plain_requests) =
-            match entries.len() as u64 * SPARSENESS_MAX >= self.range_keys {
-                true => (RANGE_KEYS_MAX.min(2 * self.range_keys), 0),
-                false => (RANGE_KEYS_MIN, PLAIN_REQUESTS),
-            };
+        (self.range_keys, self.plain_requests) = if entries.len() as u64 * SPARSENESS_MAX >= self.range_keys {
+            (RANGE_KEYS_MAX.min(2 * self.range_keys), 0)
+        } else {
+            (RANGE_KEYS_MIN, PLAIN_REQUESTS)
+        };
         Ok(entries)
     }
 }

@@ -48,9 +48,10 @@ struct LeaderlessTime {
 impl LeaderlessTime {
     fn update(&mut self, has_leader: bool) -> Duration {
         let passed = std::mem::replace(&mut self.updated_at, Instant::now()).elapsed();
-        self.time = match has_leader {
-            true => Duration::ZERO,
-            false => self.time + passed.min(POLL_GAP_MAX),
+        self.time = if has_leader {
+            Duration::ZERO
+        } else {
+            self.time + passed.min(POLL_GAP_MAX)
         };
         self.time
     }
@@ -128,9 +129,10 @@ impl Link {
         if !self.may_be_upgraded() || Arc::strong_count(&self.layout) > 1 {
             return;
         }
-        let (seen, device) = (Arc::clone(&self.layout), self.device.clone());
+        let seen = Arc::clone(&self.layout);
+        let device = self.device.clone();
         tokio::task::spawn_blocking(move || {
-            let volume: Option<Volume> = Volume::open(&device, Access::Read).ok();
+            let volume = Volume::open(&device, Access::Read).ok();
             match volume.and_then(|volume| StoreHead::read(&volume)?.layout()) {
                 Some(layout) => {
                     *seen.lock().unwrap_or_else(PoisonError::into_inner) = SeenLayout { layout, term }
@@ -170,7 +172,8 @@ impl Link {
     /// The `--server-addr` of the leader. This reads the device once for each leader, and so may hang.
     pub(crate) async fn leader_addr(&self) -> Option<SocketAddr> {
         let mut located = Arc::clone(&self.cached_addr).lock_owned().await;
-        let (leader, device) = (self.leader()?, self.device.clone());
+        let leader = self.leader()?;
+        let device = self.device.clone();
         let addr_of_leader = move |located: Option<(Ballot, _)>| {
             located.filter(|found| found.0 == leader).map(|found| found.1)
         };
@@ -216,7 +219,8 @@ impl Link {
             time: Duration::ZERO,
             updated_at: Instant::now(),
         };
-        let (mut last_message, mut logged_leader) = (String::new(), LoggedLeader::Nothing);
+        let mut last_message = String::new();
+        let mut logged_leader = LoggedLeader::Nothing;
         let mut counted_leader = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

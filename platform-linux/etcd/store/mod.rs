@@ -279,9 +279,10 @@ impl Store {
                 .any(|op| !matches!(op, Op::Range(_)))
         };
         let proposal = (changes(true) || changes(false)).then(|| Proposal::begin(&self.meters));
-        let bytes: usize = encoded_bytes(&request);
-        let (account, mut turn): (&Arc<Account>, ReadTurn<'_>) = (requester.account, self.bulk.read_turn());
-        let reply: Result<Reply> = loop {
+        let bytes = encoded_bytes(&request);
+        let account = requester.account;
+        let mut turn: ReadTurn<'_> = self.bulk.read_turn();
+        let reply = loop {
             let copy: Option<SemaphorePermit<'_>> = self.bulk.admit_request(bytes).await;
             let in_flight: InFlight<'_> = self
                 .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&request))
@@ -297,7 +298,9 @@ impl Store {
                 break reply;
             }
             drop(copy);
-            sink.iter_mut().for_each(|sink| sink.discard());
+            for sink in sink.iter_mut() {
+                sink.discard();
+            }
             turn.wait().await;
         };
         if let Some(mut proposal) = proposal {
@@ -391,7 +394,7 @@ impl Store {
         let decode = |entry: &Entry| StoreStatus::decode(&entry.value).ok_or(kv::Error::BadAnswer);
         let status = reply.pending_entries.first().map(decode).transpose()?;
         self.link.alarms.note_status(status);
-        let dropped: u64 = status.map_or(0, |status| status.young_revisions_dropped);
+        let dropped = status.map_or(0, |status| status.young_revisions_dropped);
         self.young_revisions_dropped.store(dropped, Ordering::Relaxed);
         self.note_usage(&reply).map(|_| status)
     }

@@ -165,7 +165,8 @@ impl Store {
         let mut changes = self
             .begin_stamped(requester, Lanes::Ordinary, StoreRequest::Request(&watch))
             .await?;
-        let (mut count, mut cost) = (mark.count, 0);
+        let mut count = mark.count;
+        let mut cost = 0;
         while cost < mark.count {
             match changes.next().await.ok_or(kv::Error::BadAnswer)?? {
                 Part::Through(through) => return Ok((through >= revision).then_some(count)),

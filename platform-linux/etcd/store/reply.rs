@@ -53,7 +53,7 @@ async fn next_step(
     mut may_grow: impl FnMut(usize) -> bool,
 ) -> Step {
     poll_fn(|context| {
-        let polled: Poll<Option<Result<Part, kv::Error>>> = pin!(in_flight.next()).poll(context);
+        let polled = pin!(in_flight.next()).poll(context);
         match polled {
             Poll::Pending if !may_grow(in_flight.answer.longest_value_bytes()) => Poll::Ready(Step::TooLarge),
             Poll::Ready(Some(Ok(Part::Entry(..)))) if !may_grow(collected_bytes) => {
@@ -68,7 +68,7 @@ async fn next_step(
 impl Store {
     /// Reads the response to a request other than a write transaction.
     pub(super) async fn collect(&self, account: &Arc<Account>, in_flight: InFlight<'_>) -> Result<Reply> {
-        let reply: Option<Reply> = self
+        let reply = self
             .collect_while(account, in_flight, |_| false, |_| true, &mut None)
             .await?;
         Ok(reply.ok_or(kv::Error::BadAnswer)?)
@@ -94,12 +94,11 @@ impl Store {
             claim: account.open(Resource::ResponseBytes),
         };
         loop {
-            let part: Result<Part, kv::Error> =
-                match next_step(&mut in_flight, reply.claim.amount(), &mut may_grow).await {
-                    Step::Part(part) => part,
-                    Step::End => break,
-                    Step::TooLarge => return Ok(None),
-                };
+            let part = match next_step(&mut in_flight, reply.claim.amount(), &mut may_grow).await {
+                Step::Part(part) => part,
+                Step::End => break,
+                Step::TooLarge => return Ok(None),
+            };
             if matches!(part, Ok(Part::Outcome { succeeded, .. }) if changes(succeeded)) {
                 in_flight.stopwatch.stop(&self.link, &self.meters.changes);
             }
@@ -126,7 +125,9 @@ impl Reply {
         match part {
             Part::Outcome { revision, succeeded } => {
                 (self.revision, self.succeeded) = (revision, succeeded);
-                sink.iter_mut().for_each(|sink| sink.begin(revision));
+                for sink in sink.iter_mut() {
+                    sink.begin(revision);
+                }
             }
             Part::Entry(_, entry) => {
                 self.claim

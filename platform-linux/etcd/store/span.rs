@@ -86,7 +86,8 @@ mod tests {
     fn span_matches_etcd_range_semantics() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut word = |extra: usize| {
-            let (filler, long) = (random.choice([b'a', u8::MAX]).unwrap(), random.bool());
+            let filler = random.choice([b'a', u8::MAX]).unwrap();
+            let long = random.bool();
             let mut word = vec![filler; if long { KEY_BYTES_MAX - 2 } else { 0 }];
             word.extend(
                 (0..random.usize(1..=2 + extra)).map(|_| random.choice([0, b'a', b'b', u8::MAX]).unwrap()),
@@ -94,7 +95,9 @@ mod tests {
             Bytes::from(word)
         };
         for _ in 0..20_000 {
-            let (start, end, key) = (word(2), word(2), word(0));
+            let start = word(2);
+            let end = word(2);
+            let key = word(0);
             let span = Span::new(start.clone(), end.clone(), KEY_BYTES_MAX);
             assert!(span.keys().longest_bytes() <= KEY_BYTES_MAX);
             assert_eq!(

@@ -36,16 +36,13 @@ fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
 
 /// Applies `--cipher-suites`. As in Go, a list without any TLS 1.3 suite does not restrict TLS 1.3.
 fn allowed_ciphers(names: &[String]) -> Result<CryptoProvider, String> {
-    let (mut provider, names) = (
-        CryptoProvider::clone(&ciphers()),
-        names.iter().map(|name| name.trim()),
-    );
+    let mut provider = CryptoProvider::clone(&ciphers());
+    let names = names.iter().map(|name| name.trim());
     let all = provider.cipher_suites.clone();
-    let lacking = Vec::from_iter(
-        names
-            .clone()
-            .filter(|name| !all.iter().any(|suite| is_named(suite, name))),
-    );
+    let lacking: Vec<_> = names
+        .clone()
+        .filter(|name| !all.iter().any(|suite| is_named(suite, name)))
+        .collect();
     if let Some(name) = lacking
         .iter()
         .find(|name| !name.starts_with("TLS_") || !name.contains("_WITH_"))
@@ -90,11 +87,10 @@ impl TlsOptions {
     fn new(settings: &Settings, cert: PathBuf, key: PathBuf) -> Result<Self, String> {
         let allowed = settings.tls_min_version..=settings.tls_max_version;
         let versions = [(TlsVersion::V13, &TLS13), (TlsVersion::V12, &TLS12)].into_iter();
-        let versions = Vec::from_iter(
-            versions
-                .filter(|(name, _)| allowed.contains(name))
-                .map(|(_, version)| version),
-        );
+        let versions: Vec<_> = versions
+            .filter(|(name, _)| allowed.contains(name))
+            .map(|(_, version)| version)
+            .collect();
         let builder = ServerConfig::builder_with_provider(allowed_ciphers(&settings.cipher_suites)?.into());
         let builder = builder.with_protocol_versions(&versions).map_err(
             |_| "--cipher-suites leaves no suite for TLS 1.2. Add one with ECDHE and GCM, or allow TLS 1.3",
@@ -149,11 +145,10 @@ impl TlsOptions {
     }
 
     fn read(&self) -> Result<Loaded, String> {
-        let (stamps, mut content): (FileStamps, TlsContent) = (self.stamps(), TlsContent::default());
-        let (cert, key) = (
-            TlsFile("--cert-file", &self.cert),
-            TlsFile("--key-file", &self.key),
-        );
+        let stamps = self.stamps();
+        let mut content = TlsContent::default();
+        let cert = TlsFile("--cert-file", &self.cert);
+        let key = TlsFile("--key-file", &self.key);
         let builder = self
             .builder
             .clone()
@@ -205,7 +200,7 @@ impl Acceptor {
     }
 
     fn current(&self) -> MutexGuard<'_, Loaded> {
-        let now: FileStamps = self.options.stamps();
+        let now = self.options.stamps();
         let mut loaded: MutexGuard<'_, Loaded> = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         if loaded.stamps != now {
             match self.options.read() {
@@ -226,11 +221,11 @@ impl Acceptor {
 
     /// Reloads changed files, and checks the certificates in use. Blocks if a filesystem hangs.
     pub(super) fn inspect(&self) -> Certificates {
-        let (content, error): (TlsContent, Option<String>) = {
+        let (content, error) = {
             let loaded: MutexGuard<'_, Loaded> = self.current();
             (loaded.content.clone(), loaded.reload_error.clone())
         };
-        let mut found: Certificates = content.inspect(UnixTime::now().as_secs() as i64);
+        let mut found = content.inspect(UnixTime::now().as_secs() as i64);
         if let Some(why) = error {
             found.risk = Some(format!(
                 "the etcd gateway would fail to restart with its current TLS files: {why}"
@@ -245,7 +240,7 @@ impl Acceptor {
         socket: S,
         peer: impl Display,
     ) -> Option<(TlsStream<S>, Option<String>)> {
-        let acceptor: TlsAcceptor = self.current().acceptor.clone();
+        let acceptor = self.current().acceptor.clone();
         let error = match acceptor.accept(socket).await {
             Ok(stream) => {
                 let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -255,7 +250,7 @@ impl Acceptor {
             Err(error) => error,
         };
         // Other errors only mean that the client disconnected, as a TCP health check does.
-        let refusal: &rustls::Error = error.get_ref()?.downcast_ref()?;
+        let refusal = error.get_ref()?.downcast_ref()?;
         let kind = match refusal {
             rustls::Error::InvalidCertificate(_) | rustls::Error::General(_) => &BAD_CERTIFICATE,
             _ => &NO_HANDSHAKE,

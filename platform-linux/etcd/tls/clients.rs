@@ -104,7 +104,8 @@ impl Verifier {
     /// Only CAs become trust anchors. rustls lets any anchor sign, so a directly trusted client could
     /// otherwise issue itself a certificate for root.
     pub(super) fn trusting(trusted: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        let (mut authorities, mut subjects) = (RootCertStore::empty(), Vec::new());
+        let mut authorities = RootCertStore::empty();
+        let mut subjects = Vec::new();
         for certificate in &trusted {
             let parsed = parse(certificate)?;
             subjects.push(parsed.subject().as_raw().to_vec().into());
@@ -181,11 +182,12 @@ impl ClientCertVerifier for Verifier {
         if !self.common_names.is_empty() && !common_name(presented).is_some_and(is_allowed) {
             return Err(refused("the common name of the certificate is not in allowed-cn"));
         }
-        match self.is_for_allowed_host(presented) {
-            true => Ok(ClientCertVerified::assertion()),
-            false => Err(refused(
+        if self.is_for_allowed_host(presented) {
+            Ok(ClientCertVerified::assertion())
+        } else {
+            Err(refused(
                 "no subjectAltName of the certificate matches --client-cert-allowed-hostname",
-            )),
+            ))
         }
     }
 
@@ -206,13 +208,14 @@ impl ClientCertVerifier for Verifier {
             .iter()
             .filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
-        match algorithms.any(|algorithm| {
+        if algorithms.any(|algorithm| {
             algorithm
                 .verify_signature(key, message, signed.signature())
                 .is_ok()
         }) {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

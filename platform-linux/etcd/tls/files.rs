@@ -26,9 +26,7 @@ impl TlsFile<'_> {
         let text = read_text(self.1).map_err(|error| self.error(error))?;
         let text =
             text.ok_or_else(|| self.error("found binary data, expected PEM. Convert DER with `openssl`"))?;
-        Ok(String::from_iter(
-            text.lines().flat_map(|line| [line.trim(), "\n"]),
-        ))
+        Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
     }
 
     pub(super) fn certificates(self) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -13,7 +13,7 @@ const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Loads the TLS files, and prints their [`Certificates`] as JSON.
 pub(crate) fn examine(settings: &Settings) -> Result<(), String> {
-    let found: Option<Certificates> = Acceptor::new(settings)?.map(|it| it.inspect());
+    let found = Acceptor::new(settings)?.map(|it| it.inspect());
     writeln!(io::stdout(), "{}", serde_json::json!(found)).map_err(|error| error.to_string())
 }
 
@@ -24,7 +24,7 @@ pub(crate) async fn keep_reporting(
     tls: Option<Arc<Acceptor>>,
 ) {
     let send = |found: Option<&Certificates>| -> bool {
-        let line: String = report_line(settings, voter, found);
+        let line = report_line(settings, voter, found);
         rustix::io::write(io::stdin(), line.as_bytes()) == Ok(line.len())
     };
     let Some(tls) = tls else {
@@ -33,15 +33,14 @@ pub(crate) async fn keep_reporting(
     };
     let mut sent: Option<Certificates> = None;
     loop {
-        let acceptor: Arc<Acceptor> = Arc::clone(&tls);
+        let acceptor = Arc::clone(&tls);
         if let Ok(found) = tokio::task::spawn_blocking(move || acceptor.inspect()).await
             && sent.as_ref() != Some(&found)
             && send(Some(&found))
         {
-            [&found.fault, &found.risk, &found.warning]
-                .into_iter()
-                .flatten()
-                .for_each(warn);
+            for text in [&found.fault, &found.risk, &found.warning].into_iter().flatten() {
+                warn(text);
+            }
             sent = Some(found);
         }
         tokio::time::sleep(INSPECT_INTERVAL).await;

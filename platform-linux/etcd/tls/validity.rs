@@ -43,16 +43,13 @@ fn has_issued(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>
 }
 
 fn issuer(certificate: &X509Certificate<'_>) -> Issuer {
-    let key: Option<Fingerprint> =
-        certificate
-            .extensions()
-            .iter()
-            .find_map(|it| match it.parsed_extension() {
-                ParsedExtension::AuthorityKeyIdentifier(id) => {
-                    Some(fingerprint([id.key_identifier.as_ref()?.0]))
-                }
-                _ => None,
-            });
+    let key = certificate
+        .extensions()
+        .iter()
+        .find_map(|it| match it.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(id) => Some(fingerprint([id.key_identifier.as_ref()?.0])),
+            _ => None,
+        });
     Issuer(fingerprint([certificate.issuer().as_raw()]), key)
 }
 
@@ -80,9 +77,10 @@ fn check_period(
     is_required: bool,
     now: i64,
 ) {
-    let (start, end): (String, String) = (format_date(period.start), format_date(period.end));
+    let start = format_date(period.start);
+    let end = format_date(period.end);
     found.expires = found.expires.min(period.end);
-    let finding: &mut Option<String> = match period.end - now {
+    let finding = match period.end - now {
         _ if !period.contains(&now) && is_required => &mut found.fault,
         left if now < period.start || left < RISK_SECONDS.min((period.end - period.start) / 5) => {
             &mut found.risk
@@ -107,7 +105,7 @@ impl TlsContent {
     pub(super) fn inspect(&self, now: i64) -> Certificates {
         let [chain, trusted]: [Vec<X509Certificate<'_>>; 2] =
             [&self.chain, &self.trusted].map(|all| all.iter().map_while(|it| parse(it).ok()).collect());
-        let mut found: Certificates = Certificates::default();
+        let mut found = Certificates::default();
         let Some(server) = chain.first() else {
             found.risk = Some(
                 "--cert-file: the certificate cannot be parsed, so its validity is unknown. Reissue it"
@@ -138,7 +136,7 @@ impl TlsContent {
             let sent: Option<&X509Certificate<'_>> =
                 best(chain.iter().filter(|it| has_issued(it, current)), now);
             if let Some(ca) = best(sent.into_iter().chain(anchor), now) {
-                let is_required: bool = depth == 0 && !has_issued(ca, ca);
+                let is_required = depth == 0 && !has_issued(ca, ca);
                 check_period(
                     &mut found,
                     "--cert-file: the issuer's certificate",
@@ -182,7 +180,7 @@ mod tests {
             (6, 4, [false, false, true]),
             (6, 5, [false, true, false]),
         ] {
-            let mut found: Certificates = Certificates::default();
+            let mut found = Certificates::default();
             check_period(
                 &mut found,
                 "it",

@@ -133,7 +133,9 @@ impl Feed {
         let mut state = self.state();
         state.remove(span, registration);
         if state.watches == 0 {
-            state.filler.iter().for_each(AbortHandle::abort);
+            for handle in state.filler.iter() {
+                handle.abort();
+            }
             state.wake_streams();
             *state = FeedState::default();
         }
@@ -150,7 +152,7 @@ impl Feed {
 
     fn push(&self, event: Event) -> usize {
         let mut state = self.state();
-        let steps: usize = state.push(event);
+        let steps = state.push(event);
         if state.ring.is_holding() {
             self.holding.notify_one();
         }
@@ -159,7 +161,7 @@ impl Feed {
 
     /// Runs the store watch, and restarts it after each error.
     async fn fill(&self) {
-        let mut pacer: Pacer = Pacer::default();
+        let mut pacer = Pacer::default();
         loop {
             let from = self.state().drop_incomplete();
             let mut changes = Changes::of_all_keys(&self.store, &self.account, from).await;
@@ -188,7 +190,8 @@ impl Feed {
 
 impl FeedState {
     fn add(&mut self, span: &Span, interest: Interest) -> Registration {
-        let (selection, joined): (Selection, u64) = (interest.selection, self.newest + 1);
+        let selection = interest.selection;
+        let joined = self.newest + 1;
         self.set_position(&interest, joined, interest.from);
         self.watches += 1;
         Registration {
@@ -210,16 +213,17 @@ impl FeedState {
 
     /// Returns the work done, in steps of the index.
     fn push(&mut self, event: Event) -> usize {
-        let (revision, position): (u64, u64) = (event.revision(), self.ring.end());
+        let revision = event.revision();
+        let position = self.ring.end();
         self.advance(revision - 1);
         self.newest = revision;
         let mut wanted = Wanted::Nothing;
-        let index: &Index<Interest> = if event.is_deletion() {
+        let index = if event.is_deletion() {
             &self.deletions
         } else {
             &self.puts
         };
-        let steps: usize = index.for_each_match(&event.kv.key, |interest| {
+        let steps = index.for_each_match(&event.kv.key, |interest| {
             if interest.from > revision {
                 return;
             }
@@ -283,7 +287,7 @@ impl FeedState {
     /// Records that a watch has read all revisions below `next`.
     pub(super) fn set_position(&self, interest: &Interest, joined: u64, next: u64) {
         debug_assert!(self.through <= self.newest);
-        let unread: Option<u64> = self.ring.next_unread(next, joined, &interest.matches);
+        let unread = self.ring.next_unread(next, joined, &interest.matches);
         match unread.filter(|&revision| revision <= self.newest) {
             None => interest.inbox.due().remove(&interest.id),
             Some(revision) => interest.inbox.due().insert(interest.id, revision),

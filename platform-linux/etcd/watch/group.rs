@@ -190,7 +190,7 @@ impl Group {
 
     /// Counts an unwanted event. If one gap has most changes, skipping them twice is cheaper than sending them.
     fn is_in_busy_gap(&mut self, key: &Bytes) -> bool {
-        let above: usize = self.gaps.partition_point(|(start, _)| start <= key);
+        let above = self.gaps.partition_point(|(start, _)| start <= key);
         self.gaps[..above].last_mut().is_some_and(|(_, events)| {
             *events += 1;
             *events >= BUSY_GAP_EVENTS && *events > self.scanned / 2

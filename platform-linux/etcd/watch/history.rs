@@ -84,7 +84,8 @@ impl History {
     /// Fills a batch, starting at revision `from`. Waits through failovers.
     pub(super) async fn fill(self: &Arc<Self>, watch: &Reader, from: u64, batch: Batch) -> Result<Batch> {
         let (done, filled) = oneshot::channel();
-        let (span, previous) = (watch.span.clone(), watch.interest.selection.previous);
+        let span = watch.span.clone();
+        let previous = watch.interest.selection.previous;
         self.is_urgent
             .fetch_or(from > watch.interest.from, Ordering::Relaxed);
         self.enqueue(Member {
@@ -107,13 +108,14 @@ impl History {
     }
 
     async fn gather(self: Arc<Self>) {
-        let (began, mut quiet_intervals): (Instant, usize) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut quiet_intervals: usize = 0;
         loop {
             let before = self.waiting().len();
             sleep(QUIET_TIME).await;
-            let is_quiet: bool = self.waiting().len() == before && Arc::strong_count(&self.announced) == 1;
+            let is_quiet = self.waiting().len() == before && Arc::strong_count(&self.announced) == 1;
             quiet_intervals = if is_quiet { quiet_intervals + 1 } else { 0 };
-            let more_arrive: bool = quiet_intervals < before.min(QUIET_INTERVALS_MAX);
+            let more_arrive = quiet_intervals < before.min(QUIET_INTERVALS_MAX);
             let running = self.running.load(Ordering::Relaxed).min(BUSY_SCANS);
             let hurries = running < BUSY_SCANS && self.is_urgent.load(Ordering::Relaxed);
             if hurries || began.elapsed() >= GATHER_TIME * (running + u32::from(more_arrive)) {
@@ -148,7 +150,7 @@ impl History {
         let mut changes = Changes::begin(&self.store, &self.account, Lanes::CatchUp, watch).await;
         self.store.meters.history_scans.add(1);
         let mut checks = interval(CANCEL_INTERVAL);
-        let mut pacer: Pacer = Pacer::default();
+        let mut pacer = Pacer::default();
         loop {
             pacer.count(std::mem::take(&mut group.steps)).await;
             let flow = tokio::select! {

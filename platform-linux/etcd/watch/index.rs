@@ -100,7 +100,7 @@ fn join<T>(lower: Tree<T>, upper: Tree<T>) -> Tree<T> {
 }
 
 fn without<T>(tree: Tree<T>, position: Position<'_>) -> Tree<T> {
-    let mut node: Box<Node<T>> = tree?;
+    let mut node = tree?;
     match position.cmp(&node.position()) {
         Ordering::Equal => return join(node.lower, node.upper),
         Ordering::Less => node.lower = without(node.lower.take(), position),
@@ -114,7 +114,7 @@ fn search<T>(tree: &Tree<T>, key: &[u8], found: &mut impl FnMut(&T)) -> usize {
     let Some(node) = tree.as_ref().filter(|node| node.end_max.is_above(key)) else {
         return 0;
     };
-    let visited: usize = 1 + search(&node.lower, key, found);
+    let visited = 1 + search(&node.lower, key, found);
     if node.position().0 > key {
         return visited;
     } else if node.end.is_above(key) {
@@ -144,8 +144,9 @@ impl<T> Default for Index<T> {
 impl<T> Index<T> {
     pub(super) fn add(&mut self, span: &Span, watch: T) -> Serial {
         self.added += 1;
-        let (serial, end): (Serial, End) = (Serial(self.added), End::of(span));
-        let node: Box<Node<T>> = Box::new(Node {
+        let serial = Serial(self.added);
+        let end = End::of(span);
+        let node = Box::new(Node {
             span: span.clone(),
             serial,
             end: end.clone(),
@@ -155,7 +156,7 @@ impl<T> Index<T> {
             lower: None,
             upper: None,
         });
-        let (lower, upper): (Tree<T>, Tree<T>) = split(self.root.take(), node.position());
+        let (lower, upper) = split(self.root.take(), node.position());
         self.root = join(join(lower, Some(node)), upper);
         serial
     }
@@ -170,9 +171,9 @@ impl<T> Index<T> {
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &T> {
-        let mut unvisited: Vec<&Node<T>> = Vec::from_iter(self.root.as_deref());
+        let mut unvisited: Vec<&Node<T>> = self.root.as_deref().into_iter().collect();
         std::iter::from_fn(move || {
-            let node: &Node<T> = unvisited.pop()?;
+            let node = unvisited.pop()?;
             unvisited.extend(node.lower.as_deref().into_iter().chain(node.upper.as_deref()));
             Some(&node.watch)
         })
@@ -185,26 +186,31 @@ mod tests {
 
     #[test]
     fn lookup_returns_exactly_the_matching_watches() {
-        let mut random: fastrand::Rng = fastrand::Rng::with_seed(1);
+        let mut random = fastrand::Rng::with_seed(1);
         let mut word = |length_min: usize| -> Bytes {
-            let length: usize = random.usize(length_min..4);
+            let length = random.usize(length_min..4);
             (0..length)
                 .map(|_| random.choice([0, b'a', b'b', u8::MAX]).unwrap())
                 .collect()
         };
         let (mut index, mut watches): (Index<usize>, Vec<(usize, Span, Serial)>) = Default::default();
         for number in 0..3_000 {
-            let span: Span = Span::new(word(1), word(0), usize::MAX);
+            let span = Span::new(word(1), word(0), usize::MAX);
             watches.push((number, span.clone(), index.add(&span, number)));
             if watches.len() > 100 {
-                let (_, span, serial): (usize, Span, Serial) = watches.remove(number * 7 % 100);
+                let (_, span, serial) = watches.remove(number * 7 % 100);
                 index.remove(&span, serial);
             }
-            let (key, mut found): (Bytes, Vec<usize>) = (word(1), Vec::new());
+            let key = word(1);
+            let mut found: Vec<usize> = Vec::new();
             index.for_each_match(&key, |&watch| found.push(watch));
             found.sort_unstable();
             let expected = watches.iter().filter(|(_, span, _)| span.keys().contains(&key));
-            assert_eq!(found, Vec::from_iter(expected.map(|watch| watch.0)), "{key:?}");
+            assert_eq!(
+                found,
+                expected.map(|watch| watch.0).collect::<Vec<_>>(),
+                "{key:?}"
+            );
             assert_eq!(index.all().count(), watches.len());
         }
     }
@@ -214,12 +220,12 @@ mod tests {
         let mut index: Index<()> = Index::default();
         for number in 0..5_000 {
             for (start, end) in [("a", "c"), ("x", "\0"), ("m", "")] {
-                let span: Span = Span::new(format!("{start}{number:04}").into(), end.into(), usize::MAX);
+                let span = Span::new(format!("{start}{number:04}").into(), end.into(), usize::MAX);
                 index.add(&span, ());
             }
         }
         let mut matches: usize = 0;
-        let visited: usize = index.for_each_match(b"m2500", |()| matches += 1);
+        let visited = index.for_each_match(b"m2500", |()| matches += 1);
         assert!(
             matches == 1 && visited < 200,
             "{matches} matches, {visited} nodes"

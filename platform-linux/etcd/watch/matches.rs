@@ -23,7 +23,7 @@ impl Matches {
         while runs.back().is_some_and(|run| run.start > position) {
             runs.pop_back();
         }
-        let is_full: bool = runs.len() == RUNS_MAX;
+        let is_full = runs.len() == RUNS_MAX;
         match runs.back_mut() {
             Some(last) if last.end >= position || is_full => last.end = position + 1,
             _ => runs.push_back(position..position + 1),
@@ -41,7 +41,7 @@ impl Matches {
 
     /// The positions that lie within `bounds`.
     pub(super) fn within(&self, bounds: Range<u64>) -> impl Iterator<Item = u64> + use<> {
-        let runs: VecDeque<Range<u64>> = self.runs().clone();
+        let runs = self.runs().clone();
         runs.into_iter()
             .flat_map(move |run| run.start.max(bounds.start)..run.end.min(bounds.end))
     }

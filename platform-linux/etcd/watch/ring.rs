@@ -150,8 +150,8 @@ impl Ring {
         joined: u64,
         matches: &Matches,
     ) -> Option<impl Iterator<Item = &Event>> {
-        let (first, matched_from): (u64, u64) =
-            (self.position_of(revision), self.position_of(joined.max(revision)));
+        let first = self.position_of(revision);
+        let matched_from = self.position_of(joined.max(revision));
         (self.covers(revision, joined) && matched_from - first <= SCANNED_EVENTS_MAX).then(|| {
             let positions = (first..matched_from).chain(matches.within(matched_from..self.end()));
             positions.filter_map(|position| self.at(position))
@@ -160,10 +160,11 @@ impl Ring {
 
     /// Drops a watch's matches below `revision`. Returns the first revision that it may still need to read.
     pub(super) fn next_unread(&self, revision: u64, joined: u64, matches: &Matches) -> Option<u64> {
-        let next: Option<u64> = matches.advance(self.position_of(revision));
-        match revision >= joined && self.covers(revision, joined) {
-            true => self.at(next?).map(Event::revision),
-            false => Some(revision),
+        let next = matches.advance(self.position_of(revision));
+        if revision >= joined && self.covers(revision, joined) {
+            self.at(next?).map(Event::revision)
+        } else {
+            Some(revision)
         }
     }
 }
@@ -196,8 +197,10 @@ mod tests {
     }
 
     fn count(ring: &Ring, revision: u64, joined: u64) -> Option<usize> {
-        let all: Matches = Matches::default();
-        (0..ring.end()).for_each(|position| all.add(position));
+        let all = Matches::default();
+        for position in 0..ring.end() {
+            all.add(position);
+        }
         ring.events_from(revision, joined, &all).map(Iterator::count)
     }
 
@@ -213,7 +216,9 @@ mod tests {
             let mut ring = ring(&[2, 2, 2, 2, 3], Wanted::WithPrevious);
             ring.shrink(2);
             assert_eq!(count(&ring, 2, 2), Some(5));
-            (0..looks).for_each(|_| ring.shrink(unread));
+            for _ in 0..looks {
+                ring.shrink(unread);
+            }
             assert_eq!((count(&ring, 2, 2), count(&ring, 3, 2)), (None, Some(1)));
             assert!(!ring.is_holding() && ring.bytes <= RING_BYTES_MAX);
         }

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::WatchId;
 use super::batch::{Backlog, Batch, BatchSize};
-use super::feed::{Feed, Inbox, Interest, Registration};
+use super::feed::{Feed, Inbox, Interest};
 use super::history::Announcement;
 use super::matches::Matches;
 use super::reader::Reader;
@@ -63,14 +63,14 @@ impl Subscription {
         let claim = self.account.claim(Resource::Watches, 1)?;
         // Copy the span, which would otherwise keep its whole request buffer alive.
         let span = span.copied();
-        let interest: Interest = Interest {
+        let interest = Interest {
             inbox: Arc::clone(&self.inbox),
             id,
             from,
             selection,
             matches: Matches::default(),
         };
-        let registration: Registration = self.feed.add(&span, interest.clone(), revision);
+        let registration = self.feed.add(&span, interest.clone(), revision);
         self.watches.insert(
             id,
             Watched {
@@ -103,13 +103,12 @@ impl Subscription {
 
     /// The watches that may have events to read now, up to this revision.
     pub(crate) fn behind(&self, horizon: u64) -> Vec<WatchId> {
-        Vec::from_iter(
-            self.inbox
-                .due()
-                .iter()
-                .filter(|&(_, &due)| due <= horizon)
-                .map(|(&id, _)| id),
-        )
+        self.inbox
+            .due()
+            .iter()
+            .filter(|&(_, &due)| due <= horizon)
+            .map(|(&id, _)| id)
+            .collect()
     }
 
     pub(crate) fn is_behind(&self, id: WatchId, horizon: u64) -> bool {
@@ -159,7 +158,7 @@ impl Subscription {
             self.inbox.due().remove(&id);
             return Ok(None);
         }
-        let share: BatchSize = size.shared_by(self.inbox.due().len());
+        let share = size.shared_by(self.inbox.due().len());
         let batch = match watch.pending.take() {
             Some(mut batch) => Some(batch.try_recv().unwrap_or(Err(Error::Stopped))?),
             None => watch.reader.try_read(from, horizon, share)?,
@@ -179,11 +178,9 @@ impl Subscription {
         watch.pending = Some(pending);
         self.inbox.due().remove(&id);
         self.inbox.pending().insert(id, from);
-        let (reader, backlog, inbox) = (
-            watch.reader.clone(),
-            self.backlog.clone(),
-            Arc::clone(&self.inbox),
-        );
+        let reader = watch.reader.clone();
+        let backlog = self.backlog.clone();
+        let inbox = Arc::clone(&self.inbox);
         tokio::spawn(async move {
             let batch = tokio::select! {
                 batch = reader.read(from, horizon, size, &backlog) => batch,
@@ -219,9 +216,9 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.watches
-            .values()
-            .for_each(|watch| self.feed.remove(&watch.reader.span, watch.reader.registration));
+        for watch in self.watches.values() {
+            self.feed.remove(&watch.reader.span, watch.reader.registration);
+        }
         self.feed.state().remove_waiter(&self.inbox);
     }
 }

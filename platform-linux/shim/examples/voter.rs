@@ -35,12 +35,13 @@ impl Platform for Linux {
         clock::now()
     }
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
-        let (now, mut events): (Instant, Events) = (clock::now(), Events::with_capacity(64));
+        let now = clock::now();
+        let mut events = Events::with_capacity(64);
         self.pool.begin(now, self.poll.registry(), Token(1));
         self.net.flush();
-        let net_due: Option<Instant> = self.net.has_work().then_some(now).or(self.net.next_deadline());
-        let deadlines: [Option<Instant>; 3] = [deadline, net_due, self.pool.next_deadline()];
-        let timeout: Option<Duration> = deadlines.iter().flatten().min().map(|due| due.since(now));
+        let net_due = self.net.has_work().then_some(now).or(self.net.next_deadline());
+        let deadlines = [deadline, net_due, self.pool.next_deadline()];
+        let timeout = deadlines.iter().flatten().min().map(|due| due.since(now));
         if let Err(error) = self.poll.poll(&mut events, timeout.map(clock::std_duration)) {
             assert_eq!(error.kind(), std::io::ErrorKind::Interrupted, "{error}");
         }
@@ -93,7 +94,7 @@ impl Platform for Linux {
         Some(self.buffer.get_or_insert_with(|| self.pool.buffer()).bytes_mut())
     }
     fn disk(&mut self, request: DiskRequest) {
-        let buffer: AlignedBuffer = self.buffer.take().expect("core calls disk_buffer first");
+        let buffer = self.buffer.take().expect("core calls disk_buffer first");
         self.pool.submit(clock::now(), request, buffer);
     }
 }
@@ -104,15 +105,15 @@ fn lock_path(rid: Rid) -> PathBuf {
 }
 
 fn run(path: &Path, addr: SocketAddr) -> Result<()> {
-    let mut config: Config = Config::client(entropy::rid());
+    let mut config = Config::client(entropy::rid());
     (config.host, config.boot) = (machine::host_id(), machine::boot_id());
     config.voter = Some(VoterConfig::fencing(addr, FenceParam::default()));
     // Leaked, so that the lock is held until the last disk thread has exited.
     Box::leak(Box::new(File::create_new(lock_path(config.rid))?)).lock()?;
-    let device: Arc<DeviceFile> = Arc::new(DeviceFile::open(path, Access::ReadWrite)?);
-    let poll: Poll = Poll::new()?;
-    let waker: Waker = Waker::new(poll.registry(), Token(0))?;
-    let mut linux: Linux = Linux {
+    let device = Arc::new(DeviceFile::open(path, Access::ReadWrite)?);
+    let poll = Poll::new()?;
+    let waker = Waker::new(poll.registry(), Token(0))?;
+    let mut linux = Linux {
         net: Net::new(poll.registry().try_clone()?),
         pool: Pool::start(device, config.transfer_blocks, Arc::new(move || _ = waker.wake()))?,
         poll,
@@ -122,8 +123,7 @@ fn run(path: &Path, addr: SocketAddr) -> Result<()> {
     };
     // The leader's tables: 8 clients, as in `format`, and 24 connections (16 extra for handshakes).
     let memory: FixedMemory<8, 24> = FixedMemory::default();
-    let end: Unmounted =
-        Mount::new(clock::now(), config, entropy::bytes(), memory, NoService).run(&mut linux);
+    let end = Mount::new(clock::now(), config, entropy::bytes(), memory, NoService).run(&mut linux);
     Err(format!("the voter has stopped ({end:?}); start it again").into())
 }
 
@@ -131,17 +131,17 @@ fn run(path: &Path, addr: SocketAddr) -> Result<()> {
 /// without any check, which is safe only on a new file. For a real disk, use core's `volume::Opener`.
 fn format(path: &Path) -> Result<()> {
     File::create_new(path)?.set_len(1024 * BLOCK_BYTES as u64)?;
-    let device: DeviceFile = DeviceFile::open(path, Access::ReadWrite)?;
-    let plan: Geometry = Geometry::plan(1024, 8).expect("the image is large enough");
-    let state: SuperBlock = SuperBlock::of_new_volume(entropy::volume_id(), entropy::volume_key(), 1, plan);
-    let mut buffer: AlignedBuffer = AlignedBuffer::blocks(1);
+    let device = DeviceFile::open(path, Access::ReadWrite)?;
+    let plan = Geometry::plan(1024, 8).expect("the image is large enough");
+    let state = SuperBlock::of_new_volume(entropy::volume_id(), entropy::volume_key(), 1, plan);
+    let mut buffer = AlignedBuffer::blocks(1);
     NewVolume { state }.lay_out(checksum::portable, buffer.bytes_mut(), |at, block| {
         Ok(device.write_at(at, block, true)?)
     })
 }
 
 fn main() -> Result<()> {
-    match &Vec::from_iter(std::env::args())[..] {
+    match &std::env::args().collect::<Vec<_>>()[..] {
         [_, command, path] if command == "format" => format(path.as_ref()),
         [_, command, path, addr] if command == "run" => run(path.as_ref(), addr.parse()?),
         _ => Err("usage: voter format FILE | voter run FILE IP:PORT".into()),

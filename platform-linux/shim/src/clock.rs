@@ -32,9 +32,11 @@ mod tests {
     #[test]
     fn clock_matches_wall_time_rate() {
         // Our interval lies within theirs, however long this thread is preempted.
-        let (wall, before) = (std::time::Instant::now(), now());
+        let wall = std::time::Instant::now();
+        let before = now();
         std::thread::sleep(std::time::Duration::from_millis(20));
-        let (ours, theirs) = (std_duration(now().since(before)), wall.elapsed());
+        let ours = std_duration(now().since(before));
+        let theirs = wall.elapsed();
         assert!((20..=theirs.as_millis() + 1).contains(&ours.as_millis()));
         assert!(unix_ms() > 1_700_000_000_000);
     }

@@ -139,8 +139,10 @@ mod tests {
     #[test]
     fn without_boot_id_only_tmpfs_files_count_as_current_boot() {
         let memory = rustix::fs::memfd_create("lock", rustix::fs::MemfdFlags::CLOEXEC).unwrap();
-        let (memory, other) = (memory.into(), fs::File::open("/proc/self/stat").unwrap());
-        let (none, known) = (BootId([0; 16]), BootId([7; 16]));
+        let memory = memory.into();
+        let other = fs::File::open("/proc/self/stat").unwrap();
+        let none = BootId([0; 16]);
+        let known = BootId([7; 16]);
         assert!(was_written_in_boot(none, &none.to_string(), &memory));
         assert!(!was_written_in_boot(none, &none.to_string(), &other));
         assert!(was_written_in_boot(known, &known.to_string(), &other));

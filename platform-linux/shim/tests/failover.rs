@@ -7,15 +7,14 @@ use std::process::{Child, Command};
 use ostrakon_harness::fixture::free_addr;
 use ostrakon_harness::wait;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use tempfile::TempDir;
 
 /// Cargo builds a package's examples with its tests, unless `--test` selects a single one.
 fn example(directory: &Path) -> Command {
-    let path: PathBuf = std::env::current_exe()
+    let path = std::env::current_exe()
         .unwrap()
         .with_file_name("../examples/voter");
     assert!(path.exists(), "run cargo build -p ostrakon-linux-shim --examples");
-    let mut command: Command = Command::new(path);
+    let mut command = Command::new(path);
     command.current_dir(directory).env("TMPDIR", directory);
     command
 }
@@ -28,9 +27,9 @@ struct Voter {
 
 impl Voter {
     fn start(directory: &Path) -> Self {
-        let addr: String = free_addr();
-        let log_path: PathBuf = directory.join(&addr);
-        let process: Child = example(directory)
+        let addr = free_addr();
+        let log_path = directory.join(&addr);
+        let process = example(directory)
             .args(["run", "image", &addr])
             .stdout(File::create(&log_path).unwrap())
             .spawn()
@@ -55,7 +54,7 @@ impl Voter {
     }
 
     fn is_leader(&self) -> bool {
-        let log: String = self.log();
+        let log = self.log();
         log.rfind("LEADER") > log.rfind("STANDBY")
     }
 
@@ -64,8 +63,8 @@ impl Voter {
         if !self.is_leader() {
             return false;
         }
-        let pid: Pid = Pid::from_child(&self.process);
-        let options: WaitIdOptions =
+        let pid = Pid::from_child(&self.process);
+        let options =
             WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
         kill_process(pid, Signal::STOP).unwrap();
         if wait::find("the leader to stop", || {
@@ -91,7 +90,7 @@ impl Drop for Voter {
 
 #[test]
 fn standby_takes_over_only_after_the_leader_has_exited() {
-    let directory: TempDir = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     assert!(
         example(directory.path())
             .args(["format", "image"])
@@ -101,11 +100,13 @@ fn standby_takes_over_only_after_the_leader_has_exited() {
     );
     let mut voters: [Voter; 2] = std::array::from_fn(|_| Voter::start(directory.path()));
     wait::until("a leader with a connected standby", || {
-        voters.iter_mut().for_each(Voter::restart_if_exited);
+        for voter in &mut voters {
+            voter.restart_if_exited();
+        }
         voters.swap(0, 1);
         voters[1].count("Connected") > 0 && voters[0].freeze_if_leader()
     });
-    let [leader, mut standby]: [Voter; 2] = voters;
+    let [leader, mut standby] = voters;
 
     wait::until("the fence to fail while the leader is frozen", || {
         standby.restart_if_exited();

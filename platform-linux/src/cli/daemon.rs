@@ -59,7 +59,7 @@ pub(super) fn is_switch(name: &str) -> bool {
 
 /// Moves the device or the NAME before the options.
 pub(super) fn subject_first(words: &[OsString]) -> Vec<OsString> {
-    let mut words: Vec<OsString> = words.to_vec();
+    let mut words = words.to_vec();
     if let Some(index) = subject_index(&words) {
         words[..=index].rotate_right(1);
     }
@@ -118,9 +118,10 @@ impl Daemon {
             // For compatibility, `mount` and `etcd` prefer a volume in the working directory to a
             // configuration of the same name.
             let is_device = || Volume::open(Path::new(name), Access::Read).is_ok();
-            return match self != Self::Run && path != *name && is_device() {
-                true => Ok(None),
-                false => ServiceFile::find(name).map_err(|why| Cause::Options.because(why)),
+            return if self != Self::Run && path != *name && is_device() {
+                Ok(None)
+            } else {
+                ServiceFile::find(name).map_err(|why| Cause::Options.because(why))
             };
         }
         let mut options = given.iter().filter_map(|word| etcd::option_name(word));

@@ -179,7 +179,8 @@ fn store(head: &StoreHead) -> Value {
 /// The blocks of both seats, the two leader slots of a `--no-fence` volume.
 fn seats(volume: &Volume) -> Result<Value, StoreError> {
     let source = Source::open(volume)?;
-    let (seats, mut blocks) = (Seats::read(&source)?, Vec::new());
+    let seats = Seats::read(&source)?;
+    let mut blocks = Vec::new();
     for seat in SeatNumber::ALL {
         blocks.extend(seats.blocks(seat)?.into_iter().map(|(at, marker)| match marker {
             Some(marker) => json!({

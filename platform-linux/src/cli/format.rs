@@ -71,8 +71,8 @@ impl Args {
         let Some(volume_bytes) = self.kv_volume_bytes else {
             return Ok(None);
         };
-        let value_bytes: u64 = self.kv_value_bytes.unwrap_or(KV_VALUE_BYTES_DEFAULT);
-        let value_bytes_max: u64 = (volume_bytes / 512).min(16 << 10);
+        let value_bytes = self.kv_value_bytes.unwrap_or(KV_VALUE_BYTES_DEFAULT);
+        let value_bytes_max = (volume_bytes / 512).min(16 << 10);
         if !(2 << 20..=1 << 30).contains(&volume_bytes) {
             return Err(format!(
                 "--kv-volume-bytes: found {volume_bytes}, expected 2M to 1G, as in the firmware"
@@ -87,7 +87,7 @@ impl Args {
                 self.quorum_count
             ));
         }
-        let options: StoreOptions = StoreOptions {
+        let options = StoreOptions {
             request_bytes: Some((KV_REQUEST_BASE_BYTES + 2 * value_bytes) as usize),
             ..StoreOptions::default()
         };
@@ -139,11 +139,12 @@ impl StoreArgs {
         let is_for_firmware = |bytes: usize| {
             Layout::plan_large(u64::from(u32::MAX), Some(bytes)).is_ok_and(|layout| layout.is_for_firmware())
         };
-        match self.store_for_linux && self.store_request_max.is_some_and(is_for_firmware) {
-            true => Err(
+        if self.store_for_linux && self.store_request_max.is_some_and(is_for_firmware) {
+            Err(
                 "--store-request-max: expected more than 32K with --store-for-linux, because a lower limit marks a fenced store as one for firmware",
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     }
 
@@ -169,7 +170,7 @@ fn parse_request_size(text: &str) -> Result<usize, String> {
 }
 
 pub(super) fn run(args: &Args) -> Exit {
-    let declared: Option<(StoreOptions, Leaders)> = match args.declared_store() {
+    let declared = match args.declared_store() {
         Ok(declared) => declared,
         Err(why) => return Exit::Usage.because(why),
     };
@@ -209,10 +210,11 @@ pub(super) fn run(args: &Args) -> Exit {
         args.limits.leaders()
     };
     let store = args.store.then_some((args.limits.options(), leaders));
-    let volume_blocks: Option<u64> = args.kv_volume_bytes.map(|bytes| bytes / BLOCK_BYTES as u64);
+    let volume_blocks = args.kv_volume_bytes.map(|bytes| bytes / BLOCK_BYTES as u64);
     match format_within(&args.device, &options, declared.or(store), volume_blocks) {
         Ok(formatted) => {
-            let (state, device) = (&formatted.state, args.device.display());
+            let state = &formatted.state;
+            let device = args.device.display();
             let mut lines: Vec<_> = formatted
                 .destroyed
                 .iter()

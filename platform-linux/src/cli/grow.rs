@@ -86,9 +86,10 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         voters: args.stopped.voters(),
     };
     let refuse = |why: String| Exit::Refused.because(format_args!("{}: {why}", device.display()));
-    let summary: String = match is_online(&device, &growth).map_err(refuse)? {
-        true => grow_online(&device, &growth, Duration::from_millis(args.wait_ms))?,
-        false => grow_offline(&device, growth)?,
+    let summary = if is_online(&device, &growth).map_err(refuse)? {
+        grow_online(&device, &growth, Duration::from_millis(args.wait_ms))?
+    } else {
+        grow_offline(&device, growth)?
     };
     Ok(print_line(&format!("{}: {summary}", device.display())))
 }
@@ -99,7 +100,7 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
     let Ok(volume) = Volume::open(device, Access::Read) else {
         return Ok(false);
     };
-    let layout: Option<Layout> = StoreHead::read(&volume).and_then(|head| head.layout());
+    let layout = StoreHead::read(&volume).and_then(|head| head.layout());
     if let Some(layout) = &layout {
         if growth.leaders == Leaders::Linux && !layout.is_large() {
             return Err(
@@ -110,7 +111,7 @@ fn is_online(device: &Path, growth: &GrowOptions) -> Result<bool, String> {
         }
         check_format(layout, growth.options, growth.leaders).map_err(|error| error.to_string())?;
     }
-    let is_running: bool = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;
+    let is_running = volume.view().live_server().is_some() && growth.voters != Voters::Stopped;
     if (volume.mirror().is_none() || volume.replaces_witness()) && !is_running {
         return Ok(false);
     }
@@ -137,10 +138,10 @@ fn grow_online(device: &Path, growth: &GrowOptions, step_timeout: Duration) -> R
         step_timeout,
     };
     let read = || -> Option<(Layout, Volume)> {
-        let volume: Volume = Volume::open(device, Access::Read).ok()?;
+        let volume = Volume::open(device, Access::Read).ok()?;
         Some((StoreHead::read(&volume)?.layout()?, volume))
     };
-    let before: Option<Layout> = read().map(|(layout, _)| layout);
+    let before = read().map(|(layout, _)| layout);
     let Outcome { has_grown, store } = growth::grow(device, request)?;
     if has_grown && let Some((old, (new, volume))) = before.zip(read()) {
         for remark in remarks(&old, &new, &volume) {

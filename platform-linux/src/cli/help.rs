@@ -67,11 +67,11 @@ pub(super) fn shorten(command: Command) -> Command {
         "run" => Some(RUN.into()),
         _ => command.get_long_about().or(command.get_about()).cloned(),
     };
-    let body: String = match command.get_name() {
+    let body = match command.get_name() {
         "ostrakon" => grouped_commands(&command),
         _ => "{all-args}".to_owned(),
     };
-    let command: Command = match command.get_name() {
+    let command = match command.get_name() {
         "run" => command.mut_args(hide_seat_option),
         _ => command,
     };
@@ -87,17 +87,16 @@ pub(super) fn shorten(command: Command) -> Command {
 
 /// The part of the top-level help template that replaces `{all-args}`.
 fn grouped_commands(root: &Command) -> String {
-    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
     let name_lengths = root.get_subcommands().map(|command| command.get_name().len());
-    let width: usize = name_lengths.max().unwrap_or_default();
+    let width = name_lengths.max().unwrap_or_default();
     let mut lines: Vec<String> = Vec::new();
     for (title, names) in COMMAND_GROUPS {
         lines.push(format!("{header}{title} commands:{header:#}"));
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let (name, about) = (
-                command.get_name(),
-                command.get_about().cloned().unwrap_or_default(),
-            );
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             lines.push(format!("  {literal}{name:width$}{literal:#}  {about}"));
         }
         lines.push(String::new());
@@ -120,7 +119,11 @@ fn shorten_option(option: Arg) -> Arg {
     if values.iter().all(|value| value.get_help().is_none()) {
         return option.long_help(None);
     }
-    let names = Vec::from_iter(values.iter().map(|value| value.get_name())).join(", ");
+    let names = values
+        .iter()
+        .map(|value| value.get_name())
+        .collect::<Vec<_>>()
+        .join(", ");
     let help = format!("{}: {names}", option.get_help().cloned().unwrap_or_default());
     option.help(help).long_help(None).hide_possible_values(true)
 }
@@ -135,7 +138,10 @@ mod tests {
 
     fn too_long(command: &mut Command) -> Vec<String> {
         let words = command.render_help().to_string().split_whitespace().count();
-        let mut found = Vec::from_iter((words > WORDS_MAX).then(|| format!("{command}: {words} words")));
+        let mut found: Vec<_> = (words > WORDS_MAX)
+            .then(|| format!("{command}: {words} words"))
+            .into_iter()
+            .collect();
         // An option with several values has to explain each.
         let is_plain = |option: &&Arg| option.get_value_names().is_none_or(|names| names.len() == 1);
         for option in command.get_arguments().filter(is_plain) {
@@ -158,11 +164,11 @@ mod tests {
 
     #[test]
     fn each_visible_command_is_in_one_group() {
-        let root: Command = crate::cli::command();
-        let help: String = shorten(root.clone()).render_help().to_string();
+        let root = crate::cli::command();
+        let help = shorten(root.clone()).render_help().to_string();
         assert!(help.contains("\nDaemon commands:\n  mount "), "{help}");
         for command in root.get_subcommands() {
-            let listed: usize = help.matches(&format!("\n  {} ", command.get_name())).count();
+            let listed = help.matches(&format!("\n  {} ", command.get_name())).count();
             assert_eq!(listed, usize::from(!command.is_hide_set()), "{command}: {help}");
         }
     }
@@ -174,7 +180,8 @@ mod tests {
                 .unwrap_err()
                 .to_string()
         };
-        let (long, short) = (help(crate::cli::command()), help(shorten(crate::cli::command())));
+        let long = help(crate::cli::command());
+        let short = help(shorten(crate::cli::command()));
         for detail in [
             "OSTRAKON_TERM",
             "watchdog.stop_on_reboot",

@@ -36,21 +36,23 @@ fn resolve_with(
     look_up: impl Fn(&str) -> io::Result<BTreeSet<IpAddr>>,
 ) -> Result<(), Failure> {
     let mut previous = String::new();
-    let (mut resolved, mut given): (Vec<SocketAddr>, Vec<String>) = (Vec::new(), Vec::new());
+    let mut resolved: Vec<SocketAddr> = Vec::new();
+    let mut given: Vec<String> = Vec::new();
     for word in words.iter_mut().take_while(|word| *word != "--") {
-        let text: String = word.to_string_lossy().into_owned();
+        let text = word.to_string_lossy().into_owned();
         let (option, value) = text.split_once('=').unwrap_or((&previous, &text));
         if let Some((name, port)) = name_and_port(value)
             && OPTIONS.contains(&option)
         {
-            let ip: IpAddr = match name.eq_ignore_ascii_case("localhost") {
-                true => Ipv4Addr::LOCALHOST.into(),
-                false => only_address(name, look_up(name)).map_err(|why: String| {
+            let ip = if name.eq_ignore_ascii_case("localhost") {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                only_address(name, look_up(name)).map_err(|why: String| {
                     Cause::Host.because(format_args!(
                         "{option} {value}: {why}. Specify the IP address by which the other hosts reach \
                          this one, or correct /etc/hosts or DNS"
                     ))
-                })?,
+                })?
             };
             *word = text.replace(value, &SocketAddr::new(ip, port).to_string()).into();
             resolved.push(SocketAddr::new(ip, port));
@@ -78,32 +80,32 @@ fn name_and_port(value: &str) -> Option<(&str, u16)> {
     let (name, port) = value.split_once(':')?;
     let mut labels = name.trim_end_matches('.').rsplit('.');
     let is_number = |label: &str| label.starts_with("0x") || label.bytes().all(|byte| byte.is_ascii_digit());
-    let is_name: bool = labels.clone().all(machine::is_valid_name) && !labels.next().is_some_and(is_number);
+    let is_name = labels.clone().all(machine::is_valid_name) && !labels.next().is_some_and(is_number);
     is_name.then_some((name, port.parse().ok()?))
 }
 
 /// Requires exactly one address. Also rejects unreachable ones, which option validation would later
 /// report as a usage error.
 fn only_address(name: &str, found: io::Result<BTreeSet<IpAddr>>) -> Result<IpAddr, String> {
-    let found: BTreeSet<IpAddr> = found.map_err(|error| format!("cannot resolve this name ({error})"))?;
-    let list: String = Vec::from_iter(found.iter().map(IpAddr::to_string)).join(", ");
-    let [ip] = Vec::from_iter(found)[..] else {
+    let found = found.map_err(|error| format!("cannot resolve this name ({error})"))?;
+    let list = found.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ");
+    let [ip] = found.into_iter().collect::<Vec<_>>()[..] else {
         return Err(format!(
             "this name is ambiguous; found the addresses {list}, expected one"
         ));
     };
-    let is_own_name: bool = name
+    let is_own_name = name
         .split('.')
         .next()
         .is_some_and(|host| host.eq_ignore_ascii_case(&machine::name()));
-    let is_placeholder: bool = ip == DEBIAN_PLACEHOLDER || ip == SYSTEMD_PLACEHOLDER && is_own_name;
-    let is_link_local: bool = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let kind: &str = if ip.is_loopback() {
+    let is_placeholder = ip == DEBIAN_PLACEHOLDER || ip == SYSTEMD_PLACEHOLDER && is_own_name;
+    let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let kind = if ip.is_loopback() {
         "loopback address"
     } else {
         "address"
     };
-    let unreachable: String = format!("resolves to the {kind} {ip}, which other hosts cannot reach");
+    let unreachable = format!("resolves to the {kind} {ip}, which other hosts cannot reach");
     if is_placeholder
         || is_link_local
         || ip.is_unspecified()
@@ -122,7 +124,7 @@ mod tests {
     use super::*;
 
     fn resolved(line: &str) -> Result<OsString, Cause> {
-        let mut words = Vec::from_iter(line.split(' ').map(OsString::from));
+        let mut words: Vec<_> = line.split(' ').map(OsString::from).collect();
         let look_up = |name: &str| {
             let found: &[&str] = match name {
                 "a.example" => &["10.0.0.1"],

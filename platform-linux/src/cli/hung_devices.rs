@@ -49,7 +49,7 @@ pub(super) fn refuse(device: &Path, limit: Duration) -> Result<(), Exit> {
 mod tests {
     #[test]
     fn each_command_with_a_hung_device_timeout_exists() {
-        let command: clap::Command = crate::cli::command();
+        let command = crate::cli::command();
         assert!(
             super::BOUNDED_COMMANDS
                 .iter()

@@ -152,11 +152,9 @@ impl Paths {
 
     /// What a promotion has done, and what it could not check.
     fn describe(&self, done: Promotion) -> String {
-        let ([witness, copy], [old, new]) = (
-            [&self.witness, &self.copy].map(|path| path.display()),
-            done.revisions,
-        );
-        let mut lines: Vec<String> = vec![format!(
+        let [witness, copy] = [&self.witness, &self.copy].map(|path| path.display());
+        let [old, new] = done.revisions;
+        let mut lines = vec![format!(
             "{copy} is now the only up-to-date replica. It has the changes up to revision {old}, and \
              continues at {new}. Start its voter"
         )];
@@ -171,17 +169,18 @@ impl Paths {
              check that the other voter has stopped. Keep that host powered off until this voter has found \
              the witness. If the witness is lost, run `ostrakon mirror witness`"
         )));
-        lines.push(match done.was_informed {
-            true => String::from(
+        lines.push(if done.was_informed {
+            String::from(
                 "Note: revisions may go backwards if the witness was restored from a backup, or has \
                 missed a promotion",
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "Warning: no witness shows whether the other replica has served standalone or was promoted \
                  earlier. If so, revisions may go backwards, and the hosts report split brain when they \
                  reconnect. To avoid split brain, erase the other host's replica before its voter starts: on \
                  that host, run {ERASE_REPLICA}. Writes that only that replica has are then lost"
-            ),
+            )
         });
         lines.join("\n")
     }
@@ -270,8 +269,8 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
         }
         Command::Witness { paths, force } => {
             mirror::renew_witness(&paths.witness, &paths.copy, *force)?;
-            let has_leader: bool = paths.refuse_leader().is_err();
-            let advice: Option<String> = match witness::open(&paths.copy, witness::TIMEOUT) {
+            let has_leader = paths.refuse_leader().is_err();
+            let advice = match witness::open(&paths.copy, witness::TIMEOUT) {
                 Ok(replica) if !has_leader => leaderless_advice(&replica, None),
                 _ => None,
             };

@@ -140,7 +140,7 @@ pub fn main() -> ExitCode {
     }
     let arguments: Vec<OsString> = std::env::args_os().collect();
     hung_devices::limit_waits(&arguments);
-    let code: ExitCode = dispatch(arguments).unwrap_or_else(ExitCode::from);
+    let code = dispatch(arguments).unwrap_or_else(ExitCode::from);
     crate::node::explain_blocked_exit();
     code
 }
@@ -176,14 +176,15 @@ fn resolve_volume(arguments: Vec<OsString>) -> Result<Vec<OsString>, Exit> {
         return Ok(arguments);
     }
     let (program, words) = arguments.split_at(1);
-    let (words, subject): (Vec<OsString>, Option<advice::Subject>) =
-        target::expand(&Cli::command(), words).map_err(|why| Exit::Usage.because(why))?;
-    subject.into_iter().for_each(advice::set_subject);
+    let (words, subject) = target::expand(&Cli::command(), words).map_err(|why| Exit::Usage.because(why))?;
+    if let Some(subject) = subject {
+        advice::set_subject(subject);
+    }
     Ok([program, &words].concat())
 }
 
 fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
-    let arguments: Vec<OsString> = resolve_volume(arguments)?;
+    let arguments = resolve_volume(arguments)?;
     if let [_, command, words @ ..] = &arguments[..]
         && command == "check"
         && !asks_for_help(words)

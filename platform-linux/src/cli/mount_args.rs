@@ -245,9 +245,10 @@ fn parse_must_reach(text: &str) -> Result<IpAddr, String> {
         IpAddr::V4(ip) => ip.is_broadcast(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    match is_for_many || ip.is_unspecified() || ip.is_multicast() {
-        true => Err("expected a unicast address that is not link-local, such as the router's".to_owned()),
-        false => Ok(ip),
+    if is_for_many || ip.is_unspecified() || ip.is_multicast() {
+        Err("expected a unicast address that is not link-local, such as the router's".to_owned())
+    } else {
+        Ok(ip)
     }
 }
 

@@ -45,25 +45,24 @@ pub(super) fn run(args: &Args) -> Exit {
 }
 
 fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
-    let subject: Option<&OsString> = daemon::subject_index(arguments).map(|index| &arguments[index]);
+    let subject = daemon::subject_index(arguments).map(|index| &arguments[index]);
     // The node itself reports a wrong configuration.
     let Some(Ok(configured)) = subject.map(|it| Configured::resolve(it.as_ref())) else {
         return Ok(());
     };
-    let replica: Option<PathBuf> =
-        (option_value(arguments, "--copy").map(PathBuf::from)).or_else(|| configured.replica());
+    let replica = (option_value(arguments, "--copy").map(PathBuf::from)).or_else(|| configured.replica());
     let mounts: BTreeSet<String> = (replica.iter().chain([&configured.device]))
         .flat_map(|path| mount_units(root, path))
         .collect();
-    let text: String = format!(
+    let text = format!(
         "[Unit]\nDescription=Storage of {unit}\nBefore={unit}\nAfter=remote-fs-pre.target {}\n",
-        Vec::from_iter(mounts).join(" ")
+        mounts.into_iter().collect::<Vec<_>>().join(" ")
     );
     // systemd loads a new unit on demand, but a changed one only after a reload.
-    let target: String = format!("ostrakon-storage-{:016x}.target", fnv1a(text.as_bytes()));
-    let file: PathBuf = root.path(RUNTIME_UNITS).join(&target);
+    let target = format!("ostrakon-storage-{:016x}.target", fnv1a(text.as_bytes()));
+    let file = root.path(RUNTIME_UNITS).join(&target);
     if root.text(&file) != text.trim_end() {
-        let readable: std::fs::Permissions = std::os::unix::fs::PermissionsExt::from_mode(0o644);
+        let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
         std::fs::write(&file, text)
             .and_then(|()| std::fs::set_permissions(&file, readable))
             .map_err(|error| format!("{}: {error}", file.display()))?;
@@ -78,7 +77,7 @@ fn order(root: &Root, Args { unit, arguments }: &Args) -> Result<(), String> {
 
 /// The units of the filesystems above a path, including those that are not mounted yet.
 fn mount_units(root: &Root, path: &Path) -> Vec<String> {
-    let resolved: PathBuf = witness::call(path, RESOLVE_TIME, |path| Location::of(path).path().to_owned())
+    let resolved = witness::call(path, RESOLVE_TIME, |path| Location::of(path).path().to_owned())
         .unwrap_or_else(|_| path.to_owned());
     let configured = boot_mounts::all(root).into_iter().map(|mount| mount.directory);
     configured
@@ -98,8 +97,8 @@ fn mount_unit(directory: &Path) -> String {
         b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'_' | b':' => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
     };
-    let bytes: &[u8] = relative.as_os_str().as_encoded_bytes();
-    String::from_iter(bytes.iter().enumerate().map(escape)) + ".mount"
+    let bytes = relative.as_os_str().as_encoded_bytes();
+    bytes.iter().enumerate().map(escape).collect::<String>() + ".mount"
 }
 
 #[cfg(test)]
@@ -111,8 +110,8 @@ mod tests {
         const HOST: &str = r#"mkdir -p etc sbin run/systemd/system
             printf '%s\n' 'n:/a /mnt/my-nas/ nfs bg' 'n:/b /mnt/my nfs bg' 'LABEL=d /.data ext4 nofail' >etc/fstab
             printf '#!/bin/sh\necho "$@" >>$0.calls\n' >sbin/systemctl; chmod +x sbin/systemctl"#;
-        let directory: tempfile::TempDir = tempfile::tempdir().unwrap();
-        let mut shell: std::process::Command = std::process::Command::new("sh");
+        let directory = tempfile::tempdir().unwrap();
+        let mut shell = std::process::Command::new("sh");
         assert!(
             shell
                 .args(["-ec", HOST])
@@ -121,8 +120,8 @@ mod tests {
                 .unwrap()
                 .success()
         );
-        let root: Root = Root::at(directory.path());
-        let args: Args = Args {
+        let root = Root::at(directory.path());
+        let args = Args {
             unit: "ostrakon@a.service".to_owned(),
             arguments: arguments.split(' ').map(OsString::from).collect(),
         };
@@ -136,7 +135,7 @@ mod tests {
     #[test]
     fn voter_unit_stops_before_its_filesystems_and_starts_without_witness() {
         let (target, calls) = ordered("--seat 1 /mnt/my-nas/witness --copy /.data/replica");
-        let expected: &str =
+        let expected =
             "Before=ostrakon@a.service\nAfter=remote-fs-pre.target \\x2edata.mount mnt-my\\x2dnas.mount";
         assert!(target.ends_with(expected), "{target}");
         assert!(
@@ -144,7 +143,7 @@ mod tests {
             "{calls}"
         );
         for daemon in daemon::Daemon::ALL {
-            let text: &str = daemon.unit_text();
+            let text = daemon.unit_text();
             assert!(text.contains("ostrakon order-unit %n -- $OSTRAKON_ARGS\n"));
             assert_eq!(
                 text.contains("\nAfter=network-online.target\n"),

@@ -30,7 +30,7 @@ pub(super) struct Args {
 }
 
 fn refusal(device: &Path, error: StoreError) -> Exit {
-    let why: &str = match error {
+    let why = match error {
         StoreError::Change(ChangeError::Held) => {
             "ostrakon is running on this host. Stop it on every host first"
         }
@@ -45,8 +45,9 @@ fn refusal(device: &Path, error: StoreError) -> Exit {
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
-    let (name, voters) = (device.display(), args.stopped.voters());
-    let next_step: &str = if let Some(replica) = replica {
+    let name = device.display();
+    let voters = args.stopped.voters();
+    let next_step = if let Some(replica) = replica {
         mirror::rekey(&device, &replica, voters, TOKENS_SLOT, &mut write_durably)
             .map_err(|error| super::mirror::refusal(&error))?;
         "The replication link uses the new key too. Start both voters"

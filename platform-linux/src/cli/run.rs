@@ -64,9 +64,10 @@ pub(super) struct Args {
 impl Args {
     /// For `ostrakon check`: without a file or any service option, the arguments are those of `mount`.
     pub(super) fn options_of_run_or_mount(&self, file: &ServiceFile) -> Result<Options, String> {
-        match file.name().is_none() && self.service.is_empty() {
-            true => Ok(self.mount.options()),
-            false => self.service_options(file),
+        if file.name().is_none() && self.service.is_empty() {
+            Ok(self.mount.options())
+        } else {
+            self.service_options(file)
         }
     }
 

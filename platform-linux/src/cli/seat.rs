@@ -55,7 +55,8 @@ pub(super) fn parse_seat(text: &str) -> Result<SeatNumber, &'static str> {
 }
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
-    let (device, seat) = (args.device.display(), args.seat);
+    let device = args.device.display();
+    let seat = args.seat;
     let failed = |error: StoreError| store_refusal(&args.device, error);
     let mut volume = Volume::open(&args.device, Access::ReadWrite).map_err(|error| failed(error.into()))?;
     if volume.mirror().is_some() {
@@ -70,7 +71,8 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
         )));
     };
     let holder = SeatHolder::new(machine::host_id(), args.server_addr);
-    let (old, new) = (owners[seat.index() as usize], SeatOwner::Host(holder));
+    let old = owners[seat.index() as usize];
+    let new = SeatOwner::Host(holder);
     if old == new {
         return Ok(print_line(&format!(
             "{device}: seat {seat} belongs to this host already"
@@ -123,7 +125,10 @@ pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
 fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: SeatOwner) -> Result<String, StoreError> {
     const RISK: &str = "writes again, the store may lose data";
     let writers = Seats::read(&Source::open(volume)?)?.writers(seat)?;
-    let writers = Vec::from_iter(writers.into_iter().map(|host| SeatOwner::Host(host).to_string()));
+    let writers: Vec<_> = writers
+        .into_iter()
+        .map(|host| SeatOwner::Host(host).to_string())
+        .collect();
     Ok(match old {
         SeatOwner::Nobody => format!("seat {seat} is free. The first voter with --seat {seat} takes it"),
         SeatOwner::Host(_) => format!(
@@ -142,7 +147,8 @@ fn who_must_be_off(volume: &Volume, seat: SeatNumber, old: SeatOwner) -> Result<
 /// Whether the client table lists this voter and the leader is reachable. A live leader evicts a voter
 /// that is off.
 fn is_alive(volume: &Volume, voter: SocketAddr) -> bool {
-    let (state, table) = (volume.state(), Table::read(volume));
+    let state = volume.state();
+    let table = Table::read(volume);
     let mut records = table.records(state.unmount_barrier);
     records.any(|record| record.addr == Some(voter) && !record.evicted)
         && state

@@ -8,7 +8,7 @@ use crate::disk::Access;
 use crate::host::Part;
 use crate::offline::Volume;
 use crate::placement::roster::AdminClient;
-use crate::placement::{CloneRecord, LeaderReply, StateDir};
+use crate::placement::{CloneRecord, StateDir};
 
 /// Let this host lead although its disk looked like a clone.
 ///
@@ -28,10 +28,8 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Result<Exit, Exit> {
     let device: std::path::Display<'_> = args.device.display();
-    let volume: Volume =
-        Volume::open(&args.device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
-    let reply: Option<LeaderReply> =
-        (AdminClient::of(&args.device).query()).map_err(|why| Exit::Failed.because(why))?;
+    let volume = Volume::open(&args.device, Access::Read).map_err(|error| Exit::of(&error).because(error))?;
+    let reply = (AdminClient::of(&args.device).query()).map_err(|why| Exit::Failed.because(why))?;
     if reply.is_some_and(|it| it.shares_disk == Some(false)) {
         return Err(Exit::Refused.because(format_args!(
             "{device}: this volume's leader is running, and {}",

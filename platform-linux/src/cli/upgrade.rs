@@ -58,52 +58,50 @@ pub(super) fn run(args: &Args) -> Exit {
 
 fn convert(args: &Args) -> Result<Exit, Exit> {
     let (device, replica) = args.target.paths().map_err(|why| Exit::Usage.because(why))?;
-    let (name, voters) = (device.display(), args.stopped.voters());
-    let leaders: Leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
+    let name = device.display();
+    let voters = args.stopped.voters();
+    let leaders = chosen_leaders(args.store_for_firmware, args.store_for_linux);
     let store: &Path = replica.as_ref().unwrap_or(&device);
-    let present: Option<(Layout, Geometry)> = layout_of(store);
+    let present = layout_of(store);
     if let Some((layout, _)) = present
         && leaders == Leaders::Linux
         && layout.is_for_firmware()
         && !layout.is_large()
     {
-        let why: &str = match layout.is_for_small_caches() {
-            true => {
-                "was formatted for firmware, and stays in format 3. Import its keys into a volume that is \
+        let why = if layout.is_for_small_caches() {
+            "was formatted for firmware, and stays in format 3. Import its keys into a volume that is \
                  formatted with --store-for-linux"
-            }
-            false => {
-                "has a request limit of 32K or less, which keeps it in format 3. Raise the limit first, with \
+        } else {
+            "has a request limit of 32K or less, which keeps it in format 3. Raise the limit first, with \
                  `ostrakon grow --store-request-max 64K`"
-            }
         };
         return Err(Exit::Refused.because(format_args!("{name}: this store {why}")));
     }
     let suits_firmware = |(layout, geometry): &(Layout, Geometry)| may_have_firmware_leader(layout, geometry);
-    let keeps_firmware: bool = leaders == Leaders::Firmware
+    let keeps_firmware = leaders == Leaders::Firmware
         || leaders == Leaders::Unspecified && present.as_ref().is_some_and(suits_firmware);
     if !args.allow_full && !keeps_firmware {
         quota::check_upgrade(store).map_err(|error| store_refusal(store, error))?;
     }
-    let is_converted: bool = if let Some(replica) = &replica {
+    let is_converted = if let Some(replica) = &replica {
         mirror::upgrade(&device, replica, voters, &mut write_durably)
             .map_err(|error| super::mirror::refusal(&error))?
     } else {
         refuse_replicated(&device)?;
-        let volume: Upgrade = upgrade_volume(&device, args)?;
+        let volume = upgrade_volume(&device, args)?;
         rewrite::upgrade(&device, voters, leaders, &mut write_durably)
             .map_err(|error| store_refusal(&device, error))?
             || volume == Upgrade::Converted
     };
-    let result: Option<(Layout, Geometry)> = layout_of(&device);
-    let layout: Option<Layout> = result.map(|(layout, _)| layout);
+    let result = layout_of(&device);
+    let layout = result.map(|(layout, _)| layout);
     if result.is_some_and(|store| suits_firmware(&store) && !store.0.is_for_firmware()) {
         log_error(format_args!(
             "{name}: firmware may lead this store, so it is not upgraded beyond format 3. If only Linux \
              hosts lead it, add --store-for-linux for format 4"
         ));
     }
-    let scope: &str = match layout {
+    let scope = match layout {
         Some(layout) if !layout.is_large() => " for firmware",
         _ => "",
     };
@@ -112,14 +110,14 @@ fn convert(args: &Args) -> Result<Exit, Exit> {
             "{name} is in the newest format{scope} already"
         )));
     }
-    let mut text: String = format!("{name}: converted to the newest format{scope}");
+    let mut text = format!("{name}: converted to the newest format{scope}");
     text.extend(layout.map(|layout| format!("\n{name}: {}", describe(&layout))));
     text.extend(replica.map(|_| "\nStart both voters. The other replica is converted by its resync"));
     Ok(print_line(&text))
 }
 
 fn layout_of(path: &Path) -> Option<(Layout, Geometry)> {
-    let volume: Volume = Volume::open(path, Access::Read).ok()?;
+    let volume = Volume::open(path, Access::Read).ok()?;
     Some((StoreHead::read(&volume)?.layout()?, volume.state().geometry))
 }
 

@@ -164,10 +164,13 @@ impl Silencing {
             },
             // A host never powers itself off, and the first instance looks like a dead earlier boot.
             Failure::PausedTwin => Survives::No,
-            Failure::LyingAgent => match self.agent {
-                true => Survives::No,
-                false => Survives::Yes,
-            },
+            Failure::LyingAgent => {
+                if self.agent {
+                    Survives::No
+                } else {
+                    Survives::Yes
+                }
+            }
         }
     }
 
@@ -285,7 +288,12 @@ mod tests {
         };
         let rows: Vec<String> = COMBINATIONS
             .iter()
-            .map(|&silencing| format!("{silencing}: {}", String::from_iter(signs(silencing))))
+            .map(|&silencing| {
+                format!(
+                    "{silencing}: {}",
+                    signs(silencing).into_iter().collect::<String>()
+                )
+            })
             .collect();
         assert_eq!(
             rows,

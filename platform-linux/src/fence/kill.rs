@@ -154,7 +154,8 @@ fn kill_holder(rid: Rid, holder: &Holder, deadline: Instant) -> Result<bool, Kil
     if !holder.is_there() {
         return Ok(false);
     }
-    let (thaw, kill) = ((Signal::CONT, SUPERVISOR_TIME), (Signal::KILL, Duration::MAX));
+    let thaw = (Signal::CONT, SUPERVISOR_TIME);
+    let kill = (Signal::KILL, Duration::MAX);
     let steps = if holder.is_supervisor {
         &[thaw, kill][..]
     } else {

@@ -75,7 +75,7 @@ impl PublishedPlug {
             let text = std::str::from_utf8(part).unwrap_or_default();
             let (keys, name) = match text.split_once('=') {
                 Some((key, name)) => (PLUG_KEYS.iter().filter(|known| **known == key).collect(), name),
-                None if parts.len() == 1 => (Vec::from_iter(&PLUG_KEYS), text),
+                None if parts.len() == 1 => (PLUG_KEYS.iter().collect::<Vec<_>>(), text),
                 None => (Vec::new(), text),
             };
             if keys.is_empty() || !is_plain(name) {

@@ -48,6 +48,6 @@ pub(super) fn find_problem(means: &Means) -> Option<String> {
     };
     // A missing map line is reported separately, by `Means::missing_line`.
     let answers = means.chain().status_of(means.volume, &means.own, means.time_max);
-    let problems = Vec::from_iter(answers.into_iter().filter_map(problem_of));
+    let problems: Vec<_> = answers.into_iter().filter_map(problem_of).collect();
     (!problems.is_empty()).then(|| problems.join("; "))
 }

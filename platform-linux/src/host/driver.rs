@@ -172,7 +172,9 @@ impl<S: Service> Host<S> {
         config.step_down_time = config.step_down_time + more;
         if writers > 0 {
             hooks.disks.remember(&hooks.volume);
-            lock.iter().for_each(|lock| lock.set_note(Note::HasService, true));
+            if let Some(lock) = &lock {
+                lock.set_note(Note::HasService, true);
+            }
         }
         let woken = Arc::clone(&wake);
         let hooks = Hooks::start(hooks, environment.clone(), hooked, write_time_max, woken);
@@ -252,7 +254,8 @@ impl<S: Service> Host<S> {
 
     /// Routes this mount's disk requests through the replication layer.
     pub(crate) fn use_mirror(&mut self, options: MirrorOptions) -> io::Result<()> {
-        let (registry, wake) = (self.system.poll.registry().try_clone()?, &self.system.wake);
+        let registry = self.system.poll.registry().try_clone()?;
+        let wake = &self.system.wake;
         self.system.mirror = Some(MirrorDriver::start(options, registry, LINK, wake)?);
         Ok(())
     }
@@ -305,7 +308,8 @@ impl<S: Service> Host<S> {
         steer: &mut impl Steer<S>,
         mut on_event: impl FnMut(HostEvent),
     ) -> io::Result<Unmounted> {
-        let (mount, mut events) = (&mut self.mount, Events::with_capacity(EVENTS_MAX));
+        let mount = &mut self.mount;
+        let mut events = Events::with_capacity(EVENTS_MAX);
         let mut driver = Driver::new(&mut self.system, &mut events);
         driver.heartbeat = self.heartbeat.as_mut().map(|heartbeat| (heartbeat, Instant(0)));
         let mut deadline = Some(clock::now());
@@ -345,11 +349,16 @@ impl Platform for Driver<'_> {
     }
 
     fn wait<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>, deadline: Option<Instant>) {
-        let (system, beat_at) = (&mut *self.system, self.heartbeat.as_ref().map(|&(_, at)| at));
+        let system = &mut *self.system;
+        let beat_at = self.heartbeat.as_ref().map(|&(_, at)| at);
         let wait = system.begin_wait(earliest(&[deadline, beat_at]));
-        system.guard.iter().for_each(Guard::end_round);
+        if let Some(guard) = &system.guard {
+            guard.end_round();
+        }
         self.failed = system.take_events(self.events, wait).err();
-        system.guard.iter().for_each(Guard::begin_round);
+        if let Some(guard) = &system.guard {
+            guard.begin_round();
+        }
         system.take_input(mount);
     }
 
@@ -489,10 +498,9 @@ impl<'a> Driver<'a> {
             }
         }
         let steered_at = self.run_extension(steer, mount);
-        self.system
-            .mirror
-            .iter_mut()
-            .for_each(|mirror| mirror.turn(mount));
+        if let Some(mirror) = &mut self.system.mirror {
+            mirror.turn(mount);
+        }
         if let Some(how) = self.system.ended(mount.has_ended()) {
             self.guard(mount.writes_until(clock::now()).map(|(_, until)| until));
             return ControlFlow::Break(how);

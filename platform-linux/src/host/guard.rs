@@ -262,7 +262,8 @@ mod tests {
         assert!(guard.writing().is_none(), "who does not lead is not judged");
         guard.acting(Some(clock::now() + Duration::from_secs(60)));
         let early = clock::now();
-        let (hangs, ends) = (guard.writing(), guard.writing());
+        let hangs = guard.writing();
+        let ends = guard.writing();
         drop(ends);
         let late = clock::now() + W;
         assert!(guard.shared.may_feed(early) && !guard.shared.may_feed(late));
@@ -284,7 +285,8 @@ mod tests {
     /// The old deadline stays while `--on-deposed` runs.
     #[test]
     fn vote_after_lease_expiry_gets_full_write_timeout() {
-        let (guard, now) = (without_thread(None), clock::now());
+        let guard = without_thread(None);
+        let now = clock::now();
         guard.acting(Some(Instant(1)));
         guard.begin_round();
         let _writing = guard.writing();
@@ -342,7 +344,8 @@ mod tests {
 
     #[test]
     fn event_loop_iteration_counts_as_stalled_after_lease_and_grace_period() {
-        let (guard, until) = (without_thread(None), clock::now() + Duration::from_secs(600));
+        let guard = without_thread(None);
+        let until = clock::now() + Duration::from_secs(600);
         guard.acting(Some(until));
         guard.begin_round();
         assert!(!guard.shared.has_stalled(until) && guard.shared.has_stalled(until + ROUND_GRACE));

@@ -121,7 +121,9 @@ impl Hooks {
         let (send, ended) = mpsc::channel();
         let thread = |has_work: bool, disk_errors: Option<DiskErrors>| {
             let (jobs, due) = mpsc::channel::<Job>();
-            let (hooked, send, wake) = (hooked.clone(), send.clone(), Arc::clone(&wake));
+            let hooked = hooked.clone();
+            let send = send.clone();
+            let wake = Arc::clone(&wake);
             let disks = commands.disks.clone();
             let volume = commands.volume.clone();
             let run_all = move || {

@@ -214,9 +214,10 @@ impl LeaderTasks {
                 if let Some(runner) = &self.runner {
                     runner.begin(self.hooks.command(Occasion::Elected).is_some());
                 }
-                match self.hooks.begin(Occasion::Elected, ballot) {
-                    true => Stage::Elected(ballot),
-                    false => Stage::Leading(ballot),
+                if self.hooks.begin(Occasion::Elected, ballot) {
+                    Stage::Elected(ballot)
+                } else {
+                    Stage::Leading(ballot)
                 }
             }
             (Stage::Leading(ballot), Some((leads, until))) if leads == ballot => {
@@ -236,9 +237,10 @@ impl LeaderTasks {
                     runner.stop(now, by);
                     return false;
                 }
-                match self.hooks.begin(Occasion::Deposed, ballot) {
-                    true => Stage::Deposed(ballot),
-                    false => Stage::Idle,
+                if self.hooks.begin(Occasion::Deposed, ballot) {
+                    Stage::Deposed(ballot)
+                } else {
+                    Stage::Idle
                 }
             }
             (Stage::Idle, None) | (Stage::Elected(_) | Stage::Deposed(_), _) => return false,
@@ -328,7 +330,8 @@ mod tests {
         };
         let hooks = Hooks::start(commands, Vec::new(), None, Duration::ZERO, Arc::new(|| ())).unwrap();
         let mut duties = LeaderTasks::new(hooks, None);
-        let (now, until) = (Instant(1), Instant(1_000_000));
+        let now = Instant(1);
+        let until = Instant(1_000_000);
         let mut follow = |leadership, stage| {
             let begun = std::time::Instant::now();
             loop {

@@ -50,8 +50,10 @@ mod tests {
 
     #[test]
     fn rejoin_deadline_starts_after_leader_stops() {
-        let (term, rid) = (Term(1), crate::entropy::rid());
-        let (ballot, mut rejoin) = (Ballot { term, rid }, Rejoin::default());
+        let term = Term(1);
+        let rid = crate::entropy::rid();
+        let ballot = Ballot { term, rid };
+        let mut rejoin = Rejoin::default();
         assert_eq!(rejoin.deadline(), None);
         rejoin.handle_event(&Event::Elected(ballot));
         assert!(rejoin.begin(Instant(5)) && !rejoin.begin(Instant(9)));

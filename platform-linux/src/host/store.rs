@@ -65,12 +65,12 @@ impl Default for CacheSize {
 
 impl CacheSize {
     fn pages(self, store_bytes: u64) -> usize {
-        let limit: u64 = match self {
+        let limit = match self {
             Self::Bytes(bytes) => bytes,
             Self::Automatic { memory_bytes } => (memory_bytes / AUTOMATIC_CACHE_SHARE)
                 .clamp(AUTOMATIC_CACHE_BYTES_MIN, AUTOMATIC_CACHE_BYTES_MAX),
         };
-        let bytes: u64 = limit.min(store_bytes.max(AUTOMATIC_CACHE_BYTES_MIN));
+        let bytes = limit.min(store_bytes.max(AUTOMATIC_CACHE_BYTES_MIN));
         // A 32-bit host lacks the address space for more.
         bytes.min(usize::MAX as u64 / 4) as usize / BLOCK_BYTES
     }
@@ -94,7 +94,7 @@ pub struct StoreHeap {
 
 impl StoreHeap {
     fn allocate(&mut self, cache_size: CacheSize, needs: &Needs) {
-        let pages: usize = cache_size.pages(self.store_bytes);
+        let pages = cache_size.pages(self.store_bytes);
         self.requests_bytes =
             REQUESTS_BYTES_MIN.max(needs.request_bytes + REQUESTS_SPARE_BYTES) + self.long_key_bytes;
         let length = pages * BLOCK_BYTES + LOG_BYTES + self.requests_bytes + needs.map_bytes;
@@ -175,7 +175,7 @@ impl<'a, T> StoreNews<'a, T> {
         store: &mut Store<StoreHeap>,
         mut steering: Steering,
     ) -> Steering {
-        let opened: Instant = self.opened.unwrap_or(now);
+        let opened = self.opened.unwrap_or(now);
         self.opened = store.is_on().then_some(opened);
         while let Some(notice) = store.poll_notice() {
             steering.notices.push(Notice::Store(notice, now.since(opened)));
@@ -190,7 +190,7 @@ impl<S: Service, T: Steer<WithStore<S>>> Steer<WithStore<S>> for StoreNews<'_, T
     }
 
     fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, WithStore<S>>, acts: bool) -> Steering {
-        let steering: Steering = self.other.turn(now, mount, acts);
+        let steering = self.other.turn(now, mount, acts);
         self.add_notices(now, &mut mount.service().backend, steering)
     }
 }
@@ -234,7 +234,8 @@ mod tests {
     #[test]
     fn heap_is_large_enough_for_smallest_and_largest_format_4_store() {
         for blocks in [1024, u64::MAX >> 16] {
-            let (layout, mut heap) = (Layout::plan_large(blocks, None).unwrap(), StoreHeap::default());
+            let layout = Layout::plan_large(blocks, None).unwrap();
+            let mut heap = StoreHeap::default();
             heap.prepare_for(&layout, &Needs::of(&layout, 100));
             assert!(heap.areas().serves(&layout, 100));
         }

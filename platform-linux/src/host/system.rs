@@ -82,7 +82,8 @@ impl BlockIo for LockedDevice {
         self.device.flush()
     }
     fn plain(&self) -> Option<Plain<'_>> {
-        let (file, lock) = (self.device.plain_file()?, self.lock.as_ref()?.as_fd());
+        let file = self.device.plain_file()?;
+        let lock = self.lock.as_ref()?.as_fd();
         let claim = self.claim.as_ref().map(AsFd::as_fd);
         Some(Plain { file, lock, claim })
     }
@@ -148,12 +149,13 @@ impl System {
                 _ => {}
             }
             let ours = events.iter().filter(|event| event.token().0 >= NET_TOKENS);
-            ours.for_each(|event| self.net.ready(event));
+            for event in ours {
+                self.net.ready(event);
+            }
             if let Some(mirror) = &mut self.mirror {
-                events
-                    .iter()
-                    .filter(|event| event.token() == LINK)
-                    .for_each(|event| mirror.set_ready(event));
+                for event in events.iter().filter(|event| event.token() == LINK) {
+                    mirror.set_ready(event);
+                }
             }
             if events.iter().count() < EVENTS_MAX {
                 break;
@@ -224,9 +226,9 @@ impl System {
             let message = match completed.outcome {
                 Outcome::Done => None,
                 Outcome::Failed(error) => {
-                    self.fencer
-                        .iter()
-                        .for_each(|fencer| fencer.note_disk_error(error));
+                    if let Some(fencer) = &self.fencer {
+                        fencer.note_disk_error(error);
+                    }
                     // A witness may hang, and is reopened for each read anyway.
                     let device = &self.device.device;
                     self.device_is_gone |=
@@ -360,7 +362,9 @@ impl System {
     pub(super) fn take_input<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
         self.apply_commands(mount);
         self.take_disk(mount);
-        self.mirror.iter_mut().for_each(|mirror| mirror.take_input(mount));
+        if let Some(mirror) = &mut self.mirror {
+            mirror.take_input(mount);
+        }
         self.take_fences(mount);
         self.net.turn(clock::now(), mount);
     }

@@ -107,7 +107,7 @@ impl WaitReporter {
             Event::Elected(_) => (self.is_elected, self.superblock_invalid) = (true, false),
             // After an I/O error nothing is known of the content.
             Event::Fault(Fault::Super(ref error)) => {
-                self.superblock_invalid = !matches!(error, SuperError::Io(_))
+                self.superblock_invalid = !matches!(error, SuperError::Io(_));
             }
             Event::Fencing { victim, attempt } | Event::FenceFailed { victim, attempt } => {
                 self.fence = Some((victim, attempt));

@@ -214,13 +214,12 @@ impl Watchdog {
         if u32::from_str_radix(setting("options").trim_start_matches("0x"), 16).is_ok_and(would_not_reset) {
             return Err(WatchdogError::Harmless(path.to_owned()));
         }
-        let (path, timeout) = (
-            path.to_owned(),
-            Duration::from_secs(setting("min_timeout").parse().unwrap_or(0).max(1)),
-        );
-        match timeout > lease {
-            true => Err(WatchdogError::TooSlow { path, timeout, lease }),
-            false => Ok(()),
+        let path = path.to_owned();
+        let timeout = Duration::from_secs(setting("min_timeout").parse().unwrap_or(0).max(1));
+        if timeout > lease {
+            Err(WatchdogError::TooSlow { path, timeout, lease })
+        } else {
+            Ok(())
         }
     }
 
@@ -256,7 +255,8 @@ impl Watchdog {
             fed_at: now,
             note,
         };
-        let (note, linger) = (&watchdog.note, watchdog.linger());
+        let note = &watchdog.note;
+        let linger = watchdog.linger();
         let nowayout =
             sysfs_dir(&Root::default(), path).map_or("/dev/null".into(), |dir| dir.join("nowayout"));
         let keeper = Keeper::start(&device, (&note.path, DUE), &nowayout, linger);
@@ -410,7 +410,8 @@ fn number(found: &fs::Metadata) -> Option<u32> {
 /// A watchdog's sysfs directory. `None` for a file or another kind of device.
 fn sysfs_dir(root: &Root, watchdog: &Path) -> Option<PathBuf> {
     let found = fs::metadata(watchdog).ok()?;
-    let (number, device) = (number(&found)?, found.rdev());
+    let number = number(&found)?;
+    let device = found.rdev();
     let known = fs::read_link(root.path(format!("/sys/dev/char/{}:{}", major(device), minor(device))));
     let is_other = known.is_ok_and(|known| !known.to_string_lossy().contains("/watchdog"));
     (!is_other).then(|| root.path(format!("/sys/class/watchdog/watchdog{number}")))
@@ -478,7 +479,8 @@ mod tests {
     #[test]
     fn rejects_invalid_or_slow_watchdog() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let (folder, now) = (tempfile::tempdir().unwrap(), Instant(1));
+        let folder = tempfile::tempdir().unwrap();
+        let now = Instant(1);
         let runtime = RuntimeDir::at(folder.path());
         let error = Watchdog::start(file.path(), &runtime, LEASE, now)
             .unwrap_err()

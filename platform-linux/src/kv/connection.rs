@@ -138,7 +138,8 @@ impl Connection {
         timeout: std::time::Duration,
     ) -> Result<(Self, PolledMount), Error> {
         let volume = Volume::open(device, Access::Read).map_err(|error| Error::Volume(error.into()))?;
-        let (shared, (calls, waiting)) = (Arc::<SharedState>::default(), mpsc::channel());
+        let shared = Arc::<SharedState>::default();
+        let (calls, waiting) = mpsc::channel();
         let dispatcher = Dispatcher {
             waiting,
             shared: Arc::clone(&shared),

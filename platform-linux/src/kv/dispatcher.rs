@@ -203,7 +203,8 @@ impl Dispatcher {
     /// Ends the connection if the image's filesystem is full. Runs in a thread, because that may hang.
     fn check_free_space(&mut self) {
         if self.space_check.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (device, shared) = (self.device.clone(), Arc::clone(&self.shared));
+            let device = self.device.clone();
+            let shared = Arc::clone(&self.shared);
             let check = move || {
                 if device.as_deref().is_some_and(lacks_space) {
                     shared.end(Error::NoRoom);
@@ -246,7 +247,9 @@ impl Dispatcher {
         }
         let lane = client.free_lane()?;
         let watches = client.application.0.iter_mut().flatten();
-        watches.for_each(|call| call.idle_since = None);
+        for call in watches {
+            call.idle_since = None;
+        }
         let nothing = |bytes: &mut [u8]| Request::of(&[]).encode(bytes);
         *client.application.on(lane) = Some(Call::new(nothing, false, Arc::default()));
         client.begin(lane);
@@ -259,9 +262,10 @@ impl Dispatcher {
         let until = since + self.timeout;
         if now >= until && self.shared.orders.standing() == Order::Stay {
             self.shared
-                .end(match self.device.as_deref().is_some_and(lacks_space) {
-                    true => Error::NoRoom,
-                    false => Error::NoServer(clock::std_duration(self.timeout)),
+                .end(if self.device.as_deref().is_some_and(lacks_space) {
+                    Error::NoRoom
+                } else {
+                    Error::NoServer(clock::std_duration(self.timeout))
                 });
         }
         Some(until).filter(|&until| now < until)
@@ -311,7 +315,8 @@ impl Steer<Caller> for Dispatcher {
             is_due |= deliver_to_reader(client, lane);
         }
         is_due |= self.shared.orders.standing() == Order::Stay && self.begin_calls(client);
-        let (mut idle_since, mut probe_at) = (None, None);
+        let mut idle_since = None;
+        let mut probe_at = None;
         if self.timeout_scope == TimeoutScope::Responses && self.shared.orders.standing() == Order::Stay {
             idle_since = Self::oldest_idle_since(now, &mut client.application);
             probe_at = idle_since.is_none().then(|| self.probe(now, client)).flatten();

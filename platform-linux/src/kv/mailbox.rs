@@ -61,15 +61,19 @@ impl Mailbox {
         content.ending = ending;
         let reader = content.reader.take();
         drop(content);
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(waker) = reader {
+            waker.wake();
+        }
     }
 
     /// Notes that a value of this length has begun to arrive. A long one wakes the reader.
     pub(super) fn announce_value(&self, bytes: usize) {
         if bytes >= PAUSE_BYTES {
             self.longest_value_bytes.fetch_max(bytes, Ordering::SeqCst);
-            let reader: Option<Waker> = self.content().reader.take();
-            reader.into_iter().for_each(Waker::wake);
+            let reader = self.content().reader.take();
+            if let Some(waker) = reader {
+                waker.wake();
+            }
         }
     }
 
@@ -122,7 +126,8 @@ mod tests {
 
     #[test]
     fn reader_is_woken_once_and_gets_response_parts_in_order() {
-        let (mailbox, wakes) = (Mailbox::default(), Arc::<Wakes>::default());
+        let mailbox = Mailbox::default();
+        let wakes = Arc::<Wakes>::default();
         let reader = Waker::from(Arc::clone(&wakes));
         assert_eq!(mailbox.take(&reader), Poll::Pending);
         mailbox.deliver(&mut vec![Part::Through(1)], None);

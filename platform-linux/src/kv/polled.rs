@@ -45,9 +45,10 @@ impl PolledMount {
 
     /// Ready when the application has sent, cancelled or resumed a request.
     pub fn poll_requests(&self, context: &mut Context<'_>) -> Poll<()> {
-        match self.dispatcher.shared.is_turn_due(context.waker()) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if self.dispatcher.shared.is_turn_due(context.waker()) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     }
 

@@ -37,7 +37,7 @@ impl Connection {
         }) {
             match part? {
                 Part::Outcome { revision, succeeded } => {
-                    (outcome.revision, outcome.succeeded) = (revision, succeeded)
+                    (outcome.revision, outcome.succeeded) = (revision, succeeded);
                 }
                 Part::Entry(_, entry) => outcome.entries.push(entry),
                 Part::Done { count, .. } => outcome.counts.push(count),
@@ -95,7 +95,8 @@ impl Connection {
     /// The keys attached to this lease, sorted. The list is paginated, so a key that is attached or
     /// detached meanwhile may or may not appear.
     pub fn keys_of(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
-        let (mut keys, mut has_more) = (Vec::new(), true);
+        let mut keys = Vec::new();
+        let mut has_more = true;
         while std::mem::take(&mut has_more) {
             let above = keys.last().map_or(&[][..], Vec::as_slice);
             for part in self.send_extension(&Extension::KeysOf { lease, above }) {

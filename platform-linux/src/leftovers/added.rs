@@ -28,7 +28,8 @@ impl Added {
         command: impl FnOnce() -> Option<String>,
     ) -> Option<String> {
         let watch = || {
-            let (devices, addresses) = (mounted::mounted_here(), Addresses::now()?);
+            let devices = mounted::mounted_here();
+            let addresses = Addresses::now()?;
             let error = command();
             self.devices.extend(&mounted::mounted_here() - &devices);
             self.addresses.extend(Addresses::now()?.added_since(&addresses));
@@ -48,7 +49,7 @@ impl Added {
             .iter()
             .map(|(major, minor)| format!("{major}:{minor}\n"));
         let addresses = self.addresses.iter().map(|address| format!("{address}\n"));
-        write_note(&Self::note(hooked), &String::from_iter(devices.chain(addresses)))
+        write_note(&Self::note(hooked), &devices.chain(addresses).collect::<String>())
     }
 
     /// Reads what a dead node has saved. Empty if it died while the command ran.

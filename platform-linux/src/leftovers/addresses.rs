@@ -52,7 +52,7 @@ impl Addresses {
 
     /// Serializes this snapshot for [`added_since_note`].
     pub(crate) fn to_note(&self) -> String {
-        let noted = (&self.interfaces, Vec::from_iter(&self.addresses));
+        let noted = (&self.interfaces, self.addresses.iter().collect::<Vec<_>>());
         serde_json::to_string(&noted).expect("a note has only text and numbers")
     }
 
@@ -93,7 +93,7 @@ fn added_since_note(note: &Path) -> io::Result<Option<IpAddr>> {
     };
     let before = Addresses {
         interfaces,
-        addresses: BTreeMap::from_iter(addresses),
+        addresses: addresses.into_iter().collect(),
     };
     Ok(Addresses::now()?.added_since(&before).pop())
 }

@@ -160,7 +160,7 @@ impl Disks {
         let uppermost = self.parts(volume, BlockDevice::uppermost);
         check_free(&uppermost)?;
         let named = self.resolve().into_iter().map(BlockDevice::of);
-        let parts = BTreeSet::from_iter(named.flat_map(|disk| disk.numbers_upward()));
+        let parts: BTreeSet<_> = named.flat_map(|disk| disk.numbers_upward()).collect();
         let deadline = Instant::now() + REFRESH_TIME;
         for (parts, step) in [(&parts - &uppermost, PURGE), (&parts & &uppermost, PURGE_FREE)] {
             let late = run_all(&parts.into_iter().filter_map(name).collect(), step, deadline);
@@ -246,8 +246,11 @@ impl Disks {
     /// The devices that `choose` selects on each named disk, and on each loop device backed by one. The
     /// `volume` is left out.
     fn parts(&self, volume: &Path, choose: fn(&BlockDevice) -> BTreeSet<Device>) -> BTreeSet<Device> {
-        let named = Vec::from_iter(self.resolve().into_iter().map(BlockDevice::of));
-        let loops = Vec::from_iter(named.iter().flat_map(|disk| Sysfs::default().loops_on(disk)));
+        let named: Vec<_> = self.resolve().into_iter().map(BlockDevice::of).collect();
+        let loops: Vec<_> = named
+            .iter()
+            .flat_map(|disk| Sysfs::default().loops_on(disk))
+            .collect();
         let parts = named.iter().chain(&loops).flat_map(choose);
         &parts.collect() - &names::devices_of(volume)
     }
@@ -255,7 +258,9 @@ impl Disks {
     /// Calls [`restore_link`](super::restore_link) for each named disk.
     pub fn restore_links(&self) {
         if let Self::Named(named) = self {
-            named.iter().for_each(|name| names::restore_link(name));
+            for name in named {
+                names::restore_link(name);
+            }
         }
     }
 
@@ -312,7 +317,7 @@ pub(crate) fn write_out_shares(left_out: &BTreeSet<PathBuf>) -> Option<String> {
 /// Runs a step for all disks at once, so that a disk that hangs does not delay the others.
 /// Describes a disk whose step is not over at the deadline.
 fn run_all(disks: &BTreeSet<PathBuf>, step: CacheStep, deadline: Instant) -> Option<String> {
-    let mut disks = Vec::from_iter(disks);
+    let mut disks: Vec<_> = disks.iter().collect();
     let mut begun = StepProgress::new();
     loop {
         disks.retain(|disk| !poll_step(disk, step, &mut begun));
@@ -335,7 +340,8 @@ fn poll_step(disk: &Path, step: CacheStep, begun: &mut StepProgress) -> bool {
     if begun.get(disk).is_some_and(|done| done.load(Ordering::SeqCst)) {
         return true;
     }
-    let (path, running) = (disk.to_owned(), Arc::new(()));
+    let path = disk.to_owned();
+    let running = Arc::new(());
     let thread = Arc::downgrade(&running);
     let done = Arc::clone(begun.entry(disk.to_owned()).or_default());
     let run = move || {
@@ -355,7 +361,7 @@ fn in_use() -> BTreeSet<Device> {
     let members = Sysfs::default()
         .disks_of_each_btrfs()
         .filter(|disks| !disks.is_disjoint(&devices));
-    devices.extend(BTreeSet::from_iter(members.flatten()));
+    devices.extend(members.flatten().collect::<BTreeSet<_>>());
     devices.extend(mounted::swaps());
     devices
 }
@@ -370,7 +376,8 @@ struct FreeDisks {
 
 impl FreeDisks {
     fn among(disks: &Disks) -> Self {
-        let (named, mut free) = (disks.devices(), Self::default());
+        let named = disks.devices();
+        let mut free = Self::default();
         if named.as_ref().is_some_and(BTreeSet::is_empty) {
             return free;
         }

@@ -12,7 +12,7 @@ const FIRST_WORD: &str = "mounted";
 
 pub(crate) fn text(devices: &BTreeSet<Device>) -> String {
     let numbers = devices.iter().map(|(major, minor)| format!(" {major}:{minor}"));
-    format!("{FIRST_WORD}{}", String::from_iter(numbers))
+    format!("{FIRST_WORD}{}", numbers.into_iter().collect::<String>())
 }
 
 /// The devices of several notes, each in a line.

@@ -114,7 +114,10 @@ impl DiskSockets {
 
     fn unsent_by_iscsi(&self, connections: &[Connection], sockets: &[Socket]) -> Option<String> {
         // Addresses are not compared, because a target may redirect a login to another one.
-        let sockets = Vec::from_iter(sockets.iter().filter(|socket| self.ports.contains(&socket.port)));
+        let sockets: Vec<_> = sockets
+            .iter()
+            .filter(|socket| self.ports.contains(&socket.port))
+            .collect();
         // A kernel that does not shut the socket down leaves one open socket too many.
         let working = connections
             .iter()
@@ -166,7 +169,7 @@ impl DiskSockets {
 impl Socket {
     /// Parses a line of `/proc/net/tcp`.
     fn parse(line: &str) -> Option<Self> {
-        let fields = Vec::from_iter(line.split_whitespace());
+        let fields: Vec<_> = line.split_whitespace().collect();
         let [_, own, remote, state, queues, ..] = fields[..] else {
             return None;
         };

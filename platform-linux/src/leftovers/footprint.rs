@@ -103,6 +103,6 @@ impl<'a> Footprint<'a> {
     pub(super) fn written(&self) -> Disks {
         let mounted = self.mounted.iter().copied().filter_map(devices::name);
         self.disks
-            .and(BTreeSet::from_iter(mounted.chain(self.more_disks.clone())))
+            .and(mounted.chain(self.more_disks.clone()).collect::<BTreeSet<_>>())
     }
 }

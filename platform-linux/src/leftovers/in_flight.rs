@@ -77,7 +77,8 @@ pub(super) fn fails(node: &Path) -> bool {
 }
 
 fn read_first_block(node: &Path) -> Result<usize, Errno> {
-    let (file, mut block) = (open(node, OFlags::DIRECT)?, AlignedBuffer::blocks(1));
+    let file = open(node, OFlags::DIRECT)?;
+    let mut block = AlignedBuffer::blocks(1);
     inspect::retry_on_shortage(node, |_| {
         rustix::io::retry_on_intr(|| rustix::io::pread(&file, block.bytes_mut(), 0))
     })
@@ -113,9 +114,10 @@ impl Requests {
     /// earlier requests as well. `None` if this process, and hence its children, may not access the disk.
     fn probe(node: &Path) -> Option<Self> {
         let disk = Self::of(numbers(inspect::metadata(node).ok()?.rdev()));
-        let answer = match disk.takes_reads() {
-            true => read_first_block(node).map(drop),
-            false => open(node, OFlags::DIRECT).map(drop),
+        let answer = if disk.takes_reads() {
+            read_first_block(node).map(drop)
+        } else {
+            open(node, OFlags::DIRECT).map(drop)
         };
         (!matches!(answer, Err(Errno::ACCESS | Errno::PERM))).then_some(disk)
     }
@@ -171,7 +173,9 @@ impl Requests {
     fn await_writes(&self, probe: impl Fn() -> bool) {
         let path_errors = || {
             let paths = self.0.below().into_iter();
-            Vec::from_iter(paths.map(|path| path.text("device/ioerr_cnt")))
+            paths
+                .map(|path| path.text("device/ioerr_cnt"))
+                .collect::<Vec<_>>()
         };
         wait_while(|_| {
             let before = path_errors();
@@ -241,7 +245,8 @@ mod tests {
 
     #[test]
     fn write_retry_is_assumed_until_error_count_is_stable() {
-        let (folder, start) = (tempfile::tempdir().unwrap(), Instant::now());
+        let folder = tempfile::tempdir().unwrap();
+        let start = Instant::now();
         assert!(!disk(folder.path(), &[]).may_retry(start), "no SCSI disk");
         for (ms, errors, retries) in [
             (0, "0x5", true),
@@ -261,7 +266,8 @@ mod tests {
     fn multipath_device_is_read_again_after_write_that_may_have_failed() {
         let folder = tempfile::tempdir().unwrap();
         let set = |file, text| disk(folder.path(), &[(file, text)]);
-        let (errors, reads) = ("slaves/sda/device/ioerr_cnt", std::cell::Cell::new(0));
+        let errors = "slaves/sda/device/ioerr_cnt";
+        let reads = std::cell::Cell::new(0);
         thread::scope(|scope| {
             set(errors, "0x1").await_writes(|| {
                 match reads.replace(reads.get() + 1) {

@@ -235,7 +235,8 @@ fn leftover_checks_run_in_order_when_applicable() {
         "mount, user, share",
     );
     expect(Deposed, |_| {}, &format!("hook's mount, user, {writes}"));
-    let (undoing, disks) = ("mount, hook's mount, address", "user, cache, share, socket");
+    let undoing = "mount, hook's mount, address";
+    let disks = "user, cache, share, socket";
     expect(DeadNode, |_| {}, &format!("{undoing}, {disks}, W"));
     expect(DeadNode, |it| it.had_service = false, &format!("{undoing}, W"));
     expect(DeadNode, |it| it.is_alone_on_host = false, &format!("{disks}, W"));

@@ -1,6 +1,5 @@
 //! A durable application that the daemon runs in place of the store.
 
-use ostrakon_core::Geometry;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::durable::{Application, Server, Spec};
 
@@ -19,10 +18,10 @@ impl OwnApplication {
     /// Refuses an unsuitable volume now, rather than at the next failover.
     pub(super) fn server_for(self, volume: &Volume) -> Result<ApplicationServer, Failure> {
         check_owner(volume, self.spec.label()).map_err(|why| Cause::Unusable.because(why))?;
-        let geometry: Geometry = volume.state().geometry;
-        let needed: u64 = geometry.reserved.0 + self.spec.disk_blocks(geometry.clients_max);
+        let geometry = volume.state().geometry;
+        let needed = geometry.reserved.0 + self.spec.disk_blocks(geometry.clients_max);
         if geometry.total_blocks() < needed {
-            let [found, needed]: [u64; 2] =
+            let [found, needed] =
                 [geometry.total_blocks(), needed].map(|blocks| blocks * BLOCK_BYTES as u64 / 1024);
             return Err(Cause::Unusable.because(format_args!(
                 "the volume has {found} KiB, but needs {needed} KiB for {} with {} clients. Enlarge it with `ostrakon grow`",

@@ -85,10 +85,8 @@ impl Running {
 
     /// Starts a thread that kills the gateway if it hangs. It is then restarted, as after any crash.
     fn watch(&self, is_ready: bool, health: GatewayHealth) -> io::Result<()> {
-        let (socket, process) = (
-            self.socket.try_clone()?,
-            pidfd_open(Pid::from_child(&self.process), PidfdFlags::empty())?,
-        );
+        let socket = self.socket.try_clone()?;
+        let process = pidfd_open(Pid::from_child(&self.process), PidfdFlags::empty())?;
         let thread = std::thread::Builder::new().name("ostrakon-front".to_owned());
         let watch = move || {
             if misses_heartbeats(socket, is_ready, &health) {
@@ -127,9 +125,10 @@ fn await_heartbeat(mut socket: impl Read, intervals: u32, health: &GatewayHealth
 
 /// Keeps `health` up to date until the heartbeats stop (`true`) or the socket closes (`false`).
 fn misses_heartbeats(mut socket: impl Read, is_ready: bool, health: &GatewayHealth) -> bool {
-    let mut last: Heartbeat = match is_ready {
-        true => Heartbeat::Received,
-        false => await_heartbeat(&mut socket, START_INTERVALS_MAX, health),
+    let mut last = if is_ready {
+        Heartbeat::Received
+    } else {
+        await_heartbeat(&mut socket, START_INTERVALS_MAX, health)
     };
     while last == Heartbeat::Received {
         health.set(None);
@@ -151,8 +150,8 @@ impl GatewayProcess {
     pub(crate) fn start(mut command: Command) -> Result<Self, GatewayStartError> {
         let mut running =
             Running::start(command.env(PAUSE_VARIABLE, "0")).map_err(GatewayStartError::CannotStart)?;
-        let health: GatewayHealth = GatewayHealth::default();
-        let first: Heartbeat = await_heartbeat(&running.socket, START_INTERVALS_MAX, &health);
+        let health = GatewayHealth::default();
+        let first = await_heartbeat(&running.socket, START_INTERVALS_MAX, &health);
         if first == Heartbeat::Missed {
             // Do not wait for its end: it may hang in the kernel.
             let _ = running.process.kill();
@@ -193,9 +192,10 @@ impl GatewayProcess {
         let Ok(Some(status)) = running.process.try_wait() else {
             return true;
         };
-        state.pause = match running.since.elapsed() < STEADY_TIME {
-            true => (state.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
-            false => Duration::ZERO,
+        state.pause = if running.since.elapsed() < STEADY_TIME {
+            (state.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX)
+        } else {
+            Duration::ZERO
         };
         state.running = None;
         if status.success() || !state.is_wanted {
@@ -274,16 +274,16 @@ mod tests {
             (true, ".".repeat(15), (true, true)),
             (false, ".".repeat(60), (true, false)),
         ] {
-            let health: GatewayHealth = GatewayHealth::default();
-            let hangs: bool =
-                misses_heartbeats(Line(line.clone().into_bytes().into_iter()), is_ready, &health);
+            let health = GatewayHealth::default();
+            let hangs = misses_heartbeats(Line(line.clone().into_bytes().into_iter()), is_ready, &health);
             assert_eq!((hangs, health.fault().is_some()), expected, "{line}");
         }
     }
 
     #[test]
     fn gateway_counts_as_hung_only_after_long_gap_between_heartbeats() {
-        let (short, long) = (".".repeat(14), ".".repeat(15));
+        let short = ".".repeat(14);
+        let long = ".".repeat(15);
         for (line, hangs) in [
             (format!("+{long}"), true),
             (format!("+{short}+{short}"), false),

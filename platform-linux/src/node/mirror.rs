@@ -37,7 +37,8 @@ pub(super) fn mirror_options(
     volume: &Volume,
     mirror_health: &Arc<MirrorHealthChannel>,
 ) -> Option<MirrorOptions> {
-    let ((identity, _), state) = (volume.mirror()?, *volume.state());
+    let (identity, _) = volume.mirror()?;
+    let state = *volume.state();
     Some(MirrorOptions {
         settings: Settings {
             codec: mirror::codec(identity),

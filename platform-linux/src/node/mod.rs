@@ -149,11 +149,9 @@ pub(crate) fn run(
 
 /// Supervises a gateway that has no voter, until a signal arrives or the gateway stops.
 pub(crate) fn run_gateway_only(gateway: GatewayProcess) -> Result<Outcome, Failure> {
-    let (orders, notify, waiter) = (
-        Orders::default(),
-        Notify::from_environment(),
-        std::thread::current(),
-    );
+    let orders = Orders::default();
+    let notify = Notify::from_environment();
+    let waiter = std::thread::current();
     orders.set_wake(Arc::new(move || waiter.unpark()));
     handle_signals(orders.clone(), false, None, Some(gateway))
         .map_err(failed("cannot install signal handlers"))?;
@@ -175,7 +173,8 @@ impl Node {
         gateway: Option<GatewayProcess>,
         application: Option<OwnApplication>,
     ) -> Result<Self, Failure> {
-        let (options, orders) = (&setup.options, Orders::default());
+        let options = &setup.options;
+        let orders = Orders::default();
         let metrics = options.metrics_file.as_deref().map(Metrics::start).transpose();
         let metrics = metrics.map_err(failed("--metrics-file cannot be written"))?;
         let name = options
@@ -184,8 +183,10 @@ impl Node {
             .and_then(|service| service.name.as_deref());
         let metrics = metrics.map(|metrics| metrics.named(name));
         let mut reporter = Reporter::new(printer, options.json, metrics, orders.clone());
-        setup.program.iter().for_each(|program| reporter.watch(program));
-        let gateway_health: GatewayHealth = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
+        if let Some(program) = &setup.program {
+            reporter.watch(program);
+        }
+        let gateway_health = gateway.as_ref().map(GatewayProcess::health).unwrap_or_default();
         handle_signals(orders.clone(), options.service.is_some(), guard.clone(), gateway)
             .map_err(failed("cannot install signal handlers"))?;
         raise_file_limit();
@@ -234,7 +235,8 @@ fn printer(options: &Options) -> std::io::Result<Printer> {
 }
 
 fn start_watchdog(options: &Options) -> Result<Option<Watchdog>, WatchdogError> {
-    let (runtime, lease) = (RuntimeDir::default_dir(), options.lease_time);
+    let runtime = RuntimeDir::default_dir();
+    let lease = options.lease_time;
     let start = |path| match options.test_device.watchdog_timeout {
         None => Watchdog::start(path, &runtime, lease, clock::now()),
         Some(timeout) => Watchdog::pretend(path, &runtime, timeout, lease, clock::now()),

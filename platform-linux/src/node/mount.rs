@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use ostrakon_core::durable::Label;
 use ostrakon_core::format::ids::{Rid, VolumeId};
 use ostrakon_core::format::{FenceParam, LogEntry};
 use ostrakon_core::platform::event::{Event, Unmounted};
@@ -31,7 +30,7 @@ use crate::placement::{
     WriteTimes,
 };
 use crate::report::{Notify, notify};
-use crate::runtime::{MountLock, RuntimeDir};
+use crate::runtime::RuntimeDir;
 use crate::setup::{Cause, Failure, ReplicatedVolume, leader};
 use crate::{clock, entropy};
 
@@ -51,16 +50,16 @@ impl Node {
         let options = &self.setup.options;
         let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
         notices.append(&mut self.warnings);
-        let application: Option<ApplicationServer> =
-            self.application.map(|own| own.server_for(&volume)).transpose()?;
-        let label: Option<Label> = options.server_addr.and_then(|_| application_label(&volume));
+        let application = self.application.map(|own| own.server_for(&volume)).transpose()?;
+        let label = options.server_addr.and_then(|_| application_label(&volume));
         if let (Some(label), Some(_)) = (label, &self.setup.program) {
             return Err(Cause::Unusable.because(format_args!(
                 "the volume belongs to the application {label}, which would be down while this host leads. \
                  Format another volume for this service"
             )));
         }
-        let (id, rid) = (volume.state().volume, entropy::rid());
+        let id = volume.state().volume;
+        let rid = entropy::rid();
         if let (Some(program), false) = (&self.setup.program, self.carried.has_mounted) {
             program
                 .service
@@ -86,7 +85,7 @@ impl Node {
             }
             _ => None,
         };
-        let replicated: Option<ReplicatedVolume> = ReplicatedVolume::of(&volume);
+        let replicated = ReplicatedVolume::of(&volume);
         let barrier = volume.state().unmount_barrier;
         self.reporter.begin(rid, id, options.server_addr);
         let leader = options.is_scsi().then(|| leader(&volume)).flatten();
@@ -125,7 +124,8 @@ impl Node {
     }
 
     fn host_options(&self, volume: Volume, rid: Rid) -> Result<HostOptions, Failure> {
-        let (id, geometry) = (volume.state().volume, volume.state().geometry);
+        let id = volume.state().volume;
+        let geometry = volume.state().geometry;
         let lock = RuntimeDir::default_dir().lock(id, rid);
         let lock = lock.map_err(failed("cannot acquire this node's lock file"))?;
         lock.note_device(&self.setup.options.device);
@@ -166,7 +166,9 @@ impl Node {
         let Ok(Some(reservation)) = registered else {
             // A mount that never wrote is never fenced, so its lock file is not needed. Remove it, or
             // endless restarts would pile them up.
-            host.lock.iter().for_each(MountLock::remove);
+            if let Some(lock) = &host.lock {
+                lock.remove();
+            }
             return registered.map(|_| false);
         };
         if host.claim.is_none() {
@@ -204,7 +206,7 @@ impl Node {
             let network = Network::watch(network_needs(options, addr), self.orders.clone());
             let network = network.map_err(failed("cannot monitor the network"))?;
             let grower = Grower::new(options.device.clone(), options.replica.clone(), &self.orders);
-            let own: Voter = Voter {
+            let own = Voter {
                 application: self.application.map(|it| it.spec.label().to_string()),
                 ..voter(options, addr)
             };
@@ -220,8 +222,10 @@ impl Node {
         if let (Some(service), Some(health), None) =
             (&options.service, &self.carried.health, &self.carried.member)
         {
-            let (policy, state) = (service.policy.clone(), StateDir::of(volume, &service.policy.node));
-            let (orders, network) = (self.orders.clone(), health.network.clone());
+            let policy = service.policy.clone();
+            let state = StateDir::of(volume, &service.policy.node);
+            let orders = self.orders.clone();
+            let network = health.network.clone();
             let member =
                 Member::with_network(policy, &service.parts, state, orders, network, profile(options));
             self.carried.member = Some(member.map_err(failed("cannot monitor the service"))?);
@@ -258,7 +262,7 @@ impl Node {
         if let Some((number, holder)) = seat.map(|seat| (seat.number, seat.holder)).or(replica_seat) {
             service.backend = service.backend.with_seat(number, holder);
         }
-        let service: NodeService = NodeService {
+        let service = NodeService {
             built_in: service,
             application,
         };

@@ -41,7 +41,7 @@ pub(super) fn profile(options: &Options) -> Profile {
 
 /// This voter's entry in the roster, the leader's list of voters.
 pub(super) fn voter(options: &Options, addr: SocketAddr) -> Voter {
-    let (node, role): (String, Role) = match &options.service {
+    let (node, role) = match &options.service {
         Some(service) => (service.policy.node.clone(), Role::Service),
         None if options.lacks_fence && options.seat.is_none() => (machine::name(), Role::OnlyVotes),
         None => (machine::name(), Role::Server),
@@ -84,7 +84,11 @@ pub(super) fn network_needs(options: &Options, addr: SocketAddr) -> NetworkNeeds
             .service
             .as_ref()
             .map_or(Address::CARRIER_DELAY, |service| service.carrier_delay),
-        floating: Vec::from_iter(options.service.iter().flat_map(|it| it.parts.addresses.clone())),
+        floating: options
+            .service
+            .iter()
+            .flat_map(|it| it.parts.addresses.clone())
+            .collect(),
     }
 }
 
@@ -134,11 +138,13 @@ pub(super) fn self_check(
 
 /// Why a host without fence agents cannot fence this leader, which has no lease.
 fn why_cannot_fence(options: &Options, param: FenceParam, leader: &LogEntry) -> Option<String> {
-    let why = match options.is_scsi() {
-        _ if !options.agents().is_empty() => return None,
-        true if leader.fence_param == param => return None,
-        true => "it has not reserved the same disks",
-        false => "it has no lease, and this host has no agent",
+    if !options.agents().is_empty() || (options.is_scsi() && leader.fence_param == param) {
+        return None;
+    }
+    let why = if options.is_scsi() {
+        "it has not reserved the same disks"
+    } else {
+        "it has no lease, and this host has no agent"
     };
     Some(format!(
         "this host cannot fence the leader at {}: {why}",

@@ -48,7 +48,8 @@ pub(super) fn other_local_mount(volume: VolumeId, rid: Rid) -> Option<String> {
 pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Option<Reservation>, Failure> {
     let failed = |why: String| Cause::Host.because(format_args!("--fence scsi: {why}"));
     let notify = node.reporter.notify();
-    let (mut logged, mut logged_at) = (String::new(), Instant::now());
+    let mut logged = String::new();
+    let mut logged_at = Instant::now();
     loop {
         // This extends both systemd's start timeout and `WatchdogSec=`.
         let allowed = ATTEMPT_TIME + means.write_time_max * IO_TIMEOUTS_PER_ATTEMPT;
@@ -56,7 +57,8 @@ pub(super) fn register(node: &Node, means: &Means, has_claim: bool) -> Result<Op
         let covered = Covered::find(&means.device, &means.disks).map_err(failed)?;
         covered.assign(&means.runtime, means.volume).map_err(failed)?;
         let Some(why) = obstacle(means, &covered, has_claim) else {
-            let (victims, volatile) = (node.carried.victims.clone(), node.setup.options.volatile_disks());
+            let victims = node.carried.victims.clone();
+            let volatile = node.setup.options.volatile_disks();
             let reservation = Reservation::take(covered, means, victims, volatile).map_err(failed)?;
             // Check again: a rescan by the kernel may have re-enabled erase commands, for which some
             // targets ignore reservations.

@@ -78,8 +78,9 @@ impl Node {
         let source = Source::open(volume).map_err(of_store)?;
         let seats = Seats::read(&source).map_err(of_store)?;
         // The preflight check has already rejected a seat that belongs to another host.
-        let recorded: Option<SeatHolder> = seats.owner(number).map_err(of_store)?.name_of(holder);
-        let (holder, is_new) = (recorded.unwrap_or(holder), recorded.is_none());
+        let recorded = seats.owner(number).map_err(of_store)?.name_of(holder);
+        let holder = recorded.unwrap_or(holder);
+        let is_new = recorded.is_none();
         if is_new
             && !seats
                 .claim(number, holder, &mut write_durably)
@@ -91,9 +92,10 @@ impl Node {
             )));
         }
         let last = seats.signature(number).map_err(of_store)?;
-        let wait = match is_new || last.is_some_and(|last| lock.last_mount() == LastMount::Quiet(last.0)) {
-            true => Duration::ZERO,
-            false => clock::std_duration(self.setup.options.io_timeout),
+        let wait = if is_new || last.is_some_and(|last| lock.last_mount() == LastMount::Quiet(last.0)) {
+            Duration::ZERO
+        } else {
+            clock::std_duration(self.setup.options.io_timeout)
         };
         lock.begin(rid)
             .map_err(failed("cannot record which node holds the seat"))?;

@@ -69,8 +69,10 @@ pub(crate) fn handle_signals(
                     _ => orders.pass_on(signal),
                 }
                 // Stop the gateway now: it is a client, and the last voter waits for its clients to leave.
-                if orders.standing() != Order::Stay {
-                    gateway.iter().for_each(GatewayProcess::request_stop);
+                if orders.standing() != Order::Stay
+                    && let Some(process) = &gateway
+                {
+                    process.request_stop();
                 }
             }
         })

@@ -40,7 +40,7 @@ fn btrfs_flags(file: impl AsFd) -> Option<IFlags> {
 pub(super) fn disable_copy_on_write(file: impl AsFd) {
     if let Some(flags) = btrfs_flags(&file) {
         // btrfs refuses NOCOW while the file has either compression flag, even in the call that clears it.
-        let plain: IFlags = flags.difference(IFlags::COMPRESSED | NEVER_COMPRESSED);
+        let plain = flags.difference(IFlags::COMPRESSED | NEVER_COMPRESSED);
         // The file works without the attribute, until the filesystem is full.
         let _ = rustix::fs::ioctl_setflags(&file, plain)
             .and_then(|()| rustix::fs::ioctl_setflags(&file, plain | IFlags::NOCOW));
@@ -60,10 +60,8 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
     if !fs::metadata(path)?.is_file() {
         return Ok(());
     }
-    let (file, bytes) = (
-        OpenOptions::new().write(true).open(path)?,
-        blocks * BLOCK_BYTES as u64,
-    );
+    let file = OpenOptions::new().write(true).open(path)?;
+    let bytes = blocks * BLOCK_BYTES as u64;
     match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Ok(()) | Err(Errno::OPNOTSUPP) => file.sync_all(),
         Err(errno) => Err(io::Error::other(format!(
@@ -77,18 +75,19 @@ pub(super) fn allocate(path: &Path, blocks: u64) -> io::Result<()> {
 /// Extends an image to at least `blocks`. It never truncates, because another host may have
 /// extended the file further in the meantime.
 pub(super) fn extend_image(device: &DeviceFile, blocks: u64) -> io::Result<()> {
-    let bytes: u64 = blocks * BLOCK_BYTES as u64;
+    let bytes = blocks * BLOCK_BYTES as u64;
     let is_short = || device.size().map(|found| found < bytes).map_err(io::Error::other);
     if is_short()? {
         allocate(device.path(), blocks)?;
     }
-    match is_short()? {
-        true => Err(io::Error::other(format!(
+    if is_short()? {
+        Err(io::Error::other(format!(
             "{} cannot be extended in place. Enlarge it to {} MiB first (for a file, use `truncate`)",
             device.path().display(),
             bytes.div_ceil(1 << 20)
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

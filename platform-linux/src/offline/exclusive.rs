@@ -65,11 +65,12 @@ pub(super) fn await_crashed_voters(
     if volume.state().server_addr.is_some_and(listens) {
         return Err(unclean);
     }
-    let logged: u64 = volume.log_position().logged;
+    let logged = volume.log_position().logged;
     std::thread::sleep(write_time);
-    match volume.log_position().logged == logged && Region::read(volume).blocks == region.blocks {
-        true => Ok(()),
-        false => Err(ChangeError::Changed),
+    if volume.log_position().logged == logged && Region::read(volume).blocks == region.blocks {
+        Ok(())
+    } else {
+        Err(ChangeError::Changed)
     }
 }
 

@@ -100,19 +100,19 @@ impl StoreOptions {
             0
         };
         let blocks = self.blocks(geometry).saturating_sub(seats);
-        let for_firmware: Result<Layout, u64> = match self.request_bytes {
+        let for_firmware = match self.request_bytes {
             Some(bytes) => Layout::plan_for(blocks, bytes),
             None => Layout::plan(blocks),
         };
-        let suggests_firmware: bool = !geometry.has_seats()
+        let suggests_firmware = !geometry.has_seats()
             && geometry.clients_max <= FIRMWARE_CLIENTS_MAX
             && self.request_bytes <= Some(REQUEST_BYTES_LIMIT);
         // Not flagged as a firmware store, so that an explicit upgrade can correct the guess.
-        let for_either: Option<Layout> = for_firmware
+        let for_either = for_firmware
             .ok()
             .map(Layout::for_large_caches)
             .filter(|layout| suggests_firmware && layout.may_have_firmware_leader());
-        let planned: Result<Layout, u64> = match (leaders, for_either) {
+        let planned = match (leaders, for_either) {
             (Leaders::Firmware, _) => for_firmware,
             (Leaders::Unspecified, Some(layout)) => Ok(layout),
             _ => Layout::plan_large(blocks, self.request_bytes),
@@ -351,8 +351,8 @@ fn format_existing(
     volume_blocks: Option<u64>,
 ) -> Result<Formatted, FormatError> {
     let device = open(path, options.force)?;
-    let found: u64 = size_blocks(&device)?;
-    let blocks: u64 = volume_blocks.unwrap_or(found);
+    let found = size_blocks(&device)?;
+    let blocks = volume_blocks.unwrap_or(found);
     if found < blocks {
         return Err(FormatError::TooSmall {
             found,
@@ -380,10 +380,12 @@ fn format_existing(
         path: path.to_owned(),
         error,
     })?;
-    let exposed = match device.is_for_others() {
-        false => None,
-        true if device.close_to_others() => Some(Exposed::Closed),
-        true => Some(Exposed::Still),
+    let exposed = if !device.is_for_others() {
+        None
+    } else if device.close_to_others() {
+        Some(Exposed::Closed)
+    } else {
+        Some(Exposed::Still)
     };
     let state = SuperBlock::of_new_volume(
         entropy::volume_id(),

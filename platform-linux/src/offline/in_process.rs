@@ -37,8 +37,8 @@ fn with_write_limit<T, E: Display>(
     limit: WriteLimit,
     command: impl FnOnce(&mut Write<'_>) -> Result<T, E>,
 ) -> Result<T, Failure> {
-    let mut left: u64 = limit.unwrap_or(u64::MAX).max(1);
-    let outcome: Result<T, E> = command(&mut |device, at, block| {
+    let mut left = limit.unwrap_or(u64::MAX).max(1);
+    let outcome = command(&mut |device, at, block| {
         left = left.checked_sub(1).ok_or(IoError::Medium)?;
         write_durably(device, at, block).and((left > 0).then_some(()).ok_or(IoError::Medium))
     });
@@ -80,7 +80,7 @@ pub fn repair(volume: &Path, limit: WriteLimit) -> Result<bool, Failure> {
 
 /// `ostrakon grow` on the image file of a `--no-fence` volume, to a total of `device_blocks`.
 pub fn grow(volume: &Path, device_blocks: u64, limit: WriteLimit) -> Result<(), Failure> {
-    let growth: GrowOptions = GrowOptions {
+    let growth = GrowOptions {
         device_blocks: Some(device_blocks),
         leaders: Leaders::Seats,
         voters: Voters::Stopped,

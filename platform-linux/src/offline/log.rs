@@ -66,7 +66,8 @@ pub(crate) fn clear(path: &Path, wait: impl FnOnce(Duration)) -> Result<usize, C
     if volume.state().geometry.has_seats() {
         return Err(ClearError::HasSeats);
     }
-    let (mut view, region) = (*volume.view(), Region::read(&volume));
+    let mut view = *volume.view();
+    let region = Region::read(&volume);
     let corrupt = region.damaged().count();
     if corrupt > TORN_MAX {
         let what = format!("{corrupt} blocks of the quorum region are corrupt, expected at most {TORN_MAX}");

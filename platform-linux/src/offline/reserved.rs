@@ -21,11 +21,11 @@ pub(super) fn first_foreign_block(
     blocks: u64,
     except: Option<BlockNo>,
 ) -> Result<Option<BlockNo>, OfflineError> {
-    let geometry: Geometry = volume.state().geometry;
-    let end: u64 = geometry.reserved.0 + blocks.min(geometry.reserved_blocks);
-    let mut buffer: AlignedBuffer = AlignedBuffer::blocks(STEP_BLOCKS as usize);
+    let geometry = volume.state().geometry;
+    let end = geometry.reserved.0 + blocks.min(geometry.reserved_blocks);
+    let mut buffer = AlignedBuffer::blocks(STEP_BLOCKS as usize);
     for first in (geometry.reserved.0..end).step_by(STEP_BLOCKS as usize) {
-        let bytes: &mut [u8] = &mut buffer.bytes_mut()[..STEP_BLOCKS.min(end - first) as usize * BLOCK_BYTES];
+        let bytes = &mut buffer.bytes_mut()[..STEP_BLOCKS.min(end - first) as usize * BLOCK_BYTES];
         volume
             .device()
             .read_at(BlockNo(first), bytes)
@@ -46,13 +46,13 @@ pub(super) fn first_foreign_block(
 
 /// The durable application to which the area belongs. A store that has replaced one may leave a label behind.
 pub(crate) fn application_label(volume: &Volume) -> Option<Label> {
-    let (geometry, mut buffer): (Geometry, AlignedBuffer) =
-        (volume.state().geometry, AlignedBuffer::blocks(1));
+    let geometry = volume.state().geometry;
+    let mut buffer = AlignedBuffer::blocks(1);
     let mut blocks = LABEL_BLOCKS
         .into_iter()
         .filter(|&at| (at < geometry.reserved_blocks || at == Transfer::OWNER) && !geometry.has_seats());
-    let label: Label = blocks.find_map(|at| {
-        let at: BlockNo = Transfer::locate(geometry.reserved, at);
+    let label = blocks.find_map(|at| {
+        let at = Transfer::locate(geometry.reserved, at);
         volume.device().read_at(at, buffer.bytes_mut()).ok()?;
         read_label(buffer.bytes(), at, volume.state().volume, checksum)
     })?;
@@ -79,8 +79,8 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
     if application_label(volume).is_some() {
         return Ok(());
     }
-    let geometry: Geometry = volume.state().geometry;
-    let torn: BlockNo = BlockNo(geometry.reserved.0 + FIRST_WRITE);
+    let geometry = volume.state().geometry;
+    let torn = BlockNo(geometry.reserved.0 + FIRST_WRITE);
     match first_foreign_block(volume, spec.disk_blocks(geometry.clients_max), Some(torn)) {
         // A leader may have created the state meanwhile.
         Ok(Some(block)) if application_label(volume).is_none() => Err(format!(
@@ -97,13 +97,13 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
 /// Erases the blocks that the largest durable application would use. A sparse image keeps its holes.
 pub(super) fn erase_application_area(device: &DeviceFile, geometry: &Geometry) -> Result<(), IoError> {
     const LARGEST: Spec = Spec::new("any", 0, STATE_BYTES_MAX, MESSAGE_BYTES_MAX);
-    let end: u64 = geometry.reserved.0
+    let end = geometry.reserved.0
         + LARGEST
             .disk_blocks(geometry.clients_max)
             .min(geometry.reserved_blocks);
-    let mut buffer: AlignedBuffer = AlignedBuffer::blocks(STEP_BLOCKS as usize);
+    let mut buffer = AlignedBuffer::blocks(STEP_BLOCKS as usize);
     for first in (geometry.reserved.0..end).step_by(STEP_BLOCKS as usize) {
-        let bytes: &mut [u8] = &mut buffer.bytes_mut()[..STEP_BLOCKS.min(end - first) as usize * BLOCK_BYTES];
+        let bytes = &mut buffer.bytes_mut()[..STEP_BLOCKS.min(end - first) as usize * BLOCK_BYTES];
         if device.read_at(BlockNo(first), bytes).is_err()
             || bytes.chunks(BLOCK_BYTES).any(|block| block != [0; BLOCK_BYTES])
         {

@@ -59,7 +59,8 @@ impl Table {
 
     /// Like [`read`](Self::read), for a table of an earlier format.
     pub(super) fn translated(volume: &Volume, translate: Translation) -> Self {
-        let (first, id) = (volume.state().geometry.clients, volume.state().volume);
+        let first = volume.state().geometry.clients;
+        let id = volume.state().volume;
         let count = volume.state().geometry.clients_blocks as usize;
         let decoded =
             volume.read_with_retries(first, 2 * count, |at, bytes| decode(&translate(bytes), at, id));

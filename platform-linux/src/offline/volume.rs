@@ -144,18 +144,17 @@ impl Volume {
 
     /// Fails if the device is too small for its store. The superblock does not show an online growth.
     pub(crate) fn require_store(&self, layout: &Layout) -> Result<(), OfflineError> {
-        let (found, expected) = (
-            size_blocks(&self.device)?,
-            self.state().geometry.reserved.0 + layout.blocks(),
-        );
+        let found = size_blocks(&self.device)?;
+        let expected = self.state().geometry.reserved.0 + layout.blocks();
         let path = self.device.path().to_owned();
-        match layout.online_growths() > 0 && expected > found {
-            true => Err(OfflineError::Truncated {
+        if layout.online_growths() > 0 && expected > found {
+            Err(OfflineError::Truncated {
                 path,
                 found,
                 expected,
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 

@@ -39,7 +39,8 @@ pub(crate) fn prime_name_cache(path: &Path) {
 }
 
 fn lock_lookups(path: &Path) -> io::Result<File> {
-    let (path, mounts) = (std::path::absolute(path)?, Root::default().mounts());
+    let path = std::path::absolute(path)?;
+    let mounts = Root::default().mounts();
     // A share that replaces a hung one at the same path gets its own lock.
     let above = mounts.iter().filter(|mount| path.starts_with(&mount.path));
     let device = above
@@ -76,7 +77,7 @@ fn unresponsive(path: &Path, error: &io::Error) -> OfflineError {
 
 /// Why a witness cannot be opened. If its name is missing, that says how to bring it back. May block.
 pub(crate) fn explain(error: &OpenError) -> String {
-    let path: &Path = match error {
+    let path = match error {
         OpenError::Os { path, error } if error.kind() == io::ErrorKind::NotFound => path,
         _ => return error.to_string(),
     };
@@ -110,7 +111,7 @@ pub(crate) fn probe(path: &Path) -> Result<(), OfflineError> {
 pub(crate) fn require_response(path: &Path, limit: Duration) -> Result<(), OfflineError> {
     const TIMED_OUT: IoError = IoError::Os(Errno::TIMEDOUT);
     let read = |path: &Path| {
-        let device: DeviceFile = DeviceFile::open(path, Access::Read).ok()?;
+        let device = DeviceFile::open(path, Access::Read).ok()?;
         device
             .read_at(SUPER_COPIES[0], AlignedBuffer::blocks(1).bytes_mut())
             .err()

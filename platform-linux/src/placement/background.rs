@@ -29,7 +29,8 @@ impl<T: Send + 'static> Background<T> {
         if self.is_busy() {
             return;
         }
-        let ((send, result), orders) = (mpsc::channel(), self.orders.clone());
+        let (send, result) = mpsc::channel();
+        let orders = self.orders.clone();
         let thread = std::thread::Builder::new().name("ostrakon-chore".to_owned());
         let spawned = thread.spawn(move || {
             if send.send(job()).is_ok() {

@@ -179,11 +179,12 @@ impl Board {
                 .get(id)
                 .is_some_and(|host| !matches!(host.obeyed, Some((number, _)) if number == command.number))
         });
-        hosts
-            .keys()
-            .for_each(|&id| self.write_times.unmark_plain_voter(id));
+        for &id in hosts.keys() {
+            self.write_times.unmark_plain_voter(id);
+        }
         *mere_voters = self.write_times.plain_voters();
-        let (bulletin, annex) = (self.bulletin.clone(), self.extras.clone());
+        let bulletin = self.bulletin.clone();
+        let annex = self.extras.clone();
         let mut snapshot = ServiceSnapshot { bulletin, annex };
         // The bulletin's own choice ignores health. Hosts of every release obey an explicit target.
         if let (None, Some(default)) = (self.bulletin.target, self.bulletin.heir()) {
@@ -210,7 +211,8 @@ impl Service for Board {
     }
 
     fn handle(&mut self, request: &Request<'_>, answer: &mut [u8]) -> Reply {
-        let (now, from) = (clock::now(), request.client.value());
+        let now = clock::now();
+        let from = request.client.value();
         let answered = match request.command {
             put if put == COMMANDS.put => self.put(now, from, request.body).map(|()| Vec::new()),
             get if get == COMMANDS.get => self.get(now, from, request.body),
@@ -268,7 +270,9 @@ mod tests {
             term: Term(5),
             rid: Rid::new(1).unwrap(),
         });
-        (1..=3).for_each(|id| report(&mut board, id, Directives::default()));
+        for id in 1..=3 {
+            report(&mut board, id, Directives::default());
+        }
         board
     }
 
@@ -293,9 +297,9 @@ mod tests {
 
     #[test]
     fn move_request_keeps_host_profile() {
-        let mut board: Board = board();
+        let mut board = board();
         board.extras.profiles.entry(1).or_default();
-        let text: Vec<u8> = serde_json::to_vec(&Message::Move(2)).unwrap();
+        let text = serde_json::to_vec(&Message::Move(2)).unwrap();
         board
             .put(NOW, 1, &[&[0, 0, text.len() as u8, 0], &text[..]].concat())
             .unwrap();
@@ -307,11 +311,13 @@ mod tests {
         let mut board = board();
         board.handle_message(NOW, 9, Message::Move(2));
         let soon = NOW + Duration::from_secs(1);
-        [1, 2].into_iter().for_each(|id| confirm(&mut board, soon, id));
+        for id in [1, 2] {
+            confirm(&mut board, soon, id);
+        }
         assert_eq!(board.announced_target(), None);
-        [1, 2, 1]
-            .into_iter()
-            .for_each(|id| confirm(&mut board, NOW + ABSENT_TIME, id));
+        for id in [1, 2, 1] {
+            confirm(&mut board, NOW + ABSENT_TIME, id);
+        }
         assert_eq!(board.announced_target(), Some("2"));
         board.client_gone(Rid::new(2).unwrap());
         assert_eq!(board.bulletin.target, None);

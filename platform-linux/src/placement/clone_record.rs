@@ -44,7 +44,7 @@ impl CloneRecord {
 
 impl fmt::Display for CloneRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (place, flag): (String, &str) = match self {
+        let (place, flag) = match self {
             Self::Proven => return f.write_str(Part::COPIED_DISK),
             Self::Unidentified(addr) => (format!(" at {addr}"), ""),
             Self::Unexplained => (String::new(), " --accept-loss"),

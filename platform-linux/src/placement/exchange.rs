@@ -112,10 +112,8 @@ impl Exchange {
         self.next_at = now + self.interval;
         let (&version, rest) = answer.split_first_chunk()?;
         let (&total, chunk) = rest.split_first_chunk().filter(|(_, piece)| !piece.is_empty())?;
-        let (version, total) = (
-            u64::from_le_bytes(version),
-            usize::from(u16::from_le_bytes(total)),
-        );
+        let version = u64::from_le_bytes(version);
+        let total = usize::from(u16::from_le_bytes(total));
         if std::mem::replace(&mut self.version, version) != version || self.incoming.len() >= total {
             self.incoming.clear();
         }

@@ -322,7 +322,8 @@ impl Member {
         is_active: bool,
         roster: Option<&Roster>,
     ) -> Steering {
-        let (id, mut notices) = (mount.rid().value(), Vec::new());
+        let id = mount.rid().value();
+        let mut notices = Vec::new();
         if let Some(clients) = &mut self.clients {
             clients.receive(now, mount);
             mount.service().board().clients = Some(clients.known());
@@ -384,10 +385,10 @@ impl Steer<WithStore<Board>> for Member {
             HostEvent::Mount(Event::Connected { .. }) => self.posted = None,
             HostEvent::Mount(Event::StoppedServing { .. }) => self.program = Activity::Idle,
             HostEvent::Notice(Notice::Settling(_)) if self.own.obstacle.is_none() => {
-                self.program = Activity::Settling
+                self.program = Activity::Settling;
             }
             HostEvent::Notice(Notice::NotFenceable(_) | Notice::NotInMap(_)) => {
-                self.own.is_unfenceable = true
+                self.own.is_unfenceable = true;
             }
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
                 (self.failed_at, self.own.last_failure) = (clock::now(), Some(truncate_reason(why)));
@@ -398,7 +399,7 @@ impl Steer<WithStore<Board>> for Member {
                     matches!(event, RunnerEvent::Started(..)) && self.service.launch.is_open_agent();
                 match event {
                     RunnerEvent::Started(pid, _) => {
-                        (self.own.since_ms, self.own.pid) = (clock::unix_ms(), Some(*pid))
+                        (self.own.since_ms, self.own.pid) = (clock::unix_ms(), Some(*pid));
                     }
                     RunnerEvent::Gone(_) => self.own.pid = None,
                     _ => {}

@@ -149,7 +149,9 @@ const fn core_duration(time: std::time::Duration) -> Duration {
 impl Network {
     /// Monitors only the links of these floating IPs.
     pub(super) fn watch_floating(floating: Vec<Address>, orders: Orders) -> io::Result<Self> {
-        let (own, must_reach, grace) = (Ipv4Addr::LOCALHOST.into(), Vec::new(), Address::CARRIER_DELAY);
+        let own = Ipv4Addr::LOCALHOST.into();
+        let must_reach = Vec::new();
+        let grace = Address::CARRIER_DELAY;
         Self::watch(
             NetworkNeeds {
                 own,
@@ -186,12 +188,17 @@ impl Network {
             address: LinkDebouncer::new(),
             link: LinkDebouncer::new(),
             routes: needs.must_reach.iter().map(route).collect::<io::Result<_>>()?,
-            floating: Vec::from_iter(needs.floating.into_iter().map(|ip| (ip, FloatingLink::default()))),
+            floating: needs
+                .floating
+                .into_iter()
+                .map(|ip| (ip, FloatingLink::default()))
+                .collect(),
             time: RunTime { now, read_at: now },
             ping_at: now,
         };
         let state = Arc::new(Mutex::new(watch.sample()));
-        let (shared, thread) = (Arc::downgrade(&state), thread::Builder::new());
+        let shared = Arc::downgrade(&state);
+        let thread = thread::Builder::new();
         thread
             .name("ostrakon-network".to_owned())
             .spawn(move || watch.run(&shared, &orders))?;
@@ -232,7 +239,9 @@ impl Sampler {
     }
 
     fn sample(&mut self) -> NetworkState {
-        let (now, own, mut state) = (self.time.advance(clock::now()), self.own, NetworkState::default());
+        let now = self.time.advance(clock::now());
+        let own = self.own;
+        let mut state = NetworkState::default();
         // If the kernel does not answer, the last state stays until the next sample.
         self.has_changed = self.has_changed && self.read_interfaces().is_err();
         let link = self.link.sample(now, self.has_carrier, self.grace);
@@ -280,7 +289,8 @@ impl Sampler {
     }
 
     fn read_interfaces(&mut self) -> io::Result<()> {
-        let (mut addresses, mut links) = (HostAddress::all()?, Link::all()?);
+        let mut addresses = HostAddress::all()?;
+        let mut links = Link::all()?;
         for (ip, floating) in &mut self.floating {
             floating.has_carrier = links.iter().any(|link| link.name == ip.nic && link.has_carrier);
         }
@@ -290,9 +300,12 @@ impl Sampler {
         addresses.retain(|address| address.ip == self.own);
         self.has_address = !addresses.is_empty();
         let last = self.interface.as_ref().map(|&(index, _)| index);
-        links.retain(|link| match self.has_address {
-            true => addresses.iter().any(|address| address.interface == link.index),
-            false => Some(link.index) == last,
+        links.retain(|link| {
+            if self.has_address {
+                addresses.iter().any(|address| address.interface == link.index)
+            } else {
+                Some(link.index) == last
+            }
         });
         let link = links.into_iter().max_by_key(|link| link.has_carrier);
         self.has_carrier = link.as_ref().is_none_or(|link| link.has_carrier);
@@ -316,7 +329,8 @@ mod tests {
 
     /// One sample per letter, where `-` is down. The result has the initial of each loss.
     fn losses(samples: &str, step: Duration) -> String {
-        let (mut link, now) = (FloatingLink::default(), Instant(0));
+        let mut link = FloatingLink::default();
+        let now = Instant(0);
         let mut time = RunTime { now, read_at: now };
         let sample = |letter: char| {
             link.has_carrier = letter != '-';

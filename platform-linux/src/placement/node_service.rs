@@ -50,7 +50,7 @@ impl<T: Steer<NodeService>> Steer<NodeService> for StoreNews<'_, T> {
     }
 
     fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
-        let steering: Steering = self.other.turn(now, mount, acts);
+        let steering = self.other.turn(now, mount, acts);
         self.add_notices(now, mount.service().store(), steering)
     }
 }

@@ -243,7 +243,7 @@ impl Poller {
                 Progress::Done(done) => (*result, self.until) = (Some(done), now),
             }
         }
-        let role: Option<Role> = self
+        let role = self
             .reply
             .as_ref()
             .and_then(|it| Some(it.roster.as_ref()?.leading()?.role));
@@ -252,7 +252,7 @@ impl Poller {
         }
         let deadline = self.deadline(now, is_complete);
         // Once a command is in progress, such a leader may be a brief stage of its switchover.
-        let is_unsupported: bool =
+        let is_unsupported =
             mount.leader_lacks_admin() && self.timeout.is_some() && self.subject != Subject::Bulletin
                 || self.subject == Subject::Voters && self.roster.is_unsupported();
         let next_turn = if now >= deadline || is_unsupported {
@@ -283,7 +283,8 @@ mod tests {
 
     #[test]
     fn slow_leader_gets_more_time_and_is_not_mistaken_for_old_release() {
-        let (now, rid) = (Instant(5), Rid::new(1).unwrap());
+        let now = Instant(5);
+        let rid = Rid::new(1).unwrap();
         let mut poller = Poller::new(Subject::Voters, now, Duration::ZERO);
         assert_eq!(poller.deadline(now, false), now, "not admitted");
         let server = Ballot { term: Term(1), rid };

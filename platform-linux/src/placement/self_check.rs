@@ -100,11 +100,12 @@ impl PeriodicCheck {
     fn poll(&mut self, now: Instant, leader: MountId, check: &SelfCheckFn) -> bool {
         let result = self.running.take().filter(|(of, _)| *of == (leader, self.scope));
         let before = result.and_then(|(_, found)| self.found.replace(found));
-        let interval: Duration = self
+        let interval = self
             .scope
             .interval(self.found.as_ref().is_some_and(|it| !it.is_empty()));
         if !self.running.is_busy() && self.began.is_none_or(|at| now.since(at) >= interval) {
-            let (scope, run_check) = (self.scope, Arc::clone(&check.0));
+            let scope = self.scope;
+            let run_check = Arc::clone(&check.0);
             self.running.begin(move || ((leader, scope), run_check(scope)));
             self.began = Some(now);
         }
@@ -155,7 +156,7 @@ impl SelfCheck {
 
     /// The findings that put data at risk, each time that they have changed.
     pub(super) fn poll_risks(&mut self, now: Instant, may_read_disks: bool) -> Option<Vec<String>> {
-        let mut hangs: bool = false;
+        let mut hangs = false;
         for periodic in &mut self.risks {
             if periodic.scope == CheckScope::DiskRisks && !may_read_disks {
                 (periodic.began, periodic.found) = (None, None);
@@ -260,7 +261,8 @@ mod tests {
     #[test]
     fn hung_self_check_marks_host_unfit() {
         let reasons = Arc::default();
-        let (mut fitness, _hangs) = (finding(&reasons), reasons.lock().unwrap());
+        let mut fitness = finding(&reasons);
+        let _hangs = reasons.lock().unwrap();
         assert_eq!(fitness.poll(Instant(1), 1, true), None);
         assert!(fitness.poll(Instant(1) + HANGS_AFTER, 1, true).unwrap()[0].contains("does not respond"));
     }
@@ -268,9 +270,9 @@ mod tests {
     #[test]
     fn hung_risk_check_is_reported_until_it_finishes() {
         let reasons: Arc<Mutex<Vec<Reason>>> = Arc::default();
-        let mut check: SelfCheck = finding(&reasons);
+        let mut check = finding(&reasons);
         let hang: std::sync::MutexGuard<'_, Vec<Reason>> = reasons.lock().unwrap();
-        let later: Instant = Instant(1) + HANGS_AFTER;
+        let later = Instant(1) + HANGS_AFTER;
         assert_eq!(check.poll_risks(Instant(1), true), None);
         assert_eq!(check.poll_risks(later, true).unwrap(), [RISKS_UNKNOWN]);
         drop(hang);
@@ -280,7 +282,7 @@ mod tests {
     #[test]
     fn only_standby_checks_data_disks_and_resolved_warnings_clear() {
         let reasons: Arc<Mutex<Vec<Reason>>> = Arc::new(Mutex::new(vec!["risk".to_owned().into()]));
-        let mut check: SelfCheck = finding(&reasons);
+        let mut check = finding(&reasons);
         let mut count_at = |seconds: u64, is_standby: bool| -> usize {
             until("the results", || {
                 check.poll_risks(Instant(seconds * 1_000_000), is_standby);

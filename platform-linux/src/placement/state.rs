@@ -82,7 +82,7 @@ impl StateDir {
 
     pub(crate) fn clone_record(&self) -> Option<CloneRecord> {
         inspect::metadata(self.0.join(COPIED_DISK)).ok()?;
-        let text: Vec<u8> = inspect::read(self.0.join(COPIED_DISK)).unwrap_or_default();
+        let text = inspect::read(self.0.join(COPIED_DISK)).unwrap_or_default();
         Some(serde_json::from_slice(&text).unwrap_or(CloneRecord::Unexplained))
     }
 
@@ -102,7 +102,7 @@ impl StateDir {
     }
 
     fn set(&self, name: &str, value: Option<impl serde::Serialize>) -> io::Result<()> {
-        let is_removal: bool = value.is_none();
+        let is_removal = value.is_none();
         match value.map_or_else(
             || self.remove(name),
             |it| self.write(name, &serde_json::to_vec(&it)?),

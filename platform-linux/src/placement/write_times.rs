@@ -115,7 +115,8 @@ impl WriteTimes {
     fn save(&mut self) {
         self.saving.take();
         if self.saved != self.longer && !self.saving.is_busy() {
-            let (state, longer) = (self.state.clone(), self.longer);
+            let state = self.state.clone();
+            let longer = self.longer;
             self.saved = longer;
             self.saving.begin(move || {
                 if let Err(error) = state.save_longer_write_time(longer) {
@@ -133,7 +134,7 @@ impl Steer<NodeService> for WriteTimes {
     fn hear(&mut self, event: &HostEvent) -> bool {
         match *event {
             HostEvent::Mount(Event::Started) => {
-                (self.asked, self.answered, self.reported) = (None, None, None)
+                (self.asked, self.answered, self.reported) = (None, None, None);
             }
             HostEvent::Mount(Event::Connected { .. }) => self.next_at = Instant(0),
             HostEvent::Mount(Event::Answered { id, status, .. }) if self.asked == Some(id) => {
@@ -167,7 +168,8 @@ impl Steer<NodeService> for WriteTimes {
         }
         self.save();
         let mut steering = Steering::default();
-        let (own, longest) = (self.own, self.longer.unwrap_or(self.own));
+        let own = self.own;
+        let longest = self.longer.unwrap_or(self.own);
         if std::mem::replace(&mut self.reported, self.longer) != self.longer {
             steering.notices.push(Notice::WriteTime { own, longest });
         }

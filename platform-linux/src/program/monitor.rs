@@ -120,9 +120,10 @@ impl RunMonitor {
         let mut supervisor = command.spawn()?;
         // A thread can start other threads only in its own pid namespace, and `Disks::write_out`
         // needs threads.
-        let back = match self.options.namespaces {
-            true => move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::ProcessID)),
-            false => Ok(()),
+        let back = if self.options.namespaces {
+            move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::ProcessID))
+        } else {
+            Ok(())
         };
         let known = back
             .map_err(io::Error::from)
@@ -188,7 +189,8 @@ impl RunMonitor {
             stream: &self.socket,
             supervisor,
         };
-        let (mut summary, mut renewal) = (RunSummary::default(), None);
+        let mut summary = RunSummary::default();
+        let mut renewal = None;
         for line in BufReader::new(reports).lines().map_while(Result::ok) {
             match line.parse() {
                 Ok(Report::Failed(why)) => (self.emit)(RunnerEvent::Failed(why)),
@@ -233,7 +235,13 @@ impl RunMonitor {
     /// Removes the service's addresses. Returns a message if one cannot be removed.
     fn remove_addresses(&self) -> Option<String> {
         let failure = |address: &Address| Some(format!("address {address}: {}", address.remove().err()?));
-        Vec::from_iter(self.options.service.addresses.iter().filter_map(failure)).pop()
+        self.options
+            .service
+            .addresses
+            .iter()
+            .filter_map(failure)
+            .collect::<Vec<_>>()
+            .pop()
     }
 
     /// Waits for the supervisor to exit, and then checks for leftovers.
@@ -244,7 +252,10 @@ impl RunMonitor {
             left: not_stopped,
         } = self.forward_reports(&supervisor);
         notes::agent_runs(&self.lock, not_stopped.is_some());
-        let devices = Vec::from_iter(mounted.iter().filter_map(|&device| devices::name(device)));
+        let devices: Vec<_> = mounted
+            .iter()
+            .filter_map(|&device| devices::name(device))
+            .collect();
         if !devices.is_empty() {
             (self.emit)(RunnerEvent::Unmounting(devices.clone()));
         }

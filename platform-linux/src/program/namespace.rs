@@ -111,7 +111,7 @@ pub(super) fn release_devices() -> bool {
     let is_below = |path: &Path, top| path.parent().is_some_and(|parent| parent.starts_with(top));
     let matters =
         |path: &PathBuf| path.starts_with("/dev") && !NO_DISKS.iter().any(|top| is_below(path, top));
-    let mut paths = Vec::from_iter(paths.filter(matters));
+    let mut paths: Vec<_> = paths.filter(matters).collect();
     paths.sort();
     let mut has_locked = false;
     paths.iter().rev().all(|path| {
@@ -196,9 +196,12 @@ impl Mounts {
         for mounted in self.now()? {
             // This fails if something is mounted over it, or the filesystem lacks support. Writeback then
             // continues, and this host is not quiesced until it has finished.
-            let _ = inspect::open(&mounted.path).and_then(|root| match is_on(&root, mounted.device)? {
-                true => kernel::shut_down_filesystem(&root),
-                false => Ok(()),
+            let _ = inspect::open(&mounted.path).and_then(|root| {
+                if is_on(&root, mounted.device)? {
+                    kernel::shut_down_filesystem(&root)
+                } else {
+                    Ok(())
+                }
             });
         }
         Ok(())

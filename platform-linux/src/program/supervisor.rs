@@ -170,11 +170,14 @@ impl Supervisor {
                 // A kill without a prior stop request means that nested namespaces were never scanned.
                 self.has_unseen_mounts |= killed && !self.stop_requested && self.mounts.is_some();
                 self.kill_all()?;
-                return Ok(match killed {
-                    _ if self.mounts.is_some() && !await_closed_devices() => STILL_OPEN,
-                    _ if self.has_unseen_mounts => UNSEEN_MOUNTS,
-                    true => KILLED,
-                    false => IN_TIME,
+                return Ok(if self.mounts.is_some() && !await_closed_devices() {
+                    STILL_OPEN
+                } else if self.has_unseen_mounts {
+                    UNSEEN_MOUNTS
+                } else if killed {
+                    KILLED
+                } else {
+                    IN_TIME
                 });
             }
             if now >= self.deadline.warn_at() {
@@ -302,7 +305,7 @@ impl Supervisor {
             SupervisorCommand::Deadline(deadline) => self.deadline = deadline,
             // Dropping the disk caches may have taken so long that the node has lost its leadership.
             SupervisorCommand::Start if self.stop_requested || clock::now() >= self.deadline.warn_at() => {
-                self.stop_at = Instant(0)
+                self.stop_at = Instant(0);
             }
             SupervisorCommand::Start => {
                 self.kill_at.store(self.kill_at().0, Ordering::Relaxed);
@@ -327,9 +330,10 @@ impl Supervisor {
             return;
         };
         // A steward (the helper that starts a service's parts) reports to the node on our stdin.
-        let (mut command, input) = match service::is_steward(&self.command) {
-            true => (Command::new(program), Stdio::inherit()),
-            false => (ProcessSettings::inherited().command(program), Stdio::null()),
+        let (mut command, input) = if service::is_steward(&self.command) {
+            (Command::new(program), Stdio::inherit())
+        } else {
+            (ProcessSettings::inherited().command(program), Stdio::null())
         };
         command.args(arguments).stdin(input);
         let prepared = kernel::disable_io_uring().map_err(|error| {
@@ -406,7 +410,8 @@ fn kill_in_time(kill_at: &AtomicU64) {
     // A hostile program can make this process allocate a lot.
     let _ = memory_lock::lock_memory(false);
     loop {
-        let (now, kill_at) = (clock::now(), Instant(kill_at.load(Ordering::Relaxed)));
+        let now = clock::now();
+        let kill_at = Instant(kill_at.load(Ordering::Relaxed));
         let next = if now >= kill_at {
             kill_others();
             now + KILL_PAUSE

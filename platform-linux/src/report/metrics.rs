@@ -151,7 +151,7 @@ impl Metrics {
                 Notice::Program(RunnerEvent::Started(..)) => self.program = true,
                 Notice::Program(RunnerEvent::Gone(_)) => self.program = false,
                 Notice::Store(store::Notice::Damaged(_) | store::Notice::NoLabel, _) => {
-                    self.is_store_damaged = true
+                    self.is_store_damaged = true;
                 }
                 Notice::Store(store::Notice::Stuck { .. }, _) => self.is_store_stuck = true,
                 Notice::Store(store::Notice::Recovered { .. }, _) => self.is_store_stuck = false,
@@ -322,7 +322,8 @@ mod tests {
     #[test]
     fn metrics_writer_does_not_follow_symlinks() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, precious) = (folder.path().join("x.prom"), folder.path().join("precious"));
+        let path = folder.path().join("x.prom");
+        let precious = folder.path().join("precious");
         std::fs::write(&precious, "old").unwrap();
         std::os::unix::fs::symlink(&precious, folder.path().join("x.prom.new")).unwrap();
         write(&path, "new").unwrap();

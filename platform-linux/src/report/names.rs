@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn fence_event_includes_victim_host_name() {
-        let (rid, mut names) = (Rid::new(7).unwrap(), Names::default());
+        let rid = Rid::new(7).unwrap();
+        let mut names = Names::default();
         let event = Event::Fencing {
             victim: Ballot { term: Term(1), rid },
             attempt: 1,

@@ -85,7 +85,9 @@ mod tests {
         let (_, section) = manual.split_once("## Events that need you").unwrap();
         let rows = section.trim().split("\n\n").next().unwrap().lines().skip(2);
         let names = rows.flat_map(|row| row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2));
-        let names = Vec::from_iter(names.filter(|name| !["io_timeout", "successors"].contains(name)));
+        let names: Vec<_> = names
+            .filter(|name| !["io_timeout", "successors"].contains(name))
+            .collect();
         assert!(names.contains(&"disk_error"));
         for name in names {
             let told = Description {

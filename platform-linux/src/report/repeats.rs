@@ -26,7 +26,7 @@ impl RepeatLimiter {
         if self.0.len() >= TEXTS_MAX {
             self.0.clear();
         }
-        let window: &mut Window = self.0.entry(text.clone()).or_insert(Window {
+        let window = self.0.entry(text.clone()).or_insert(Window {
             ends_at: now + WINDOW,
             lines: 0,
         });
@@ -49,7 +49,7 @@ mod tests {
     fn rate_limits_each_message_separately_and_resumes_after_the_window() {
         let (mut limiter, mut logged): (RepeatLimiter, Vec<String>) = Default::default();
         for step in 0..=200_usize {
-            let mut text: String = ["a", "b"][step % 2].to_owned();
+            let mut text = ["a", "b"][step % 2].to_owned();
             if limiter.admit(Instant(step as u64 * 50_000), &mut text) {
                 logged.push(text);
             }

@@ -77,7 +77,10 @@ impl Reporter {
     pub(crate) fn emit(&mut self, event: &HostEvent) {
         if let HostEvent::Notice(Notice::StoreFill(fill)) = *event {
             // Store usage changes too often to log, so it only updates the metrics.
-            return self.metrics.iter_mut().for_each(|metrics| metrics.set_fill(fill));
+            if let Some(metrics) = &mut self.metrics {
+                metrics.set_fill(fill);
+            }
+            return;
         }
         let narrator = self
             .narrator
@@ -105,7 +108,7 @@ impl Reporter {
             }
         }
         // A change of state is always logged, or the last line could show an outdated one.
-        let may_repeat: bool = matches!(
+        let may_repeat = matches!(
             event,
             HostEvent::Mount(Event::Asking { .. } | Event::Fault(Fault::Disk { .. }))
         );

@@ -109,6 +109,6 @@ impl VoterGauges {
             let value = u8::from(self.impaired.contains(&part));
             format!("ostrakon_impaired{{{labels},part=\"{}\"}} {value}\n", part.name())
         });
-        head.to_owned() + &String::from_iter(series)
+        head.to_owned() + &series.into_iter().collect::<String>()
     }
 }

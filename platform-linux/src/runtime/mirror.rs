@@ -25,13 +25,13 @@ static CONFIGURED: Mutex<Vec<MirrorPaths>> = Mutex::new(Vec::new());
 pub(crate) fn assume_mirror(witness: &Path, replica: &Path) {
     if let (Ok(witness), Ok(mut mirrors)) = (std::path::absolute(witness), CONFIGURED.lock()) {
         mirrors.retain(|mirror| mirror.witness != witness);
-        let replicas: Vec<PathBuf> = vec![replica.to_owned()];
+        let replicas = vec![replica.to_owned()];
         mirrors.push(MirrorPaths { witness, replicas });
     }
 }
 
 fn configured_mirror(witness: &Path) -> Option<MirrorPaths> {
-    let witness: PathBuf = std::path::absolute(witness).ok()?;
+    let witness = std::path::absolute(witness).ok()?;
     CONFIGURED
         .lock()
         .ok()?
@@ -95,11 +95,9 @@ mod tests {
     #[test]
     fn finds_mirror_by_witness_or_replica_path() {
         let folder = tempfile::tempdir().unwrap();
-        let (runtime, witness, copy) = (
-            RuntimeDir::at(folder.path()),
-            Path::new("/nas/w"),
-            Path::new("/var/c"),
-        );
+        let runtime = RuntimeDir::at(folder.path());
+        let witness = Path::new("/nas/w");
+        let copy = Path::new("/var/c");
         assert_eq!(runtime.mirror_of(witness), None);
         runtime.note_mirror(witness, copy, SeatNumber::Two).unwrap();
         let both = MirrorPaths {

@@ -108,7 +108,7 @@ impl RuntimeDir {
             let dir = std::env::var_os(variable).filter(|dir| !dir.is_empty());
             dir.map(|dir| Self(dir.into()))
         };
-        let mut dirs = Vec::from_iter(named("OSTRAKON_RUNTIME_DIR"));
+        let mut dirs: Vec<_> = named("OSTRAKON_RUNTIME_DIR").into_iter().collect();
         let user = rustix::process::geteuid();
         if user.is_root() {
             dirs.push(Self("/run".into()));
@@ -382,10 +382,11 @@ impl MountLock {
 
     /// Creates or removes an empty note for the next mount of this host.
     pub(crate) fn set_note(&self, note: Note, holds: bool) {
-        match holds {
-            true => self.note(note, ""),
+        if holds {
+            self.note(note, "");
+        } else {
             // A note that stays only makes the next mount more careful.
-            false => drop(fs::remove_file(self.path.with_extension(note.extension()))),
+            drop(fs::remove_file(self.path.with_extension(note.extension())));
         }
     }
 

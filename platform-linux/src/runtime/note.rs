@@ -57,7 +57,7 @@ impl Note {
 
 impl MountLock {
     pub(crate) fn note_device(&self, device: &Path) {
-        let note: PathBuf = self.path.with_extension(Note::Device.extension());
+        let note = self.path.with_extension(Note::Device.extension());
         // Without the note, other voters are only more careful.
         let _ = std::path::absolute(device).and_then(|path| write_note(&note, &path.to_string_lossy()));
     }

@@ -46,7 +46,8 @@ impl RuntimeDir {
             .create(true)
             .mode(0o600)
             .open(&path);
-        let (file, dir) = (file.map_err(named)?, self.clone());
+        let file = file.map_err(named)?;
+        let dir = self.clone();
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(SeatLock { file, dir, volume })),
             Err(Errno::WOULDBLOCK) => Ok(None),
@@ -62,7 +63,7 @@ impl SeatLock {
         let text = String::from_utf8_lossy(&bytes[..length]);
         let number = |hex| u64::from_str_radix(hex, 16).ok();
         let lives = |rid| matches!(self.dir.look(self.volume, rid), Found::Alive(_));
-        match Vec::from_iter(text.split(' '))[..] {
+        match text.split(' ').collect::<Vec<_>>()[..] {
             ["quiet", boot, hex] if machine::is_this_boot(boot, &self.file) => {
                 number(hex).map_or(LastMount::Unknown, LastMount::Quiet)
             }
@@ -95,11 +96,9 @@ mod tests {
     #[test]
     fn seat_lock_is_exclusive_and_records_last_exit() {
         let folder = tempfile::tempdir().unwrap();
-        let (dir, volume, rid) = (
-            RuntimeDir::at(folder.path()),
-            VolumeId([1; 16]),
-            Rid::new(7).unwrap(),
-        );
+        let dir = RuntimeDir::at(folder.path());
+        let volume = VolumeId([1; 16]);
+        let rid = Rid::new(7).unwrap();
         let seat = dir.lock_seat(volume, SeatNumber::One).unwrap().unwrap();
         assert!(dir.lock_seat(volume, SeatNumber::One).unwrap().is_none());
         assert!(dir.lock_seat(volume, SeatNumber::Two).unwrap().is_some());

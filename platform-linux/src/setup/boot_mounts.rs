@@ -15,7 +15,7 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
 
 /// Skips the entries that only a read of the disk could identify, which would disturb a clean stop.
 pub(super) fn examine_without_reads(options: &Options, findings: &mut Findings) {
-    let has_udev: bool = options.root.has(device_tag::UDEV);
+    let has_udev = options.root.has(device_tag::UDEV);
     examine_sources(
         options,
         |source| has_udev || device_tag::split(source).is_none(),
@@ -24,7 +24,8 @@ pub(super) fn examine_without_reads(options: &Options, findings: &mut Findings) 
 }
 
 fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings: &mut Findings) {
-    let (root, disks) = (&options.root, options.data_disks());
+    let root = &options.root;
+    let disks = options.data_disks();
     if disks.is_empty() || !options.has_workload() {
         return;
     }
@@ -54,7 +55,8 @@ fn examine_sources(options: &Options, includes: impl Fn(&str) -> bool, findings:
             );
             about.refuse(Cause::Host, text, remedy);
         } else if is_taken {
-            let (source, directory) = (mount.source, mount.directory.display());
+            let source = mount.source;
+            let directory = mount.directory.display();
             about.risk(
                 format!("{origin} mounts {source} at {directory}, the mount point of a shared filesystem"),
                 remedy,

@@ -48,7 +48,8 @@ impl Options {
             return Ok(Some((volume, Stack::default())));
         }
         let (send, opened) = mpsc::channel();
-        let (path, test_device) = (self.device.clone(), self.test_device.clone());
+        let path = self.device.clone();
+        let test_device = self.test_device.clone();
         let started = std::thread::Builder::new().spawn(move || {
             // The receiver is gone once the limit has passed.
             let _ = send.send(open_now(&path, access, test_device));
@@ -80,7 +81,8 @@ impl Options {
 impl Setup {
     /// Rejects a device on which this voter could not lead, or from which failover would be unsafe.
     pub(crate) fn examine_device(&self, volume: &Volume, stack: &Stack) -> Findings {
-        let (options, mut findings) = (&self.options, Findings::default());
+        let options = &self.options;
+        let mut findings = Findings::default();
         if options.is_voter() && !super::mirror::examine(options, volume, &mut findings) {
             super::seat::examine(options, volume, &mut findings);
             grown_size(volume, &mut findings);
@@ -167,13 +169,14 @@ pub(super) fn examine_data_disks(options: &Options, findings: &mut Findings) {
     let mut about = findings.about(Topic::Disk);
     for disk in options.named_disks.iter().flatten() {
         let option = format!("--disk {}", disk.display());
-        match options.root.disk(disk).is_some() {
-            true => about.good(format!("{option}: the device exists")),
-            false => about.refuse(
+        if options.root.disk(disk).is_some() {
+            about.good(format!("{option}: the device exists"));
+        } else {
+            about.refuse(
                 Cause::Host,
                 format!("{option}: no such block device; expected a name from /dev/disk/by-id, or \"none\""),
                 FIND_DISK,
-            ),
+            );
         }
     }
 }
@@ -216,7 +219,8 @@ fn sysfs(options: &Options, findings: &mut Findings) {
 }
 
 fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
-    let (mut about, path) = (findings.about(Topic::Volume), path.display());
+    let mut about = findings.about(Topic::Volume);
+    let path = path.display();
     if stack.read_only {
         about.refuse(
             Cause::Unusable,
@@ -238,7 +242,8 @@ fn layers(path: &Path, stack: &Stack, findings: &mut Findings) {
 
 /// Compares the kernel's worst-case write latency with `--io-timeout-ms`.
 fn write_time(options: &Options, stack: &Stack, findings: &mut Findings) {
-    let (mut about, limit) = (findings.about(Topic::WriteTime), options.io_timeout);
+    let mut about = findings.about(Topic::WriteTime);
+    let limit = options.io_timeout;
     let Some(disk) = stack.slower_than(limit) else {
         if let Some(disk) = stack.unknown_driver()
             && options.is_lease_alone()

@@ -59,7 +59,8 @@ mod tests {
     fn only_overdue_read_blocks_further_probes() {
         static DISK: Mutex<()> = Mutex::new(());
         let _hangs = DISK.lock();
-        let (short, long) = (Duration::from_millis(200), Duration::from_secs(600));
+        let short = Duration::from_millis(200);
+        let long = Duration::from_secs(600);
         assert!(with_timeout("disk".into(), short, |_| Ok(DISK.lock().map(|_| vec![1])?)).is_err());
         assert!(with_timeout("disk".into(), short, |_| Ok(vec![2])).is_err());
         assert_eq!(with_timeout("disk".into(), long, |_| Ok(vec![3])), Ok(vec![3]));

@@ -52,7 +52,8 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
     if let Some(path) = &options.watchdog
         && options.test_device.watchdog_timeout.is_none()
     {
-        let (mut about, runtime) = (findings.about(Topic::Watchdog), options.runtime());
+        let mut about = findings.about(Topic::Watchdog);
+        let runtime = options.runtime();
         match Watchdog::preflight(
             path,
             &options.root,
@@ -77,7 +78,8 @@ pub(super) fn before_volume(options: &Options, runs_here: bool, findings: &mut F
 
 /// Checks write access to the volume and the lock directory, and that the service and its disks are idle.
 pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, findings: &mut Findings) {
-    let (options, runtime) = (&setup.options, setup.options.runtime());
+    let options = &setup.options;
+    let runtime = setup.options.runtime();
     // Do not touch a witness, which may be missing or hung.
     let written = match &options.replica {
         Some(replica) => replica.exists().then(|| (replica, may_write(replica))),
@@ -123,7 +125,8 @@ pub(super) fn after_volume(setup: &Setup, volume: VolumeId, runs_here: bool, fin
 
 /// Checks, without writing, whether this host could register its SCSI reservation key.
 fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
-    let (runtime, mut about) = (options.runtime(), findings.about(Topic::Disk));
+    let runtime = options.runtime();
+    let mut about = findings.about(Topic::Disk);
     let mut refuse =
         |cause, why| about.refuse_error(cause, format!("--fence scsi: {why}"), "Reboot this host");
     // Disks that cannot be reserved have their own finding.
@@ -144,7 +147,9 @@ fn registration(options: &Options, volume: VolumeId, findings: &mut Findings) {
 /// Checks that no data disk is mounted here. Reads only the mount table, because an exclusive open could
 /// make a concurrent takeover fail.
 pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
-    let (root, runtime, mut about) = (&options.root, options.runtime(), findings.about(Topic::Disk));
+    let root = &options.root;
+    let runtime = options.runtime();
+    let mut about = findings.about(Topic::Disk);
     for mount in root
         .mounts()
         .iter()
@@ -171,10 +176,8 @@ pub(super) fn mounted_disks(options: &Options, findings: &mut Findings) {
 
 /// `written` is the file itself, or the directory in which it is created.
 fn check_writable(option: &str, path: &Path, written: &Path, findings: &mut Findings) {
-    let (mut about, option) = (
-        findings.about(Topic::Files),
-        format!("{option} {}", path.display()),
-    );
+    let mut about = findings.about(Topic::Files);
+    let option = format!("{option} {}", path.display());
     match may_write(written) {
         _ if path.is_dir() => about.refuse(
             Cause::Host,

@@ -67,13 +67,14 @@ impl Setup {
     /// check.
     pub(crate) fn examine_all(options: Options) -> (Self, Findings) {
         let (setup, mut findings) = Self::examine(options);
-        let (options, opened) = (&setup.options, setup.options.open(Access::Read, || true));
+        let options = &setup.options;
+        let opened = setup.options.open(Access::Read, || true);
         let volume = opened.as_ref().ok().and_then(Option::as_ref);
         let id = volume.map_or(ANY_VOLUME, |(volume, _)| volume.state().volume);
-        let runs_here: bool = dry_run::runs_here(options, volume.map(|_| id));
+        let runs_here = dry_run::runs_here(options, volume.map(|_| id));
         dry_run::before_volume(options, runs_here, &mut findings);
         if let Err(failure) = &opened {
-            let format: String = super::recovery::format_command(options);
+            let format = super::recovery::format_command(options);
             let remedy = format!(
                 "Check the device name with `lsblk`. To set up a new device for two hosts, run \
                     `{format}` once"
@@ -97,7 +98,7 @@ impl Setup {
         network::examine(options, &mut findings);
         match volume {
             Some((volume, _)) if volume.mirror().is_some() => {
-                mirror::examine_for_check(options, volume, runs_here, &mut findings)
+                mirror::examine_for_check(options, volume, runs_here, &mut findings);
             }
             Some((volume, _)) => network::examine_shared_disk(options, volume, &mut findings),
             None => {}
@@ -124,7 +125,8 @@ impl Setup {
     /// A standby's self-check: what would keep this host from taking over now. Findings about fencing
     /// `leader` have [`Topic::FenceStatus`]. This blocks, and must not run on the leader.
     pub(crate) fn obstacles(&self, leader: Option<&LogEntry>) -> Vec<Finding> {
-        let (options, mut findings) = (&self.options, Findings::default());
+        let options = &self.options;
+        let mut findings = Findings::default();
         if let Some(service) = &options.service {
             service::examine(options, service, &mut findings);
         }
@@ -135,7 +137,7 @@ impl Setup {
         disks.retain(|disk| options.root.disk(disk).is_some());
         for disk in &disks {
             if let Some(head) = disk_probe::read(options, disk, &mut findings) {
-                let signature: Signature = Signature::of(&head);
+                let signature = Signature::of(&head);
                 advice::mountable(
                     options,
                     &disk.to_string_lossy(),

@@ -25,7 +25,8 @@ pub(super) fn examine_agents(options: &Options, findings: &mut Findings) {
 
 pub(super) fn open_map(options: &Options, findings: &mut Findings) -> Option<FenceMap> {
     let path = options.fence_map.as_deref()?;
-    let (mut about, map) = (findings.about(Topic::FenceMap), FenceMap::open(path));
+    let mut about = findings.about(Topic::FenceMap);
+    let map = FenceMap::open(path);
     match &map {
         Ok(_) => about.good(format!(
             "{} is valid, and inaccessible to other users",
@@ -43,7 +44,8 @@ pub(super) fn open_map(options: &Options, findings: &mut Findings) -> Option<Fen
 /// Checks the agents together with their map. Returns the fence timeout, configured or derived from the
 /// agents.
 pub(super) fn examine_chain(options: &Options, map: Option<&FenceMap>, findings: &mut Findings) -> Duration {
-    let (agents, mut about) = (options.agents(), findings.about(Topic::FenceAgent));
+    let agents = options.agents();
+    let mut about = findings.about(Topic::FenceAgent);
     let chain = Chain::new(&agents, map);
     if let Err(why) = chain.check() {
         about.refuse_error(

@@ -188,7 +188,7 @@ impl TopicFindings<'_> {
 
     /// A risk if the hazard is established, and otherwise advice.
     pub(super) fn risk_if(&mut self, is_established: bool, text: impl Display, remedy: impl Display) {
-        let level: Level = if is_established {
+        let level = if is_established {
             Level::Risk
         } else {
             Level::Warning

@@ -10,7 +10,7 @@ use crate::disk::Access;
 use crate::offline::StoreHead;
 use crate::offline::store::limit::Limit;
 use crate::placement::GatewayReport;
-use crate::placement::roster::{AdminClient, Role, Roster, Voter};
+use crate::placement::roster::{AdminClient, Role, Voter};
 
 /// The facts about the gateway that `cli` has collected.
 pub(crate) struct GatewaySetup {
@@ -26,15 +26,15 @@ pub(crate) struct GatewaySetup {
 
 /// Compares this host's files with the running gateways of the other hosts.
 fn access_gap(report: &GatewayReport, options: &Options) -> Option<String> {
-    let may_lead: bool = !options.lacks_fence || options.seat.is_some();
+    let may_lead = !options.lacks_fence || options.seat.is_some();
     if !may_lead {
         return None;
     }
-    let own: Voter = Voter {
+    let own = Voter {
         access: Some(report.access.clone()),
         ..Voter::new(String::new(), options.server_addr?, Role::Server)
     };
-    let roster: Roster = AdminClient::of(&options.device).query().ok()??.roster?;
+    let roster = AdminClient::of(&options.device).query().ok()??.roster?;
     Some(roster.access_gap(&own)?.to_string())
 }
 
@@ -71,7 +71,7 @@ impl GatewaySetup {
         } else {
             match &self.files {
                 Ok(report) => {
-                    let has_leader: bool = volume
+                    let has_leader = volume
                         .as_ref()
                         .is_some_and(|it| it.view().live_server().is_some());
                     examine_access(

@@ -61,7 +61,8 @@ impl Options {
 
 /// Opens the witness, or failing that the replica. Both hold the volume key.
 pub(super) fn open_either(options: &Options, replica: &Path) -> Result<Volume, Failure> {
-    let (witness, limit) = (&options.device, clock::std_duration(options.io_timeout));
+    let witness = &options.device;
+    let limit = clock::std_duration(options.io_timeout);
     let own = open(replica, limit)
         .ok()
         .filter(|volume| volume.replica_label().is_some());
@@ -99,15 +100,14 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
     match (&options.replica, options.seat) {
         (Some(replica), Some(seat)) => {
             let cards = volume.cards();
-            let (own, newest) = (
-                cards[seat.index() as usize],
-                cards.iter().flatten().map(|card| card.newest).max(),
-            );
+            let own = cards[seat.index() as usize];
+            let newest = cards.iter().flatten().map(|card| card.newest).max();
             let is_only_current = own
                 .and_then(|card| card.own)
                 .is_some_and(|rank| rank.is_alone && Some(rank) == newest)
                 && !volume.shows_split_brain();
-            let (geometry, layout) = (volume.state().geometry, StoreHead::quick_layout(volume));
+            let geometry = volume.state().geometry;
+            let layout = StoreHead::quick_layout(volume);
             let blocks = geometry
                 .total_blocks()
                 .max(layout.map_or(0, |layout| geometry.reserved.0 + layout.blocks()));
@@ -186,10 +186,11 @@ fn seat_of_unlinked(mut stream: TcpStream) -> Option<SeatNumber> {
 }
 
 fn examine_witness(options: &Options, volume: &Volume, seat: SeatNumber, findings: &mut Findings) {
-    let (mut about, path) = (findings.about(Topic::Witness), options.device.display());
+    let mut about = findings.about(Topic::Witness);
+    let path = options.device.display();
     if !volume.is_witness() {
         let open_error = |path: &Path| Some(witness::explain(&DeviceFile::open(path, Access::Read).err()?));
-        let cause: String = match options.inspect_device(open_error) {
+        let cause = match options.inspect_device(open_error) {
             Some(error) => error.map(|why| format!(": {why}")).unwrap_or_default(),
             None => ": it does not respond".to_owned(),
         };
@@ -266,7 +267,7 @@ pub(super) fn examine_for_check(
 
 /// A new witness helps only while a host leads. The voters advise one themselves, but after a delay.
 fn advise_new_witness(options: &Options, roster: &Roster, findings: &mut Findings) {
-    let is_reported: bool = roster
+    let is_reported = roster
         .voters
         .values()
         .any(|voter| voter.impaired.contains_key(&Part::Witness));
@@ -309,7 +310,7 @@ fn filesystem(path: &Path) -> Option<u64> {
 
 pub(super) fn examine_separation(options: &Options, replica: &Path, findings: &mut Findings) {
     if filesystem(replica).is_some_and(|own| options.inspect_device(filesystem) == Some(Some(own))) {
-        let is_trial: bool = options.server_addr.is_some_and(|it| it.ip().is_loopback());
+        let is_trial = options.server_addr.is_some_and(|it| it.ip().is_loopback());
         findings.about(Topic::Witness).risk_if(
             !is_trial,
             "the replica and the witness share a filesystem, which is a single point of failure",

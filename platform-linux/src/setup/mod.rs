@@ -68,7 +68,8 @@ pub(crate) struct Setup {
 impl Setup {
     /// The fencing configuration of a mount with this rid, without a reservation yet. `None` for a non-voter.
     pub(crate) fn fence_config(&self, volume: VolumeId, rid: Rid) -> Option<Means> {
-        let (options, config) = (&self.options, self.options.config(rid));
+        let options = &self.options;
+        let config = self.options.config(rid);
         config.voter.map(|voter| Means {
             agents: options.agents(),
             reservation: None,

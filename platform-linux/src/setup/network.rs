@@ -8,7 +8,7 @@ use super::{Cause, Findings, Options, Topic};
 use crate::host::Part;
 use crate::offline::Volume;
 use crate::placement::roster::{AdminClient, NoReplyReason, Roster, rival, sends_challenge};
-use crate::placement::{CloneRecord, LeaderReply, StateDir};
+use crate::placement::{CloneRecord, StateDir};
 use crate::sys::address::HostAddress;
 use crate::sys::echo::Echo;
 use crate::sys::netlink::Link;
@@ -68,12 +68,13 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
     }
     for echo in options.must_reach.iter().filter_map(|&ip| Echo::open(ip).ok()) {
         let option = format!("--must-reach {}", echo.to);
-        match replies_to_ping(echo) {
-            true => about.good(format!("{option}: the address responds to ping")),
-            false => about.no_failover(
+        if replies_to_ping(echo) {
+            about.good(format!("{option}: the address responds to ping"));
+        } else {
+            about.no_failover(
                 format!("{option}: the address does not respond to ping"),
                 "Check the route to it, or specify a machine that responds to ping",
-            ),
+            );
         }
     }
 }
@@ -81,13 +82,13 @@ pub(super) fn examine(options: &Options, findings: &mut Findings) {
 /// Briefly joins the cluster. The leader then writes a client record, which this host sees only if they
 /// share the disk.
 pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: &mut Findings) {
-    let (mut about, device) = (findings.about(Topic::SharedDisk), options.device.display());
+    let mut about = findings.about(Topic::SharedDisk);
+    let device = options.device.display();
     if let Some(addr) = rival(&options.device, options.server_addr) {
-        let why: String = format!("{device}: {}", CloneRecord::Unidentified(addr));
+        let why = format!("{device}: {}", CloneRecord::Unidentified(addr));
         return about.refuse_error(Cause::Unusable, why, "");
     }
-    let state: Option<StateDir> =
-        (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
+    let state = (options.server_addr).map(|own| StateDir::of(volume.state().volume, &own.to_string()));
     if let Some(record) = state.and_then(|it| it.clone_record())
         && !volume.state().server_addr.is_some_and(sends_challenge)
     {
@@ -96,30 +97,31 @@ pub(super) fn examine_shared_disk(options: &Options, volume: &Volume, findings: 
     let named = volume.view().live_server().and(volume.state().server_addr);
     let Some(addr) = named.filter(|&addr| Some(addr) != options.server_addr) else {
         // Without a leader on another host there is no proof: a host sees its own writes on a clone too.
-        return match named.is_some_and(sends_challenge) {
-            true => about.good(
+        return if named.is_some_and(sends_challenge) {
+            about.good(
                 "this host is the leader, so only a check on another host can show that \
                 the disk is shared",
-            ),
-            false => about.warn(
+            );
+        } else {
+            about.warn(
                 format!(
                     "no leader responds, so this check cannot verify that the hosts reach each other \
                     and share {device}"
                 ),
                 "This is expected before the first start. Check again once a leader is elected",
-            ),
+            );
         };
     };
     let client = AdminClient::of(&options.device);
     let unknown = format!("so this host cannot tell whether {device} is the leader's disk or a clone");
-    let reply: Result<Option<LeaderReply>, String> = client.query();
+    let reply = client.query();
     match &reply {
         Ok(Some(reply)) => match reply.shares_disk {
             Some(true) => about.good(format!(
                 "the leader at {addr} responds, and {device} shows its writes"
             )),
             Some(false) => {
-                about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), "")
+                about.refuse_error(Cause::Unusable, format!("{device}: {}", Part::COPIED_DISK), "");
             }
             None => about.warn(
                 format!("the client table is corrupt, {unknown}"),
@@ -150,7 +152,7 @@ pub(super) fn examine_own_report(roster: &Roster, own: Option<SocketAddr>, findi
     for voter in roster.voters.values().filter(|voter| Some(voter.addr) == own) {
         for (part, topic) in [(Part::Port, Topic::Port), (Part::Gateway, Topic::Front)] {
             // `gateway` checks the files itself.
-            let is_checked: bool = part == Part::Gateway && voter.has_invalid_certificate();
+            let is_checked = part == Part::Gateway && voter.has_invalid_certificate();
             if let Some(why) = voter.impaired.get(&part)
                 && !is_checked
             {

@@ -178,9 +178,10 @@ impl Options {
 
     /// Whether the operator accepts disks that may forget a fence when the storage restarts.
     pub(crate) fn volatile_disks(&self) -> Volatile {
-        match self.fences.contains(&Fence::Scsi(Volatile::Accepted)) {
-            true => Volatile::Accepted,
-            false => Volatile::Refused,
+        if self.fences.contains(&Fence::Scsi(Volatile::Accepted)) {
+            Volatile::Accepted
+        } else {
+            Volatile::Refused
         }
     }
 
@@ -229,15 +230,17 @@ impl Options {
         let may_write = self.on_elected.is_some()
             || self.on_deposed.is_some()
             || !self.service.as_ref().is_some_and(is_addresses_alone);
-        match may_write && self.named_disks.is_none() && self.filesystems().is_empty() {
-            true => Disks::All,
-            false => Disks::Named(self.data_disks()),
+        if may_write && self.named_disks.is_none() && self.filesystems().is_empty() {
+            Disks::All
+        } else {
+            Disks::Named(self.data_disks())
         }
     }
 
     /// The hooks. The commands for a unit run after --on-elected, and before --on-deposed.
     pub(crate) fn hooks(&self) -> HookCommands {
-        let (mut elected, mut deposed) = (self.on_elected.clone(), self.on_deposed.clone());
+        let mut elected = self.on_elected.clone();
+        let mut deposed = self.on_deposed.clone();
         if let Some((name, service)) = self.unit().zip(self.service.as_ref()) {
             let (start, stop) = unit::hooks(name, &service.parts);
             let own = |hook: Option<String>| format!("(\n{}\n)", hook.as_deref().unwrap_or("true"));

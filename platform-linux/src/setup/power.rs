@@ -18,7 +18,8 @@ pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findin
     if config.agents.iter().all(|agent| agent.check().is_err()) {
         return;
     }
-    let (chain, mut about) = (config.chain(), findings.about(Topic::FenceStatus));
+    let chain = config.chain();
+    let mut about = findings.about(Topic::FenceStatus);
     // With a lease, another host takes over without an agent.
     let needs_agent = options.lease().is_none();
     let own = chain.status_of(config.volume, &config.own, config.time_max);
@@ -133,8 +134,9 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
 }
 
 fn add_problem(about: &mut TopicFindings<'_>, blocks: bool, text: &str, remedy: &str) {
-    match blocks {
-        true => about.no_failover(text, remedy),
-        false => about.warn(text, remedy),
+    if blocks {
+        about.no_failover(text, remedy);
+    } else {
+        about.warn(text, remedy);
     }
 }

@@ -1,7 +1,7 @@
 //! What to do about a volume that has no leader, or split brain. `status` and `check` give the same advice.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
@@ -23,12 +23,12 @@ const HEARTBEAT_TIME: Duration = Duration::from_secs(2);
 
 /// The command that creates a volume for two hosts with these options.
 pub(super) fn format_command(options: &Options) -> String {
-    let device: String = options.device.to_string_lossy().into_owned();
+    let device = options.device.to_string_lossy().into_owned();
     let mut words: Vec<&str> = vec!["ostrakon", "format", &device, "--quorum-count", "1"];
     if options.seat.is_some() {
         words.extend(["--store", "--no-fence"]);
     }
-    let is_image: bool = !options.device.starts_with("/dev") || options.device.starts_with("/dev/shm");
+    let is_image = !options.device.starts_with("/dev") || options.device.starts_with("/dev/shm");
     if is_image && options.inspect_device(Path::exists) == Some(false) {
         words.extend(["--size", "64M"]);
     }
@@ -37,7 +37,7 @@ pub(super) fn format_command(options: &Options) -> String {
 
 /// The replication address of a standalone leader that is seen to write to this witness.
 pub(crate) fn live_standalone_leader(volume: &Volume) -> Option<SocketAddr> {
-    let view: WitnessView = volume.witness_view()?;
+    let view = volume.witness_view()?;
     let is_alive = |&seat: &SeatNumber| {
         view.was_leading(seat)
             && volume.await_heartbeat(&view, seat, HEARTBEAT_TIME) == Heartbeat::Seen
@@ -48,7 +48,7 @@ pub(crate) fn live_standalone_leader(volume: &Volume) -> Option<SocketAddr> {
 
 /// This host's replicas besides `volume`. Without `replica`, they are looked up in the runtime directory.
 fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Volume> {
-    let paths: Option<Vec<PathBuf>> = (replica.map(|path| vec![path.to_owned()]))
+    let paths = (replica.map(|path| vec![path.to_owned()]))
         .or_else(|| RuntimeDir::default_dir().replicas_of(volume.device().path()));
     let identity_and_seat = |it: &Volume| {
         (
@@ -65,7 +65,7 @@ fn local_replicas(volume: &Volume, replica: Option<&Path>) -> Vec<Volume> {
 
 /// How to end the split brain that this device shows, if any.
 pub(crate) fn split_brain_advice(volume: &Volume) -> Option<String> {
-    let others: Vec<Volume> = volume.shows_split_brain().then(|| local_replicas(volume, None))?;
+    let others = volume.shows_split_brain().then(|| local_replicas(volume, None))?;
     let local: Vec<LocalReplica<'_>> = others
         .iter()
         .chain([volume])
@@ -80,10 +80,11 @@ pub(crate) fn split_brain_advice(volume: &Volume) -> Option<String> {
 
 /// Which voter to start, or which replica to promote. `None` for an ordinary volume.
 pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Option<String> {
-    let (label, others): (Label, Vec<Volume>) = (volume.mirror()?.1, local_replicas(volume, replica));
+    let label = volume.mirror()?.1;
+    let others = local_replicas(volume, replica);
     let volumes = || std::iter::once(volume).chain(&others);
     let local: Vec<LocalReplica<'_>> = volumes().filter_map(LocalReplica::of).collect();
-    let view: WitnessView = volume.witness_view().unwrap_or_default();
+    let view = volume.witness_view().unwrap_or_default();
     if view.shows_split_brain() || local.iter().any(|it| it.is_split(&view)) {
         return Some(split_brain::advice(volume.device().path(), &view, &local));
     } else if let Some(why) = volumes().find_map(Volume::inconsistency) {
@@ -98,7 +99,7 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
             it.histories.own.as_ref(),
         )
     };
-    let own: Option<Head> = (local
+    let own = (local
         .first()
         .filter(|it| is_current(it) || view.newest().is_none()))
     .map(|it| it.label.head);
@@ -169,7 +170,7 @@ fn are_both_out_of_date(view: &WitnessView) -> bool {
 }
 
 fn seat_with(wanted: Standing, view: &WitnessView) -> Option<(SeatNumber, IpAddr)> {
-    let seat: SeatNumber = SeatNumber::ALL
+    let seat = SeatNumber::ALL
         .into_iter()
         .find(|&seat| view.standing(seat) == wanted)?;
     Some((seat, view.card(seat)?.addr.ip()))
@@ -179,7 +180,7 @@ fn by_witness(view: &WitnessView) -> String {
     let cards: &[Option<Card>; 2] = &view.cards;
     if let Some((seat, ip)) = seat_with(Standing::Alone, view) {
         // A promotion on a new witness leaves no address.
-        let at: String = if ip.is_unspecified() {
+        let at = if ip.is_unspecified() {
             String::new()
         } else {
             format!(", last seen at {ip},")
@@ -211,7 +212,7 @@ mod tests {
     #[test]
     fn advice_mentions_witness_only_if_it_can_confirm_replica() {
         for witness in [None, Some(std::num::NonZeroU64::MIN)] {
-            let advice: String = by_replica(Head {
+            let advice = by_replica(Head {
                 witness,
                 ..Head::default().with(Standing::Paired)
             });

@@ -39,13 +39,13 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
         is_only_current,
     } = expected;
     let content = Content::of(replica, Some(identity.volume)).map_err(|error| error.to_string())?;
-    let (mut findings, location) = (Findings::default(), Location::of(replica));
-    let (mut about, path, directory) = (
-        findings.about(Topic::Copy),
-        replica.display(),
-        location.directory(),
-    );
-    let (is_missing, is_new) = (content == Content::Missing, content.is_vacant());
+    let mut findings = Findings::default();
+    let location = Location::of(replica);
+    let mut about = findings.about(Topic::Copy);
+    let path = replica.display();
+    let directory = location.directory();
+    let is_missing = content == Content::Missing;
+    let is_new = content.is_vacant();
     if is_missing
         && (!directory.is_dir() || directory.starts_with("/dev") && !directory.starts_with("/dev/shm"))
     {
@@ -95,9 +95,10 @@ pub(super) fn examine(replica: &Path, expected: Expected) -> Result<Findings, St
     {
         about.no_failover_error(why, "Let the resync finish");
     }
-    about.otherwise(match is_new {
-        true => format!("{path} is {}, and a resync will fill it", content.description()),
-        false => format!("{path} is the replica of seat {seat}"),
+    about.otherwise(if is_new {
+        format!("{path} is {}, and a resync will fill it", content.description())
+    } else {
+        format!("{path} is the replica of seat {seat}")
     });
     Ok(findings)
 }
@@ -110,8 +111,9 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
         blocks,
         ..
     } = expected;
-    let location: Location = Location::of(replica);
-    let (path, directory): (Display<'_>, &Path) = (replica.display(), location.directory());
+    let location = Location::of(replica);
+    let path: Display<'_> = replica.display();
+    let directory = location.directory();
     if directory.is_dir() && location.require_configured_mount().is_err() {
         about.no_failover(
             format!("the replica {path} is below a mount point that is not mounted, so the next mount will hide it"),
@@ -136,7 +138,7 @@ pub(super) fn examine_storage(replica: &Path, expected: Expected, about: &mut To
         );
     }
     let undo = UndoFile::of(replica, codec(identity), seat);
-    let shortage: Option<String> = match undo.capacity_bytes() {
+    let shortage = match undo.capacity_bytes() {
         Ok(free) if free >= blocks * BLOCK_BYTES as u64 => None,
         Ok(free) => Some(format!("can grow by only {} MiB", free >> 20)),
         Err(error) => Some(format!("cannot be created ({error})")),

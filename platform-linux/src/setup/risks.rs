@@ -1,8 +1,6 @@
 //! The findings of `ostrakon check` that put data at risk. Every voter repeats these checks, so that they
 //! reach the cluster's verdict.
 
-use std::path::Path;
-
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_mirror::blocks::Identity;
 
@@ -28,8 +26,8 @@ impl ReplicatedVolume {
     }
 
     fn examine(self, options: &Options, findings: &mut Findings) -> Option<()> {
-        let path: &Path = options.replica.as_deref()?;
-        let expected: Expected = Expected {
+        let path = options.replica.as_deref()?;
+        let expected = Expected {
             identity: self.identity,
             seat: options.seat?,
             // A file is longer after an online growth.
@@ -49,19 +47,20 @@ impl ReplicatedVolume {
 impl Setup {
     /// Runs no program, and opens no data disk. Blocks if a filesystem hangs.
     pub(crate) fn risks(&self, replicated: Option<ReplicatedVolume>) -> Vec<Finding> {
-        let (options, mut findings): (&Options, Findings) = (&self.options, Findings::default());
+        let options = &self.options;
+        let mut findings = Findings::default();
         boot_mounts::examine_without_reads(options, &mut findings);
         if let Some(volume) = replicated {
             volume.examine(options, &mut findings);
         } else {
-            let stack: Option<Stack> = options
+            let stack = options
                 .root
                 .disk(&options.device)
                 .map(|disk| Stack::read(disk.sysfs_dir()));
             advice::write_caches(options, &stack.unwrap_or_default(), &mut findings);
         }
         advice::risks(options, &mut findings);
-        let time_max: std::time::Duration = options
+        let time_max = options
             .fence_timeout
             .map_or(std::time::Duration::MAX, crate::clock::std_duration);
         for hazard in Chain::new(&options.agents(), self.map.as_ref()).hazards(time_max) {
@@ -72,7 +71,7 @@ impl Setup {
 
     /// Asks systemd and iscsid, if the options involve them.
     pub(crate) fn tool_risks(&self) -> Vec<Finding> {
-        let mut findings: Findings = Findings::default();
+        let mut findings = Findings::default();
         if let Some(name) = self.options.unit() {
             unit::examine(&self.options, name, true, &mut findings);
         }
@@ -82,7 +81,7 @@ impl Setup {
 
     /// Reads the data disks, so it must not run on the leader. [`Self::obstacles`] has the graver findings.
     pub(crate) fn disk_risks(&self) -> Vec<Finding> {
-        let mut findings: Findings = Findings::default();
+        let mut findings = Findings::default();
         advice::disk_contents(&self.options, &mut findings);
         findings
             .iter()

@@ -25,7 +25,8 @@ pub(super) fn runs_without_fence(options: &Options) -> bool {
 
 /// Refuses a voter whose options are for the other kind of volume, and a seat of another host.
 pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Findings) {
-    let (mut about, device) = (findings.about(Topic::Volume), options.device.display());
+    let mut about = findings.about(Topic::Volume);
+    let device = options.device.display();
     match (volume.state().geometry.has_seats(), options.lacks_fence) {
         (true, false) => {
             return about.refuse(
@@ -68,7 +69,7 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
         return;
     };
     let owners = Seats::owners(volume);
-    let recorded: Option<SeatHolder> = owners
+    let recorded = owners
         .as_ref()
         .ok()
         .and_then(|owners| (*owners)?[seat.index() as usize].name_of(holder));
@@ -94,11 +95,9 @@ pub(super) fn examine(options: &Options, volume: &Volume, findings: &mut Finding
 }
 
 fn seat_command(options: &Options, seat: SeatNumber, holder: SeatHolder) -> String {
-    let (device, number, addr) = (
-        options.device.to_string_lossy(),
-        seat.to_string(),
-        holder.addr.to_string(),
-    );
+    let device = options.device.to_string_lossy();
+    let number = seat.to_string();
+    let addr = holder.addr.to_string();
     shell_line(&[
         "ostrakon",
         "seat",
@@ -120,7 +119,8 @@ fn refusal(
     (seat, holder): (SeatNumber, SeatHolder),
     owners: [SeatOwner; 2],
 ) -> Option<(String, String)> {
-    let (own, index) = (SeatOwner::Host(holder), seat.index() as usize);
+    let own = SeatOwner::Host(holder);
+    let index = seat.index() as usize;
     let other = SeatNumber::ALL[1 - index];
     let hand_over = format!(
         "power off the old host, and run `{}` here",

@@ -40,12 +40,11 @@ pub(super) fn examine(
 }
 
 fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) {
-    let (all, volume) = (options.filesystems(), options.device.canonicalize().ok());
+    let all = options.filesystems();
+    let volume = options.device.canonicalize().ok();
     for (index, filesystem) in all.iter().enumerate() {
-        let (option, device) = (
-            format!("--filesystem {filesystem}"),
-            Path::new(&filesystem.device),
-        );
+        let option = format!("--filesystem {filesystem}");
+        let device = Path::new(&filesystem.device);
         let mut about = findings.about(Topic::Filesystem);
         if volume.is_some() && device.canonicalize().ok() == volume {
             let text = format!("{option}: this is the device of the ostrakon volume");
@@ -59,11 +58,12 @@ fn filesystems(options: &Options, has_leftovers: bool, findings: &mut Findings) 
             match filesystem.check_device() {
                 Ok(()) => about.good(format!("{option}: the device exists, and is not mounted")),
                 Err(why) => {
-                    about.refuse_error(Cause::Host, format!("{option}: {why}"), super::device::FIND_DISK)
+                    about.refuse_error(Cause::Host, format!("{option}: {why}"), super::device::FIND_DISK);
                 }
             }
         }
-        let (mut about, directory) = (findings.about(Topic::MountPoint), &filesystem.directory);
+        let mut about = findings.about(Topic::MountPoint);
+        let directory = &filesystem.directory;
         match filesystem.check_directory(&all[..index]) {
             Ok(()) => about.good(format!("the mount point {directory} exists")),
             Err(_) => about.refuse(
@@ -93,7 +93,8 @@ fn addresses(service: &Service, findings: &mut Findings) {
 }
 
 fn user(name: &str, findings: &mut Findings) -> Option<User> {
-    let (mut about, found) = (findings.about(Topic::User), User::find(name));
+    let mut about = findings.about(Topic::User);
+    let found = User::find(name);
     match &found {
         Ok(_) => about.good(format!("--user {name}: the user exists on this host")),
         Err(why) => about.refuse_error(
@@ -109,7 +110,8 @@ fn user(name: &str, findings: &mut Findings) -> Option<User> {
 }
 
 fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User> {
-    let (mut about, found) = (findings.about(Topic::User), User::with_group(user, name));
+    let mut about = findings.about(Topic::User);
+    let found = User::with_group(user, name);
     match &found {
         Ok(_) => about.good(format!("--group {name}: the group exists on this host")),
         Err(why) => about.refuse_error(
@@ -125,7 +127,8 @@ fn group(user: Option<User>, name: &str, findings: &mut Findings) -> Option<User
 }
 
 fn program(options: &Options, service: &ServiceOptions, has_leftovers: bool, findings: &mut Findings) {
-    let (mut about, filesystems) = (findings.about(Topic::Program), &service.parts.filesystems);
+    let mut about = findings.about(Topic::Program);
+    let filesystems = &service.parts.filesystems;
     match &service.parts.launch {
         Launch::Exec => {
             let Some(program) = service.command.first().map(Path::new) else {

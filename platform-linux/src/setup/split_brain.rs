@@ -1,12 +1,10 @@
 //! The choice that `status` and `check` offer when the two replicas have diverged, or both are
 //! out of date.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{CopyLabel, ReplicaHistories, WitnessView};
-use ostrakon_mirror::history::History;
 use ostrakon_mirror::rules::Rules;
 
 use crate::offline::Volume;
@@ -22,7 +20,8 @@ pub(super) struct LocalReplica<'a> {
 
 impl<'a> LocalReplica<'a> {
     pub(super) fn of(volume: &'a Volume) -> Option<Self> {
-        let (label, histories): (CopyLabel, ReplicaHistories) = (volume.replica_label()?, volume.histories());
+        let label = volume.replica_label()?;
+        let histories = volume.histories();
         Some(Self {
             path: volume.device().path(),
             revision: (histories.own.as_ref())
@@ -57,17 +56,16 @@ pub(super) fn advice(witness: &Path, view: &WitnessView, local: &[LocalReplica<'
 pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<'_>]) -> String {
     let choice = |seat: SeatNumber| {
         let here: Option<&LocalReplica<'_>> = local.iter().find(|it| it.label.seat == Some(seat));
-        let seen: Option<&History> =
-            (view.latest(seat)).or(local.iter().find_map(|it| it.histories.rival.as_ref()));
-        let revision: String = (here.map(|it| it.revision).or(seen.map(|it| it.position.revision))).map_or(
+        let seen = (view.latest(seat)).or(local.iter().find_map(|it| it.histories.rival.as_ref()));
+        let revision = (here.map(|it| it.revision).or(seen.map(|it| it.position.revision))).map_or(
             "whose last revision is shown by `status` on its host".to_owned(),
             |it| format!("at revision {it}"),
         );
-        let ip: Option<IpAddr> = view
+        let ip = view
             .card(seat)
             .map(|card| card.addr.ip())
             .filter(|ip| !ip.is_unspecified());
-        let (paths, host): (String, String) = match (here, ip) {
+        let (paths, host) = match (here, ip) {
             // Otherwise the caller fills in what the operator calls the volume.
             (Some(it), _) if local.len() > 1 => (
                 format!("{} --copy {} ", shell_word(witness), shell_word(it.path)),
@@ -81,6 +79,6 @@ pub(super) fn choices(witness: &Path, view: &WitnessView, local: &[LocalReplica<
             "To keep replica {seat}, {revision}, run on {host}: `ostrakon mirror promote {paths}--accept-loss`"
         ))
     };
-    let [one, two]: [String; 2] = SeatNumber::ALL.map(choice);
+    let [one, two] = SeatNumber::ALL.map(choice);
     format!("\n  {one}\n  {two}")
 }

@@ -34,15 +34,14 @@ impl super::Setup {
 
 impl TrialWrite {
     pub(super) fn examine(&self, options: &Options, findings: &mut Findings) {
-        let (mut about, path) = (findings.about(Topic::Volume), options.device.display());
+        let mut about = findings.about(Topic::Volume);
+        let path = options.device.display();
         if !options.device.exists() {
             return about.no_failover(format!("{path} no longer exists"), FIND_DISK);
         }
-        let (trial, own, limit) = (
-            self.clone(),
-            options.clone(),
-            clock::std_duration(options.io_timeout),
-        );
+        let trial = self.clone();
+        let own = options.clone();
+        let limit = clock::std_duration(options.io_timeout);
         if let Err(why) = disk_probe::with_timeout(options.device.clone(), limit, move |_| trial.write(&own))
         {
             about.no_failover(

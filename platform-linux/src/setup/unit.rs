@@ -34,10 +34,8 @@ pub(super) fn examine(options: &Options, unit: &str, has_leftovers: bool, findin
         }
         Err(why) => return refuse(&why, "On a host without systemd, specify PROGRAM instead"),
     };
-    let (is_enabled, quoted) = (
-        shown.value("UnitFileState").starts_with("enabled"),
-        shell_line(&[unit]),
-    );
+    let is_enabled = shown.value("UnitFileState").starts_with("enabled");
+    let quoted = shell_line(&[unit]);
     if is_enabled {
         refuse(
             "the unit is enabled, so systemd would start it on every host",
@@ -107,7 +105,10 @@ fn examine_stop(shown: &CommandOutput, mut refuse: impl FnMut(&str, &str)) {
 
 /// The units that these properties list.
 fn units(shown: &CommandOutput, keys: &[&'static str]) -> String {
-    Vec::from_iter(keys.iter().flat_map(|key| shown.value(key).split_whitespace())).join(" ")
+    keys.iter()
+        .flat_map(|key| shown.value(key).split_whitespace())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Whether this process is known to have another mount namespace than systemd.

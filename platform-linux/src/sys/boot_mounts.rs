@@ -76,11 +76,9 @@ pub(crate) fn with_manual_shares(root: &Root) -> Vec<BootMount> {
 
 fn from_fstab_line((line, number): (&str, usize)) -> Option<BootMount> {
     let mut fields = line.split_whitespace();
-    let (source, directory) = (
-        fields.next().filter(|first| !first.starts_with('#'))?,
-        fields.next()?,
-    );
-    let [kind, list]: [&str; 2] = [(); 2].map(|()| fields.next().unwrap_or_default());
+    let source = fields.next().filter(|first| !first.starts_with('#'))?;
+    let directory = fields.next()?;
+    let [kind, list] = [(); 2].map(|()| fields.next().unwrap_or_default());
     let mut options = list.split(',');
     // With these options, systemd ignores `noauto`.
     let pulls = [

@@ -43,7 +43,7 @@ pub(crate) fn resolve(name: &str) -> Result<String, String> {
         .ok()
         .filter(child::Output::is_success);
     let found = found.map(|output| output.stdout).unwrap_or_default();
-    match Vec::from_iter(String::from_utf8_lossy(&found).lines())[..] {
+    match String::from_utf8_lossy(&found).lines().collect::<Vec<_>>()[..] {
         [] => Ok(link),
         [device] => Ok(device.to_owned()),
         ref all => Err(format!(

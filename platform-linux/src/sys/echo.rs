@@ -74,7 +74,8 @@ impl Echo {
 
     /// Whether any reply has arrived since the last call.
     pub(crate) fn has_reply(&self) -> bool {
-        let (mut packet, mut found) = ([0; 128], false);
+        let mut packet = [0; 128];
+        let mut found = false;
         for _ in 0..PACKETS_MAX {
             let Ok((length, _)) = rustix::net::recv(&self.socket, &mut packet, RecvFlags::empty()) else {
                 break;

@@ -93,7 +93,8 @@ pub(crate) fn shut_down_filesystem(file: &File) -> io::Result<()> {
 
 /// Tests whether this process may lock this much memory. Leaves nothing locked.
 pub(super) fn may_lock(bytes: usize) -> bool {
-    let (anywhere, flags) = (std::ptr::null_mut(), MapFlags::PRIVATE | MapFlags::LOCKED);
+    let anywhere = std::ptr::null_mut();
+    let flags = MapFlags::PRIVATE | MapFlags::LOCKED;
     // SAFETY: the kernel chooses a free address, and nothing uses the mapping. It gets no pages.
     let trial = unsafe {
         rustix::mm::mmap_anonymous(anywhere, bytes, ProtFlags::empty(), flags)
@@ -237,9 +238,12 @@ pub(crate) fn signal_for_others(number: i32) -> Signal {
 
 /// Makes spawning `command` fail with `ETIMEDOUT` if `until` has passed just before the exec.
 pub(crate) fn start_before(command: &mut Command, until: ostrakon_core::Instant) -> &mut Command {
-    let check = move || match crate::clock::now() < until {
-        true => Ok(()),
-        false => Err(Errno::TIMEDOUT.into()),
+    let check = move || {
+        if crate::clock::now() < until {
+            Ok(())
+        } else {
+            Err(Errno::TIMEDOUT.into())
+        }
     };
     // SAFETY: between fork and exec only the clock is read, and nothing is allocated.
     unsafe { command.pre_exec(check) }

@@ -36,8 +36,9 @@ impl Mount {
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = line.split(|&byte| byte == b' ');
         let (major, minor) = str::from_utf8(fields.nth(2)?).ok()?.split_once(':')?;
-        let (path, options) = (fields.nth(1)?, fields.next()?);
-        let tags = Vec::from_iter(fields.by_ref().take_while(|tag| tag != b"-"));
+        let path = fields.nth(1)?;
+        let options = fields.next()?;
+        let tags: Vec<_> = fields.by_ref().take_while(|tag| tag != b"-").collect();
         Some(Self {
             device: (major.parse().ok()?, minor.parse().ok()?),
             path: unescape(path),

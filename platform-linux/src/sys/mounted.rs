@@ -81,7 +81,8 @@ fn mounted_in(process: &Path, excluded_types: &[&str]) -> BTreeSet<Device> {
 /// Skips processes in other user namespaces, which any user can create and fill with mounts. They can
 /// inherit a block device mount, but cannot create one.
 pub(crate) fn mounted_anywhere() -> BTreeSet<Device> {
-    let (mut namespaces, mut devices) = (BTreeSet::new(), BTreeSet::new());
+    let mut namespaces = BTreeSet::new();
+    let mut devices = BTreeSet::new();
     let mut first_mounts = BTreeSet::new();
     let user = inspect::read_link("/proc/self/ns/user").ok();
     for process in entries("/proc".as_ref()) {
@@ -159,7 +160,7 @@ mod tests {
         let paths = shares_in(&table)
             .into_iter()
             .map(|path| path.into_os_string().into_encoded_bytes());
-        assert_eq!(Vec::from_iter(paths), [b"/\xfc"]);
+        assert_eq!(paths.into_iter().collect::<Vec<_>>(), [b"/\xfc"]);
     }
 
     #[test]

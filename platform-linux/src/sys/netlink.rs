@@ -172,7 +172,8 @@ pub(crate) fn change(kind: u16, flags: u16, body: &[u8]) -> Result<(), Errno> {
 fn exchange(protocol: Option<Protocol>, kind: u16, flags: u16, body: &[u8]) -> Result<Replies, Errno> {
     let socket = open(protocol)?;
     rustix::net::send(&socket, &message(kind, flags, body), SendFlags::empty())?;
-    let (mut bytes, mut replies) = (vec![0; 64 * 1024], Vec::new());
+    let mut bytes = vec![0; 64 * 1024];
+    let mut replies = Vec::new();
     loop {
         let receive = || rustix::net::recv(&socket, &mut bytes[..], RecvFlags::TRUNC);
         let (_, length) = rustix::io::retry_on_intr(receive)?;

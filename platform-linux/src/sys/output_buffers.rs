@@ -42,9 +42,10 @@ impl OutputBufferGuard {
 
 /// A hook's stderr: ours, or `/dev/null` if ours is full or has lost its reader.
 pub(crate) fn stderr_for_hook() -> Stdio {
-    match is_writable(io::stderr().as_fd()) {
-        true => Stdio::inherit(),
-        false => Stdio::null(),
+    if is_writable(io::stderr().as_fd()) {
+        Stdio::inherit()
+    } else {
+        Stdio::null()
     }
 }
 
@@ -73,10 +74,8 @@ mod tests {
 
     #[test]
     fn enlarges_full_pipe_and_socket_buffers() {
-        let (pipe, socket) = (
-            io::pipe().unwrap(),
-            std::os::unix::net::UnixStream::pair().unwrap(),
-        );
+        let pipe = io::pipe().unwrap();
+        let socket = std::os::unix::net::UnixStream::pair().unwrap();
         for output in [pipe.1.as_fd(), socket.1.as_fd()] {
             rustix::io::ioctl_fionbio(output, true).unwrap();
             while rustix::io::write(output, &[0; 4096]).is_ok() {}

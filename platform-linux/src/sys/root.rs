@@ -54,7 +54,7 @@ impl Root {
 
     /// The paths in a directory, sorted.
     pub(crate) fn entries(&self, directory: impl AsRef<Path>) -> Vec<PathBuf> {
-        let mut all = Vec::from_iter(inspect::entries(&self.path(directory)));
+        let mut all: Vec<_> = inspect::entries(&self.path(directory)).collect();
         all.sort();
         all
     }
@@ -74,7 +74,7 @@ impl Root {
             name.eq_ignore_ascii_case(key)
                 .then(|| value.trim().trim_matches('"').to_owned())
         };
-        let values = |file| Vec::from_iter(self.text(file).lines().filter_map(value));
+        let values = |file| self.text(file).lines().filter_map(value).collect::<Vec<_>>();
         paths.iter().flat_map(files).flat_map(values).collect()
     }
 

@@ -53,7 +53,9 @@ impl Nic {
             outgoing: OUTGOING.fill_each(|| Frame([0; FRAME_BYTES])),
             tx_in_flight: [None; FRAMES],
         };
-        (0..FRAMES).for_each(|index| nic.post_rx_buffer(index));
+        for index in 0..FRAMES {
+            nic.post_rx_buffer(index);
+        }
         Some(nic)
     }
 

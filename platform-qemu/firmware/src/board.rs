@@ -95,7 +95,7 @@ pub fn sleep(time_max: Duration) {
 /// If there is no device tree.
 pub unsafe fn command_line(at: usize) -> Result<&'static str, Exit> {
     // SAFETY: promised by the caller.
-    let tree: Fdt<'static> = unsafe { Fdt::from_ptr(at as *const u8) }.map_err(|_| Exit::CommandLine)?;
+    let tree = unsafe { Fdt::from_ptr(at as *const u8) }.map_err(|_| Exit::CommandLine)?;
     let chosen = tree.find_node("/chosen").ok_or(Exit::CommandLine)?;
     let line = chosen.property("bootargs").and_then(|line| line.as_str());
     Ok(line.unwrap_or_default())

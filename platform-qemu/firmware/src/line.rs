@@ -37,7 +37,9 @@ struct Serial;
 
 impl Write for Serial {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.bytes().for_each(|byte| CONTROL.send(byte));
+        for byte in text.bytes() {
+            CONTROL.send(byte);
+        }
         Ok(())
     }
 }
@@ -64,7 +66,8 @@ impl ControlLine {
     /// Sends a fence request, with the victim's fence parameter as the power outlet's name. `false` if
     /// too many are pending.
     pub(crate) fn request_fence(&mut self, now: Instant, request: &FenceRequest) -> bool {
-        let (victim, addr) = (request.victim.ballot, request.victim.addr);
+        let victim = request.victim.ballot;
+        let addr = request.victim.addr;
         let same = self
             .fences
             .iter()
@@ -74,7 +77,9 @@ impl ControlLine {
             return false;
         };
         *slot = Some((victim, now + self.fence_time_max));
-        let (term, rid, attempt) = (victim.term, victim.rid, request.attempt);
+        let term = victim.term;
+        let rid = victim.rid;
+        let attempt = request.attempt;
         let mut words = request
             .victim
             .fence_param
@@ -105,7 +110,8 @@ impl ControlLine {
                 self.length = (self.length + 1).min(LINE_BYTES + 1);
                 continue;
             }
-            let (bytes, length) = (self.bytes, core::mem::take(&mut self.length));
+            let bytes = self.bytes;
+            let length = core::mem::take(&mut self.length);
             let line = bytes
                 .get(..length)
                 .and_then(|line| core::str::from_utf8(line).ok());

@@ -95,7 +95,8 @@ pub(crate) fn run(
         store::new_service(store::take_areas(), config.rid)
     });
     let mount = mount.map_err(report)?;
-    let (control, rid) = (&mut kit.board().control, mount.rid());
+    let control = &mut kit.board().control;
+    let rid = mount.rid();
     control.write_line(format_args!("hello {rid} {}", settings.name));
     info!("node {}", rid);
     loop {

@@ -9,7 +9,9 @@ use super::{DEBUG_PORT, microseconds};
 static ENCODER: Mutex<defmt::Encoder> = Mutex::new(defmt::Encoder::new());
 
 fn send(bytes: &[u8]) {
-    bytes.iter().for_each(|&byte| DEBUG_PORT.write8(byte));
+    for &byte in bytes.iter() {
+        DEBUG_PORT.write8(byte);
+    }
 }
 
 fn with_encoder(act: impl FnOnce(&mut defmt::Encoder)) {

@@ -9,7 +9,9 @@ struct DebugPort;
 
 impl Write for DebugPort {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.bytes().for_each(|byte| DEBUG_PORT.write8(byte));
+        for byte in text.bytes() {
+            DEBUG_PORT.write8(byte);
+        }
         Ok(())
     }
 }

@@ -75,7 +75,8 @@ impl Job {
 
     /// Encodes the current request and returns its length. `lease` is this node's lease.
     fn encode(&self, lease: LeaseId, buffer: &mut [u8]) -> Result<usize, usize> {
-        let (key, previous) = (&self.key[..], false);
+        let key = &self.key[..];
+        let previous = false;
         let keys = Keys::One(key);
         let watch = |keys, from| Request::Watch(Watch { keys, from, previous });
         let mut only_if = |field, op| {
@@ -188,7 +189,8 @@ impl Application for Jobs {
         let Some(Running { job, next, .. }) = &mut self.lanes[usize::from(lane.0)] else {
             return;
         };
-        let (key, reports) = (&job.key, &mut self.reports);
+        let key = &job.key;
+        let reports = &mut self.reports;
         match (&mut job.step, piece) {
             (Step::Put(_), Piece::Outcome { revision, .. }) => reports.add("put", key, revision),
             (Step::Get, Piece::Done { count: 0, .. }) => reports.add("missing", key, 0),
@@ -244,7 +246,9 @@ impl Reports {
     }
 
     fn add_item(&mut self, item: &Item<'_>) {
-        let (key, revision, value) = (item.key, item.modified, Printable(item.value));
+        let key = item.key;
+        let revision = item.modified;
+        let value = Printable(item.value);
         match item.role {
             Role::Found => self.add("found", key, format_args!("{revision} {value}")),
             Role::Put => self.add("changed", key, format_args!("{revision} {value}")),

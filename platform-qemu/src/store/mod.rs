@@ -98,7 +98,9 @@ pub(crate) fn poll(
             problem => warning!("store: {}", Debug(&problem)),
         }
     }
-    new_jobs.for_each(|job| service.caller.application.add(job));
+    for job in new_jobs {
+        service.caller.application.add(job);
+    }
     let has_begun = jobs::begin_due(&mut service.caller);
     while let Some(report) = service.caller.application.next_report() {
         control.write_line(format_args!("event store {report}"));

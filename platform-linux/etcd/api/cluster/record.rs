@@ -57,7 +57,7 @@ impl Record {
     pub(in crate::api) fn of_this_gateway(settings: &Settings, target: &Target) -> Self {
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let name = settings.name.clone().unwrap_or_else(|| hostname.clone());
-        let texts = |urls: &[Url]| Vec::from_iter(urls.iter().map(Url::to_string));
+        let texts = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
         let listening = texts(&settings.listen_client_urls);
         let network = std::fs::metadata("/proc/self/ns/net").map_or(0, |namespace| namespace.ino());
         let alone = format!("{} {hostname} {name} {}", target.number, listening.concat());
@@ -125,7 +125,11 @@ impl Record {
         if client_urls.is_empty() {
             client_urls = self.urls_for(&self.listening, serving, origin);
         }
-        let peer = Vec::from_iter(self.voter().map(|addr| format!("http://{addr}")));
+        let peer: Vec<_> = self
+            .voter()
+            .map(|addr| format!("http://{addr}"))
+            .into_iter()
+            .collect();
         Member {
             id: self.id,
             name: self.name.clone(),
@@ -204,8 +208,15 @@ mod tests {
 
     #[test]
     fn new_seat_holder_replaces_old_member_and_names_are_stable() {
-        let (first, second) = (gateway(1, ""), gateway(2, ""));
-        let names = |records: &Records| Vec::from_iter(records.all.iter().map(|record| record.name.clone()));
+        let first = gateway(1, "");
+        let second = gateway(2, "");
+        let names = |records: &Records| {
+            records
+                .all
+                .iter()
+                .map(|record| record.name.clone())
+                .collect::<Vec<_>>()
+        };
         let both = Records::default().with(&first, true).with(&second, true);
         assert_eq!(names(&both), ["db", "db-0002"]);
         assert_eq!(both.with(&first, true).with(&second, true), both);

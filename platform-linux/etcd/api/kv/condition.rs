@@ -131,7 +131,7 @@ impl Condition {
         };
         // A missing key compares as 0 by itself, but is ignored in a range, so it must still exist.
         let exists = (!self.span.is_one()).then(|| Self::exists(key));
-        Some(Vec::from_iter([opposite].into_iter().chain(exists)))
+        Some([opposite].into_iter().chain(exists).collect())
     }
 }
 
@@ -142,7 +142,9 @@ mod tests {
     /// Each state of the keys `a` and `b`, where each is missing or has one of three numbers.
     fn states() -> Vec<Vec<Entry>> {
         let entry = |key: u8, number: u64| {
-            let (key, value, lease) = (vec![key], vec![number as u8], LeaseId(number - 1));
+            let key = vec![key];
+            let value = vec![number as u8];
+            let lease = LeaseId(number - 1);
             Entry {
                 key,
                 value,
@@ -157,16 +159,20 @@ mod tests {
                 .into_iter()
                 .filter(|&(_, number)| number > 0)
         };
-        Vec::from_iter(
-            (0..16).map(|code| Vec::from_iter(state(code).map(|(key, number)| entry(key, number)))),
-        )
+        (0..16)
+            .map(|code| {
+                state(code)
+                    .map(|(key, number)| entry(key, number))
+                    .collect::<Vec<_>>()
+            })
+            .collect()
     }
 
     fn refute(condition: &Condition, state: &[Entry]) -> Option<Vec<Condition>> {
         let within = state
             .iter()
             .filter(|entry| condition.span.keys().contains(&entry.key));
-        condition.refutation(&Vec::from_iter(within.cloned()))
+        condition.refutation(&within.cloned().collect::<Vec<_>>())
     }
 
     #[test]
@@ -178,7 +184,8 @@ mod tests {
                 Operand::Value(vec![n as u8].into()),
             ]
         });
-        let (states, mut refuted) = (states(), 0);
+        let states = states();
+        let mut refuted = 0;
         for operand in operands {
             for relation in [
                 Relation::Equal,

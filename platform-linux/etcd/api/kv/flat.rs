@@ -132,7 +132,7 @@ pub(super) async fn run(
     conditions: &[Condition],
     plans: [&Plan<'_>; 2],
 ) -> Result<TxnResponse> {
-    let layout: Layout = caller.store().link.layout();
+    let layout = caller.store().link.layout();
     let txn: StoreTxn<'_> = StoreTxn::new(&layout, conditions, plans);
     Error::check_limit(Limit::List, txn.longest_list(), &layout)?;
     let StoreTxn {
@@ -140,7 +140,8 @@ pub(super) async fn run(
         lists,
         counting,
     } = txn;
-    let (store, requester) = (caller.store(), caller.requester());
+    let store = caller.store();
+    let requester = caller.requester();
     let reply = match (conditions, &plans[0].0[..], &lists[0][..]) {
         ([], [Action::Read(_)], &[Op::Range(page), _count]) => Box::pin(store.page(requester, page)).await?,
         _ => store.txn(requester, &compares, [&lists[0], &lists[1]]).await?,
@@ -209,7 +210,8 @@ impl Responder<'_> {
                 });
             }
             Action::Nested { succeeded, steps } => {
-                let (header, responses) = (Some(Header::default()), self.responses(steps)?);
+                let header = Some(Header::default());
+                let responses = self.responses(steps)?;
                 response.response_txn = Some(TxnResponse {
                     header,
                     succeeded,

@@ -33,7 +33,7 @@ pub(super) async fn get(caller: &Caller, request: &RangeRequest) -> Result<Range
     Ok(RangeResponse {
         header: caller.header(revision),
         count: entry.is_some().into(),
-        kvs: Vec::from_iter(entry.map(key_value)),
+        kvs: entry.map(key_value).into_iter().collect(),
         more: false,
     })
 }

@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use ostrakon_core::store::{LIST_LENGTH_MAX, Layout};
+use ostrakon_core::store::LIST_LENGTH_MAX;
 use ostrakon_linux::kv::{Detail, Entry, LeaseId, Op, Range, Relation};
 
 use super::condition::{Condition, Operand};
@@ -25,7 +25,8 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
     collect_dependencies(txn, &mut needed);
     loop {
         let (seen, _memory) = read(caller, &needed).await?;
-        let (nothing, layout): (Plan<'_>, Layout) = (Plan::default(), caller.store().link.layout());
+        let nothing: Plan<'_> = Plan::default();
+        let layout = caller.store().link.layout();
         let (mut path, mut followed): (Path<'_>, Result<()>) = Path::choose(txn, &seen, Guards::Weak);
         if !flat::fits(&layout, &path.guards, [&path.plan, &nothing]) {
             (path, followed) = Path::choose(txn, &seen, Guards::OnePerKey);
@@ -51,7 +52,11 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
             (Err(error), _) => return Err(error),
         };
         // etcd validates the puts in order, and then the ranges, so a missing lease takes precedence.
-        for id in Vec::from_iter(plan.leases().filter(|&id| id != LeaseId::NONE)) {
+        for id in plan
+            .leases()
+            .filter(|&id| id != LeaseId::NONE)
+            .collect::<Vec<_>>()
+        {
             lease::demand_exists(caller, id).await?;
         }
         return Err(refusal);
@@ -77,15 +82,19 @@ fn collect_dependencies(txn: &Txn, needed: &mut HashMap<Span, bool>) {
 type Seen<'a> = HashMap<&'a Span, Vec<Entry>>;
 
 async fn read<'a>(caller: &Caller, needed: &'a HashMap<Span, bool>) -> Result<(Seen<'a>, Vec<Claim>)> {
-    let (mut seen, mut memory) = (Seen::new(), Vec::new());
-    for part in Vec::from_iter(needed).chunks(LIST_LENGTH_MAX) {
-        let ops = Vec::from_iter(part.iter().map(|&(span, &with_values)| {
-            let detail = if with_values { Detail::Values } else { Detail::Keys };
-            Op::Range(Range {
-                detail,
-                ..Range::of(span.keys())
+    let mut seen = Seen::new();
+    let mut memory = Vec::new();
+    for part in needed.iter().collect::<Vec<_>>().chunks(LIST_LENGTH_MAX) {
+        let ops: Vec<_> = part
+            .iter()
+            .map(|&(span, &with_values)| {
+                let detail = if with_values { Detail::Values } else { Detail::Keys };
+                Op::Range(Range {
+                    detail,
+                    ..Range::of(span.keys())
+                })
             })
-        }));
+            .collect();
         let reply = caller.store().txn(caller.requester(), &[], [&ops, &[]]).await?;
         seen.extend(
             part.iter()
@@ -116,13 +125,13 @@ struct Path<'a> {
 
 impl<'a> Path<'a> {
     fn choose(txn: &'a Txn, seen: &'a Seen<'a>, kind: Guards) -> (Self, Result<()>) {
-        let mut path: Self = Self {
+        let mut path = Self {
             seen,
             kind,
             guards: Vec::new(),
             plan: Plan::default(),
         };
-        let followed: Result<()> = path.follow(txn);
+        let followed = path.follow(txn);
         (path, followed)
     }
 
@@ -132,13 +141,14 @@ impl<'a> Path<'a> {
 
     /// Asserts `conditions`, which hold for the entries that were read for `span`.
     fn guard(&mut self, span: &Span, conditions: impl IntoIterator<Item = Condition>) {
-        let conditions: Vec<Condition> = match self.kind == Guards::OnePerKey && span.is_one() {
-            true => vec![Condition {
+        let conditions = if self.kind == Guards::OnePerKey && span.is_one() {
+            vec![Condition {
                 span: span.clone(),
                 relation: Relation::Equal,
                 operand: Operand::Modified(self.entries(span).first().map_or(0, |entry| entry.modified)),
-            }],
-            false => conditions.into_iter().collect(),
+            }]
+        } else {
+            conditions.into_iter().collect()
         };
         for condition in conditions {
             if !self.guards.contains(&condition) {
@@ -158,10 +168,11 @@ impl<'a> Path<'a> {
         let succeeded = refutation.is_none();
         match refutation {
             Some((span, guards)) => self.guard(span, guards),
-            None => txn
-                .conditions
-                .iter()
-                .for_each(|condition| self.guard(&condition.span, [condition.clone()])),
+            None => {
+                for condition in txn.conditions.iter() {
+                    self.guard(&condition.span, [condition.clone()]);
+                }
+            }
         }
         let steps = if succeeded { &txn.success } else { &txn.failure };
         self.plan.0.push(Action::Nested {

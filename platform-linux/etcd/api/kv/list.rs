@@ -11,7 +11,7 @@ use crate::api::{Caller, access};
 use crate::auth::Right;
 use crate::error::Result;
 use crate::proto::{RangeRequest, RangeResponse};
-use crate::store::{EntrySink, Reply, key_value};
+use crate::store::{EntrySink, key_value};
 use crate::wire::{Encoded, GrpcWriter};
 
 /// Whether a range qualifies: short bounds, and no limit, filter or sort order.
@@ -52,8 +52,8 @@ impl EntrySink for Encoder<'_> {
 }
 
 pub(super) async fn list(caller: &Caller, request: &RangeRequest) -> Result<Encoded> {
-    let read: Read = Read::check(request.clone(), caller.key_bytes())?;
-    let ops: &[Op<'_>] = &Vec::from_iter(read.ops(Counting::ByReading));
+    let read = Read::check(request.clone(), caller.key_bytes())?;
+    let ops: &[Op<'_>] = &read.ops(Counting::ByReading).collect::<Vec<_>>();
     access::permitted(caller, move |context| async move {
         context
             .rights()
@@ -63,7 +63,7 @@ pub(super) async fn list(caller: &Caller, request: &RangeRequest) -> Result<Enco
             writer: GrpcWriter::new(),
             part: RangeResponse::default(),
         };
-        let reply: Reply = caller
+        let reply = caller
             .store()
             .txn_into(context.caller.requester(), &[], [ops, &[]], Some(&mut encoder))
             .await?;

@@ -37,7 +37,7 @@ pub(crate) use stream::range_stream;
 
 /// Like `range`, but may encode the response while it arrives.
 pub(crate) async fn encoded_range(caller: &Caller, request: Incoming, wire: Wire) -> Result<Encoded> {
-    let request: RangeRequest = request.decode()?;
+    let request = request.decode()?;
     if wire == Wire::Grpc && list::is_list(&request) {
         return Box::pin(list::list(caller, &request)).await;
     }
@@ -101,7 +101,7 @@ pub(crate) async fn txn(caller: &Caller, request: TxnRequest) -> Result<TxnRespo
         .layout_for(request::longest_key(&request))
         .await;
     // etcd applies this limit only to writes.
-    let only_reads: bool = request
+    let only_reads = request
         .success
         .iter()
         .chain(&request.failure)

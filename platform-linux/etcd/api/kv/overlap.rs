@@ -30,7 +30,8 @@ fn changed_by(steps: &[TxnOp]) -> Result<Changed<'_>> {
     }));
     for step in steps {
         if let TxnOp::Txn(txn) = step {
-            let (success, failure) = (changed_by(&txn.success)?, changed_by(&txn.failure)?);
+            let success = changed_by(&txn.success)?;
+            let failure = changed_by(&txn.failure)?;
             success
                 .put
                 .union(&failure.put)

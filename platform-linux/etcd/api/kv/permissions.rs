@@ -32,10 +32,9 @@ impl TxnPermissions {
                 .iter()
                 .map(|compare| Right::Read.on(&compare.key, &compare.range_end)),
         );
-        txn.success
-            .iter()
-            .chain(&txn.failure)
-            .for_each(|op| self.add_op(op));
+        for op in txn.success.iter().chain(&txn.failure) {
+            self.add_op(op);
+        }
     }
 
     fn add_op(&mut self, op: &RequestOp) {

@@ -125,7 +125,9 @@ impl Read {
         let more = entries.len() > limit;
         entries.truncate(limit);
         if self.detail == Detail::Keys {
-            entries.iter_mut().for_each(|entry| entry.value = Vec::new());
+            for entry in entries.iter_mut() {
+                entry.value = Vec::new();
+            }
         }
         Some(RangeResponse {
             header,

@@ -90,7 +90,7 @@ impl Txn {
         ];
         *parts += lengths.iter().sum::<usize>();
         let longest: usize = lengths.into_iter().fold(0, usize::max);
-        let left: usize = length_max.checked_sub(longest).ok_or(Error::TooManyOps)?;
+        let left = length_max.checked_sub(longest).ok_or(Error::TooManyOps)?;
         Error::check_limit(Limit::List, longest, layout)?;
         if *parts > PARTS_MAX {
             let why = format!(

@@ -27,10 +27,8 @@ struct Chunk {
 
 fn check(request: &RangeRequest) -> Result<()> {
     demand_key(&request.key)?;
-    let (order, target) = (
-        SortOrder::try_from(request.sort_order),
-        SortTarget::try_from(request.sort_target),
-    );
+    let order = SortOrder::try_from(request.sort_order);
+    let target = SortTarget::try_from(request.sort_target);
     let filters = [
         request.min_mod_revision,
         request.max_mod_revision,
@@ -51,7 +49,7 @@ fn check(request: &RangeRequest) -> Result<()> {
 }
 
 pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Outbox) -> Result<()> {
-    let mut request: RangeRequest = wire::single_request(requests).await?;
+    let mut request = wire::single_request(requests).await?;
     check(&request)?;
     let send = |response| {
         outbox.send(RangeChunk {
@@ -69,12 +67,14 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
         read(&context.caller, first).await
     })
     .await?;
-    let (header, mut count) = (caller.header(chunk.newest), 0);
+    let header = caller.header(chunk.newest);
+    let mut count = 0;
     if request.revision <= 0 {
         request.revision = chunk.newest as i64;
     }
     loop {
-        let (kvs, taken) = (chunk.kvs.len() as i64, chunk.kvs.last());
+        let kvs = chunk.kvs.len() as i64;
+        let taken = chunk.kvs.last();
         request.key = taken.map_or(request.key, |last| Bytes::from([&last.key, &[0][..]].concat()));
         let is_at_limit = request.limit > 0 && request.limit == kvs;
         (count, request.limit) = (count + kvs, (request.limit.max(0) - kvs).max(0));
@@ -88,20 +88,19 @@ pub(crate) async fn range_stream(caller: &Caller, requests: Inbound, outbox: &Ou
             continue;
         }
         // Count the rest with a one-key page, which unlike a plain count can reuse cached counts.
-        let left = match chunk.is_truncated {
-            true => {
-                super::range(
-                    caller,
-                    RangeRequest {
-                        keys_only: true,
-                        limit: 1,
-                        ..request
-                    },
-                )
-                .await?
-                .count
-            }
-            false => 0,
+        let left = if chunk.is_truncated {
+            super::range(
+                caller,
+                RangeRequest {
+                    keys_only: true,
+                    limit: 1,
+                    ..request
+                },
+            )
+            .await?
+            .count
+        } else {
+            0
         };
         return send(RangeResponse {
             header,
@@ -137,14 +136,12 @@ async fn read(caller: &Caller, request: &RangeRequest) -> Result<Chunk> {
         .store()
         .begin_stamped(caller.requester(), Lanes::Ordinary, StoreRequest::Request(&range))
         .await?;
-    let (mut chunk, mut bytes) = (
-        Chunk {
-            kvs: Vec::new(),
-            newest: 0,
-            is_truncated: true,
-        },
-        0,
-    );
+    let mut chunk = Chunk {
+        kvs: Vec::new(),
+        newest: 0,
+        is_truncated: true,
+    };
+    let mut bytes = 0;
     while bytes < CHUNK_BYTES
         && let Some(part) = in_flight.next().await
     {

@@ -45,7 +45,7 @@ impl FrameHead {
     }
 
     fn encode(self, output: &mut Vec<u8>) {
-        let [_, high, middle, low]: [u8; 4] = (self.length as u32).to_be_bytes();
+        let [_, high, middle, low] = (self.length as u32).to_be_bytes();
         output.extend([high, middle, low, self.kind, self.flags]);
         output.extend(self.stream);
     }
@@ -53,12 +53,12 @@ impl FrameHead {
     /// The header block fragment in a payload. Priorities are dropped, because h2 ignores them.
     fn fragment(self, mut payload: &[u8]) -> Option<&[u8]> {
         let has = |flag: u8| -> bool { self.kind == HEADERS && self.flags & flag != 0 };
-        let padding: u8 = if has(PADDED) {
+        let padding = if has(PADDED) {
             *payload.split_off_first()?
         } else {
             0
         };
-        let start: usize = if has(PRIORITY) { PRIORITY_BYTES } else { 0 };
+        let start = if has(PRIORITY) { PRIORITY_BYTES } else { 0 };
         payload.get(start..payload.len().checked_sub(padding.into())?)
     }
 }
@@ -98,13 +98,13 @@ impl Filter {
     fn pass(&mut self, mut input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
         while !input.is_empty() {
             if self.unchanged_bytes > 0 {
-                let (unchanged, rest): (&[u8], &[u8]) = input.split_at(self.unchanged_bytes.min(input.len()));
+                let (unchanged, rest) = input.split_at(self.unchanged_bytes.min(input.len()));
                 output.extend_from_slice(unchanged);
                 (self.unchanged_bytes, input) = (self.unchanged_bytes - unchanged.len(), rest);
                 continue;
             }
             self.fill_frame(&mut input, HEAD_BYTES);
-            let Some(head): Option<FrameHead> = self.frame.first_chunk().map(FrameHead::decode) else {
+            let Some(head) = self.frame.first_chunk().map(FrameHead::decode) else {
                 break;
             };
             if self.is_in_block(head)? {
@@ -123,14 +123,14 @@ impl Filter {
     }
 
     fn fill_frame(&mut self, input: &mut &[u8], length: usize) {
-        let missing: usize = length.saturating_sub(self.frame.len());
-        let (taken, rest): (&[u8], &[u8]) = input.split_at(missing.min(input.len()));
+        let missing = length.saturating_sub(self.frame.len());
+        let (taken, rest) = input.split_at(missing.min(input.len()));
         self.frame.extend_from_slice(taken);
         *input = rest;
     }
 
     fn is_in_block(&self, head: FrameHead) -> io::Result<bool> {
-        let received_bytes: usize = match &self.block {
+        let received_bytes = match &self.block {
             None if head.kind == HEADERS => 0,
             None => return Ok(false),
             Some(block) if (head.kind, head.stream) == (CONTINUATION, block.first.stream) => {
@@ -138,22 +138,23 @@ impl Filter {
             }
             Some(_) => return Err(violation("another frame within a header block")),
         };
-        match received_bytes + HEAD_BYTES + head.length <= BLOCK_BYTES_MAX {
-            true => Ok(true),
-            false => Err(violation(&format!(
+        if received_bytes + HEAD_BYTES + head.length <= BLOCK_BYTES_MAX {
+            Ok(true)
+        } else {
+            Err(violation(&format!(
                 "a header block of more than {BLOCK_BYTES_MAX} bytes"
-            ))),
+            )))
         }
     }
 
     fn add_to_block(&mut self, head: FrameHead, output: &mut Vec<u8>) -> io::Result<()> {
-        let mut block: Block = self.block.take().unwrap_or(Block {
+        let mut block = self.block.take().unwrap_or(Block {
             first: head,
             fields: Vec::new(),
             received_bytes: 0,
         });
-        let fragment: Option<&[u8]> = head.fragment(&self.frame[HEAD_BYTES..]);
-        let fragment: &[u8] = fragment.ok_or_else(|| violation("a HEADERS frame that is too short"))?;
+        let fragment = head.fragment(&self.frame[HEAD_BYTES..]);
+        let fragment = fragment.ok_or_else(|| violation("a HEADERS frame that is too short"))?;
         block.fields.extend_from_slice(fragment);
         block.received_bytes += self.frame.len();
         if head.flags & END_HEADERS == 0 {
@@ -161,7 +162,7 @@ impl Filter {
             return Ok(());
         }
         let mut fields: Vec<u8> = Vec::with_capacity(block.fields.len());
-        let rewritten: Option<()> = self.remover.rewrite(&block.fields, &mut fields);
+        let rewritten = self.remover.rewrite(&block.fields, &mut fields);
         rewritten.ok_or_else(|| violation("a header block that is not valid HPACK"))?;
         write_block(block.first, &fields, output);
         Ok(())
@@ -169,10 +170,11 @@ impl Filter {
 }
 
 fn write_block(first: FrameHead, mut fields: &[u8], output: &mut Vec<u8>) {
-    let (mut kind, mut flags): (u8, u8) = (HEADERS, first.flags & END_STREAM);
+    let mut kind = HEADERS;
+    let mut flags = first.flags & END_STREAM;
     loop {
-        let (fragment, rest): (&[u8], &[u8]) = fields.split_at(fields.len().min(PAYLOAD_BYTES_MAX));
-        let head: FrameHead = FrameHead {
+        let (fragment, rest) = fields.split_at(fields.len().min(PAYLOAD_BYTES_MAX));
+        let head = FrameHead {
             length: fragment.len(),
             kind,
             flags: if rest.is_empty() {
@@ -215,10 +217,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, start): (&mut Self, usize) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let start = buffer.filled().len();
         while this.filtered.is_empty() {
             ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
-            let input: &[u8] = &buffer.filled()[start..];
+            let input = &buffer.filled()[start..];
             if input.is_empty() {
                 return Poll::Ready(Ok(()));
             }
@@ -226,7 +229,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
             this.filter.pass(input, &mut this.filtered)?;
             buffer.set_filled(start);
         }
-        let length: usize = this.filtered.len().min(buffer.remaining());
+        let length = this.filtered.len().min(buffer.remaining());
         buffer.put_slice(&this.filtered[..length]);
         // A copy of the rest, so that an idle connection keeps no memory.
         this.filtered = this.filtered[length..].to_vec();

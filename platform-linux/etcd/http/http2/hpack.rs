@@ -48,14 +48,14 @@ struct StringLiteral<'a> {
 
 impl<'a> StringLiteral<'a> {
     fn read(input: &mut &'a [u8]) -> Option<Self> {
-        let is_huffman: bool = input.first()? & HIGH_BIT != 0;
-        let length: u32 = read_integer(input, !HIGH_BIT)?;
-        let bytes: &[u8] = input.split_off(..length as usize)?;
+        let is_huffman = input.first()? & HIGH_BIT != 0;
+        let length = read_integer(input, !HIGH_BIT)?;
+        let bytes = input.split_off(..length as usize)?;
         Some(Self { is_huffman, bytes })
     }
 
     fn write(self, output: &mut Vec<u8>) {
-        let flag: u8 = if self.is_huffman { HIGH_BIT } else { 0 };
+        let flag = if self.is_huffman { HIGH_BIT } else { 0 };
         write_integer(output, flag, !HIGH_BIT, self.bytes.len() as u32);
         output.extend_from_slice(self.bytes);
     }
@@ -73,10 +73,11 @@ impl<'a> StringLiteral<'a> {
 /// Reads an integer (section 5.1). It may be padded with zero groups, which h2 would limit.
 fn read_integer(input: &mut &[u8], mask: u8) -> Option<u32> {
     let mut number: u32 = (input.split_off_first()? & mask).into();
-    let (mut has_more, mut weight): (bool, u64) = (number == u32::from(mask), 1);
+    let mut has_more = number == u32::from(mask);
+    let mut weight: u64 = 1;
     while has_more {
-        let byte: u8 = *input.split_off_first()?;
-        let group: u64 = weight.saturating_mul((byte & !HIGH_BIT).into());
+        let byte = *input.split_off_first()?;
+        let group = weight.saturating_mul((byte & !HIGH_BIT).into());
         number = number.checked_add(group.try_into().ok()?)?;
         (has_more, weight) = (byte & HIGH_BIT != 0, weight.saturating_mul(HIGH_BIT.into()));
     }
@@ -84,7 +85,7 @@ fn read_integer(input: &mut &[u8], mask: u8) -> Option<u32> {
 }
 
 fn write_integer(output: &mut Vec<u8>, flags: u8, mask: u8, number: u32) {
-    let Some(mut rest): Option<u32> = number.checked_sub(mask.into()) else {
+    let Some(mut rest) = number.checked_sub(mask.into()) else {
         return output.push(flags | number as u8);
     };
     output.push(flags | mask);
@@ -106,26 +107,29 @@ impl AuthorityRemover {
     /// Appends a complete header block to `output`, without `:authority`. `None` if it is not valid HPACK.
     pub(super) fn rewrite(&mut self, mut block: &[u8], output: &mut Vec<u8>) -> Option<()> {
         while let Some(&first_byte) = block.first() {
-            let (kind, mask): (Representation, u8) = Representation::of(first_byte);
-            let (flags, number): (u8, u32) = (first_byte & !mask, read_integer(&mut block, mask)?);
+            let (kind, mask) = Representation::of(first_byte);
+            let flags = first_byte & !mask;
+            let number = read_integer(&mut block, mask)?;
             if kind == Representation::SizeUpdate {
                 write_integer(output, flags, mask, number);
                 continue;
             }
             let mut literal_if = |is_present: bool| -> Option<Option<StringLiteral<'_>>> {
-                match is_present {
-                    true => StringLiteral::read(&mut block).map(Some),
-                    false => Some(None),
+                if is_present {
+                    StringLiteral::read(&mut block).map(Some)
+                } else {
+                    Some(None)
                 }
             };
-            let is_literal: bool = kind != Representation::Indexed;
+            let is_literal = kind != Representation::Indexed;
             let name: Option<StringLiteral<'_>> = literal_if(is_literal && number == 0)?;
             let value: Option<StringLiteral<'_>> = literal_if(is_literal)?;
-            let is_removed: bool =
-                self.is_authority(number)? || name.is_some_and(StringLiteral::is_authority);
+            let is_removed = self.is_authority(number)? || name.is_some_and(StringLiteral::is_authority);
             if !is_removed {
                 write_integer(output, flags, mask, self.server_index(number));
-                name.into_iter().chain(value).for_each(|text| text.write(output));
+                for text in name.into_iter().chain(value) {
+                    text.write(output);
+                }
             }
             if kind == Representation::LiteralWithIndexing {
                 self.removed_entries = self.removed_entries << 1 | u128::from(is_removed);

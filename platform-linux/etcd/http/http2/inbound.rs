@@ -37,11 +37,13 @@ impl Queue {
                 chunk.extend_from_slice(data);
             }
             _ => {
-                let claim: Claim = account.claim(Resource::StreamBytes, data.len())?;
+                let claim = account.claim(Resource::StreamBytes, data.len())?;
                 self.chunks.push_back((data.to_vec(), claim));
             }
         }
-        self.reader.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.reader.take() {
+            waker.wake();
+        }
         Ok(())
     }
 }
@@ -66,13 +68,16 @@ pub(in crate::http) struct BufferedBody {
 
 impl BufferedBody {
     pub(in crate::http) fn new(mut body: RecvStream, account: Arc<Account>) -> Self {
-        let (queue, window): (Arc<Mutex<Queue>>, FlowControl) = (Arc::default(), body.flow_control().clone());
-        let shared: Arc<Mutex<Queue>> = Arc::clone(&queue);
+        let queue: Arc<Mutex<Queue>> = Arc::default();
+        let window = body.flow_control().clone();
+        let shared = Arc::clone(&queue);
         let receive_all = async move {
-            let end: Result<()> = receive(body, &shared, &account).await;
+            let end = receive(body, &shared, &account).await;
             let mut queue: MutexGuard<'_, Queue> = lock(&shared);
             queue.end = Some(end);
-            queue.reader.take().into_iter().for_each(Waker::wake);
+            if let Some(waker) = queue.reader.take() {
+                waker.wake();
+            }
         };
         Self {
             queue,
@@ -86,7 +91,7 @@ impl Stream for BufferedBody {
     type Item = Result<Bytes>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let this: &mut Self = self.get_mut();
+        let this = self.get_mut();
         let mut queue: MutexGuard<'_, Queue> = lock(&this.queue);
         if let Some((chunk, _claim)) = queue.chunks.pop_front() {
             // This fails only if the stream has ended.

@@ -13,12 +13,12 @@ use std::pin::pin;
 use authority::AnyAuthority;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use h2::server::{Builder, Connection, SendResponse};
-use h2::{RecvStream, SendStream};
+use h2::RecvStream;
+use h2::server::{Builder, SendResponse};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Frame};
+use hyper::Method;
+use hyper::body::Body;
 use hyper::header::CONTENT_LENGTH;
-use hyper::{HeaderMap, Method};
 pub(super) use inbound::BufferedBody;
 use tonic::Status;
 
@@ -45,7 +45,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_BYTES_PER_CONNECTION as u32;
 const UNREAD_FRAME_BYTES_MAX: usize = 128 << 20;
 
 fn builder(streams_max: u32) -> Builder {
-    let mut builder: Builder = Builder::new();
+    let mut builder = Builder::new();
     builder
         .max_concurrent_streams(streams_max.min(STREAMS_MAX))
         .max_header_list_size(HEADER_BYTES_MAX as u32)
@@ -70,16 +70,16 @@ pub(super) async fn serve(
     handle: impl Fn(Request) -> BoxFuture<'static, Response>,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), h2::Error> {
-    let mut connection: Connection<AnyAuthority<Corked>, Bytes> =
-        builder(streams_max).handshake(AnyAuthority::new(stream)).await?;
-    let (mut stopping, mut is_stopping) = (pin!(stopping), false);
+    let mut connection = builder(streams_max).handshake(AnyAuthority::new(stream)).await?;
+    let mut stopping = pin!(stopping);
+    let mut is_stopping = false;
     loop {
         tokio::select! {
             biased;
             accepted = connection.accept() => {
                 let Some(accepted) = accepted else { return Ok(()) };
                 let (request, reply): (hyper::Request<RecvStream>, SendResponse<Bytes>) = accepted?;
-                let is_head: bool = request.method() == Method::HEAD;
+                let is_head = request.method() == Method::HEAD;
                 tokio::spawn(respond(handle(request.map(RequestBody::Http2)), reply, is_head));
             }
             () = &mut stopping, if !is_stopping => {
@@ -104,17 +104,16 @@ async fn respond(
         response = handler => response.into_parts(),
         reset = poll_fn(|context| reply.poll_reset(context)) => return reset.map(drop),
     };
-    let mut has_ended: bool = body.is_end_stream();
+    let mut has_ended = body.is_end_stream();
     if let Some(length) = body.size_hint().exact()
         && !has_ended
     {
         head.headers.insert(CONTENT_LENGTH, length.into());
     }
     has_ended |= is_head;
-    let mut stream: SendStream<Bytes> =
-        reply.send_response(hyper::Response::from_parts(head, ()), has_ended)?;
+    let mut stream = reply.send_response(hyper::Response::from_parts(head, ()), has_ended)?;
     while !has_ended {
-        let frame: Frame<Bytes> = tokio::select! {
+        let frame = tokio::select! {
             biased;
             frame = body.frame() => match frame {
                 Some(Ok(frame)) => frame,
@@ -126,7 +125,7 @@ async fn respond(
         match frame.into_data() {
             Ok(data) => stream.send_data(data, has_ended)?,
             Err(frame) => {
-                let trailers: HeaderMap = frame.into_trailers().unwrap_or_default();
+                let trailers = frame.into_trailers().unwrap_or_default();
                 return stream.send_trailers(trailers);
             }
         }

@@ -97,7 +97,8 @@ impl<'a> Reader<'a> {
             return Err(wrong());
         }
         let page_bytes = u64::from(self.meta.page_bytes);
-        let (offset, mut header) = (page.checked_mul(page_bytes).ok_or_else(wrong)?, [0; UNIT_BYTES]);
+        let offset = page.checked_mul(page_bytes).ok_or_else(wrong)?;
+        let mut header = [0; UNIT_BYTES];
         self.file.read_exact_at(&mut header, offset)?;
         let pages = 1 + u64::from(u32_at(&header, 12));
         let bytes_max = match u32_at(&header, 8) as u16 {
@@ -120,7 +121,8 @@ impl<'a> Reader<'a> {
             node.get(range)
         };
         let fields = u32_at(node.get(..UNIT_BYTES).ok_or_else(wrong)?, 8);
-        let (kind, count) = (fields as u16, u64::from(fields >> 16));
+        let kind = fields as u16;
+        let count = u64::from(fields >> 16);
         if kind != LEAF && (kind != BRANCH || count == 0) {
             return Err(wrong());
         }
@@ -132,7 +134,8 @@ impl<'a> Reader<'a> {
             }
             let [position, key_bytes, value_bytes] =
                 [4, 8, 12].map(|field| u64::from(u32_at(element, field)));
-            let (key_at, value_at) = (at + position, at + position + key_bytes);
+            let key_at = at + position;
+            let value_at = at + position + key_bytes;
             let key = part(key_at..value_at).ok_or_else(wrong)?;
             if traversal
                 .last_key

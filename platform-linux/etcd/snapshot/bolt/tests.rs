@@ -25,14 +25,15 @@ fn pairs(count: u32, key_bytes: usize) -> Pairs {
 fn written(pairs: &Pairs) -> Vec<u8> {
     let write = |out: &mut dyn Write, meta| {
         let mut writer = Writer::begin(out, meta).unwrap();
-        pairs
-            .iter()
-            .for_each(|(key, value)| writer.put(key, value).unwrap());
+        for (key, value) in pairs.iter() {
+            writer.put(key, value).unwrap();
+        }
         writer.end_bucket(b"full").unwrap();
         writer.end_bucket(b"empty").unwrap();
         writer.finish().unwrap()
     };
-    let (meta, mut bytes) = (write(&mut io::sink(), Meta::default()), Vec::new());
+    let meta = write(&mut io::sink(), Meta::default());
+    let mut bytes = Vec::new();
     assert_eq!(write(&mut bytes, meta), meta);
     assert_eq!(meta.file_bytes(), bytes.len() as u64);
     bytes
@@ -45,7 +46,8 @@ fn file_of(bytes: &[u8]) -> std::fs::File {
 }
 
 fn read(file: &std::fs::File, name: &[u8]) -> io::Result<Pairs> {
-    let (reader, mut pairs) = (Reader::open(file)?, Vec::new());
+    let reader = Reader::open(file)?;
+    let mut pairs = Vec::new();
     let root = reader.bucket(name)?.ok_or(io::ErrorKind::NotFound)?;
     reader.each(&root, |item| {
         let mut value = vec![0; item.value.len()];
@@ -83,8 +85,10 @@ fn tree_of_any_depth_round_trips() {
 #[test]
 fn corrupt_file_causes_no_panic_or_loop() {
     let bytes = written(&pairs(30, 1_000));
-    let (file, pages) = (file_of(&bytes), bytes.len() as u64 / 4096);
-    let (mut random, mut refused) = (fastrand::Rng::with_seed(1), 0);
+    let file = file_of(&bytes);
+    let pages = bytes.len() as u64 / 4096;
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut refused = 0;
     for _ in 0..5_000 {
         let at = random.u64(..pages) * 4096 + random.u64(..20) * 4;
         let number = [random.u32(..), random.u32(..pages as u32), u32::MAX][random.usize(..3)];

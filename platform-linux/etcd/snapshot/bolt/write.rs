@@ -37,7 +37,8 @@ impl Node {
     }
 
     fn encode(&self, kind: u16, flags: u32) -> Vec<u8> {
-        let (mut elements, mut data) = (Vec::new(), Vec::<u8>::new());
+        let mut elements = Vec::new();
+        let mut data = Vec::<u8>::new();
         for (index, (key, value)) in self.0.iter().enumerate() {
             // A key's position is relative to its element.
             let position = (self.0.len() - index) * UNIT_BYTES + data.len();
@@ -111,7 +112,8 @@ impl<W: Write> Writer<W> {
         if level == self.levels.len() {
             self.levels.push(Node::default());
         }
-        let (node, is_leaf) = (&mut self.levels[level], level == 0);
+        let node = &mut self.levels[level];
+        let is_leaf = level == 0;
         let fewest = if is_leaf { 1 } else { CHILDREN_TO_SPLIT_MIN };
         if node.0.len() >= fewest && !node.fits(&key, &value) {
             let carried = node.0.pop_if(|_| !is_leaf);
@@ -136,7 +138,8 @@ impl<W: Write> Writer<W> {
 
     /// Returns the number of the first page.
     fn write(&mut self, kind: u16, count: usize, body: &[u8]) -> io::Result<u64> {
-        let (first, pages) = (self.pages, (UNIT_BYTES + body.len()).div_ceil(PAGE_BYTES));
+        let first = self.pages;
+        let pages = (UNIT_BYTES + body.len()).div_ceil(PAGE_BYTES);
         let mut bytes = Vec::with_capacity(pages * PAGE_BYTES);
         bytes.extend(first.to_le_bytes());
         bytes.extend([kind, count as u16].map(u16::to_le_bytes).as_flattened());

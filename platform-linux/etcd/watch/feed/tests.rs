@@ -2,7 +2,7 @@ use super::*;
 use crate::proto::{EventType, KeyValue};
 
 fn event(kind: EventType, key: &str, revision: u64) -> Event {
-    let kv: KeyValue = KeyValue {
+    let kv = KeyValue {
         key: key.to_owned().into(),
         mod_revision: revision as i64,
         ..KeyValue::default()
@@ -31,7 +31,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let mut state: FeedState = FeedState::default();
+        let mut state = FeedState::default();
         state.skip_to(1);
         Self {
             state,
@@ -41,20 +41,21 @@ impl Bench {
     }
 
     fn watch(&mut self, span: Span, from: u64, selection: Selection) {
-        let interest: Interest = Interest {
+        let interest = Interest {
             inbox: Arc::clone(&self.inbox),
             id: self.watches.len() as WatchId,
             from,
             selection,
             matches: Matches::default(),
         };
-        let registration: Registration = self.state.add(&span, interest.clone());
+        let registration = self.state.add(&span, interest.clone());
         self.watches.push((span, interest, registration));
     }
 
     /// The events that a due watch examines in the ring. `None` if it needs the history.
     fn examined(&self, id: WatchId) -> Option<Vec<Event>> {
-        let ((_, interest, registration), from) = (&self.watches[id as usize], self.inbox.due()[&id]);
+        let (_, interest, registration) = &self.watches[id as usize];
+        let from = self.inbox.due()[&id];
         let events = self
             .state
             .ring
@@ -75,7 +76,7 @@ impl Bench {
 
 #[test]
 fn incomplete_revision_is_delivered_once_after_reconnect() {
-    let mut bench: Bench = Bench::new();
+    let mut bench = Bench::new();
     bench.watch(span("a", "c"), 2, Selection::ALL);
     bench.watch(span("a", ""), 3, Selection::ALL);
     bench.state.push(put("a", 2));
@@ -84,7 +85,7 @@ fn incomplete_revision_is_delivered_once_after_reconnect() {
         (1, &BTreeMap::from([(0, 2)]))
     );
     assert_eq!(bench.state.drop_incomplete(), 2);
-    let events: [Event; 3] = [put("a", 2), put("b", 2), put("b", 3)];
+    let events = [put("a", 2), put("b", 2), put("b", 3)];
     for event in events.clone() {
         bench.state.push(event);
     }
@@ -94,7 +95,7 @@ fn incomplete_revision_is_delivered_once_after_reconnect() {
 
 #[test]
 fn feed_gap_makes_affected_watches_read_from_store() {
-    let mut bench: Bench = Bench::new();
+    let mut bench = Bench::new();
     for from in [2, 5, 10] {
         bench.watch(span("a", ""), from, Selection::ALL);
     }
@@ -107,7 +108,7 @@ fn feed_gap_makes_affected_watches_read_from_store() {
 fn prefix_delete_cost_is_linear_in_watches_and_events() {
     const KEYS: usize = 3_000;
     let key = |number: usize| -> String { format!("k{number:04}") };
-    let mut bench: Bench = Bench::new();
+    let mut bench = Bench::new();
     for number in 0..KEYS {
         bench.watch(span(&key(number), ""), 2, Selection::ALL);
         bench.watch(
@@ -133,7 +134,9 @@ fn prefix_delete_cost_is_linear_in_watches_and_events() {
 
     // Events of other keys keep no watch due, and a late watch does not scan them all.
     bench.state.push(put("z", 3));
-    bench.due().into_iter().for_each(|id| bench.mark_read(id, 2));
+    for id in bench.due() {
+        bench.mark_read(id, 2);
+    }
     assert!(bench.due().is_empty());
     bench.watch(span("k0000", ""), 2, Selection::ALL);
     assert!(bench.examined(3 * KEYS as WatchId).is_none());
@@ -145,17 +148,18 @@ fn each_watch_reads_exactly_its_events() {
     const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
     let mut ring_reads: usize = 0;
     for seed in 0..40 {
-        let mut random: fastrand::Rng = fastrand::Rng::with_seed(seed);
-        let (mut bench, mut history): (Bench, Vec<Event>) = (Bench::new(), Vec::new());
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut bench = Bench::new();
+        let mut history: Vec<Event> = Vec::new();
         let mut delivered: Vec<Vec<Event>> = Vec::new();
-        let values: [bytes::Bytes; 2] = [bytes::Bytes::new(), vec![0; 900_000].into()];
+        let values = [bytes::Bytes::new(), vec![0; 900_000].into()];
         let wants = |(span, interest, _): &(Span, Interest, Registration), event: &Event| -> bool {
             span.keys().contains(&event.kv.key)
                 && interest.selection.includes(event)
                 && event.revision() >= interest.from
         };
         for revision in 2..=400 {
-            let first: usize = history.len();
+            let first = history.len();
             let mut keys = Vec::new();
             for key in KEYS {
                 if random.bool() {
@@ -163,7 +167,7 @@ fn each_watch_reads_exactly_its_events() {
                 }
             }
             for key in keys {
-                let mut event: Event = event(
+                let mut event = event(
                     random.choice([EventType::Put, EventType::Delete]).unwrap(),
                     key,
                     revision,
@@ -171,16 +175,17 @@ fn each_watch_reads_exactly_its_events() {
                 event.kv.value = values[usize::from(random.u64(..200) < seed % 4 * seed)].clone();
                 history.push(event);
             }
-            let (changes, is_last): (&[Event], bool) = (&history[first..], revision == 400);
+            let changes = &history[first..];
+            let is_last = revision == 400;
             for event in &changes[..random.usize(..=changes.len())] {
                 bench.state.push(event.clone());
             }
             if random.u8(..30) == 0 {
-                let span: Span = span(
+                let span = span(
                     random.choice(KEYS).unwrap(),
                     random.choice(["", "\0", "g"]).unwrap(),
                 );
-                let selection: Selection = Selection {
+                let selection = Selection {
                     puts: random.u8(..4) > 0,
                     ..Selection::ALL
                 };
@@ -203,13 +208,13 @@ fn each_watch_reads_exactly_its_events() {
                 if !is_last && random.u8(..[2, 20, 250][id as usize % 3]) > 0 {
                     continue;
                 }
-                let from: u64 = bench.inbox.due()[&id];
-                let through: u64 = if is_last {
+                let from = bench.inbox.due()[&id];
+                let through = if is_last {
                     revision
                 } else {
                     random.u64(from..=revision)
                 };
-                let examined: Option<Vec<Event>> = bench.examined(id);
+                let examined = bench.examined(id);
                 ring_reads += usize::from(examined.is_some());
                 let read = examined.as_ref().unwrap_or(&history).iter();
                 let read = read.filter(|event| (from..=through).contains(&event.revision()));

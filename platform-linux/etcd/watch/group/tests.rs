@@ -43,7 +43,8 @@ fn member(span: Span, from: u64, revisions: usize) -> (Member, Done) {
         },
         claim,
     );
-    let ((done, result), previous) = (oneshot::channel(), from.is_multiple_of(2));
+    let (done, result) = oneshot::channel();
+    let previous = from.is_multiple_of(2);
     (
         Member {
             span,
@@ -70,9 +71,12 @@ fn serve(
     history: &[Event],
     mut fault: impl FnMut(&Event) -> Option<Error>,
 ) -> (usize, usize) {
-    let (mut groups, mut scans, mut sent) = (Group::by_position(members), 0, 0);
+    let mut groups = Group::by_position(members);
+    let mut scans = 0;
+    let mut sent = 0;
     while let Some(mut group) = groups.pop() {
-        let (span, from) = (group.span.clone(), group.revision);
+        let span = group.span.clone();
+        let from = group.revision;
         let is_asked = |event: &&Event| event.revision() >= from && span.keys().contains(&event.kv.key);
         let stop = history.iter().filter(is_asked).try_for_each(|event| {
             sent += 1;
@@ -90,24 +94,25 @@ fn serve(
 
 #[test]
 fn watch_group_delivers_exact_events_across_split_scans() {
-    let (history, mut random) = (history(&[1, 3, 4, 255], 0), fastrand::Rng::with_seed(1));
+    let history = history(&[1, 3, 4, 255], 0);
+    let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..100 {
-        let watches = Vec::from_iter((0..random.usize(1..8)).map(|_| {
-            let (start, end) = (
-                key(random.choice([1, 2, 3, 4, 255]).unwrap()),
-                key(random.u8(4..6)),
-            );
-            let spans = [
-                Span::One(start.clone()),
-                Span::From(start.clone()),
-                Span::Between(start, end),
-            ];
-            (
-                random.choice(spans).unwrap(),
-                random.u64(2..=HORIZON),
-                random.usize(1..200),
-            )
-        }));
+        let watches: Vec<_> = (0..random.usize(1..8))
+            .map(|_| {
+                let start = key(random.choice([1, 2, 3, 4, 255]).unwrap());
+                let end = key(random.u8(4..6));
+                let spans = [
+                    Span::One(start.clone()),
+                    Span::From(start.clone()),
+                    Span::Between(start, end),
+                ];
+                (
+                    random.choice(spans).unwrap(),
+                    random.u64(2..=HORIZON),
+                    random.usize(1..200),
+                )
+            })
+            .collect();
         let (members, results): (Vec<Member>, Vec<Done>) = watches
             .iter()
             .map(|(span, from, size)| member(span.clone(), *from, *size))
@@ -142,16 +147,16 @@ fn idle_watches_share_scan_unless_large_values_intervene() {
 fn watch_group_splits_only_around_busy_key_gap() {
     let run = |changed: &[u8]| {
         let (members, results) = watching([0, 100, 150, 200].map(|byte| (byte, 2)));
-        let served: (usize, usize) = serve(members, &history(changed, 10), |_| None);
+        let served = serve(members, &history(changed, 10), |_| None);
         let events = results
             .into_iter()
             .map(|mut result| result.try_recv().unwrap().unwrap().events.len());
-        assert_eq!(Vec::from_iter(events), [0, 299, 0, 0]);
+        assert_eq!(events.into_iter().collect::<Vec<_>>(), [0, 299, 0, 0]);
         served
     };
-    let (scans, sent) = run(&Vec::from_iter(1..=110));
+    let (scans, sent) = run(&(1..=110).collect::<Vec<_>>());
     assert!(scans == 3 && sent < 5_000, "{scans} {sent}");
-    assert_eq!(run(&Vec::from_iter((90..110).chain(160..170))).0, 1);
+    assert_eq!(run(&(90..110).chain(160..170).collect::<Vec<_>>()).0, 1);
 }
 
 #[test]
@@ -170,10 +175,11 @@ fn compaction_and_corruption_fail_only_affected_watches() {
 
 #[test]
 fn watches_of_one_stream_share_batch_budget() {
-    let ((mut members, results), backlog) = (watching([(1, 2); 50]), Backlog::default());
-    members
-        .iter_mut()
-        .for_each(|member| member.batch.charge_to(&backlog));
+    let (mut members, results) = watching([(1, 2); 50]);
+    let backlog = Backlog::default();
+    for member in members.iter_mut() {
+        member.batch.charge_to(&backlog);
+    }
     serve(members, &history(&[1], 10_000), |_| None);
     let events = results
         .into_iter()

@@ -53,7 +53,7 @@ pub(in crate::disk) fn write(
 /// The entry's file and buffer must stay valid until this returns.
 unsafe fn execute(entry: &squeue::Entry) -> Option<Result<usize, Errno>> {
     RING.with_borrow_mut(|slot| {
-        let mut ring: IoUring = slot.take()?;
+        let mut ring = slot.take()?;
         // SAFETY: this function returns only after the completion, or after dropping a ring from which
         // the kernel has not consumed the entry.
         unsafe { ring.submission().push(entry) }.ok()?;
@@ -61,7 +61,7 @@ unsafe fn execute(entry: &squeue::Entry) -> Option<Result<usize, Errno>> {
         if !ring.submission().is_empty() {
             return None;
         }
-        let result: i32 = loop {
+        let result = loop {
             if let Some(completion) = ring.completion().next() {
                 break completion.result();
             }

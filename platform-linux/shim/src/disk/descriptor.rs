@@ -26,7 +26,7 @@ pub fn devices_blocking_exit(limit: Duration) -> BTreeSet<PathBuf> {
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    let begun: Instant = Instant::now();
+    let begun = Instant::now();
     loop {
         busy.retain(|(_, calls)| calls.upgrade().is_some_and(|it| it.load(Ordering::Relaxed) > 0));
         if busy.is_empty() || begun.elapsed() >= limit {
@@ -94,9 +94,12 @@ impl Descriptor {
         {
             return result;
         }
-        self.blocking(|| match flags.is_empty() {
-            true => rustix::io::pwrite(self, bytes, offset),
-            false => rustix::io::pwritev2(self, &[IoSlice::new(bytes)], offset, flags),
+        self.blocking(|| {
+            if flags.is_empty() {
+                rustix::io::pwrite(self, bytes, offset)
+            } else {
+                rustix::io::pwritev2(self, &[IoSlice::new(bytes)], offset, flags)
+            }
         })
     }
 
@@ -107,7 +110,7 @@ impl Descriptor {
 
     fn blocking<T>(&self, call: impl FnOnce() -> T) -> T {
         self.blocking_calls.fetch_add(1, Ordering::Relaxed);
-        let result: T = call();
+        let result = call();
         self.blocking_calls.fetch_sub(1, Ordering::Relaxed);
         result
     }
@@ -139,7 +142,7 @@ mod tests {
 
     #[test]
     fn device_is_reported_as_blocking_process_exit_only_during_io() {
-        let device: Descriptor = mock_block_device("hung");
+        let device = mock_block_device("hung");
         let is_named = || devices_blocking_exit(Duration::ZERO).contains(Path::new("hung"));
         assert!(device.blocking(is_named));
         assert!(!is_named());
@@ -147,7 +150,8 @@ mod tests {
 
     #[test]
     fn abandonable_transfers_match_system_call_results() {
-        let (device, mut bytes) = (mock_block_device("witness"), [1; 8]);
+        let device = mock_block_device("witness");
+        let mut bytes = [1; 8];
         device.abandon_reads_at_exit();
         device.abandon_writes_at_exit();
         assert_eq!(device.write(b"abc", 2, ReadWriteFlags::DSYNC), Ok(3));

@@ -149,7 +149,7 @@ impl DeviceFile {
     /// rejects that. Fails if the device's sectors are larger than a block.
     pub fn open(path: &Path, access: Access) -> Result<Self, OpenError> {
         Self::open_in_time(path, move |path| {
-            let device: Self = Self::open_blocking(path, access)?;
+            let device = Self::open_blocking(path, access)?;
             check_sectors(device.sector_bytes()).map_err(|error| OpenError::Os {
                 path: path.to_owned(),
                 error,
@@ -172,7 +172,7 @@ impl DeviceFile {
         let Some(limit) = bounded::device_timeout() else {
             return open(path);
         };
-        let mut device: Self = bounded::call(path, limit, open).map_err(|error| OpenError::Os {
+        let mut device = bounded::call(path, limit, open).map_err(|error| OpenError::Os {
             path: path.to_owned(),
             error: match error.kind() {
                 io::ErrorKind::TimedOut => Errno::TIMEDOUT.into(),
@@ -221,7 +221,7 @@ impl DeviceFile {
             Caching::PageCache => OFlags::SYNC,
         };
         let fd = rustix::fs::open(path, flags | cached, Mode::empty())?;
-        let file: Descriptor = Descriptor::new(fd, (kind == DeviceKind::Block).then_some(path));
+        let file = Descriptor::new(fd, (kind == DeviceKind::Block).then_some(path));
         if !flags.contains(OFlags::RDWR) {
             file.abandon_reads_at_exit();
         }
@@ -418,7 +418,8 @@ impl DeviceFile {
     fn read_once(&self, first: BlockNo, bytes: &mut [u8]) -> Result<(), IoError> {
         self.inject_test_delay(false);
         let offset = self.offset(first)?;
-        let (caching, length) = (self.caching, bytes.len());
+        let caching = self.caching;
+        let length = bytes.len();
         if self.read_timeout.is_none() {
             return read_uncached(&self.file, caching, offset, bytes);
         }

@@ -47,7 +47,8 @@ fn writes_are_visible_across_processes_without_direct_io() {
         let flags = OFlags::RDWR | OFlags::CLOEXEC;
         DeviceFile::open_as(image.path(), DeviceKind::Image, flags, Caching::PageCache).unwrap()
     };
-    let (one, two) = (open(), open());
+    let one = open();
+    let two = open();
     let mut buffer = AlignedBuffer::blocks(1);
     for round in 1..5u8 {
         buffer.bytes_mut().fill(round);
@@ -106,7 +107,9 @@ fn device_opened_for_reading_refuses_writes() {
 fn shared_and_exclusive_device_locks_conflict() {
     let image = image(1);
     let open = || DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
-    let (one, two, tool) = (open(), open(), open());
+    let one = open();
+    let two = open();
+    let tool = open();
     assert!(one.hold(Hold::Shared).unwrap() && two.hold(Hold::Shared).unwrap());
     assert!(!tool.hold(Hold::Alone).unwrap());
     drop((one, two));
@@ -118,7 +121,8 @@ fn shared_and_exclusive_device_locks_conflict() {
 fn exclusive_lock_waits_for_udev() {
     let image = image(1);
     let open = || DeviceFile::open(image.path(), Access::ReadWrite).unwrap();
-    let (udev, tool) = (open(), open());
+    let udev = open();
+    let tool = open();
     assert!(udev.hold(Hold::Shared).unwrap());
     let looks = std::thread::spawn(move || {
         std::thread::sleep(LOCK_RETRY_INTERVAL * 3);
@@ -146,7 +150,8 @@ fn open_error_explains_directory_or_missing_file() {
 #[test]
 fn short_transfer_is_resumed_until_deadline() {
     let run = |deadline, answers: &[Result<usize, Errno>]| {
-        let (mut answers, mut starts) = (answers.iter(), Vec::new());
+        let mut answers = answers.iter();
+        let mut starts = Vec::new();
         let result = transfer(8192, deadline, |done| {
             starts.push(done);
             *answers.next().unwrap()
@@ -155,7 +160,8 @@ fn short_transfer_is_resumed_until_deadline() {
     };
     let in_parts = [Ok(4096), Err(Errno::INTR), Ok(512), Ok(3584)];
     assert_eq!(run(None, &in_parts), (Ok(()), vec![0, 4096, 4096, 4608]));
-    let (past, late) = (Some(clock::now()), Err(Errno::TIMEDOUT.into()));
+    let past = Some(clock::now());
+    let late = Err(Errno::TIMEDOUT.into());
     assert_eq!(run(past, &in_parts), (late, vec![0]));
     assert_eq!(run(past, &[Ok(8192)]).0, Ok(()));
     let full = [Ok(4096), Err(Errno::NOSPC)];

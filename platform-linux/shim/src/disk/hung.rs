@@ -58,7 +58,9 @@ impl HungWrites {
 
     /// Makes each currently hung write forbid writes to all blocks, until it ends.
     pub(super) fn forbid_all(&mut self) {
-        self.0.values_mut().for_each(|hung| hung.forbidden = ALL_BLOCKS);
+        for hung in self.0.values_mut() {
+            hung.forbidden = ALL_BLOCKS;
+        }
     }
 
     pub(super) fn forbids(&self, now: Instant, request: &DiskRequest) -> bool {

@@ -312,9 +312,9 @@ impl Pool {
             }
         }
         let left = self.ring.as_mut().map(|ring| ring.begin(now));
-        left.into_iter()
-            .flatten()
-            .for_each(|job| self.give_to_thread(job));
+        for job in left.into_iter().flatten() {
+            self.give_to_thread(job);
+        }
     }
 
     /// Takes the error that made the pool fall back from io_uring to threads.

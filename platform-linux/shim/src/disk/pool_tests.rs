@@ -116,7 +116,9 @@ impl Bench {
 fn queued_write_holds_device_guard() {
     let mut bench = Bench::new();
     bench.device.shut();
-    (0..WORKERS).for_each(|_| bench.read(0, 9, 10_000));
+    for _ in 0..WORKERS {
+        bench.read(0, 9, 10_000);
+    }
     bench.write(1, 9);
     assert_eq!(Arc::strong_count(&bench.device.guard), 2);
     bench.device.open();
@@ -265,7 +267,9 @@ fn concurrent_requests_get_extra_threads_and_small_buffers() {
     bench.pool.allow_more(8);
     bench.device.shut();
     let all = WORKERS + 8;
-    (0..all).for_each(|id| bench.read(id as u32, id as u64, 600_000));
+    for id in 0..all {
+        bench.read(id as u32, id as u64, 600_000);
+    }
     bench.settle(|bench| bench.device.begun.load(Ordering::SeqCst) >= all);
     bench.device.open();
     let mut blocks = 0;
@@ -344,10 +348,13 @@ fn hung_write_that_fails_may_still_land_within_its_time_limit() {
 
 #[test]
 fn steady_load_keeps_pool_marked_busy() {
-    let (mut pool, mut now) = (Bench::new().pool, clock::now());
+    let mut pool = Bench::new().pool;
+    let mut now = clock::now();
     for number in 0..10 * BUSY_REQUESTS {
         now += Duration(BUSY_TIME.0 / u64::from(2 * BUSY_REQUESTS));
-        let (id, limit, buffer) = (IoId(number), Duration::from_secs(10), pool.buffer());
+        let id = IoId(number);
+        let limit = Duration::from_secs(10);
+        let buffer = pool.buffer();
         pool.submit(now, DiskRequest::Flush { id, limit }, buffer);
         assert_eq!(pool.is_busy(now), number + 1 >= BUSY_REQUESTS, "{number}");
     }
@@ -396,7 +403,7 @@ mod timed {
             limit: Duration::from_millis(500),
         };
         pool.submit(clock::now(), request, buffer);
-        let outcome: Outcome = loop {
+        let outcome = loop {
             if let Some(completed) = pool.next_completed(clock::now()) {
                 break completed.outcome;
             }

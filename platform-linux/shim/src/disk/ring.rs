@@ -64,7 +64,7 @@ impl Ring {
             .dontfork()
             .setup_coop_taskrun()
             .build(REQUESTS_MAX as u32)?;
-        let held = Vec::from_iter(claim.iter().chain([&lock]).map(AsRawFd::as_raw_fd));
+        let held: Vec<_> = claim.iter().chain([&lock]).map(AsRawFd::as_raw_fd).collect();
         uring.submitter().register_files(&held)?;
         registry.register(&mut SourceFd(&uring.as_raw_fd()), token, Interest::READABLE)?;
         let in_flight = BTreeMap::new();
@@ -94,7 +94,7 @@ impl Ring {
     /// Submits the queued jobs, and returns those that were overdue or not accepted. Never blocks on a
     /// block device. An image's filesystem may block while its disk's queue is full.
     pub(super) fn begin(&mut self, now: Instant) -> Vec<Job> {
-        let mut unsubmitted = Vec::from_iter(self.queued.extract_if(.., |job| now >= job.deadline));
+        let mut unsubmitted: Vec<_> = self.queued.extract_if(.., |job| now >= job.deadline).collect();
         let (Some(kernel), Some(Plain { file, .. }), false) =
             (&mut self.kernel, self.device.plain(), self.queued.is_empty())
         else {
@@ -179,14 +179,16 @@ impl Drop for Ring {
 
 /// Without `NOWAIT`, the kernel would defer a write that would block, and might issue it after its deadline.
 fn write_flags(durable: bool) -> ReadWriteFlags {
-    match durable {
-        true => ReadWriteFlags::NOWAIT | ReadWriteFlags::DSYNC,
-        false => ReadWriteFlags::NOWAIT,
+    if durable {
+        ReadWriteFlags::NOWAIT | ReadWriteFlags::DSYNC
+    } else {
+        ReadWriteFlags::NOWAIT
     }
 }
 
 fn entry(file: BorrowedFd<'_>, job: &mut Job) -> squeue::Entry {
-    let (file, length) = (types::Fd(file.as_raw_fd()), job.bytes());
+    let file = types::Fd(file.as_raw_fd());
+    let length = job.bytes();
     let bytes = job.buffer.bytes_mut()[..length].as_mut_ptr();
     // An offset of -1 would mean the position of the file.
     let offset = |block: u64| block.saturating_mul(BLOCK_BYTES as u64).min(i64::MAX as u64);

@@ -33,7 +33,8 @@ impl BlockIo for Files {
         unreachable!("a ring uses the file");
     }
     fn plain(&self) -> Option<Plain<'_>> {
-        let (file, lock) = (self.file.as_fd(), self.lock.as_fd());
+        let file = self.file.as_fd();
+        let lock = self.lock.as_fd();
         let claim = Some(self.claim.as_fd());
         Some(Plain { file, lock, claim })
     }
@@ -51,26 +52,31 @@ fn ring(file: File, [lock, claim]: [File; 2]) -> Option<Ring> {
 }
 
 fn job(first: u64, writes: bool) -> Job {
-    let (id, first, count, limit, durable) = (IoId(1), BlockNo(first), 1, LIMIT, true);
+    let id = IoId(1);
+    let first = BlockNo(first);
+    let count = 1;
+    let limit = LIMIT;
+    let durable = true;
     let mut buffer = AlignedBuffer::blocks(1);
     buffer.bytes_mut().fill(u8::from(writes));
     Job {
         writing: None,
         serial: 1,
-        request: match writes {
-            true => DiskRequest::Write {
+        request: if writes {
+            DiskRequest::Write {
                 id,
                 first,
                 count,
                 durable,
                 limit,
-            },
-            false => DiskRequest::Read {
+            }
+        } else {
+            DiskRequest::Read {
                 id,
                 first,
                 count,
                 limit,
-            },
+            }
         },
         buffer,
         deadline: clock::now() + LIMIT,
@@ -144,7 +150,9 @@ fn device_locks_are_held_until_last_request_completes() {
     let (reader, mut writer) = std::io::pipe().unwrap();
     let names = [(); 2].map(|()| NamedTempFile::new().unwrap());
     let [held, others] = [(); 2].map(|()| names.each_ref().map(|name| File::open(name.path()).unwrap()));
-    held.iter().for_each(|file| file.lock().unwrap());
+    for file in &held {
+        file.lock().unwrap();
+    }
     let Some(mut ring) = ring(std::os::fd::OwnedFd::from(reader).into(), held) else {
         return;
     };
@@ -152,5 +160,7 @@ fn device_locks_are_held_until_last_request_completes() {
     drop(ring);
     assert!(others.iter().all(|other| other.try_lock().is_err()));
     io::Write::write_all(&mut writer, b"end").unwrap();
-    others.iter().for_each(|other| until(|| other.try_lock().ok()));
+    for other in &others {
+        until(|| other.try_lock().ok());
+    }
 }

@@ -122,7 +122,8 @@ impl Stack {
     /// paths share is named once.
     pub fn advice(&self, limit: Duration) -> (Vec<String>, Duration) {
         let is_slow = |disk: &&Disk| disk.write_time().is_none_or(|time| time > limit);
-        let (mut all, mut longest) = (Vec::new(), limit);
+        let mut all = Vec::new();
+        let mut longest = limit;
         for disk in self.disks.iter().filter(is_slow) {
             let (mut settings, needed) = disk.advice(limit);
             settings.retain(|setting| !all.contains(setting));
@@ -196,7 +197,7 @@ impl Disk {
             Setting::Command(command) => format!("{command} {}", share / SECOND.0),
             Setting::Instructions(instructions) => instructions.clone(),
         });
-        let mut lines = Vec::from_iter(lines);
+        let mut lines: Vec<_> = lines.into_iter().collect();
         lines.dedup();
         (lines, limit.max(Duration(share * count)))
     }
@@ -361,7 +362,8 @@ fn nvme(sysfs_dir: &Path) -> Vec<KernelTimeout> {
     let retries = PathBuf::from("/sys/module/nvme_core/parameters/max_retries");
     let times = number(&retries).map_or(DEFAULT_RETRIES, i64::unsigned_abs) + 1;
     // The timeout expires twice per attempt.
-    let (timeout, unit) = (sysfs_dir.join("queue/io_timeout"), Duration::from_millis(2));
+    let timeout = sysfs_dir.join("queue/io_timeout");
+    let unit = Duration::from_millis(2);
     let command = number(&timeout).map(|ms| KernelTimeout {
         time: Some(Duration(ms.unsigned_abs() * times * unit.0)),
         settings: vec![Setting::Time(timeout, unit), Setting::Retries(retries)],

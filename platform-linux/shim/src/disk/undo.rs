@@ -46,8 +46,8 @@ const fn usable_bytes(found: &StatVfs) -> u64 {
 
 /// Reads blocks, and fills anything past the end of the file with zeros.
 fn read_sparse(file: &File, first: BlockNo, bytes: &mut [u8]) -> io::Result<()> {
-    let offset: u64 = first.0 * BLOCK_BYTES as u64;
-    let length: u64 = file
+    let offset = first.0 * BLOCK_BYTES as u64;
+    let length = file
         .metadata()?
         .len()
         .saturating_sub(offset)
@@ -73,7 +73,7 @@ impl UndoFile {
     /// The undo file's path: beside an image file, or in the state directory for a block device.
     pub fn path(&self) -> PathBuf {
         if is_block_device(&self.replica) {
-            let name: String = format!("{}-seat{}.undo", self.codec.identity.volume, self.seat);
+            let name = format!("{}-seat{}.undo", self.codec.identity.volume, self.seat);
             return crate::machine::state_dir().join("ostrakon").join(name);
         }
         let mut path = self
@@ -88,8 +88,8 @@ impl UndoFile {
     /// How much the file could grow now. Fails if it cannot be created.
     pub fn capacity_bytes(&self) -> io::Result<u64> {
         self.exists()?;
-        let path: PathBuf = std::path::absolute(self.path())?;
-        let directory: &Path = path
+        let path = std::path::absolute(self.path())?;
+        let directory = path
             .ancestors()
             .skip(1)
             .find(|path| path.exists())
@@ -107,15 +107,16 @@ impl UndoFile {
     /// Fails with `EEXIST` if an unrelated file has this name, so that it is never deleted.
     fn exists(&self) -> io::Result<bool> {
         let mut header: Block = [0; BLOCK_BYTES];
-        let file: File = match self.open(File::options().read(true)) {
+        let file = match self.open(File::options().read(true)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
             opened => opened?,
         };
         read_sparse(&file, UNDO_HEADER, &mut header)?;
-        let is_unwritten: bool = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
-        match is_unwritten || Codec::is_undo_header(&header) {
-            true => Ok(true),
-            false => Err(Errno::EXIST.into()),
+        let is_unwritten = header == [0; BLOCK_BYTES] && file.metadata()?.len() <= BLOCK_BYTES as u64;
+        if is_unwritten || Codec::is_undo_header(&header) {
+            Ok(true)
+        } else {
+            Err(Errno::EXIST.into())
         }
     }
 
@@ -133,20 +134,20 @@ impl UndoFile {
         if header == [0; BLOCK_BYTES] {
             return Ok(());
         }
-        let path: PathBuf = self.path();
+        let path = self.path();
         if let Some(directory) = path.parent()
             && is_block_device(&self.replica)
         {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
-        let file: File = self.open(File::options().write(true).create_new(true).mode(0o600))?;
+        let file = self.open(File::options().write(true).create_new(true).mode(0o600))?;
         file.write_all_at(header, 0)?;
         durable::sync_with_name(&file, &path)
     }
 
     fn save(&self, first: BlockNo, bytes: &[u8]) -> io::Result<()> {
         let _shared = self.replacing.read().unwrap_or_else(PoisonError::into_inner);
-        let file: File = self.open(File::options().write(true))?;
+        let file = self.open(File::options().write(true))?;
         if rustix::fs::fstatvfs(&file).is_ok_and(|found| usable_bytes(&found) < bytes.len() as u64) {
             return Err(Errno::NOSPC.into());
         }
@@ -156,15 +157,17 @@ impl UndoFile {
 
     /// Opens the file for an offline tool. Fails unless it is the one that the replica's label names.
     pub fn saved_blocks(&self, id: UndoId) -> io::Result<SavedBlocks> {
-        let (file, mut header) = (self.open(File::options().read(true))?, [0; BLOCK_BYTES]);
+        let file = self.open(File::options().read(true))?;
+        let mut header = [0; BLOCK_BYTES];
         read_sparse(&file, UNDO_HEADER, &mut header)?;
-        match header == self.codec.undo_header(id) {
-            true => Ok(SavedBlocks {
+        if header == self.codec.undo_header(id) {
+            Ok(SavedBlocks {
                 file,
                 codec: self.codec,
                 id,
-            }),
-            false => Err(io::Error::other("it is corrupt, or belongs to another resync")),
+            })
+        } else {
+            Err(io::Error::other("it is corrupt, or belongs to another resync"))
         }
     }
 }

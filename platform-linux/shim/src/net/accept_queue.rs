@@ -143,7 +143,9 @@ mod tests {
     fn distributed_flood_cannot_lock_out_client() {
         for client in [0, 255] {
             let mut lobby = AcceptQueue::new(50);
-            (1..=50).for_each(|from| assert_eq!(lobby.push(host(from), from), None));
+            for from in 1..=50 {
+                assert_eq!(lobby.push(host(from), from), None);
+            }
             let mut stays = |_: &i32| lobby.push(host(client), client) != Some(client);
             assert!((0..1000).any(|round| stays(&round)), "{client}");
         }
@@ -157,7 +159,8 @@ mod tests {
         }
         let other = [10, 0, 0, 2].into();
         assert_eq!(origin(other, own), other);
-        let (one, another) = ([127, 0, 0, 1].into(), [127, 0, 0, 2].into());
+        let one = [127, 0, 0, 1].into();
+        let another = [127, 0, 0, 2].into();
         assert_eq!(
             origin(one, another),
             one,

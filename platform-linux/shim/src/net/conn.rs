@@ -155,10 +155,12 @@ impl Conn {
         if may_read && self.read_once(scratch, &mut offer) == Err(Closed) {
             return InputState::Closed;
         }
-        match self.write_failed {
-            true => InputState::Closed,
-            false if self.has_work() => InputState::More,
-            false => InputState::Idle,
+        if self.write_failed {
+            InputState::Closed
+        } else if self.has_work() {
+            InputState::More
+        } else {
+            InputState::Idle
         }
     }
 
@@ -167,7 +169,8 @@ impl Conn {
         scratch: &mut [u8],
         offer: &mut impl FnMut(&mut [u8]) -> usize,
     ) -> Result<(), Closed> {
-        let (kept, limit) = (self.input.len(), self.input_bytes_max());
+        let kept = self.input.len();
+        let limit = self.input_bytes_max();
         scratch[..kept].copy_from_slice(&self.input);
         match self.stream.read(&mut scratch[kept..limit]) {
             Ok(0) => Err(Closed),

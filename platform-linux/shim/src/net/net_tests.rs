@@ -81,7 +81,9 @@ impl Bench {
             wait
         };
         self.poll.poll(&mut events, Some(wait)).unwrap();
-        events.iter().for_each(|event| self.net.ready(event));
+        for event in &events {
+            self.net.ready(event);
+        }
         self.net.turn(clock::now(), &mut self.sink);
         self.net.flush();
     }
@@ -302,7 +304,9 @@ fn reports_accept_queue_overload() {
     let mut bench = Bench::new();
     let addr = bench.listen();
     for (count, waits) in [(8, false), (100, true)] {
-        (0..count).for_each(|_| drop(StdStream::connect(addr).unwrap()));
+        for _ in 0..count {
+            drop(StdStream::connect(addr).unwrap());
+        }
         bench.turn(StdDuration::from_millis(100));
         assert_eq!(bench.sink.news.iter().any(|told| told == "others wait"), waits);
     }
@@ -360,7 +364,8 @@ fn input_per_iteration_is_bounded_and_fair() {
 #[test]
 fn full_connection_pauses_stream_without_closing() {
     let mut bench = Bench::new();
-    let (id, listener) = (ConnId::CLIENT, StdListener::bind("127.0.0.1:0").unwrap());
+    let id = ConnId::CLIENT;
+    let listener = StdListener::bind("127.0.0.1:0").unwrap();
     let connect = NetRequest::Connect(id, listener.local_addr().unwrap());
     bench.net.request(connect).unwrap();
     let (mut peer, _) = listener.accept().unwrap();
@@ -378,7 +383,9 @@ fn full_connection_pauses_stream_without_closing() {
     }
     assert!(sent < 1 << 20, "a ping would wait behind {sent} bytes");
     // Short messages still fit, and the output is backed up after them.
-    (0..2).for_each(|_| bench.net.transmit(id, &[0; MESSAGE_BYTES_MAX]));
+    for _ in 0..2 {
+        bench.net.transmit(id, &[0; MESSAGE_BYTES_MAX]);
+    }
     peer.write_all(b"answer\n").unwrap();
     bench.expect(&format!("{}: answer", id.0));
     let reader = std::thread::spawn(move || peer.read_exact(&mut vec![0; sent]).map(|()| peer));
@@ -398,7 +405,8 @@ fn one_iteration_reads_many_frames() {
         .concat()
         .repeat(FRAMES);
     peer.write_all(&frames).unwrap();
-    let (stream, mut seen) = (&bench.net.conns[&ConnId(1)].stream, frames.clone());
+    let stream = &bench.net.conns[&ConnId(1)].stream;
+    let mut seen = frames.clone();
     while stream.peek(&mut seen).ok() != Some(frames.len()) {
         std::thread::yield_now();
     }

@@ -477,9 +477,12 @@ fn accept(
     let Some(local) = local else {
         return remote.accept();
     };
-    let from = |is_local| match is_local {
-        true => Ok((local::accept(local)?, remote.local_addr()?)),
-        false => remote.accept(),
+    let from = |is_local| {
+        if is_local {
+            Ok((local::accept(local)?, remote.local_addr()?))
+        } else {
+            remote.accept()
+        }
     };
     match from(local_first) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => from(!local_first),

@@ -52,8 +52,9 @@ pub fn call<T: Send + 'static>(
     let entry = (path.to_owned(), Instant::now());
     pending().insert(entry.clone());
     // Not an unbuffered channel: its receiver spins, and at real-time priority that stalls the CPU for a second.
-    let shared: Arc<(Mutex<Slot<T>>, Condvar)> = Arc::new((Mutex::new(Slot::Waiting), Condvar::new()));
-    let (sender, own) = (Arc::clone(&shared), entry.clone());
+    let shared = Arc::new((Mutex::new(Slot::Waiting), Condvar::new()));
+    let sender = Arc::clone(&shared);
+    let own = entry.clone();
     let started = std::thread::Builder::new().spawn(move || {
         let result = work(&own.0);
         pending().remove(&own);
@@ -91,7 +92,7 @@ mod tests {
     #[ignore = "needs root"]
     fn caller_with_real_time_priority_does_not_busy_wait() {
         let caller = || {
-            let mut cpu: CpuSet = CpuSet::new();
+            let mut cpu = CpuSet::new();
             cpu.set(sched_getcpu());
             sched_setaffinity(None, &cpu).unwrap();
             if let Err(why) = set_realtime_priority(Priority::Disk) {

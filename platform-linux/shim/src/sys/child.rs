@@ -51,10 +51,13 @@ impl Output {
         let whole = lines.skip(usize::from(self.stderr.len() == OUTPUT_BYTES_MAX));
         let mut bytes = 0;
         let filled = whole.filter(|line| !line.trim_ascii().is_empty());
-        let mut shown = Vec::from_iter(filled.map(printable).take_while(|line| {
-            bytes += line.len() + " / ".len();
-            bytes <= MESSAGE_BYTES_MAX
-        }));
+        let mut shown: Vec<_> = filled
+            .map(printable)
+            .take_while(|line| {
+                bytes += line.len() + " / ".len();
+                bytes <= MESSAGE_BYTES_MAX
+            })
+            .collect();
         shown.reverse();
         shown.join(" / ")
     }
@@ -67,7 +70,8 @@ impl Output {
 pub fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Output> {
     // Spawn the threads first, so that a failure leaves no child running without its input.
     let (stdin, mut to_stdin) = io::pipe()?;
-    let ((stdout, to_stdout), (stderr, to_stderr)) = (Capture::start()?, Capture::start()?);
+    let (stdout, to_stdout) = Capture::start()?;
+    let (stderr, to_stderr) = Capture::start()?;
     if input.is_empty() {
         drop(to_stdin);
     } else {
@@ -165,7 +169,8 @@ impl Capture {
         rustix::io::ioctl_fionbio(&reader, true)?;
         let kept = Mutex::default();
         let pipe = Arc::new(Pipe { reader, kept });
-        let (shared, (open, end)) = (Arc::clone(&pipe), mpsc::channel());
+        let shared = Arc::clone(&pipe);
+        let (open, end) = mpsc::channel();
         thread::Builder::new().spawn(move || {
             while !shared.drain() {
                 let _ = rustix::event::poll(&mut [PollFd::new(&shared.reader, PollFlags::IN)], None);

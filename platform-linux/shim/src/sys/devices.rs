@@ -50,10 +50,12 @@ fn is_node(path: &Path, device: Device) -> bool {
 fn find_node(directory: &Path, device: Device) -> Option<PathBuf> {
     entries(directory).find_map(|path| {
         let found = inspect::symlink_metadata(&path).ok()?;
-        match found.is_dir() {
-            true if found.mode() & 0o002 == 0 => find_node(&path, device),
-            true => None,
-            false => is_node(&path, device).then_some(path),
+        if !found.is_dir() {
+            is_node(&path, device).then_some(path)
+        } else if found.mode() & 0o002 == 0 {
+            find_node(&path, device)
+        } else {
+            None
         }
     })
 }
@@ -73,7 +75,8 @@ mod tests {
     #[ignore = "needs root"]
     fn disk_is_found_by_its_number_whatever_its_name() {
         let folder = tempfile::tempdir().unwrap();
-        let (below, node) = (folder.path().join("mapper"), folder.path().join("mapper/data"));
+        let below = folder.path().join("mapper");
+        let node = folder.path().join("mapper/data");
         fs::create_dir(&below).unwrap();
         // No such disk needs to be there.
         let made = std::process::Command::new("mknod")

@@ -50,8 +50,10 @@ pub(crate) fn abort_after(delay: std::time::Duration) {
 /// Makes a TCP socket refuse output while this many bytes wait to be sent (`TCP_NOTSENT_LOWAT`).
 /// Bytes that are sent and not yet acknowledged do not count.
 pub(crate) fn limit_unsent(socket: &impl AsRawFd, bytes: u32) -> io::Result<()> {
-    let (level, name) = (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT);
-    let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+    let level = libc::IPPROTO_TCP;
+    let name = libc::TCP_NOTSENT_LOWAT;
+    let value = (&raw const bytes).cast();
+    let length = size_of_val(&bytes) as libc::socklen_t;
     // SAFETY: the call reads one u32, which lives until it returns.
     match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value, length) } {
         0 => Ok(()),

@@ -25,7 +25,9 @@ use crate::untrusted::{printable, printable_json};
 pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
     let subject = Subject::of(typed).map_err(|failure| refuse(&failure))?;
     let files = subject.file.paths().flat_map(std::path::absolute);
-    let mut needs = Vec::from_iter(files.map(|path| NeededFile::new("the file", &path, FileUsage::Read)));
+    let mut needs: Vec<_> = files
+        .map(|path| NeededFile::new("the file", &path, FileUsage::Read))
+        .collect();
     let (mut options, gateway) = match subject.daemon {
         Daemon::Etcd => {
             gateway_options(&subject, &mut needs).map(|(options, gateway)| (options, Some(gateway)))?
@@ -54,7 +56,7 @@ pub(super) fn run(typed: &[OsString]) -> Result<Exit, Exit> {
 }
 
 fn node_options(subject: &Subject) -> Result<Options, Exit> {
-    let arguments: Vec<OsString> = [&["ostrakon".into(), "check".into()], &subject.arguments[..]].concat();
+    let arguments = [&["ostrakon".into(), "check".into()], &subject.arguments[..]].concat();
     let Command::Check(args) = super::parse(&arguments, &subject.file)?.command else {
         unreachable!("the second word selects the command");
     };
@@ -119,9 +121,10 @@ struct Report<'a> {
 
 impl Report<'_> {
     fn print(&self, as_json: bool) -> Exit {
-        let printed = show::print_line(&match as_json {
-            true => printable_json(&self.json().to_string()),
-            false => self.text(),
+        let printed = show::print_line(&if as_json {
+            printable_json(&self.json().to_string())
+        } else {
+            self.text()
         });
         self.verdict().map_or(printed, |(exit, why)| exit.because(why))
     }
@@ -147,7 +150,8 @@ impl Report<'_> {
     /// What `run` would do, unless it refuses.
     fn plan(&self) -> Option<String> {
         self.findings.accept().ok()?;
-        let (program, service) = (self.setup.program.as_ref()?, self.setup.options.service.as_ref()?);
+        let program = self.setup.program.as_ref()?;
+        let service = self.setup.options.service.as_ref()?;
         Some(plan::describe(
             program,
             &service.policy,
@@ -214,7 +218,7 @@ impl Report<'_> {
             "ok": self.verdict().is_none(),
             "would_start": self.findings.accept().is_ok(),
             "plan": self.plan(),
-            "findings": Vec::from_iter(findings),
+            "findings": findings.into_iter().collect::<Vec<_>>(),
             "confirm": left_to_operator(&self.setup.options),
         })
     }
@@ -229,5 +233,5 @@ const fn level_name(level: Level) -> &'static str {
 }
 
 fn lines(text: &str, separator: &str) -> String {
-    Vec::from_iter(text.lines().map(printable)).join(separator)
+    text.lines().map(printable).collect::<Vec<_>>().join(separator)
 }

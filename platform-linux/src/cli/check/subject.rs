@@ -2,8 +2,8 @@
 //! unit will see it. For a configuration, infers the daemon and reconstructs the unit's arguments and
 //! environment.
 
-use std::ffi::{OsStr, OsString};
-use std::path::{Path, PathBuf};
+use std::ffi::OsString;
+use std::path::Path;
 
 use crate::cli::daemon::{Daemon, subject_first};
 use crate::cli::etcd;
@@ -35,20 +35,20 @@ impl Subject {
     /// `typed` holds the arguments after `ostrakon check`.
     pub(super) fn of(typed: &[OsString]) -> Result<Self, Failure> {
         let typed: &[OsString] = &subject_first(typed);
-        let first: &OsStr = typed.first().map_or("".as_ref(), OsString::as_os_str);
-        let mut conf: Option<UnitFile> = UnitFile::load(first).map_err(invalid)?;
-        let arguments: Vec<OsString> = conf.as_ref().map_or(typed.to_vec(), |conf| {
+        let first = typed.first().map_or("".as_ref(), OsString::as_os_str);
+        let mut conf = UnitFile::load(first).map_err(invalid)?;
+        let arguments = conf.as_ref().map_or(typed.to_vec(), |conf| {
             let (options, program) = split_program(&conf.arguments);
             [&subject_first(options), &typed[1..], program].concat()
         });
-        let by_arguments: Option<Daemon> = implied_by(&arguments);
-        let file: Option<ServiceFile> = by_arguments.unwrap_or(Daemon::Run).find_file(&arguments)?;
-        let path: Option<PathBuf> = conf
+        let by_arguments = implied_by(&arguments);
+        let file = by_arguments.unwrap_or(Daemon::Run).find_file(&arguments)?;
+        let path = conf
             .as_ref()
             .map(|conf| conf.path.clone())
             .or_else(|| file.as_ref()?.paths().next());
         let Some(path) = path.and_then(|path| std::path::absolute(path).ok()) else {
-            let daemon: Daemon = by_arguments.unwrap_or(Daemon::Mount);
+            let daemon = by_arguments.unwrap_or(Daemon::Mount);
             let (arguments, file) = daemon.expand(&arguments, file)?;
             return Ok(Self {
                 daemon,
@@ -58,27 +58,25 @@ impl Subject {
                 unit: None,
             });
         };
-        let (conf_path, is_installed) = (
-            path.with_extension("conf"),
-            path.parent() == Some(CONFIG_DIR.as_ref()),
-        );
+        let conf_path = path.with_extension("conf");
+        let is_installed = path.parent() == Some(CONFIG_DIR.as_ref());
         // Outside /etc/ostrakon, NAME.conf may be the managed program's own configuration.
         if conf.is_none() && is_installed && conf_path.exists() {
             conf = UnitFile::load(conf_path.as_os_str()).map_err(invalid)?;
         }
         let instance = path.file_stem().unwrap_or_default().to_string_lossy();
-        let enabled: Vec<Daemon> = if is_installed {
+        let enabled = if is_installed {
             enabled_daemons(&instance)
         } else {
             Vec::new()
         };
-        let suggests_etcd: bool =
+        let suggests_etcd =
             conf.as_ref().is_some_and(has_etcd_variables) || file.is_some() && instance.contains("etcd");
-        let known: Option<Daemon> = (file.as_ref().and_then(ServiceFile::daemon))
+        let known = (file.as_ref().and_then(ServiceFile::daemon))
             .or(by_arguments)
             .or(enabled.last().copied())
             .or(suggests_etcd.then_some(Daemon::Etcd));
-        let daemon: Daemon = known.unwrap_or(Daemon::Mount);
+        let daemon = known.unwrap_or(Daemon::Mount);
         let mut unit = OwnUnit::new(
             &Root::default(),
             daemon.unit(&instance),
@@ -100,9 +98,9 @@ impl Subject {
                 unit.name
             ));
         }
-        let environment: EnvironmentFile = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
+        let environment = examine_environment(&mut unit, conf, daemon).map_err(invalid)?;
         let (arguments, file) = daemon.expand(&arguments, file)?;
-        let is_voter: bool = arguments
+        let is_voter = arguments
             .iter()
             .any(|word| etcd::option_name(word) == Some("server-addr"));
         if !is_voter && file.paths().count() == 1 {
@@ -126,7 +124,7 @@ impl Subject {
 
     /// Adds the file location to an option error, and mentions ignored lines that may have caused it.
     pub(super) fn explain(&self, why: &str) -> Failure {
-        let mut text: String = match (&self.unit, self.file.name()) {
+        let mut text = match (&self.unit, self.file.name()) {
             (Some(unit), None) => format!("{}: {why}", unit.configuration.display()),
             _ => self.file.locate(why),
         };
@@ -163,10 +161,10 @@ fn examine_environment(
     daemon: Daemon,
 ) -> Result<EnvironmentFile, String> {
     unit.problems.extend(conf.as_ref().and_then(overridden_toml));
-    let checked: Option<String> = conf
+    let checked = conf
         .as_ref()
         .and_then(|conf| conf.environment.variables.get(ARGUMENTS).cloned());
-    let environment: EnvironmentFile = environment_of(unit, conf)?;
+    let environment = environment_of(unit, conf)?;
     for SkippedLine { text, message } in &environment.skipped {
         unit.problems.push(UnitProblem {
             is_fatal: text.contains(ARGUMENTS)
@@ -200,8 +198,8 @@ fn has_etcd_variables(conf: &UnitFile) -> bool {
 /// Reports a `NAME.toml` that the unit ignores because of `OSTRAKON_ARGS`. That is fatal if the file is
 /// invalid or restricts access.
 fn overridden_toml(conf: &UnitFile) -> Option<UnitProblem> {
-    let toml: PathBuf = conf.path.with_extension("toml").canonicalize().ok()?;
-    let used: Option<PathBuf> = conf
+    let toml = conf.path.with_extension("toml").canonicalize().ok()?;
+    let used = conf
         .subject()
         .ok()
         .and_then(|name| file::path_of(name.as_os_str())?.canonicalize().ok());

@@ -1,7 +1,7 @@
 //! Joins the gateway's options and the content of its certificates into its report to the voter.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ pub(super) fn report(
     voter: Option<SocketAddr>,
     found: Option<&Certificates>,
 ) -> GatewayReport {
-    let mut report: GatewayReport = GatewayReport {
+    let mut report = GatewayReport {
         access: ClientAccess {
             schemes: (client_urls(settings).filter(|url| !url.is_local()))
                 .map(|url| if url.scheme.has_tls() { "https" } else { "http" }.to_owned())
@@ -80,7 +80,7 @@ pub(super) fn report(
             return report;
         }
     };
-    let tls: TlsAccess = tls_access(settings, &own_names(settings, voter, &found.names), found);
+    let tls = tls_access(settings, &own_names(settings, voter, &found.names), found);
     let not_valid = |name: &String| -> String {
         format!(
             "--cert-file: the certificate is not valid for {name}, so clients that use this name reject it. Reissue it with that subjectAltName"
@@ -110,12 +110,12 @@ fn own_names(
         .map(|url| (NameKind::Advertised, url.host.clone()))
         .collect();
     for addr in client_urls(settings).filter(is_https).filter_map(Url::addr) {
-        let ip: IpAddr = addr.ip();
+        let ip = addr.ip();
         if ip.is_unspecified() {
             names.extend(voter.map(|it| (NameKind::Address, it.ip().to_string())));
             names.push((NameKind::Loopback, "127.0.0.1".to_owned()));
         } else {
-            let kind: NameKind = if ip.is_loopback() {
+            let kind = if ip.is_loopback() {
                 NameKind::Loopback
             } else {
                 NameKind::Address
@@ -127,8 +127,8 @@ fn own_names(
         }
     }
     // The host may not know its domain, so any counts.
-    let host: String = machine::name().to_lowercase();
-    let short: &str = host.split('.').next().unwrap_or_default();
+    let host = machine::name().to_lowercase();
+    let short = host.split('.').next().unwrap_or_default();
     let mut qualified: Vec<String> = (certified.iter().map(|name| name.replacen('*', short, 1)))
         .filter(|name| name.split('.').next() == Some(short))
         .collect();
@@ -140,7 +140,7 @@ fn own_names(
 fn tls_access(settings: &Settings, own: &[(NameKind, String)], found: &Certificates) -> TlsAccess {
     let mut uncovered: BTreeMap<NameKind, Option<String>> = BTreeMap::new();
     for (kind, host) in own {
-        let missing: &mut Option<String> = uncovered.entry(*kind).or_default();
+        let missing = uncovered.entry(*kind).or_default();
         if !found.names.iter().any(|name| name_covers(name, host)) {
             *missing = Some(host.clone());
         }
@@ -178,7 +178,7 @@ fn restrictions(settings: &Settings, found: &Certificates) -> BTreeMap<String, F
     let list = |items: &[String]| -> Option<Fingerprint> {
         (!items.is_empty()).then(|| fingerprint(items.iter().map(|it| it.trim())))
     };
-    let ignores_users: bool = !found.client_cas.is_empty() && !settings.has_certificate_users();
+    let ignores_users = !found.client_cas.is_empty() && !settings.has_certificate_users();
     [
         ("client-cert-auth", ignores_users.then_some(0)),
         ("client-crl-file", found.revoked),
@@ -217,7 +217,7 @@ mod tests {
             .split(' ')
             .map(OsString::from)
             .collect();
-        let mut found: Certificates = Certificates {
+        let mut found = Certificates {
             names: vec![addr.ip().to_string(), "etcd.example".to_owned()],
             issuers: vec![Issuer(number.into(), None), Issuer(7, Some(7))],
             client_cas: [1].into(),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     fn gap(options: &str, change: fn(&mut Certificates)) -> String {
-        let mut roster: Roster = Roster::default();
+        let mut roster = Roster::default();
         roster.voters.insert(0, voter(1, TLS, |_| {}));
         (roster
             .access_gap(&voter(2, options, change))

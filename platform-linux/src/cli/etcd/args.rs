@@ -294,7 +294,7 @@ impl Settings {
 
     /// Drops each URL that another one of the same option already serves.
     pub(super) fn remove_redundant_urls(&mut self) {
-        let is_dual_stack: bool = is_dual_stack();
+        let is_dual_stack = is_dual_stack();
         for urls in [
             &mut self.listen_client_urls,
             &mut self.listen_client_http_urls,
@@ -308,7 +308,7 @@ impl Settings {
     }
 
     fn check_urls(&self) -> Result<(), String> {
-        let is_dual_stack: bool = is_dual_stack();
+        let is_dual_stack = is_dual_stack();
         for (index, (option, url)) in self.listeners().enumerate() {
             let is_open = !url.is_local() && !url.scheme.has_tls() && option != METRICS_OPTION;
             let is_same =

@@ -26,13 +26,13 @@ impl Retention {
                 printable(retention)
             )
         };
-        let parsed: Self = match mode {
+        let parsed = match mode {
             "periodic" => {
-                let hours: Option<Duration> = retention
+                let hours = retention
                     .parse()
                     .ok()
                     .and_then(|hours: u32| HOUR.checked_mul(hours));
-                let time: Option<Duration> = hours.or_else(|| humantime::parse_duration(retention).ok());
+                let time = hours.or_else(|| humantime::parse_duration(retention).ok());
                 Self::Time(time.ok_or_else(|| invalid("a number of hours, or a time such as 30m"))?)
             }
             "revision" => Self::Revisions(retention.parse().map_err(|_| invalid("a number of revisions"))?),

@@ -45,7 +45,7 @@ fn compared(settings: &Settings) -> roster::Settings {
 
 /// Leaves out the defaults, to keep the voter's report short.
 pub(super) fn changed_settings(settings: &Settings) -> roster::Settings {
-    let mut changed: roster::Settings = compared(settings);
+    let mut changed = compared(settings);
     if let Ok(defaults) = super::parse(&["DEVICE".into()], &[]).map(|it| compared(&it.settings)) {
         changed.retain(|key, value| defaults.get(key) != Some(value));
     }
@@ -54,7 +54,7 @@ pub(super) fn changed_settings(settings: &Settings) -> roster::Settings {
 
 /// The first client address for other machines that needs no DNS. `own` replaces a wildcard.
 pub(super) fn client_addr(settings: &Settings, own: IpAddr) -> Option<SocketAddr> {
-    let mut addr: SocketAddr = (settings.advertise_client_urls.iter())
+    let mut addr = (settings.advertise_client_urls.iter())
         .chain(&settings.listen_client_urls)
         .filter(|url| !url.is_local() && url.port != 0)
         .find_map(|url| url.addr())?;

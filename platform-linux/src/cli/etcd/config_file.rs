@@ -73,11 +73,12 @@ fn expand_aliases(text: &str) -> Result<Vec<(Event, usize)>, String> {
                 printable(error.info())
             )
         })?;
-        let (line, index) = (position.line(), events.len());
+        let line = position.line();
+        let index = events.len();
         match event {
             Event::MappingStart(anchor, _) | Event::SequenceStart(anchor, _) => open.push((anchor, index)),
             Event::MappingEnd | Event::SequenceEnd => {
-                anchors.extend(open.pop().map(|(anchor, start)| (anchor, start..index + 1)))
+                anchors.extend(open.pop().map(|(anchor, start)| (anchor, start..index + 1)));
             }
             Event::Scalar(_, _, anchor, _) => drop(anchors.insert(anchor, index..index + 1)),
             _ => {}
@@ -148,7 +149,7 @@ impl Reader {
 
     /// Reads the value of `<<`, which is a mapping or a list of them.
     fn merge(&mut self, prefix: Option<&str>) -> Result<(), String> {
-        let mut is_list: bool = false;
+        let mut is_list = false;
         loop {
             match self.next()? {
                 Event::SequenceStart(..) if !is_list => is_list = true,
@@ -167,7 +168,8 @@ impl Reader {
     /// Reads a mapping whose start was just consumed. `prefix` is the section's, or `None` at the top level.
     fn mapping(&mut self, prefix: Option<&str>) -> Result<(), String> {
         // The keys that follow a merge override it, and so does an earlier mapping in its list.
-        let (mut merged, mut merged_at): (Vec<Key>, usize) = (Vec::new(), 0);
+        let mut merged: Vec<Key> = Vec::new();
+        let mut merged_at: usize = 0;
         loop {
             let key = match self.next()? {
                 Event::MappingEnd => {
@@ -255,7 +257,7 @@ mod tests {
                     peer-transport-security: {cert-file: c}\n";
         let shown = |key: Key| format!("{} {}={}", key.line, key.option, key.value);
         assert_eq!(
-            Vec::from_iter(parse(text).unwrap().into_iter().map(shown)),
+            parse(text).unwrap().into_iter().map(shown).collect::<Vec<_>>(),
             [
                 "2 name=a b",
                 "4 watch-progress-notify-interval=5000000000ns",
@@ -286,7 +288,8 @@ mod tests {
                     client-transport-security:\n  <<: [*tls]\n  key-file: own\n";
         let keys = parse(text).unwrap().into_iter().skip(1);
         assert_eq!(
-            Vec::from_iter(keys.map(|key| format!("{}={}", key.option, key.value))),
+            keys.map(|key| format!("{}={}", key.option, key.value))
+                .collect::<Vec<_>>(),
             [
                 "name=a",
                 "peer-cert-file=a",
@@ -296,7 +299,7 @@ mod tests {
             ]
         );
         let doubling = (0..40).map(|n| format!("k: &a{} [*a{n}, *a{n}]\n", n + 1));
-        let why: String = parse(&format!("k: &a0 x\n{}", String::from_iter(doubling))).unwrap_err();
+        let why = parse(&format!("k: &a0 x\n{}", doubling.into_iter().collect::<String>())).unwrap_err();
         assert!(why.contains("at most"), "{why}");
     }
 }

@@ -72,7 +72,7 @@ impl<'a> Copied<'a> {
                 "ostrakon-etcd is from another release: install both programs again",
             ));
         };
-        let length: u64 = key_bytes.saturating_add(value_bytes);
+        let length = key_bytes.saturating_add(value_bytes);
         buffer.clear();
         if input.take(length).read_to_end(buffer)? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -113,11 +113,12 @@ mod tests {
             created: 7,
             lease: 9,
         };
-        let (mut bytes, mut buffer) = (Vec::<u8>::new(), Vec::<u8>::new());
+        let mut bytes = Vec::<u8>::new();
+        let mut buffer = Vec::<u8>::new();
         record.write(&mut bytes).unwrap();
         assert_eq!(Copied::read(&mut &bytes[..], &mut buffer).unwrap(), record);
         assert!((0..bytes.len()).all(|length| Copied::read(&mut &bytes[..length], &mut buffer).is_err()));
-        let error: io::Error = Copied::read(&mut io::repeat(b'{'), &mut buffer).unwrap_err();
+        let error = Copied::read(&mut io::repeat(b'{'), &mut buffer).unwrap_err();
         assert!(error.to_string().contains("another release"));
     }
 }

@@ -118,7 +118,9 @@ fn prepare_serve_job() -> Result<Job, Exit> {
     ));
     let (state, layout) = kv::read_store_layout(&options.device)?;
     for (option, limit, asked) in settings.chosen_limits() {
-        limit.warning(option, asked, &layout).into_iter().for_each(warn);
+        if let Some(warning) = limit.warning(option, asked, &layout) {
+            warn(warning);
+        }
     }
     let target = Target {
         device: options.device,
@@ -146,7 +148,7 @@ fn log_as(priority: Priority, text: impl Display) {
 
 /// Formats seconds since 1970 as in RFC 3339.
 pub fn format_date(seconds: i64) -> String {
-    let seconds: u64 = u64::try_from(seconds).unwrap_or(0).min(LAST_MS / 1000);
+    let seconds = u64::try_from(seconds).unwrap_or(0).min(LAST_MS / 1000);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
 }
 

@@ -85,8 +85,8 @@ pub(super) fn parse(words: &[OsString], variables: &[(OsString, OsString)]) -> R
 /// Parses this process's command line and environment.
 fn parse_own() -> Result<Parsed, String> {
     parse(
-        &Vec::from_iter(std::env::args_os().skip(2)),
-        &Vec::from_iter(std::env::vars_os()),
+        &std::env::args_os().skip(2).collect::<Vec<_>>(),
+        &std::env::vars_os().collect::<Vec<_>>(),
     )
 }
 
@@ -96,7 +96,7 @@ pub(super) fn expand(arguments: Vec<OsString>) -> Result<Vec<OsString>, String> 
         [_, command, words @ ..]
             if command == "etcd" && !words.iter().any(|word| word == "--help" || word == "-h") =>
         {
-            let joined = sources::join(words, &Vec::from_iter(std::env::vars_os()))?;
+            let joined = sources::join(words, &std::env::vars_os().collect::<Vec<_>>())?;
             Ok([&arguments[..2], &joined.words].concat())
         }
         _ => Ok(arguments),
@@ -111,7 +111,7 @@ pub(super) fn first_paragraph(error: &clap::Error) -> String {
         .split("\n\n")
         .next()
         .unwrap_or_default();
-    Vec::from_iter(paragraph.split_whitespace()).join(" ")
+    paragraph.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Runs the gateway just to validate its certificates. It opens no port and no device.
@@ -195,12 +195,14 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
         settings,
         notes,
         origins: taken,
-    } = parse(words, &Vec::from_iter(std::env::vars_os()))
+    } = parse(words, &std::env::vars_os().collect::<Vec<_>>())
         .map_err(|why| Exit::Usage.because(file.locate(&why)))?;
     if !taken.is_empty() {
         gateway::log(format_args!("options are taken from {}", taken.join(", ")));
     }
-    notes.iter().for_each(gateway::warn);
+    for note in &notes {
+        gateway::warn(note);
+    }
     options.gateway_settings = Some(compared::changed_settings(&settings));
     options.client_addr = options
         .server_addr
@@ -221,13 +223,15 @@ pub(super) fn run(words: &[OsString], file: &ServiceFile) -> Result<ExitCode, Ex
                 .into(),
         },
     })?;
-    let outcome = match setup.options.is_voter() {
-        true => node::run(setup, warnings, Some(gateway.clone()), None),
-        false => node::run_gateway_only(gateway.clone()),
+    let outcome = if setup.options.is_voter() {
+        node::run(setup, warnings, Some(gateway.clone()), None)
+    } else {
+        node::run_gateway_only(gateway.clone())
     };
-    match gateway.finish() {
-        true => Ok(mount::exit_code(outcome)),
-        false => Err(Exit::Failed.into()),
+    if gateway.finish() {
+        Ok(mount::exit_code(outcome))
+    } else {
+        Err(Exit::Failed.into())
     }
 }
 
@@ -237,7 +241,7 @@ mod tests {
 
     fn parsed(line: &str) -> Parsed {
         let words = ["DEVICE"].into_iter().chain(line.split_whitespace());
-        parse(&Vec::from_iter(words.map(OsString::from)), &[]).unwrap()
+        parse(&words.map(OsString::from).collect::<Vec<_>>(), &[]).unwrap()
     }
 
     #[test]
@@ -249,9 +253,9 @@ mod tests {
             "--auto-tls --auto-tls=no --proxy=Off --auth-token-ttl 0",
             "--client-cert-auth=false --client-cert-auth=0",
         ] {
-            let urls: Vec<gateway::Url> = parsed(line).settings.listen_client_urls;
+            let urls = parsed(line).settings.listen_client_urls;
             assert_eq!(
-                Vec::from_iter(urls.iter().map(gateway::Url::addr)),
+                urls.iter().map(gateway::Url::addr).collect::<Vec<_>>(),
                 ["127.0.0.1:2379".parse().ok()],
                 "{line}"
             );
@@ -277,7 +281,7 @@ mod tests {
         let options = container["args"].as_vec().unwrap()[2..]
             .iter()
             .map(|word| word.as_str().unwrap());
-        let Parsed { settings, notes, .. } = parsed(&Vec::from_iter(options).join(" "));
+        let Parsed { settings, notes, .. } = parsed(&options.into_iter().collect::<Vec<_>>().join(" "));
         assert!(notes.is_empty(), "{notes:?}");
         for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
             assert_eq!(

@@ -117,13 +117,13 @@ pub(in crate::cli) fn takes_one_value(name: &str) -> bool {
 
 /// The names of the options that the gateway implements.
 pub(in crate::cli) fn gateway_options<'a>() -> impl Iterator<Item = &'a str> {
-    let own: &Command = &GATEWAY_OPTIONS;
+    let own = &GATEWAY_OPTIONS;
     own.get_arguments().filter_map(Arg::get_long)
 }
 
 /// Whether a text names an option or a variable that restricts access.
 pub(in crate::cli) fn mentions_restriction(text: &str) -> bool {
-    let text: String = text.to_lowercase().replace('_', "-");
+    let text = text.to_lowercase().replace('_', "-");
     let mut names = RESTRICTING.iter().chain(&[CONFIG_FILE]);
     names.any(|name| text.contains(&format!("etcd-{name}")) || text.contains(&format!("--{name}")))
 }
@@ -214,20 +214,20 @@ impl Joiner {
 
     /// A repeated list adds its items. Otherwise the last value counts, as in etcd.
     fn take_flag(&mut self, option: &Arg, given: GivenOption) -> Result<(), String> {
-        let name: &str = option.get_long().unwrap_or_default();
-        let is_list: bool = !takes_one_value(name);
+        let name = option.get_long().unwrap_or_default();
+        let is_list = !takes_one_value(name);
         if self
             .chosen
             .get(name)
             .is_some_and(|earlier| !is_equivalent(option, &earlier.value, &given.value))
         {
-            let conflict: String = format!("--{name} is given twice with different values");
-            self.joined.notes.push(match is_list {
-                true => format!("{conflict}: both apply, whereas etcd uses only the last. Specify it once"),
-                false if RESTRICTING.contains(&name) => {
-                    return Err(format!("{conflict}, and restricts access. Remove one of them"));
-                }
-                false => format!("{conflict}, and the last one takes effect. Remove the earlier one"),
+            let conflict = format!("--{name} is given twice with different values");
+            self.joined.notes.push(if is_list {
+                format!("{conflict}: both apply, whereas etcd uses only the last. Specify it once")
+            } else if RESTRICTING.contains(&name) {
+                return Err(format!("{conflict}, and restricts access. Remove one of them"));
+            } else {
+                format!("{conflict}, and the last one takes effect. Remove the earlier one")
             });
         }
         self.joined
@@ -239,11 +239,10 @@ impl Joiner {
     }
 
     fn take_file(&mut self, path: &Path) -> Result<(), String> {
-        let keys: Vec<config_file::Key> = config_file::read(path)?;
+        let keys = config_file::read(path)?;
         for (index, key) in keys.iter().enumerate() {
             // As in etcd, the last of two equal keys counts, unless that could open a port or lift a restriction.
-            let is_overridable: bool =
-                !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
+            let is_overridable = !key.option.starts_with("listen-") && !RESTRICTING.contains(&&*key.option);
             if is_overridable
                 && keys[index + 1..]
                     .iter()
@@ -281,7 +280,8 @@ impl Joiner {
             }
             return Ok(());
         };
-        let (name, label) = (option.get_long().unwrap_or_default().to_owned(), &given.label);
+        let name = option.get_long().unwrap_or_default().to_owned();
+        let label = &given.label;
         match self.chosen.get(&name) {
             Some(first) if is_equivalent(option, &first.value, &given.value) => {}
             Some(first) if RESTRICTING.contains(&name.as_str()) => {
@@ -305,14 +305,17 @@ impl Joiner {
     }
 
     fn push_option(&mut self, name: &str, value: &OsStr) {
-        self.joined
-            .words
-            .push(OsString::from_iter([format!("--{name}=").as_ref(), value]));
+        self.joined.words.push(
+            [format!("--{name}=").as_ref(), value]
+                .into_iter()
+                .collect::<OsString>(),
+        );
     }
 
     fn finish(mut self) -> Result<Joined, String> {
         let has_certificate = self.chosen.contains_key("cert-file");
-        let (mut labels, mut reasons) = (Vec::new(), Vec::new());
+        let mut labels = Vec::new();
+        let mut reasons = Vec::new();
         for GivenOption { name, value, label } in self.ignored.iter().filter(|given| !given.value.is_empty())
         {
             if let Some(why) = ignored::refusal(name, &value.to_string_lossy(), has_certificate) {
@@ -322,7 +325,7 @@ impl Joiner {
             reasons.extend(ignored::reason_ignored(name).filter(|reason| !reasons.contains(reason)));
         }
         if !labels.is_empty() {
-            let reasons = String::from_iter(reasons.iter().map(|reason| format!("; {reason}")));
+            let reasons: String = reasons.iter().map(|reason| format!("; {reason}")).collect();
             self.joined.notes.push(format!(
                 "these etcd options have no effect here: {}{reasons}",
                 labels.join(", ")
@@ -357,8 +360,13 @@ mod tests {
 
     fn joined(line: &str, variables: &str) -> Result<(String, String), String> {
         let variables = variables.split(' ').filter_map(|pair| pair.split_once('='));
-        let variables = Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into())));
-        let joined = join(&Vec::from_iter(line.split(' ').map(OsString::from)), &variables)?;
+        let variables: Vec<_> = variables
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
+        let joined = join(
+            &line.split(' ').map(OsString::from).collect::<Vec<_>>(),
+            &variables,
+        )?;
         Ok((
             joined.words.join(" ".as_ref()).into_string().unwrap(),
             joined.notes.join("\n"),

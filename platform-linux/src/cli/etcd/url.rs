@@ -63,7 +63,7 @@ impl Url {
         let (Some(own), Some(theirs)) = (self.addr(), other.addr()) else {
             return self.path().is_some() && self.path() == other.path();
         };
-        let has_family: bool = own.is_ipv4() == theirs.is_ipv4() || own.is_ipv6() && is_dual_stack;
+        let has_family = own.is_ipv4() == theirs.is_ipv4() || own.is_ipv6() && is_dual_stack;
         own.port() != 0
             && own.port() == theirs.port()
             && (own == theirs || own.ip().is_unspecified() && has_family)
@@ -124,10 +124,12 @@ impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = SCHEMES.iter().find(|&&(_, scheme)| scheme == self.scheme);
         let (scheme, _) = named.expect("each scheme has a name");
-        match self.host.contains(':') {
-            _ if self.path().is_some() => write!(f, "{scheme}://{}", self.host),
-            true => write!(f, "{scheme}://[{}]:{}", self.host, self.port),
-            false => write!(f, "{scheme}://{}:{}", self.host, self.port),
+        if self.path().is_some() {
+            write!(f, "{scheme}://{}", self.host)
+        } else if self.host.contains(':') {
+            write!(f, "{scheme}://[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{scheme}://{}:{}", self.host, self.port)
         }
     }
 }

@@ -45,9 +45,10 @@ pub(super) fn export(args: &Export) -> Result<Exit, CommandError> {
         CommandError::failed(&format!("cannot write to {}", name.display()), &error)
     })?;
     let mut writer = Writer::new(BufWriter::new(destination));
-    let salvaged = match args.salvage && args.revision.is_none() {
-        true => salvage(&args.volume, &mut writer)?,
-        false => None,
+    let salvaged = if args.salvage && args.revision.is_none() {
+        salvage(&args.volume, &mut writer)?
+    } else {
+        None
     };
     let lost_blocks = salvaged.map_or_else(|| export_from_leader(args, &mut writer), Ok)?;
     let written = writer.finish(lost_blocks).and_then(|out| Ok(out.into_inner()?));
@@ -154,13 +155,17 @@ fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandEr
         }
         both => both?,
     };
-    let lost = Vec::from_iter(survey.flaws.iter().filter(|flaw| flaw.kind.loses_data()));
-    lost.iter().for_each(|flaw| {
+    let lost: Vec<_> = survey
+        .flaws
+        .iter()
+        .filter(|flaw| flaw.kind.loses_data())
+        .collect();
+    for flaw in &lost {
         eprintln!(
             "ostrakon: block {} is corrupt, and was skipped: {}",
             flaw.block, flaw.kind
-        )
-    });
+        );
+    }
     for loss in draft
         .losses
         .iter()

@@ -83,7 +83,10 @@ impl Drop for Holder {
                 None
             }
         };
-        while let groups @ [_, ..] = &Vec::from_iter(processes::groups_and_sessions().filter_map(own))[..] {
+        while let groups @ [_, ..] = &processes::groups_and_sessions()
+            .filter_map(own)
+            .collect::<Vec<_>>()[..]
+        {
             for &group in groups {
                 let _ = rustix::process::kill_process_group(group, Signal::KILL);
             }

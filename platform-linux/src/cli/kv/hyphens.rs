@@ -24,7 +24,8 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
     {
         return Ok(());
     }
-    let (mut command, mut rest) = (root, arguments);
+    let mut command = root;
+    let mut rest = arguments;
     while let Some(inner) = rest.first().and_then(|word| command.find_subcommand(word)) {
         (command, rest) = (inner, &rest[1..]);
     }
@@ -45,7 +46,7 @@ pub(in crate::cli) fn refuse_stray_help(root: &clap::Command, arguments: &[OsStr
 /// form requires stdin to be a pipe or a file.
 pub(super) fn value_from_input() -> Result<Vec<u8>, CommandError> {
     let is_option = |word: &&OsString| word.len() > 1 && word.as_encoded_bytes().starts_with(b"-");
-    let arguments = Vec::from_iter(std::env::args_os());
+    let arguments: Vec<_> = std::env::args_os().collect();
     let option = match &arguments[..] {
         [_, _, _, _device, key, value] => [key, value].into_iter().find(is_option),
         _ => None,

@@ -156,7 +156,8 @@ pub(super) fn watch(args: &Watch) -> Result<Exit, CommandError> {
     };
     args.target.volume.check(&Request::Watch(watch))?;
     let session = args.target.volume.join()?;
-    let (mut output, mut changes) = (Output::new(args.target.json, Style::Changes), 0);
+    let mut output = Output::new(args.target.json, Style::Changes);
+    let mut changes = 0;
     for part in session.send(&Request::Watch(watch)) {
         let part = part?;
         output.print(&part)?;

@@ -117,19 +117,18 @@ pub(super) fn run(command: &Command) -> Result<Exit, CommandError> {
 }
 
 fn grant_as(target: &Target, id: LeaseId, time_ms: u64) -> Result<Exit, CommandError> {
-    let (session, mut output) = (
-        target.volume.join_upgraded()?,
-        Output::new(target.json, Style::LeaseId),
-    );
+    let session = target.volume.join_upgraded()?;
+    let mut output = Output::new(target.json, Style::LeaseId);
     for part in session.send_extension(&Extension::Grant { id, time_ms }) {
         output.print(&part?)?;
     }
-    match output.finish()?.has_failed_compare {
-        true => Err(CommandError::Because(
+    if output.finish()?.has_failed_compare {
+        Err(CommandError::Because(
             Exit::Refused,
             format!("lease {} already exists: choose another ID", lease_name(id)),
-        )),
-        false => Ok(Exit::Done),
+        ))
+    } else {
+        Ok(Exit::Done)
     }
 }
 
@@ -173,7 +172,8 @@ fn keys(One { target, id }: &One) -> Result<Exit, CommandError> {
 fn list(target: &Target) -> Result<Exit, CommandError> {
     let session = target.volume.join()?;
     let mut output = Output::new(target.json, Style::List);
-    let (mut last, mut has_more) = (LeaseId::NONE, true);
+    let mut last = LeaseId::NONE;
+    let mut has_more = true;
     while std::mem::take(&mut has_more) {
         for part in session.send(&Request::Control(Control::Leases(last))) {
             match part? {

@@ -53,7 +53,7 @@ pub(super) fn check_request_bytes(bytes: usize, layout: Option<Layout>) -> Resul
 }
 
 fn check_limit(limit: Limit, found: usize, layout: Option<Layout>) -> Result<(), String> {
-    let allowed: usize = layout.map_or(limit.ceiling(), |layout| limit.of(&layout));
+    let allowed = layout.map_or(limit.ceiling(), |layout| limit.of(&layout));
     match layout {
         _ if found <= allowed => Ok(()),
         Some(layout) => Err(format!(

@@ -128,9 +128,10 @@ fn lock_and_run(args: &Args) -> Result<ExitCode, CommandError> {
     let receiver = signal_target.clone();
     let session = args.volume.join_with(move |signal| receiver.forward(signal))?;
     // The lock lives as long as either this client's session or a lease of its own.
-    let tenure = match args.with_mount {
-        true => Tenure::Mount,
-        false => Tenure::LeaseMs(args.lease_ms),
+    let tenure = if args.with_mount {
+        Tenure::Mount
+    } else {
+        Tenure::LeaseMs(args.lease_ms)
     };
     let Some((lock, until)) = acquire(&session, args, tenure)? else {
         return Ok(Exit::No.into());
@@ -164,7 +165,8 @@ fn acquire(store: &Connection, args: &Args, tenure: Tenure) -> Result<Option<(Lo
         std::process::id(),
         host.nodename().to_string_lossy()
     );
-    let (key, value) = (args.name.as_bytes(), value.as_bytes());
+    let key = args.name.as_bytes();
+    let value = value.as_bytes();
     loop {
         let lock = match store.try_lock(key, value, tenure)? {
             Some(lock) => lock,
@@ -215,7 +217,9 @@ fn run_program(
         signal_hook::flag::register(signal, Arc::default())?;
     }
     let (sender, events) = mpsc::channel();
-    let (store, own, confirmed) = (session.share(), lock.clone(), sender.clone());
+    let store = session.share();
+    let own = lock.clone();
+    let confirmed = sender.clone();
     std::thread::Builder::new().spawn(move || keep_confirming(&store, &own, tenure, &confirmed))?;
     let mut program = Command::new(&args.program[0]);
     program.args(&args.program[1..]).env("OSTRAKON_LOCK", &args.name);

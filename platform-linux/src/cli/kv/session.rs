@@ -82,11 +82,13 @@ impl Volume {
         &self,
         read: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, CommandError> {
-        let (device, (sender, result)) = (self.device.clone(), mpsc::channel());
+        let device = self.device.clone();
+        let (sender, result) = mpsc::channel();
         let started = std::thread::Builder::new().spawn(move || sender.send(read(&device)).is_ok());
         started.map_err(|error| CommandError::failed("cannot start a thread", &error))?;
         let late = |_| {
-            let (device, time) = (self.device.display(), self.timeout_ms);
+            let device = self.device.display();
+            let time = self.timeout_ms;
             let why = format!(
                 "{device} has not responded for {time} ms, and nothing was changed. Check the device"
             );
@@ -99,7 +101,7 @@ impl Volume {
 
     /// Rejects a request that exceeds one of the store's fixed limits.
     pub(super) fn check(&self, request: &Request<'_>) -> Result<(), CommandError> {
-        let layout: Option<Layout> = self.layout()?;
+        let layout = self.layout()?;
         limits::check(request, layout).map_err(|why| CommandError::Because(Exit::Usage, why))?;
         let (Ok(bytes) | Err(bytes)) = request.encode(&mut []);
         limits::check_request_bytes(bytes, layout).map_err(|why| CommandError::Because(Exit::Refused, why))

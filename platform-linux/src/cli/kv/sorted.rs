@@ -92,9 +92,9 @@ mod tests {
         let key = |number: u32| number.to_be_bytes().repeat(256);
         let mut sorter = Sorter::default();
         for round in [2, 3, 1] {
-            (0..KEYS)
-                .rev()
-                .for_each(|number| sorter.insert(&key(number), &[round]).unwrap());
+            for number in (0..KEYS).rev() {
+                sorter.insert(&key(number), &[round]).unwrap();
+            }
         }
         assert!(3 * KEYS as usize * key(0).len() > 2 * MEMORY_BYTES);
         let mut sorted = sorter.finish().unwrap();

@@ -82,7 +82,8 @@ impl clap::FromArgMatches for Branches {
 
 pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     let wrong = |why| CommandError::Because(Exit::Usage, why);
-    let (compares, [then, otherwise]) = (byte_slices(&args.compares), &args.lists.0);
+    let compares = byte_slices(&args.compares);
+    let [then, otherwise] = &args.lists.0;
     let compares = compares.as_chunks().0.iter().map(compare);
     let compares = compares.collect::<Result<Vec<_>, _>>().map_err(wrong)?;
     let lease = args.lease.unwrap_or_default();

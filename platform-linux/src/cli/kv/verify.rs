@@ -102,21 +102,20 @@ pub(super) fn verify(args: &Args) -> Result<Exit, CommandError> {
         return Ok(Exit::Failed.because(why));
     }
     let mut source = Source::open(&volume)?;
-    let mut skipped: &str = "";
-    let (pages, flaws, lacks_pages): (usize, Vec<Flaw>, bool) =
-        match online::verify(&source, &mut progress::of("pages checked"))? {
-            Verified::Consistent(survey) => {
-                args.report(&survey.flaws, &[]);
-                let lacks_pages: bool = try_repair(args, &mut source, &survey)?;
-                (survey.pages(), survey.flaws, lacks_pages)
-            }
-            Verified::Changing { pages, flaws } => {
-                args.report(&flaws, &[]);
-                skipped = ", excluding pages written during the scan";
-                (pages, flaws, false)
-            }
-        };
-    let damaged: usize = flaws.len();
+    let mut skipped = "";
+    let (pages, flaws, lacks_pages) = match online::verify(&source, &mut progress::of("pages checked"))? {
+        Verified::Consistent(survey) => {
+            args.report(&survey.flaws, &[]);
+            let lacks_pages = try_repair(args, &mut source, &survey)?;
+            (survey.pages(), survey.flaws, lacks_pages)
+        }
+        Verified::Changing { pages, flaws } => {
+            args.report(&flaws, &[]);
+            skipped = ", excluding pages written during the scan";
+            (pages, flaws, false)
+        }
+    };
+    let damaged = flaws.len();
     let (exit, verdict) = match damaged {
         0 if lacks_pages => (
             Exit::Failed,

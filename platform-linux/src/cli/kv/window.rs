@@ -34,8 +34,8 @@ impl<'a> Window<'a> {
         if offset < self.offset
             || offset.saturating_add(length as u64) > self.offset + self.bytes.len() as u64
         {
-            let ahead: u64 = self.file_bytes.saturating_sub(offset).min(WINDOW_BYTES as u64);
-            let mut bytes: Vec<u8> = std::mem::take(&mut self.bytes);
+            let ahead = self.file_bytes.saturating_sub(offset).min(WINDOW_BYTES as u64);
+            let mut bytes = std::mem::take(&mut self.bytes);
             bytes.resize(length.max(ahead as usize), 0);
             self.file.read_exact_at(&mut bytes, offset)?;
             (self.offset, self.bytes) = (offset, bytes);
@@ -50,13 +50,14 @@ mod tests {
 
     #[test]
     fn window_reads_match_file_contents() {
-        let (file, mut random) = (tempfile::tempfile().unwrap(), fastrand::Rng::with_seed(1));
+        let file = tempfile::tempfile().unwrap();
+        let mut random = fastrand::Rng::with_seed(1);
         let content: Vec<u8> = (0..3 * WINDOW_BYTES).map(|_| random.u8(..)).collect();
         file.write_all_at(&content, 0).unwrap();
         let mut window = Window::new(&file).unwrap();
         for _ in 0..1000 {
-            let offset: usize = random.usize(..=content.len());
-            let length: usize = random.usize(..2 * WINDOW_BYTES) >> random.u32(..8);
+            let offset = random.usize(..=content.len());
+            let length = random.usize(..2 * WINDOW_BYTES) >> random.u32(..8);
             assert!(window.read(offset as u64, length).ok() == content.get(offset..offset + length));
         }
     }

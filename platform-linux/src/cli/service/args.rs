@@ -177,11 +177,12 @@ fn parse_variable(text: &str) -> Result<(String, String), String> {
 pub(super) fn parse_node(text: &str) -> Result<String, String> {
     // A list may have a blank after each comma.
     let text = text.trim();
-    match machine::is_valid_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+    if machine::is_valid_name(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "expected 1 to {NAME_BYTES_MAX} letters, digits, dots, dashes or underscores"
-        )),
+        ))
     }
 }
 
@@ -223,7 +224,8 @@ impl Args {
                 );
             }
         };
-        let (given, usual) = (self.timeouts(), Health::default());
+        let given = self.timeouts();
+        let usual = Health::default();
         let stop_time = match &launch {
             Launch::Ocf(ocf) => ocf.timeouts.stop,
             Launch::Exec | Launch::Unit(_) => given.stop,

@@ -150,9 +150,10 @@ impl Cluster {
     }
 
     pub(super) fn fail_if_interrupted(&self) -> Result<(), Exit> {
-        match self.was_interrupted() {
-            true => Err(Exit::Failed.because("interrupted. `ostrakon status` shows the current state")),
-            false => Ok(()),
+        if self.was_interrupted() {
+            Err(Exit::Failed.because("interrupted. `ostrakon status` shows the current state"))
+        } else {
+            Ok(())
         }
     }
 

@@ -207,7 +207,12 @@ fn await_saving(bulletin: &Bulletin) -> Step {
 }
 
 pub(super) fn find_host<'a>(bulletin: &'a Bulletin, name: &str) -> Result<(MountId, &'a HostReport), String> {
-    match Vec::from_iter(bulletin.hosts.iter().filter(|(_, host)| host.node == name))[..] {
+    match bulletin
+        .hosts
+        .iter()
+        .filter(|(_, host)| host.node == name)
+        .collect::<Vec<_>>()[..]
+    {
         [(&id, host)] => Ok((id, host)),
         [] => Err(format!(
             "no host named {name} is connected to the leader; expected one of the hosts listed above"
@@ -233,18 +238,18 @@ fn await_standby(bulletin: &Bulletin, node: &str, on: bool, was_connected: bool)
             return Progress::Done(Err((Exit::Failed, why)));
         }
     };
-    let has_noticed = match on {
-        true => {
-            matches!(host.obstacle, Some(Obstacle::Standby | Obstacle::NoLink(_)))
-                && host.activity == Activity::Idle
-        }
-        false => host.obstacle != Some(Obstacle::Standby),
+    let has_noticed = if on {
+        matches!(host.obstacle, Some(Obstacle::Standby | Obstacle::NoLink(_)))
+            && host.activity == Activity::Idle
+    } else {
+        host.obstacle != Some(Obstacle::Standby)
     };
     let can_run =
         bulletin.hosts.values().any(|host| host.obstacle.is_none()) && bulletin.mounted_by_hand().is_none();
-    match bulletin.directives.maintenance || has_noticed && (bulletin.works() || !can_run) {
-        true => Progress::Done(Ok(())),
-        false => Progress::Wait,
+    if bulletin.directives.maintenance || has_noticed && (bulletin.works() || !can_run) {
+        Progress::Done(Ok(()))
+    } else {
+        Progress::Wait
     }
 }
 

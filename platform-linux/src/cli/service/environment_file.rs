@@ -33,19 +33,23 @@ impl EnvironmentFile {
                 path.display()
             ));
         }
-        let (text, mut file) = (String::from_utf8_lossy(bytes), Self::default());
-        let (mut rest, mut line, mut continues_comment): (&str, usize, bool) = (&text, 1, false);
+        let text = String::from_utf8_lossy(bytes);
+        let mut file = Self::default();
+        let mut rest: &str = &text;
+        let mut line: usize = 1;
+        let mut continues_comment = false;
         while !rest.is_empty() {
-            let is_comment: bool = rest
+            let is_comment = rest
                 .trim_start_matches([' ', '\t', '\u{feff}'])
                 .starts_with(['#', ';']);
             let name_bytes = rest.find(|letter| LINE_ENDS.contains(&letter) || letter == '=' && !is_comment);
             let (name, tail) = rest.split_at(name_bytes.unwrap_or(rest.len()));
-            let (name, mut letters) = (name.trim_matches(WHITESPACE), tail.chars());
-            let assigned: Option<(String, bool)> = (letters.next() == Some('=')).then(|| value(&mut letters));
+            let name = name.trim_matches(WHITESPACE);
+            let mut letters = tail.chars();
+            let assigned = (letters.next() == Some('=')).then(|| value(&mut letters));
             let entry: &str;
             (entry, rest) = rest.split_at(rest.len() - letters.as_str().len());
-            let problem: Option<String> = match assigned {
+            let problem = match assigned {
                 Some((value, is_unclosed)) if is_variable_name(name) => {
                     file.variables.insert(name.to_owned(), value);
                     let unclosed = is_unclosed.then(|| {
@@ -83,7 +87,7 @@ fn why_skipped(name: &str) -> String {
     if let Some(name) = name.strip_prefix('\u{feff}') {
         return format!("systemd skips {name} after a byte order mark. Save the file as plain UTF-8");
     }
-    match Vec::from_iter(name.split_whitespace())[..] {
+    match name.split_whitespace().collect::<Vec<_>>()[..] {
         ["export", name, ..] => format!("systemd skips `export {name}`. Write the line without `export`"),
         [option, ..] if option.starts_with('-') => format!(
             "systemd skips the line with {option}. End the line above with a backslash, followed by no space or carriage return"
@@ -98,7 +102,9 @@ fn why_skipped(name: &str) -> String {
 /// Reads a value up to the end of its line. Quotes are special only before the first unquoted character.
 /// Also returns whether a quote is still open at the end of the file.
 fn value(letters: &mut Chars<'_>) -> (String, bool) {
-    let (mut value, mut quote, mut is_plain) = (String::new(), None, false);
+    let mut value = String::new();
+    let mut quote = None;
+    let mut is_plain = false;
     while let Some(letter) = letters.next() {
         match (quote, letter) {
             (Some(open), _) if open == letter => quote = None,

@@ -65,7 +65,7 @@ struct Coordinator<'a> {
 
 pub(in crate::cli) fn grow(device: &Path, request: Request) -> Result<Outcome, Exit> {
     let cluster = Cluster::of(device)?;
-    let volume: Volume = cluster.open(Access::Read)?;
+    let volume = cluster.open(Access::Read)?;
     // Only a user who may write the volume may grow it. If the witness is lost, this is the replica.
     DeviceFile::open(volume.device().path(), Access::ReadWrite)
         .map_err(|error| Exit::Failed.because(error))?;
@@ -152,21 +152,21 @@ impl Coordinator<'_> {
     ///
     /// Any step can end the attempt, so success is returned as `Err(AttemptEnd::Reached)`.
     fn attempt(&mut self) -> Result<std::convert::Infallible, AttemptEnd> {
-        let is_replicated: bool = self.volume.mirror().is_some();
+        let is_replicated = self.volume.mirror().is_some();
         self.await_voters()?;
-        let sizes: Vec<Size> = self.run_step(GrowthStep::Measure)?;
-        let smallest: u64 = sizes.iter().map(|size| size.1).min().unwrap_or(0);
+        let sizes = self.run_step(GrowthStep::Measure)?;
+        let smallest = sizes.iter().map(|size| size.1).min().unwrap_or(0);
         let goal = GrowthGoal {
             blocks: self.request.device_blocks.unwrap_or(smallest),
             options: self.request.options,
         };
-        let uneven: Option<AttemptEnd> = if self.request.device_blocks.is_none() && !self.has_sent_commit {
+        let uneven = if self.request.device_blocks.is_none() && !self.has_sent_commit {
             shortfall(&sizes)
         } else {
             None
         };
         // Replicas may differ in size, as long as the smaller one has space to grow into.
-        let needed: u64 = match (self.run_step(GrowthStep::Plan(goal)), uneven) {
+        let needed = match (self.run_step(GrowthStep::Plan(goal)), uneven) {
             (Err(AttemptEnd::Reached(_)), Some(refusal)) => return Err(refusal),
             (_, Some(refusal)) if !is_replicated => return Err(refusal),
             (planned, _) => planned?.first().ok_or(AttemptEnd::LeaderLost)?.1,
@@ -177,7 +177,7 @@ impl Coordinator<'_> {
             })?;
         }
         // A file gets the size that was asked for, unless the store would leave much of it unused.
-        let blocks: u64 = goal.blocks.min(needed + GROWTH_STEP_BLOCKS);
+        let blocks = goal.blocks.min(needed + GROWTH_STEP_BLOCKS);
         self.run_step(GrowthStep::Check(blocks))?;
         self.run_step(GrowthStep::Allocate(blocks))?;
         self.has_sent_commit = true;
@@ -188,11 +188,10 @@ impl Coordinator<'_> {
     /// Gives each voter in the client table time to report. One that stays silent is down or frozen.
     fn await_voters(&self) -> Result<(), AttemptEnd> {
         let table = Table::read(&self.volume);
-        let voters = Vec::from_iter(
-            table
-                .records(self.volume.state().unmount_barrier)
-                .filter(|record| record.voter),
-        );
+        let voters: Vec<_> = table
+            .records(self.volume.state().unmount_barrier)
+            .filter(|record| record.voter)
+            .collect();
         let is_complete = |roster: &Roster| {
             voters
                 .iter()
@@ -202,7 +201,7 @@ impl Coordinator<'_> {
             .client()
             .await_roster(REPORT_TIME, is_complete)
             .map_err(AttemptEnd::Failed)?;
-        let roster: Roster = reply.and_then(|reply| reply.roster).ok_or_else(|| {
+        let roster = reply.and_then(|reply| reply.roster).ok_or_else(|| {
             AttemptEnd::Refused(
                 "the volume is in use, but no leader responds. Start its voters, or stop them cleanly to \
                  grow it offline"
@@ -231,7 +230,7 @@ impl Coordinator<'_> {
         let roster = self
             .client()
             .request_growth(command, self.request.step_timeout, is_over);
-        let roster: Roster = roster
+        let roster = roster
             .map_err(AttemptEnd::Failed)?
             .ok_or(AttemptEnd::LeaderLost)?;
         if roster.growth.ok_or(AttemptEnd::LeaderLost)? != command {

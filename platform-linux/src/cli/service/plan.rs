@@ -1,8 +1,6 @@
 //! The plan that `ostrakon check` prints for a service: how `ostrakon run` would start, monitor, stop and
 //! fence it. This module only formats text.
 
-use std::time::Duration;
-
 use humantime::format_duration;
 
 use crate::clock;
@@ -56,7 +54,11 @@ pub(in crate::cli) fn describe(
 }
 
 fn start(options: &ProgramOptions) -> String {
-    let words = Vec::from_iter(options.command.iter().map(|word| word.to_string_lossy()));
+    let words: Vec<_> = options
+        .command
+        .iter()
+        .map(|word| word.to_string_lossy())
+        .collect();
     match (&options.service.launch, &options.service.user) {
         (Launch::Exec, None) => format!("start {}", shell_line(&words)),
         (Launch::Exec, Some(user)) => format!("start, as {}: {}", user.name, shell_line(&words)),
@@ -107,11 +109,13 @@ fn health(options: &ProgramOptions) -> String {
     });
     let monitor =
         (options.service.launch != Launch::Exec).then(|| format!("its monitor action every {interval}"));
-    let all = Vec::from_iter(monitor.into_iter().chain(check));
-    match all.is_empty() {
-        true if options.command.is_empty() => "no check".to_owned(),
-        true => "no check, so a hung program is not detected".to_owned(),
-        false => all.join(", and "),
+    let all: Vec<_> = monitor.into_iter().chain(check).collect();
+    if !all.is_empty() {
+        all.join(", and ")
+    } else if options.command.is_empty() {
+        "no check".to_owned()
+    } else {
+        "no check, so a hung program is not detected".to_owned()
     }
 }
 
@@ -121,7 +125,7 @@ fn failure(on_exit: OnExit, policy: &Policy) -> String {
         OnExit::Restart => "this host restarts the service",
         OnExit::Leave => "this host leaves the cluster",
     };
-    let time: Duration = clock::std_duration(policy.failure_time);
+    let time = clock::std_duration(policy.failure_time);
     match policy.failure_limit {
         None => format!("{action}, with no failure limit"),
         Some(limit) => format!(
@@ -132,7 +136,8 @@ fn failure(on_exit: OnExit, policy: &Policy) -> String {
 }
 
 fn preference(policy: &Policy) -> String {
-    let (list, node) = (policy.preferred.join(", "), &policy.node);
+    let list = policy.preferred.join(", ");
+    let node = &policy.node;
     match (policy.preferred.is_empty(), policy.preferred.contains(node)) {
         (true, _) => "any host may take over".to_owned(),
         (false, true) => format!("preferred in this order: {list}"),
@@ -151,7 +156,7 @@ fn disks(disks: &Disks) -> String {
         }
         Disks::Named(named) if named.is_empty() => "the service writes to no shared disk".to_owned(),
         Disks::Named(named) => {
-            let names = Vec::from_iter(named.iter().map(|disk| disk.display().to_string()));
+            let names: Vec<_> = named.iter().map(|disk| disk.display().to_string()).collect();
             format!("the service writes to no shared disk except {}", names.join(", "))
         }
     }

@@ -38,7 +38,7 @@ pub(super) fn set(
     match host {
         _ if node == own => {}
         Some(host) if snapshot.annex.profiles.contains_key(&host) => {
-            send(cluster, (host, node), on, timeout)?
+            send(cluster, (host, node), on, timeout)?;
         }
         // The host or the leader is too old to relay commands. It may be a local node, named with --node.
         Some(_) => save_locally().and_then(|()| await_notice(cluster, node, on))?,

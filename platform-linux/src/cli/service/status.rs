@@ -56,7 +56,8 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
         files => files?.collect::<Result<_, _>>()?,
     };
     let names = files.iter().filter_map(|file| {
-        let (path, name) = (file.path(), file.file_name());
+        let path = file.path();
+        let name = file.file_name();
         let name = name.to_str()?;
         let stem = match name.strip_suffix(".conf") {
             Some(stem) if UnitFile::find(path.as_os_str()).is_ok() => stem,
@@ -64,7 +65,9 @@ fn services_in(directory: &Path) -> std::io::Result<Vec<String>> {
         };
         Some(stem.to_owned())
     });
-    let mut names = Vec::from_iter(names.filter(|name| !name.ends_with(".host") && !name.starts_with('.')));
+    let mut names: Vec<_> = names
+        .filter(|name| !name.ends_with(".host") && !name.starts_with('.'))
+        .collect();
     names.sort();
     names.dedup();
     Ok(names)
@@ -75,9 +78,14 @@ pub(in crate::cli) fn list(options: StatusOptions) -> Result<Exit, Exit> {
     let names = services_in(Path::new(CONFIG_DIR));
     let names =
         names.map_err(|error| Exit::Failed.because(format_args!("{CONFIG_DIR} cannot be read: {error}")))?;
-    let clusters = Vec::from_iter(names.iter().map(|name| (name, Cluster::of(Path::new(name)))));
+    let clusters: Vec<_> = names
+        .iter()
+        .map(|name| (name, Cluster::of(Path::new(name))))
+        .collect();
     repeat(options, || {
-        let (mut texts, mut documents, mut exit) = (Vec::new(), serde_json::Map::new(), Exit::Done);
+        let mut texts = Vec::new();
+        let mut documents = serde_json::Map::new();
+        let mut exit = Exit::Done;
         for (name, cluster) in &clusters {
             let status = match cluster
                 .as_ref()
@@ -162,7 +170,7 @@ mod tests {
     #[test]
     fn interrupted_status_is_a_success_only_with_watch() {
         for (pause, exit) in [(None, Exit::Failed), (Some(Duration::ZERO), Exit::Done)] {
-            let options: StatusOptions = StatusOptions {
+            let options = StatusOptions {
                 json: false,
                 pause,
                 requires_successor: false,

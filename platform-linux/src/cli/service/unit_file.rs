@@ -59,8 +59,9 @@ impl UnitFile {
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, String> {
         let environment = EnvironmentFile::parse(path, bytes)?;
-        let (name, toml) = (path.display(), path.with_extension("toml"));
-        let arguments: Vec<OsString> = match environment.variables.get(ARGUMENTS) {
+        let name = path.display();
+        let toml = path.with_extension("toml");
+        let arguments = match environment.variables.get(ARGUMENTS) {
             Some(line) => {
                 let words = split_arguments(line)
                     .ok_or(format!("{name}: {ARGUMENTS} has a quote that is not closed"))?;
@@ -118,7 +119,7 @@ pub(in crate::cli) fn option_value<'a>(arguments: &'a [OsString], option: &str) 
         .iter()
         .filter_map(|word| word.to_str())
         .take_while(|word| *word != "--");
-    let word: &str = words.find(|word| word.split('=').next() == Some(option))?;
+    let word = words.find(|word| word.split('=').next() == Some(option))?;
     word.split_once('=')
         .map(|(_, value)| value)
         .or_else(|| words.next())

@@ -104,16 +104,17 @@ pub(super) fn run(args: &Args) -> Exit {
 
 /// Adds the verdict and the leader's report to the document, and returns them as text.
 fn add_health(status: &mut Value, volume: Volume, device: &Path, is_offline: bool) -> String {
-    let (name, file) = (device.display().to_string(), ServiceFile::default());
+    let name = device.display().to_string();
+    let file = ServiceFile::default();
     let is_live = status["server"]["live"] == true;
     let has_leader = is_live && status["server_addr"].is_string() || volume.mirror().is_some();
-    let health = match is_offline {
-        true => Err("the leader was not queried (--offline)".to_owned()),
-        false if is_live && status["clients_max"] == 0 => {
-            Err("firmware electors have no network, and cannot be queried".to_owned())
-        }
-        false => Health::check(&name, &file, volume, &AdminClient::of(device))
-            .map_err(|why| format!("the leader cannot be queried: {}", printable(why))),
+    let health = if is_offline {
+        Err("the leader was not queried (--offline)".to_owned())
+    } else if is_live && status["clients_max"] == 0 {
+        Err("firmware electors have no network, and cannot be queried".to_owned())
+    } else {
+        Health::check(&name, &file, volume, &AdminClient::of(device))
+            .map_err(|why| format!("the leader cannot be queried: {}", printable(why)))
     };
     let (verdict, text, leader) = match health {
         Ok(health) => {
@@ -182,7 +183,7 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
         "seats": Seats::owners(volume).ok().flatten().map(|owners| SeatNumber::ALL.map(|seat| show::seat(seat, owners))),
         "mirror": replicas::document(volume),
         "fenced": show::mark(state.silent_up_to),
-        "fences": Vec::from_iter(FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record))),
+        "fences": FenceRing::read(volume).records.iter().map(|(_, record)| show::fence_record(record)).collect::<Vec<_>>(),
         "damaged": damaged,
         "read_ms": begun.elapsed().as_secs_f64() * 1_000.0,
     })
@@ -318,7 +319,8 @@ fn seat_line(seat: &Value, status: &Value) -> String {
 }
 
 fn store_line(store: &Value) -> Option<String> {
-    let (label, root) = (store.get("label")?, &store["root"]);
+    let label = store.get("label")?;
+    let root = &store["root"];
     let kib = |bytes: &Value| bytes.as_u64().unwrap_or_default().div_ceil(1024);
     Some(match (label, root) {
         (Value::Null, _) => {

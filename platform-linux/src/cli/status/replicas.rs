@@ -4,7 +4,6 @@
 //! A replica is standalone (`Alone`), out of date (`Behind`), or was last recorded as `Paired`.
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_mirror::blocks::WitnessView;
 use ostrakon_mirror::rules::Standing;
 use serde_json::{Value, json};
 
@@ -15,7 +14,7 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
     volume.mirror()?;
     if let Some(label) = volume.replica_label() {
         let seat = label.seat.map(|seat| seat.index() + 1);
-        let revision: Option<u64> = volume.histories().own.map(|own| own.position.revision);
+        let revision = volume.histories().own.map(|own| own.position.revision);
         let copy = json!({
             "seat": seat,
             "standing": label.head.standing,
@@ -26,14 +25,14 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
             json!({ "device_is": "copy", "split_brain": volume.shows_split_brain(), "copies": [copy] }),
         );
     }
-    let view: WitnessView = volume.witness_view().unwrap_or_default();
-    let is_split: bool = view.shows_split_brain();
+    let view = volume.witness_view().unwrap_or_default();
+    let is_split = view.shows_split_brain();
     let copies = SeatNumber::ALL
         .into_iter()
         .zip(&view.cards)
         .filter_map(|(seat, card)| {
             let card = card.as_ref()?;
-            let is_rival: bool = is_split && card.own.is_some_and(|own| own.is_alone);
+            let is_rival = is_split && card.own.is_some_and(|own| own.is_alone);
             let present = view.of(seat).and_then(|histories| histories.present.as_ref());
             Some(json!({
                 "seat": seat.index() + 1,
@@ -43,7 +42,9 @@ pub(super) fn document(volume: &Volume) -> Option<Value> {
                 "addr": card.addr,
             }))
         });
-    Some(json!({ "device_is": "witness", "split_brain": is_split, "copies": Vec::from_iter(copies) }))
+    Some(
+        json!({ "device_is": "witness", "split_brain": is_split, "copies": copies.into_iter().collect::<Vec<_>>() }),
+    )
 }
 
 /// The text form of [`document`].

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use clap::{Command, CommandFactory};
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::Geometry;
 
 use super::configured::{Configured, file_of, is_shadowed};
 use super::line::{Line, Operand};
@@ -59,11 +58,13 @@ impl Subject {
         let Some(names) = message.contains(OPENING).then(|| self.names()).flatten() else {
             return message.to_owned();
         };
-        let (root, mut text, mut rest): (Command, String, &str) = (Cli::command(), String::new(), message);
+        let root = Cli::command();
+        let mut text = String::new();
+        let mut rest: &str = message;
         while let Some((before, after)) = rest.split_once(OPENING)
             && let Some((command, after)) = after.split_once('`')
         {
-            let completed: Option<String> = names.complete(&root, command);
+            let completed = names.complete(&root, command);
             text.extend([before, OPENING, completed.as_deref().unwrap_or(command), "`"]);
             rest = after;
         }
@@ -78,9 +79,9 @@ impl Subject {
         if matches!(self, Self::Device(..)) {
             return Some(VolumeNames::of_device(Path::new(".").join(path), given.clone()));
         }
-        let configured: Configured = Configured::resolve(path).ok()?;
-        let replica: Option<PathBuf> = given.clone().or_else(|| configured.replica());
-        let name: PathBuf = if is_shadowed(path) { file } else { path.clone() };
+        let configured = Configured::resolve(path).ok()?;
+        let replica = given.clone().or_else(|| configured.replica());
+        let name = if is_shadowed(path) { file } else { path.clone() };
         Some(VolumeNames {
             configuration: (replica == configured.replica()).then_some(name),
             device: configured.device,
@@ -99,8 +100,8 @@ struct VolumeNames {
 impl VolumeNames {
     /// A local voter's record leads from a witness to its replica, and back.
     fn of_device(path: PathBuf, given: Option<PathBuf>) -> Self {
-        let absolute: PathBuf = std::path::absolute(&path).unwrap_or_default();
-        let (device, replica): (PathBuf, Option<PathBuf>) = match RuntimeDir::default_dir().mirror_of(&path) {
+        let absolute = std::path::absolute(&path).unwrap_or_default();
+        let (device, replica) = match RuntimeDir::default_dir().mirror_of(&path) {
             Some(noted) if given.is_none() && noted.witness != absolute => (noted.witness, Some(path)),
             Some(mut noted) if given.is_none() && noted.replicas.len() == 1 => (path, noted.replicas.pop()),
             _ => (path, given),
@@ -142,7 +143,7 @@ impl VolumeNames {
             *size = format!("{mib}M");
         }
         // For `grow`, this option selects the offline mode, so its messages decide.
-        let is_offline: bool = line.option("voters-are-stopped").is_some() && line.command != "grow";
+        let is_offline = line.option("voters-are-stopped").is_some() && line.command != "grow";
         let has_seats = || -> bool {
             self.open()
                 .is_some_and(|volume| volume.state().geometry.has_seats())
@@ -157,8 +158,8 @@ impl VolumeNames {
 
     /// The words that name the volume in this command.
     fn arguments(&self, line: &Line<'_>) -> String {
-        let device: String = shell_word(&self.device);
-        let needs_replica: bool =
+        let device = shell_word(&self.device);
+        let needs_replica =
             line.operand() == Operand::Mirror || matches!(&*line.command, "upgrade" | "rekey");
         match (&self.configuration, &self.replica, line.operand()) {
             (Some(name), ..) => shell_word(name),
@@ -174,9 +175,9 @@ impl VolumeNames {
 
     /// Twice the volume's size, which is a step that pays for a new write-ahead log.
     fn doubled_mib(&self) -> Option<u64> {
-        let volume: Volume = self.open()?;
-        let geometry: Geometry = volume.state().geometry;
-        let blocks: u64 = geometry.reserved.0 + StoreHead::quick_layout(&volume)?.blocks();
+        let volume = self.open()?;
+        let geometry = volume.state().geometry;
+        let blocks = geometry.reserved.0 + StoreHead::quick_layout(&volume)?.blocks();
         Some((2 * (blocks * BLOCK_BYTES as u64).div_ceil(1 << 20)).min(VOLUME_GIB_MAX << 10))
     }
 }

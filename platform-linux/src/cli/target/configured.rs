@@ -18,10 +18,10 @@ pub(in crate::cli) struct Configured {
 impl Configured {
     /// Also lets this process read the configured replica in place of a lost witness.
     pub(in crate::cli) fn resolve(argument: &Path) -> Result<Self, String> {
-        let unit: Option<UnitFile> = UnitFile::find(argument.as_os_str())?;
-        let (file, device): (Option<ServiceFile>, PathBuf) =
+        let unit = UnitFile::find(argument.as_os_str())?;
+        let (file, device) =
             ServiceFile::with_device(unit.as_ref().map_or(Ok(argument), UnitFile::subject)?)?;
-        let configured: Self = Self { device, file, unit };
+        let configured = Self { device, file, unit };
         if let Some(replica) = configured.replica() {
             runtime::assume_mirror(&configured.device, &replica);
         }

@@ -48,12 +48,13 @@ pub(super) struct Line<'a> {
 
 impl<'a> Line<'a> {
     pub(super) fn of(root: &'a Command, words: &'a [OsString]) -> Option<Self> {
-        let (mut definition, mut names): (&Command, Vec<&str>) = (root, Vec::new());
+        let mut definition: &Command = root;
+        let mut names: Vec<&str> = Vec::new();
         while definition.has_subcommands() {
             definition = definition.find_subcommand(words.get(names.len())?)?;
             names.push(definition.get_name());
         }
-        let command: String = names.join(" ");
+        let command = names.join(" ");
         Some(Self {
             operand: Operand::of(&command)?,
             rest: &words[names.len()..],
@@ -91,7 +92,7 @@ impl<'a> Line<'a> {
             index += match self.rest.get(index)?.to_str() {
                 Some("--") => return self.rest.get(index + 1).map(|_| index + 1),
                 Some(word) if word.starts_with('-') && word != "-" => {
-                    let option: Option<&Arg> = self.option(word.trim_start_matches('-'));
+                    let option = self.option(word.trim_start_matches('-'));
                     1 + option.map_or(0, |option| value_count(option, &self.rest[index + 1..]))
                 }
                 _ => return Some(index),
@@ -105,7 +106,7 @@ impl<'a> Line<'a> {
 
     /// What follows an option, if it is given.
     pub(super) fn value(&self, option: &str) -> Option<&'a OsStr> {
-        let options: &'a [OsString] = self.rest.split(|word| word == "--").next()?;
+        let options = self.rest.split(|word| word == "--").next()?;
         options.iter().enumerate().find_map(|(index, word)| {
             match word
                 .as_bytes()
@@ -122,7 +123,7 @@ impl<'a> Line<'a> {
 
 /// How many of the following words clap takes as the values of this option.
 fn value_count(option: &Arg, following: &[OsString]) -> usize {
-    let most: usize = (option.get_num_args()).map_or(option.get_action().takes_values().into(), |range| {
+    let most = (option.get_num_args()).map_or(option.get_action().takes_values().into(), |range| {
         range.max_values()
     });
     let is_value = |word: &&OsString| -> bool {
@@ -137,22 +138,22 @@ pub(in crate::cli) fn document_names(root: Command) -> Command {
 }
 
 fn document(command: Command, parents: &str) -> Command {
-    let name: String = format!("{parents}{}", command.get_name());
+    let name = format!("{parents}{}", command.get_name());
     if command.has_subcommands() {
         return command.mut_subcommands(|inner| document(inner, &format!("{name} ")));
     }
-    let value_name: &'static str = match Operand::of(&name) {
+    let value_name = match Operand::of(&name) {
         Some(Operand::Device | Operand::Data) => "NAME|DEVICE",
         Some(Operand::Mirror) => "NAME|WITNESS",
         Some(Operand::Configuration) | None => return command,
     };
-    let volume: Option<clap::Id> = command
+    let volume = command
         .get_positionals()
         .next()
         .map(|first| first.get_id().clone());
     command.mut_args(|argument| match argument.get_help() {
         Some(help) if Some(argument.get_id()) == volume.as_ref() => {
-            let help: String = format!("{help}. Or a configuration name or file");
+            let help = format!("{help}. Or a configuration name or file");
             argument.value_name(value_name).help(help)
         }
         _ => argument,

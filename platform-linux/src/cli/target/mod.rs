@@ -37,8 +37,8 @@ pub(super) struct Target {
 impl Target {
     /// The device, and this host's replica if it has one.
     pub(super) fn paths(&self) -> Result<(PathBuf, Option<PathBuf>), String> {
-        let configured: Configured = Configured::resolve(&self.device)?;
-        let replica: Option<PathBuf> = self.copy.clone().or_else(|| configured.replica());
+        let configured = Configured::resolve(&self.device)?;
+        let replica = self.copy.clone().or_else(|| configured.replica());
         Ok(match replica {
             Some(replica) if is_undone(&configured.device, &replica) => (replica, None),
             replica => (configured.device, replica),

@@ -30,16 +30,17 @@ pub(in crate::cli) fn expand(
     else {
         return Ok((words.to_vec(), None));
     };
-    let argument: &Path = Path::new(&line.rest[index]);
-    let replica: Option<PathBuf> = line.value("copy").map(PathBuf::from);
+    let argument = Path::new(&line.rest[index]);
+    let replica = line.value("copy").map(PathBuf::from);
     if line.operand() == Operand::Configuration {
         // Only these two prefer a volume in the working directory.
-        let is_local: bool = matches!(&*line.command, "mount" | "etcd")
+        let is_local = matches!(&*line.command, "mount" | "etcd")
             && file_of(argument).is_some_and(|file| file != argument)
             && is_shadowed(argument);
-        let subject: Subject = match is_local {
-            true => Subject::Device(argument.to_owned(), replica),
-            false => Subject::Argument(argument.to_owned(), replica),
+        let subject = if is_local {
+            Subject::Device(argument.to_owned(), replica)
+        } else {
+            Subject::Argument(argument.to_owned(), replica)
         };
         return Ok((words.to_vec(), Some(subject)));
     }
@@ -49,14 +50,14 @@ pub(in crate::cli) fn expand(
             Some(Subject::Device(argument.to_owned(), replica)),
         ));
     };
-    let mut rest: Vec<OsString> = line.rest.to_vec();
+    let mut rest = line.rest.to_vec();
     rest[index] = path_for(&line, argument, &configured)?.into();
     let implied: Vec<OsString> = IMPLIED_OPTIONS
         .into_iter()
         .filter(|option| line.option(option).is_some() && !line.has(option))
         .filter_map(|option| Some(format!("--{option}={}", configured.value(option)?).into()))
         .collect();
-    let expanded: Vec<OsString> = [&words[..words.len() - rest.len()], &implied, &rest].concat();
+    let expanded = [&words[..words.len() - rest.len()], &implied, &rest].concat();
     Ok((expanded, Some(Subject::Argument(argument.to_owned(), replica))))
 }
 
@@ -82,7 +83,7 @@ fn configuration(line: &Line<'_>, argument: &Path) -> Result<Option<Configured>,
     };
     if file == argument && argument.extension().is_some() {
         // An image file, or one that the command will create, may have any extension.
-        let is_text: bool = file
+        let is_text = file
             .metadata()
             .is_ok_and(|found| !found.len().is_multiple_of(SECTOR_BYTES));
         return match Configured::resolve(argument) {
@@ -90,9 +91,10 @@ fn configuration(line: &Line<'_>, argument: &Path) -> Result<Option<Configured>,
             resolved => resolved.map(Some),
         };
     }
-    let (name, file): (String, String) = (shell_word(argument), shell_word(file));
-    let choice: String = format!("Use ./{name} for the file, or {file} for the configuration");
-    let (is_path, overwrites): (bool, bool) = match (line.operand(), line.value("copy")) {
+    let name = shell_word(argument);
+    let file = shell_word(file);
+    let choice = format!("Use ./{name} for the file, or {file} for the configuration");
+    let (is_path, overwrites) = match (line.operand(), line.value("copy")) {
         // With a path, --copy is required.
         (Operand::Mirror, None) => (false, line.command == "mirror create"),
         (Operand::Mirror, Some(replica)) => (

@@ -2,7 +2,6 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use clap::Command;
 use clap::error::ErrorKind;
 use tempfile::NamedTempFile;
 
@@ -10,16 +9,17 @@ use super::advice::Subject;
 use super::names::expand;
 
 fn configuration() -> NamedTempFile {
-    let file: NamedTempFile = NamedTempFile::with_suffix(".toml").unwrap();
-    let keys: &str = "device = '/no/w'\ncopy = '/no/r'\nserver-addr = '127.0.0.1:9'\nio-timeout = '9s'";
+    let file = NamedTempFile::with_suffix(".toml").unwrap();
+    let keys = "device = '/no/w'\ncopy = '/no/r'\nserver-addr = '127.0.0.1:9'\nio-timeout = '9s'";
     fs::write(&file, keys).unwrap();
     file
 }
 
 #[test]
 fn config_name_expands_to_missing_options() {
-    let (root, file): (Command, NamedTempFile) = (crate::cli::command(), configuration());
-    let name: &str = file.path().to_str().unwrap();
+    let root = crate::cli::command();
+    let file = configuration();
+    let name = file.path().to_str().unwrap();
     for (line, expected) in [
         (
             "kv put --timeout-ms 2000 --json @ @ b",
@@ -50,7 +50,7 @@ fn config_name_expands_to_missing_options() {
 
 #[test]
 fn suggested_command_includes_quoted_path() {
-    let subject: Subject = Subject::Device("/no/my w".into(), Some("/no/r;x".into()));
+    let subject = Subject::Device("/no/my w".into(), Some("/no/r;x".into()));
     for (command, expected) in [
         ("kv verify", "kv verify '/no/r;x'"),
         ("fence DEVICE 1.2 --confirmed", "fence '/no/my w' 1.2 --confirmed"),
@@ -85,9 +85,10 @@ fn code_in(path: &Path) -> String {
 
 #[test]
 fn every_suggested_command_parses() {
-    let (mut root, file): (Command, NamedTempFile) = (crate::cli::command(), configuration());
-    let subject: Subject = Subject::Argument(file.path().to_owned(), None);
-    let code: String = code_in(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let mut root = crate::cli::command();
+    let file = configuration();
+    let subject = Subject::Argument(file.path().to_owned(), None);
+    let code = code_in(&PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src"));
     let mut commands: Vec<&str> = (code.split("`ostrakon ").skip(1))
         .filter_map(|after| after.split('`').next())
         .filter(|command| !command.contains(['{', '"']) && !["mount", "run", "etcd"].contains(command))
@@ -96,11 +97,11 @@ fn every_suggested_command_parses() {
     commands.dedup();
     assert!(commands.len() > 20, "{commands:?}");
     commands.retain(|command| {
-        let advice: String = subject.complete(&format!("`ostrakon {}`", command.replace("SIZE", "1G")));
+        let advice = subject.complete(&format!("`ostrakon {}`", command.replace("SIZE", "1G")));
         let mut words: Vec<OsString> = shlex::Shlex::new(advice.trim_matches('`'))
             .map(OsString::from)
             .collect();
-        let given: Vec<OsString> = words.split_off(1);
+        let given = words.split_off(1);
         words.extend(expand(&root, &given).map_or(given.clone(), |expanded| expanded.0));
         root.try_get_matches_from_mut(words)
             .is_err_and(|error| error.kind() != ErrorKind::DisplayHelp)

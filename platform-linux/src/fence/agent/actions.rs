@@ -37,9 +37,11 @@ pub(in crate::fence) struct AgentCall {
 impl AgentCall {
     /// Switches the host off. `Ok` means that the agent confirmed it.
     pub(in crate::fence) fn fence(&self, limit: Duration) -> Result<(), String> {
-        let (agent, begun) = (&self.agent, Instant::now());
+        let agent = &self.agent;
+        let begun = Instant::now();
         let result = self.switch_off(limit);
-        let (victim, need) = (self.host.addr.ip(), agent.time_needed(&self.pairs));
+        let victim = self.host.addr.ip();
+        let need = agent.time_needed(&self.pairs);
         if let Some(left) = agent.cache.interrupted.record(victim, begun, need, &result) {
             return Err(format!(
                 "{agent} reports \"already off\" after an interrupted attempt, but the host may still be \

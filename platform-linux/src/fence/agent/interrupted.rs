@@ -75,11 +75,9 @@ mod tests {
 
     #[test]
     fn already_off_reply_is_rejected_temporarily_after_interrupted_fence_of_same_host() {
-        let (tries, start, need) = (
-            InterruptedAttempts::default(),
-            Instant::now(),
-            Duration::from_secs(90),
-        );
+        let tries = InterruptedAttempts::default();
+        let start = Instant::now();
+        let need = Duration::from_secs(90);
         let judge = |host, second, result| {
             let begun = start + Duration::from_secs(second);
             tries
@@ -91,7 +89,7 @@ mod tests {
             limit: need / 3,
             stderr: String::new(),
         });
-        let mut output: Output = Output::default();
+        let mut output = Output::default();
         output.stdout = b"Success: Already OFF\n".to_vec();
         let already: Result<Output, AgentError> = Ok(output);
         judge(1, 0, &killed);

@@ -376,7 +376,7 @@ fn redact_values(mut said: String, input: &str) -> String {
     let lines = said
         .split(" / ")
         .filter(|line| !line.contains("unknown option 'ostrakon_"));
-    Vec::from_iter(lines).join(" / ")
+    lines.into_iter().collect::<Vec<_>>().join(" / ")
 }
 
 fn find_executable(program: &str) -> Option<PathBuf> {

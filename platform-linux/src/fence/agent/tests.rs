@@ -162,7 +162,8 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn timed_out_agent_is_killed_with_its_children() {
         let script = Script::new("sleep 100 & echo $! > grandchild; echo working >&2; wait");
-        let (begun, limit) = (Instant::now(), Duration::from_secs(1));
+        let begun = Instant::now();
+        let limit = Duration::from_secs(1);
         let error = script.agent().run("", limit).unwrap_err();
         assert!(begun.elapsed() < TEST_TIMEOUT, "the agent was waited for");
         assert!(matches!(error, AgentError::TimedOut { .. }), "{error}");

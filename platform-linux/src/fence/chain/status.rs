@@ -65,11 +65,15 @@ impl Chain<'_> {
     pub(crate) fn status_of_all(&self, volume: VolumeId, limit: Duration) -> Result<Vec<HostStatus>, String> {
         let sections = self.sections()?;
         let used = self.agents.iter().map(|agent| sections.of(agent));
-        let everywhere = Vec::from_iter(used.flat_map(|section| &section.lines));
+        let everywhere: Vec<_> = used.flat_map(|section| &section.lines).collect();
         let mut all = Vec::new();
         for agent in self.agents {
             let section = sections.of(agent);
-            let mut lines = Vec::from_iter(section.lines.iter().map(|line| (line, Ok(section.params(line)))));
+            let mut lines: Vec<_> = section
+                .lines
+                .iter()
+                .map(|line| (line, Ok(section.params(line))))
+                .collect();
             // Include hosts that only other sections list, so that an omission is reported.
             for &line in &everywhere {
                 if lines
@@ -90,7 +94,8 @@ impl Chain<'_> {
                     Err(why) => Power::Failed(why),
                 };
                 timeouts += usize::from(begun.elapsed() >= limit);
-                let (host, agent) = (line.selector.to_string(), agent.to_string());
+                let host = line.selector.to_string();
+                let agent = agent.to_string();
                 all.push(HostStatus { host, agent, power });
             }
         }
@@ -123,7 +128,7 @@ fn host_of(line: &Line) -> LogEntry {
     let mut host = host_at((Ipv4Addr::UNSPECIFIED, 0).into(), FenceParam::default());
     match &line.selector {
         HostSelector::Addresses(addresses) => {
-            host.addr = (addresses[0].0, addresses[0].1.unwrap_or(0)).into()
+            host.addr = (addresses[0].0, addresses[0].1.unwrap_or(0)).into();
         }
         HostSelector::Param(text) => host.fence_param = fence_param(text).unwrap_or_default(),
         HostSelector::Rid(rid) => host.ballot.rid = *rid,

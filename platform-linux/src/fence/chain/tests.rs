@@ -21,7 +21,11 @@ struct Rack {
 }
 
 fn with_parameters(names: &[&str]) -> String {
-    String::from_iter(names.iter().map(|name| format!("<parameter name=\"{name}\"/>"))) + POWER
+    names
+        .iter()
+        .map(|name| format!("<parameter name=\"{name}\"/>"))
+        .collect::<String>()
+        + POWER
 }
 
 impl Rack {
@@ -255,7 +259,7 @@ fn every_host_of_the_map_is_tried_with_every_agent() {
         .agent("pdu", "", "");
     let chain = rack.means.chain();
     let all = chain.status_of_all(rack.means.volume, LONG).unwrap();
-    let powers = Vec::from_iter(all.iter().map(|status| &status.power));
+    let powers: Vec<_> = all.iter().map(|status| &status.power).collect();
     assert!(
         matches!(
             powers[..],

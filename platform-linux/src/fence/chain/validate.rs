@@ -49,7 +49,11 @@ impl Chain<'_> {
             .map_or("the lines that begin here".to_owned(), |name| {
                 format!("the lines of the unknown section {name:?}")
             });
-        let names = Vec::from_iter(self.agents.iter().map(|agent| format!("[{}]", agent.section())));
+        let names: Vec<_> = self
+            .agents
+            .iter()
+            .map(|agent| format!("[{}]", agent.section()))
+            .collect();
         let why = format!(
             "no agent reads {lines}; expected them after {}. Move or remove them",
             names.join(" or ")
@@ -198,7 +202,8 @@ impl Chain<'_> {
 
     fn unknown_keys(&self, sections: &Sections, section: &Section) -> Vec<FenceWarning> {
         let readers = || self.readers(sections, section).filter(|agent| !agent.is_kill());
-        let (mut seen, mut warnings) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut warnings = Vec::new();
         for (line, params) in section.all_params() {
             for (key, _) in params.pairs().filter(|(key, _)| seen.insert(key.clone())) {
                 let is_read = keys::names_machine(key) || readers().any(|agent| agent.reads(key));

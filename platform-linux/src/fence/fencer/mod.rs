@@ -277,11 +277,9 @@ impl Fencer {
     }
 
     fn spawn(&self, victim: LogEntry, method: FenceMethod) {
-        let (send, wake, serial) = (
-            self.completion_sender.clone(),
-            Arc::clone(&self.wake),
-            self.serial,
-        );
+        let send = self.completion_sender.clone();
+        let wake = Arc::clone(&self.wake);
+        let serial = self.serial;
         let means = Arc::clone(&self.means);
         let body = move || {
             // Core waits for every result, so report one even after a panic: a program that links this
@@ -315,7 +313,7 @@ impl Fencer {
     /// Waits for all threads, so that exiting does not leave a victim off in the middle of its reboot.
     pub(crate) fn finish(self) {
         drop(self.completion_sender);
-        self.completions.iter().for_each(drop);
+        while self.completions.recv().is_ok() {}
     }
 
     /// If this node has lost its disk registration and must register again, the reason.

@@ -270,9 +270,9 @@ impl Section {
         &self,
         target_of: impl Fn(&HostParams) -> Option<Target>,
     ) -> Option<(usize, usize)> {
-        let targets = Vec::from_iter(
-            (self.lines.iter()).filter_map(|line| Some((line, target_of(&self.params(line))?))),
-        );
+        let targets: Vec<_> = (self.lines.iter())
+            .filter_map(|line| Some((line, target_of(&self.params(line))?)))
+            .collect();
         targets.iter().enumerate().find_map(|(at, (line, target))| {
             let mut earlier = targets[..at].iter();
             let (first, _) = earlier.find(|(other, its)| {

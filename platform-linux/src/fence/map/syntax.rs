@@ -132,7 +132,8 @@ fn value<'a>(key: &str, text: &'a str) -> Result<(String, &'a str), String> {
 /// The text before the closing quote, and the rest. Within double quotes, `\"` and `\\` stand for
 /// their second character.
 fn quoted(text: &str, close: char) -> Option<(String, &str)> {
-    let (mut value, mut letters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut letters = text.chars();
     loop {
         match letters.next()? {
             '\\' if close == '"' && letters.as_str().starts_with(['"', '\\']) => value.push(letters.next()?),

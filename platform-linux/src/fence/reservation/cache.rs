@@ -101,7 +101,8 @@ fn refresh_layers(path: &BlockDevice, has_cache: Option<bool>) -> Result<bool, S
         .filter(|layer| skips_flushes(layer))
     {
         let refreshed = refresh(layer);
-        let (disk, device) = (path.name(), layer.name());
+        let disk = path.name();
+        let device = layer.name();
         if skips_flushes(layer) {
             let why = refreshed.map_or_else(|error| error.to_string(), |()| "no change".to_owned());
             return Err(format!(
@@ -168,9 +169,10 @@ fn dmsetup(command: &str, device: &str, input: Stdio) -> io::Result<String> {
         .stdin(input)
         .output();
     let output = output.map_err(|error| failed(&error.to_string()))?;
-    match output.status.success() {
-        true => String::from_utf8(output.stdout).map_err(io::Error::other),
-        false => Err(failed(&String::from_utf8_lossy(&output.stderr))),
+    if output.status.success() {
+        String::from_utf8(output.stdout).map_err(io::Error::other)
+    } else {
+        Err(failed(&String::from_utf8_lossy(&output.stderr)))
     }
 }
 
@@ -195,7 +197,9 @@ mod tests {
 
     #[test]
     fn flush_check_covers_every_writable_layer() {
-        let (old, new, ask) = (WriteCache::default(), WriteCache::default(), |_| Ok(Some(true)));
+        let old = WriteCache::default();
+        let new = WriteCache::default();
+        let ask = |_| Ok(Some(true));
         old.enable_flushes(&disk(&sysfs("back", "back")), ask).unwrap();
         for (file, value, is_unflushed) in [("size", "0", false), ("ro", "1", false), ("size", "8", true)] {
             let sys = sysfs("back", "through");

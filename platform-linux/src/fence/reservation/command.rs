@@ -185,7 +185,8 @@ mod tests {
         ] {
             assert_eq!(ask.bytes(0x2000).to_vec(), hex(text));
         }
-        let (key, victim) = (0x0102_0304_0506_0708, 0xa1a2_a3a4_a5a6_a7a8);
+        let key = 0x0102_0304_0506_0708;
+        let victim = 0xa1a2_a3a4_a5a6_a7a8;
         for (tell, command, list) in [
             (
                 ReserveOut::RegisterIgnoringExisting { key, keep: true },

@@ -55,7 +55,8 @@ impl Covered {
     /// If a unit does not answer, or has no suitable reservations.
     pub fn volatile_unit(&self, limit: Duration) -> Result<Option<String>, String> {
         for unit in &self.units {
-            let (name, found) = (unit.top.name(), Unit::why_volatile(&paths_of(unit, limit), limit));
+            let name = unit.top.name();
+            let found = Unit::why_volatile(&paths_of(unit, limit), limit);
             if let Some(why) = found.map_err(|why| not_reservable(&name, &why))? {
                 return Ok(Some(format!(
                     "{name} may lose its reservations, and so undo a fence, when the storage restarts ({why})"
@@ -145,7 +146,8 @@ impl Covered {
         write_time_max: Duration,
         examine: impl FnOnce(Footprint<'_>) -> T,
     ) -> T {
-        let (volume, data) = (&self.devices[0], Disks::Named(self.devices[1..].to_vec()));
+        let volume = &self.devices[0];
+        let data = Disks::Named(self.devices[1..].to_vec());
         let footprint = Footprint {
             more_disks: vec![volume.clone()],
             units: Some(&Unclaimed {

@@ -258,9 +258,10 @@ impl FakePath {
             std::thread::sleep(Duration::from_millis(10));
         }
         let state = self.0.state();
-        match state.down.contains(&self.1) {
-            true => Err(CommandError::Other("the path is down".to_owned())),
-            false => Ok(state),
+        if state.down.contains(&self.1) {
+            Err(CommandError::Other("the path is down".to_owned()))
+        } else {
+            Ok(state)
         }
     }
 }
@@ -294,7 +295,8 @@ impl UnitPath for FakePath {
     }
 
     fn reserve_out(&self, command: ReserveOut) -> Result<(), CommandError> {
-        let (state, path) = (&mut *self.reach()?, self.1);
+        let state = &mut *self.reach()?;
+        let path = self.1;
         if state.holds_back(path, command) {
             return Err(CommandError::Other("no answer in time".to_owned()));
         }

@@ -30,7 +30,7 @@ impl Key {
 
 /// The fence parameter to publish: a fingerprint of the logical units with these WWNs.
 pub(super) fn param<'a>(ids: impl Iterator<Item = &'a str>) -> FenceParam {
-    let ids = Vec::from_iter(BTreeSet::from_iter(ids));
+    let ids: Vec<_> = ids.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
     let text = format!("scsi-{}-{:016x}", ids.len(), hash(&ids.join("\n")));
     crate::fence::fence_param(&text).expect("a short and plain name")
 }

@@ -183,7 +183,8 @@ mod tests {
             self.write(&format!("{upper}/dev"), &upper.replace("dm-", "254:"));
             for &lower in lower {
                 for (from, kind, to) in [(upper, "slaves", lower), (lower, "holders", upper)] {
-                    let (folder, to) = (self.0.path().join(from).join(kind), self.0.path().join(to));
+                    let folder = self.0.path().join(from).join(kind);
+                    let to = self.0.path().join(to);
                     fs::create_dir_all(&folder).unwrap();
                     std::os::unix::fs::symlink(&to, folder.join(inspect::name(&to))).unwrap();
                 }
@@ -204,7 +205,7 @@ mod tests {
         let sys = Sys::new();
         sys.stack("dm-1", "LVM-a", &["dm-0", "sdc/sdc1"]);
         let units = sys.units(&["dm-1", "sdc/sdc2", "dm-0"]).unwrap();
-        let found = Vec::from_iter(units.iter().map(|unit| (&*unit.id, unit.paths.len())));
+        let found: Vec<_> = units.iter().map(|unit| (&*unit.id, unit.paths.len())).collect();
         assert_eq!(found, [("naa.1", 2), ("naa.2", 1)]);
         assert_eq!(units[1].uppermost(), [(254, 1), (8, 2)].into());
     }

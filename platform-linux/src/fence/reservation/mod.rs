@@ -119,7 +119,7 @@ impl Reservation {
     ) -> Result<Self, String> {
         let limit = means.write_time_max;
         covered.check_stalls(limit)?;
-        let paths = Vec::from_iter(covered.units.iter().map(|unit| paths_of(unit, limit)));
+        let paths: Vec<_> = covered.units.iter().map(|unit| paths_of(unit, limit)).collect();
         Self::take_on(
             covered,
             paths,
@@ -141,14 +141,21 @@ impl Reservation {
         volatile: Volatile,
         limit: Duration,
     ) -> Result<Self, String> {
-        let (key, mut units) = (Key::of(own), Vec::new());
+        let key = Key::of(own);
+        let mut units: Vec<Unit> = Vec::new();
         for (layout, paths) in covered.units.iter().zip(paths) {
             let name = layout.top.name();
             let taken = PendingRegistration::of(runtime, &layout.id)
                 .and_then(|note| Unit::take(name, paths, key, note, volatile, limit));
-            units.push(taken.inspect_err(|_| units.iter().for_each(Unit::leave))?);
+            units.push(taken.inspect_err(|_| {
+                for unit in &units {
+                    unit.leave();
+                }
+            })?);
         }
-        units.iter().for_each(|unit| victims.bar_again(unit));
+        for unit in &units {
+            victims.bar_again(unit);
+        }
         Ok(Self {
             covered,
             units,
@@ -207,7 +214,9 @@ impl Reservation {
 
     /// Removes the registrations of a mount that leaves while others stay.
     pub fn leave(&self) {
-        self.units.iter().for_each(Unit::leave);
+        for unit in &self.units {
+            unit.leave();
+        }
     }
 
     /// Starts a thread that monitors the registrations until `self` is dropped. It calls `wake` when
@@ -252,7 +261,9 @@ impl Reservation {
     /// Repeats the fences that a disk has forgotten. Returns why this mount must register again.
     fn check(&self) -> Option<String> {
         let change = self.refresh_paths();
-        self.units.iter().for_each(|unit| self.victims.bar_again(unit));
+        for unit in &self.units {
+            self.victims.bar_again(unit);
+        }
         change
             .or_else(|| self.detect_loss())
             .or_else(|| self.covered.check_stalls(self.limit).err())
@@ -268,7 +279,7 @@ impl Reservation {
     fn refresh_paths(&self) -> Option<String> {
         // A device node may vanish with its last path.
         let now = layout::below(&self.covered.devices).ok()?;
-        let tops = |units: &[Layout]| Vec::from_iter(units.iter().map(|unit| unit.top.clone()));
+        let tops = |units: &[Layout]| units.iter().map(|unit| unit.top.clone()).collect::<Vec<_>>();
         if tops(&now) != tops(&self.covered.units) {
             return Some("the volume or the data has moved to other disks".to_owned());
         }

@@ -56,7 +56,8 @@ impl Cluster {
         let name = PATHS[host][0] + u8::from(rng.u8(..8) == 0);
         let key = Key(u64::from(name) << 32 | u64::from(rng.u32(..)));
         let note = PendingRegistration::of(&RuntimeDir::at(self.notes.path()), &host.to_string()).unwrap();
-        let (paths, limit) = (self.disk.paths(&PATHS[host]), Duration::from_secs(60));
+        let paths = self.disk.paths(&PATHS[host]);
+        let limit = Duration::from_secs(60);
         let unit = Unit::take("data".to_owned(), paths, key, note, Volatile::Accepted, limit);
         self.mounts().latest[host] = unit.ok().map(|unit| (key, Arc::new(unit)));
     }
@@ -73,7 +74,11 @@ impl Cluster {
             _ if self.latest(host).is_none() => self.mount(host, rng),
             0..3 => self.mount(host, rng),
             3..7 => self.fence(host, other_than(host, rng)),
-            _ => self.latest(host).iter().for_each(|(_, unit)| unit.leave()),
+            _ => {
+                if let Some((_, unit)) = &self.latest(host) {
+                    unit.leave();
+                }
+            }
         }
     }
 
@@ -104,8 +109,10 @@ impl Cluster {
 
     /// One step of a host, which may be paused in the middle while the others continue.
     fn step_with_pause(self: &Arc<Self>, rng: &mut Rng) {
-        let (host, commands) = (rng.usize(..HOSTS), rng.usize(..COMMANDS_BEFORE_PAUSE_MAX));
-        let (cluster, mut forked) = (Arc::clone(self), rng.fork());
+        let host = rng.usize(..HOSTS);
+        let commands = rng.usize(..COMMANDS_BEFORE_PAUSE_MAX);
+        let cluster = Arc::clone(self);
+        let mut forked = rng.fork();
         let meanwhile = move || {
             for _ in 0..STEPS_IN_PAUSE {
                 cluster.step(other_than(host, &mut forked), &mut forked);
@@ -116,7 +123,8 @@ impl Cluster {
 
     /// Asserts that the reservation was never released, and that no fenced node can write.
     fn check(&self) {
-        let (mounts, seed) = (self.mounts(), self.seed);
+        let mounts = self.mounts();
+        let seed = self.seed;
         let releases = self.disk.state().releases;
         assert_eq!(releases, 0, "seed {seed}: the reservation has ended");
         for (latest, paths) in mounts.latest.iter().zip(PATHS) {

@@ -33,7 +33,9 @@ pub(crate) fn check(disk: &BlockDevice, limit: Duration) -> Result<(), String> {
     if longest.as_millis() <= limit.as_millis() {
         return Ok(());
     }
-    let (disk, found, limit) = (disk.name(), longest.as_millis(), limit.as_millis());
+    let disk = disk.name();
+    let found = longest.as_millis();
+    let limit = limit.as_millis();
     Err(format!(
         "{disk} may apply a write {found} ms after its host was fenced; expected at most {limit} ms. Set \
          --io-timeout-ms {found} on all hosts, or see docs/reservations.md#nvme-over-fabrics"

@@ -44,7 +44,8 @@ impl San {
 
 /// Registers a new mount of the first host, which keeps its notes in this directory.
 fn take_unit(disk: &Disk, paths: &[u8], folder: &Path, volatile: Volatile) -> Result<Unit, String> {
-    let (key, limit) = (Key::of(&entry(0)), Duration::from_secs(10));
+    let key = Key::of(&entry(0));
+    let limit = Duration::from_secs(10);
     let note = PendingRegistration::of(&RuntimeDir::at(folder), "data")?;
     Unit::take("data".to_owned(), disk.paths(paths), key, note, volatile, limit)
 }
@@ -59,7 +60,8 @@ fn entry(host: usize) -> LogEntry {
 #[test]
 fn fence_blocks_all_paths_and_victim_cannot_counterfence() {
     let san = San::new();
-    let ((first, old), (second, new)) = (san.mount(0), san.mount(1));
+    let (first, old) = san.mount(0);
+    let (second, new) = san.mount(1);
     assert_eq!(
         (old.detect_loss(), san.data().writers(&PATHS[0])),
         (None, PATHS[0].into())
@@ -82,7 +84,8 @@ fn fence_blocks_all_paths_and_victim_cannot_counterfence() {
 #[test]
 fn key_restored_after_power_loss_is_fenced_again() {
     let san = San::new();
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     let saved = san.data().state().keys.clone();
     new.bar(&first).unwrap();
     let cut_power = || {
@@ -136,7 +139,8 @@ fn lio_fence_blocks_holder_registered_under_old_identity() {
     let san = San::new();
     san.data().state().is_lio = true;
     register(&mut entry(9), &[san.data()], &[12]).unwrap();
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     new.bar(&first).unwrap();
     assert!(san.is_barred(0));
     assert_eq!(
@@ -166,7 +170,8 @@ fn lio_fence_succeeds_despite_unknown_key_on_fencing_host() {
     san.data().state().is_lio = true;
     register(&mut entry(2), &[san.data()], &[30]).unwrap();
     san.data().state().keys.insert(22, 0xf0e1);
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     new.bar(&first).unwrap();
     assert_eq!(san.data().writers(&[10, 11, 20, 21, 30]), PATHS[1]);
 }
@@ -186,7 +191,8 @@ fn fencing_own_host_does_not_affect_other_hosts() {
 #[test]
 fn failed_fence_does_not_block_third_voter() {
     let san = San::new();
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     let third = register(&mut entry(2), &san.0.each_ref(), &[30]).unwrap();
     san.data().state().down.extend(PATHS[1]);
     new.bar(&first).unwrap_err();
@@ -197,7 +203,8 @@ fn failed_fence_does_not_block_third_voter() {
 fn lio_registration_check_is_read_only_and_detects_new_path_or_lost_key() {
     let san = San::new();
     san.data().state().is_lio = true;
-    let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, old) = san.mount(0);
+    let (_, new) = san.mount(1);
     let data = &old.units[1];
     assert_eq!(data.detect_loss(), None);
     // A confirmation would set this again.
@@ -217,7 +224,8 @@ fn lio_is_preempted_without_abort_and_its_reservations_count_as_volatile() {
     for (is_lio, barred) in [(false, PreemptOutcome::Aborted), (true, PreemptOutcome::Removed)] {
         let san = San::new();
         san.data().state().is_lio = is_lio;
-        let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+        let (first, _) = san.mount(0);
+        let (_, new) = san.mount(1);
         assert_eq!(new.bar(&first), Ok(barred));
         let volatile = Unit::why_volatile(&san.data().paths(&PATHS[0]), new.limit);
         assert_eq!(volatile.unwrap().is_some(), is_lio);
@@ -251,7 +259,8 @@ fn volatile_disk_gets_no_key_unless_the_operator_accepts_it() {
 
 #[test]
 fn host_does_not_register_while_earlier_registration_may_still_arrive() {
-    let (disk, folder) = (Disk::new("data"), tempfile::tempdir().unwrap());
+    let disk = Disk::new("data");
+    let folder = tempfile::tempdir().unwrap();
     let take = |paths: &[u8]| take_unit(&disk, paths, folder.path(), Volatile::Refused);
     disk.state().fails = true;
     take(&[10]).unwrap_err();
@@ -271,7 +280,8 @@ fn host_does_not_register_while_earlier_registration_may_still_arrive() {
 #[test]
 fn partial_fence_is_unconfirmed_and_completed_on_retry() {
     let san = San::new();
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     san.data().state().fails = true;
     assert!(new.bar(&first).unwrap_err().starts_with("data: "));
     san.data().state().fails = false;
@@ -284,7 +294,8 @@ fn path_down_at_registration_is_reported_and_fenced() {
     let san = San::new();
     san.mount(0);
     san.data().state().down.insert(10);
-    let ((first, old), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, old) = san.mount(0);
+    let (_, new) = san.mount(1);
     assert_eq!(old.detect_loss(), None, "the path is still down");
     san.data().state().down.clear();
     assert!(old.detect_loss().unwrap().contains("path10"));
@@ -346,7 +357,8 @@ fn paths_are_checked_when_threads_cannot_be_spawned() {
 #[test]
 fn path_that_hangs_does_not_delay_a_fence() {
     let san = San::new();
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     san.data().state().hung.insert(20);
     assert_eq!(new.bar(&first), Ok(PreemptOutcome::Aborted));
     san.data().state().hung.clear();
@@ -377,7 +389,8 @@ fn fence_fails_if_victim_has_different_disks() {
 #[test]
 fn lost_reservation_is_reported_and_restored_by_fence() {
     let san = San::new();
-    let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+    let (first, _) = san.mount(0);
+    let (_, new) = san.mount(1);
     san.data().state().holder = None;
     assert_eq!(new.detect_loss().unwrap(), "data has lost its reservation");
     assert_eq!(new.bar(&first), Ok(PreemptOutcome::Removed));
@@ -387,7 +400,8 @@ fn lost_reservation_is_reported_and_restored_by_fence() {
 #[test]
 fn reservation_holder_keeps_its_persistent_keys_when_voters_leave() {
     let san = San::new();
-    let ((_, holder), (_, other)) = (san.mount(0), san.mount(1));
+    let (_, holder) = san.mount(0);
+    let (_, other) = san.mount(1);
     holder.leave();
     other.leave();
     assert!(san.is_barred(1) && san.data().state().persists);
@@ -404,7 +418,8 @@ fn failed_first_registration_does_not_unfence_another_host() {
             let data = san.data().clone();
             let start = || drop(register(&mut entry(2), &[&data], &[30, 31]));
             let was_paused = data.interrupt(commands, start, move || {
-                let ((first, _), (_, new)) = (san.mount(0), san.mount(1));
+                let (first, _) = san.mount(0);
+                let (_, new) = san.mount(1);
                 new.bar(&first).unwrap();
                 san.data().state().down.insert(lost);
             });
@@ -420,7 +435,8 @@ fn failed_first_registration_does_not_unfence_another_host() {
 fn fence_during_shutdown_keeps_reservation() {
     let is_interrupted = |&commands: &usize| {
         let san = San::new();
-        let ((holder, _), (_, other)) = (san.mount(0), san.mount(1));
+        let (holder, _) = san.mount(0);
+        let (_, other) = san.mount(1);
         let leaver = Arc::new(other);
         let fencer = Arc::clone(&leaver);
         let volume = &san.0[0];
@@ -435,7 +451,8 @@ fn fence_during_shutdown_keeps_reservation() {
 fn late_key_removal_does_not_affect_next_registration() {
     let is_interrupted = |&commands: &usize| {
         let san = San::new();
-        let ((holder, _), (_, leaver)) = (san.mount(0), san.mount(1));
+        let (holder, _) = san.mount(0);
+        let (_, leaver) = san.mount(1);
         let data = san.data().clone();
         let next_mount = move || assert!(san.mount(1).1.bar(&holder).is_ok());
         let was_paused = data.interrupt(commands, || leaver.leave(), next_mount);
@@ -449,7 +466,8 @@ fn late_key_removal_does_not_affect_next_registration() {
 #[test]
 fn node_keeps_keys_after_fence_with_unknown_outcome() {
     let san = San::new();
-    let ((holder, _), (_, other)) = (san.mount(0), san.mount(1));
+    let (holder, _) = san.mount(0);
+    let (_, other) = san.mount(1);
     san.data().state().fails = true;
     other.bar(&holder).unwrap_err();
     san.data().state().fails = false;

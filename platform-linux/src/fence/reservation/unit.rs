@@ -99,7 +99,7 @@ impl Unit {
     fn set_up(&mut self, volatile: Volatile) -> Result<(), String> {
         let paths = self.responsive_paths()?;
         self.pending
-            .resolve(&Vec::from_iter(paths.iter().map(|path| path.name())))?;
+            .resolve(&paths.iter().map(|path| path.name()).collect::<Vec<_>>())?;
         let first = &*paths[0];
         self.persists = persists(first)?;
         match (why_volatile(self.persists, first), volatile) {
@@ -155,7 +155,8 @@ impl Unit {
     /// Probes for PREEMPT AND ABORT, or else PREEMPT, with a nonexistent key. A conflict shows support.
     fn probe_preempt(&mut self, path: &dyn UnitPath) -> Result<(), String> {
         let nobody = Key(crate::entropy::rid().value());
-        let (key, victim) = (self.key.0, nobody.0);
+        let key = self.key.0;
+        let victim = nobody.0;
         // LIO can hang in an abort, and the next fence then locks up the whole target.
         if path.is_lio() {
             return self.preempt(path, nobody, InFlightCommands::Finish).map(drop);
@@ -245,12 +246,13 @@ impl Unit {
             return Ok(PreemptOutcome::Unregistered);
         }
         let barred = self.preempt(path, victim, commands)?;
-        match keys(path)?.contains(&victim) {
-            true => Err(format!(
+        if keys(path)?.contains(&victim) {
+            Err(format!(
                 "key {:016x} is still registered after it was preempted",
                 victim.0
-            )),
-            false => Ok(barred),
+            ))
+        } else {
+            Ok(barred)
         }
     }
 
@@ -275,7 +277,8 @@ impl Unit {
 
     /// Describes a lost reservation, or a responsive path that is unregistered or not being flushed.
     pub(super) fn detect_loss(&self) -> Option<String> {
-        let (check, name) = (self.path_check(), self.name.clone());
+        let check = self.path_check();
+        let name = self.name.clone();
         let ask = move |path: &dyn UnitPath| match check(path).and_then(|()| path.held()) {
             Err(CommandError::Conflict) => Some(format!(
                 "the path {} has no registration: this host was fenced, or the path is new",
@@ -297,7 +300,9 @@ impl Unit {
     /// all keys. So a LIO path is confirmed only if it is new, or the number of our registrations has
     /// changed.
     fn path_check(&self) -> impl Fn(&dyn UnitPath) -> Result<(), CommandError> + Clone + use<> {
-        let (confirm, Key(own), confirmed) = (self.confirmation(), self.key, Arc::clone(&self.confirmed));
+        let confirm = self.confirmation();
+        let Key(own) = self.key;
+        let confirmed = Arc::clone(&self.confirmed);
         move |path| {
             if !path.is_lio() {
                 return path.reserve_out(confirm);
@@ -380,7 +385,8 @@ impl Unit {
 
     /// The paths that answer. There is at least one.
     fn responsive_paths(&self) -> Result<Vec<Path>, String> {
-        let (mut paths, mut why) = (Vec::new(), "no path responds".to_owned());
+        let mut paths = Vec::new();
+        let mut why = "no path responds".to_owned();
         for (path, answer) in self.query_all(|path| path.keys()) {
             match answer {
                 Ok(_) => paths.push(path),
@@ -395,7 +401,8 @@ impl Unit {
         if !self.commit_to(KeyUse::Fence) {
             return Err("this node is shutting down".to_owned());
         }
-        let (confirm, mut why) = (self.confirmation(), "no path responds".to_owned());
+        let confirm = self.confirmation();
+        let mut why = "no path responds".to_owned();
         for (path, answer) in self.query_all(move |path| path.reserve_out(confirm)) {
             why = match answer {
                 Ok(()) => return Ok(path),
@@ -434,7 +441,9 @@ where
     let is_free = |path: &&Path| Arc::strong_count(path) <= USERS_MAX;
     let mut unasked = Vec::new();
     for free in paths.iter().filter(is_free) {
-        let (path, send, ask) = (Arc::clone(free), send.clone(), ask.clone());
+        let path = Arc::clone(free);
+        let send = send.clone();
+        let ask = ask.clone();
         let body = move || {
             let answer = ask(&*path);
             // The receiver is gone if the answer is late.
@@ -471,9 +480,10 @@ fn persists(path: &dyn UnitPath) -> Result<bool, String> {
 }
 
 fn why_volatile(persists: bool, path: &dyn UnitPath) -> Option<&'static str> {
-    match persists {
-        true => path.is_lio().then_some("it is a Linux LIO target"),
-        false => Some("it does not support APTPL"),
+    if persists {
+        path.is_lio().then_some("it is a Linux LIO target")
+    } else {
+        Some("it does not support APTPL")
     }
 }
 

@@ -57,7 +57,9 @@ impl BlockIo for LockedFile {
         self.0.flush()
     }
     fn plain(&self) -> Option<Plain<'_>> {
-        let (file, lock, claim) = (self.0.plain_file()?, self.0.as_fd(), None);
+        let file = self.0.plain_file()?;
+        let lock = self.0.as_fd();
+        let claim = None;
         Some(Plain { file, lock, claim })
     }
 }
@@ -144,10 +146,12 @@ impl DeviceDriver {
         write_time_max: Duration,
         wake: Wake,
     ) -> io::Result<Self> {
-        let ((sender, events), (reopen, reopen_requests)) = (mpsc::channel(), mpsc::channel());
+        let (sender, events) = mpsc::channel();
+        let (reopen, reopen_requests) = mpsc::channel();
         let missing_extent = Arc::<AtomicU64>::default();
         let missing = Arc::clone(&missing_extent);
-        let (own, woken) = (path.to_owned(), Arc::clone(&wake));
+        let own = path.to_owned();
+        let woken = Arc::clone(&wake);
         let emit = move |event| sender.send(event).map_or((), |()| woken());
         std::thread::Builder::new()
             .name("ostrakon-open".to_owned())
@@ -191,9 +195,9 @@ impl DeviceDriver {
     }
 
     pub(super) fn begin(&mut self, now: Instant, registry: &Registry, token: Token) {
-        self.pool
-            .iter_mut()
-            .for_each(|pool| pool.begin(now, registry, token));
+        if let Some(pool) = &mut self.pool {
+            pool.begin(now, registry, token);
+        }
     }
 
     pub(super) fn set_missing_extent(&mut self, blocks: Option<u64>) {
@@ -220,7 +224,7 @@ impl DeviceDriver {
             match completed.outcome {
                 Outcome::Done => {}
                 Outcome::Failed(error) => {
-                    (self.error, has_failed) = (Some(error.to_string()), pool.stuck() == 0)
+                    (self.error, has_failed) = (Some(error.to_string()), pool.stuck() == 0);
                 }
                 Outcome::TimedOut { .. } => self.error = Some("it does not respond".to_owned()),
             }

@@ -283,10 +283,10 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
 }
 
 fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&str>) -> Copies {
-    let peer: String = report.peer.map_or("the other host".to_owned(), |addr| {
+    let peer = report.peer.map_or("the other host".to_owned(), |addr| {
         format!("the other host ({addr})")
     });
-    let is_out_of_date: bool = report.standing == Some(Standing::Behind);
+    let is_out_of_date = report.standing == Some(Standing::Behind);
     let (count, swept_percent, message): (u8, Option<u8>, String) = match report.replicas {
         Redundancy::Two => (2, None, "both replicas are in sync".to_owned()),
         Redundancy::Resyncing(percent) if is_stopping && !is_out_of_date => (

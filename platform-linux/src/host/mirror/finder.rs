@@ -79,7 +79,9 @@ impl SuperblockFinder {
     }
 
     fn start_read(&self, index: usize) -> bool {
-        let (sources, path, volume) = (Arc::clone(&self.sources), self.paths[index].clone(), self.volume);
+        let sources = Arc::clone(&self.sources);
+        let path = self.paths[index].clone();
+        let volume = self.volume;
         let thread = std::thread::Builder::new().name("ostrakon-disk".to_owned());
         let read = move || {
             let found = read_both(&path, volume);
@@ -99,7 +101,8 @@ impl BlockIo for SuperblockFinder {
             .iter()
             .position(|&at| at == first)
             .ok_or(Errno::INVAL)?;
-        let (mut sources, changed) = (self.sources.lock(), &self.sources.changed);
+        let mut sources = self.sources.lock();
+        let changed = &self.sources.changed;
         for (index, source) in sources
             .iter_mut()
             .enumerate()

@@ -168,7 +168,9 @@ impl Link {
     }
 
     pub(super) fn send(&mut self, message: &Message) {
-        self.open.iter_mut().for_each(|open| open.tunnel.send(message));
+        if let Some(open) = &mut self.open {
+            open.tunnel.send(message);
+        }
     }
 
     pub(super) fn flush(&mut self) {

@@ -100,9 +100,11 @@ impl MirrorDriver {
             io_delay,
             health_channel,
         } = options;
-        let (now, time) = (clock::now(), clock::std_duration(settings.write_time_max));
+        let now = clock::now();
+        let time = clock::std_duration(settings.write_time_max);
         let driver = |device: Device, path: PathBuf| {
-            let (own, stall) = (path.clone(), stall_files[device as usize].clone());
+            let own = path.clone();
+            let stall = stall_files[device as usize].clone();
             let open = move || {
                 crate::offline::witness::prime_name_cache(&own);
                 let mut file = match device {
@@ -168,13 +170,14 @@ impl MirrorDriver {
         }
         self.turn(mount);
         self.has_completions = false;
-        let requested: u64 = self.health_channel.requested_extent.load(Ordering::Relaxed);
+        let requested = self.health_channel.requested_extent.load(Ordering::Relaxed);
         self.replica
             .set_missing_extent(self.mirror.missing_extent(requested));
         self.health_channel
             .shared_extent
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
-        let (report, drivers) = (self.mirror.report(now), [&self.replica, &self.witness]);
+        let report = self.mirror.report(now);
+        let drivers = [&self.replica, &self.witness];
         if let Some(health) = self
             .diagnostics
             .update(now, report, drivers, self.undo.last_error.as_deref())
@@ -202,7 +205,7 @@ impl MirrorDriver {
             match output {
                 Output::Transfer(Device::Copy, request, bytes) => self.replica.submit(now, request, &bytes),
                 Output::Transfer(Device::Witness, request, bytes) => {
-                    self.witness.submit(now, request, &bytes)
+                    self.witness.submit(now, request, &bytes);
                 }
                 Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
                 Output::Reopen => self.replica.close(),
@@ -244,13 +247,11 @@ impl MirrorDriver {
         self.link.flush();
         self.replica.begin(now, registry, token);
         self.undo.begin(now, registry, token);
-        match self.has_completions
-            || self.link.has_work()
-            || self.replica.has_work()
-            || self.witness.has_work()
+        if self.has_completions || self.link.has_work() || self.replica.has_work() || self.witness.has_work()
         {
-            true => now,
-            false => self.mirror.next_deadline(),
+            now
+        } else {
+            self.mirror.next_deadline()
         }
     }
 }

@@ -41,7 +41,7 @@ impl UndoDriver {
 
     /// Returns whether a transfer has timed out, which closes the replica.
     pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) -> bool {
-        let mut has_timed_out: bool = false;
+        let mut has_timed_out = false;
         while let Some(completed) = self.pool.next_completed(now) {
             match completed.outcome {
                 Outcome::Done => {}

@@ -78,14 +78,15 @@ pub(crate) struct FenceRing {
 impl FenceRing {
     /// Only an upgraded volume has a gap for the ring. Others have no records.
     pub(crate) fn read(volume: &Volume) -> Self {
-        let (geometry, id) = (volume.state().geometry, volume.state().volume);
+        let geometry = volume.state().geometry;
+        let id = volume.state().volume;
         let first = geometry.clients.0 + 2 * u64::from(geometry.clients_blocks);
         if geometry.reserved.0 != first + RING_BLOCKS as u64 {
             return Self::default();
         }
         let decode_block = |at, bytes: &[u8]| Ok(decode(bytes, at, id).map(|record| (at, record)));
         let blocks = volume.read_with_retries(BlockNo(first), RING_BLOCKS, decode_block);
-        let mut records = Vec::from_iter(blocks.into_iter().flatten().flatten());
+        let mut records: Vec<_> = blocks.into_iter().flatten().flatten().collect();
         records.sort_by_key(|(_, record)| std::cmp::Reverse(record.seq));
         Self { records }
     }

@@ -48,7 +48,7 @@ pub(super) fn translate_superblock(bytes: &[u8]) -> Vec<u8> {
 /// Makes a superblock copy unmountable for every release, but keeps its content.
 pub(super) fn closed_superblock(bytes: &[u8]) -> Vec<u8> {
     edited(bytes, |block| {
-        block[RING_FIELD].copy_from_slice(&IMPOSSIBLE_RING.to_le_bytes())
+        block[RING_FIELD].copy_from_slice(&IMPOSSIBLE_RING.to_le_bytes());
     })
 }
 

@@ -108,7 +108,7 @@ impl Content {
     /// Why the voter of this seat cannot use a path with this content as its replica.
     pub(crate) fn refusal(&self, path: &Path, identity: Identity, seat: SeatNumber) -> Option<String> {
         // Other hosts show these texts too, so they must not say "this host".
-        let replace: String = format!(
+        let replace = format!(
             "Check --copy. If the path is correct and its data is not needed, erase it on its host: stop \
              that voter, and run {ERASE_REPLICA}. At its next start, the voter creates a new replica there"
         );
@@ -229,12 +229,10 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
     if device.kind() == DeviceKind::Block {
         return Ok(());
     }
-    let (path, found) = (
-        device.path(),
-        device
-            .size()
-            .map_err(|error| device_error(device, BlockNo(0), error))?,
-    );
+    let path = device.path();
+    let found = device
+        .size()
+        .map_err(|error| device_error(device, BlockNo(0), error))?;
     // It will hold the volume's key.
     device.close_to_others();
     if found == 0 {
@@ -250,7 +248,7 @@ pub(super) fn preallocate(device: &DeviceFile, blocks: u64) -> Result<()> {
 
 /// Checks, without changing anything, that the storage is mounted and can hold a replica of `blocks`.
 pub(crate) fn require_storage(path: &Path, content: Content, volume: VolumeId, blocks: u64) -> Result<()> {
-    let blocks: u64 = match content {
+    let blocks = match content {
         Content::Replica(_, label) => blocks.max(label.extent),
         _ => blocks,
     };

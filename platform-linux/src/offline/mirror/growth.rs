@@ -25,7 +25,8 @@ pub(crate) fn extend_replica(path: &Path, blocks: u64) -> Result<()> {
 /// Updates the store's label on the witness, where clients read the limits.
 pub(crate) fn publish_limits(witness: &Path, id: VolumeId, layout: Layout) -> Result<()> {
     let volume = Volume::open(witness, Access::ReadWrite)?;
-    let (state, device) = (volume.state(), volume.device());
+    let state = volume.state();
+    let device = volume.device();
     let codec = match Codec::of_layout(state, checksum, layout) {
         Some(codec) if volume.is_witness() && state.volume == id => codec,
         _ => return Ok(()),

@@ -31,7 +31,7 @@ impl Volume {
     /// The end of the store's log on this device.
     pub(crate) fn log_position(&self) -> Position {
         let block = |at: u64| {
-            let at: BlockNo = BlockNo(self.state().geometry.reserved.0 + at);
+            let at = BlockNo(self.state().geometry.reserved.0 + at);
             Ok::<Vec<u8>, Infallible>(read(self.device(), at, 1).unwrap_or_default())
         };
         let Ok(log) = LogTracker::scan(self.state(), checksum, block);
@@ -45,8 +45,7 @@ impl Volume {
         };
         let [first, second] =
             history_blocks(label.seq).map(|at| read(self.device(), at, 1).unwrap_or_default());
-        let mut histories: ReplicaHistories =
-            codec(identity).read_replica_histories(&label, [&first, &second], new_id());
+        let mut histories = codec(identity).read_replica_histories(&label, [&first, &second], new_id());
         if let Some(own) = &mut histories.own
             && label.head.standing != Standing::Behind
         {
@@ -61,9 +60,9 @@ impl Volume {
         if !self.is_witness() {
             return None;
         }
-        let (first, last): (BlockNo, BlockNo) =
-            (card_block(SeatNumber::One), seat_history_block(SeatNumber::Two));
-        let bytes: Vec<u8> = read(self.device(), first, last.0 + 1 - first.0).ok()?;
+        let first = card_block(SeatNumber::One);
+        let last = seat_history_block(SeatNumber::Two);
+        let bytes = read(self.device(), first, last.0 + 1 - first.0).ok()?;
         let block = |at: BlockNo| &bytes[(at.0 - first.0) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
         Some(codec(identity).read_witness(block))
     }
@@ -81,9 +80,9 @@ impl Volume {
         seat: SeatNumber,
         time: Duration,
     ) -> Heartbeat {
-        let until: Instant = Instant::now() + time;
+        let until = Instant::now() + time;
         loop {
-            let is_last: bool = Instant::now() >= until;
+            let is_last = Instant::now() >= until;
             match self.witness_view() {
                 Some(view) if view.has_acted_since(before, seat) => return Heartbeat::Seen,
                 Some(_) if is_last => return Heartbeat::Absent,

@@ -43,11 +43,12 @@ impl Location {
             resolved.extend(path.strip_prefix(ancestor).ok()?);
             Some(resolved)
         });
-        let (path, table) = (resolved.unwrap_or(path), Root::default().mounts());
+        let path = resolved.unwrap_or(path);
+        let table = Root::default().mounts();
         let above = table
             .iter()
             .filter(|mount| path.starts_with(&mount.path) && mount.kind != "autofs");
-        let mut mounts = Vec::from_iter(above.cloned());
+        let mut mounts: Vec<_> = above.cloned().collect();
         mounts.sort_by_key(|mount| mount.path.as_os_str().len());
         Self { path, mounts }
     }

@@ -50,9 +50,10 @@ pub(super) fn chunks(blocks: Range<u64>) -> impl Iterator<Item = (BlockNo, u64)>
 pub(super) fn copy_store(from: &DeviceFile, to: &DeviceFile, geometry: &Geometry) -> Result<()> {
     chunks(blocks::store(geometry)).try_for_each(|(first, count)| {
         let bytes = read(from, first, count).map_err(|error| device_error(from, first, error))?;
-        match read(to, first, count).is_ok_and(|found| found == bytes) {
-            true => Ok(()),
-            false => write(to, first, &bytes),
+        if read(to, first, count).is_ok_and(|found| found == bytes) {
+            Ok(())
+        } else {
+            write(to, first, &bytes)
         }
     })
 }
@@ -94,7 +95,8 @@ pub(super) fn write_superblocks(device: &DeviceFile, state: &SuperBlock) -> Resu
 
 /// The store's layout. Fails if the volume cannot be replicated.
 fn layout_of(volume: &Volume) -> Result<Layout> {
-    let (path, geometry) = (volume.device().path().display(), volume.state().geometry);
+    let path = volume.device().path().display();
+    let geometry = volume.state().geometry;
     if !geometry.has_seats() {
         return Err(MirrorError::Refused(format!(
             "{path} was formatted without --no-fence; expected a volume with seats. Restore a backup \
@@ -125,7 +127,9 @@ fn assign_seats(volume: &Volume) -> Result<()> {
 }
 
 fn label_first_replica(device: DeviceFile, state: SuperBlock) -> Result<(Volume, WitnessId)> {
-    let (volume, mirror, witness) = (state.volume, entropy::bytes(), new_id());
+    let volume = state.volume;
+    let mirror = entropy::bytes();
+    let witness = new_id();
     write_election(&device, state)?;
     write_labels(
         &device,
@@ -179,7 +183,8 @@ fn write_witness(device: &DeviceFile, replica: &Volume, id: WitnessId) -> Result
     let (Some((identity, _)), geometry) = (replica.mirror(), replica.state().geometry) else {
         return Err(StoreError::NoStore.into());
     };
-    let (source, end) = (Source::open(replica)?, witness_blocks(&geometry));
+    let source = Source::open(replica)?;
+    let end = witness_blocks(&geometry);
     preallocate(device, end)?;
     let had_store = !matches!(super::identify(device), Some((_, Label::Witness(Some(_)))));
     write_labels(device, identity, Label::Witness(None))?;
@@ -354,7 +359,7 @@ pub(crate) fn renew_witness(witness: &Path, replica: &Path, force: bool) -> Resu
     };
     let volume = Volume::on(DeviceFile::open(replica, Access::Read).map_err(OfflineError::Open)?)?;
     witness::probe(witness)?;
-    let why: Option<String> = match Content::of(witness, None)? {
+    let why = match Content::of(witness, None)? {
         Content::Witness(found, Some(_)) if found == identity => Some(String::from(
             "is already a witness of this replica. If `ostrakon status` reports it as corrupt, add --force \
              to recreate it",

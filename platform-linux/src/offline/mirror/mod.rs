@@ -100,7 +100,8 @@ impl std::error::Error for BelongsToMirror {}
 impl OfflineError {
     /// The error for a device that is a replica or a witness, where a plain volume is expected.
     pub(crate) fn of_mirror(path: &Path) -> Self {
-        let (path, error) = (path.to_owned(), io::Error::other(BelongsToMirror));
+        let path = path.to_owned();
+        let error = io::Error::other(BelongsToMirror);
         Self::Open(OpenError::Os { path, error })
     }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{ReplicaHistories, other};
-use ostrakon_mirror::history::{History, Position};
+use ostrakon_mirror::history::History;
 use ostrakon_mirror::legacy::PROMOTED;
 use ostrakon_mirror::rules::{GENERATIONS_PER_LEAP, Head, PairId, Standing};
 
@@ -51,29 +51,29 @@ impl KnownEpochs {
     fn plan(self, store: StorePosition) -> (Skip, u64) {
         // `abandoned_max` bounds the leaps that the other replica has made. The target exceeds it, and is
         // odd for seat 1 and even for seat 2.
-        let abandoned_max: u64 = self.newest_epoch / EPOCHS_PER_LEAP;
-        let target: u64 = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
+        let abandoned_max = self.newest_epoch / EPOCHS_PER_LEAP;
+        let target = abandoned_max + 1 + (abandoned_max + self.seat.index()) % LEAPS_RESERVED;
         let [by_generation, by_epoch_records] = [store.checkpoint.generation.number, store.next_generation]
             .map(|number| number / GENERATIONS_PER_LEAP);
-        let by_revision: u64 = store.revision / REVISIONS_PER_LEAP;
-        let own_min: u64 = by_generation.min(by_revision);
+        let by_revision = store.revision / REVISIONS_PER_LEAP;
+        let own_min = by_generation.min(by_revision);
         // Release 0.6.0 could skip several leaps of revisions with one leap of generations.
-        let own_max: u64 = match own_min {
+        let own_max = match own_min {
             0 => 0,
             _ => own_min.max(by_revision.min(self.own_epoch / EPOCHS_PER_LEAP)),
         };
         // Only the tools have term 0. An interrupted run may have done the leap, and nothing has served since.
-        let is_done: bool = own_min == target && store.checkpoint.generation.term == 0;
-        let leaps: u64 = match target.saturating_sub(own_min) {
+        let is_done = own_min == target && store.checkpoint.generation.term == 0;
+        let leaps = match target.saturating_sub(own_min) {
             0 if !is_done => LEAPS_RESERVED,
             leaps => leaps,
         };
-        let skip: Skip = Skip {
+        let skip = Skip {
             revisions: leaps * REVISIONS_PER_LEAP,
             generations: (by_generation + leaps).saturating_sub(by_epoch_records) * GENERATIONS_PER_LEAP,
             checkpoints: leaps * GENERATIONS_PER_LEAP,
         };
-        let reserved: u64 = (abandoned_max + LEAPS_RESERVED).max(own_max + leaps);
+        let reserved = (abandoned_max + LEAPS_RESERVED).max(own_max + leaps);
         (skip, reserved * EPOCHS_PER_LEAP)
     }
 }
@@ -114,7 +114,7 @@ const fn has_served(locked: &LockedReplica) -> bool {
 
 /// Watches the witness for the other voter. Without its heartbeat, the branch that it shows is final (C17).
 fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
-    let seat: SeatNumber = other(locked.seat());
+    let seat = other(locked.seat());
     let Some((time, card)) = locked.view.watch_time(seat).zip(locked.view.card(seat)) else {
         return Ok(());
     };
@@ -157,7 +157,7 @@ pub(crate) fn promote(
     accepts_loss: bool,
     write: &mut Write<'_>,
 ) -> Result<Promotion> {
-    let locked: LockedReplica = open_promotable(witness, replica, accepts_loss)?;
+    let locked = open_promotable(witness, replica, accepts_loss)?;
     require_silent_peer(witness, &locked)?;
     promote_locked(witness, locked, write)
 }
@@ -168,7 +168,7 @@ pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<
 }
 
 fn open_promotable(witness: &Path, replica: &Path, accepts_loss: bool) -> Result<LockedReplica> {
-    let mut locked: LockedReplica = LockedReplica::open(witness, replica)?;
+    let mut locked = LockedReplica::open(witness, replica)?;
     if accepts_loss && needs_no_promotion(&locked) && locked.label.seat.is_some() {
         // The operator has chosen this replica, which an unknown earlier promotion may have given up.
         locked.begin_branch();
@@ -181,8 +181,8 @@ fn open_promotable(witness: &Path, replica: &Path, accepts_loss: bool) -> Result
 /// Marks the replica out of date, rolls back an unfinished resync, advances the store, and only then
 /// marks it standalone. The new history goes to the witness last, for the other replica to find.
 fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'_>) -> Result<Promotion> {
-    let old: Head = locked.label.head;
-    let fork: Position = locked.position();
+    let old = locked.label.head;
+    let fork = locked.position();
     let abandoned: Vec<History> = (locked
         .histories
         .rival
@@ -194,7 +194,7 @@ fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
         .iter()
         .map(|history| history.rank)
         .chain(locked.view.newest());
-    let epochs: KnownEpochs = KnownEpochs {
+    let epochs = KnownEpochs {
         seat: locked.seat(),
         own_epoch: old.epoch,
         newest_epoch: ranks.map(|rank| rank.epoch).fold(old.epoch, u64::max),
@@ -220,9 +220,11 @@ fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
             && revisions[1] / REVISIONS_PER_LEAP > epochs.newest_epoch / EPOCHS_PER_LEAP,
         "C17: a promotion exceeds each rank and each leap that it knows of"
     );
-    let mut own: History = History::standalone(locked.histories.own.as_ref(), &old, fork, new_id(), epoch);
+    let mut own = History::standalone(locked.histories.own.as_ref(), &old, fork, new_id(), epoch);
     own.position = locked.volume.log_position();
-    abandoned.iter().for_each(|history| own.abandon(history));
+    for history in &abandoned {
+        own.abandon(history);
+    }
     locked.histories = ReplicaHistories {
         own: Some(own),
         rival: None,
@@ -268,12 +270,12 @@ mod tests {
     }
 
     fn promoted(own: Replica, seat: SeatNumber, newest_epoch: u64, term: u64) -> Replica {
-        let known: KnownEpochs = KnownEpochs {
+        let known = KnownEpochs {
             seat,
             own_epoch: own.epoch,
             newest_epoch: newest_epoch.max(own.epoch),
         };
-        let number: u64 = own.generation;
+        let number = own.generation;
         let (skip, epoch) = known.plan(StorePosition {
             revision: own.revision,
             checkpoint: RootName {
@@ -291,7 +293,7 @@ mod tests {
 
     /// Tries each sequence of this many steps. Release 0.6.0 comes only before the current one.
     fn explore(replicas: [Replica; 2], last: usize, highest: Replica, is_old: bool, depth: u32) {
-        let steps: [Step; 4] = [
+        let steps = [
             Step::Promotion,
             Step::PromotionAfterRollback,
             Step::PromotionOfRelease060,
@@ -301,8 +303,10 @@ mod tests {
             .into_iter()
             .flat_map(|seat| steps.map(|step| (seat, step)))
         {
-            let (host, mut next) = (seat.index() as usize, replicas);
-            let (own, epoch) = (replicas[host], highest.epoch);
+            let host = seat.index() as usize;
+            let mut next = replicas;
+            let own = replicas[host];
+            let epoch = highest.epoch;
             next[host] = match step {
                 Step::Promotion => promoted(own, seat, epoch, 1),
                 Step::PromotionAfterRollback => promoted(
@@ -322,15 +326,15 @@ mod tests {
                 Step::PromotionOfRelease060 => continue,
                 Step::Resync => replicas[last],
             };
-            let is_new: bool = matches!(step, Step::Promotion | Step::PromotionAfterRollback);
-            let new: Replica = next[host];
+            let is_new = matches!(step, Step::Promotion | Step::PromotionAfterRollback);
+            let new = next[host];
             assert!(
                 !is_new
                     || new.revision >= highest.revision + REVISIONS_PER_LEAP
                         && new.generation >= highest.generation + GENERATIONS_PER_LEAP,
                 "{step:?} of {own:?} gives {new:?} after {highest:?}"
             );
-            let highest: Replica = Replica {
+            let highest = Replica {
                 epoch: epoch.max(new.epoch),
                 revision: highest.revision.max(new.revision),
                 generation: highest.generation.max(new.generation),
@@ -359,16 +363,14 @@ mod tests {
 
     #[test]
     fn independent_promotions_share_epoch_but_not_revisions() {
-        let (leader, invited) = (
-            in_sync(500),
-            Replica {
-                epoch: 8,
-                ..in_sync(500)
-            },
-        );
+        let leader = in_sync(500);
+        let invited = Replica {
+            epoch: 8,
+            ..in_sync(500)
+        };
         for [ours, theirs] in [[leader, invited], [invited, leader]] {
-            let one: Replica = promoted(ours, SeatNumber::One, 0, 1);
-            let two: Replica = promoted(theirs, SeatNumber::Two, 0, 1);
+            let one = promoted(ours, SeatNumber::One, 0, 1);
+            let two = promoted(theirs, SeatNumber::Two, 0, 1);
             assert_eq!(one.epoch, two.epoch);
             assert_eq!(one.revision.abs_diff(two.revision), REVISIONS_PER_LEAP);
         }
@@ -377,8 +379,8 @@ mod tests {
     #[test]
     fn repeated_promotion_is_idempotent() {
         for seat in SeatNumber::ALL {
-            let first: Replica = promoted(in_sync(500), seat, 0, 1);
-            let again: Replica = promoted(Replica { epoch: 7, ..first }, seat, 0, 0);
+            let first = promoted(in_sync(500), seat, 0, 1);
+            let again = promoted(Replica { epoch: 7, ..first }, seat, 0, 0);
             assert_eq!((again.epoch, again.revision), (first.epoch, first.revision));
         }
     }

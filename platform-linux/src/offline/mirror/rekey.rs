@@ -29,9 +29,10 @@ pub(crate) fn rekey(
     let witness = Volume::on(open_exclusive(witness)?)?;
     // Rewriting the header invalidates the write-intent bitmap, which would miss the writes below.
     locked.write_head(locked.label.head)?;
-    let replica: Volume = rewrite::revoke_tokens(locked.volume, tokens_slot, write)?;
-    let (shared, own) = (witness.state(), replica.state());
-    let state: SuperBlock = rewrite::with_new_key(&SuperBlock {
+    let replica = rewrite::revoke_tokens(locked.volume, tokens_slot, write)?;
+    let shared = witness.state();
+    let own = replica.state();
+    let state = rewrite::with_new_key(&SuperBlock {
         seq: shared.seq.max(own.seq),
         ..*std::cmp::max_by_key(own, shared, |state| (state.server.map(Mark::at), state.seq))
     });

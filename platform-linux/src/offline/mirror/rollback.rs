@@ -27,10 +27,8 @@ pub(crate) fn saved_blocks(
 impl Volume {
     /// Why this replica holds no consistent store, with the remedy. `None` for any other device.
     pub(crate) fn inconsistency(&self) -> Option<String> {
-        let ((identity, _), label) = (
-            self.mirror()?,
-            self.replica_label().filter(|label| !label.is_consistent)?,
-        );
+        let (identity, _) = self.mirror()?;
+        let label = self.replica_label().filter(|label| !label.is_consistent)?;
         let path = self.device().path().display();
         match saved_blocks(self.device(), identity, &label) {
             Some(Ok(_)) => None,
@@ -49,11 +47,9 @@ impl Volume {
 
 /// Writes the saved blocks back. It can be repeated after an interruption.
 pub(super) fn roll_back(volume: &Volume, saved: &SavedBlocks) -> Result<()> {
-    let device: &DeviceFile = volume.device();
-    let (blocks, extent) = (
-        store(&volume.state().geometry),
-        volume.replica_label().map_or(0, |label| label.extent),
-    );
+    let device = volume.device();
+    let blocks = store(&volume.state().geometry);
+    let extent = volume.replica_label().map_or(0, |label| label.extent);
     for (first, count) in chunks(blocks.start..blocks.end.max(extent)) {
         let blocks = saved
             .read(first, count as usize)

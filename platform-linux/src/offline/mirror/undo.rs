@@ -60,10 +60,10 @@ impl LockedReplica {
         };
         let witness = witness::open(witness, witness::TIMEOUT).ok();
         let witness = witness.filter(|witness| witness.mirror().is_some_and(|(found, _)| found == identity));
-        let is_named: bool = (witness.as_ref().and_then(Volume::mirror))
+        let is_named = (witness.as_ref().and_then(Volume::mirror))
             .is_some_and(|(_, found)| found == Label::Witness(label.head.witness));
-        let view: Option<WitnessView> = witness.and_then(|witness| witness.witness_view());
-        let knows_peer: bool =
+        let view = witness.and_then(|witness| witness.witness_view());
+        let knows_peer =
             (view.as_ref().zip(label.seat)).is_some_and(|(view, seat)| view.card(other(seat)).is_some());
         Ok(Self {
             is_informed: is_named || knows_peer,
@@ -107,18 +107,18 @@ impl LockedReplica {
     /// Makes a paired replica standalone by claiming on the witness, as a new leader would (C4). It
     /// leaves the replica unchanged in any other state, or if the claim is lost.
     pub(super) fn claim(&mut self, witness: &Path) -> Result<()> {
-        let head: Head = self.label.head;
-        let is_in_sync: bool = head.standing == Standing::Paired && !self.is_stale() && !self.has_diverged();
+        let head = self.label.head;
+        let is_in_sync = head.standing == Standing::Paired && !self.is_stale() && !self.has_diverged();
         let (true, Some(seat), Some(id)) = (is_in_sync, self.label.seat, head.witness) else {
             return Ok(());
         };
-        let (device, codec) = (open_exclusive(witness)?, codec(self.identity));
-        let index: u64 = Rules::ALL.slot(head.epoch, SLOTS);
+        let device = open_exclusive(witness)?;
+        let codec = codec(self.identity);
+        let index = Rules::ALL.slot(head.epoch, SLOTS);
         let [ours, theirs] =
             [seat, other(seat)].map(|seat| slot_block(&self.volume.state().geometry, seat, index));
         let passes = |reading: Reading| -> Result<bool> {
-            let bytes: Vec<u8> =
-                read(&device, theirs, 1).map_err(|error| device_error(&device, theirs, error))?;
+            let bytes = read(&device, theirs, 1).map_err(|error| device_error(&device, theirs, error))?;
             Ok(codec
                 .read_slot(theirs, &bytes)
                 .is_some_and(|found| Rules::ALL.passes(reading, &head, found)))
@@ -162,12 +162,12 @@ impl LockedReplica {
 
     pub(super) fn require_standalone(&self) -> Result<()> {
         if !self.is_standalone() {
-            let remedy = match self.label.head.standing == Standing::Paired && !self.is_stale() {
-                _ if self.has_diverged() => {
-                    "Resolve the split brain first: see docs/two-copies.md#split-brain"
-                }
-                true => "Start only this host's voter, wait until it is the leader, and stop it again",
-                false => "Run this command on the other host",
+            let remedy = if self.has_diverged() {
+                "Resolve the split brain first: see docs/two-copies.md#split-brain"
+            } else if self.label.head.standing == Standing::Paired && !self.is_stale() {
+                "Start only this host's voter, wait until it is the leader, and stop it again"
+            } else {
+                "Run this command on the other host"
             };
             return Err(MirrorError::Refused(format!(
                 "{} is not known to be the only up-to-date replica. {remedy}",
@@ -179,7 +179,8 @@ impl LockedReplica {
 
     /// Detects split brain. Checks the witness too, because the voter may have stopped before recording it.
     fn has_diverged(&self) -> bool {
-        let (head, theirs): (&Head, Option<Card>) = (&self.label.head, self.view.card(other(self.seat())));
+        let head = &self.label.head;
+        let theirs = self.view.card(other(self.seat()));
         self.label.has_diverged
             || match &self.histories.own {
                 Some(own) => {
@@ -222,7 +223,8 @@ impl LockedReplica {
 
     /// Gives the next label a new standalone branch (C10).
     pub(super) fn begin_branch(&mut self) {
-        let (before, head): (Option<&History>, Head) = (self.histories.own.as_ref(), self.label.head);
+        let before: Option<&History> = self.histories.own.as_ref();
+        let head = self.label.head;
         self.histories.own = Some(History::standalone(
             before,
             &head,
@@ -267,7 +269,7 @@ impl LockedReplica {
             newest: rank.max(self.view.newest().unwrap_or_default()),
             names_histories: true,
         };
-        let histories: SeatHistories = SeatHistories {
+        let histories = SeatHistories {
             present: self.histories.own.clone(),
             served: self.histories.own.clone(),
             ..SeatHistories::default()
@@ -289,7 +291,8 @@ impl LockedReplica {
             && let Some((card, rank)) = self.view.card(seat).zip(self.label.head.rank())
             && card.own.is_some_and(|own| own.is_alone)
         {
-            let (device, card): (DeviceFile, Card) = (open_exclusive(witness)?, superseded(card, rank));
+            let device = open_exclusive(witness)?;
+            let card = superseded(card, rank);
             write(&device, card_block(seat), &codec(self.identity).card(seat, &card))?;
             flush(&device)?;
         }

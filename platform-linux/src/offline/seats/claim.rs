@@ -84,7 +84,8 @@ mod tests {
 
     /// The most winners in any order of the steps of four processes. A late write is a late step.
     fn most_winners(skipped: Option<(Claim, Claim)>) -> usize {
-        let (mut seen, mut open) = (HashSet::new(), vec![(Device::default(), [Claim::WriteName; 4])]);
+        let mut seen = HashSet::new();
+        let mut open = vec![(Device::default(), [Claim::WriteName; 4])];
         while let Some(state) = open.pop() {
             if !seen.insert(state) {
                 continue;

@@ -182,7 +182,8 @@ impl<'a> Seats<'a> {
         holder: SeatHolder,
         write: &mut Write<'_>,
     ) -> Result<Signature> {
-        let ([at, _], name) = (Codec::claim_blocks(seat), random_name(holder));
+        let [at, _] = Codec::claim_blocks(seat);
+        let name = random_name(holder);
         self.write(at, name, write).map(|()| Signature(name.number))
     }
 
@@ -208,7 +209,8 @@ impl<'a> Seats<'a> {
         holder: SeatHolder,
         write: &mut Write<'_>,
     ) -> Result<()> {
-        let ([_, door], host) = (Codec::claim_blocks(seat), Some(holder));
+        let [_, door] = Codec::claim_blocks(seat);
+        let host = Some(holder);
         self.write(door, Marker { number: 0, host }, write)?;
         self.write_holder(seat, host, write)
     }
@@ -231,10 +233,8 @@ impl<'a> Seats<'a> {
     /// Records `host` in both copies of each of the seat's epoch records.
     fn write_holder(&self, seat: SeatNumber, host: Option<SeatHolder>, write: &mut Write<'_>) -> Result<()> {
         for block_set in block_sets(seat) {
-            let (old, mut blocks) = (
-                &self.epoch_records[block_set as usize],
-                Codec::seat_marker_blocks(block_set),
-            );
+            let old = &self.epoch_records[block_set as usize];
+            let mut blocks = Codec::seat_marker_blocks(block_set);
             let record = match host {
                 Some(holder) => Rules::ALL.handed_over(old, holder),
                 None => Rules::ALL
@@ -260,7 +260,8 @@ impl<'a> Seats<'a> {
 
     /// Valid replacements for all seat blocks, with at least this generation. Each seat keeps its host.
     pub(super) fn repaired(&self, generation: u64) -> Result<Vec<Placed>> {
-        let (number, mut blocks) = (generation.max(self.highest_generation()), Vec::new());
+        let number = generation.max(self.highest_generation());
+        let mut blocks = Vec::new();
         for seat in SeatNumber::ALL {
             let holder = self.recorded_hosts(seat).flatten().next();
             for at in blocks_of(seat) {

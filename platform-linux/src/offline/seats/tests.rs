@@ -40,10 +40,8 @@ fn seat_transfer_keeps_counters_and_writes_corrupt_copy_first() {
             .epoch_records
             .map(|copies| Rules::ALL.marker_number(&copies)))
     };
-    let (before, blocks) = (
-        with_seats(&file, numbers),
-        with_seats(&file, |seats| seats.blocks(USED)),
-    );
+    let before = with_seats(&file, numbers);
+    let blocks = with_seats(&file, |seats| seats.blocks(USED));
     assert!(before.iter().any(|&number| number > Some(0)));
     corrupt(&file, blocks[1].0);
     let mut written = Vec::new();
@@ -85,11 +83,13 @@ fn losing_seat_claim_leaves_winner_as_owner() {
 fn incomplete_seat_claim_identifies_its_host() {
     let file = image();
     let epoch_records = with_seats(&file, |seats| seats.blocks(FREE))[..4].to_vec();
-    let mut without_epoch_records =
-        |device: &_, at, block: &[u8]| match epoch_records.iter().any(|record| record.0 == at) {
-            true => Ok(()),
-            false => write_durably(device, at, block),
-        };
+    let mut without_epoch_records = |device: &_, at, block: &[u8]| {
+        if epoch_records.iter().any(|record| record.0 == at) {
+            Ok(())
+        } else {
+            write_durably(device, at, block)
+        }
+    };
     assert!(with_seats(&file, |seats| seats.claim(
         FREE,
         host(1),

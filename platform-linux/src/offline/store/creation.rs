@@ -19,8 +19,8 @@ use crate::offline::reserved::{application_label, first_foreign_block};
 
 /// The block that an interrupted [`lay_out`] of this store was writing.
 fn interrupted_write(volume: &Volume, store: &NewStore) -> Option<BlockNo> {
-    let mut has_begun: bool = volume.view().copies != Copies::Equal && !volume.state().alone;
-    let mut buffer: AlignedBuffer = AlignedBuffer::blocks(1);
+    let mut has_begun = volume.view().copies != Copies::Equal && !volume.state().alone;
+    let mut buffer = AlignedBuffer::blocks(1);
     let compared = store.lay_out(&mut [0; _], |at, block| {
         if volume.device().read_at(at, buffer.bytes_mut()).is_err() || buffer.bytes() != block {
             return Err(at);
@@ -47,8 +47,8 @@ pub(super) fn ensure_free(volume: &Volume, store: &NewStore, write: &mut Write<'
 }
 
 pub(super) fn lay_out(volume: &Volume, store: &NewStore, write: &mut Write<'_>) -> Result<()> {
-    let old: SuperBlock = *volume.state();
-    let state: SuperBlock = SuperBlock {
+    let old = *volume.state();
+    let state = SuperBlock {
         seq: old.seq + 1,
         ..old
     };

@@ -65,7 +65,7 @@ pub(super) struct CheckpointWriter<'a> {
 
 /// A table by page number, in which these pages are set.
 fn page_flags(codec: &Codec, page_nos: impl Iterator<Item = u32>) -> Vec<bool> {
-    let mut is_used: Vec<bool> = vec![false; codec.places().end as usize];
+    let mut is_used = vec![false; codec.places().end as usize];
     for page_no in page_nos.filter(|page_no| codec.places().contains(page_no)) {
         is_used[page_no as usize] = true;
     }
@@ -75,22 +75,23 @@ fn page_flags(codec: &Codec, page_nos: impl Iterator<Item = u32>) -> Vec<bool> {
 impl CheckpointWriter<'_> {
     /// Moves a checkpoint's new pages from memory to disk, followed by its allocation map and its record.
     pub(super) fn write(&mut self, source: &mut Source<'_>, found: &Root) -> Result<()> {
-        let (codec, mut map): (Codec, Vec<u8>) = (source.codec, Vec::new());
+        let codec = source.codec;
+        let mut map: Vec<u8> = Vec::new();
         for at in codec.map_blocks(found.name) {
-            let bytes: Vec<u8> = source.read(at)?;
+            let bytes = source.read(at)?;
             map.extend(
                 codec
                     .read_map(&bytes, at, found.name)
                     .expect("a map precedes its root"),
             );
         }
-        let in_zone: Vec<bool> = page_flags(&codec, codec.zones(&map));
+        let in_zone = page_flags(&codec, codec.zones(&map));
         let page_nos: Vec<u32> = codec
             .taken(&map)
             .filter(|&page_no| !in_zone[page_no as usize])
             .collect();
 
-        let pages: Range<u64> = codec.page_block(codec.places().start)..codec.page_block(codec.places().end);
+        let pages = codec.page_block(codec.places().start)..codec.page_block(codec.places().end);
         let new_pages = source.overlay.extract_if(|at, _| pages.contains(at));
         let mut blocks: Vec<Placed> = new_pages.map(|(at, block)| (at, *block)).collect();
         blocks.sort_by_key(|(at, _)| *at);
@@ -106,7 +107,7 @@ impl CheckpointWriter<'_> {
             self.name.seq, found.name.seq,
             "the births of the pages fit their root"
         );
-        let mut checkpoint: Root = *found;
+        let mut checkpoint = *found;
         (checkpoint.name, checkpoint.log_from, checkpoint.log_until) =
             (self.name, self.log.start, self.log.end);
         if self.is_under_repair {
@@ -150,12 +151,13 @@ pub(super) fn apply_log(
         is_used: page_flags(&source.codec, survey.used_pages.iter().copied()),
         write,
     });
-    let masked: Result<()> = match policy == CorruptionPolicy::Drop && !survey.flaws.is_empty() {
-        true => mask_flaws(source, survey, &target).map(drop),
-        false => Ok(()),
+    let masked = if policy == CorruptionPolicy::Drop && !survey.flaws.is_empty() {
+        mask_flaws(source, survey, &target).map(drop)
+    } else {
+        Ok(())
     };
-    let replayed: Result<bool> = masked.and_then(|()| replay(source, &mut target));
-    let applied: Result<Applied> = match replayed {
+    let replayed = masked.and_then(|()| replay(source, &mut target));
+    let applied = match replayed {
         // Dropping the corrupt pages afterwards needs free pages.
         Err(StoreError::Unrecoverable(_) | StoreError::NoFreePages) if policy == CorruptionPolicy::Keep => {
             free_pages(source, &mut target).map(|_| Applied::Part)

@@ -124,11 +124,12 @@ impl Draft {
             // An upgrade or growth was interrupted. It had applied the log before it locked out leaders.
             return Ok(Self::from_survey(survey));
         }
-        let losses: Vec<Loss> = match survey.flaws.is_empty() {
-            true => Vec::new(),
-            false => mask_flaws(source, survey, &Target::Memory)?,
+        let losses = if survey.flaws.is_empty() {
+            Vec::new()
+        } else {
+            mask_flaws(source, survey, &Target::Memory)?
         };
-        let lacked_pages: bool = replay(source, &mut Target::Memory)?;
+        let lacked_pages = replay(source, &mut Target::Memory)?;
         let mut draft = Self::from_survey(&Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?);
         for (_, leaf) in &mut draft.leaves {
             if matches!(leaf, DraftPage::Stored(link) if source.overlay.contains_key(&source.codec.page_block(link.place)))
@@ -161,7 +162,8 @@ impl Draft {
     /// Skips the revisions and log indices that lost log records may have used, and makes the rows
     /// consistent after a loss. Then makes the draft the next checkpoint, with an empty log.
     fn repaired(mut self, source: &Source<'_>, survey: &Survey) -> Result<Self> {
-        let (checkpoint, counters) = (survey.checkpoint, &mut self.checkpoint.counters);
+        let checkpoint = survey.checkpoint;
+        let counters = &mut self.checkpoint.counters;
         if survey
             .flaws
             .iter()
@@ -288,12 +290,17 @@ impl Draft {
 
     /// Reassembles a value that is stored in several chunk rows.
     fn long_value(&self, source: &Source<'_>, name: LongValue, chunks: u16) -> Result<Vec<u8>> {
-        let (first, last, mut value) = (name.chunk(0), name.chunk(chunks - 1), Vec::new());
+        let first = name.chunk(0);
+        let last = name.chunk(chunks - 1);
+        let mut value = Vec::new();
         for (_, leaf) in &self.leaves[self.leaf_of(&first)..=self.leaf_of(&last)] {
             let page = leaf.read(source)?;
-            page.rows()
+            for (_, chunk) in page
+                .rows()
                 .filter(|(key, _)| (&first[..]..=&last[..]).contains(key))
-                .for_each(|(_, chunk)| value.extend(chunk));
+            {
+                value.extend(chunk);
+            }
         }
         Ok(value)
     }
@@ -313,9 +320,11 @@ impl Draft {
     /// Builds the tree bottom-up. New pages avoid all that the survey found in use, so the old checkpoint
     /// stays valid until the new one is complete.
     pub(super) fn build_checkpoint(&self, source: &Source<'_>, survey: &Survey) -> Result<Checkpoint> {
-        let codec: &Codec = &source.codec;
-        let (mut checkpoint, mut level, mut blocks, mut page_nos) =
-            (self.checkpoint, self.leaves.clone(), Vec::new(), Vec::new());
+        let codec = &source.codec;
+        let mut checkpoint = self.checkpoint;
+        let mut level = self.leaves.clone();
+        let mut blocks = Vec::new();
+        let mut page_nos = Vec::new();
         let mut free = survey.unused_pages(codec);
         if level.is_empty() {
             level.push((Vec::new(), DraftPage::New(Box::new(Sheet::new(0)))));
@@ -377,7 +386,9 @@ fn parents(
     level: u8,
     children: &[(Vec<u8>, Link)],
 ) -> Result<TreeLevel> {
-    let (mut pages, mut without_parent, mut rest) = (TreeLevel::new(), Vec::new(), children);
+    let mut pages = TreeLevel::new();
+    let mut without_parent = Vec::new();
+    let mut rest = children;
     while let [(from, first), others @ ..] = rest {
         match unchanged_parent(source, survey, rest)?.filter(|&(_, count)| count < children.len()) {
             Some((parent, count)) => {
@@ -407,7 +418,7 @@ fn unchanged_parent(
     let Some(page) = source.page(parent)? else {
         return Ok(None);
     };
-    let count: usize = page.children().count();
+    let count = page.children().count();
     let expected = children.iter().take(count).map(|(from, link)| (&from[..], *link));
     Ok(page
         .children()
@@ -434,7 +445,7 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
                 Some((_, leaf)) if level == 0 => leaf.rows().last(),
                 _ => None,
             };
-            let shared: usize = before.map_or(key.len(), |(last, _)| {
+            let shared = before.map_or(key.len(), |(last, _)| {
                 last.iter()
                     .zip(&key)
                     .take_while(|(one, other)| one == other)
@@ -452,7 +463,8 @@ pub(super) fn pack(level: u8, rows: impl IntoIterator<Item = (Vec<u8>, impl AsRe
 
 /// Patches the in-memory overlay, so that log replay meets no corrupt block. Returns the lost long keys.
 pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Target<'_>) -> Result<Vec<Loss>> {
-    let (codec, mut draft) = (source.codec, Draft::from_survey(survey));
+    let codec = source.codec;
+    let mut draft = Draft::from_survey(survey);
     (draft.checkpoint.log_until, draft.checkpoint.damaged) = (survey.log_end, 0);
     // The next leader recounts the usage, because rows may be lost.
     draft.checkpoint.charged_bytes = 0;
@@ -465,10 +477,10 @@ pub(super) fn mask_flaws(source: &mut Source<'_>, survey: &Survey, target: &Targ
     // sees only those written below.
     let stale = codec.root_blocks().chain(codec.map_slots()).chain(Codec::LABELS);
     source.write_overlay(stale.map(|at| (at, [0; _])));
-    let checkpoint: Checkpoint = match (draft.build_checkpoint(source, survey), target) {
+    let checkpoint = match (draft.build_checkpoint(source, survey), target) {
         // In memory, every page except the surviving leaves can be reused.
         (Err(StoreError::NoFreePages), Target::Memory) => {
-            let mut kept: Survey = Survey::default();
+            let mut kept = Survey::default();
             kept.used_pages
                 .extend(draft.leaves.iter().filter_map(|(_, leaf)| match leaf {
                     DraftPage::Stored(link) => Some(link.place),

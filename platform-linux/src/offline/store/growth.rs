@@ -27,7 +27,7 @@ const GROWTH_STEPS_MAX: u64 = 1024;
 /// The smallest device size from `blocks` on, in whole steps, that suffices. It bisects, because the leader
 /// plans on its event loop.
 fn smallest_device(blocks: u64, suffices: impl Fn(u64) -> bool) -> Option<u64> {
-    let first: u64 = blocks.div_ceil(GROWTH_STEP_BLOCKS);
+    let first = blocks.div_ceil(GROWTH_STEP_BLOCKS);
     let sizes: Vec<u64> = (first..first + GROWTH_STEPS_MAX)
         .map(|steps| steps * GROWTH_STEP_BLOCKS)
         .collect();
@@ -49,7 +49,7 @@ pub(super) fn plan_growth(
     mode: Mode,
 ) -> Result<Layout, StoreError> {
     let plan = |options: StoreOptions| plan_with_exact_limit(present, geometry, (options, leaders), mode);
-    let padded: StoreOptions = options.with_encoding_margin();
+    let padded = options.with_encoding_margin();
     // Without space for the whole margin, keep what the store has of it.
     plan(padded).or_else(|error| match options.request_bytes.zip(padded.request_bytes) {
         Some((chosen, with_margin)) if chosen < with_margin => plan(StoreOptions {
@@ -66,19 +66,19 @@ fn plan_with_exact_limit(
     (options, leaders): (StoreOptions, Leaders),
     mode: Mode,
 ) -> Result<Layout, StoreError> {
-    let leaders: Leaders = if present.is_for_small_caches() || leaders == Leaders::Firmware {
+    let leaders = if present.is_for_small_caches() || leaders == Leaders::Firmware {
         Leaders::Firmware
     } else {
         Leaders::Linux
     };
     check_format(present, options, leaders)?;
-    let is_request_chosen: bool = options.request_bytes.is_some();
+    let is_request_chosen = options.request_bytes.is_some();
     // Only a request limit near the default scales with the size. Firmware has no memory for longer requests.
-    let scales_limit: bool = !is_request_chosen
+    let scales_limit = !is_request_chosen
         && leaders != Leaders::Firmware
         && (present.has_default_request_bytes() || is_held_back(present));
     let new_store_for = |reserved_blocks: u64, request_bytes: Option<usize>| -> Option<Layout> {
-        let geometry: Geometry = Geometry {
+        let geometry = Geometry {
             reserved_blocks,
             ..*geometry
         };
@@ -109,7 +109,7 @@ fn plan_with_exact_limit(
         Mode::Online => present.grown_online(blocks, like),
     };
     // A default limit that failed to scale would look like the operator's choice from then on.
-    let may_keep_log: bool = !(is_request_chosen || scales_limit && present.is_large());
+    let may_keep_log = !(is_request_chosen || scales_limit && present.is_large());
     let smaller_store = |blocks: u64| -> Option<Layout> {
         match new_store(blocks)? {
             new if scales_limit => new_store_for(
@@ -119,10 +119,10 @@ fn plan_with_exact_limit(
             new => Some(new),
         }
     };
-    let may_hold_back: bool = mode == Mode::Online || is_held_back(present);
+    let may_hold_back = mode == Mode::Online || is_held_back(present);
     let grown = |blocks: u64| -> Option<Layout> {
-        let kept: Option<Layout> = grown_like(blocks, present);
-        let usual: Option<Layout> = match grown_like(blocks, &new_store(blocks)?) {
+        let kept = grown_like(blocks, present);
+        let usual = match grown_like(blocks, &new_store(blocks)?) {
             None if may_keep_log => kept,
             usual => usual,
         };
@@ -130,15 +130,15 @@ fn plan_with_exact_limit(
         if !may_hold_back || usual.is_some_and(|new| percent(&new) >= MOST_PERCENT) {
             return usual;
         }
-        let is_kept_valid: bool = may_keep_log || scales_limit && is_held_back(present);
-        let smaller: Option<Layout> = kept
+        let is_kept_valid = may_keep_log || scales_limit && is_held_back(present);
+        let smaller = kept
             .and_then(|kept| {
                 with_affordable_log(present, &kept, smaller_store, |like| grown_like(blocks, like))
             })
             .filter(|new| percent(new) >= MOST_PERCENT || !is_kept_valid)
             .or(if is_kept_valid { kept } else { None });
         // Holding the log back must not turn a refusal into a step that is mostly wasted.
-        let percent_min: u64 = usual.as_ref().map_or(MOST_PERCENT / 2, percent);
+        let percent_min = usual.as_ref().map_or(MOST_PERCENT / 2, percent);
         smaller.filter(|new| percent(new) > percent_min).or(usual)
     };
     let with_history = |layout: Layout| {
@@ -147,14 +147,15 @@ fn plan_with_exact_limit(
             .map_or(layout, |bytes| layout.with_history(bytes))
     };
 
-    let (first, blocks): (u64, u64) = (geometry.reserved.0, options.blocks(geometry));
-    let chosen: Option<usize> = options
+    let first = geometry.reserved.0;
+    let blocks = options.blocks(geometry);
+    let chosen = options
         .request_bytes
         .map(|bytes| new_store(blocks).map_or(bytes, |new| new.request_bytes()));
-    let keeps_limits: bool =
+    let keeps_limits =
         chosen.is_none_or(|bytes| bytes == present.request_bytes()) && with_history(*present) == *present;
     if keeps_limits && blocks < present.blocks() + GROWTH_STEP_BLOCKS {
-        let reclaims_logs: bool = mode == Mode::Offline && present.online_growths() > 0;
+        let reclaims_logs = mode == Mode::Offline && present.online_growths() > 0;
         return Ok(match grown_like(blocks, present) {
             Some(new) if reclaims_logs => new,
             _ => *present,
@@ -180,7 +181,7 @@ pub(crate) fn check_format(
     options: StoreOptions,
     leaders: Leaders,
 ) -> Result<(), StoreError> {
-    let needs_format_4: bool = options.request_bytes > Some(REQUEST_BYTES_LIMIT) && !present.is_large();
+    let needs_format_4 = options.request_bytes > Some(REQUEST_BYTES_LIMIT) && !present.is_large();
     match leaders {
         _ if present.version() == 1 => Err(StoreError::NeedsUpgrade),
         Leaders::Firmware if present.is_large() => Err(StoreError::NotForFirmware),
@@ -228,9 +229,9 @@ pub(crate) fn plan_online(
     geometry.reserved_blocks = device_blocks
         .min(DEVICE_BLOCKS_LIMIT)
         .saturating_sub(geometry.reserved.0);
-    let base: Layout = store.planned.unwrap_or(store.layout);
-    let mib: u64 = (geometry.reserved.0 + base.blocks()).div_ceil(GROWTH_STEP_BLOCKS);
-    let has_space: bool = options.blocks(&geometry) >= base.blocks() + GROWTH_STEP_BLOCKS;
+    let base = store.planned.unwrap_or(store.layout);
+    let mib = (geometry.reserved.0 + base.blocks()).div_ceil(GROWTH_STEP_BLOCKS);
+    let has_space = options.blocks(&geometry) >= base.blocks() + GROWTH_STEP_BLOCKS;
     if let Some(why) = online_obstacle(&store.layout)
         && has_space
     {
@@ -267,7 +268,7 @@ pub(crate) fn plan_online(
 
 /// The smallest volume size to which an online growth adds most of its step as capacity.
 fn worthwhile_mib(present: &Layout, geometry: &Geometry, options: StoreOptions) -> Option<u64> {
-    let requested: (StoreOptions, Leaders) = (
+    let requested = (
         StoreOptions {
             bytes: None,
             ..options
@@ -275,7 +276,7 @@ fn worthwhile_mib(present: &Layout, geometry: &Geometry, options: StoreOptions) 
         Leaders::Linux,
     );
     let is_worthwhile = |device: u64| -> bool {
-        let larger: Geometry = Geometry {
+        let larger = Geometry {
             reserved_blocks: device - geometry.reserved.0,
             ..*geometry
         };
@@ -293,7 +294,7 @@ pub(crate) fn remarks(old: &Layout, new: &Layout, volume: &Volume) -> Vec<String
     };
     let mut remarks: Vec<String> = Vec::new();
     if new.blocks() > old.blocks() && yield_percent(old, new) < MOST_PERCENT {
-        let mut text: String = format!(
+        let mut text = format!(
             "growing by {:.0} MiB added only {:.1} MiB of capacity, because each online resize needs a new \
              write-ahead log",
             mib((new.blocks() - old.blocks()) * BLOCK_BYTES as u64),
@@ -303,7 +304,7 @@ pub(crate) fn remarks(old: &Layout, new: &Layout, volume: &Volume) -> Vec<String
             text +=
                 &format!(". Grow in larger steps; next time, use at least `ostrakon grow --size {size}M`");
         }
-        let reclaimable: f64 = new
+        let reclaimable = new
             .grown(new.blocks(), new)
             .map_or(0.0, |packed| gain(new, &packed));
         if reclaimable >= 1.0 {
@@ -391,16 +392,16 @@ mod tests {
 
     #[test]
     fn advised_growth_size_works_and_old_logs_are_reclaimed() {
-        let mut layout: Layout = Layout::plan_large(GIB_BLOCKS / 16, None).unwrap();
+        let mut layout = Layout::plan_large(GIB_BLOCKS / 16, None).unwrap();
         for _ in 0..ONLINE_GROWTHS_MAX {
             assert!(smallest_growth(&layout, Some(10 << 20)).request_bytes() >= 10 << 20);
             layout = smallest_growth(&layout, None);
-            let large: Layout = plan(&layout, 4 * GIB_BLOCKS, None).unwrap();
+            let large = plan(&layout, 4 * GIB_BLOCKS, None).unwrap();
             assert!(large.has_default_request_bytes(), "{layout:?}");
         }
-        let first: u64 = geometry(0).reserved.0;
-        let same_device: u64 = (first + layout.blocks()).next_multiple_of(GROWTH_STEP_BLOCKS) - first;
-        let reclaimed: Layout = plan(&layout, same_device, None).unwrap();
+        let first = geometry(0).reserved.0;
+        let same_device = (first + layout.blocks()).next_multiple_of(GROWTH_STEP_BLOCKS) - first;
+        let reclaimed = plan(&layout, same_device, None).unwrap();
         assert!(reclaimed.online_growths() == 0 && reclaimed.capacity_bytes() > 2 * layout.capacity_bytes());
     }
 
@@ -415,10 +416,10 @@ mod tests {
             (256, 64, Some(100_000)),
             (1024, 256, None),
         ] {
-            let mut old: Layout = Layout::plan_large(first_mib * GROWTH_STEP_BLOCKS, chosen).unwrap();
+            let mut old = Layout::plan_large(first_mib * GROWTH_STEP_BLOCKS, chosen).unwrap();
             for _ in 1..ONLINE_GROWTHS_MAX {
-                let blocks: u64 = old.blocks() + step_mib * GROWTH_STEP_BLOCKS;
-                let new: Layout = plan_in(Mode::Online, &old, blocks, None).unwrap();
+                let blocks = old.blocks() + step_mib * GROWTH_STEP_BLOCKS;
+                let new = plan_in(Mode::Online, &old, blocks, None).unwrap();
                 assert!(
                     yield_percent(&old, &new) >= MOST_PERCENT,
                     "{step_mib}: {old:?} {new:?}"
@@ -428,7 +429,7 @@ mod tests {
                 assert_eq!(plan_in(Mode::Online, &new, blocks, None).unwrap(), new);
                 old = new;
             }
-            let large: Layout = plan_in(Mode::Online, &old, 8 * GIB_BLOCKS, None).unwrap();
+            let large = plan_in(Mode::Online, &old, 8 * GIB_BLOCKS, None).unwrap();
             assert_eq!(large.has_default_request_bytes(), chosen.is_none());
         }
     }
@@ -436,17 +437,16 @@ mod tests {
     #[test]
     fn advised_growth_step_yields_mostly_usable_space() {
         for mib in [8, 64, 384, 4096] {
-            let old: Layout =
-                smallest_growth(&Layout::plan_large(mib * GROWTH_STEP_BLOCKS, None).unwrap(), None);
-            let advised: u64 = worthwhile_mib(&old, &geometry(0), StoreOptions::default()).unwrap();
-            let blocks: u64 = advised * GROWTH_STEP_BLOCKS - geometry(0).reserved.0;
+            let old = smallest_growth(&Layout::plan_large(mib * GROWTH_STEP_BLOCKS, None).unwrap(), None);
+            let advised = worthwhile_mib(&old, &geometry(0), StoreOptions::default()).unwrap();
+            let blocks = advised * GROWTH_STEP_BLOCKS - geometry(0).reserved.0;
             assert!(yield_percent(&old, &plan_in(Mode::Online, &old, blocks, None).unwrap()) >= MOST_PERCENT);
         }
     }
 
     #[test]
     fn rejects_growth_beyond_firmware_limits() {
-        let large: Layout = Layout::plan_large(4_000, None).unwrap();
+        let large = Layout::plan_large(4_000, None).unwrap();
         let requested = (StoreOptions::default(), Leaders::Firmware);
         assert!(matches!(
             plan_growth(&large, &geometry(GIB_BLOCKS), requested, Mode::Offline),
@@ -460,8 +460,8 @@ mod tests {
 
     #[test]
     fn request_limit_within_log_size_needs_no_growth() {
-        let old: Layout = Layout::plan_large(GIB_BLOCKS, Some(1 << 20)).unwrap();
-        let new: Layout = plan(&old, GIB_BLOCKS, Some(4 << 20)).unwrap();
+        let old = Layout::plan_large(GIB_BLOCKS, Some(1 << 20)).unwrap();
+        let new = plan(&old, GIB_BLOCKS, Some(4 << 20)).unwrap();
         assert!(new.request_bytes() >= 4 << 20 && new.blocks() == old.blocks());
         assert!(matches!(
             plan(&old, GIB_BLOCKS, Some(10 << 20)),
@@ -471,8 +471,8 @@ mod tests {
 
     #[test]
     fn format_3_growth_keeps_format_and_rejects_larger_limit() {
-        let old: Layout = Layout::plan_large(4_000, None).unwrap().in_third_format();
-        let new: Layout = plan(&old, GIB_BLOCKS, None).unwrap();
+        let old = Layout::plan_large(4_000, None).unwrap().in_third_format();
+        let new = plan(&old, GIB_BLOCKS, None).unwrap();
         assert_eq!((new.version(), new.request_bytes()), (3, REQUEST_BYTES_LIMIT));
         assert!(matches!(
             plan(&old, GIB_BLOCKS, Some(10 << 20)),
@@ -484,12 +484,12 @@ mod tests {
     #[test]
     fn request_limit_margin_is_added_once_if_space_allows() {
         const CHOSEN: usize = 10 << 20;
-        let old: Layout = Layout::plan_large(GIB_BLOCKS / 4, Some(CHOSEN)).unwrap();
+        let old = Layout::plan_large(GIB_BLOCKS / 4, Some(CHOSEN)).unwrap();
         assert_eq!(
             plan_in(Mode::Online, &old, old.blocks(), Some(CHOSEN)).unwrap(),
             old
         );
-        let new: Layout = plan_in(Mode::Online, &old, GIB_BLOCKS, Some(CHOSEN)).unwrap();
+        let new = plan_in(Mode::Online, &old, GIB_BLOCKS, Some(CHOSEN)).unwrap();
         assert_eq!(new.request_bytes(), CHOSEN + (64 << 10));
         assert_eq!(
             plan_in(Mode::Online, &new, GIB_BLOCKS, Some(CHOSEN)).unwrap(),

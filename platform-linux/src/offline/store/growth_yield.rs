@@ -23,7 +23,7 @@ const MODEL_BLOCKS_MAX: u64 = 1 << 18;
 
 /// The added capacity, as a percentage of the added space.
 pub(super) fn yield_percent(old: &Layout, new: &Layout) -> u64 {
-    let space: u64 = new.blocks().saturating_sub(old.blocks()) * BLOCK_BYTES as u64;
+    let space = new.blocks().saturating_sub(old.blocks()) * BLOCK_BYTES as u64;
     100 * new.capacity_bytes().saturating_sub(old.capacity_bytes()) / space.max(1)
 }
 

@@ -25,7 +25,7 @@ impl StoreHead {
 
     /// The layout in the first copy of the label. It takes one read, and does not retry.
     pub(crate) fn quick_layout(volume: &Volume) -> Option<Layout> {
-        let bytes: Vec<u8> = mirror::read(volume.device(), volume.state().geometry.reserved, 1).ok()?;
+        let bytes = mirror::read(volume.device(), volume.state().geometry.reserved, 1).ok()?;
         Codec::of_label(volume.state(), checksum, &bytes, 0).map(|(_, label)| label.layout)
     }
 
@@ -41,7 +41,8 @@ impl StoreHead {
 
     /// Like [`read`](Self::read), but also returns the blocks if none of them is valid.
     fn read_any(volume: &Volume) -> Option<Self> {
-        let (state, first) = (volume.state(), volume.state().geometry.reserved);
+        let state = volume.state();
+        let first = volume.state().geometry.reserved;
         if state.geometry.reserved_blocks < HeadBlock::COUNT {
             return None;
         }
@@ -77,12 +78,11 @@ impl StoreHead {
         let codec = head
             .layout()
             .and_then(|layout| Codec::of_layout(state, checksum, layout));
-        let far = Vec::from_iter(
-            codec
-                .iter()
-                .flat_map(Codec::root_blocks)
-                .filter(|&at| at >= HeadBlock::COUNT),
-        );
+        let far: Vec<_> = codec
+            .iter()
+            .flat_map(Codec::root_blocks)
+            .filter(|&at| at >= HeadBlock::COUNT)
+            .collect();
         if let Some(from) = far.first().map(|at| BlockNo(first.0 + at)) {
             head.blocks
                 .extend(numbered(from, volume.read_with_retries(from, far.len(), decode)));

@@ -27,7 +27,8 @@ pub(super) const STORE_BLOCKS_MAX: u64 = 33 * 1024 * MIB_BLOCKS;
 /// Whether the volume has a store's maps, log blocks or pages after the header blocks.
 pub(super) fn has_store_blocks(device: &Device<'_>) -> bool {
     const STEP: u64 = 16;
-    let (state, mut buffer) = (device.volume.state(), AlignedBuffer::blocks(STEP as usize));
+    let state = device.volume.state();
+    let mut buffer = AlignedBuffer::blocks(STEP as usize);
     let end = PROBE_BLOCKS
         .min(state.geometry.reserved_blocks)
         .saturating_sub(STEP);
@@ -67,7 +68,8 @@ pub(super) fn search(device: &Device<'_>) -> Result<Option<(Codec, Option<u64>, 
 /// The possible layouts, the likely ones first. All have format 2, until `with_format` detects the real one.
 fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
     let state = device.volume.state();
-    let (first, all) = (state.geometry.reserved.0, state.geometry.reserved_blocks);
+    let first = state.geometry.reserved.0;
+    let all = state.geometry.reserved_blocks;
     let seats = u64::from(state.geometry.has_seats()) * Layout::SEAT_BLOCKS;
     let plans = move |blocks: u64, request_bytes: Option<usize>| {
         let blocks = blocks.saturating_sub(seats);
@@ -102,7 +104,8 @@ fn candidates<'a>(device: &Device<'a>) -> impl Iterator<Item = Codec> + 'a {
 /// Detects the format version from the blocks on disk. Formats 3 and 4 have the same layout, so it picks
 /// 4, which is safe for the rows of both.
 fn with_format(source: &Source<'_>) -> Result<Codec> {
-    let (codec, newest) = (source.codec, source.codec.upgraded());
+    let codec = source.codec;
+    let newest = source.codec.upgraded();
     for at in newest.root_blocks().filter(|at| !Codec::ROOTS.contains(at)) {
         if codec.read_root(&source.read(at)?, at).is_some() {
             return Ok(newest);

@@ -23,17 +23,19 @@ const ENCODING_MARGIN_BYTES: usize = 64 << 10;
 /// The request limit to store for a chosen one. Limits that firmware could have stay exact, because its
 /// buffers must match them.
 pub(crate) fn with_encoding_margin(request_bytes: usize) -> usize {
-    match request_bytes > REQUEST_BYTES_LIMIT {
-        true => as_chosen(request_bytes.saturating_add(ENCODING_MARGIN_BYTES)).min(LARGE_REQUEST_BYTES_LIMIT),
-        false => request_bytes,
+    if request_bytes > REQUEST_BYTES_LIMIT {
+        as_chosen(request_bytes.saturating_add(ENCODING_MARGIN_BYTES)).min(LARGE_REQUEST_BYTES_LIMIT)
+    } else {
+        request_bytes
     }
 }
 
 /// The command that converts this store to format 4.
 pub(crate) const fn upgrade_to_format_4(layout: &Layout) -> &'static str {
-    match layout.may_have_firmware_leader() {
-        true => "ostrakon upgrade --store-for-linux",
-        false => "ostrakon upgrade",
+    if layout.may_have_firmware_leader() {
+        "ostrakon upgrade --store-for-linux"
+    } else {
+        "ostrakon upgrade"
     }
 }
 
@@ -71,8 +73,7 @@ impl Limit {
     /// The value that this store needs for all that etcd accepts under a limit of `asked`.
     pub fn needed_for(self, asked: usize, layout: &Layout) -> usize {
         // The shortest operation has 7 bytes in etcd, so the excess is below three times the request.
-        let lists_bytes: usize =
-            (ENCODING_BYTES_PER_LIST_ENTRY * layout.list_length()).min(asked.saturating_mul(3));
+        let lists_bytes = (ENCODING_BYTES_PER_LIST_ENTRY * layout.list_length()).min(asked.saturating_mul(3));
         match self {
             Self::Request => asked.saturating_add(ENCODING_HEADER_BYTES + lists_bytes),
             Self::Key | Self::List => asked,
@@ -92,13 +93,14 @@ impl Limit {
         if needed > self.ceiling() {
             return format!("No store allows more than {}", self.ceiling());
         }
-        let needs_format_4: bool = needed > self.firmware_ceiling() && !layout.is_large();
-        let upgrade: String = match needs_format_4 && layout.may_have_firmware_leader() {
-            true => format!(
+        let needs_format_4 = needed > self.firmware_ceiling() && !layout.is_large();
+        let upgrade = if needs_format_4 && layout.may_have_firmware_leader() {
+            format!(
                 "make sure that no firmware leads this store, stop all nodes, and run `{}`",
                 upgrade_to_format_4(layout)
-            ),
-            false => UPGRADE.to_owned(),
+            )
+        } else {
+            UPGRADE.to_owned()
         };
         let grow = format!(
             "enlarge the device, and run `ostrakon grow --store-request-max {}K`",
@@ -120,23 +122,21 @@ impl Limit {
 
     /// The warning for an option that asks for more than this store allows.
     pub(crate) fn warning(self, option: &str, asked: usize, layout: &Layout) -> Option<String> {
-        let (allowed, needed): (usize, usize) = (self.of(layout), self.needed_for(asked, layout));
+        let allowed = self.of(layout);
+        let needed = self.needed_for(asked, layout);
         (needed > allowed).then(|| {
-            let reachable: usize = if allowed < self.ceiling() {
+            let reachable = if allowed < self.ceiling() {
                 needed.min(self.ceiling())
             } else {
                 needed
             };
-            let remedy: String = self.remedy(layout, reachable);
-            match asked > allowed {
-                true => format!("{option} is {asked}, but this store allows only {allowed}. {remedy}"),
-                false => format!(
+            let remedy = self.remedy(layout, reachable);
+            if asked > allowed {format!("{option} is {asked}, but this store allows only {allowed}. {remedy}")} else {format!(
                     "{option} is {asked}, which needs up to {needed} bytes in the store's encoding, but this store \
                      allows only {allowed}. A value of {} would fit. {remedy}",
                     // A fifth always fits, because the encoding at most quadruples a request.
                     allowed.saturating_sub(needed - asked).max(allowed / 5)
-                ),
-            }
+                )}
         })
     }
 }
@@ -163,11 +163,9 @@ mod tests {
 
     #[test]
     fn limit_advice_depends_on_store_layout() {
-        let (new, firmware) = (
-            Layout::plan_large(4096, None).unwrap(),
-            Layout::plan(4096).unwrap(),
-        );
-        let old: Layout = new.in_third_format();
+        let new = Layout::plan_large(4096, None).unwrap();
+        let firmware = Layout::plan(4096).unwrap();
+        let old = new.in_third_format();
         for (limit, layout, needed, expected) in [
             (Limit::Key, new, 4097, &["No store"][..]),
             (Limit::Key, old, 593, &["upgrade"]),
@@ -178,10 +176,10 @@ mod tests {
             (Limit::Request, new, 10 << 20, &["grow"]),
             (Limit::Request, new, 11 << 20, &["No store"]),
         ] {
-            let remedy: String = limit.remedy(&layout, needed);
+            let remedy = limit.remedy(&layout, needed);
             let words = ["No store", "for firmware", "upgrade", "grow"].into_iter();
             assert_eq!(
-                Vec::from_iter(words.filter(|word| remedy.contains(word))),
+                words.filter(|word| remedy.contains(word)).collect::<Vec<_>>(),
                 expected,
                 "{remedy}"
             );

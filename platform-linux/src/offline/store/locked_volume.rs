@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::format::{Geometry, SuperBlock};
-use ostrakon_core::store::tools::{Codec, Counters, Placed};
+use ostrakon_core::store::tools::{Codec, Placed};
 use ostrakon_core::superblock::Copies;
 
 use super::disk_replay::{Applied, CorruptionPolicy, apply_log};
@@ -31,9 +31,10 @@ pub(crate) enum Voters {
 impl Voters {
     /// Fails if a voter that the device does not show may still write.
     pub(crate) fn check(self, volume: &Volume) -> Result<()> {
-        match self == Self::Unknown && volume.state().geometry.has_seats() {
-            true => Err(StoreError::MayBePaused),
-            false => Ok(()),
+        if self == Self::Unknown && volume.state().geometry.has_seats() {
+            Err(StoreError::MayBePaused)
+        } else {
+            Ok(())
         }
     }
 }
@@ -58,7 +59,7 @@ impl LockedVolume {
         match (check_idle(&volume, &region, &Table::read(&volume)), voters) {
             // With corrupt seat records no voter can start, so none could stop cleanly.
             (Err(unclean), Voters::StoppedOrCrashed(write_time)) if volume.state().geometry.has_seats() => {
-                await_crashed_voters(&volume, &region, write_time, unclean)?
+                await_crashed_voters(&volume, &region, write_time, unclean)?;
             }
             (outcome, _) => outcome?,
         }
@@ -74,7 +75,7 @@ impl LockedVolume {
         write: &mut Write<'_>,
     ) -> Result<()> {
         const BATCH: usize = 16;
-        for batch in Vec::from_iter(blocks).chunks(BATCH) {
+        for batch in blocks.into_iter().collect::<Vec<_>>().chunks(BATCH) {
             if Region::read(&self.volume).blocks != self.region.blocks {
                 return Err(ChangeError::Changed.into());
             }
@@ -101,11 +102,11 @@ impl LockedVolume {
                 break;
             }
             let mut write_step = |source: &Source<'_>, blocks: Vec<Placed>| self.write(source, blocks, write);
-            let applied: Applied = apply_log(source, &survey, policy, &mut write_step)?;
+            let applied = apply_log(source, &survey, policy, &mut write_step)?;
             if applied == Applied::Nothing {
                 continue;
             }
-            let mut next: Survey = Survey::scan(source, scope, &mut |_, _| {})?;
+            let mut next = Survey::scan(source, scope, &mut |_, _| {})?;
             if next.is_under_repair() {
                 // Unlike a later run, this one knows which rows were dropped.
                 let root_page = source.volume_block(source.codec.page_block(next.checkpoint.tree.place));
@@ -113,7 +114,7 @@ impl LockedVolume {
                 next.flaws
                     .extend(survey.flaws.into_iter().filter(|flaw| flaw.kind.loses_data()));
             }
-            let expected: Counters = draft.checkpoint.counters;
+            let expected = draft.checkpoint.counters;
             (draft, survey) = (Draft::build(source, &next)?, next);
             // The on-disk replay loses no record, unless the device has returned different data this time.
             if (draft.checkpoint.counters.applied, draft.revision()) != (expected.applied, expected.revision)
@@ -134,12 +135,13 @@ impl LockedVolume {
         (mut survey, mut draft): (Survey, Draft),
         write: &mut Write<'_>,
     ) -> Result<()> {
-        let (garbage, mut is_committed): (Vec<Vec<u8>>, bool) = (std::mem::take(&mut draft.garbage), false);
+        let garbage = std::mem::take(&mut draft.garbage);
+        let mut is_committed = false;
         let mut rest: &[Vec<u8>] = &garbage;
         loop {
-            let mut count: usize = rest.len();
+            let mut count = rest.len();
             while count > 0 {
-                let mut smaller: Draft = draft.clone();
+                let mut smaller = draft.clone();
                 remove(source, &mut smaller, &rest[..count])?;
                 if smaller.fits(source, &survey, 0)? {
                     draft = smaller;
@@ -172,7 +174,8 @@ impl LockedVolume {
         draft: &Draft,
         write: &mut Write<'_>,
     ) -> Result<()> {
-        let (codec, checkpoint_writes) = (source.codec, draft.build_checkpoint(source, survey)?.blocks);
+        let codec = source.codec;
+        let checkpoint_writes = draft.build_checkpoint(source, survey)?.blocks;
         let corrupt_headers = survey
             .flaws
             .iter()
@@ -185,10 +188,9 @@ impl LockedVolume {
             .map(|flaw| flaw.block.0 - source.volume_block(0).0);
         // Corrupt checkpoint slots are erased, or every later survey would report them again. From format 3
         // on, the fixed area (`ROOTS`) has unused blocks, and the second copies lie outside it.
-        let mut slots_to_erase = Vec::from_iter(
-            corrupt_headers
-                .filter(|at| Codec::ROOTS.contains(at) || codec.root_blocks().any(|slot| slot == *at)),
-        );
+        let mut slots_to_erase: Vec<_> = corrupt_headers
+            .filter(|at| Codec::ROOTS.contains(at) || codec.root_blocks().any(|slot| slot == *at))
+            .collect();
         for at in codec.root_blocks() {
             let bytes = source.read(at)?;
             // An interrupted upgrade may have left its label in a checkpoint record's slot. An unreadable
@@ -201,7 +203,7 @@ impl LockedVolume {
             checkpoint_writes.iter().all(|&(written, _)| written != at)
                 && codec.label_blocks().all(|label| label != at)
         });
-        let erased = Vec::from_iter(slots_to_erase.into_iter().map(|at| (at, [0; _])));
+        let erased: Vec<_> = slots_to_erase.into_iter().map(|at| (at, [0; _])).collect();
         if codec.layout().online_growths() > 0 {
             // The new checkpoint record carries no layout, so the labels must hold the current one first
             // (G3).
@@ -209,9 +211,10 @@ impl LockedVolume {
         }
         let epoch_records =
             Codec::MARKERS.map(|at| codec.marker(at, draft.checkpoint.name.generation.number));
-        let seat_records = match codec.layout().has_seats() {
-            true => Seats::read(source)?.repaired(draft.checkpoint.name.generation.number)?,
-            false => Vec::new(),
+        let seat_records = if codec.layout().has_seats() {
+            Seats::read(source)?.repaired(draft.checkpoint.name.generation.number)?
+        } else {
+            Vec::new()
         };
         self.write(
             source,
@@ -258,7 +261,7 @@ impl LockedVolume {
         let Err(cause) = self.write(source, closed().chain(reopen_writes(&new, &survey)), write) else {
             return Ok(());
         };
-        let old: Codec = source.codec;
+        let old = source.codec;
         let added = new
             .label_blocks()
             .filter(|&at| old.label_blocks().all(|label| label != at));
@@ -285,7 +288,7 @@ impl LockedVolume {
             Ok(_) | Err(StoreError::NoStore) => return Ok(()),
             Err(error) => return Err(error),
         };
-        let survey: Survey = survey_for_rewrite(&source)?;
+        let survey = survey_for_rewrite(&source)?;
         let draft = Draft::build(&mut source, &survey)?;
         let (survey, mut draft) =
             self.ensure_space(&mut source, Scope::WithoutLeaves, (survey, draft), write)?;

@@ -32,7 +32,8 @@ pub(super) struct LogTail {
 
 impl Logs {
     pub(super) fn read(source: &Source<'_>) -> Result<Self> {
-        let (codec, mut logs) = (&source.codec, Self::default());
+        let codec = &source.codec;
+        let mut logs = Self::default();
         for at in codec.ring_blocks() {
             let bytes = source.read(at)?;
             if let Some((name, _)) = codec.read_log(&bytes, at) {
@@ -69,12 +70,12 @@ impl Logs {
     }
 
     pub(super) fn tail(&self, generation: Generation) -> Option<LogTail> {
-        let (blocks, until) = (self.blocks.get(&generation)?, self.end(generation));
-        let run = Vec::from_iter(
-            (0..until)
-                .rev()
-                .map_while(|number| Some((number, blocks.get(&number)?))),
-        );
+        let blocks = self.blocks.get(&generation)?;
+        let until = self.end(generation);
+        let run: Vec<_> = (0..until)
+            .rev()
+            .map_while(|number| Some((number, blocks.get(&number)?)))
+            .collect();
         let mut with_records = run.iter().filter_map(|&(number, ends)| Some((number, (*ends)?)));
         let (from, (first, _)) = with_records.clone().next_back()?;
         let (_, (_, last)) = with_records.next()?;

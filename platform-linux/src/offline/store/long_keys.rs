@@ -51,7 +51,8 @@ pub(super) fn each_below<E: From<StoreError>>(
         Some(bytes) if copy_of(branch).is_some() => bytes,
         _ => return Ok(()),
     };
-    let (stem, mut node) = ([stem, bytes].concat(), Scan::of(&node_below(branch)));
+    let stem = [stem, bytes].concat();
+    let mut node = Scan::of(&node_below(branch));
     while let Some((row, value)) = node.next(rows)? {
         match branch_bytes(&row) {
             Some(_) => each_below(rows, &row, &stem, visit)?,
@@ -63,7 +64,8 @@ pub(super) fn each_below<E: From<StoreError>>(
 
 /// The keys that end in these rows.
 pub(super) fn keys_of(rows: &mut EditedRows<'_>, tails: &HashSet<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
-    let (mut keys, mut all) = (Vec::new(), Scan::of(&[]));
+    let mut keys = Vec::new();
+    let mut all = Scan::of(&[]);
     while let Some((row, _)) = all.next(rows)? {
         if Tail::of(&row).is_none() {
             each_below(rows, &row, &[], &mut |tail, key, _| -> Result<()> {
@@ -92,7 +94,8 @@ pub(super) fn repair(rows: &mut EditedRows<'_>) -> Result<Vec<Vec<u8>>> {
     while let Some((copy, _)) = copies.next(rows)? {
         rows.set(&copy[COPIES.len()..], Some(&[]))?;
     }
-    let (mut traversal, mut all) = (Traversal::default(), Scan::of(&[]));
+    let mut traversal = Traversal::default();
+    let mut all = Scan::of(&[]);
     while let Some((row, _)) = all.next(rows)? {
         if let (None, Some(head)) = (Tail::of(&row), branch_bytes(&row)) {
             repair_below(rows, &row, head, &mut traversal)?;
@@ -114,13 +117,14 @@ fn repair_below(
     stem: &[u8],
     traversal: &mut Traversal,
 ) -> Result<u64> {
-    let (mut node, mut keys) = (Scan::of(&node_below(branch)), 0);
+    let mut node = Scan::of(&node_below(branch));
+    let mut keys = 0;
     traversal.reached.insert(node.from.clone());
-    let is_reported: bool = traversal
+    let is_reported = traversal
         .lost_prefixes
         .last()
         .is_some_and(|prefix| stem.starts_with(prefix));
-    let last: Vec<u8> = [&node.from[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
+    let last = [&node.from[..], &[u8::MAX; KEY_BYTES_MAX]].concat();
     if !is_reported && copy_of(branch).is_some() && rows.may_be_lost(&node.from, &last) {
         traversal.lost_prefixes.push(stem.to_vec());
     }

@@ -26,7 +26,7 @@ pub(crate) enum Verified {
 
 /// Checks every block of a store, whether or not a leader is running.
 pub(crate) fn verify(source: &Source<'_>, progress: Progress<'_>) -> Result<Verified> {
-    let survey: Survey = match Survey::scan_until_outdated(source, progress)? {
+    let survey = match Survey::scan_until_outdated(source, progress)? {
         Ok(survey) => return Ok(Verified::Consistent(Box::new(survey))),
         Err(outdated) => outdated,
     };
@@ -40,7 +40,7 @@ pub(crate) fn verify(source: &Source<'_>, progress: Progress<'_>) -> Result<Veri
     // A block outside the tree may look wrong while it is being written, but not every time.
     for _ in 0..PASSES_MAX {
         if !flaws.is_empty() {
-            let again: Survey = Survey::single_pass(source, Scope::Quick)?;
+            let again = Survey::single_pass(source, Scope::Quick)?;
             flaws.retain(|flaw| again.flaws.contains(flaw));
         }
     }
@@ -92,8 +92,8 @@ impl TreeScan<'_> {
     fn run(&mut self) -> Result<()> {
         let mut restarts: usize = 0;
         while restarts < RESTARTS_MAX {
-            let checkpoint: Root = newest_checkpoint(self.source)?;
-            let before: Vec<u8> = self.resume_at.clone();
+            let checkpoint = newest_checkpoint(self.source)?;
+            let before = self.resume_at.clone();
             if self.visit(&checkpoint, checkpoint.tree, None, (&[], None))? == Traversal::Complete {
                 return Ok(());
             }
@@ -110,8 +110,8 @@ impl TreeScan<'_> {
         level: Option<u8>,
         (from, below): (&[u8], Option<&[u8]>),
     ) -> Result<Traversal> {
-        let is_new: bool = Codec::seq_of(link, self.first_seq + 1) <= checkpoint.name.seq;
-        let is_done: bool = below.is_some_and(|below| below <= &self.resume_at[..]);
+        let is_new = Codec::seq_of(link, self.first_seq + 1) <= checkpoint.name.seq;
+        let is_done = below.is_some_and(|below| below <= &self.resume_at[..]);
         if is_done || self.settled.contains(&link) || level == Some(0) && is_new {
             return Ok(Traversal::Complete);
         }
@@ -141,9 +141,10 @@ impl TreeScan<'_> {
                 self.settled.insert(link);
                 self.flaws.push(Flaw {
                     block: self.source.volume_block(self.source.codec.page_block(link.place)),
-                    kind: match level == Some(0) || checkpoint.used == 1 {
-                        true => FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec)),
-                        false => FlawKind::Inner,
+                    kind: if level == Some(0) || checkpoint.used == 1 {
+                        FlawKind::Rows(from.to_vec(), below.map(<[u8]>::to_vec))
+                    } else {
+                        FlawKind::Inner
                     },
                     version: link.birth.into(),
                 });

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::Layout;
-use ostrakon_core::store::tools::{Codec, Link, Sheet};
+use ostrakon_core::store::tools::{Link, Sheet};
 
 use super::draft::{Checkpoint, TreeLevel, pack};
 use super::replay::Target;
@@ -42,16 +42,17 @@ enum Merge {
 /// Releases all zones, and packs the newest tree until a leader has space to work, or as far as it goes.
 /// Returns whether the tree has fewer pages now.
 pub(super) fn free_pages(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
-    let codec: Codec = source.codec;
+    let codec = source.codec;
     // 95 % of the overfull threshold, which is also a leader's limit for puts.
-    let used_max: u32 = quota_pages(codec.layout()) / 16 * 19;
+    let used_max = quota_pages(codec.layout()) / 16 * 19;
     // A strategy that finds nothing has read the entire tree, so it is retried only after all others.
     let mut strategy: usize = 0;
-    let (mut has_gained, mut failures): (bool, usize) = (false, 0);
-    let mut survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
+    let mut has_gained = false;
+    let mut failures: usize = 0;
+    let mut survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {})?;
     // A checkpoint would drop the corrupt pages that the survey has met.
     while survey.checkpoint.used > used_max && failures <= RUN_LEAVES.len() && !survey.loses_data() {
-        let run_leaves: Option<usize> = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
+        let run_leaves = strategy.checked_sub(1).map(|index| RUN_LEAVES[index]);
         let Some(step) = next_step(source, &survey, run_leaves, matches!(target, Target::Memory))? else {
             (strategy, failures) = ((strategy + 1) % (RUN_LEAVES.len() + 1), failures + 1);
             continue;
@@ -74,11 +75,12 @@ fn next_step(
     run_leaves: Option<usize>,
     may_overwrite: bool,
 ) -> Result<Option<Checkpoint>> {
-    let budget: usize = match may_overwrite {
-        true => survey.checkpoint.used as usize / 4,
-        false => survey.unused_pages(&source.codec).count(),
+    let budget = if may_overwrite {
+        survey.checkpoint.used as usize / 4
+    } else {
+        survey.unused_pages(&source.codec).count()
     };
-    let mut merges: Vec<Merge> = match run_leaves {
+    let mut merges = match run_leaves {
         Some(leaves) => sparse_runs(source, survey, leaves, budget.min(STEP_PAGES_MAX) / leaves)?,
         None => sparse_parents(survey),
     };
@@ -94,10 +96,15 @@ fn next_step(
 
 /// Applies the merges. Only a tree that stays in memory `may_overwrite` the leaves that it replaces.
 fn merged(source: &Source<'_>, survey: &Survey, merges: &[Merge], may_overwrite: bool) -> Result<Checkpoint> {
-    let (mut draft, mut stored): (Draft, Survey) = (Draft::from_survey(survey), survey.clone());
+    let mut draft = Draft::from_survey(survey);
+    let mut stored = survey.clone();
     for merge in merges.iter().rev() {
         match merge {
-            Merge::Parents(firsts) => firsts.iter().for_each(|first| _ = stored.parents.remove(first)),
+            Merge::Parents(firsts) => {
+                for first in firsts {
+                    stored.parents.remove(first);
+                }
+            }
             Merge::Leaves(old, new) => {
                 draft.leaves.splice(old.clone(), new.clone());
                 if may_overwrite {
@@ -118,8 +125,8 @@ fn sparse_parents(survey: &Survey) -> Vec<Merge> {
     let mut starts: Vec<usize> = (0..survey.leaves.len()).filter(has_parent).collect();
     starts.push(survey.leaves.len());
     let fits = |bounds: &&[usize]| {
-        let mut page: Sheet = Sheet::new(1);
-        let children: &[(Vec<u8>, Link)] = &survey.leaves[bounds[0]..bounds[2]];
+        let mut page = Sheet::new(1);
+        let children = &survey.leaves[bounds[0]..bounds[2]];
         children
             .iter()
             .all(|(from, link)| page.push(from, &link.to_bytes()))
@@ -135,9 +142,12 @@ fn sparse_runs(
     leaves_max: usize,
     runs_max: usize,
 ) -> Result<Vec<Merge>> {
-    let (mut runs, mut start): (Vec<Merge>, usize) = (Vec::new(), 0);
+    let mut runs: Vec<Merge> = Vec::new();
+    let mut start: usize = 0;
     while start < survey.leaves.len() && runs.len() < runs_max {
-        let (mut pages, mut last, mut needed): (Vec<Sheet>, Sheet, usize) = (Vec::new(), Sheet::new(0), 1);
+        let mut pages: Vec<Sheet> = Vec::new();
+        let mut last = Sheet::new(0);
+        let mut needed: usize = 1;
         for (_, link) in &survey.leaves[start..] {
             // A corrupt leaf ends the run, and is not moved.
             let Some(page) = source.page(*link)? else { break };
@@ -152,7 +162,7 @@ fn sparse_runs(
             pages.push(page);
         }
         let rows = pages.iter().flat_map(Sheet::rows);
-        let mut new: TreeLevel = pack(0, rows.map(|(key, value)| (key.to_vec(), value)));
+        let mut new = pack(0, rows.map(|(key, value)| (key.to_vec(), value)));
         if new.len() >= pages.len() {
             start += (pages.len() / 2).max(1);
             continue;

@@ -20,15 +20,15 @@ pub(crate) fn check_upgrade(path: &Path) -> Result<()> {
 }
 
 fn check(path: &Path) -> Result<()> {
-    let volume: Volume = Volume::open(path, Access::Read)?;
+    let volume = Volume::open(path, Access::Read)?;
     let mut source: Source<'_> = Source::open(&volume)?;
     let new = *source.codec.upgraded().layout();
     if source.codec.layout().is_large() || !new.is_large() {
         return Ok(());
     }
-    let survey: Survey = Survey::scan(&source, Scope::WithoutLeaves, &mut |_, _| {})?;
-    let draft: Draft = Draft::build(&mut source, &survey)?;
-    let quota: u64 = new.capacity_bytes();
+    let survey = Survey::scan(&source, Scope::WithoutLeaves, &mut |_, _| {})?;
+    let draft = Draft::build(&mut source, &survey)?;
+    let quota = new.capacity_bytes();
     // No row is charged twice its size, so a store under half its quota always fits.
     if u64::from(draft.checkpoint.used) * (BLOCK_BYTES as u64) < quota / 2 {
         return Ok(());

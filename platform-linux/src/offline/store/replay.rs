@@ -45,7 +45,7 @@ impl Target<'_> {
 /// Applies the entire log, and packs the tree if the next leaders would lack pages for their zones.
 /// Returns whether a leader would have run out of pages.
 pub(super) fn replay(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<bool> {
-    let mut lacked_pages: bool = false;
+    let mut lacked_pages = false;
     loop {
         match recover(source, target)? {
             Some(checkpoint) if is_overfull(source.codec.layout(), checkpoint.used) => {
@@ -64,11 +64,13 @@ fn recover(source: &mut Source<'_>, target: &mut Target<'_>) -> Result<Option<Ro
     if source.codec.layout().has_seats() {
         // Without fencing, only the hosts of the two seats may open the store. This tool is neither, so
         // make the overlay look like a store that uses fencing.
-        let (highest, fenced) = (source.highest_generation()?, source.codec.without_seats());
+        let highest = source.highest_generation()?;
+        let fenced = source.codec.without_seats();
         source.write_overlay(fenced.label_blocks().map(|at| fenced.label(at, false)));
         source.write_overlay(Codec::MARKERS.map(|at| fenced.marker(at, highest)));
     }
-    let (layout, state) = (*source.codec.layout(), source.volume.state());
+    let layout = *source.codec.layout();
+    let state = source.volume.state();
     let mut bytes = vec![0; (CACHE_PAGES + LOG_BLOCKS) * BLOCK_BYTES];
     let (pages, log) = bytes.as_chunks_mut().0.split_at_mut(CACHE_PAGES);
     let needs = Needs::of(&layout, 0);

@@ -45,14 +45,16 @@ struct Pages {
 impl Pages {
     /// `None` if the map is corrupt, or names few pages that exist.
     fn of_map(source: &Source<'_>, name: RootName) -> Result<Option<Self>> {
-        let (codec, mut map, mut pages) = (&source.codec, Vec::new(), Self::default());
+        let codec = &source.codec;
+        let mut map = Vec::new();
+        let mut pages = Self::default();
         for at in codec.map_blocks(name) {
             match codec.read_map(&source.read(at)?, at, name) {
                 Some(part) => map.extend(part),
                 None => return Ok(None),
             }
         }
-        let zones = HashSet::<u32>::from_iter(codec.zones(&map));
+        let zones: HashSet<u32> = codec.zones(&map).collect();
         for page_no in codec.taken(&map).filter(|page_no| !zones.contains(page_no)) {
             pages.count += 1;
             let Some((page, link)) = source.page_at(page_no)? else {
@@ -67,7 +69,8 @@ impl Pages {
     }
 
     fn of_tree(source: &Source<'_>, root_page: Link) -> Result<Self> {
-        let (mut pages, mut pending) = (Self::default(), vec![root_page]);
+        let mut pages = Self::default();
+        let mut pending = vec![root_page];
         while let Some(link) = pending.pop() {
             pages.count += 1;
             if let Some(page) = source.page(link)?
@@ -173,7 +176,8 @@ impl<'a> Rescue<'a> {
     /// Candidates from the most recently written trees and the newest log. Every checkpoint that changes
     /// a page also writes a root page. This reads all pages.
     pub(super) fn by_page_scan(&self) -> Result<Vec<Candidate>> {
-        let (source, mut root_pages) = (self.source, HashMap::<u32, (u8, Link)>::new());
+        let source = self.source;
+        let mut root_pages = HashMap::<u32, (u8, Link)>::new();
         for page_no in source.codec.places() {
             if let Some((page, link)) = source.page_at(page_no)?
                 && self
@@ -206,8 +210,10 @@ impl<'a> Rescue<'a> {
     /// tree without a gap. `is_own_tree` means that the tree is known to belong to the generation in
     /// `name`.
     fn candidate(&self, name: RootName, tree: Link, pages: &Pages, is_own_tree: bool) -> Candidate {
-        let (mut checkpoint, logs) = (self.newest.unwrap_or_default(), &self.logs);
-        let (generation, end) = (name.generation, logs.end(name.generation));
+        let mut checkpoint = self.newest.unwrap_or_default();
+        let logs = &self.logs;
+        let generation = name.generation;
+        let end = logs.end(name.generation);
         (
             checkpoint.name,
             checkpoint.tree,

@@ -45,15 +45,16 @@ pub(in crate::offline) fn with_new_key(old: &SuperBlock) -> SuperBlock {
 pub(crate) fn rekey(path: &Path, voters: Voters, tokens_slot: u8, write: &mut Write<'_>) -> Result<()> {
     let mut locked = LockedVolume::open(path, voters)?;
     locked.revoke_tokens(tokens_slot, write)?;
-    let state: SuperBlock = with_new_key(locked.volume.state());
+    let state = with_new_key(locked.volume.state());
     let is_idle = |locked: &LockedVolume| Region::read(&locked.volume).blocks == locked.region.blocks;
     if is_idle(&locked) {
         write_all(&locked.volume, superblock_copies(&locked.volume, &state), write)?;
     }
     locked.volume.reread()?;
-    match *locked.volume.state() == state && is_idle(&locked) {
-        true => Ok(()),
-        false => Err(ChangeError::Changed.into()),
+    if *locked.volume.state() == state && is_idle(&locked) {
+        Ok(())
+    } else {
+        Err(ChangeError::Changed.into())
     }
 }
 
@@ -92,15 +93,15 @@ pub(crate) fn repair(
     let survey = Survey::scan(&source, Scope::Everything, progress)?;
     let draft = Draft::build(&mut source, &survey)?;
     report(&survey.flaws, &draft.losses);
-    let needs_repair: bool = !survey.flaws.is_empty() || draft.lacked_pages;
+    let needs_repair = !survey.flaws.is_empty() || draft.lacked_pages;
     let mut garbage: Vec<Vec<u8>> = Vec::new();
     if !survey.loses_data() {
         // An interrupted repair may have left orphaned chunks.
-        let mut repaired: Draft = draft.clone();
+        let mut repaired = draft.clone();
         repair_rows(&source, &[], &mut repaired)?;
         garbage = repaired.garbage;
     }
-    let needs_packing: bool = is_overfull(source.codec.layout(), survey.checkpoint.used);
+    let needs_packing = is_overfull(source.codec.layout(), survey.checkpoint.used);
     // A commit also clears a leader's note of a corrupt page that has turned out to be intact.
     if needs_repair || survey.checkpoint.damaged != 0 || needs_packing || !garbage.is_empty() {
         let (survey, mut draft) =
@@ -144,13 +145,13 @@ pub(crate) fn advance_counters(
     let draft = Draft::build(&mut source, &survey)?;
     let (survey, mut draft) = locked.ensure_space(&mut source, Scope::Everything, (survey, draft), write)?;
     let last = draft.revision();
-    let position: StorePosition = StorePosition {
+    let position = StorePosition {
         revision: last,
         checkpoint: survey.checkpoint.name,
         next_generation: draft.checkpoint.name.generation.number,
     };
     draft.advance_counters(&source, plan(position))?;
-    let new: u64 = draft.revision();
+    let new = draft.revision();
     locked.commit_without_garbage(&mut source, (survey, draft), write)?;
     drop(source);
     Ok((locked.volume, [last, new]))
@@ -158,9 +159,8 @@ pub(crate) fn advance_counters(
 
 /// The store after an upgrade. `None` if there is nothing to do.
 pub(in crate::offline) fn plan_upgrade(source: &Source<'_>, leaders: Leaders) -> Result<Option<Codec>> {
-    let suits_firmware: bool =
-        may_have_firmware_leader(source.codec.layout(), &source.volume.state().geometry);
-    let new: Codec = match leaders {
+    let suits_firmware = may_have_firmware_leader(source.codec.layout(), &source.volume.state().geometry);
+    let new = match leaders {
         Leaders::Firmware => source
             .codec
             .for_small_caches()
@@ -215,8 +215,8 @@ pub(crate) struct GrowOptions {
 pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> Result<[Option<Layout>; 2]> {
     let mut locked = LockedVolume::open(path, growth.voters)?;
     let mut geometry = locked.volume.state().geometry;
-    let found: u64 = size_blocks(locked.volume.device())?;
-    let blocks: u64 = growth.device_blocks.unwrap_or(found).max(geometry.total_blocks());
+    let found = size_blocks(locked.volume.device())?;
+    let blocks = growth.device_blocks.unwrap_or(found).max(geometry.total_blocks());
     geometry.reserved_blocks = blocks.min(DEVICE_BLOCKS_LIMIT) - geometry.reserved.0;
     let old = match Source::open(&locked.volume) {
         Err(StoreError::NoStore) => None,
@@ -226,7 +226,7 @@ pub(crate) fn grow(path: &Path, growth: GrowOptions, write: &mut Write<'_>) -> R
     let Some(old) = old else {
         return Ok([None, add_store(locked, geometry, growth, write)?]);
     };
-    let layout: Layout = plan_growth(
+    let layout = plan_growth(
         old.layout(),
         &geometry,
         (growth.options, growth.leaders),
@@ -265,11 +265,11 @@ fn add_store(
         .options
         .plan_new(&geometry, growth.leaders)
         .map_err(StoreError::Plan)?;
-    let state: SuperBlock = SuperBlock {
+    let state = SuperBlock {
         geometry,
         ..*locked.volume.state()
     };
-    let store: NewStore = NewStore::new(&state, layout, checksum);
+    let store = NewStore::new(&state, layout, checksum);
     if !growth.overwrites {
         creation::ensure_free(&locked.volume, &store, write)?;
     }

@@ -104,7 +104,8 @@ impl Rows for EditedRows<'_> {
 
 /// Repairs the rows, and records the losses in the draft. Orphaned chunks are only listed as its garbage.
 pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
-    let (counters, mut losses) = (draft.checkpoint.counters, Vec::new());
+    let counters = draft.checkpoint.counters;
+    let mut losses = Vec::new();
     let mut rows = EditedRows::new(source, draft, flaws);
     let mut candidates =
         vec![Candidate::default(); (draft.leaves.len() * LONG_VALUES_PER_LEAF).clamp(1, CANDIDATES_MAX)];
@@ -119,7 +120,7 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         match row_repair.step(&mut rows, &mut candidates)? {
             Mended::More => {}
             Mended::LostValue if Tail::of(row_repair.row()).is_some() => {
-                _ = lost_tails.insert(row_repair.row().to_vec())
+                _ = lost_tails.insert(row_repair.row().to_vec());
             }
             Mended::LostValue => losses.push(Loss::Value(row_repair.key().to_vec())),
             Mended::LostLeaseTime(lease) => losses.push(Loss::LeaseTime(lease)),
@@ -128,15 +129,15 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         }
     };
     if !lost_tails.is_empty() {
-        let keys: Vec<Vec<u8>> = long_keys::keys_of(&mut EditedRows::new(source, draft, flaws), &lost_tails)?;
+        let keys = long_keys::keys_of(&mut EditedRows::new(source, draft, flaws), &lost_tails)?;
         losses.extend(keys.into_iter().map(Loss::Value));
         long_keys::repair(&mut rows)?;
     }
-    let mut edits: Edits = rows.edits;
+    let mut edits = rows.edits;
     // One lost leaf can orphan chunks in more leaves than one checkpoint has pages for.
     draft.garbage = Vec::new();
     edits.retain(|row, value| {
-        let is_garbage: bool = value.is_none() && matches!(Row::decode(row, &[]), Some(Row::Chunk(..)));
+        let is_garbage = value.is_none() && matches!(Row::decode(row, &[]), Some(Row::Chunk(..)));
         draft.garbage.extend(is_garbage.then(|| row.clone()));
         !is_garbage
     });
@@ -158,15 +159,14 @@ pub(super) fn remove(source: &Source<'_>, draft: &mut Draft, rows: &[Vec<u8>]) -
 /// Repairs the tries of long keys. This precedes log replay, whose deletions must find every key.
 pub(super) fn repair_branches(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft) -> Result<()> {
     // Ignore flaws that cover all keys: their own report already says that any key may be lost.
-    let flaws = Vec::from_iter(
-        flaws
-            .iter()
-            .filter(|flaw| flaw.kind.keys() != Some((&[], None)))
-            .cloned(),
-    );
+    let flaws: Vec<_> = flaws
+        .iter()
+        .filter(|flaw| flaw.kind.keys() != Some((&[], None)))
+        .cloned()
+        .collect();
     let mut rows = EditedRows::new(source, draft, &flaws);
-    let prefixes: Vec<Vec<u8>> = long_keys::repair(&mut rows)?;
-    let edits: Edits = rows.edits;
+    let prefixes = long_keys::repair(&mut rows)?;
+    let edits = rows.edits;
     draft.losses.extend(prefixes.into_iter().map(Loss::LongKeys));
     apply(source, draft, edits)
 }
@@ -195,7 +195,7 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
     let [first, end] = [slot, slot + 1].map(|slot| PrivatePart::key(slot, 0));
     let mut edits = Edits::new();
     for (_, leaf) in draft.leaves.iter().take(draft.leaf_of(&end) + 1) {
-        let page: Sheet = leaf.read(source)?;
+        let page = leaf.read(source)?;
         let parts = page
             .rows()
             .filter(|(key, _)| (&first[..]..&end[..]).contains(key));
@@ -214,14 +214,12 @@ pub(super) fn clear_private(source: &Source<'_>, draft: &mut Draft, slot: u8) ->
 fn apply(source: &Source<'_>, draft: &mut Draft, mut edits: Edits) -> Result<()> {
     while let Some(index) = edits.keys().next_back().map(|last| draft.leaf_of(last)) {
         let (from, leaf) = &draft.leaves[index];
-        let (own, page) = (
-            edits.split_off(if index == 0 { &[][..] } else { from }),
-            leaf.read(source)?,
-        );
-        let mut rows = Edits::from_iter(
-            page.rows()
-                .map(|(key, value)| (key.to_vec(), Some(value.to_vec()))),
-        );
+        let own = edits.split_off(if index == 0 { &[][..] } else { from });
+        let page = leaf.read(source)?;
+        let mut rows: Edits = page
+            .rows()
+            .map(|(key, value)| (key.to_vec(), Some(value.to_vec())))
+            .collect();
         if own.iter().any(|(key, value)| rows.get(key) != Some(value)) {
             rows.extend(own);
             draft.leaves.splice(

@@ -45,7 +45,8 @@ impl<'a> Source<'a> {
         if volume.is_witness() || volume.replaces_witness() {
             return Err(StoreError::OnWitness);
         }
-        let (device, is_absent) = (Device::new(volume), StoreHead::is_absent(volume));
+        let device = Device::new(volume);
+        let is_absent = StoreHead::is_absent(volume);
         if is_absent && !label::has_store_blocks(&device) {
             return Err(StoreError::NoStore);
         }
@@ -59,12 +60,13 @@ impl<'a> Source<'a> {
         // closed.
         let (codec, label, is_closed) = match copies.into_iter().min_by_key(|copy| copy.2) {
             Some(copy) => copy,
-            None => label::search(&device)?.ok_or(match is_absent {
-                true => StoreError::NoStore,
-                false => StoreError::NoLabel,
+            None => label::search(&device)?.ok_or(if is_absent {
+                StoreError::NoStore
+            } else {
+                StoreError::NoLabel
             })?,
         };
-        let codec: Codec = codec.following_roots(|at| device.read(at))?;
+        let codec = codec.following_roots(|at| device.read(at))?;
         volume.require_store(codec.layout())?;
         Ok(Self {
             label,
@@ -89,17 +91,18 @@ impl<'a> Source<'a> {
 
     /// The layout, unless a command has left the store half changed.
     pub(in crate::offline) fn open_layout(&self) -> Result<Layout> {
-        match self.is_closed || self.is_half_closed || self.label.is_none() {
-            true => Err(StoreError::NeedsRepair(self.volume_block(0))),
-            false => Ok(*self.codec.layout()),
+        if self.is_closed || self.is_half_closed || self.label.is_none() {
+            Err(StoreError::NeedsRepair(self.volume_block(0)))
+        } else {
+            Ok(*self.codec.layout())
         }
     }
 
     /// The writes for an open label. The copy in use comes last, because it may be the only intact one.
     pub(in crate::offline) fn labels(&self) -> Vec<Placed> {
-        let mut blocks = Vec::from_iter(self.codec.label_blocks());
+        let mut blocks: Vec<_> = self.codec.label_blocks().collect();
         blocks.sort_by_key(|&at| Some(at) == self.label);
-        Vec::from_iter(blocks.into_iter().map(|at| self.codec.label(at, false)))
+        blocks.into_iter().map(|at| self.codec.label(at, false)).collect()
     }
 
     /// Converts a store-relative block number to one in the volume.
@@ -183,7 +186,8 @@ impl<'a> Device<'a> {
     /// Returns no bytes only if every attempt fails while the superblock stays readable. So neither a
     /// lost path nor a transient error is mistaken for data loss.
     pub(super) fn read(&self, at: u64) -> Result<Vec<u8>> {
-        let (device, number) = (self.volume.device(), self.volume.state().geometry.reserved.0 + at);
+        let device = self.volume.device();
+        let number = self.volume.state().geometry.reserved.0 + at;
         let mut buffer = AlignedBuffer::blocks(1);
         if self.unreadable.borrow().contains(&at) {
             return Ok(Vec::new());

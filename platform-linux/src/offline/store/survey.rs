@@ -84,14 +84,15 @@ impl Survey {
     ) -> Result<Result<Self, Self>> {
         let mut last = Self::default();
         for _ in 0..PASSES_MAX {
-            let suspects = HashSet::<Flaw>::from_iter(std::mem::take(&mut last.flaws));
+            let suspects: HashSet<Flaw> = std::mem::take(&mut last.flaws).into_iter().collect();
             last = Pass::after(&last, source, scope, progress).run()?;
             if !last.flaws.is_empty() && !is_usable(&last)? {
                 break;
             } else if last.flaws.iter().all(|flaw| suspects.contains(flaw)) {
-                return match scope == Scope::Everything && last.loses_data() {
-                    true => last.rescued(source, progress).map(Ok),
-                    false => Ok(Ok(last)),
+                return if scope == Scope::Everything && last.loses_data() {
+                    last.rescued(source, progress).map(Ok)
+                } else {
+                    Ok(Ok(last))
                 };
             }
         }
@@ -106,7 +107,8 @@ impl Survey {
     /// If the newest checkpoint record is lost, the scan has used an older one, whose log and pages may
     /// have been reused. So this tries reconstructions of newer ones, and keeps the one that loses least.
     fn rescued(self, source: &Source<'_>, progress: Progress<'_>) -> Result<Self> {
-        let (stored, first_slot) = (self.stored, source.volume_block(Codec::ROOTS.start));
+        let stored = self.stored;
+        let first_slot = source.volume_block(Codec::ROOTS.start);
         let lacks_checkpoint = self.flaws.iter().any(|flaw| flaw.kind == FlawKind::Checkpoint);
         if self.is_under_repair() && !lacks_checkpoint {
             return Ok(self);
@@ -248,7 +250,8 @@ impl<'a> Pass<'a> {
     /// Where copies are adjacent, one corrupt range can destroy all of a generation's checkpoint records
     /// and maps. Only its log then reveals it, and a normal recovery cannot afford to scan all logs.
     fn check_later_logs(&mut self) -> Result<()> {
-        let (checkpoint, flaws) = (self.found.checkpoint, &self.found.flaws);
+        let checkpoint = self.found.checkpoint;
+        let flaws = &self.found.flaws;
         let may_have_successor = flaws.iter().any(|flaw| flaw.kind == FlawKind::Header)
             || self.source.highest_generation()? > checkpoint.name.generation.number;
         if self.scope == Scope::Quick
@@ -313,23 +316,24 @@ impl<'a> Pass<'a> {
 
     /// Checks every copy of the label, the epoch records, the checkpoint records and the seats' blocks.
     fn check_header_blocks(&mut self) -> Result<()> {
-        let (source, checkpoint) = (self.source, self.found.checkpoint);
+        let source = self.source;
+        let checkpoint = self.found.checkpoint;
         let head = StoreHead::read(source.volume);
-        let mut corrupt = Vec::from_iter(
-            head.iter()
-                .flat_map(StoreHead::damaged)
-                .map(|(at, _)| at.0 - source.volume_block(0).0),
-        );
+        let mut corrupt: Vec<_> = head
+            .iter()
+            .flat_map(StoreHead::damaged)
+            .map(|(at, _)| at.0 - source.volume_block(0).0)
+            .collect();
         let labels = source.codec.label_blocks();
         for (at, block) in labels
             .map(|at| source.codec.label(at, source.is_closed))
             .chain(source.codec.root(&checkpoint))
         {
-            let found: Vec<u8> = source.read(at)?;
+            let found = source.read(at)?;
             let age =
                 |checkpoint: Root| -> (u64, u64) { (checkpoint.name.generation.number, checkpoint.name.seq) };
             // A running leader may have reused the slot since this pass began.
-            let is_reused: bool = self.found.stored == Some(checkpoint)
+            let is_reused = self.found.stored == Some(checkpoint)
                 && source
                     .codec
                     .read_root(&found, at)
@@ -356,9 +360,9 @@ impl<'a> Pass<'a> {
                 .iter()
                 .all(|flaw| flaw.block != source.volume_block(at))
         });
-        corrupt
-            .into_iter()
-            .for_each(|at| self.add_flaw(at, FlawKind::Header, 0));
+        for at in corrupt {
+            self.add_flaw(at, FlawKind::Header, 0);
+        }
         if source.is_closed || source.is_half_closed {
             self.add_flaw(source.label.unwrap_or(0), FlawKind::ClosedLabel, 0);
         }
@@ -366,7 +370,9 @@ impl<'a> Pass<'a> {
     }
 
     fn read_map(&mut self) -> Result<Option<Vec<u8>>> {
-        let (codec, name, mut map) = (&self.source.codec, self.found.checkpoint.name, Some(Vec::new()));
+        let codec = &self.source.codec;
+        let name = self.found.checkpoint.name;
+        let mut map = Some(Vec::new());
         for at in codec.map_blocks(name) {
             match (codec.read_map(&self.source.read(at)?, at, name), &mut map) {
                 (Some(part), Some(map)) => map.extend(part),
@@ -382,7 +388,9 @@ impl<'a> Pass<'a> {
 
     /// Validates the log as recovery does, and then checks every copy of each block.
     fn check_log(&mut self) -> Result<()> {
-        let (source, codec, checkpoint) = (self.source, &self.source.codec, self.found.checkpoint);
+        let source = self.source;
+        let codec = &self.source.codec;
+        let checkpoint = self.found.checkpoint;
         let (end, is_intact) = codec.judge_log(&checkpoint, |at| source.read(at))?;
         for number in checkpoint.log_from..end {
             let generation = checkpoint.name.generation;
@@ -448,9 +456,9 @@ impl<'a> Pass<'a> {
         let is_partial = (self.found.stored != Some(self.found.checkpoint) || self.found.is_under_repair())
             && self.found.pages() < self.found.checkpoint.used as usize;
         let has_orphans = (is_partial || !gaps.is_empty()) && self.scope != Scope::Quick;
-        gaps.into_iter().for_each(|LostSubtree { link, rows }| {
-            self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner))
-        });
+        for LostSubtree { link, rows } in gaps {
+            self.add_page_flaw(link, map.map_or(rows, |_| FlawKind::Inner));
+        }
         let map = match map {
             Some(map) if has_orphans => map,
             _ => return Ok(()),
@@ -460,7 +468,7 @@ impl<'a> Pass<'a> {
         if !self.found.flaws.is_empty() && self.found.is_outdated(self.source)? {
             return Ok(());
         }
-        let zones = HashSet::<u32>::from_iter(codec.zones(map));
+        let zones: HashSet<u32> = codec.zones(map).collect();
         for page_no in codec.taken(map).filter(|page_no| !zones.contains(page_no)) {
             if !self.found.used_pages.insert(page_no) {
                 continue;
@@ -472,7 +480,7 @@ impl<'a> Pass<'a> {
                 .filter(|(page, _)| has_valid_rows(page))
             {
                 Some((page, link)) if page.level() == 0 && self.found.is_under_repair() => {
-                    self.found.orphans.push(link)
+                    self.found.orphans.push(link);
                 }
                 Some((page, link)) if page.level() == 0 => self
                     .found
@@ -491,7 +499,7 @@ impl<'a> Pass<'a> {
     fn drop_overlaps(&mut self) -> Result<()> {
         let mut kept: Vec<(Vec<u8>, Link, Vec<u8>)> = Vec::new();
         for (from, link) in std::mem::take(&mut self.found.leaves) {
-            let page: Sheet = match self.source.page(link)? {
+            let page = match self.source.page(link)? {
                 Some(page) => page,
                 // A running leader has reused it, so no later pass confirms this flaw.
                 None if self.found.is_outdated(self.source)? => {
@@ -504,9 +512,10 @@ impl<'a> Pass<'a> {
             match kept.pop_if(|(_, _, before)| *before >= from) {
                 None => kept.push((from, link, last)),
                 Some(other) => {
-                    let [older, newer] = match Codec::is_older(link, other.1) {
-                        true => [(from, link, last), other],
-                        false => [other, (from, link, last)],
+                    let [older, newer] = if Codec::is_older(link, other.1) {
+                        [(from, link, last), other]
+                    } else {
+                        [other, (from, link, last)]
                     };
                     self.add_page_flaw(older.1, FlawKind::Rows(Vec::new(), None));
                     kept.push(newer);

@@ -67,10 +67,8 @@ fn cut_at_each_write(name: &str, idle: Idle, cut_write: CutWrite) {
     let device = DeviceFile::open(original.path(), Access::Read).unwrap();
     let old = Volume::translated(device, first_layout::translate_superblock).unwrap();
     for writes in 0..=6 {
-        let (file, case) = (
-            image(name),
-            format!("{name}, {cut_write:?} after {writes} writes"),
-        );
+        let file = image(name);
+        let case = format!("{name}, {cut_write:?} after {writes} writes");
         assert_eq!(cut(file.path(), idle, writes, cut_write), writes < 6, "{case}");
         let is_open_to_both =
             is_open_to_old_hosts(file.path()) && Volume::open(file.path(), Access::Read).is_ok();

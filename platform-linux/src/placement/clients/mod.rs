@@ -68,10 +68,8 @@ impl ConnectionTracker {
             table,
             runs_here: AtomicBool::new(false),
         });
-        let (weak, ips) = (
-            Arc::downgrade(&known),
-            Vec::from_iter(addresses.iter().map(|address| address.ip)),
-        );
+        let weak = Arc::downgrade(&known);
+        let ips: Vec<_> = addresses.iter().map(|address| address.ip).collect();
         thread::Builder::new()
             .name("ostrakon-clients".to_owned())
             .spawn(move || watch(&weak, &ips))?;
@@ -192,7 +190,9 @@ impl ActivePeriod {
         }
         if TICKLES.contains(&self.scans) {
             // Fails if there is no route to the client.
-            self.inherited.iter().for_each(|each| drop(each.tickle()));
+            for each in &self.inherited {
+                drop(each.tickle());
+            }
         }
         match Connection::all() {
             Ok(all) => {

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn table_replica_syncs_incrementally_and_resets_per_leader() {
-        let (mut copy, mut seen) = (Table::new(0), 0);
+        let mut copy = Table::new(0);
+        let mut seen = 0;
         for seed in [1 << 40, u64::MAX, 1 << 20] {
             let mut table = Table::new(seed);
             for (ports, changes) in [(0..10, 10), (0..10, 0), (3..13, 3)] {
@@ -151,7 +152,7 @@ mod tests {
         let open = (0..=SLOTS).map(client).collect();
         let changes = update(&[], &open, &[client(999)].into());
         assert_eq!((changes.len(), changes[0].1), (CHANGES_PER_UPDATE, client(999)));
-        let full = Vec::from_iter((0..SLOTS).map(|slot| (slot, client(slot))));
+        let full: Vec<_> = (0..SLOTS).map(|slot| (slot, client(slot))).collect();
         assert_eq!(update(&full, &open, &open), []);
     }
 }

@@ -32,7 +32,7 @@ impl ApplicationWatch {
             self.required = roster.voters.values().find_map(|voter| voter.application.clone());
         }
         mount.set_other_job(own.role == Role::Service);
-        let leads: bool = matches!(mount.connected_to(), Some((_, None)));
+        let leads = matches!(mount.connected_to(), Some((_, None)));
         if let Some(server) = &mount.service().application {
             own.is_application_down = leads && !server.is_serving();
             return server.problem().map(|problem| problem.to_string());
@@ -55,8 +55,8 @@ impl ApplicationWatch {
         own: &Voter,
         roster: Option<&Roster>,
     ) -> Option<Message> {
-        let roster: &Roster = roster.filter(|it| own.application.is_some() && it.target.is_none())?;
-        let is_dropped: bool = roster.voters.get(&mount.rid().value())?.application.is_none();
+        let roster = roster.filter(|it| own.application.is_some() && it.target.is_none())?;
+        let is_dropped = roster.voters.get(&mount.rid().value())?.application.is_none();
         (is_dropped && now >= self.next_request_at && mount.could_lead(now)).then(|| {
             self.next_request_at = now + REQUEST_INTERVAL;
             Message::HandOver(mount.rid().value())

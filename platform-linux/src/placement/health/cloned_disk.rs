@@ -51,7 +51,7 @@ pub(crate) struct ClonedDisk {
 
 impl ClonedDisk {
     pub(super) fn load(volume: VolumeId, own: SocketAddr, orders: &Orders) -> Self {
-        let saved: Option<CloneRecord> = StateDir::of(volume, &own.to_string()).clone_record();
+        let saved = StateDir::of(volume, &own.to_string()).clone_record();
         Self {
             volume,
             own,
@@ -86,10 +86,12 @@ impl ClonedDisk {
         }
         self.saving.take();
         if self.saved != self.record && !self.saving.is_busy() {
-            let (volume, own, record) = (self.volume, self.own, self.record);
+            let volume = self.volume;
+            let own = self.own;
+            let record = self.record;
             self.saved = record;
             self.saving.begin(move || {
-                let saved: std::io::Result<()> = StateDir::of(volume, &own.to_string())
+                let saved = StateDir::of(volume, &own.to_string())
                     .set_clone_record(record)
                     .and_then(|()| record.map_or(Ok(()), |_| StateDir::set_trusted(volume, None)));
                 if let Err(error) = saved {
@@ -109,9 +111,9 @@ impl ClonedDisk {
     }
 
     fn poll_recheck(&mut self, now: Instant, mount: &mut VoterMount) -> Option<()> {
-        let seq: u64 = mount.super_view()?.state.seq;
-        let is_provisional: bool = self.trusted_seq == Some(seq);
-        let evidence: Option<Evidence> = self
+        let seq = mount.super_view()?.state.seq;
+        let is_provisional = self.trusted_seq == Some(seq);
+        let evidence = self
             .recheck
             .take()
             .filter(|it| it.0 == self.record)
@@ -132,15 +134,17 @@ impl ClonedDisk {
             }
             (None, Some(Evidence::RivalGone)) => self.is_same_rival = false,
             (None, Some(Evidence::Rival(addr))) if is_provisional => {
-                self.distrust(mount, CloneRecord::Unidentified(addr))
+                self.distrust(mount, CloneRecord::Unidentified(addr));
             }
             _ if now >= self.recheck_at
                 && (is_provisional || self.record.is_some() || self.unproven.is_some()) =>
             {
                 self.recheck_at = now + RECHECK_INTERVAL;
-                let (volume, own, record, device) =
-                    (self.volume, self.own, self.record, self.device.clone()?);
-                let suspect: Option<SocketAddr> = match record {
+                let volume = self.volume;
+                let own = self.own;
+                let record = self.record;
+                let device = self.device.clone()?;
+                let suspect = match record {
                     Some(record) if self.is_same_rival => record.leader(),
                     Some(_) => None,
                     None => self.unproven,
@@ -155,8 +159,7 @@ impl ClonedDisk {
                     let is_refuted = |addr: SocketAddr| -> bool {
                         serves_other_volume(volume, addr) && search_rival(&device, Some(own)) == Some(None)
                     };
-                    let is_cleared: bool =
-                        StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);
+                    let is_cleared = StateDir::is_trusted(volume, seq) || suspect.is_some_and(is_refuted);
                     (record, is_cleared.then_some(Evidence::Cleared))
                 });
             }

@@ -54,7 +54,7 @@ impl GatewayHealth {
     pub(crate) fn receive(&self, bytes: &[u8]) {
         for &byte in bytes.iter().filter(|&&byte| byte != HEARTBEAT) {
             if byte == b'\n' {
-                let line: Vec<u8> = std::mem::take(&mut self.shared().incomplete_line);
+                let line = std::mem::take(&mut self.shared().incomplete_line);
                 if let Ok(report) = serde_json::from_slice(&line) {
                     self.shared().report = Some(Arc::new(report));
                 }

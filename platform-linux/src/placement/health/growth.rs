@@ -78,7 +78,7 @@ impl Grower {
         let Some(GrowthCommand { id, step }) = command else {
             return;
         };
-        let answer: Option<GrowthResponse> = match step {
+        let answer = match step {
             GrowthStep::Measure => return self.prepare(id, |_| Ok(())),
             GrowthStep::Check(blocks) => return self.prepare(id, move |storage| storage.check(blocks)),
             GrowthStep::Allocate(blocks) => return self.prepare(id, move |storage| storage.allocate(blocks)),
@@ -116,7 +116,7 @@ impl Grower {
             mirror.requested_extent.store(blocks, Ordering::Relaxed);
             return None;
         }
-        let is_repeated: bool = self.begun.replace((id, next)) == Some((id, next));
+        let is_repeated = self.begun.replace((id, next)) == Some((id, next));
         (is_repeated || mount.service().store().grow(next).is_err()).then(|| {
             refused(
                 "the store expansion was aborted. See this host's log, and run `ostrakon kv verify`"
@@ -136,7 +136,7 @@ impl Grower {
             && let Some((Dimensions { layout, .. }, state)) = serving(mount)
             && self.published != Some(layout)
         {
-            let witness: PathBuf = self.device.clone();
+            let witness = self.device.clone();
             self.publishing.begin(move || {
                 publish_limits(&witness, state.volume, layout)
                     .ok()

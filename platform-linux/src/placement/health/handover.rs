@@ -5,7 +5,7 @@
 use ostrakon_core::platform::time::{Duration, Instant};
 
 use crate::host::Part;
-use crate::placement::roster::{ARRIVAL_TIME, Roster, Voter};
+use crate::placement::roster::{ARRIVAL_TIME, Roster};
 use crate::placement::{Bulletin, ClusterView, HostView, MountId, Obstacle};
 
 /// Long enough for a crashed or frozen gateway to be restarted.
@@ -29,7 +29,7 @@ impl Successor {
     /// Who should lead in place of the roster's leader, which has no service.
     pub(super) fn find(quorum: usize, roster: &Roster, bulletin: &Bulletin) -> Option<Self> {
         let view: ClusterView<'_> = ClusterView::new(quorum, Some(roster), None);
-        let leader: &Voter = roster.leading()?;
+        let leader = roster.leading()?;
         if view.cluster_blocker().is_some_and(|it| it.blocks_move()) {
             return None;
         } else if !bulletin.hosts.is_empty() && leader.application.is_none() {
@@ -82,7 +82,7 @@ impl HandoverTimer {
             self.last = None;
         }
         self.last_wanted_at = successor.map(|_| now)?;
-        let delay: Duration = match successor? {
+        let delay = match successor? {
             Successor::ServiceHost => ARRIVAL_TIME,
             Successor::Voter(_) if self.last.is_some_and(|(_, pause)| pause >= PAUSE_FUTILE) => return None,
             Successor::Voter(_) => REPAIR_TIME,
@@ -90,7 +90,7 @@ impl HandoverTimer {
         if now.since(self.wanted_since?) < delay || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return None;
         }
-        let pause: Duration = self.last.map_or(PAUSE_MIN, |(_, pause)| pause.times(2));
+        let pause = self.last.map_or(PAUSE_MIN, |(_, pause)| pause.times(2));
         self.last = Some((now, pause.min(PAUSE_MAX)));
         successor
     }
@@ -100,13 +100,13 @@ impl HandoverTimer {
 mod tests {
     use super::*;
     use crate::placement::HostReport;
-    use crate::placement::roster::{Role, Settings};
+    use crate::placement::roster::{Role, Settings, Voter};
 
     /// Voter 0 leads.
     fn roster(role: Role, faults: [Option<Part>; 2]) -> Roster {
-        let mut roster: Roster = Roster::default();
+        let mut roster = Roster::default();
         for (id, role) in [(0, Role::Server), (1, role)] {
-            let mut voter: Voter = Voter::new(format!("h{id}"), ([10, 0, 0, id as u8], 340).into(), role);
+            let mut voter = Voter::new(format!("h{id}"), ([10, 0, 0, id as u8], 340).into(), role);
             voter
                 .impaired
                 .extend(faults[id].map(|part| (part, String::new())));
@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn hands_over_to_a_service_host_unless_that_is_unsafe_or_futile() {
         let hands_over = |fault: Option<Part>, change: fn(&mut HostReport)| -> bool {
-            let mut bulletin: Bulletin = Bulletin::default();
+            let mut bulletin = Bulletin::default();
             change(bulletin.hosts.entry(1).or_default());
             Successor::find(1, &roster(Role::Service, [None, fault]), &bulletin).is_some()
         };
@@ -139,14 +139,14 @@ mod tests {
             ([Some(Part::Gateway); 2], None),
             ([Some(Part::Room), None], None),
         ] {
-            let roster: Roster = roster(Role::Server, faults);
+            let roster = roster(Role::Server, faults);
             assert_eq!(Successor::find(1, &roster, &Bulletin::default()), expected);
         }
     }
 
     #[test]
     fn stops_handing_over_if_fault_recurs_on_each_leader() {
-        let mut timer: HandoverTimer = HandoverTimer::default();
+        let mut timer = HandoverTimer::default();
         let attempt = |second: u64| -> Option<Successor> {
             timer.poll(
                 Instant(0) + Duration::from_secs(second),
@@ -158,13 +158,13 @@ mod tests {
 
     #[test]
     fn handover_attempts_back_off() {
-        let mut timer: HandoverTimer = HandoverTimer::default();
+        let mut timer = HandoverTimer::default();
         let is_due = |&second: &u64| -> bool {
-            let now: Instant = Instant(0) + Duration::from_secs(second);
+            let now = Instant(0) + Duration::from_secs(second);
             timer.poll(now, Some(Successor::ServiceHost)).is_some()
         };
         assert_eq!(
-            Vec::from_iter((0..200).filter(is_due)),
+            (0..200).filter(is_due).collect::<Vec<_>>(),
             [1, 5, 13, 29, 61, 125, 189]
         );
     }

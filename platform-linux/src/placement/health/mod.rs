@@ -18,6 +18,7 @@
 
 mod application;
 mod cloned_disk;
+mod extension;
 mod gateway;
 mod growth;
 mod handback;
@@ -25,7 +26,6 @@ mod handover;
 mod ports;
 mod space;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -36,6 +36,7 @@ use ostrakon_core::platform::event::{Event, Fault};
 use ostrakon_core::platform::time::{Duration, Instant, earliest};
 use ostrakon_core::server::stream::Backend;
 
+pub(crate) use self::extension::VoterExtension;
 pub(crate) use self::gateway::{GatewayFault, GatewayHealth, GatewayReport};
 pub(crate) use self::growth::Grower;
 
@@ -50,7 +51,7 @@ use super::network::{Network, NetworkState, lost_link};
 use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::self_check::{SelfCheck, truncate_reason};
 use super::successors::SuccessorWatch;
-use super::{Board, CloneRecord, Member, MountId, NodeService, SelfCheckFn, ServiceSnapshot, VoterMount};
+use super::{Member, MountId, SelfCheckFn, ServiceSnapshot, VoterMount};
 use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steer, Steering};
 
 const NO_STORE_MEMORY: &str = "cannot allocate memory for the store. Raise the memory and locked-memory \
@@ -212,7 +213,7 @@ impl HealthMonitor {
         mount: &mut VoterMount,
         network: NetworkState,
     ) -> Vec<Notice> {
-        let mut found: BTreeMap<Part, String> = network.lost;
+        let mut found = network.lost;
         if let Some((_, nic)) = network.floating {
             found
                 .entry(Part::Link)
@@ -227,19 +228,19 @@ impl HealthMonitor {
             self.own.has_large_store || store.dimensions().is_some_and(|it| it.layout.is_large());
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.space.update(now, fill, store.refusals());
-        let dropped: Option<u64> = self.history_drops.report(now, store.young_revisions_dropped());
-        let store_fault: Option<&str> = match store.is_unfit() {
-            true => Some(NO_STORE_MEMORY),
-            false => store.is_retrying().then_some(STORE_UNREADABLE),
+        let dropped = self.history_drops.report(now, store.young_revisions_dropped());
+        let store_fault = if store.is_unfit() {
+            Some(NO_STORE_MEMORY)
+        } else {
+            store.is_retrying().then_some(STORE_UNREADABLE)
         };
-        let application_fault: Option<String> =
-            self.application.poll(mount, &mut self.own, self.roster.as_ref());
-        let clone_record: Option<CloneRecord> = self.cloned_disk.poll(now, mount);
-        let gateway: Option<Arc<GatewayReport>> = self.gateway.report();
+        let application_fault = self.application.poll(mount, &mut self.own, self.roster.as_ref());
+        let clone_record = self.cloned_disk.poll(now, mount);
+        let gateway = self.gateway.report();
         if self.own.access.as_ref() != gateway.as_ref().map(|it| &it.access) {
             self.own.access = gateway.as_ref().map(|it| it.access.clone());
         }
-        let gateway_fault: Option<&str> = self
+        let gateway_fault = self
             .gateway
             .fault()
             .or_else(|| gateway.as_ref()?.fault.as_deref());
@@ -264,8 +265,9 @@ impl HealthMonitor {
         let changed = Part::WATCHED
             .into_iter()
             .filter(|part| found.get(part) != self.own.impaired.get(part));
-        let mut notices =
-            Vec::from_iter(changed.map(|part| Notice::Impaired(part, found.get(&part).cloned())));
+        let mut notices: Vec<_> = changed
+            .map(|part| Notice::Impaired(part, found.get(&part).cloned()))
+            .collect();
         self.own.impaired = found;
         notices.extend(dropped.map(Notice::HistoryDropped));
         if mirror.copies != self.own.copies {
@@ -280,15 +282,16 @@ impl HealthMonitor {
 
     /// Tests the standbys' ports, and lets the other voters test this host's.
     fn poll_ports(&mut self, now: Instant, mount: &mut VoterMount, leads: bool, has_network: bool) {
-        let (id, is_connected): (MountId, bool) = (mount.rid().value(), mount.connected_to().is_some());
-        let remote_leader: Option<MountId> = mount.connected_to().and_then(|(server, addr)| {
-            let is_tested: bool = !leads && self.own.ports_to_test(addr?).next().is_some();
+        let id = mount.rid().value();
+        let is_connected = mount.connected_to().is_some();
+        let remote_leader = mount.connected_to().and_then(|(server, addr)| {
+            let is_tested = !leads && self.own.ports_to_test(addr?).next().is_some();
             Some(server.rid.value()).filter(|&leader| is_tested && leader != id)
         });
         self.listener.follow(remote_leader, self.own.addr, &self.orders);
         self.own.listens = self.listener.is_open();
         // A leader's own copy is up to a poll interval old, for which a new standby would have to wait.
-        let roster: Option<&Roster> = if leads {
+        let roster = if leads {
             Some(mount.service().board().roster_server().roster())
         } else if is_connected {
             self.roster.as_ref()
@@ -311,7 +314,7 @@ impl HealthMonitor {
 
     /// Whether this standby's port is still untested. A leader of an older release never tests it.
     fn awaits_probe(&self) -> bool {
-        let leader: Option<&Voter> = self.roster.as_ref().and_then(Roster::leading);
+        let leader = self.roster.as_ref().and_then(Roster::leading);
         self.listener.awaits_probe()
             && self.port_fault.is_none()
             && leader.map_or(!self.exchange.is_unsupported(), |it| it.release.is_some())
@@ -319,12 +322,12 @@ impl HealthMonitor {
 
     /// Whether this host leads after a switchover, and no other voter can reach it.
     fn must_hand_back(&mut self, now: Instant, mount: &mut VoterMount, member: Option<&Member>) -> bool {
-        let id: MountId = mount.rid().value();
+        let id = mount.rid().value();
         let Some((leader, _)) = mount.connected_to() else {
             return false;
         };
         if leader.rid.value() == id {
-            let has_follower: bool = mount
+            let has_follower = mount
                 .service()
                 .board()
                 .roster_server()
@@ -334,13 +337,14 @@ impl HealthMonitor {
                 .is_some();
             return self.handback.is_due(now, has_follower) && !member.is_some_and(Member::must_stay);
         }
-        let target: Option<MountId> = self.roster.as_ref().and_then(|roster| match member {
+        let target = self.roster.as_ref().and_then(|roster| match member {
             Some(member) => member.snapshot.as_ref()?.bulletin.target,
             None => roster.target,
         });
-        self.handback = match target == Some(id) && self.own.listens {
-            true => Handback::Invited,
-            false => Handback::Idle,
+        self.handback = if target == Some(id) && self.own.listens {
+            Handback::Invited
+        } else {
+            Handback::Idle
         };
         false
     }
@@ -352,14 +356,14 @@ impl HealthMonitor {
             None if self.has_response => {}
             None => return None,
         }
-        let mut found: Vec<String> = self.setup_risks.clone();
+        let mut found = self.setup_risks.clone();
         found.extend(self.gateway.report().and_then(|it| it.risk.clone()));
         found.extend(
             self.roster
                 .as_ref()
                 .and_then(|it| Some(it.access_gap(&self.own)?.to_string())),
         );
-        let before: Vec<String> = std::mem::replace(
+        let before = std::mem::replace(
             &mut self.own.risks,
             found.iter().take(RISKS_MAX).cloned().collect(),
         );
@@ -422,8 +426,8 @@ impl HealthMonitor {
     /// Without a service: gives up a leadership that another voter would use better.
     fn hand_over_if_unfit(&mut self, now: Instant, mount: &mut VoterMount, leads: bool) -> Option<Notice> {
         let quorum: usize = mount.super_view()?.state.quorum_count.into();
-        let board: &Board = mount.service().board();
-        let successor: Option<Successor> = match &self.roster {
+        let board = mount.service().board();
+        let successor = match &self.roster {
             Some(roster) if leads => Successor::find(quorum, roster, board.bulletin()),
             _ => None,
         };
@@ -465,7 +469,7 @@ impl HealthMonitor {
                     .keys()
                     .all(|&part| part == Part::Route && self.is_route_ignored);
         }
-        let has_service: bool = self.roster.as_ref().is_some_and(Roster::has_service);
+        let has_service = self.roster.as_ref().is_some_and(Roster::has_service);
         self.has_network(network) && !self.own.cannot_lead && member.map_or(!has_service, Member::may_run)
     }
 
@@ -489,7 +493,7 @@ impl HealthMonitor {
         }
         let leads = mount.writes_until(now).is_some();
         self.poll_ports(now, mount, leads, self.has_network(&network));
-        let hands_back: bool = self.must_hand_back(now, mount, member.as_deref());
+        let hands_back = self.must_hand_back(now, mount, member.as_deref());
         mount.set_reachable(
             now,
             !hands_back && self.is_reachable(&network, leads, member.as_deref()),
@@ -567,38 +571,4 @@ fn describe_disk_trouble(trouble: DiskTrouble) -> String {
         _ => "fails",
     };
     format!("the shared disk {how} on this host. {DISK_REMEDY}")
-}
-
-/// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
-pub(crate) struct VoterExtension<'a> {
-    pub(crate) health: &'a mut HealthMonitor,
-    pub(crate) member: Option<&'a mut Member>,
-}
-
-impl Steer<NodeService> for VoterExtension<'_> {
-    fn hear(&mut self, event: &HostEvent) -> bool {
-        let is_own =
-            self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
-        self.health.has_response |= is_own;
-        is_own
-    }
-
-    fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
-        self.health.receive(now, mount);
-        let mut steering = Steering::default();
-        if let Some(member) = &mut self.member {
-            steering = member.decide(now, mount, acts, self.health.roster.as_ref());
-            if std::mem::take(&mut member.wants_recheck) {
-                self.health.self_check.forget();
-            }
-        }
-        let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);
-        let report = self
-            .member
-            .as_mut()
-            .and_then(|member| member.send_report(now, mount));
-        steering.notices.extend(own.notices);
-        steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report]);
-        steering
-    }
 }

@@ -68,9 +68,9 @@ impl ProbeListener {
     fn listen(&self, addr: SocketAddr, orders: Orders) -> io::Result<Arc<TcpListener>> {
         let socket: Arc<TcpListener> = Arc::new(OwnedFd::from(port::listen(addr, BACKLOG)?).into());
         socket.set_nonblocking(false)?;
-        let listener: Arc<TcpListener> = Arc::clone(&socket);
-        let was_reached: Arc<AtomicBool> = Arc::clone(&self.was_reached);
-        let builder: thread::Builder = thread::Builder::new().name("ostrakon-port".to_owned());
+        let listener = Arc::clone(&socket);
+        let was_reached = Arc::clone(&self.was_reached);
+        let builder = thread::Builder::new().name("ostrakon-port".to_owned());
         builder.stack_size(STACK_BYTES).spawn(move || {
             while Arc::strong_count(&listener) > 1 {
                 if listener.accept().is_ok() && !was_reached.swap(true, Ordering::Relaxed) {
@@ -154,7 +154,9 @@ pub(super) struct PortProbes(BTreeMap<(MountId, Port), Probe>);
 
 impl PortProbes {
     pub(super) fn forget_failures(&mut self) {
-        self.0.values_mut().for_each(|probe| probe.failures = 0);
+        for probe in self.0.values_mut() {
+            probe.failures = 0;
+        }
     }
 
     pub(super) fn client_ports(&self) -> BTreeMap<SocketAddr, bool> {
@@ -175,20 +177,20 @@ impl PortProbes {
         own: (MountId, &Voter),
         roster: Option<&Roster>,
     ) -> BTreeSet<SocketAddr> {
-        let mut known: BTreeMap<(MountId, Port), Probe> = std::mem::take(&mut self.0);
+        let mut known = std::mem::take(&mut self.0);
         for (&id, voter) in roster
             .into_iter()
             .flat_map(|it| &it.voters)
             .filter(|it| *it.0 != own.0)
         {
-            let is_standby: bool = roster.is_some_and(|it| it.leader != id);
+            let is_standby = roster.is_some_and(|it| it.leader != id);
             let mut ports = Vec::new();
             if is_standby {
                 ports.extend(voter.ports_to_test(own.1.addr));
             }
             ports.extend(voter.client_port_to_test(own.1));
             for port in ports {
-                let mut probe: Probe = known.remove(&(id, port)).unwrap_or(Probe {
+                let mut probe = known.remove(&(id, port)).unwrap_or(Probe {
                     connecting: None,
                     due: now,
                     began: now,
@@ -223,12 +225,13 @@ mod tests {
     #[test]
     fn refused_connection_is_fault_only_if_standby_listens() {
         let held: TcpListener = port::hold(([127, 0, 0, 1], 0).into()).unwrap().into();
-        let addr: SocketAddr = held.local_addr().unwrap();
-        let (mut probes, mut now): (PortProbes, Instant) = (PortProbes::default(), Instant(0));
-        let own: Voter = Voter::new("a".to_owned(), ([192, 0, 2, 1], 340).into(), Role::Server);
+        let addr = held.local_addr().unwrap();
+        let mut probes = PortProbes::default();
+        let mut now = Instant(0);
+        let own = Voter::new("a".to_owned(), ([192, 0, 2, 1], 340).into(), Role::Server);
         let mut is_blocked = |listens: bool| -> bool {
-            let mut roster: Roster = Roster::default();
-            let voter: Voter = Voter::new("b".to_owned(), addr, Role::Server);
+            let mut roster = Roster::default();
+            let voter = Voter::new("b".to_owned(), addr, Role::Server);
             roster.voters.insert(2, Voter { listens, ..voter });
             now += RETRY_INTERVAL;
             probes.poll(now, (0, &own), Some(&roster)).contains(&addr)
@@ -236,7 +239,7 @@ mod tests {
         assert!((0..50).all(|_| !is_blocked(false)));
         assert!(!is_blocked(true), "one failure is not enough");
         until("the fault", || is_blocked(true));
-        let mut listener: ProbeListener = ProbeListener::default();
+        let mut listener = ProbeListener::default();
         listener.follow(Some(1), addr, &Orders::default());
         until("a connection", || !is_blocked(true) && !listener.awaits_probe());
         listener.follow(None, addr, &Orders::default());

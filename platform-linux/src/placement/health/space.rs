@@ -36,7 +36,7 @@ impl SpaceMonitor {
         if std::mem::replace(&mut self.refusals, refusals) < refusals {
             self.full_at = Some(fill.used_bytes);
         }
-        let has_grown: bool = self
+        let has_grown = self
             .published
             .is_some_and(|old| old.used_bytes_max < fill.used_bytes_max);
         self.full_at
@@ -77,7 +77,7 @@ impl HistoryDrops {
 
     /// Takes the store's count, which restarts with each leadership.
     pub(super) fn report(&mut self, now: Instant, count: u64) -> Option<u64> {
-        let before: u64 = std::mem::replace(&mut self.seen, count);
+        let before = std::mem::replace(&mut self.seen, count);
         self.unreported += count.checked_sub(before).unwrap_or(count);
         (self.unreported > 0 && now >= self.report_at).then(|| {
             self.report_at = now + Self::INTERVAL;

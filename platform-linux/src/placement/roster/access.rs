@@ -104,15 +104,15 @@ impl ClientAccess {
 
 impl TlsAccess {
     fn gap<'a>(&'a self, peer: &'a Self) -> Option<GapCause<'a>> {
-        let has_same_root: bool = match peer.issuers.last() {
+        let has_same_root = match peer.issuers.last() {
             // Clients usually get the same CA bundle as the servers.
             _ if self.trusts_issuer && peer.trusts_issuer => true,
             Some(&root) => self.issuers.iter().any(|it| it.matches(root)),
             None => true,
         };
-        let admits_clients: bool = self.client_cas.is_empty()
+        let admits_clients = self.client_cas.is_empty()
             || !peer.client_cas.is_empty() && peer.client_cas.is_subset(&self.client_cas);
-        let restriction: Option<&String> = (self.restrictions.keys())
+        let restriction = (self.restrictions.keys())
             .find(|&option| peer.restrictions.get(option) != self.restrictions.get(option));
         (self.missing_name(peer).map(GapCause::Name))
             .or((!has_same_root).then_some(GapCause::Issuer))
@@ -121,7 +121,7 @@ impl TlsAccess {
     }
 
     fn missing_name<'a>(&'a self, peer: &'a Self) -> Option<&'a str> {
-        let own: Option<&str> = (self.uncovered.iter())
+        let own = (self.uncovered.iter())
             .filter(|(kind, _)| peer.uncovered.get(kind) == Some(&None))
             .find_map(|(_, name)| name.as_deref());
         // If each has a name that the other lacks, those are taken for aliases of the hosts.

@@ -115,7 +115,11 @@ impl<'a> AdminClient<'a> {
         decide: impl FnMut(&ClusterView<'_>) -> Progress<T>,
     ) -> Result<(Option<LeaderReply>, Option<T>), String> {
         self.run_session_with(
-            |poller| command.into_iter().for_each(|it| poller.begin_with(it)),
+            |poller| {
+                if let Some(command) = command {
+                    poller.begin_with(command);
+                }
+            },
             timeout,
             decide,
         )
@@ -128,9 +132,12 @@ impl<'a> AdminClient<'a> {
         timeout: Duration,
         holds: impl Fn(&Roster) -> bool,
     ) -> Result<Option<Roster>, String> {
-        let decide = |view: &ClusterView<'_>| match view.roster.is_some_and(&holds) {
-            true => Progress::Done(()),
-            false => Progress::Wait,
+        let decide = |view: &ClusterView<'_>| {
+            if view.roster.is_some_and(&holds) {
+                Progress::Done(())
+            } else {
+                Progress::Wait
+            }
         };
         let (reply, _) =
             self.run_session_with(|poller| poller.begin_with_growth(command), timeout, decide)?;
@@ -159,7 +166,7 @@ impl<'a> AdminClient<'a> {
         self.no_reply.take();
         let ended = host.run_unprivileged(&mut session, |event| match event {
             HostEvent::Mount(Event::Fault(Fault::Refused(Status::Full))) => {
-                self.no_reply.set(NoReplyReason::TableFull)
+                self.no_reply.set(NoReplyReason::TableFull);
             }
             HostEvent::Mount(Event::Fault(Fault::Unproven(_))) => self.no_reply.set(NoReplyReason::Unproven),
             _ => {}

@@ -181,13 +181,13 @@ impl Voter {
     /// The report as a message. The longest texts are shortened until it fits, because the leader rejects
     /// a longer one, and would then miss this voter.
     pub(super) fn to_message(&self) -> Message {
-        let mut voter: Self = self.clone();
+        let mut voter = self.clone();
         loop {
-            let message: Message = Message::Voter(Box::new(voter.clone()));
+            let message = Message::Voter(Box::new(voter.clone()));
             if serde_json::to_vec(&message).is_ok_and(|text| text.len() <= MESSAGE_BYTES_MAX) {
                 return message;
             }
-            let longest: Option<&mut String> = (voter.impaired.values_mut())
+            let longest = (voter.impaired.values_mut())
                 .chain(&mut voter.risks)
                 .chain(&mut voter.unfit)
                 .chain(voter.settings.values_mut())
@@ -226,7 +226,7 @@ impl Roster {
     /// Why the other voters could not use this standby as their leader, if one of them cannot reach it.
     pub(crate) fn blocked_port(&self, standby: &Voter) -> Option<Blocker<'_>> {
         self.voters.values().find_map(|peer| {
-            let port: Port = standby
+            let port = standby
                 .ports_to_test(peer.addr)
                 .find(|it| peer.unreachable.contains(&it.addr))
                 .or_else(|| standby.blocked_client_port(peer))?;

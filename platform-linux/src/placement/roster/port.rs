@@ -28,7 +28,7 @@ impl Voter {
 
     /// The ports that `peer` would have to reach if this voter led. The server address comes first.
     pub(crate) fn ports_to_test(&self, peer: SocketAddr) -> impl Iterator<Item = Port> {
-        let is_tested: bool = self.role != Role::OnlyVotes && self.is_remote_from(peer);
+        let is_tested = self.role != Role::OnlyVotes && self.is_remote_from(peer);
         let addrs = if is_tested {
             [Some(self.addr), self.replication_addr]
         } else {
@@ -48,7 +48,7 @@ impl Voter {
 
     /// The gateway's port, if `peer` has one to compare it with. A failed gateway is reported as such.
     pub(crate) fn client_port_to_test(&self, peer: &Self) -> Option<Port> {
-        let addr: SocketAddr = self.client_addr?;
+        let addr = self.client_addr?;
         (addr != peer.client_addr?
             && self.is_remote_from(peer.addr)
             && !self.impaired.contains_key(&Part::Gateway))
@@ -61,7 +61,7 @@ impl Voter {
 
     /// A firewall may admit only clients, so a closed port is a fault only if that of `peer` is open.
     pub(super) fn blocked_client_port(&self, peer: &Self) -> Option<Port> {
-        let port: Port = self.client_port_to_test(peer)?;
+        let port = self.client_port_to_test(peer)?;
         (!*peer.client_ports.get(&port.addr)? && *self.client_ports.get(&peer.client_addr?)?).then_some(port)
     }
 }

@@ -48,7 +48,7 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
     let Ok(Some(owners)) = Seats::owners(volume) else {
         let log = || Region::read(volume).live_entries(Mark::NONE);
         let last = || Some(log().get(&volume.state().server?)?.addr);
-        return Vec::from_iter(volume.state().server_addr.or_else(last));
+        return volume.state().server_addr.or_else(last).into_iter().collect();
     };
     let holders = owners.into_iter().filter_map(|owner| match owner {
         SeatOwner::Host(holder) => Some(holder.addr),
@@ -61,8 +61,8 @@ fn possible_leaders(volume: &Volume) -> Vec<SocketAddr> {
 /// strangers, so only a volume with a node on this host can be recognized.
 pub(crate) fn serves_other_volume(own: VolumeId, addr: SocketAddr) -> bool {
     let leads = |device: &Path| -> Option<bool> {
-        let other: Volume = witness::open(device, OPEN_TIME).ok()?;
-        let is_named: bool = other.state().volume != own && other.state().server_addr == Some(addr);
+        let other = witness::open(device, OPEN_TIME).ok()?;
+        let is_named = other.state().volume != own && other.state().server_addr == Some(addr);
         Some(is_named && AdminClient::of(device).query().ok()??.server == other.state().server?)
     };
     (RuntimeDir::default_dir().other_devices(own).iter()).any(|device| leads(device) == Some(true))
@@ -77,11 +77,9 @@ pub(crate) fn rival(device: &Path, own: Option<SocketAddr>) -> Option<SocketAddr
 /// Like [`rival`], but the outer `None` means that the search has failed.
 pub(crate) fn search_rival(device: &Path, own: Option<SocketAddr>) -> Option<Option<SocketAddr>> {
     let mut volume = Volume::open(device, Access::Read).ok()?;
-    let (seq, named) = (
-        volume.state().seq,
-        volume.view().live_server().and(volume.state().server_addr),
-    );
-    let id: VolumeId = volume.state().volume;
+    let seq = volume.state().seq;
+    let named = volume.view().live_server().and(volume.state().server_addr);
+    let id = volume.state().volume;
     if StateDir::is_trusted(id, seq) {
         return Some(None);
     }

@@ -152,10 +152,10 @@ mod tests {
 
     #[test]
     fn report_with_many_long_texts_still_fits_into_a_message() {
-        let mut voter: Voter = roster_server().roster.voters[&2].clone();
+        let mut voter = roster_server().roster.voters[&2].clone();
         voter.impaired = Part::WATCHED.map(|part| (part, "ä".repeat(300))).into();
         voter.risks = vec!["\"".repeat(400); 3];
-        let text: Vec<u8> = serde_json::to_vec(&voter.to_message()).unwrap();
+        let text = serde_json::to_vec(&voter.to_message()).unwrap();
         assert!(text.len() <= crate::placement::chunks::MESSAGE_BYTES_MAX);
     }
 

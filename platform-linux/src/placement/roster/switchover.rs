@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use ostrakon_core::platform::time::Duration;
 
-use super::{ARRIVAL_TIME, AdminClient, NoReplyReason, Port, Voter};
+use super::{ARRIVAL_TIME, AdminClient, NoReplyReason, Port};
 use crate::placement::{Blocker, ClusterView, HostView, LeaderReply, Message, MountId, Progress, Subject};
 
 const HAND_OVER_TIME: Duration = Duration::from_secs(30);
@@ -55,13 +55,13 @@ fn remote_port(view: &ClusterView<'_>, target: HostView<'_>) -> Option<Port> {
     if target.leads {
         return None;
     }
-    let voter: &Voter = target.voter?;
+    let voter = target.voter?;
     voter.ports_to_test(view.leader()?.addr()?).next()
 }
 
 /// Tests the port now, because the voters' last probe is some seconds old, and older releases make none.
 fn require_reachable(target: &str, port: Port) -> Result<(), MoveError> {
-    let result: std::io::Result<TcpStream> = TcpStream::connect_timeout(&port.addr, CONNECT_TIME);
+    let result = TcpStream::connect_timeout(&port.addr, CONNECT_TIME);
     if port.is_reached(result.map(drop).map_err(|error| error.kind())) {
         return Ok(());
     }
@@ -110,21 +110,24 @@ impl AdminClient<'_> {
         arrival: Duration,
         timeout: Duration,
     ) -> Result<Option<Switchover>, MoveError> {
-        let reply: LeaderReply = self.await_target(name, arrival)?;
+        let reply = self.await_target(name, arrival)?;
         let view: ClusterView<'_> = reply.view();
         let target: HostView<'_> = view.move_target(name).map_err(MoveError::Refused)?;
-        let (target_name, port): (String, Option<Port>) = (view.name_of(target), remote_port(&view, target));
+        let target_name = view.name_of(target);
+        let port = remote_port(&view, target);
         if let Some(port) = port {
             require_reachable(&target_name, port)?;
         }
         let serves_store =
             |view: &ClusterView<'_>| -> Option<bool> { Some(view.leader()?.voter?.store.is_some()) };
-        let has_store: bool = serves_store(&view) == Some(true);
-        let mut is_alone: bool = false;
+        let has_store = serves_store(&view) == Some(true);
+        let mut is_alone = false;
         // `requested` holds the leader at the time of the request, the target, and that time.
-        let (mut requested, mut elected) = (None::<(Option<MountId>, MountId, Instant)>, None::<Instant>);
+        let mut requested = None::<(Option<MountId>, MountId, Instant)>;
+        let mut elected = None::<Instant>;
         let step = |view: &ClusterView<'_>| {
-            let (now, leader) = (Instant::now(), view.leader().map(|host| host.id));
+            let now = Instant::now();
+            let leader = view.leader().map(|host| host.id);
             match requested {
                 None => match view.move_target(name) {
                     Ok(target) if target.leads => Progress::Done(Ok(None)),
@@ -137,18 +140,19 @@ impl AdminClient<'_> {
                 Some((_, to, begun)) if leader == Some(to) => {
                     let elected = *elected.get_or_insert(now);
                     is_alone = port.is_some() && view.hosts.len() == 1;
-                    let is_opening: bool = has_store && serves_store(view) == Some(false)
+                    let is_opening = has_store && serves_store(view) == Some(false)
                         || view
                             .leader()
                             .and_then(|it| it.voter)
                             .is_some_and(|it| it.is_application_down);
-                    match !is_opening && (view.service_works() || !view.has_service()) {
-                        true => Progress::Done(Ok(Some(Switchover {
+                    if !is_opening && (view.service_works() || !view.has_service()) {
+                        Progress::Done(Ok(Some(Switchover {
                             begun,
                             elected,
                             ready: now,
-                        }))),
-                        false => Progress::Wait,
+                        })))
+                    } else {
+                        Progress::Wait
                     }
                 }
                 Some((_, to, _)) if view.target() == Some(to) => Progress::Wait,
@@ -174,7 +178,7 @@ impl AdminClient<'_> {
     fn await_follower(&self, (target, name): (MountId, &str), timeout: Duration) -> Result<(), MoveError> {
         let has_left =
             |view: &ClusterView<'_>| -> bool { view.leader().is_some_and(|host| host.id != target) };
-        let reply: Option<LeaderReply> = self
+        let reply = self
             .await_view(timeout, |view| view.hosts.len() > 1 || has_left(view))
             .map_err(MoveError::Failed)?;
         match reply {

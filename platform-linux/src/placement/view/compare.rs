@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterView, HostView};
-use crate::placement::roster::{Settings, TlsAccess, Voter};
+use crate::placement::roster::{Settings, TlsAccess};
 
 /// For each key, the name and the value of each host.
 pub(crate) type Disagreements<'a> = BTreeMap<&'a str, BTreeSet<(String, &'a str)>>;
@@ -17,12 +17,12 @@ impl<'a> ClusterView<'a> {
             .filter_map(|host| host.voter?.gateway.as_ref())
             .flat_map(Settings::keys)
             .collect();
-        let mut keys: Disagreements<'a> = Disagreements::new();
+        let mut keys = Disagreements::new();
         for host in self.leader().into_iter().chain(self.standbys()) {
             let mut add = |key: &'a str, value: &'a str| {
                 keys.entry(key).or_default().insert((self.name_of(host), value));
             };
-            let reports: [Option<&'a Settings>; 2] = [
+            let reports = [
                 host.profile.map(|it| &it.settings),
                 host.voter.map(|it| &it.settings),
             ];
@@ -35,17 +35,24 @@ impl<'a> ClusterView<'a> {
                 }
             }
         }
-        keys.retain(|_, hosts| BTreeSet::from_iter(hosts.iter().map(|(_, value)| value)).len() > 1);
+        keys.retain(|_, hosts| {
+            hosts
+                .iter()
+                .map(|(_, value)| value)
+                .collect::<BTreeSet<_>>()
+                .len()
+                > 1
+        });
         keys
     }
 
     /// The host with the only etcd gateway, if all other voters report that they have none.
     pub(crate) fn only_gateway(&self) -> Option<HostView<'a>> {
-        let host: HostView<'a> = *self
+        let host = *self
             .hosts
             .iter()
             .find(|host| host.voter.is_some_and(|it| it.gateway.is_some()))?;
-        let is_alone: bool = self
+        let is_alone = self
             .hosts
             .iter()
             .all(|it| it.id == host.id || it.has_no_gateway());
@@ -99,7 +106,8 @@ impl<'a> ClusterView<'a> {
     /// A host's release. Hosts before 0.7.0 neither report nor relay it, so it is then inferred from the
     /// fields that they do.
     pub(crate) fn release_of(&self, host: HostView<'a>) -> Option<&'a str> {
-        let (voter, leader): (&'a Voter, &'a Voter) = (host.voter?, self.leader()?.voter?);
+        let voter = host.voter?;
+        let leader = self.leader()?.voter?;
         match (&voter.release, voter.grows) {
             (Some(release), _) => Some(release),
             (None, true) if host.leads || leader.release.is_some() => Some("0.6.0"),

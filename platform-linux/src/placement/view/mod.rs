@@ -41,14 +41,20 @@ impl<'a> ClusterView<'a> {
         let is_in_roster = |node: &str| voters().any(|(_, it)| it.role == Role::Service && it.node == node);
         let reports = bulletin.into_iter().flat_map(|bulletin| &bulletin.hosts);
         let reports = reports.filter(|&(&id, report)| Some(id) == leader || !is_in_roster(&report.node));
-        let ids = BTreeSet::from_iter(voters().map(|(&id, _)| id).chain(reports.map(|(&id, _)| id)));
-        let mut hosts = Vec::from_iter(ids.into_iter().map(|id| HostView {
-            id,
-            leads: Some(id) == leader,
-            voter: roster.and_then(|roster| roster.voters.get(&id)),
-            report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
-            profile: snapshot.and_then(|it| it.annex.profiles.get(&id)),
-        }));
+        let ids: BTreeSet<_> = voters()
+            .map(|(&id, _)| id)
+            .chain(reports.map(|(&id, _)| id))
+            .collect();
+        let mut hosts: Vec<_> = ids
+            .into_iter()
+            .map(|id| HostView {
+                id,
+                leads: Some(id) == leader,
+                voter: roster.and_then(|roster| roster.voters.get(&id)),
+                report: bulletin.and_then(|bulletin| bulletin.hosts.get(&id)),
+                profile: snapshot.and_then(|it| it.annex.profiles.get(&id)),
+            })
+            .collect();
         hosts.sort_by_key(|host| {
             (
                 host.report.map_or(usize::MAX, |it| it.rank),
@@ -152,7 +158,7 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
         let is_unreported = self.snapshot.is_some() && host.report.is_none();
         let unreported = is_unreported.then_some(Blocker::Unreported);
-        let has_large_store: bool = self
+        let has_large_store = self
             .leader()
             .and_then(|it| it.voter)
             .is_some_and(|it| it.has_large_store);
@@ -172,7 +178,8 @@ impl<'a> ClusterView<'a> {
 
     /// What keeps every follower from taking over.
     pub(crate) fn cluster_blocker(&self) -> Option<Blocker<'a>> {
-        let (votes, quorum) = (self.remaining_votes(), self.quorum);
+        let votes = self.remaining_votes();
+        let quorum = self.quorum;
         if self.bulletin().is_some_and(|it| it.directives.maintenance) {
             Some(Blocker::Maintenance)
         } else if let Some(host) = self.bulletin().and_then(Bulletin::mounted_by_hand) {
@@ -194,10 +201,10 @@ impl<'a> ClusterView<'a> {
     /// Explains a switchover after which the previous host leads.
     pub(crate) fn why_handed_back(&self, target: MountId, name: &str) -> String {
         // A host that has remounted has another id.
-        let host: Option<HostView<'a>> = self
+        let host = self
             .followers()
             .find(|&host| host.id == target || self.name_of(host) == name);
-        let cause: String = match host
+        let cause = match host
             .and_then(|host| self.host_blocker(host))
             .filter(Blocker::blocks_move)
         {
@@ -218,7 +225,7 @@ impl<'a> ClusterView<'a> {
     /// The names of the hosts that could take over if the leader died now.
     pub(crate) fn successors(&self) -> Vec<String> {
         let able = self.followers().filter(|&host| self.why_not(host).is_none());
-        let mut names = Vec::from_iter(able.map(|host| self.name_of(host)));
+        let mut names: Vec<_> = able.map(|host| self.name_of(host)).collect();
         names.sort();
         names
     }
@@ -256,7 +263,7 @@ impl<'a> ClusterView<'a> {
     }
 
     fn find(&self, name: &str) -> Result<HostView<'a>, String> {
-        let mut named = Vec::from_iter(self.hosts.iter().filter(|host| host.is_called(name)));
+        let mut named: Vec<_> = self.hosts.iter().filter(|host| host.is_called(name)).collect();
         // A service's host may also run a plain voter.
         if named.iter().any(|host| host.role() == Role::Service) {
             named.retain(|host| host.role() == Role::Service);

@@ -52,7 +52,8 @@ impl Reports {
                 voter.impaired.insert(part, "failed".to_owned());
             }
             let unfit = matches!(fault, Fault::Setup | Fault::Fence).then(|| "unfit".to_owned());
-            let (cannot_run, examines) = (fault == Fault::Setup, fault == Fault::Checking);
+            let cannot_run = fault == Fault::Setup;
+            let examines = fault == Fault::Checking;
             // As in 0.5.0, a service's self-check is only in the bulletin.
             if role == Role::Service {
                 reports.report(id).node.clone_from(&voter.node);
@@ -96,10 +97,11 @@ fn check(leader: Role, followers: &[(Role, usize)]) {
     let faults = followers.iter().map(|&(role, fault)| (role, FAULTS[fault].0));
     let reports = Reports::of([(leader, Fault::None)].into_iter().chain(faults));
     let ready = (1..).zip(followers).filter(|&(_, &host)| host == (leader, 0));
-    let ready = Vec::from_iter(ready.map(|(id, _)| format!("h{id}")));
+    let ready: Vec<_> = ready.map(|(id, _)| format!("h{id}")).collect();
     let votes = followers.iter().filter(|host| FAULTS[host.1].1).count();
     let has_target = followers.iter().any(|host| host.0 == leader && FAULTS[host.1].2);
-    let (mut view, mut spares) = (reports.view(0), Spares::default());
+    let mut view = reports.view(0);
+    let mut spares = Spares::default();
     (spares.ready, spares.voting) = (ready.len() as u16, (votes - ready.len()) as u16);
     for quorum in 1..=followers.len() + 1 {
         (view.quorum, spares.needed) = (quorum, quorum as u16);
@@ -214,13 +216,13 @@ fn older_release_cannot_take_over_format_4_store() {
 #[test]
 fn unreachable_standby_is_neither_successor_nor_move_target() {
     for peer in [0, 2] {
-        let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 3]);
+        let mut reports = Reports::of([(Role::Server, Fault::None); 3]);
         reports
             .voter(peer)
             .unreachable
             .insert(([10, 0, 0, 1], 340).into());
         assert_eq!(reports.view(2).successors(), ["h2"]);
-        let why: String = reports.view(2).move_target(Some("h1")).unwrap_err();
+        let why = reports.view(2).move_target(Some("h1")).unwrap_err();
         assert!(
             why.starts_with(&format!("h1 cannot lead: h{peer} cannot connect to 10.0.0.1:340")),
             "{why}"
@@ -230,8 +232,7 @@ fn unreachable_standby_is_neither_successor_nor_move_target() {
 
 #[test]
 fn non_reporting_host_causes_no_false_warnings() {
-    let mut reports: Reports =
-        Reports::of([Fault::Failed(Part::Gateway), Fault::None].map(|it| (Role::Server, it)));
+    let mut reports = Reports::of([Fault::Failed(Part::Gateway), Fault::None].map(|it| (Role::Server, it)));
     reports.voter(0).gateway = Some([("max-txn-ops".to_owned(), "9".to_owned())].into());
     assert!(reports.view(1).disagreements().is_empty() && !reports.view(1).has_lost_all_gateways());
     assert!(reports.view(1).only_gateway().is_none());
@@ -252,7 +253,7 @@ fn infers_unreported_release_from_capabilities() {
         (None, [true, false], [Some("0.6.0"), Some("0.5.0 or earlier")]),
         (None, [false, false], [Some("0.5.0 or earlier"), None]),
     ] {
-        let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 2]);
+        let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
         reports.voter(0).release = release.map(str::to_owned);
         [reports.voter(0).grows, reports.voter(1).grows] = grows;
         let view: ClusterView<'_> = reports.view(1);
@@ -262,7 +263,7 @@ fn infers_unreported_release_from_capabilities() {
 
 #[test]
 fn lists_checks_unavailable_on_older_releases() {
-    let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 2]);
+    let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
     for (host, words) in [(0, "until the leader is upgraded"), (1, "a release before 0.7.0")] {
         assert!(reports.view(1).unchecked().unwrap().ends_with(words));
         reports.voter(host).release = Some("0.7.0".to_owned());
@@ -276,8 +277,8 @@ fn failed_move_message_names_fault_of_target_or_refers_to_its_log() {
         (Fault::Setup, "back leadership: unfit"),
         (Fault::Checking, "See its log"),
     ] {
-        let reports: Reports = Reports::of([Fault::None, fault].map(|it| (Role::Server, it)));
-        let why: String = reports.view(1).why_handed_back(9, "h1");
+        let reports = Reports::of([Fault::None, fault].map(|it| (Role::Server, it)));
+        let why = reports.view(1).why_handed_back(9, "h1");
         assert!(why.contains(words), "{why}");
     }
 }
@@ -286,7 +287,7 @@ fn failed_move_message_names_fault_of_target_or_refers_to_its_log() {
 fn closed_client_port_blocks_only_if_peer_port_is_open() {
     let addr = |host: u8| -> std::net::SocketAddr { ([10, 0, 0, host], 2379).into() };
     for (is_peers_open, successors) in [(None, 1), (Some(false), 1), (Some(true), 0)] {
-        let mut reports: Reports = Reports::of([(Role::Server, Fault::None); 2]);
+        let mut reports = Reports::of([(Role::Server, Fault::None); 2]);
         reports.voter(0).client_addr = Some(addr(0));
         reports.voter(1).client_addr = Some(addr(1));
         reports.voter(0).client_ports.insert(addr(1), false);
@@ -312,7 +313,10 @@ mod slow {
         // A service needs a fence, so it never meets a voter without a seat.
         for roles in [[Role::Service, Role::Server], [Role::Server, Role::OnlyVotes]] {
             let kinds = (0..FAULTS.len()).flat_map(|fault| roles.map(|role| (role, fault)));
-            assert_eq!(check_all(roles[0], &Vec::from_iter(kinds), &[]), 73_815);
+            assert_eq!(
+                check_all(roles[0], &kinds.into_iter().collect::<Vec<_>>(), &[]),
+                73_815
+            );
         }
     }
 }

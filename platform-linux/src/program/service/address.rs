@@ -97,9 +97,10 @@ impl Address {
             Duration::ZERO
         };
         address::add(&link, self.ip, self.prefix, preferred, LIFETIME)?;
-        match announced {
-            true => announce(self.ip, &link),
-            false => Ok(()),
+        if announced {
+            announce(self.ip, &link)
+        } else {
+            Ok(())
         }
     }
 
@@ -126,9 +127,10 @@ impl Address {
 
     /// Removes the address, if a service has added it.
     pub(in crate::program) fn remove(&self) -> io::Result<()> {
-        match self.on_this_host()?.all(|found| belongs_to_host(&found)) {
-            true => Ok(()),
-            false => self.delete(),
+        if self.on_this_host()?.all(|found| belongs_to_host(&found)) {
+            Ok(())
+        } else {
+            self.delete()
         }
     }
 
@@ -160,7 +162,8 @@ impl FromStr for Address {
         let parse = || {
             let (network, nic) = text.split_once('@')?;
             let (ip, prefix) = network.split_once('/')?;
-            let (ip, prefix): (IpAddr, u8) = (ip.parse().ok()?, prefix.parse().ok()?);
+            let ip: IpAddr = ip.parse().ok()?;
+            let prefix: u8 = prefix.parse().ok()?;
             let bits = if ip.is_ipv4() { 32 } else { 128 };
             let is_valid = (1..=bits).contains(&prefix) && !ip.is_unspecified() && !ip.is_multicast();
             let nic = nic.to_owned();
@@ -193,7 +196,8 @@ impl Renewal {
         let (keep_running, stopped) = mpsc::channel();
         let renew = move || {
             let _ = kernel::set_realtime_priority(kernel::Priority::Loop);
-            let (mut before, mut announcements) = (clock::now(), ANNOUNCEMENTS);
+            let mut before = clock::now();
+            let mut announcements = ANNOUNCEMENTS;
             while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let now = clock::now();
                 // This process was frozen, and another host may own the addresses by now. Skip one
@@ -248,7 +252,7 @@ mod tests {
     }
 
     fn ip(words: &str) -> String {
-        ostrakon_harness::processes::run("ip", &Vec::from_iter(words.split(' '))).unwrap()
+        ostrakon_harness::processes::run("ip", &words.split(' ').collect::<Vec<_>>()).unwrap()
     }
 
     /// Runs a test in its own network namespace, with the kernel's default for secondary addresses.

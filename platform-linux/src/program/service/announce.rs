@@ -45,7 +45,8 @@ fn advertise(ip: Ipv6Addr, interface: u32, mac: [u8; 6]) -> io::Result<()> {
 
 /// Sends a packet of neighbour discovery to a group. The socket receives the answers.
 pub(super) fn send_to_neighbours(packet: &[u8], group: Ipv6Addr, interface: u32) -> io::Result<OwnedFd> {
-    let (family, protocol) = (AddressFamily::INET6, Some(ipproto::ICMPV6));
+    let family = AddressFamily::INET6;
+    let protocol = Some(ipproto::ICMPV6);
     let socket = rustix::net::socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
     sockopt::set_ipv6_multicast_hops(&socket, HOPS)?;
     sockopt::set_ipv6_multicast_loop(&socket, false)?;

@@ -103,9 +103,10 @@ impl Filesystem {
             let stderr = String::from_utf8_lossy(&mount.stderr);
             return Err(failed(stderr.lines().next().unwrap_or(&mount.status.to_string())));
         }
-        match self.device_at_mount_point() == before {
-            true => Err(failed("`mount` succeeded, but mounted nothing")),
-            false => Ok(()),
+        if self.device_at_mount_point() == before {
+            Err(failed("`mount` succeeded, but mounted nothing"))
+        } else {
+            Ok(())
         }
     }
 
@@ -155,11 +156,10 @@ pub(super) fn watch(
     }
     let cannot = |error| format!("cannot monitor the filesystems: {error}");
     let table = MountWatch::open().map_err(cannot)?;
-    let mounted = Vec::from_iter(
-        filesystems
-            .iter()
-            .map(|each| (each.clone(), each.device_at_mount_point())),
-    );
+    let mounted: Vec<_> = filesystems
+        .iter()
+        .map(|each| (each.clone(), each.device_at_mount_point()))
+        .collect();
     let body = move || {
         loop {
             // An interrupted wait only causes an extra check.

@@ -28,9 +28,10 @@ pub(super) struct FilesystemErrors(Arc<Mutex<Option<String>>>);
 
 impl FilesystemErrors {
     pub(super) fn watch(filesystems: Vec<Filesystem>, interval: Duration) -> io::Result<Self> {
-        match filesystems.is_empty() {
-            true => Ok(Self::default()),
-            false => Self::repeat(move || check(&filesystems), interval),
+        if filesystems.is_empty() {
+            Ok(Self::default())
+        } else {
+            Self::repeat(move || check(&filesystems), interval)
         }
     }
 
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn latest_result_can_be_read_while_a_check_hangs() {
-        let ((begin, begun), (end, ended)) = (mpsc::channel(), mpsc::channel());
+        let (begin, begun) = mpsc::channel();
+        let (end, ended) = mpsc::channel();
         let check = move || {
             let _ = begin.send(());
             ended

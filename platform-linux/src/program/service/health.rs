@@ -33,7 +33,8 @@ pub(super) fn watch(service: &Service, notify: Option<&NotifySocket>, errors: &F
     let mut failures = 0;
     while service.is_checked() || !service.filesystems.is_empty() || notify.is_some() {
         thread::sleep(service.health.interval);
-        let (before, fall) = (failures, service.health.fall);
+        let before = failures;
+        let fall = service.health.fall;
         let (result, count) = match errors.latest().and_then(|()| monitor(service)) {
             _ if notify.is_some_and(|notify| notify.state().has_failed) => {
                 (Err("the program has sent WATCHDOG=trigger".to_owned()), fall)

@@ -163,8 +163,9 @@ fn mark_for_recovery(device: &str) -> Result<(), String> {
         .output()
         .map_err(|error| format!("it cannot be run: {error}"))?;
     // `debugfs` exits with 0 after a failed write, and the kernel may keep that write in its cache.
-    match Head::read(device, 0, OFlags::DIRECT)?.needs_recovery() {
-        true => Ok(()),
-        false => Err("its write did not reach the disk".to_owned()),
+    if Head::read(device, 0, OFlags::DIRECT)?.needs_recovery() {
+        Ok(())
+    } else {
+        Err("its write did not reach the disk".to_owned())
     }
 }

@@ -114,7 +114,7 @@ impl NotifyState {
                 ("WATCHDOG", "trigger") => self.has_failed = true,
                 ("STATUS", text) => self.status = Some(printable(text)),
                 ("MAINPID", pid) => {
-                    self.main = pid.parse().ok().filter(|&pid| pid > 1).and_then(Pid::from_raw)
+                    self.main = pid.parse().ok().filter(|&pid| pid > 1).and_then(Pid::from_raw);
                 }
                 ("EXTEND_TIMEOUT_USEC", time) => {
                     let time = time.parse().map(Duration::from_micros).ok();

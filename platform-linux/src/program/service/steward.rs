@@ -80,8 +80,9 @@ fn fail(why: String) -> ! {
 /// Fails the service unless the result is dropped within the mount timeout. Besides `mount` itself, any
 /// disk read or `stat` of a mount point can hang.
 fn limit_preparation(service: &Service) -> Result<mpsc::Sender<()>, String> {
-    let ((in_progress, ended), time) = (mpsc::channel(), service.mount_time());
-    let devices = Vec::from_iter(service.filesystems.iter().map(|each| &*each.device));
+    let (in_progress, ended) = mpsc::channel();
+    let time = service.mount_time();
+    let devices: Vec<_> = service.filesystems.iter().map(|each| &*each.device).collect();
     let step = match &devices[..] {
         [] => "preparing the service".to_owned(),
         devices => format!("mounting {}", devices.join(", ")),
@@ -104,7 +105,8 @@ fn prepare(service: &Service) -> Result<(), String> {
     let _in_progress = limit_preparation(service)?;
     filesystem::mount_all(service.private_filesystems())?;
     crate::program::reenter_working_dir()?;
-    let (launch, mut held) = (service.launch.clone(), Vec::new());
+    let launch = service.launch.clone();
+    let mut held = Vec::new();
     if let Launch::Unit(_) = launch {
         held = service
             .filesystems
@@ -165,7 +167,8 @@ fn run_in_foreground(
 /// Starts the program through an OCF agent or systemd, and stops it on SIGTERM. The stop also runs after
 /// a failed start, because that may have started something.
 fn run_by_agent(service: &Service, mut signals: Signals) -> Result<u8, String> {
-    let (mut stop_requested, may_escape) = (false, service.launch.is_open_agent());
+    let mut stop_requested = false;
+    let may_escape = service.launch.is_open_agent();
     let start = run_action(service, Action::Start, || {
         stop_requested |= signals.pending().any(|signal| signal == SIGTERM);
         stop_requested && !may_escape

@@ -31,7 +31,7 @@ impl User {
     /// # Errors
     /// If there is no such account.
     pub fn find(name: &str) -> Result<Self, String> {
-        match Vec::from_iter(lookup("getent", "passwd", name)?.split(':'))[..] {
+        match lookup("getent", "passwd", name)?.split(':').collect::<Vec<_>>()[..] {
             [name, _, uid, gid, _, home, ..] => Ok(Self {
                 name: name.to_owned(),
                 uid: number(uid)?,
@@ -44,7 +44,7 @@ impl User {
 
     /// This user, or else the present one, with another main group.
     pub(crate) fn with_group(user: Option<Self>, group: &str) -> Result<Self, String> {
-        let gid: Gid = find_group(group)?;
+        let gid = find_group(group)?;
         let user = user.map_or_else(|| Self::find(&rustix::process::getuid().as_raw().to_string()), Ok)?;
         Ok(Self {
             gid: gid.as_raw().to_string(),
@@ -94,8 +94,8 @@ impl User {
 
 /// Looks a group up, by its name or number.
 pub(crate) fn find_group(group: &str) -> Result<Gid, String> {
-    let found: String = lookup("getent", "group", group)?;
-    let gid: Option<&str> = found.split(':').nth(2);
+    let found = lookup("getent", "group", group)?;
+    let gid = found.split(':').nth(2);
     number(gid.ok_or("this host has no such group. Add it, with the same GID on every host")?)
         .map(Gid::from_raw)
 }

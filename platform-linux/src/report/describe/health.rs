@@ -37,7 +37,7 @@ pub(super) fn fill(fill: Option<Fill>) -> Description {
 }
 
 pub(super) fn history_dropped(revisions: u64) -> Description {
-    let text: String = format!(
+    let text = format!(
         "the store has dropped history less than five minutes old for lack of space (revisions: \
          {revisions}), so paged lists and lagging watches may fail as compacted. Expand the store, or raise \
          --store-history if it is set: see docs/store.md#history"
@@ -58,8 +58,12 @@ pub(super) fn copies(copies: &Copies) -> Description {
     });
     let text = format!(
         "{copies}{}{}{}",
-        String::from_iter(copies.resync_risk.iter().map(|risk| format!(". Warning: {risk}"))),
-        String::from_iter(obstacle),
+        copies
+            .resync_risk
+            .iter()
+            .map(|risk| format!(". Warning: {risk}"))
+            .collect::<String>(),
+        obstacle.into_iter().collect::<String>(),
         healed.unwrap_or_default()
     );
     new_description("copies", json!(copies), text)

@@ -90,8 +90,11 @@ impl Narrator {
 
     /// A human-readable line, with the time of day in UTC.
     pub fn text_line(&self, description: &Description, at_ms: u64) -> String {
-        let (ms, s) = (at_ms % 1000, at_ms / 1000);
-        let (hours, minutes, seconds) = (s / 3600 % 24, s / 60 % 60, s % 60);
+        let ms = at_ms % 1000;
+        let s = at_ms / 1000;
+        let hours = s / 3600 % 24;
+        let minutes = s / 60 % 60;
+        let seconds = s % 60;
         format!(
             "{hours:02}:{minutes:02}:{seconds:02}.{ms:03} {:<16} {}",
             description.event, description.text

@@ -30,13 +30,15 @@ pub(super) fn describe(notice: &Notice) -> Description {
         ),
         Notice::HandOver(to) => new_description("handing_over", json!({ "to": to }), format!("to {to}")),
         Notice::WriteTime { own, longest } => {
-            let (own, longest) = (own.as_millis_ceil(), longest.as_millis_ceil());
-            let text = match own < longest {
-                true => format!(
+            let own = own.as_millis_ceil();
+            let longest = longest.as_millis_ceil();
+            let text = if own < longest {
+                format!(
                     "io-timeout is {own} ms on this host, but {longest} ms on another voter. The longer one \
                      applies after a fence. Set the same value on all hosts"
-                ),
-                false => format!("no other voter has an io-timeout above {own} ms"),
+                )
+            } else {
+                format!("no other voter has an io-timeout above {own} ms")
             };
             new_description(
                 "io_timeout",

@@ -39,7 +39,10 @@ pub(super) fn describe_program(event: &RunnerEvent) -> Description {
             )
         }
         RunnerEvent::Unmounting(devices) => {
-            let devices = Vec::from_iter(devices.iter().map(|device| device.display().to_string()));
+            let devices: Vec<_> = devices
+                .iter()
+                .map(|device| device.display().to_string())
+                .collect();
             let text = format!("flushing the kernel's cache of {}", devices.join(", "));
             new_description("program_unmounting", json!({ "devices": devices }), text)
         }

@@ -27,7 +27,8 @@ fn narrator() -> Narrator {
 /// Each event, its name, and what its line must contain.
 fn all() -> Vec<(Event, &'static str, Value)> {
     let addr = "10.0.0.9:7".parse().unwrap();
-    let (us, them) = (ballot(5, 0xab), ballot(4, 0xcd));
+    let us = ballot(5, 0xab);
+    let them = ballot(4, 0xcd);
     let victim = json!({ "victim_rid": "00000000000000cd", "victim_term": 4 });
     vec![
         (Event::Started, "started", json!({ "voter": true })),

@@ -47,16 +47,17 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
         Wait::Server { server, addr } => (
             "server",
             json!({ "server_rid": server.rid.to_string(), "server_addr": addr.to_string(), "term": server.term.0 }),
-            match waiting.voter {
-                true => format!(
+            if waiting.voter {
+                format!(
                     "leader {server} at {addr} is unreachable from this host, and there is no new leader \
                      yet. If it is still running, check the network. If not, wait for the election and the \
                      fence. After slow I/O, the election can take minutes"
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "leader {server} at {addr} does not respond; check the network, or start a voter that \
                      can take over"
-                ),
+                )
             },
         ),
         Wait::Voter => (

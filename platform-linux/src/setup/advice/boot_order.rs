@@ -1,7 +1,7 @@
 //! Preflight warnings about storage that this host gives up on if its server boots late, as after a power
 //! cut of the whole site.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::offline::mirror::Location;
 use crate::setup::finding::TopicFindings;
@@ -18,9 +18,9 @@ const LOGIN_SECONDS_DEFAULT: u64 = 15;
 
 /// Both systemd and mount.nfs must keep waiting. systemd translates `bg` into that, but only in fstab.
 fn is_retried(mount: &BootMount) -> bool {
-    let is_background: bool = matches!(mount.origin, Origin::Line(_)) && mount.is_background();
-    let waits: bool = (mount.timeout.as_deref()).map_or(is_background, |it| ["0", "infinity"].contains(&it));
-    let retries: bool = mount.option("retry").map_or(is_background, |minutes| {
+    let is_background = matches!(mount.origin, Origin::Line(_)) && mount.is_background();
+    let waits = (mount.timeout.as_deref()).map_or(is_background, |it| ["0", "infinity"].contains(&it));
+    let retries = mount.option("retry").map_or(is_background, |minutes| {
         minutes.parse().is_ok_and(|it: u64| it >= RETRY_SECONDS_MIN / 60)
     });
     mount.is_automount || mount.is_automatic && NFS.contains(&&*mount.kind) && waits && retries
@@ -28,13 +28,14 @@ fn is_retried(mount: &BootMount) -> bool {
 
 /// Checks the network filesystem that holds the witness or the image file.
 pub(super) fn share(options: &Options, findings: &mut Findings) {
-    let (root, mut about) = (&options.root, findings.about(Topic::Shares));
-    let path: PathBuf = (options.inspect_device(|path| Location::of(path).path().to_owned()))
+    let root = &options.root;
+    let mut about = findings.about(Topic::Shares);
+    let path = (options.inspect_device(|path| Location::of(path).path().to_owned()))
         .unwrap_or_else(|| options.device.clone());
     let is_above = |directory: &Path| {
         directory.parent().is_some() && (path.starts_with(directory) || options.device.starts_with(directory))
     };
-    let mut configured: Vec<BootMount> = boot_mounts::with_manual_shares(root);
+    let mut configured = boot_mounts::with_manual_shares(root);
     configured.retain(|mount| is_above(&mount.directory));
     for mount in configured.iter().filter(|mount| is_share(&mount.kind)) {
         let directory: std::path::Display<'_> = mount.directory.display();
@@ -47,7 +48,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
             ));
             continue;
         }
-        let change: String = match &mount.origin {
+        let change = match &mount.origin {
             Origin::Line(line) if !mount.is_automatic => {
                 format!("Remove noauto from line {line} of /etc/fstab")
             }
@@ -90,7 +91,7 @@ pub(super) fn share(options: &Options, findings: &mut Findings) {
 /// Checks the node records of an iSCSI target.
 pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFindings<'_>) {
     let update = |name: &str, value: &str| {
-        let node: String = shell_line(&["iscsiadm", "--mode", "node", "--targetname", target]);
+        let node = shell_line(&["iscsiadm", "--mode", "node", "--targetname", target]);
         format!("Run `{node} --op update --name {name} --value {value}`")
     };
     let mut startups = records
@@ -103,7 +104,7 @@ pub(super) fn login(target: &str, records: &CommandOutput, about: &mut TopicFind
         );
     }
     let least = |key: &'static str| records.values(key).flat_map(str::parse::<u64>).min();
-    let attempt: u64 = least("node.conn[0].timeo.login_timeout").unwrap_or(LOGIN_SECONDS_DEFAULT);
+    let attempt = least("node.conn[0].timeo.login_timeout").unwrap_or(LOGIN_SECONDS_DEFAULT);
     match least(LOGIN_RETRIES).map(|retries| retries.saturating_mul(attempt)) {
         Some(seconds @ ..RETRY_SECONDS_MIN) => about.warn(
             format!("the login to {target} is not retried if the target boots over {seconds} s late"),

@@ -18,13 +18,15 @@ const MDADM_SETTINGS: [&str; 4] = [
 ];
 
 pub(in crate::setup) fn examine(options: &Options, findings: &mut Findings) {
-    let (root, disks) = (&options.root, BTreeSet::from_iter(options.data_disks()));
+    let root = &options.root;
+    let disks: BTreeSet<_> = options.data_disks().into_iter().collect();
     for disk in &disks {
         let Some(device) = root.disk(disk) else { continue };
         let Some(head) = disk_probe::read(options, disk, findings) else {
             continue;
         };
-        let (node, signature) = (disk.to_string_lossy(), Signature::of(&head));
+        let node = disk.to_string_lossy();
+        let signature = Signature::of(&head);
         let mut about = findings.about(Topic::Activation);
         if device
             .text("dm/uuid")
@@ -68,7 +70,7 @@ pub(in crate::setup) fn mountable(
     if_blank: Level,
     about: &mut TopicFindings<'_>,
 ) {
-    let is_mounted: bool = options
+    let is_mounted = options
         .filesystems()
         .iter()
         .any(|each| Path::new(&each.device) == Path::new(node));
@@ -106,11 +108,10 @@ pub(in crate::setup) fn mountable(
 }
 
 fn ext4(options: &Options, node: &str, features: &Ext4, about: &mut TopicFindings<'_>) {
-    let remedy = match options.is_scsi() || options.lease().is_some() {
-        true => "Use XFS, or a fence agent that powers the host off, without a lease",
-        false => {
-            "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
-        }
+    let remedy = if options.is_scsi() || options.lease().is_some() {
+        "Use XFS, or a fence agent that powers the host off, without a lease"
+    } else {
+        "Use XFS, or set `no_path_retry queue` and `queue_without_daemon yes` in /etc/multipath.conf"
     };
     let is_set = |key, value: &str| {
         options
@@ -198,7 +199,7 @@ fn volume_group(root: &Root, report: &str, node: &str, about: &mut TopicFindings
         let command = shell_line(&["vgchange", "--setautoactivation", "n", group]);
         format!("Run `{command}`, and let the service activate the group: see docs/filesystems.md")
     };
-    match Vec::from_iter(answer.0.split_whitespace())[..] {
+    match answer.0.split_whitespace().collect::<Vec<_>>()[..] {
         [group, "1"] if is_allowed(root, group) => about.risk(
             format!(
                 "the volume group {group} has autoactivation enabled, so a standby misses metadata \
@@ -232,7 +233,7 @@ fn raid(root: &Root, node: &str, about: &mut TopicFindings<'_>) {
     // mdadm reads only the first such line.
     match root.settings(&MDADM_SETTINGS, "AUTO").first() {
         Some(line) if line.starts_with("-all") => {
-            about.good("mdadm assembles only the arrays that mdadm.conf lists")
+            about.good("mdadm assembles only the arrays that mdadm.conf lists");
         }
         _ => about.risk(
             format!("{node} belongs to a RAID array that each host may assemble at boot"),

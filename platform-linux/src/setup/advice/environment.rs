@@ -16,13 +16,14 @@ const STOP_MARGIN: Duration = Duration::from_secs(20);
 /// Warns if the service could keep running after this host is fenced.
 pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
     const POWER: &str = "Use a fence agent that powers the host off";
-    let (service, mut about) = (options.service.as_ref(), findings.about(Topic::FenceAgent));
+    let service = options.service.as_ref();
+    let mut about = findings.about(Topic::FenceAgent);
     let outlives =
         options.unit().is_some() || service.is_some_and(|service| service.parts.launch.is_open_agent());
     for agent in options.agents() {
         if agent.is_kill() && !options.is_on_image() {
             // No other host can have a loop device.
-            let is_shared: bool = super::paths::below(options, [options.device.clone()])
+            let is_shared = super::paths::below(options, [options.device.clone()])
                 .iter()
                 .any(|disk| !disk.name().starts_with("loop"));
             about.risk_if(is_shared, "ostrakon fence-kill cannot fence another host", POWER);
@@ -43,7 +44,8 @@ pub(super) fn reach_of_fence(options: &Options, findings: &mut Findings) {
 
 /// Warns about missing privileges. Startup reports these with its own messages.
 pub(super) fn privileges(setup: &Setup, findings: &mut Findings) {
-    let (options, mut about) = (&setup.options, findings.about(Topic::Rights));
+    let options = &setup.options;
+    let mut about = findings.about(Topic::Rights);
     if options.unit().is_none() && setup.program.as_ref().is_some_and(|program| !program.namespaces) {
         about.warn(
             "PROGRAM has no namespaces of its own, so its child processes could outlive it",
@@ -62,10 +64,8 @@ pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
     if options.filesystems().is_empty() {
         return;
     }
-    let (lacks, mut about) = (
-        |tool| options.root.program(tool).is_none(),
-        findings.about(Topic::Program),
-    );
+    let lacks = |tool| options.root.program(tool).is_none();
+    let mut about = findings.about(Topic::Program);
     if lacks("mount") {
         about.no_failover(
             "the mount command is missing, and is needed to start the service",
@@ -84,7 +84,8 @@ pub(in crate::setup) fn tools(options: &Options, findings: &mut Findings) {
 
 /// Checks that the programs in the hooks and the health check exist.
 pub(super) fn commands(options: &Options, findings: &mut Findings) {
-    let (service, mut about) = (options.service.as_ref(), findings.about(Topic::Program));
+    let service = options.service.as_ref();
+    let mut about = findings.about(Topic::Program);
     let hooks = [
         ("--on-elected", &options.on_elected),
         ("--on-deposed", &options.on_deposed),
@@ -109,7 +110,7 @@ pub(super) fn commands(options: &Options, findings: &mut Findings) {
             .any(|shared| first.starts_with(&shared.directory));
         if is_path && !is_shared && crate::program::find_program(first.as_ref()).is_none() {
             // A hook or a unit may mount it from a data disk.
-            let may_appear: bool = options.named_disks.iter().flatten().next().is_some();
+            let may_appear = options.named_disks.iter().flatten().next().is_some();
             about.add(
                 if may_appear { Level::Warning } else { Level::Risk },
                 format!("{option}: {first} is not an executable program on this host"),
@@ -183,7 +184,8 @@ pub(super) fn shares(options: &Options, findings: &mut Findings) {
     if !options.has_workload() {
         return;
     }
-    let (table, mut about) = (options.root.mounts(), findings.about(Topic::Shares));
+    let table = options.root.mounts();
+    let mut about = findings.about(Topic::Shares);
     let shares = mounted::shares_in(&table);
     for share in table.iter().filter(|mount| shares.contains(&mount.path)) {
         let path = share.path.display();
@@ -242,7 +244,8 @@ pub(super) fn stop_time(options: &Options, findings: &mut Findings) {
         .io_timeout
         .times(if options.hooks().deposed.is_some() { 2 } else { 1 });
     let needed = std_duration(options.unmount_timeout + writes) + service.parts.stop_time + STOP_MARGIN;
-    let (mut about, seconds) = (findings.about(Topic::StopTime), needed.as_millis().div_ceil(1000));
+    let mut about = findings.about(Topic::StopTime);
+    let seconds = needed.as_millis().div_ceil(1000);
     if limit < needed {
         about.warn(
             format!(

@@ -61,7 +61,8 @@ pub(super) fn network(options: &Options, findings: &mut Findings) {
 }
 
 pub(super) fn identity(options: &Options, findings: &mut Findings) {
-    let (root, mut about) = (&options.root, findings.about(Topic::Machine));
+    let root = &options.root;
+    let mut about = findings.about(Topic::Machine);
     if host_id_from(&root.path("/etc/machine-id")) == HostId(0) {
         about.warn(
             "/etc/machine-id contains no ID, so after a reboot this host cannot recognize that a former \
@@ -87,15 +88,12 @@ pub(super) fn identity(options: &Options, findings: &mut Findings) {
             .any(|mount| mount.path == locks && mount.kind == "tmpfs")
     {
         about.warn(
-            match options.lacks_fence {
-                true => {
-                    "this container has a private lock directory, so after a restart the node cannot \
+            if options.lacks_fence {
+                "this container has a private lock directory, so after a restart the node cannot \
                     wait for its earlier hung writes"
-                }
-                false => {
-                    "this container has a private lock directory, so every restart of a leader \
+            } else {
+                "this container has a private lock directory, so every restart of a leader \
                     triggers a fence"
-                }
             },
             format!(
                 "Start the container with `--init --volume /run/ostrakon:{}`",
@@ -154,10 +152,8 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
         "oracle" => ", fence_vbox",
         _ => "",
     };
-    let (this, agent) = (
-        format!("this host is a virtual machine ({kind})"),
-        format!("the hypervisor's fence agent{examples}"),
-    );
+    let this = format!("this host is a virtual machine ({kind})");
+    let agent = format!("the hypervisor's fence agent{examples}");
     if options.lease().is_some() {
         about.warn(format!("--fence lease: {this}, and a pause stops its clock and its watchdog. Two hosts could then write"), format!("Replace \
             the lease with {agent}"));
@@ -186,9 +182,10 @@ pub(super) fn virtualization(options: &Options, findings: &mut Findings) {
             format!("Unless the BMC is virtual too, use {agent}"),
         );
     }
-    about.otherwise(match options.lacks_fence {
-        true => format!("{this}, and seats do not rely on its clock"),
-        false => format!("{this}, and its fencing method does not rely on its clock"),
+    about.otherwise(if options.lacks_fence {
+        format!("{this}, and seats do not rely on its clock")
+    } else {
+        format!("{this}, and its fencing method does not rely on its clock")
     });
 }
 
@@ -210,7 +207,8 @@ pub(super) fn sleep(options: &Options, findings: &mut Findings) {
 
 pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
     let Some(path) = &options.watchdog else { return };
-    let (root, mut about) = (&options.root, findings.about(Topic::Watchdog));
+    let root = &options.root;
+    let mut about = findings.about(Topic::Watchdog);
     let device = |path: &Path| match name(path) {
         name if name.is_empty() || name == "watchdog" => "watchdog0".to_owned(),
         name => name,
@@ -256,7 +254,8 @@ pub(super) fn watchdog(options: &Options, findings: &mut Findings) {
 
 /// Warns if a fence device can only be reached through DNS.
 pub(super) fn name_service(setup: &Setup, findings: &mut Findings) {
-    let (agents, hosts) = (setup.options.agents(), setup.options.root.text("/etc/hosts"));
+    let agents = setup.options.agents();
+    let hosts = setup.options.root.text("/etc/hosts");
     let known = hosts
         .lines()
         .flat_map(|line| line.split('#').take(1))

@@ -57,7 +57,8 @@ fn timeout_secs(options: &Options) -> u64 {
 
 /// Warns about a device name that may change at a reboot, or that bypasses multipath.
 pub(super) fn names(options: &Options, findings: &mut Findings) {
-    let (root, mut about) = (&options.root, findings.about(Topic::DiskName));
+    let root = &options.root;
+    let mut about = findings.about(Topic::DiskName);
     for node in devices(options) {
         let Some(disk) = root.disk(&node) else { continue };
         let shown = node.display();
@@ -81,10 +82,12 @@ pub(super) fn names(options: &Options, findings: &mut Findings) {
 }
 
 pub(super) fn connections(options: &Options, findings: &mut Findings) {
-    let (disks, mut about) = (bottom_disks(options), findings.about(Topic::Paths));
+    let disks = bottom_disks(options);
+    let mut about = findings.about(Topic::Paths);
     for disk in &disks {
-        let (name, state) = (disk.name(), disk.text("device/state").unwrap_or_default());
-        let is_down: bool = !["", "running", "live"].contains(&&*state);
+        let name = disk.name();
+        let state = disk.text("device/state").unwrap_or_default();
+        let is_down = !["", "running", "live"].contains(&&*state);
         if is_down && options.lacks_fence {
             about.risk(
                 format!("the path {name} is {state}"),
@@ -118,7 +121,9 @@ pub(super) fn connections(options: &Options, findings: &mut Findings) {
 }
 
 fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut TopicFindings<'_>) {
-    let (root, name, limit) = (&options.root, disk.name(), timeout_secs(options));
+    let root = &options.root;
+    let name = disk.name();
+    let limit = timeout_secs(options);
     let vendor = disk.text("device/vendor").unwrap_or_default();
     let is_scst = vendor.starts_with("SCST");
     let drop_time = if is_scst || vendor == "LIO-ORG" {
@@ -187,11 +192,16 @@ fn iscsi(options: &Options, disk: &BlockDevice, session: &Path, about: &mut Topi
 
 /// Checks that an iSCSI login is retried, and waits out the old session's writes. Only iscsid knows that.
 pub(super) fn logins(options: &Options, findings: &mut Findings) {
-    let (root, limit, mut about) = (&options.root, timeout_secs(options), findings.about(Topic::Paths));
+    let root = &options.root;
+    let limit = timeout_secs(options);
+    let mut about = findings.about(Topic::Paths);
     let sessions = bottom_disks(options)
         .into_iter()
         .filter_map(|disk| disk.iscsi_session());
-    for target in BTreeSet::from_iter(sessions.map(|session| root.text(session.join("targetname")))) {
+    for target in sessions
+        .map(|session| root.text(session.join("targetname")))
+        .collect::<BTreeSet<_>>()
+    {
         let node = ["--mode", "node", "--targetname", &target];
         let records = root.query("iscsiadm", &node).unwrap_or_default();
         super::boot_order::login(&target, &records, &mut about);
@@ -201,7 +211,7 @@ pub(super) fn logins(options: &Options, findings: &mut Findings) {
         );
         match records.values(TIME_TO_WAIT).flat_map(str::parse::<u64>).min() {
             Some(time) if time >= limit => {
-                about.good(format!("an iSCSI reconnect to {target} waits for {time} s"))
+                about.good(format!("an iSCSI reconnect to {target} waits for {time} s"));
             }
             Some(time) => about.risk_if(
                 !options.lacks_fence,

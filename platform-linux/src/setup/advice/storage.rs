@@ -21,7 +21,7 @@ pub(in crate::setup) fn write_caches(options: &Options, stack: &Stack, findings:
         .resolve()
         .into_iter()
         .filter_map(Stack::volatile_below);
-    let volatile = BTreeSet::from_iter(data.chain(stack.volatile()));
+    let volatile: BTreeSet<_> = data.chain(stack.volatile()).collect();
     let mut about = findings.about(Topic::WriteCache);
     // Nothing here shows what lies below an image file. That is left to the operator.
     if volatile.is_empty() && !stack.disks.is_empty() && !is_on_file(stack) {
@@ -81,7 +81,8 @@ pub(in crate::setup) fn scheduler(options: &Options, volume: &Volume, findings: 
     let mut disks = below(options, [options.device.clone()]);
     disks.extend(options.root.disk(&options.device).map(|disk| disk.whole_disk()));
     for disk in disks {
-        let (name, all) = (disk.name(), disk.text("queue/scheduler").unwrap_or_default());
+        let name = disk.name();
+        let all = disk.text("queue/scheduler").unwrap_or_default();
         match all.split(['[', ']']).nth(1) {
             None => {}
             Some("none") => about.good(format!("{name} has no I/O scheduler")),

@@ -28,12 +28,13 @@ impl Credentials {
         Ok(Self {
             group: groups("Group")?.pop().unwrap_or(Gid::ROOT),
             supplementary_groups: groups("SupplementaryGroups")?,
-            capabilities: match properties.is_present("CapabilityBoundingSet") {
-                true => properties
+            capabilities: if properties.is_present("CapabilityBoundingSet") {
+                properties
                     .list("CapabilityBoundingSet")
                     .filter_map(capability)
-                    .collect(),
-                false => CapabilitySet::all(),
+                    .collect()
+            } else {
+                CapabilitySet::all()
             },
         })
     }
@@ -71,12 +72,12 @@ mod tests {
     #[test]
     fn parses_groups_and_capabilities_from_systemctl() {
         let of = |settings: &str| Credentials::of(&Properties::of_text(settings));
-        let packaged: Credentials = of(include_str!("../../../packaging/ostrakon-etcd@.service")).unwrap();
+        let packaged = of(include_str!("../../../packaging/ostrakon-etcd@.service")).unwrap();
         assert_eq!(
             (packaged.capabilities.iter().count(), packaged.group),
             (4, Gid::ROOT)
         );
-        let shown: Credentials =
+        let shown =
             of("CapabilityBoundingSet=cap_dac_override\nGroup=7\nSupplementaryGroups=root 4711").unwrap();
         assert_eq!(
             (shown.capabilities, shown.group),

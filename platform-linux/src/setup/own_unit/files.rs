@@ -50,7 +50,7 @@ pub(super) fn resolve(path: &Path) -> Option<Resolved> {
 
 fn resolve_blocking(path: &Path) -> Resolved {
     let through = |ancestor: &Path| {
-        let mut real: PathBuf = ancestor.canonicalize().ok()?;
+        let mut real = ancestor.canonicalize().ok()?;
         real.extend(path.strip_prefix(ancestor).ok()?);
         Some(real)
     };
@@ -90,21 +90,21 @@ impl NeededFile {
     /// The real path of the file, or of the directory in which it is created, and whether this thread lacks
     /// permission for it. `None` if the path hangs.
     pub(super) fn probe(&self) -> Option<(PathBuf, bool)> {
-        let usage: FileUsage = self.usage;
+        let usage = self.usage;
         let probe = move |path: &Path| {
-            let in_directory: Access = Access::WRITE_OK | Access::EXEC_OK;
-            let (target, access): (&Path, Access) = match usage {
+            let in_directory = Access::WRITE_OK | Access::EXEC_OK;
+            let (target, access) = match usage {
                 FileUsage::Read => (path, Access::READ_OK),
                 FileUsage::Write if path.exists() => (path, Access::READ_OK | Access::WRITE_OK),
                 FileUsage::Write | FileUsage::Create => (path.parent().unwrap_or(path), in_directory),
                 FileUsage::Scratch => (path, in_directory),
             };
-            let creator: Option<&Path> = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
-            let tested: &Path = match creator {
+            let creator = target.ancestors().find(|path| path.try_exists().unwrap_or(true));
+            let tested = match creator {
                 Some(creator) if usage == FileUsage::Scratch => creator,
                 _ => target,
             };
-            let is_denied: bool = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
+            let is_denied = rustix::fs::access(tested, access) == Err(Errno::ACCESS);
             (resolve_blocking(target).path, is_denied)
         };
         witness::call(
@@ -117,7 +117,7 @@ impl NeededFile {
 }
 
 pub(super) fn named_by(options: &Options) -> impl Iterator<Item = NeededFile> {
-    let device_usage: FileUsage = if options.is_voter() {
+    let device_usage = if options.is_voter() {
         FileUsage::Write
     } else {
         FileUsage::Read
@@ -140,9 +140,9 @@ pub(super) fn created_by(options: &Options, variables: &[(OsString, OsString)]) 
         let (_, value) = variables.iter().rfind(|(found, _)| found == name)?;
         (!value.is_empty()).then(|| Path::new(value))
     };
-    let runtime: &Path = variable("OSTRAKON_RUNTIME_DIR").unwrap_or("/run".as_ref());
-    let state: &Path = variable("OSTRAKON_STATE_DIR").unwrap_or("/var/lib".as_ref());
-    let mut needs: Vec<NeededFile> = vec![NeededFile::new(
+    let runtime = variable("OSTRAKON_RUNTIME_DIR").unwrap_or("/run".as_ref());
+    let state = variable("OSTRAKON_STATE_DIR").unwrap_or("/var/lib".as_ref());
+    let mut needs = vec![NeededFile::new(
         "the lock directory",
         &runtime.join("ostrakon"),
         FileUsage::Scratch,

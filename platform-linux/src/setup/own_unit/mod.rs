@@ -45,9 +45,10 @@ pub(crate) struct UnitProblem {
 impl UnitProblem {
     fn report(&self, cause: Cause, about: &mut TopicFindings<'_>) {
         const REMEDY: &str = "Allow it with `systemctl edit`";
-        match self.is_fatal {
-            true => about.refuse_error(cause, &self.message, REMEDY),
-            false => about.warn_error(&self.message, REMEDY),
+        if self.is_fatal {
+            about.refuse_error(cause, &self.message, REMEDY);
+        } else {
+            about.warn_error(&self.message, REMEDY);
         }
     }
 }
@@ -61,7 +62,7 @@ impl OwnUnit {
         configuration: &Path,
         is_installed: bool,
     ) -> Self {
-        let shown: Option<Properties> = is_installed.then(|| Properties::of_unit(root, &name)).flatten();
+        let shown = is_installed.then(|| Properties::of_unit(root, &name)).flatten();
         Self {
             properties: shown.unwrap_or_else(|| Properties::of_text(packaged)),
             configuration: configuration.to_owned(),
@@ -105,12 +106,13 @@ impl OwnUnit {
         variables: &[(OsString, OsString)],
         findings: &mut Findings,
     ) {
-        let (name, starts_by_hand) = (&self.name, findings.accept().is_ok());
+        let name = &self.name;
+        let starts_by_hand = findings.accept().is_ok();
         let mut about = findings.about(Topic::Unit);
-        self.problems
-            .iter()
-            .for_each(|obstacle| obstacle.report(Cause::Options, &mut about));
-        let unchecked: String = format!("the file permissions of {name} were not checked");
+        for obstacle in &self.problems {
+            obstacle.report(Cause::Options, &mut about);
+        }
+        let unchecked = format!("the file permissions of {name} were not checked");
         if let Some(setting) = UNPREDICTABLE
             .iter()
             .find(|setting| self.properties.is_on(setting))
@@ -120,13 +122,13 @@ impl OwnUnit {
                 "Start the unit, and read its log",
             );
         }
-        let credentials: Credentials = match Credentials::of(&self.properties) {
+        let credentials = match Credentials::of(&self.properties) {
             Ok(credentials) => credentials,
             Err(why) => {
                 return about.refuse_error(Cause::Host, format!("{name} has {why}"), "Correct the unit");
             }
         };
-        let mounts: Mounts = Mounts::of(&self.properties);
+        let mounts = Mounts::of(&self.properties);
         for (setting, path) in &mounts.missing {
             about.refuse(
                 Cause::Host,
@@ -134,9 +136,10 @@ impl OwnUnit {
                     "systemd will not start {name}, because the path {} in its {setting}= does not exist",
                     path.display()
                 ),
-                match path.starts_with("/run") {
-                    true => "Specify /run itself, because its subdirectories are lost at reboot",
-                    false => "Create that path, or prefix it with - to make it optional",
+                if path.starts_with("/run") {
+                    "Specify /run itself, because its subdirectories are lost at reboot"
+                } else {
+                    "Create that path, or prefix it with - to make it optional"
                 },
             );
         }
@@ -144,9 +147,9 @@ impl OwnUnit {
         if self.is_installed {
             needs.extend(files::created_by(options, variables));
         }
-        let is_root: bool = rustix::process::geteuid().is_root()
+        let is_root = rustix::process::geteuid().is_root()
             && ["", "root", "0"].contains(&self.properties.value("User"));
-        let mut reassigned: Vec<PathBuf> = self.managed_directories();
+        let mut reassigned = self.managed_directories();
         reassigned.retain(|directory| files::gets_new_owner(directory, credentials.group));
         let find_problems = || {
             let mut obstacles: Vec<UnitProblem> = needs
@@ -159,7 +162,7 @@ impl OwnUnit {
                     .any(|directory| need.path.starts_with(directory))
                     && need.probe().is_some_and(|(_, is_denied)| is_denied)
             };
-            let may_start: bool = starts_by_hand && !obstacles.iter().any(|obstacle| obstacle.is_fatal);
+            let may_start = starts_by_hand && !obstacles.iter().any(|obstacle| obstacle.is_fatal);
             // The unit of a service has no sandbox.
             if may_start && options.service.is_none() && !needs.iter().any(awaits_owner) {
                 obstacles.extend(dry_run_start(options).err().map(|failure| UnitProblem {
@@ -175,13 +178,10 @@ impl OwnUnit {
                 "This requires running as root, in a unit without User=",
             );
         };
-        obstacles
-            .iter()
-            .for_each(|obstacle| obstacle.report(Cause::Host, &mut about));
-        about.otherwise(match self.is_installed {
-            true => format!("the sandbox of {name} blocks none of the configured paths"),
-            false => format!("{name} has the file permissions that it needs, but reads its configuration only from /etc/ostrakon"),
-        });
+        for obstacle in &obstacles {
+            obstacle.report(Cause::Host, &mut about);
+        }
+        about.otherwise(if self.is_installed {format!("the sandbox of {name} blocks none of the configured paths")} else {format!("{name} has the file permissions that it needs, but reads its configuration only from /etc/ostrakon")});
     }
 
     /// Why the unit cannot use a file, with the remedy. Must run with the unit's credentials. Permissions
@@ -194,7 +194,7 @@ impl OwnUnit {
     ) -> Option<UnitProblem> {
         let problem = |why: &str, is_fatal: bool| {
             let (fact, remedy) = why.split_once(". ").unwrap_or((why, ""));
-            let loss: String = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
+            let loss = need.loss.map(|loss| format!(", so {loss}")).unwrap_or_default();
             Some(UnitProblem {
                 message: format!(
                     "{} {}: {} {fact}{loss}. {remedy}",
@@ -220,7 +220,7 @@ impl OwnUnit {
             );
         }
         if is_denied && !reassigned.iter().any(|directory| real.starts_with(directory)) {
-            let why: String = format!(
+            let why = format!(
                 "runs as root without CAP_DAC_OVERRIDE, and has no permission to {} {}. Grant that \
                  permission to the user or group root, with search permission on all parent directories",
                 if need.usage == FileUsage::Read {
@@ -256,7 +256,7 @@ impl OwnUnit {
             return Some("resolves a relative path from /. Specify an absolute path".to_owned());
         }
         // A symbolic link must be visible too.
-        let visibility: Visibility = match mounts.visibility(&need.path) {
+        let visibility = match mounts.visibility(&need.path) {
             hidden @ (Visibility::Private(_) | Visibility::Empty(_) | Visibility::Inaccessible(_)) => hidden,
             _ => mounts.visibility(real),
         };
@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     fn unit(drop_in: &str) -> OwnUnit {
-        let text: String = format!(
+        let text = format!(
             "{drop_in}\n{}",
             include_str!("../../../packaging/ostrakon-etcd@.service")
         );
@@ -333,7 +333,7 @@ mod tests {
             ("key", FileUsage::Read, "relative", "WorkingDirectory=/srv"),
         ] {
             let judge = |drop_in: &str| {
-                let unit: OwnUnit = unit(drop_in);
+                let unit = unit(drop_in);
                 unit.path_problem(
                     &NeededFile::new("", path.as_ref(), usage),
                     path.as_ref(),
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn parses_environment_from_systemctl() {
-        let shown: OwnUnit = unit("Environment=\"A=b c\"\nEnvironmentFiles=/e (ignore_errors=yes)");
+        let shown = unit("Environment=\"A=b c\"\nEnvironmentFiles=/e (ignore_errors=yes)");
         assert_eq!(shown.environment().next(), Some(("A".into(), "b c".into())));
         assert!(shown.environment_files().eq([(Path::new("/e"), true)]));
     }

@@ -57,17 +57,18 @@ pub(super) fn managed_directories(properties: &Properties) -> Vec<PathBuf> {
 
 impl Mounts {
     pub(super) fn of(properties: &Properties) -> Self {
-        let mut mounts: Self = Self {
+        let mut mounts = Self {
             mounts: Vec::new(),
             missing: Vec::new(),
         };
         mounts.add_protections(properties);
-        let managed: Vec<PathBuf> = managed_directories(properties);
+        let managed = managed_directories(properties);
         for entry in properties.list("TemporaryFileSystem") {
             let (path, options) = entry.split_once(':').unwrap_or((&entry, ""));
-            let kind = match options.split(',').any(|option| option == "ro") {
-                true => Visibility::Empty,
-                false => Visibility::Private,
+            let kind = if options.split(',').any(|option| option == "ro") {
+                Visibility::Empty
+            } else {
+                Visibility::Private
             };
             mounts.add(&[path], kind("TemporaryFileSystem="));
         }
@@ -128,7 +129,7 @@ impl Mounts {
 
     /// An entry is `[-][+]PATH`, and for a bind mount `[-]SOURCE[:TARGET[:OPTION]]`.
     fn add_entry(&mut self, setting: &'static str, entry: &str, visibility: Visibility, managed: &[PathBuf]) {
-        let paths: &str = entry.trim_start_matches(['-', '+']);
+        let paths = entry.trim_start_matches(['-', '+']);
         let (source, target) = match paths.split_once(':') {
             Some((source, rest)) if setting.starts_with("Bind") => {
                 let target = rest.split_once(':').map_or(rest, |(target, _)| target);
@@ -136,9 +137,9 @@ impl Mounts {
             }
             _ => (Path::new(paths), Path::new(paths)),
         };
-        let is_missing: bool = resolve(source).is_some_and(|found: Resolved| !found.exists)
+        let is_missing = resolve(source).is_some_and(|found: Resolved| !found.exists)
             && !managed.iter().any(|directory| directory.starts_with(source));
-        let is_hidden: bool = matches!(
+        let is_hidden = matches!(
             self.visibility(source),
             Visibility::Private(_) | Visibility::Empty(_)
         );
@@ -161,7 +162,7 @@ impl Mounts {
 
     fn add(&mut self, paths: &[impl AsRef<Path>], visibility: Visibility) {
         for path in paths.iter().map(AsRef::as_ref) {
-            let real: PathBuf = resolve(path).map_or_else(|| path.to_owned(), |found| found.path);
+            let real = resolve(path).map_or_else(|| path.to_owned(), |found| found.path);
             self.mounts.push((real, visibility));
         }
     }
@@ -270,7 +271,7 @@ mod tests {
             ("PrivateTmp=yes", "/var/tmp/key", Private("PrivateTmp=")),
             ("PrivateDevices=yes", "/dev/sda", Empty("PrivateDevices=")),
         ] {
-            let mounts: Mounts = Mounts::of(&Properties::of_text(settings));
+            let mounts = Mounts::of(&Properties::of_text(settings));
             assert_eq!(mounts.visibility(path.as_ref()), expected, "{settings}");
             assert!(mounts.missing.is_empty(), "{settings}");
         }
@@ -278,7 +279,7 @@ mod tests {
 
     #[test]
     fn listed_path_must_exist_unless_systemd_creates_it() {
-        let settings: &str = "ReadWritePaths=/none /var/lib/none\nStateDirectory=none/a";
+        let settings = "ReadWritePaths=/none /var/lib/none\nStateDirectory=none/a";
         assert_eq!(
             Mounts::of(&Properties::of_text(settings)).missing,
             [("ReadWritePaths", "/none".into())]

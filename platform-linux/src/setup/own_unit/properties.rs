@@ -17,7 +17,7 @@ pub(super) struct Properties(CommandOutput);
 impl Properties {
     /// With all drop-ins. `None` if systemd does not run, or does not know the unit.
     pub(super) fn of_unit(root: &Root, name: &str) -> Option<Self> {
-        let shown: CommandOutput = root.query("systemctl", &["show", QUERY, "--", name]).ok()?;
+        let shown = root.query("systemctl", &["show", QUERY, "--", name]).ok()?;
         (shown.value("LoadState") == "loaded").then_some(Self(shown))
     }
 

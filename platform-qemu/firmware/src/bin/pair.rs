@@ -25,7 +25,9 @@ fn main(_hart: usize, device_tree: usize) -> ! {
 
 fn run(args: &str) -> Result<Unmounted, Exit> {
     let mut devices = board::start();
-    let (mut name, mut silence, mut write_time) = ("", None, None);
+    let mut name = "";
+    let mut silence = None;
+    let mut write_time = None;
     for word in args.split_ascii_whitespace() {
         let time = |ms: &str| {
             ms.parse()

@@ -17,7 +17,7 @@ const SETTINGS: u8 = 4;
 const PSEUDO_HEADERS: &[u8] = b"\x83\x86\x84";
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length: [u8; 4] = (payload.len() as u32).to_be_bytes();
+    let length = (payload.len() as u32).to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
@@ -31,11 +31,11 @@ struct Client {
 
 impl Client {
     fn integer(&mut self, flags: u8, mask: u8, number: usize) {
-        let Some(rest): Option<usize> = number.checked_sub(mask.into()) else {
+        let Some(rest) = number.checked_sub(mask.into()) else {
             return self.block.push(flags | number as u8);
         };
         self.block.push(flags | mask);
-        let groups: u32 = rest.max(1).ilog2() / 7 + self.random.choice([0, 0, 6]).unwrap();
+        let groups = rest.max(1).ilog2() / 7 + self.random.choice([0, 0, 6]).unwrap();
         for group in 0..=groups {
             let flag: u8 = if group < groups { 0x80 } else { 0 };
             self.block.push(flag | (rest >> (7 * group)) as u8 & 0x7f);
@@ -67,7 +67,7 @@ impl Client {
             .filter(|entry| entry.1 == name.0);
         let mut choices: Vec<(usize, bool)> = usable.map(|entry| (entry.0, entry.2 == value.0)).collect();
         choices.push((0, false));
-        let (index, has_value): (usize, bool) = self.random.choice(choices).unwrap();
+        let (index, has_value) = self.random.choice(choices).unwrap();
         if has_value && self.random.u8(..4) > 0 {
             return self.integer(0x80, 0x7f, index);
         }
@@ -96,7 +96,7 @@ impl Client {
             ("[]".into(), Some(b"\xff\xdf\xff\x3f".into())),
             ("http://".repeat(self.random.choice([20, 600]).unwrap()), None),
         ];
-        let value: Text = self.random.choice(values).unwrap();
+        let value = self.random.choice(values).unwrap();
         self.field(&name, &value);
     }
 
@@ -111,7 +111,7 @@ impl Client {
         self.block.extend(PSEUDO_HEADERS);
         let mut headers: Vec<(String, String)> = Vec::new();
         for name in ["a", "b", "c", "d"] {
-            let length: usize = match self.random.u8(..200) {
+            let length = match self.random.u8(..200) {
                 0 => 20_000,
                 other => usize::from(other % 3),
             };
@@ -123,12 +123,13 @@ impl Client {
     }
 
     fn frames(&mut self, stream: u32) -> Vec<u8> {
-        let (mut kind, mut frames): (u8, Vec<u8>) = (HEADERS, Vec::new());
+        let mut kind = HEADERS;
+        let mut frames: Vec<u8> = Vec::new();
         while !self.block.is_empty() {
-            let length: usize = self.random.usize(..60).max(self.block.len() / 8);
+            let length = self.random.usize(..60).max(self.block.len() / 8);
             let mut payload: Vec<u8> = self.block.drain(..length.min(self.block.len())).collect();
             // These flags mean nothing on a CONTINUATION frame.
-            let mut flags: u8 = self.random.u8(..) & (PADDED | PRIORITY);
+            let mut flags = self.random.u8(..) & (PADDED | PRIORITY);
             if kind == HEADERS && flags & PRIORITY != 0 {
                 payload = [&[0, 0, 0, 0, 0x41][..], &payload].concat();
             }
@@ -153,8 +154,8 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let portion: usize = self.1.choice([1, 7, 1000]).unwrap();
-        let length: usize = portion.min(self.0.len()).min(buffer.remaining());
-        buffer.put_slice(&Vec::from_iter(self.0.drain(..length)));
+        let length = portion.min(self.0.len()).min(buffer.remaining());
+        buffer.put_slice(&self.0.drain(..length).collect::<Vec<_>>());
         if length == 0 {
             Poll::Pending
         } else {
@@ -179,7 +180,7 @@ impl AsyncWrite for Socket {
 
 /// The bytes of a connection, and the ordinary headers of its requests.
 fn connection(seed: u64, requests: u32) -> (Vec<u8>, Vec<Vec<(String, String)>>) {
-    let mut client: Client = Client {
+    let mut client = Client {
         random: Rng::with_seed(seed),
         table: VecDeque::new(),
         table_bytes_max: TABLE_BYTES as usize,
@@ -199,7 +200,7 @@ fn authority_filter_preserves_other_headers() {
 
     for seed in 0..100 {
         let (bytes, requests) = connection(seed, 100);
-        let socket: AnyAuthority<Socket> = AnyAuthority::new(Socket(bytes.into(), Rng::with_seed(seed)));
+        let socket = AnyAuthority::new(Socket(bytes.into(), Rng::with_seed(seed)));
         let mut server = super::super::builder(u32::MAX).handshake::<_, bytes::Bytes>(socket);
         let mut server = (&mut server).now_or_never().unwrap().unwrap();
         for (number, expected) in requests.into_iter().enumerate() {
@@ -208,7 +209,7 @@ fn authority_filter_preserves_other_headers() {
             let headers = request.headers().iter();
             let found = headers.map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned()));
             assert!(found.eq(expected), "seed {seed}, request {number}");
-            let body: bytes::Bytes = request
+            let body = request
                 .body_mut()
                 .data()
                 .now_or_never()
@@ -221,8 +222,9 @@ fn authority_filter_preserves_other_headers() {
 }
 
 fn filtered(bytes: &[u8], step: usize) -> Result<Vec<u8>, String> {
-    let (mut filter, mut output): (Filter, Vec<u8>) = (Filter::new(), Vec::new());
-    let passed: io::Result<()> = bytes
+    let mut filter = Filter::new();
+    let mut output: Vec<u8> = Vec::new();
+    let passed = bytes
         .chunks(step)
         .try_for_each(|part| filter.pass(part, &mut output));
     passed.map(|()| output).map_err(|error| error.to_string())
@@ -230,11 +232,11 @@ fn filtered(bytes: &[u8], step: usize) -> Result<Vec<u8>, String> {
 
 #[test]
 fn corrupt_input_has_the_same_outcome_however_it_is_split() {
-    let mut random: Rng = Rng::with_seed(1);
+    let mut random = Rng::with_seed(1);
     for seed in 0..1_000 {
-        let mut bytes: Vec<u8> = connection(seed, 2).0;
+        let mut bytes = connection(seed, 2).0;
         for _ in 0..3 {
-            let offset: usize = random.usize(PREFACE.len()..bytes.len());
+            let offset = random.usize(PREFACE.len()..bytes.len());
             bytes[offset] = random.u8(..) | random.choice([0, u8::MAX]).unwrap();
         }
         assert_eq!(filtered(&bytes, 1), filtered(&bytes, 1000), "seed {seed}");
@@ -243,8 +245,8 @@ fn corrupt_input_has_the_same_outcome_however_it_is_split() {
 
 #[test]
 fn reports_each_protocol_violation() {
-    let begun: Vec<u8> = frame(HEADERS, 0, 1, b"\x83");
-    let endless: Vec<u8> = frame(CONTINUATION, 0, 1, &[]).repeat(BLOCK_BYTES_MAX / HEAD_BYTES);
+    let begun = frame(HEADERS, 0, 1, b"\x83");
+    let endless = frame(CONTINUATION, 0, 1, &[]).repeat(BLOCK_BYTES_MAX / HEAD_BYTES);
     for (frames, reason) in [
         (
             [&begun[..], &frame(CONTINUATION, 0, 3, &[])].concat(),
@@ -255,7 +257,7 @@ fn reports_each_protocol_violation() {
         (frame(HEADERS, END_HEADERS, 1, b"\x41\x02x"), "not valid HPACK"),
         (frame(HEADERS, END_HEADERS, 1, b"\xff\x3f"), "not valid HPACK"),
     ] {
-        let error: String = filtered(&[PREFACE, &frames].concat(), 1000).unwrap_err();
+        let error = filtered(&[PREFACE, &frames].concat(), 1000).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
 }

@@ -93,7 +93,10 @@ impl BlockDevice {
 
     /// Sorted, because the kernel promises no order.
     fn all_in(directory: &Path) -> impl Iterator<Item = Self> + use<> {
-        BTreeSet::from_iter(entries(directory).map(Self::at)).into_iter()
+        entries(directory)
+            .map(Self::at)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
     }
 
     /// The canonical sysfs directory. Its ancestors represent the host adapter and the transport.
@@ -165,9 +168,9 @@ impl BlockDevice {
     /// The topmost devices built on this one, or itself if there are none. A filesystem mounted anywhere
     /// on this device makes an exclusive open of one of them fail.
     pub fn uppermost(&self) -> BTreeSet<Device> {
-        let higher = BTreeSet::from_iter(self.above().flat_map(|above| above.uppermost()));
+        let higher: BTreeSet<_> = self.above().flat_map(|above| above.uppermost()).collect();
         if higher.is_empty() {
-            BTreeSet::from_iter(self.number())
+            self.number().into_iter().collect()
         } else {
             higher
         }

@@ -25,9 +25,10 @@ impl Sysfs {
         let new = BlockDevice(self.0.join("devices").join(name));
         new.write("dev", format!("8:{minor}"));
         new.link_from(self.0.join("dev/block"), format!("8:{minor}"));
-        match name.contains('/') {
-            true => new.write("partition", "1"),
-            false => new.link_from(self.0.join("block"), new.name()),
+        if name.contains('/') {
+            new.write("partition", "1");
+        } else {
+            new.link_from(self.0.join("block"), new.name());
         }
         for lower in below {
             new.link_from(lower.0.join("holders"), new.name());
@@ -52,7 +53,7 @@ fn traverses_partition_and_multipath_stack_both_ways() {
     let multipath = sys.add("dm-0", 5, &[&b, &a]);
     multipath.write("dm/uuid", "mpath-1");
     let volume = sys.add("dm-1", 6, &[&multipath, &used]);
-    let names = |all: Vec<BlockDevice>| Vec::from_iter(all.iter().map(BlockDevice::name)).join(" ");
+    let names = |all: Vec<BlockDevice>| all.iter().map(BlockDevice::name).collect::<Vec<_>>().join(" ");
 
     assert_eq!(names(a.with_all_above()), "dm-1 dm-0 sda");
     assert_eq!(disk.uppermost(), [(8, 4), (8, 6)].into());
@@ -66,7 +67,7 @@ fn traverses_partition_and_multipath_stack_both_ways() {
         .numbers()
         .filter(|&number| disk.underlies_any(&[number].into()));
     assert_eq!(
-        BTreeSet::from_iter(carried.map(|number| number.1)),
+        carried.map(|number| number.1).collect::<BTreeSet<_>>(),
         [2, 3, 4, 6].into()
     );
     assert_eq!(
@@ -91,10 +92,8 @@ fn traverses_partition_and_multipath_stack_both_ways() {
 #[ignore = "needs root"]
 fn loop_device_is_found_whatever_the_name_of_its_node() {
     let folder = tempfile::tempdir().unwrap();
-    let (sys, node) = (
-        Sysfs::at(folder.path()),
-        folder.path().join(OsStr::from_bytes(b"M\xfcller ")),
-    );
+    let sys = Sysfs::at(folder.path());
+    let node = folder.path().join(OsStr::from_bytes(b"M\xfcller "));
     if let Err(why) = mknodat(CWD, &node, FileType::BlockDevice, Mode::empty(), makedev(8, 1)) {
         return ostrakon_harness::skipped::note("a loop device on a node", &why.to_string());
     }

@@ -61,7 +61,13 @@ fn standby_detects_takeover_blockers() {
             .options(&format!("{MAPPED} --disk @/dev/sdb -- @/sbin/served")),
     );
     let leader = host_at("192.0.2.2:340".parse().unwrap(), FenceParam::default());
-    let topics = || Vec::from_iter(setup.obstacles(Some(&leader)).iter().map(|finding| finding.topic));
+    let topics = || {
+        setup
+            .obstacles(Some(&leader))
+            .iter()
+            .map(|finding| finding.topic)
+            .collect::<Vec<_>>()
+    };
     for (topic, spoil) in [
         (Topic::Program, "rm sbin/served"),
         (Topic::Disk, "rm dev/sdb"),

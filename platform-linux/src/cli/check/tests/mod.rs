@@ -107,10 +107,9 @@ impl Host {
         let args = Line::try_parse_from(words).unwrap().args;
         let mut options = args.options_of_run_or_mount(&ServiceFile::default()).unwrap();
         options.root = Root::at(&self.path(""));
-        options
-            .service
-            .iter_mut()
-            .for_each(|service| service.name = Some("pg".to_owned()));
+        if let Some(service) = &mut options.service {
+            service.name = Some("pg".to_owned());
+        }
         options
     }
 
@@ -129,8 +128,8 @@ impl Host {
         let (head, words) = finding.split_once(": ").unwrap();
         let (setup, findings) = Setup::examine_all(self.options(line));
         if setup.options.is_voter() && RISKS.iter().any(|start| finding.starts_with(start)) {
-            let risks: Vec<Finding> = [setup.risks(None), setup.tool_risks(), setup.disk_risks()].concat();
-            let is_reported: bool = risks.iter().any(|each| each.to_string().contains(words));
+            let risks = [setup.risks(None), setup.tool_risks(), setup.disk_risks()].concat();
+            let is_reported = risks.iter().any(|each| each.to_string().contains(words));
             assert_eq!(is_reported, is_there, "{finding}\n{line}\n{risks:#?}");
         }
         let label = |each: &Finding| {
@@ -144,7 +143,10 @@ impl Host {
         let found = findings
             .iter()
             .any(|each| label(each) == head && each.to_string().contains(words));
-        let all = Vec::from_iter(findings.iter().map(|each| format!("{}: {each}", label(each))));
+        let all: Vec<_> = findings
+            .iter()
+            .map(|each| format!("{}: {each}", label(each)))
+            .collect();
         assert_eq!(found, is_there, "{finding}\n{line}\n{all:#?}");
     }
 
@@ -158,7 +160,7 @@ impl Host {
     /// The finding comes and goes with the options. `line` has `[bad|good]` where they differ.
     #[track_caller]
     fn differs(&self, finding: &str, line: &str) {
-        let [before, bad, good, after] = Vec::from_iter(line.split(['[', '|', ']']))[..] else {
+        let [before, bad, good, after] = line.split(['[', '|', ']']).collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
         self.expect(true, finding, &[before, bad, after].concat());
@@ -215,7 +217,8 @@ fn rejects_invalid_option_combinations() {
 
 #[test]
 fn report_lists_all_findings_and_startup_verdict() {
-    let (host, file) = (Host::new(), &ServiceFile::default());
+    let host = Host::new();
+    let file = &ServiceFile::default();
     let options = host.options("--fence script:true --watchdog @/none --disk @/gone -- '/no\x1b[2J'");
     let refusal = Setup::examine_for_start(options.clone()).1.accept().unwrap_err();
     let (setup, findings) = Setup::examine_all(options);
@@ -225,7 +228,8 @@ fn report_lists_all_findings_and_startup_verdict() {
         file,
     };
     assert_eq!(report.verdict(), Some((Exit::Usage, refusal.why)));
-    let (json, text) = (report.json(), report.text());
+    let json = report.json();
+    let text = report.text();
     let findings = json["findings"].as_array().unwrap().iter();
     assert!(
         findings
@@ -234,7 +238,7 @@ fn report_lists_all_findings_and_startup_verdict() {
     );
     let refused = findings.filter(|each| each["level"] == "refusal" && each["topic"] != "port");
     assert_eq!(
-        Vec::from_iter(refused.map(|each| &each["topic"])),
+        refused.map(|each| &each["topic"]).collect::<Vec<_>>(),
         ["options", "program", "disk", "watchdog"]
     );
     assert!(!text.contains('\x1b'));

@@ -46,7 +46,7 @@ fn checks_resources_named_by_options() {
         host.differs(finding, line);
     }
     for (level, tool) in [("blocks", "mount"), ("warning", "findmnt"), ("warning", "fuser")] {
-        let name: &str = if tool == "mount" { "mount command" } else { tool };
+        let name = if tool == "mount" { "mount command" } else { tool };
         let finding = format!("{level} program: {name} is missing");
         host.changes(
             &finding,
@@ -154,7 +154,8 @@ fn rejects_missing_namespace_support_when_required() {
         assert!(is_refused(line, false) && !is_refused(line, true), "{line}");
     }
     assert!(!is_refused(SERVICE, false));
-    let (mut findings, failure) = (Findings::default(), Err(std::io::ErrorKind::OutOfMemory.into()));
+    let mut findings = Findings::default();
+    let failure = Err(std::io::ErrorKind::OutOfMemory.into());
     crate::setup::report_namespaces(&host.options(SERVICE), &failure, &mut findings);
     assert!(findings.accept().unwrap_err().why.contains("cannot create"));
 }

@@ -59,15 +59,13 @@ fn image_file_gets_no_cache_or_write_time_finding() {
 #[test]
 fn warns_about_io_scheduler_and_suspend() {
     let host = Host::new();
-    let (options, store) = (
-        FormatOptions {
-            size: Some(8 << 20),
-            force: true,
-            quorum_count: 1,
-            clients_max: 8,
-        },
-        StoreOptions::default(),
-    );
+    let options = FormatOptions {
+        size: Some(8 << 20),
+        force: true,
+        quorum_count: 1,
+        clients_max: 8,
+    };
+    let store = StoreOptions::default();
     format_with(&host.path("new"), &options, Some(store)).unwrap();
     host.sh("cp new dev/sda; mkdir -p run/systemd/system; put sys/power/state mem");
     host.changes(
@@ -243,7 +241,8 @@ fn checks_data_disk_contents() {
 
 #[test]
 fn reports_data_disk_in_use() {
-    let (host, scsi) = (Host::new(), "--fence scsi --disk @/dev/sdb");
+    let host = Host::new();
+    let scsi = "--fence scsi --disk @/dev/sdb";
     let mount = |disk| format!("put proc/self/mountinfo '2 1 8:0 / /srv rw - xfs /dev/{disk} rw'");
     host.changes(
         "blocks disk: mounted it at /srv",
@@ -278,7 +277,7 @@ fn lease_fencing_checks_data_disk_drivers() {
 
 #[test]
 fn reports_nfs_mount_without_boot_retry() {
-    let host: Host = Host::new();
+    let host = Host::new();
     let fstab = |rest: &str| format!("put etc/fstab \"nas:/a $R/dev {rest}\\nnas:/b /other nfs nofail\"");
     for (bad, good) in [
         ("nfs nofail,lookupcache=positive", "nfs bg,nofail"),
@@ -313,7 +312,7 @@ fn reports_nfs_mount_without_boot_retry() {
 
 #[test]
 fn reports_iscsi_login_without_boot_retry() {
-    let host: Host = Host::new();
+    let host = Host::new();
     host.sh("session targetname iqn.a");
     for (words, key, bad, good) in [
         (
@@ -336,7 +335,7 @@ fn reports_iscsi_login_without_boot_retry() {
 
 #[test]
 fn accepts_port_used_by_local_voter_while_volume_is_unreadable() {
-    let host: Host = Host::new();
+    let host = Host::new();
     let _port = std::net::TcpListener::bind(&host.addr).unwrap();
     host.sh("mv dev/sda away")
         .expect(true, "refusal port: has this port", SERVICE);

@@ -46,15 +46,17 @@ fn check_request(needed: usize, layout: Layout) -> Result<(), String> {
 }
 
 pub(super) fn check_users(users: &Users, layout: Layout) -> Result<(), CommandError> {
-    let (slot, value) = (USERS_SLOT, &users.directory[..]);
+    let slot = USERS_SLOT;
+    let value = &users.directory[..];
     let (Ok(needed) | Err(needed)) = Extension::SetPrivate { slot, value }.encode(&mut []);
-    match users.is_empty() || layout.has_private_values() {
-        true => check_request(needed, layout),
-        false => Err(format!(
+    if users.is_empty() || layout.has_private_values() {
+        check_request(needed, layout)
+    } else {
+        Err(format!(
             "a store of format {} cannot hold it: {}",
             layout.version(),
             limits::UPGRADE
-        )),
+        ))
     }
     .map_err(|why| refused(format!("cannot import the user list: {why}")))
 }
@@ -106,9 +108,10 @@ impl SpaceEstimate {
 
     /// What the keys count against this store's quota.
     const fn usage_bytes(&self, layout: Layout) -> u64 {
-        match layout.is_large() {
-            true => self.charged_bytes,
-            false => self.packing.bytes(),
+        if layout.is_large() {
+            self.charged_bytes
+        } else {
+            self.packing.bytes()
         }
     }
 }
@@ -126,14 +129,17 @@ pub(super) fn check_empty_store(
         ..SpaceEstimate::default()
     };
     // The row of a lease is about as long as that of an empty key.
-    (0..leases).for_each(|_| estimate.packing.add(0, 0, 0));
+    for _ in 0..leases {
+        estimate.packing.add(0, 0, 0);
+    }
     if !origin.users.is_empty() {
         estimate.packing.add(1, 0, origin.users.directory.len() as u32);
     }
     index
         .by_key()
         .try_for_each(|spooled| spooled.map(|key| estimate.add(key)))?;
-    let (needed, quota): (u64, u64) = (estimate.usage_bytes(layout), layout.capacity_bytes());
+    let needed = estimate.usage_bytes(layout);
+    let quota = layout.capacity_bytes();
     if needed > quota
         && origin.revision.is_some()
         && estimate.packing.bytes() <= layout.restore_capacity_bytes()
@@ -163,7 +169,7 @@ impl OverQuota {
             Err(Error::Store(Failure::Malformed)) => return check_capacity(self.needed, self.quota),
             other => other?,
         }
-        let verb: &str = if self.is_exact { "will" } else { "may" };
+        let verb = if self.is_exact { "will" } else { "may" };
         log_error(format_args!(
             "the keys need {} KiB, and the quota is {} KiB. They are restored, but the store {verb} refuse \
              puts until you delete keys or grow it",
@@ -199,15 +205,18 @@ pub(super) fn check_beside_keys(
     layout: Layout,
 ) -> Result<bool, CommandError> {
     let mut stored = entries(store, b"", Detail::Keys);
-    let (mut next, mut new, mut has_others) = (stored.next().transpose()?, SpaceEstimate::default(), false);
+    let mut next = stored.next().transpose()?;
+    let mut new = SpaceEstimate::default();
+    let mut has_others = false;
     for spooled in index.by_key() {
         let spooled = spooled?;
         while next.as_ref().is_some_and(|entry| entry.key < spooled.key) {
             (next, has_others) = (stored.next().transpose()?, true);
         }
-        match next.as_ref().is_some_and(|entry| entry.key == spooled.key) {
-            true => next = stored.next().transpose()?,
-            false => new.add(spooled),
+        if next.as_ref().is_some_and(|entry| entry.key == spooled.key) {
+            next = stored.next().transpose()?;
+        } else {
+            new.add(spooled);
         }
     }
     drop(stored);
@@ -216,9 +225,10 @@ pub(super) fn check_beside_keys(
         return Ok(false);
     }
     let usage = store.usage()?;
-    let kept: u64 = match layout.has_elastic_history() {
-        true => usage.used_bytes,
-        false => usage.used_bytes.saturating_sub(usage.history_bytes),
+    let kept = if layout.has_elastic_history() {
+        usage.used_bytes
+    } else {
+        usage.used_bytes.saturating_sub(usage.history_bytes)
     };
     check_capacity(new.usage_bytes(layout), usage.used_bytes_max.saturating_sub(kept)).map(|()| true)
 }
@@ -229,7 +239,9 @@ pub(super) fn count_done(
     index: &mut KeyIndex,
     values: &Values,
 ) -> Result<u64, CommandError> {
-    let (mut stored, mut done, mut value_of) = (None, 0, values.reader()?);
+    let mut stored = None;
+    let mut done = 0;
+    let mut value_of = values.reader()?;
     for spooled in index.in_order_of_puts() {
         let spooled = spooled?;
         let stored = stored.get_or_insert_with(|| entries(store, &spooled.key, Detail::Values));
@@ -240,7 +252,7 @@ pub(super) fn count_done(
                     && [entry.lease, spooled.lease] == [LeaseId::NONE; 2]
                     && entry.value == value_of(&spooled)? =>
             {
-                done += 1
+                done += 1;
             }
             _ => break,
         }
@@ -255,7 +267,7 @@ mod tests {
 
     #[test]
     fn refuses_backup_over_quota_if_leader_has_no_reserve() {
-        let backup: OverQuota = OverQuota {
+        let backup = OverQuota {
             needed: 2048,
             quota: 1024,
             is_exact: false,

@@ -56,7 +56,8 @@ pub(super) fn read(child_input: ChildInput, input: &mut Input) -> Result<Origin,
 }
 
 fn read_records(records: &mut impl Read, input: &mut Input) -> Result<Origin, CommandError> {
-    let (mut users, mut buffer) = (Users::default(), Vec::<u8>::new());
+    let mut users = Users::default();
+    let mut buffer = Vec::<u8>::new();
     let broken = |error: io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             failed("the input could not be read completely, so nothing was imported")

@@ -104,8 +104,7 @@ pub(super) fn read(args: &Args, layout: Layout) -> Result<Content, CommandError>
     };
     let (mut index, values) = input.spool.finish().map_err(spool::failed)?;
     capacity::check_users(&origin.users, layout)?;
-    let over_quota: Option<capacity::OverQuota> =
-        capacity::check_empty_store(&mut index, input.leases.len(), &origin, layout)?;
+    let over_quota = capacity::check_empty_store(&mut index, input.leases.len(), &origin, layout)?;
     Ok(Content {
         origin,
         index,
@@ -126,7 +125,8 @@ fn read_file(args: &Args, input: &mut Input) -> Result<Origin, CommandError> {
         ),
     };
     let unreadable = |error| CommandError::failed(&name, &error);
-    let (file, mut head) = (file.map_err(unreadable)?, Vec::new());
+    let file = file.map_err(unreadable)?;
+    let mut head = Vec::new();
     (&file)
         .take(HEAD_BYTES)
         .read_to_end(&mut head)

@@ -69,9 +69,10 @@ pub(super) fn put_all(
         may_use_reserve,
         ..
     } = content;
-    let (count, mut progress) = (index.count(), progress::of("keys imported"));
-    let bytes_max: usize = layout.request_bytes().min(BATCH_BYTES);
-    let puts_max: usize = ((layout.capacity_bytes() / QUOTA_BYTES_PER_PUT) as usize)
+    let count = index.count();
+    let mut progress = progress::of("keys imported");
+    let bytes_max = layout.request_bytes().min(BATCH_BYTES);
+    let puts_max = ((layout.capacity_bytes() / QUOTA_BYTES_PER_PUT) as usize)
         .clamp(LIST_LENGTH_MAX, layout.list_length());
     let mut loader = Loader {
         store,
@@ -81,14 +82,15 @@ pub(super) fn put_all(
         leases,
         expired_keys: 0,
     };
-    let (mut group, mut value_of) = (Group::default(), values.reader()?);
+    let mut group = Group::default();
+    let mut value_of = values.reader()?;
     for (spooled, number) in index.in_order_of_puts().zip(0..) {
         let spooled = spooled?;
         if number < done {
             continue;
         }
         let value = value_of(&spooled)?;
-        let length: usize = request_bytes(&spooled.key, &value);
+        let length = request_bytes(&spooled.key, &value);
         // A batch's condition names a key of the previous batch, whose length `group.bytes` already includes.
         if group.puts == puts_max
             || group.bytes + length + CONDITION_BYTES > bytes_max
@@ -112,7 +114,11 @@ pub(super) fn put_all(
     }
     loader.send(group)?;
     loader.drain()?;
-    for some in Vec::from_iter(std::mem::take(&mut loader.leases)).chunks(GRANTS_AT_ONCE) {
+    for some in std::mem::take(&mut loader.leases)
+        .into_iter()
+        .collect::<Vec<_>>()
+        .chunks(GRANTS_AT_ONCE)
+    {
         loader.retry_if_full(|| grant(store, some))?;
     }
     Ok(loader.expired_keys)
@@ -143,13 +149,13 @@ impl Loader<'_> {
             .iter()
             .filter_map(|batch| self.leases.remove_entry(&batch.lease))
             .collect();
-        let store: &Connection = self.store;
+        let store = self.store;
         self.retry_if_full(|| grant(store, &due))?;
         self.drain()?;
         for batch in batches {
             let before: Option<Compare<'_>> =
                 self.in_flight.last().and_then(|(before, _)| before.is_applied());
-            let answer: Answer = put(store, before.as_slice(), &batch.pairs, batch.lease);
+            let answer = put(store, before.as_slice(), &batch.pairs, batch.lease);
             self.in_flight.push((batch, answer));
         }
         Ok(())
@@ -158,7 +164,7 @@ impl Loader<'_> {
     /// Waits for the group in flight, and resends, in order, each batch that overtook its predecessor.
     fn drain(&mut self) -> Result<(), Error> {
         for (Batch { pairs, lease }, mut answer) in std::mem::take(&mut self.in_flight) {
-            let result: Result<(), Error> = match answer.next() {
+            let result = match answer.next() {
                 Some(Ok(Part::Outcome { succeeded: false, .. })) => wait(put(self.store, &[], &pairs, lease)),
                 first => first.transpose().and_then(|_| wait(answer)),
             };
@@ -173,7 +179,7 @@ impl Loader<'_> {
         lease: LeaseId,
         result: Result<(), Error>,
     ) -> Result<(), Error> {
-        let store: &Connection = self.store;
+        let store = self.store;
         match (result, pairs.split_at(pairs.len() / 2)) {
             (Err(Error::Store(Failure::NoSuchLease)), _) => {
                 self.expired_keys += pairs.len() as u64;
@@ -219,7 +225,7 @@ fn wait(mut answer: Answer) -> Result<(), Error> {
 /// Grants the leases, and renews those that exist: an interrupted import may have granted them long ago.
 fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
     let ask = |&(id, time_ms)| (id, store.send_extension(&Extension::Grant { id, time_ms }));
-    for (id, answer) in Vec::from_iter(leases.iter().map(ask)) {
+    for (id, answer) in leases.iter().map(ask).collect::<Vec<_>>() {
         let parts = answer.collect::<Result<Vec<_>, _>>()?;
         if !parts.iter().any(|part| matches!(part, Part::Lease(_))) {
             store.keep_alive(id)?;
@@ -230,12 +236,15 @@ fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
 
 fn put(store: &Connection, compares: &[Compare<'_>], pairs: &[Pair], lease: LeaseId) -> Answer {
     let previous = false;
-    let puts = Vec::from_iter(pairs.iter().map(|(key, value)| Op::Put {
-        key,
-        value,
-        lease,
-        previous,
-    }));
+    let puts: Vec<_> = pairs
+        .iter()
+        .map(|(key, value)| Op::Put {
+            key,
+            value,
+            lease,
+            previous,
+        })
+        .collect();
     store.send(&Request::Txn {
         compares,
         then: &puts,

@@ -71,20 +71,23 @@ pub(super) fn run(args: &Args) -> Result<Exit, CommandError> {
     check_origin(args, &content)?;
     let store = args.target.volume.join()?;
     let done = prepare(&store, &mut content, args.force, layout)?;
-    let (keys, left_out, has_leases) = (content.index.count(), content.left_out, content.origin.has_leases);
+    let keys = content.index.count();
+    let left_out = content.left_out;
+    let has_leases = content.origin.has_leases;
     let expired = loader::put_all(&store, content, done, layout).inspect_err(|_| {
         log_error(
             "the import is incomplete: fix the cause, and repeat the import with --force, which overwrites \
              keys of the same name",
         );
     })?;
-    let (keys, leased) = (keys - expired, left_out + expired);
-    Ok(print_line(&match args.target.json {
-        true => json!({ "type": "imported", "keys": keys, "left_out": leased }).to_string(),
-        false if has_leases => {
-            format!("keys imported: {keys}; skipped because their lease has expired: {leased}")
-        }
-        false => format!("keys imported: {keys}; skipped because they had a lease: {leased}"),
+    let keys = keys - expired;
+    let leased = left_out + expired;
+    Ok(print_line(&if args.target.json {
+        json!({ "type": "imported", "keys": keys, "left_out": leased }).to_string()
+    } else if has_leases {
+        format!("keys imported: {keys}; skipped because their lease has expired: {leased}")
+    } else {
+        format!("keys imported: {keys}; skipped because they had a lease: {leased}")
     }))
 }
 
@@ -139,7 +142,8 @@ fn prepare(
         ..Range::of(Keys::Prefix(b""))
     };
     let first = store.txn(&[], &[Op::Range(first)], &[])?;
-    let (is_empty, mut done) = (first.entries.is_empty(), 0);
+    let is_empty = first.entries.is_empty();
+    let mut done = 0;
     if !is_empty && !force {
         let why = "the store is not empty; --force imports anyway, overwriting keys of the same name, \
             and also completes an interrupted import";
@@ -161,7 +165,7 @@ fn prepare(
     // the same revision.
     match content.origin.revision {
         Some(original) if layout.version() >= 2 => {
-            store.advance(revision::after(original, clock::unix_ms())?)?
+            store.advance(revision::after(original, clock::unix_ms())?)?;
         }
         Some(_) => log_error(format_args!(
             "a store of format 1 may reissue fencing tokens that the source has already issued: {}",

@@ -109,9 +109,10 @@ impl<'de> Visitor<'de> for Objects<'_> {
     fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<(), A::Error> {
         let mut object = Map::new();
         while let Some(name) = fields.next_key::<String>()? {
-            match name == ETCD_KEYS {
-                true => fields.next_value_seed(self.within(true))?,
-                false => _ = object.insert(name, fields.next_value_seed(Shallow::OF_FIELD)?),
+            if name == ETCD_KEYS {
+                fields.next_value_seed(self.within(true))?;
+            } else {
+                _ = object.insert(name, fields.next_value_seed(Shallow::OF_FIELD)?);
             }
             if object.len() > FIELDS_MAX {
                 let why = format_args!(
@@ -201,8 +202,11 @@ mod tests {
 
     #[test]
     fn nested_json_fields_are_bounded() {
-        let many =
-            |count| serde_json::Map::from_iter((0..count).map(|name: usize| (name.to_string(), json!({}))));
+        let many = |count| {
+            (0..count)
+                .map(|name: usize| (name.to_string(), json!({})))
+                .collect::<Map<_, _>>()
+        };
         let nested =
             json!({ "list": vec![json!({}); 5000], "map": many(5000), "deep": { "a": 1, "b": many(5000) } });
         let kept = json!({ "list": [], "map": many(INNER_FIELDS_MAX), "deep": { "a": 1, "b": {} } });

@@ -61,7 +61,8 @@ pub(super) fn read(
     input: impl BufRead,
     mut take: impl FnMut(Record) -> Result<(), String>,
 ) -> Result<Origin, String> {
-    let (mut stage, mut origin) = (Stage::Start, Origin::default());
+    let mut stage = Stage::Start;
+    let mut origin = Origin::default();
     let read = each_object(input, &mut |object, in_kvs| {
         step(&mut stage, &mut origin, &object, in_kvs)?.map_or(Ok(()), &mut take)
     });
@@ -134,7 +135,8 @@ fn step(
                     "{KINDS}; found a different etcdctl response, with \"{name}\""
                 ));
             }
-            let (found, counted) = (std::mem::take(keys), object["count"].as_u64().unwrap_or(0));
+            let found = std::mem::take(keys);
+            let counted = object["count"].as_u64().unwrap_or(0);
             if object["more"] == true || (found == 0 && counted > 0) {
                 return Err(format!(
                     "the etcdctl output has only {found} of {counted} keys: run etcdctl without --limit and \
@@ -237,9 +239,9 @@ mod tests {
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes);
         writer.begin(7, users).unwrap();
-        records
-            .iter()
-            .for_each(|each| writer.add(&each.key, &each.value, each.lease).unwrap());
+        for each in &records {
+            writer.add(&each.key, &each.value, each.lease).unwrap();
+        }
         writer.finish(0).unwrap();
         (String::from_utf8(bytes).unwrap(), records)
     }
@@ -247,24 +249,21 @@ mod tests {
     #[test]
     fn import_accepts_any_encoding_and_formatting() {
         let (text, records) = export(&Users::default());
-        let mut objects = Value::from_iter(text.lines().map(|line| line.parse::<Value>().unwrap()));
+        let mut objects: Value = text.lines().map(|line| line.parse::<Value>().unwrap()).collect();
         objects.sort_all_objects();
-        let indented = String::from_iter(
-            objects
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|object| format!("{object:#}\n\n")),
-        );
-        let (marked, expected) = (
-            format!("\u{feff}{}", text.replace('\n', "\r\n")),
-            Ok((records, Some(7))),
-        );
+        let indented: String = objects
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|object| format!("{object:#}\n\n"))
+            .collect();
+        let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let expected = Ok((records, Some(7)));
         for saved in [text.trim(), &marked, &indented, &objects.to_string()] {
             assert_eq!(all(saved.as_bytes()), expected, "{saved}");
             for unit in [u16::to_le_bytes, u16::to_be_bytes] {
                 assert_eq!(
-                    all(&Vec::from_iter(saved.encode_utf16().flat_map(unit))[..]),
+                    all(&saved.encode_utf16().flat_map(unit).collect::<Vec<_>>()[..]),
                     expected,
                     "{saved}"
                 );

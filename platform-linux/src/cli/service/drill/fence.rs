@@ -52,7 +52,7 @@ impl<'a> Target<'a> {
                 "{node} is this host. Run the drill on another host"
             )));
         }
-        let effects = Vec::from_iter(options.agents().iter().map(|agent| agent.effect()));
+        let effects: Vec<_> = options.agents().iter().map(|agent| agent.effect()).collect();
         if effects.is_empty() || effects.contains(&FenceEffect::Storage) {
             return Err(refused(
                 "this service's fencing method leaves the fenced host running; the drill needs fence agents \
@@ -85,7 +85,8 @@ impl<'a> Target<'a> {
         snapshot: &ServiceSnapshot,
         view: &ClusterView<'_>,
     ) -> Result<(), Exit> {
-        let (node, volume) = (self.node, drill.cluster.open(Access::Read)?);
+        let node = self.node;
+        let volume = drill.cluster.open(Access::Read)?;
         let (id, _) = find_host(&snapshot.bulletin, node).map_err(refused)?;
         let victim = entry(&volume, snapshot, id).ok_or_else(|| {
             refused(format!(
@@ -165,9 +166,9 @@ fn switch_off(config: &Means, victim: LogEntry, node: &str) -> bool {
     let begun = Instant::now();
     let mut failures = Vec::new();
     let agent = config.fence_for_drill(&victim, &mut failures);
-    failures
-        .iter()
-        .for_each(|why| print_progress(format!("fence {node}: {why}")));
+    for why in &failures {
+        print_progress(format!("fence {node}: {why}"));
+    }
     if let Some(agent) = &agent {
         print_progress(format!(
             "fence {node}: {} ({agent})",
@@ -190,7 +191,7 @@ fn evaluate(
         .hosts
         .iter()
         .filter(|&(&id, _)| id != victim && is_silent(id));
-    let others = Vec::from_iter(others.map(|(_, host)| &*host.node)).join(", ");
+    let others = others.map(|(_, host)| &*host.node).collect::<Vec<_>>().join(", ");
     match (is_confirmed, is_silent(victim)) {
         _ if !others.is_empty() => Err(format!(
             "fencing {node} took down {others}. Two hosts could write at once: correct the fence map or the \
@@ -235,8 +236,9 @@ mod tests {
     fn drill_passes_only_if_exactly_the_target_is_fenced() {
         let of = |ids: &[MountId]| {
             let mut bulletin = Bulletin::default();
-            ids.iter()
-                .for_each(|&id| bulletin.hosts.entry(id).or_default().node = format!("h{id}"));
+            for &id in ids {
+                bulletin.hosts.entry(id).or_default().node = format!("h{id}");
+            }
             bulletin
         };
         let verdict = |after: Option<&[MountId]>, confirmed| {

@@ -96,7 +96,8 @@ fn seconds(from: Instant, to: Instant) -> String {
 impl Drill {
     /// Moves to each standby, and back.
     fn move_to_each_standby(&self, tests_store: bool) -> Result<(), Exit> {
-        let (cluster, refused) = (&self.cluster, |why: String| Exit::Refused.because(printable(why)));
+        let cluster = &self.cluster;
+        let refused = |why: String| Exit::Refused.because(printable(why));
         self.await_replicas().map_err(refused)?;
         let reply = cluster
             .client()
@@ -114,10 +115,10 @@ impl Drill {
             .transpose()?;
         // A full store is no fault of the first target.
         key.as_ref().map(TrialKey::write).transpose().map_err(refused)?;
-        let mut names = BTreeSet::from_iter(view.standbys().map(|host| view.name_of(host)));
+        let mut names: BTreeSet<_> = view.standbys().map(|host| view.name_of(host)).collect();
         names.extend(cluster.file.values("preferred-nodes").map(str::to_owned));
         let mut failed = Vec::<&str>::new();
-        let mut is_checked: bool = true;
+        let mut is_checked = true;
         for name in names.iter().filter(|name| **name != home).chain([&home]) {
             let moved = view
                 .move_target(Some(name))
@@ -136,38 +137,43 @@ impl Drill {
             );
             return Err(Exit::Failed.because(printable(why)));
         }
-        let tested = Vec::from_iter(names.into_iter().filter(|name| *name != home)).join(", ");
-        print_progress(match cluster.has_service {
-            true if !is_checked => format!(
+        let tested = names
+            .into_iter()
+            .filter(|name| *name != home)
+            .collect::<Vec<_>>()
+            .join(", ");
+        print_progress(if !cluster.has_service {
+            format!("Leadership has moved to {tested}, and {home} leads again")
+        } else if !is_checked {
+            format!(
                 "The service has stayed up for {} s on {tested}, and is back on {home}. It has no [check], so \
                  whether it serves clients was not tested",
                 OBSERVE_TIME.as_millis_ceil() / 1000
-            ),
-            true => format!("The service has worked on {tested}, and is back on {home}"),
-            false => format!("Leadership has moved to {tested}, and {home} leads again"),
+            )
+        } else {
+            format!("The service has worked on {tested}, and is back on {home}")
         });
         Ok(())
     }
 
     /// Waits until any replicas are in sync, and returns a suffix for the progress line.
     fn await_replicas(&self) -> Result<&str, String> {
-        match self.is_replicated {
-            true => await_in_sync(&self.cluster, self.timeout).map(|()| ". Both replicas are in sync again"),
-            false => Ok(""),
+        if self.is_replicated {
+            await_in_sync(&self.cluster, self.timeout).map(|()| ". Both replicas are in sync again")
+        } else {
+            Ok("")
         }
     }
 
     /// Moves to one host, and prints the times. Returns the state of the service there.
     fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<Option<Activity>, String> {
-        let (client, value) = (
-            self.cluster.client().with_long_timeout(),
-            key.map(TrialKey::write).transpose()?,
-        );
-        let moved: Option<Switchover> = client.switch_over(Some(name), RETURN_TIME, self.timeout)?;
+        let client = self.cluster.client().with_long_timeout();
+        let value = key.map(TrialKey::write).transpose()?;
+        let moved = client.switch_over(Some(name), RETURN_TIME, self.timeout)?;
         if let Some((key, value)) = key.zip(value) {
             key.read_back(&value)?;
         }
-        let mut times: String = match moved {
+        let mut times = match moved {
             None => {
                 let works = |view: &ClusterView<'_>| view.service_works() || !view.has_service();
                 let reply = client
@@ -181,7 +187,8 @@ impl Drill {
                 elected,
                 ready,
             }) if self.cluster.has_service => {
-                let (stop, start) = (seconds(begun, elected), seconds(elected, ready));
+                let stop = seconds(begun, elected);
+                let start = seconds(elected, ready);
                 format!(
                     "{} (stop and election {stop}, start {start})",
                     seconds(begun, ready)
@@ -193,7 +200,7 @@ impl Drill {
             key.write()?;
             times += ", and the previous leader's test key was read back there";
         }
-        let activity: Option<Activity> = self.observe(name)?;
+        let activity = self.observe(name)?;
         print_progress(format!("move to {name}: {times}{}", self.await_replicas()?));
         Ok(activity)
     }

@@ -4,7 +4,7 @@ use ostrakon_core::platform::time::Duration;
 
 use super::Drill;
 use crate::host::Part;
-use crate::placement::{Activity, ClusterView, HostReport, HostView, LeaderReply, Progress};
+use crate::placement::{Activity, ClusterView, HostView, Progress};
 
 /// A service counts as ready before it has opened its ports and files, unless a check says otherwise.
 pub(super) const OBSERVE_TIME: Duration = Duration::from_secs(5);
@@ -13,7 +13,7 @@ pub(super) const OBSERVE_TIME: Duration = Duration::from_secs(5);
 pub(super) fn require_client_access(view: &ClusterView<'_>) -> Result<(), String> {
     for host in view.standbys().chain(view.leader()) {
         // A standby's fault fails only the move there. The leader's would prevent the move back.
-        let fault: Option<String> = (host
+        let fault = (host
             .faults()
             .find(|&(part, _)| host.leads && part == Part::Gateway))
         .map(|(_, why)| why.to_owned())
@@ -29,7 +29,7 @@ pub(super) fn require_client_access(view: &ClusterView<'_>) -> Result<(), String
 fn find_failure(view: &ClusterView<'_>, name: &str, started_ms: &mut Option<u64>) -> Option<String> {
     let leader: HostView<'_> = view.leader()?;
     if !leader.is_called(name) {
-        let failure: Option<&str> = (view.hosts.iter().find(|host| host.is_called(name)))
+        let failure = (view.hosts.iter().find(|host| host.is_called(name)))
             .and_then(|host| host.report?.last_failure.as_deref());
         return Some(format!(
             "it has lost leadership to {}: {}",
@@ -42,8 +42,8 @@ fn find_failure(view: &ClusterView<'_>, name: &str, started_ms: &mut Option<u64>
     {
         return Some(why.to_owned());
     }
-    let report: &HostReport = leader.report?;
-    let has_restarted: bool = *started_ms.get_or_insert(report.since_ms) != report.since_ms;
+    let report = leader.report?;
+    let has_restarted = *started_ms.get_or_insert(report.since_ms) != report.since_ms;
     (has_restarted || !report.activity.works()).then(|| match (&report.activity, &report.last_failure) {
         (Activity::Failing(why), _) | (_, Some(why)) => format!("the service did not stay up: {why}"),
         _ => "the service did not stay up. See its log".to_owned(),
@@ -54,17 +54,18 @@ impl Drill {
     /// Fails unless this host still leads, because a store client follows any leader. Also watches a service
     /// for [`OBSERVE_TIME`], and returns its state.
     pub(super) fn observe(&self, name: &str) -> Result<Option<Activity>, String> {
-        let (mut started_ms, mut activity): (Option<u64>, Option<Activity>) = (None, None);
+        let mut started_ms: Option<u64> = None;
+        let mut activity: Option<Activity> = None;
         // A leader that dies sends no update, so ask again after the wait.
         for time in (self.cluster.has_service.then_some(OBSERVE_TIME).into_iter()).chain([Duration::ZERO]) {
-            let (reply, failure): (Option<LeaderReply>, Option<String>) = self
-                .cluster
-                .client()
-                .with_long_timeout()
-                .run_session(None, time, |view| {
-                    find_failure(view, name, &mut started_ms).map_or(Progress::Wait, Progress::Done)
-                })?;
-            let reply: LeaderReply = reply.ok_or("the new leader has stopped responding")?;
+            let (reply, failure) =
+                self.cluster
+                    .client()
+                    .with_long_timeout()
+                    .run_session(None, time, |view| {
+                        find_failure(view, name, &mut started_ms).map_or(Progress::Wait, Progress::Done)
+                    })?;
+            let reply = reply.ok_or("the new leader has stopped responding")?;
             if let Some(why) = failure.or_else(|| find_failure(&reply.view(), name, &mut started_ms)) {
                 return Err(why);
             }

@@ -61,10 +61,10 @@ pub(super) fn salvage(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, String>
             .map(str::trim)
             .take_while(|line| !line.starts_with('['));
         let of_key = |key| {
-            let lines = Vec::from_iter(
-                head.clone()
-                    .filter(|line| line.trim_start_matches(['"', '\'']).starts_with(key)),
-            );
+            let lines: Vec<_> = head
+                .clone()
+                .filter(|line| line.trim_start_matches(['"', '\'']).starts_with(key))
+                .collect();
             parse(path, lines.join("\n").as_bytes())
         };
         Ok([of_key(DEVICE)?, of_key("node").unwrap_or_default()].concat())
@@ -124,7 +124,8 @@ impl Parser<'_> {
     }
 
     fn push(&mut self, option: &str, value: Option<String>, at: &Value<'_>) {
-        let (option, origin) = (option.to_owned(), self.origin(at.span().start));
+        let option = option.to_owned();
+        let origin = self.origin(at.span().start);
         let is_off = value.is_none() && parse_bool(at.get_ref()) != Some(true);
         self.settings.push(Setting {
             option,
@@ -178,13 +179,14 @@ impl Parser<'_> {
 
     /// The error for an unknown key. Suggests a similar spelling, or lists the valid `keys`.
     fn unknown<'k>(&self, key: &str, at: &Value<'_>, keys: impl Iterator<Item = &'k str>) -> String {
-        let (keys, spelled) = (Vec::from_iter(keys), key.to_lowercase().replace('_', "-"));
-        let meant: &str = spelled.trim_start_matches('-').trim_start_matches("etcd-");
+        let keys: Vec<_> = keys.into_iter().collect();
+        let spelled = key.to_lowercase().replace('_', "-");
+        let meant = spelled.trim_start_matches('-').trim_start_matches("etcd-");
         let is_meant = |known: &&&str| known.trim_end_matches('s') == meant.trim_end_matches('s');
         if let Some(meant) = keys.iter().find(is_meant) {
             return self.error(at, format!("unknown key {key:?}. Write it as {meant}"));
         }
-        let keys: String = keys.join(", ");
+        let keys = keys.join(", ");
         self.error(
             at,
             format!(
@@ -219,7 +221,7 @@ impl Parser<'_> {
                 self.push(option, Some(shell_line(&words?)), value);
             }
             DeValue::Array(items) => {
-                for item in items.iter() {
+                for item in items {
                     self.push(option, Some(self.text_of(item)?), item);
                 }
             }

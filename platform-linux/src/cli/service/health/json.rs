@@ -38,14 +38,14 @@ impl Health<'_> {
             "works": self.works(),
             "leader_answers": self.has_responded(),
             "node": view.leader().map(|leader| leader.node()),
-            "hosts": Vec::from_iter(hosts),
+            "hosts": hosts.into_iter().collect::<Vec<_>>(),
             "not_heard": self.absent,
             "successors": view.successors(),
             "copies": view.replicas(),
             "shares_disk": self.reply().and_then(|reply| reply.shares_disk),
             "store": view.leader().and_then(|leader| leader.voter?.store),
             "store_format": self.store_format,
-            "differing_settings": Vec::from_iter(view.disagreements().into_keys()),
+            "differing_settings": view.disagreements().into_keys().collect::<Vec<_>>(),
         })
     }
 }
@@ -78,9 +78,9 @@ pub(in crate::cli::service) fn service_document(
         "node": running.map(|host| &host.node),
         "since_ms": running.map(|host| host.since_ms),
         "maintenance": view.bulletin().map(|bulletin| bulletin.directives.maintenance),
-        "hosts": Vec::from_iter(hosts),
+        "hosts": hosts.into_iter().collect::<Vec<_>>(),
         "successors": view.successors(),
-        "differing_settings": Vec::from_iter(view.disagreements().into_keys()),
+        "differing_settings": view.disagreements().into_keys().collect::<Vec<_>>(),
         "store_format": store_format,
     })
 }

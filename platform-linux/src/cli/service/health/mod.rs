@@ -11,8 +11,6 @@ mod summary;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use ostrakon_core::format::ids::Ballot;
-
 pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
 
@@ -81,8 +79,9 @@ impl<'a> Health<'a> {
         mut volume: Volume,
         client: &AdminClient<'_>,
     ) -> Result<Self, String> {
-        let head: Option<StoreHead> = StoreHead::read(&volume);
-        let (known, has_store) = (known_voters(&volume), head.is_some());
+        let head = StoreHead::read(&volume);
+        let known = known_voters(&volume);
+        let has_store = head.is_some();
         let absent_from = |view: &ClusterView<'_>| -> BTreeSet<SocketAddr> {
             let is_connected = |addr, id| {
                 view.hosts
@@ -102,15 +101,16 @@ impl<'a> Health<'a> {
                 && view.replicas().is_some() == volume.mirror().is_some()
         };
         let last_write = |volume: &Volume| {
-            let server: Ballot = volume.view().live_server()?;
+            let server = volume.view().live_server()?;
             Some((server, Region::read(volume).voters().get(&server.rid)?.write_nr))
         };
         let leader_addr = |volume: &Volume| volume.view().live_server().and(volume.state().server_addr);
         let before = last_write(&volume);
         // For a service, query even without a leader, to wait out an election in progress.
-        let reply = match leader_addr(&volume).is_some() || client.subject == Subject::Service {
-            true => client.await_view(ARRIVAL_TIME, is_settled)?,
-            false => None,
+        let reply = if leader_addr(&volume).is_some() || client.subject == Subject::Service {
+            client.await_view(ARRIVAL_TIME, is_settled)?
+        } else {
+            None
         };
         let asked = if reply.is_some() {
             leader_addr(&volume)
@@ -131,7 +131,7 @@ impl<'a> Health<'a> {
             (Some(addr), _) if last_write(&volume) > before => LeaderStatus::Unreachable(addr),
             (Some(addr), _) => LeaderStatus::Unresponsive(addr),
         };
-        let leader: LeaderStatus = match leader {
+        let leader = match leader {
             LeaderStatus::None | LeaderStatus::Unresponsive(_) => live_standalone_leader(&volume)
                 .map_or(leader, |addr| {
                     LeaderStatus::Unreachable(leader_addr(&volume).unwrap_or(addr))
@@ -189,7 +189,7 @@ impl<'a> Health<'a> {
     fn store_fault(&self) -> Option<&'static str> {
         let leader = self.view().leader()?.voter?;
         // A leader before 0.8.0 does not know that it lacks the application.
-        let lacks_application: bool = self.has_application && leader.application.is_none();
+        let lacks_application = self.has_application && leader.application.is_none();
         match leader.store {
             None if leader.is_application_down || lacks_application => Some("its application is not serving"),
             None if self.has_store => Some("its store is not serving: see its log"),

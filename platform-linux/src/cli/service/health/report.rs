@@ -56,12 +56,14 @@ impl Health<'_> {
     }
 
     pub(in crate::cli) fn text(&self) -> String {
-        let summary = match self.is_about_service() {
-            true => format!("Service: {}", self.service_summary()),
-            false => format!("Cluster: {}", self.leader_summary()),
+        let summary = if self.is_about_service() {
+            format!("Service: {}", self.service_summary())
+        } else {
+            format!("Cluster: {}", self.leader_summary())
         };
         let mut sections = vec![format!("{}: {}\n{summary}", printable(self.name), self.verdict())];
-        let (table, advice) = (self.table(), self.advice());
+        let table = self.table();
+        let advice = self.advice();
         sections.extend((!table.is_empty()).then(|| table.join("\n")));
         sections.extend((!table.is_empty()).then(|| self.versions()));
         sections.extend((!advice.is_empty()).then(|| format!("What to do:\n- {}", advice.join("\n- "))));
@@ -80,7 +82,7 @@ impl Health<'_> {
                 )
             })
             .collect();
-        let mut text: String = printable(format!("Releases: {}", releases.join(", ")));
+        let mut text = printable(format!("Releases: {}", releases.join(", ")));
         text.extend(self.store_format.map(|format| format!("; store format {format}")));
         let expiries: Vec<String> = (view.hosts.iter())
             .filter_map(|&host| {
@@ -125,7 +127,7 @@ impl Health<'_> {
         let is_missing =
             |node: &&str| view.snapshot.is_some() && view.hosts.iter().all(|it| it.node() != *node);
         let names = self.file.values("preferred-nodes").filter(is_missing);
-        let mut hosts = Vec::from_iter(names.map(|node| [node.into(), NO_VALUE.into()]));
+        let mut hosts: Vec<_> = names.map(|node| [node.into(), NO_VALUE.into()]).collect();
         // Otherwise the same hosts would be listed twice.
         if hosts.len() < self.absent.len() {
             hosts.extend(self.absent.iter().map(|addr| [NO_VALUE.into(), addr.to_string()]));
@@ -149,14 +151,15 @@ impl Health<'_> {
             let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).fold(0, Ord::max);
             let cells =
                 columns.map(|at| row[at].clone() + &" ".repeat(width(at) + 2 - row[at].chars().count()));
-            String::from_iter(cells).trim_end().to_owned()
+            cells.into_iter().collect::<String>().trim_end().to_owned()
         };
         rows.iter().map(line).collect()
     }
 
     /// Everything that needs the operator's attention, with its remedy.
     fn findings(&self) -> Vec<String> {
-        let (view, mut advice) = (self.view(), Vec::<String>::new());
+        let view = self.view();
+        let mut advice = Vec::<String>::new();
         for &host in &view.hosts {
             let lines = self.host_advice(&view, host).into_iter();
             advice.extend(lines.map(|line| format!("{}: {line}", view.name_of(host))));
@@ -196,7 +199,10 @@ impl Health<'_> {
             )
         }));
         for (key, hosts) in view.disagreements() {
-            let values = Vec::from_iter(hosts.iter().map(|(node, value)| format!("{node} has {value}")));
+            let values: Vec<_> = hosts
+                .iter()
+                .map(|(node, value)| format!("{node} has {value}"))
+                .collect();
             advice.push(format!(
                 "the hosts need the same {key}, but {}. Set the same value on all hosts, and restart each \
                  voter that you changed",
@@ -204,7 +210,7 @@ impl Health<'_> {
             ));
         }
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
-        let is_reported: bool = advice.iter().any(|line| line.ends_with(Part::COPIED_DISK));
+        let is_reported = advice.iter().any(|line| line.ends_with(Part::COPIED_DISK));
         advice.extend((is_clone && !is_reported).then(|| Part::COPIED_DISK.to_owned()));
         advice
             .iter()
@@ -215,7 +221,7 @@ impl Health<'_> {
     }
 
     fn host_advice(&self, view: &ClusterView<'_>, host: HostView<'_>) -> Vec<String> {
-        let mut lines = Vec::from_iter(host.faults().map(|(_, why)| why.to_owned()));
+        let mut lines: Vec<_> = host.faults().map(|(_, why)| why.to_owned()).collect();
         let only_votes = matches!(
             view.host_blocker(host),
             Some(Blocker::NoSeat | Blocker::NoService)
@@ -313,7 +319,10 @@ fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {
         Some(_) => ("standby", "cannot take over"),
         None => ("standby", "may take over"),
     };
-    let mut state = Vec::from_iter((!state.is_empty()).then(|| state.to_owned()));
+    let mut state: Vec<_> = (!state.is_empty())
+        .then(|| state.to_owned())
+        .into_iter()
+        .collect();
     if let Some(report) = host.report {
         state.extend((host.leads || report.activity != Activity::Idle).then(|| report.activity.to_string()));
         state.extend(report.pid.map(|pid| format!("process {pid}")));

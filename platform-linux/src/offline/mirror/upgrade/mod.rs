@@ -21,7 +21,7 @@ use crate::offline::{StoreHead, Volume, witness};
 
 /// Returns whether there was anything to do.
 pub(crate) fn upgrade(witness: &Path, replica: &Path, voters: Voters, write: &mut Write<'_>) -> Result<bool> {
-    let locked: LockedReplica = LockedReplica::open(witness, replica)?;
+    let locked = LockedReplica::open(witness, replica)?;
     locked.require_stopped(witness, voters)?;
     upgrade_locked(witness, locked, write)
 }
@@ -40,7 +40,7 @@ fn upgrade_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
     locked.write_head(locked.label.head)?;
     locked.write_card(witness)?;
     let witness = Volume::on(open_exclusive(witness)?)?;
-    let replica: Volume = rewrite::upgrade_replica(locked.volume, write)?;
+    let replica = rewrite::upgrade_replica(locked.volume, write)?;
     let source = Source::open(&replica)?;
     write_all(
         &witness,

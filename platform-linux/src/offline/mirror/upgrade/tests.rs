@@ -65,9 +65,10 @@ mod slow {
     #[ignore = "slow"]
     fn upgrade_of_replicas_survives_a_power_cut_at_any_write() {
         let images = images();
-        let expected: u64 = revision(&unpack(&images).1[1]);
+        let expected = revision(&unpack(&images).1[1]);
         let completes = |&cut: &usize| {
-            let ((_directory, [witness, ours, theirs]), mut left) = (unpack(&images), 0..cut);
+            let (_directory, [witness, ours, theirs]) = unpack(&images);
+            let mut left = 0..cut;
             let outcome = upgrade(
                 &witness,
                 &ours,

@@ -7,13 +7,13 @@ use ostrakon_core::store::tools::Link;
 use super::load::Leader;
 use super::tools::Image;
 use crate::offline::store::online::{Verified, verify};
-use crate::offline::store::{Flaw, FlawKind, Scope, Source, Survey};
+use crate::offline::store::{FlawKind, Scope, Source, Survey};
 
 /// Enough for more passes than a survey makes.
 const BURSTS_MAX: usize = 12;
 
 fn leaves(source: &Source<'_>) -> Vec<Link> {
-    let survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
+    let survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
     survey.leaves.into_iter().map(|(_, link)| link).collect()
 }
 
@@ -22,8 +22,8 @@ fn leaves(source: &Source<'_>) -> Vec<Link> {
 pub(super) fn verify_under_load(rng: &mut Rng, leader: &mut Leader, image: &Image) -> bool {
     image.save(&leader.world);
     image.with_source(|source| {
-        let candidates: Vec<Link> = leaves(source);
-        let victim: Option<Link> = match rng.choice(candidates) {
+        let candidates = leaves(source);
+        let victim = match rng.choice(candidates) {
             Some(link) if rng.bool() => Some(link),
             _ => None,
         };
@@ -43,7 +43,7 @@ pub(super) fn verify_under_load(rng: &mut Rng, leader: &mut Leader, image: &Imag
                 corrupt();
             }
         };
-        let (flaws, is_overtaken): (Vec<Flaw>, bool) = match verify(source, &mut write).unwrap() {
+        let (flaws, is_overtaken) = match verify(source, &mut write).unwrap() {
             Verified::Consistent(survey) => (survey.flaws, false),
             Verified::Changing { flaws, .. } => (flaws, true),
         };
@@ -54,7 +54,8 @@ pub(super) fn verify_under_load(rng: &mut Rng, leader: &mut Leader, image: &Imag
         let reported: Vec<BlockNo> = pages.map(|flaw| flaw.block).collect();
         let is_replaced = || !leaves(source).iter().any(|&link| Some(link) == victim);
         assert!(
-            reported == Vec::from_iter(victim.map(block_of)) || reported.is_empty() && is_replaced(),
+            reported == victim.map(block_of).into_iter().collect::<Vec<_>>()
+                || reported.is_empty() && is_replaced(),
             "{flaws:?}"
         );
         is_overtaken

@@ -7,7 +7,7 @@ use std::ops::Range;
 use fastrand::Rng;
 use ostrakon_core::store::{self, Control, Failure, Keys, Layout, LeaseId, Op, Request};
 use ostrakon_store_tests::machine::Machine;
-use ostrakon_store_tests::responses::{Call, abbreviate};
+use ostrakon_store_tests::responses::abbreviate;
 use ostrakon_store_tests::world::{World, rid};
 
 use super::tools::Image;
@@ -32,7 +32,7 @@ pub(super) struct Shape {
 impl Shape {
     pub(super) fn draw(rng: &mut Rng, layout: &Layout, may_have_leases: bool) -> Self {
         let padding: usize = pick(rng, &[30, 296, 296, 580, 1200]).min(layout.key_bytes() - 8);
-        let prefix_bytes: usize = pick(rng, &[0, padding, padding]);
+        let prefix_bytes = pick(rng, &[0, padding, padding]);
         Self {
             prefix_bytes,
             suffix_bytes: padding - prefix_bytes,
@@ -69,10 +69,11 @@ impl Change {
                     lease,
                     previous: false,
                 });
-                world.begin(0, &Request::of(&Vec::from_iter(ops)))
+                world.begin(0, &Request::of(&ops.into_iter().collect::<Vec<_>>()))
             }
             Self::Delete(from, below) => {
-                let (keys, previous) = (Keys::Between(from, below), false);
+                let keys = Keys::Between(from, below);
+                let previous = false;
                 world.begin(0, &Request::of(&[Op::Delete { keys, previous }]))
             }
             Self::Revoke(lease, _) => world.begin(0, &Request::Control(Control::Revoke(*lease))),
@@ -83,10 +84,14 @@ impl Change {
         match self {
             Self::Puts(puts, _) => keys.extend(puts),
             Self::Delete(from, below) => {
-                let mut deleted: Map = keys.split_off(&from);
+                let mut deleted = keys.split_off(&from);
                 keys.extend(deleted.split_off(&below));
             }
-            Self::Revoke(_, leased) => leased.iter().for_each(|key| _ = keys.remove(key)),
+            Self::Revoke(_, leased) => {
+                for key in &leased {
+                    keys.remove(key);
+                }
+            }
         }
     }
 }
@@ -102,8 +107,8 @@ pub(super) struct Leader {
 }
 
 fn new_world(rng: &mut Rng, layout: Layout, client: usize) -> World {
-    let machine: Machine = pick(rng, &[Machine::LARGE, Machine::LARGE, Machine::SMALLEST]);
-    let mut world: World = World::new(rng.u64(..), layout, machine, 1);
+    let machine = pick(rng, &[Machine::LARGE, Machine::LARGE, Machine::SMALLEST]);
+    let mut world = World::new(rng.u64(..), layout, machine, 1);
     world.shared_rid = Some(rid(client));
     world
 }
@@ -121,8 +126,8 @@ impl Leader {
 
     /// The next leader of an image that should have these keys.
     pub(super) fn successor(self, rng: &mut Rng, image: &Image, keys: Map) -> Self {
-        let client: usize = self.client + 1;
-        let mut world: World = new_world(rng, image.layout(), client);
+        let client = self.client + 1;
+        let mut world = new_world(rng, image.layout(), client);
         image.load(&mut world);
         Self {
             world,
@@ -134,7 +139,7 @@ impl Leader {
 
     /// Returns whether the change was acknowledged. Only a full store may refuse it.
     fn change(&mut self, change: Change) -> bool {
-        let call: usize = change.begin(&mut self.world);
+        let call = change.begin(&mut self.world);
         let has_response = |_| {
             self.world.step();
             self.world.call(0, call).result.is_some()
@@ -154,25 +159,25 @@ impl Leader {
     }
 
     fn puts_per_request(&self, value_bytes: usize) -> usize {
-        let layout: &Layout = &self.world.layout;
+        let layout = &self.world.layout;
         (layout.request_bytes() / (self.shape.key(0).len() + value_bytes + OP_BYTES))
             .min(layout.list_length())
     }
 
     fn puts(&self, rng: &mut Rng, numbers: impl Iterator<Item = u32>, lease: LeaseId) -> Change {
         let put = |number: u32| (self.shape.key(number), vec![rng.u8(..); self.shape.value_bytes]);
-        Change::Puts(Vec::from_iter(numbers.map(put)), lease)
+        Change::Puts(numbers.map(put).collect::<Vec<_>>(), lease)
     }
 
     fn take_numbers(&mut self, count: usize) -> Range<u32> {
-        let first: u32 = self.next_number;
+        let first = self.next_number;
         self.next_number += 2 * count as u32;
         first..self.next_number
     }
 
     /// The numbers of up to `count` keys, evenly spread over the store.
     fn spread(&self, rng: &mut Rng, count: usize) -> Vec<u32> {
-        let step: usize = self.keys.len().div_ceil(count).max(1);
+        let step = self.keys.len().div_ceil(count).max(1);
         let keys = self.keys.keys().skip(rng.usize(..step)).step_by(step);
         keys.map(|key| self.shape.number(key)).collect()
     }
@@ -182,7 +187,7 @@ impl Leader {
             self.leave_sparse_pages(rng);
         }
         if rng.u8(..4) > 0 {
-            let keys_max: usize = pick(rng, &[usize::MAX, usize::MAX, self.keys.len() + 600]);
+            let keys_max = pick(rng, &[usize::MAX, usize::MAX, self.keys.len() + 600]);
             self.fill(rng, keys_max, LeaseId::NONE);
         }
         if rng.bool() {
@@ -192,9 +197,10 @@ impl Leader {
 
     /// Adds keys in order, up to the quota. Returns those with the lease, which every other request has.
     fn fill(&mut self, rng: &mut Rng, keys_max: usize, lease: LeaseId) -> Vec<Vec<u8>> {
-        let (mut count, mut leased) = (self.puts_per_request(self.shape.value_bytes), Vec::new());
+        let mut count = self.puts_per_request(self.shape.value_bytes);
+        let mut leased = Vec::new();
         while count > 0 && self.keys.len() < keys_max {
-            let numbers: Range<u32> = self.take_numbers(2 * count);
+            let numbers = self.take_numbers(2 * count);
             for (offset, lease) in [(0, LeaseId::NONE), (2, lease)] {
                 let numbers = numbers.clone().skip(offset).step_by(4);
                 if !self.change(self.puts(rng, numbers.clone(), lease)) {
@@ -211,9 +217,10 @@ impl Leader {
 
     /// Writes runs of sorted keys, and deletes all but the first few of each.
     fn leave_sparse_pages(&mut self, rng: &mut Rng) {
-        let (span, kept) = (self.puts_per_request(self.shape.value_bytes), rng.u32(1..12));
+        let span = self.puts_per_request(self.shape.value_bytes);
+        let kept = rng.u32(1..12);
         for _ in 0..rng.usize(20..120) {
-            let numbers: Range<u32> = self.take_numbers(span);
+            let numbers = self.take_numbers(span);
             if !self.change(self.puts(rng, numbers.clone().step_by(2), LeaseId::NONE)) {
                 return;
             }
@@ -224,11 +231,11 @@ impl Leader {
 
     /// Overwrites keys until the history could fill a third of the quota.
     fn make_history(&mut self, rng: &mut Rng) {
-        let count: usize = self.puts_per_request(self.shape.value_bytes);
-        let bytes: usize = count * (self.shape.key(0).len() + self.shape.value_bytes);
+        let count = self.puts_per_request(self.shape.value_bytes);
+        let bytes = count * (self.shape.key(0).len() + self.shape.value_bytes);
         let mut refusals: Range<u8> = 0..3;
         for _ in 0..self.world.layout.capacity_bytes() as usize / 3 / bytes {
-            let numbers: Vec<u32> = self.spread(rng, count);
+            let numbers = self.spread(rng, count);
             if !self.change(self.puts(rng, numbers.into_iter(), LeaseId::NONE)) {
                 refusals
                     .next()
@@ -239,15 +246,15 @@ impl Leader {
 
     /// Overwrites runs of keys, until the leader has written enough to reuse pages.
     pub(super) fn overwrite_some(&mut self, rng: &mut Rng) {
-        let until: u64 = self.world.writes + 200;
+        let until = self.world.writes + 200;
         for _ in 0..200 {
-            let from: usize = rng.usize(..=self.keys.len());
+            let from = rng.usize(..=self.keys.len());
             let keys = self
                 .keys
                 .keys()
                 .skip(from)
                 .take(self.puts_per_request(self.shape.value_bytes));
-            let change: Change = self.puts(rng, keys.map(|key| self.shape.number(key)), LeaseId::NONE);
+            let change = self.puts(rng, keys.map(|key| self.shape.number(key)), LeaseId::NONE);
             if !self.change(change) {
                 self.delete_last(self.keys.len() / 12);
             } else if self.world.writes >= until {
@@ -271,14 +278,14 @@ impl Leader {
             ),
             1 | 2 if self.shape.has_leases => {
                 self.delete_last(self.keys.len() * 4 / 5);
-                let grant: Call = self.world.execute(0, &Request::Control(Control::Grant(u64::MAX)));
-                let lease: LeaseId = grant.lease.map_or(LeaseId::NONE, |(lease, _)| lease);
+                let grant = self.world.execute(0, &Request::Control(Control::Grant(u64::MAX)));
+                let lease = grant.lease.map_or(LeaseId::NONE, |(lease, _)| lease);
                 Change::Revoke(lease, self.fill(rng, usize::MAX, lease))
             }
             _ => {
                 // Each put may split a leaf.
                 self.delete_last(self.keys.len() / pick(rng, &[5, 20]));
-                let numbers: Vec<u32> = self.spread(rng, self.puts_per_request(0));
+                let numbers = self.spread(rng, self.puts_per_request(0));
                 let puts = numbers
                     .iter()
                     .map(|number| (self.shape.key(number | 1), Vec::new()));
@@ -294,19 +301,21 @@ impl Leader {
             self.world.stop_cleanly();
             return vec![self.keys.clone()];
         }
-        let change: Change = self.large_change(rng);
-        let world: &mut World = &mut self.world;
-        let call: usize = change.begin(world);
-        let writes: u64 = world.writes;
+        let change = self.large_change(rng);
+        let world = &mut self.world;
+        let call = change.begin(world);
+        let writes = world.writes;
         world.run_until(|world| world.writes > writes || world.call(0, call).result.is_some());
         // The successors die early too, and each keeps a zone of free pages.
         for _ in 0..pick(rng, &[1, 1, 4]) {
             let steps_max: u32 = pick(rng, &[100, 400, 2000]);
-            (0..rng.u32(..steps_max)).for_each(|_| world.step());
+            for _ in 0..rng.u32(..steps_max) {
+                world.step();
+            }
             world.crash();
             world.device.cut_power(rng);
         }
-        let mut changed: Map = self.keys.clone();
+        let mut changed = self.keys.clone();
         change.apply(&mut changed);
         match world.call(0, call).result {
             Some(Ok(())) => vec![changed],
@@ -317,24 +326,22 @@ impl Leader {
 
     pub(super) fn check_keys(&mut self) {
         let everything: [Op<'_>; 1] = [Op::Range(store::Range::of(Keys::From(&[])))];
-        let mut response: Call = self.world.execute(0, &Request::of(&everything));
+        let mut response = self.world.execute(0, &Request::of(&everything));
         assert_eq!(response.result, Some(Ok(())));
         assert_eq!(
             response.lines.pop(),
             Some(format!("done {} false", self.keys.len()))
         );
         for (line, (key, value)) in response.lines.iter().zip(&self.keys) {
-            let (start, end) = (
-                format!("Found {} ", abbreviate(key)),
-                format!(" {}", abbreviate(value)),
-            );
+            let start = format!("Found {} ", abbreviate(key));
+            let end = format!(" {}", abbreviate(value));
             assert!(line.starts_with(&start) && line.ends_with(&end), "{line}");
         }
     }
 
     /// A store at its quota must accept the put after a deletion.
     pub(super) fn require_put(&mut self) {
-        let number: u32 = self.take_numbers(1).start;
+        let number = self.take_numbers(1).start;
         while !self.change(Change::Puts(
             vec![(self.shape.key(number), Vec::new())],
             LeaseId::NONE,

@@ -28,45 +28,46 @@ fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
 /// Draws the size, the format, the history and the seats independently.
 fn draw_layout(rng: &mut Rng) -> Layout {
     let request_bytes: Option<usize> = Some(pick(rng, &[16_000, 40_000, 120_000]));
-    let large: Layout = Layout::plan_large(pick(rng, &[700, 1200, 2000]), request_bytes)
+    let large = Layout::plan_large(pick(rng, &[700, 1200, 2000]), request_bytes)
         .or_else(|needed| Layout::plan_large(needed, request_bytes))
         .unwrap();
-    let layout: Layout = match rng.u8(..8) {
+    let layout = match rng.u8(..8) {
         0 => large.in_second_format(),
         1..4 => large.in_third_format(),
         _ => large,
     };
-    let layout: Layout = match rng.u8(..4) {
+    let layout = match rng.u8(..4) {
         0 => layout.with_history(pick(rng, &[0, 200_000])),
         _ => layout,
     };
-    match layout.version() >= 3 && rng.bool() {
-        true => layout.with_seats(),
-        false => layout,
+    if layout.version() >= 3 && rng.bool() {
+        layout.with_seats()
+    } else {
+        layout
     }
 }
 
 fn run(seed: u64) {
-    let rng: &mut Rng = &mut Rng::with_seed(seed);
-    let layout: Layout = draw_layout(rng);
+    let rng = &mut Rng::with_seed(seed);
+    let layout = draw_layout(rng);
     // A lost page may keep a revoke from finding its keys, so the model cannot predict leases and
     // corruption together.
-    let has_corruption: bool = rng.bool();
-    let shape: Shape = Shape::draw(rng, &layout, !has_corruption);
-    let mut leader: Leader = Leader::first(rng, layout, shape);
-    let image: Image = Image::format(&leader.world);
+    let has_corruption = rng.bool();
+    let shape = Shape::draw(rng, &layout, !has_corruption);
+    let mut leader = Leader::first(rng, layout, shape);
+    let image = Image::format(&leader.world);
     for _ in 0..rng.usize(1..=3) {
         leader.load(rng);
         if rng.u8(..4) == 0 {
             busy::verify_under_load(rng, &mut leader, &image);
         }
-        let outcomes: Vec<Map> = leader.end(rng);
+        let outcomes = leader.end(rng);
         image.save(&leader.world);
-        let is_exhausted: bool = rng.u8(..3) == 0;
+        let is_exhausted = rng.u8(..3) == 0;
         if is_exhausted {
             image.exhaust(rng);
         }
-        let mut keys: Map = image.export();
+        let mut keys = image.export();
         assert!(outcomes.contains(&keys), "the export differs from the plain map");
         if has_corruption && rng.bool() {
             image.corrupt_and_repair(rng, &mut keys);
@@ -103,15 +104,15 @@ fn offline_tools_rewrite_random_stores() {
 #[test]
 fn verify_under_load_reports_exactly_the_corrupt_pages() {
     let is_overtaken = |&seed: &u64| -> bool {
-        let rng: &mut Rng = &mut Rng::with_seed(seed);
-        let layout: Layout = draw_layout(rng);
-        let shape: Shape = Shape::draw(rng, &layout, false);
-        let mut leader: Leader = Leader::first(rng, layout, shape);
-        let image: Image = Image::format(&leader.world);
+        let rng = &mut Rng::with_seed(seed);
+        let layout = draw_layout(rng);
+        let shape = Shape::draw(rng, &layout, false);
+        let mut leader = Leader::first(rng, layout, shape);
+        let image = Image::format(&leader.world);
         leader.load(rng);
         busy::verify_under_load(rng, &mut leader, &image)
     };
-    let overtaken: usize = seeds(0..4).filter(is_overtaken).count();
+    let overtaken = seeds(0..4).filter(is_overtaken).count();
     if covers(0..4) {
         assert!(overtaken >= 2, "{overtaken}");
     }

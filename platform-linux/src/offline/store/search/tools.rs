@@ -10,7 +10,7 @@ use ostrakon_core::NewVolume;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::ids::BlockNo;
 use ostrakon_core::store::Layout;
-use ostrakon_core::store::tools::{Link, Placed, Row, Sheet};
+use ostrakon_core::store::tools::{Link, Row};
 use ostrakon_store_tests::world::World;
 use tempfile::NamedTempFile;
 
@@ -18,7 +18,7 @@ use super::{Map, pick};
 use crate::disk::{Access, DeviceFile, IoError};
 use crate::offline::exclusive::{Write, write_durably};
 use crate::offline::format::{Leaders, StoreOptions};
-use crate::offline::store::draft::{Checkpoint, DraftPage, pack};
+use crate::offline::store::draft::{DraftPage, pack};
 use crate::offline::store::rewrite::{GrowOptions, Skip, Voters, advance_counters, grow, repair, upgrade};
 use crate::offline::store::tests::{flip, image, read};
 use crate::offline::store::{Draft, Flaw, Loss, Result, Scope, Source, StoreError, Survey};
@@ -98,14 +98,15 @@ pub(super) struct Image {
 impl Image {
     /// A volume without mounts, for the store of this world.
     pub(super) fn format(world: &World) -> Self {
-        let (file, geometry) = (image(&[]), world.state.geometry);
-        let bytes: u64 = geometry.total_blocks() * BLOCK_BYTES as u64;
+        let file = image(&[]);
+        let geometry = world.state.geometry;
+        let bytes = geometry.total_blocks() * BLOCK_BYTES as u64;
         file.as_file().set_len(bytes).unwrap();
         let write = |at: BlockNo, block: &[u8]| file.as_file().write_all_at(block, at.0 * BLOCK_BYTES as u64);
         NewVolume { state: world.state }
             .lay_out(checksum, &mut [0; BLOCK_BYTES], write)
             .unwrap();
-        let first: u64 = geometry.reserved.0;
+        let first = geometry.reserved.0;
         Self { file, first }
     }
 
@@ -115,13 +116,13 @@ impl Image {
 
     fn write<'a>(&self, blocks: impl Iterator<Item = (u64, &'a [u8])>) {
         for (at, block) in blocks {
-            let offset: u64 = (self.first + at) * BLOCK_BYTES as u64;
+            let offset = (self.first + at) * BLOCK_BYTES as u64;
             self.file.as_file().write_all_at(block, offset).unwrap();
         }
     }
 
     pub(super) fn load(&self, world: &mut World) {
-        let bytes: Vec<u8> = fs::read(&self.file).unwrap();
+        let bytes = fs::read(&self.file).unwrap();
         let blocks = bytes.chunks(BLOCK_BYTES).skip(self.first as usize);
         world.device.blocks = (0..world.layout.blocks()).zip(blocks.map(Vec::from)).collect();
     }
@@ -142,7 +143,10 @@ impl Image {
     pub(super) fn export(&self) -> Map {
         let (content, flaws, draft) = read(self.file.path());
         assert!(draft.losses.is_empty(), "{flaws:?} {:?}", draft.losses);
-        Map::from_iter(content.into_iter().map(|(key, (value, _))| (key, value)))
+        content
+            .into_iter()
+            .map(|(key, (value, _))| (key, value))
+            .collect()
     }
 
     /// Corrupts some leaves. The repair may lose only the keys that it names.
@@ -153,9 +157,9 @@ impl Image {
             &[(1, false), (4, false), (17, false), (400, true), (400, true)],
         );
         let leaves: Vec<u64> = self.with_source(|source| {
-            let survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
+            let survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
             let is_history = |link: Link| {
-                let page: Sheet = source.page(link).unwrap().unwrap();
+                let page = source.page(link).unwrap().unwrap();
                 page.rows()
                     .all(|(key, value)| matches!(Row::decode(key, value), Some(Row::Change(..))))
             };
@@ -167,12 +171,12 @@ impl Image {
         for at in rng.choose_multiple(leaves, count) {
             flip(self.file.path(), at as usize);
         }
-        let mut report: Report = Report::default();
+        let mut report = Report::default();
         self.interrupt(rng, Tool::Repair, &mut report);
         Tool::Repair
             .run(self.file.path(), &mut report, &mut write_durably)
             .unwrap();
-        let found: Map = self.export();
+        let found = self.export();
         assert!(found.iter().all(|(key, value)| keys.get(key) == Some(value)));
         assert!(
             keys.keys()
@@ -183,19 +187,19 @@ impl Image {
 
     /// Splits leaves until hardly a page is free, as releases up to 0.6.0 could. The log stays.
     pub(super) fn exhaust(&self, rng: &mut Rng) {
-        let blocks: Vec<Placed> = self.with_source(|source| {
-            let survey: Survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
-            let mut draft: Draft = Draft::from_survey(&survey);
+        let blocks = self.with_source(|source| {
+            let survey = Survey::scan(source, Scope::WithoutLeaves, &mut |_, _| {}).unwrap();
+            let mut draft = Draft::from_survey(&survey);
             for (_, leaf) in &mut draft.leaves {
                 *leaf = DraftPage::New(Box::new(leaf.read(source).unwrap()));
             }
-            let used_max: usize = source.codec.places().len() - rng.usize(16..40);
+            let used_max = source.codec.places().len() - rng.usize(16..40);
             loop {
-                let checkpoint: Checkpoint = draft.build_checkpoint(source, &Survey::default()).unwrap();
-                let mut splits: usize = used_max.saturating_sub(checkpoint.record.used as usize) / 2;
-                let before: usize = draft.leaves.len();
+                let checkpoint = draft.build_checkpoint(source, &Survey::default()).unwrap();
+                let mut splits = used_max.saturating_sub(checkpoint.record.used as usize) / 2;
+                let before = draft.leaves.len();
                 for (from, leaf) in std::mem::take(&mut draft.leaves) {
-                    let page: Sheet = leaf.read(source).unwrap();
+                    let page = leaf.read(source).unwrap();
                     let rows = || page.rows().map(|(key, value)| (key.to_vec(), value));
                     match rows().count() / 2 {
                         half @ 1.. if splits > 0 => {
@@ -215,7 +219,7 @@ impl Image {
     }
 
     pub(super) fn repair(&self) {
-        let report: &mut Report = &mut Report::default();
+        let report = &mut Report::default();
         Tool::Repair
             .run(self.file.path(), report, &mut write_durably)
             .unwrap();
@@ -223,7 +227,7 @@ impl Image {
     }
 
     fn draw_tool(&self, rng: &mut Rng) -> Tool {
-        let blocks: u64 = self.layout().blocks() + rng.u64(256..500);
+        let blocks = self.layout().blocks() + rng.u64(256..500);
         let growth = GrowOptions {
             device_blocks: Some(self.first + blocks),
             options: StoreOptions {
@@ -243,9 +247,10 @@ impl Image {
     /// Runs a random tool. After a fault, it reruns the tool only if a power failure has left the label
     /// closed, or for a promotion, whose replica cannot lead until it has finished.
     pub(super) fn run_tool(&self, rng: &mut Rng) {
-        let (tool, report) = (self.draw_tool(rng), &mut Report::default());
-        let fault: Option<Fault> = self.interrupt(rng, tool, report);
-        let is_closed: bool = self.with_source(|source| source.open_layout().is_err());
+        let tool = self.draw_tool(rng);
+        let report = &mut Report::default();
+        let fault = self.interrupt(rng, tool, report);
+        let is_closed = self.with_source(|source| source.open_layout().is_err());
         assert!(!is_closed || fault != Some(Fault::FailedWrite), "{tool:?}");
         if fault.is_none() || is_closed || matches!(tool, Tool::Promote) {
             tool.run(self.file.path(), report, &mut write_durably)
@@ -256,9 +261,10 @@ impl Image {
 
     /// May run a tool up to a fault at one of its writes.
     fn interrupt(&self, rng: &mut Rng, tool: Tool, report: &mut Report) -> Option<Fault> {
-        let faults: [Fault; 3] = [Fault::FailedWrite, Fault::PowerCut, Fault::TornWrite];
-        let fault: Fault = *faults.get(rng.usize(..5))?;
-        let (copy, mut writes): (NamedTempFile, usize) = (image(&fs::read(&self.file).unwrap()), 0);
+        let faults = [Fault::FailedWrite, Fault::PowerCut, Fault::TornWrite];
+        let fault = *faults.get(rng.usize(..5))?;
+        let copy = image(&fs::read(&self.file).unwrap());
+        let mut writes: usize = 0;
         let mut count = |device: &DeviceFile, at: BlockNo, block: &[u8]| {
             writes += 1;
             write_durably(device, at, block)
@@ -266,10 +272,11 @@ impl Image {
         tool.run(copy.path(), &mut Report::default(), &mut count)
             .unwrap_or_else(|error| panic!("{tool:?}: {error}"));
         // The labels come last, and would seldom be hit otherwise.
-        let tail: usize = pick(rng, &[writes, writes, writes.min(16)]);
-        let (cut, mut index): (usize, usize) = (rng.choice(writes - tail..writes)?, 0);
+        let tail = pick(rng, &[writes, writes, writes.min(16)]);
+        let cut = rng.choice(writes - tail..writes)?;
+        let mut index: usize = 0;
         let mut write = |device: &DeviceFile, at: BlockNo, block: &[u8]| {
-            let order: std::cmp::Ordering = index.cmp(&cut);
+            let order = index.cmp(&cut);
             index += 1;
             if order.is_lt() || order.is_gt() && fault == Fault::FailedWrite {
                 return write_durably(device, at, block);

@@ -39,7 +39,7 @@ impl i2c::I2c for Bus {
             }
         }
         let mut offset: u32 = 0;
-        let result: Result<(), DiskError> = operations.iter_mut().try_for_each(|operation| match operation {
+        let result = operations.iter_mut().try_for_each(|operation| match operation {
             i2c::Operation::Read(bytes) => self.0.read(offset, bytes),
             i2c::Operation::Write(bytes) => {
                 let (address, data): (&[u8; 2], &[u8]) =
@@ -60,7 +60,7 @@ pub(crate) struct Pin {
 /// The lines that board 0 or 1 drives.
 pub(crate) fn lines(board: u8) -> Option<Lines<Pin>> {
     let pin = |offset: u32| -> Option<Pin> { HostFile::open(c"bus.img").map(|file| Pin { file, offset }) };
-    let first: u32 = 2 * u32::from(board);
+    let first = 2 * u32::from(board);
     Some(Lines::new(pin(first)?, pin(first + 1)?))
 }
 
@@ -96,8 +96,8 @@ pub(crate) struct Delay;
 
 impl DelayNs for Delay {
     fn delay_ns(&mut self, time_ns: u32) {
-        let time: Duration = Duration(time_ns.div_ceil(1000).into());
-        let end: Duration = board::uptime() + time;
+        let time = Duration(time_ns.div_ceil(1000).into());
+        let end = board::uptime() + time;
         while board::uptime() < end {
             if time >= SLEEP_MIN {
                 board::sleep(time);
@@ -116,7 +116,7 @@ enum HostCall {
 /// # Safety
 /// Each address in `arguments` must be valid for what the call does with it.
 unsafe fn call_host(call: HostCall, arguments: [usize; 3]) -> usize {
-    let mut result: usize = call as usize;
+    let mut result = call as usize;
     // SAFETY: QEMU executes this sequence as a semihosting call, if it is uncompressed and within one page.
     unsafe {
         core::arch::asm!(
@@ -135,7 +135,7 @@ impl HostFile {
     fn open(name: &CStr) -> Option<Self> {
         const MODE_UPDATE: usize = 3;
         // SAFETY: the host only reads the name.
-        let handle: usize = unsafe {
+        let handle = unsafe {
             call_host(
                 HostCall::Open,
                 [name.as_ptr() as usize, MODE_UPDATE, name.count_bytes()],
@@ -154,7 +154,7 @@ impl HostFile {
         length: usize,
     ) -> Result<(), DiskError> {
         // SAFETY: a seek takes no address, and the caller guarantees the other.
-        let is_done: bool = unsafe {
+        let is_done = unsafe {
             call_host(HostCall::Seek, [self.0, offset as usize, 0]) == 0
                 && call_host(call, [self.0, address, length]) == 0
         };

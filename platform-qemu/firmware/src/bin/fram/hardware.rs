@@ -31,15 +31,15 @@ fn start(name: &str) -> Result<Unmounted, Exit> {
     let &[letter @ (b'A' | b'B')] = name.as_bytes() else {
         return Err(Exit::CommandLine);
     };
-    let index: u8 = letter - b'A';
-    let slot: Slot = [Slot::First, Slot::Second][usize::from(index)];
-    let entropy: Option<Entropy> = board::start().rng.and_then(Entropy::start);
+    let index = letter - b'A';
+    let slot = [Slot::First, Slot::Second][usize::from(index)];
+    let entropy = board::start().rng.and_then(Entropy::start);
     let (Some(mut entropy), Some(bus), Some(own), Some(peer)) =
         (entropy, Bus::open(), lines(index), lines(1 - index))
     else {
         return Err(Exit::NoDevice);
     };
-    let control: RefCell<ControlLine> = RefCell::new(ControlLine::new(FENCE_TIME_MAX));
+    let control = RefCell::new(ControlLine::new(FENCE_TIME_MAX));
     let reset = || -> bool { ask_for_reset(&mut control.borrow_mut()) };
     let fram = I2cFram::new(bus, 0x50, || true); // A file needs no bus clear.
     let fram = Arbiter::new(slot, own, peer, reset, Delay, BUS_HOLD_MAX).wrap(fram, now);
@@ -62,7 +62,7 @@ fn ask_for_reset(control: &mut ControlLine) -> bool {
     // An earlier confirmation must not count for this reset.
     control.read_command(&mut []);
     write_line(format_args!("type y when you have reset the peer"));
-    let deadline: Instant = now() + FENCE_TIME_MAX;
+    let deadline = now() + FENCE_TIME_MAX;
     while now() < deadline {
         if control.read_command(&mut [0]) == Some(b"y") {
             return true;
@@ -89,7 +89,7 @@ impl Console {
     };
 
     pub(crate) fn is_refresh_due(&mut self, now: Instant) -> bool {
-        let is_due: bool = now >= self.refresh_at;
+        let is_due = now >= self.refresh_at;
         if is_due {
             self.refresh_at = now + REFRESH_INTERVAL;
         }
@@ -98,7 +98,7 @@ impl Console {
 
     pub(crate) fn show(&mut self, loaded: Result<Option<&[u8]>, Error>) {
         if let Ok(Some(speed)) = loaded.map_err(log) {
-            let sum: u32 = checksum::compact(speed);
+            let sum = checksum::compact(speed);
             if self.shown_checksum.replace(sum) != Some(sum) {
                 write_line(format_args!("setting fan={}", speed.escape_ascii()));
             }
@@ -108,8 +108,8 @@ impl Console {
 
 /// The value of a line `set fan VALUE`. The line `set bus hung` makes this board hang on the bus.
 pub(crate) fn input<'a>(control: &mut ControlLine, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
-    let line: &[u8] = control.read_command(buffer)?;
-    let speed: Option<&[u8]> = line.strip_prefix(b"set fan ");
+    let line = control.read_command(buffer)?;
+    let speed = line.strip_prefix(b"set fan ");
     if line == b"set bus hung" {
         MUST_HANG.store(true, Ordering::Relaxed);
     } else if speed.is_none() {

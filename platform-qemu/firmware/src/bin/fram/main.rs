@@ -29,19 +29,20 @@ fn run(
     board: impl Board,
     control: &RefCell<ControlLine>,
 ) -> Result<Unmounted, Error> {
-    let area: Area = Area::new(32 << 10, 256..32 << 10)?; // Inventory data has the first 256 bytes.
+    let area = Area::new(32 << 10, 256..32 << 10)?; // Inventory data has the first 256 bytes.
     let disk: MemoryDisk<'_, _> = MemoryDisk::open_or_format(fram, area, BUFFER.take())?;
     let mut kit: Kit<_, _, _> = Kit::new(hardware::now, disk, board, ());
-    let elector: &mut Elector = kit.start_elector(ELECTOR.uninit(), |config| {
+    let elector = kit.start_elector(ELECTOR.uninit(), |config| {
         config.silence_max = SILENCE_MAX;
         config.write_time_max = WRITE_TIME_MAX;
     })?;
-    let (mut console, mut buffer): (hardware::Console, [u8; 80]) = (hardware::Console::NEW, [0; _]);
+    let mut console = hardware::Console::NEW;
+    let mut buffer: [u8; 80] = [0; _];
     loop {
         if console.is_refresh_due(kit.now()) {
             console.show(kit.load(elector, &mut buffer)); // On either board.
         }
-        let input: Option<&[u8]> = hardware::input(&mut control.borrow_mut(), &mut buffer);
+        let input = hardware::input(&mut control.borrow_mut(), &mut buffer);
         if let Some(settings) = input {
             kit.save(elector, settings).unwrap_or_else(hardware::log); // Only on the active board.
         }

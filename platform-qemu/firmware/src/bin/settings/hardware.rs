@@ -25,7 +25,8 @@ fn main(_hart: usize, device_tree: usize) -> ! {
 }
 
 fn start(name: &str) -> Result<Unmounted, Exit> {
-    let (mut devices, mut plug) = (board::start(), FenceParam::default());
+    let mut devices = board::start();
+    let mut plug = FenceParam::default();
     let slot = match name {
         "A" => Slot::First,
         "B" => Slot::Second,

@@ -1,3 +1,5 @@
+mod slow;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -43,7 +45,8 @@ pub(super) fn read(path: &Path) -> (Content, Vec<Flaw>, Draft) {
     let volume = Volume::open(path, Access::Read).unwrap();
     let mut source = Source::open(&volume).unwrap();
     let survey = Survey::scan(&source, Scope::Everything, &mut |_, _| {}).unwrap();
-    let (draft, mut content) = (Draft::build(&mut source, &survey).unwrap(), Content::new());
+    let draft = Draft::build(&mut source, &survey).unwrap();
+    let mut content = Content::new();
     let keep = |item: &ostrakon_core::store::Item<'_>, value: &[u8]| -> Result<()> {
         content.insert(
             item.key.to_vec(),
@@ -70,10 +73,8 @@ pub(super) fn flip(path: &Path, at: usize) {
 
 /// The layouts that a leader could take, if one copy of the label were lost.
 fn open_layouts(path: &Path) -> Vec<ostrakon_core::store::Layout> {
-    let (state, bytes) = (
-        *Volume::open(path, Access::Read).unwrap().state(),
-        fs::read(path).unwrap(),
-    );
+    let state = *Volume::open(path, Access::Read).unwrap().state();
+    let bytes = fs::read(path).unwrap();
     let copies = bytes
         .chunks(BLOCK_BYTES)
         .skip(state.geometry.reserved.0 as usize)
@@ -91,13 +92,16 @@ fn survives_power_cuts<T: std::fmt::Debug>(
     original: &NamedTempFile,
     command: impl Fn(&Path, &mut Write<'_>) -> Result<T> + Sync,
 ) {
-    let (before, mut writes) = (fs::read(original).unwrap(), 0);
+    let before = fs::read(original).unwrap();
+    let mut writes = 0;
     let mut count = |device: &_, at, block: &[u8]| write_durably(device, at, block).inspect(|()| writes += 1);
     command(original.path(), &mut count).unwrap();
-    let ((content, flaws, draft), layouts) = (read(original.path()), open_layouts(original.path()));
+    let (content, flaws, draft) = read(original.path());
+    let layouts = open_layouts(original.path());
     assert!(writes > 8 && flaws.is_empty(), "{writes} {flaws:?}");
     let cut_at = |cut: usize, destroys: bool| {
-        let (file, mut left) = (image(&before), 0..cut);
+        let file = image(&before);
+        let mut left = 0..cut;
         let outcome = command(file.path(), &mut |device, at, block| match left.next() {
             Some(_) => write_durably(device, at, block),
             None if destroys => write_durably(device, at, &[0x5a; BLOCK_BYTES]).and(Err(IoError::Medium)),
@@ -128,7 +132,11 @@ fn survives_power_cuts<T: std::fmt::Debug>(
     };
     std::thread::scope(|scope| {
         for destroys in [false, true] {
-            scope.spawn(move || (0..writes).for_each(|cut| cut_at(cut, destroys)));
+            scope.spawn(move || {
+                for cut in 0..writes {
+                    cut_at(cut, destroys);
+                }
+            });
         }
     });
 }
@@ -163,9 +171,9 @@ fn blocks_with(path: &Path, kind: u8, bytes: &[u8]) -> Vec<usize> {
 #[test]
 fn repair_survives_a_power_cut_at_any_write() {
     let file = stored("c2783ba9/store");
-    blocks_with(file.path(), 10, b"\n2000\n")
-        .into_iter()
-        .for_each(|at| flip(file.path(), at));
+    for at in blocks_with(file.path(), 10, b"\n2000\n") {
+        flip(file.path(), at);
+    }
     assert_eq!(
         read(file.path()).2.losses,
         [Loss::Value(b"long".to_vec()), Loss::History]
@@ -176,10 +184,8 @@ fn repair_survives_a_power_cut_at_any_write() {
 #[test]
 fn offline_repair_completes_interrupted_online_repair() {
     let file = stored("0.2.0/store");
-    let (content, volume) = (
-        read(file.path()).0,
-        Volume::open(file.path(), Access::ReadWrite).unwrap(),
-    );
+    let content = read(file.path()).0;
+    let volume = Volume::open(file.path(), Access::ReadWrite).unwrap();
     let source = Source::open(&volume).unwrap();
     let Survey {
         mut checkpoint,
@@ -248,7 +254,8 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
     {
         let file = image(before);
         flip(file.path(), at);
-        let (mut flaws, mut losses) = (Vec::new(), Vec::new());
+        let mut flaws = Vec::new();
+        let mut losses = Vec::new();
         let report = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
         repair(
             file.path(),
@@ -275,7 +282,10 @@ fn flip_each_block(before: &[u8]) -> Vec<FlawKind> {
                 .all(|(key, (value, _))| content.get(key).is_some_and(|(old, _)| old == value)),
             "{at}"
         );
-        let changed = Vec::from_iter(content.keys().filter(|&key| found.get(key) != content.get(key)));
+        let changed: Vec<_> = content
+            .keys()
+            .filter(|&key| found.get(key) != content.get(key))
+            .collect();
         assert!(
             changed.len() < 80 && changed.iter().all(|key| is_named(key)),
             "{at}: {flaws:?}"
@@ -344,10 +354,12 @@ fn store_of_format_2_grows_and_keeps_its_format() {
 /// number of keys that changed, and the losses.
 fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]) -> (usize, Vec<Loss>) {
     let mut bytes = before.to_vec();
-    blocks
-        .iter()
-        .for_each(|at| bytes[at * BLOCK_BYTES..][..BLOCK_BYTES].fill(0));
-    let (file, mut flaws, mut losses) = (image(&bytes), Vec::new(), Vec::new());
+    for at in blocks {
+        bytes[at * BLOCK_BYTES..][..BLOCK_BYTES].fill(0);
+    }
+    let file = image(&bytes);
+    let mut flaws = Vec::new();
+    let mut losses = Vec::new();
     let report = |found: &[Flaw], lost: &[Loss]| (flaws, losses) = (found.to_vec(), lost.to_vec());
     let repaired = repair(
         file.path(),
@@ -372,7 +384,7 @@ fn cost_of(before: &[u8], (content, revision): (&Content, u64), blocks: &[usize]
     let keys = content
         .keys()
         .chain(found.keys().filter(|&key| !content.contains_key(key)));
-    let changed = Vec::from_iter(keys.filter(|&key| found.get(key) != content.get(key)));
+    let changed: Vec<_> = keys.filter(|&key| found.get(key) != content.get(key)).collect();
     assert!(
         changed.iter().all(|key| is_named(key)),
         "{blocks:?}: {flaws:?} {losses:?}"
@@ -386,11 +398,10 @@ fn losing_labels_and_checkpoint_records_loses_no_keys() {
         let (before, first) = killed(release);
         let (content, _, intact) = read(image(&before).path());
         for blocks in [0..2, 6..22, 0..34] {
-            let blocks = Vec::from_iter(
-                blocks
-                    .map(|at| first + at)
-                    .filter(|at| before[at * BLOCK_BYTES + 10] < 8),
-            );
+            let blocks: Vec<_> = blocks
+                .map(|at| first + at)
+                .filter(|at| before[at * BLOCK_BYTES + 10] < 8)
+                .collect();
             let (lost, losses) = cost_of(&before, (&content, intact.revision()), &blocks);
             let expected: &[Loss] = if blocks.len() == 2 { &[] } else { &[Loss::History] };
             assert_eq!((lost, &losses[..]), (0, expected), "{release}: {blocks:?}");
@@ -405,7 +416,10 @@ fn losing_checkpoint_records_and_maps_loses_no_keys() {
     for spares_format in [true, false] {
         let is_lost = |block: &[u8]| matches!(block[10], 7 | 8) && (block[64] > 0 || !spares_format);
         let blocks = before.chunks(BLOCK_BYTES).enumerate();
-        let lost = Vec::from_iter(blocks.filter(|(_, block)| is_lost(block)).map(|(at, _)| at));
+        let lost: Vec<_> = blocks
+            .filter(|(_, block)| is_lost(block))
+            .map(|(at, _)| at)
+            .collect();
         assert_eq!(
             cost_of(&before, (&content, intact.revision()), &lost),
             (0, vec![Loss::History])
@@ -442,7 +456,7 @@ fn each_tool_recovers_a_store_that_is_stuck_in_its_replay() {
         (355, vec![])
     );
     for tool in tools {
-        let file: NamedTempFile = stored("0.6.0/store-stuck");
+        let file = stored("0.6.0/store-stuck");
         tool(file.path()).unwrap();
         let (found, flaws, after) = read(file.path());
         assert!(found == content && flaws.is_empty() && !after.lacked_pages);
@@ -459,8 +473,9 @@ fn failed_write_leaves_the_store_open_with_its_old_layout() {
     let grow = |path: &Path, write: &mut Write<'_>| grow(path, growth, write).map(drop);
     type Command<'a> = &'a dyn Fn(&Path, &mut Write<'_>) -> Result<()>;
     let commands: [Command<'_>; 2] = [&upgrade, &grow];
-    let before: Vec<u8> = released::stored("0.2.0/store.img").unwrap();
-    let (content, layouts) = (read(image(&before).path()).0, open_layouts(image(&before).path()));
+    let before = released::stored("0.2.0/store.img").unwrap();
+    let content = read(image(&before).path()).0;
+    let layouts = open_layouts(image(&before).path());
     for command in commands {
         let mut writes: usize = 0;
         let mut count =
@@ -468,8 +483,9 @@ fn failed_write_leaves_the_store_open_with_its_old_layout() {
         command(image(&before).path(), &mut count).unwrap();
         // These close the labels, write the map and the checkpoint record, and open the labels.
         for failing in writes - 10..writes {
-            let (file, mut indexes) = (image(&before), 0..);
-            let outcome: Result<()> = command(file.path(), &mut |device, at, block| {
+            let file = image(&before);
+            let mut indexes = 0..;
+            let outcome = command(file.path(), &mut |device, at, block| {
                 write_durably(device, at, block)?;
                 (indexes.next() != Some(failing))
                     .then_some(())
@@ -477,116 +493,11 @@ fn failed_write_leaves_the_store_open_with_its_old_layout() {
             });
             assert!(matches!(outcome, Err(StoreError::Change(_))), "{failing}");
             let (found, flaws, _) = read(file.path());
-            let is_closed: bool = flaws.iter().any(|flaw| flaw.kind == FlawKind::ClosedLabel);
+            let is_closed = flaws.iter().any(|flaw| flaw.kind == FlawKind::ClosedLabel);
             assert!(
                 found == content && !is_closed && open_layouts(file.path()) == layouts,
                 "{failing}"
             );
         }
-    }
-}
-
-mod slow {
-    use super::*;
-
-    #[test]
-    #[ignore = "slow"]
-    fn upgrade_of_format_2_or_3_survives_power_cut_at_any_write() {
-        for release in ["0.2.0", "0.3.0", "0.4.0"] {
-            let file = image(&killed(release).0);
-            let (content, _, draft) = read(file.path());
-            survives_power_cuts(&file, |path, write| upgrade(path, Voters::Stopped, write));
-            let (found, _, after) = read(file.path());
-            assert!(found == content && after.checkpoint.counters == draft.checkpoint.counters);
-            assert_eq!(open_layouts(file.path())[0].version(), 4);
-        }
-    }
-
-    #[test]
-    #[ignore = "slow"]
-    fn bit_flip_loses_at_most_reported_keys_of_one_leaf() {
-        let (clean, (killed, _)) = (released::stored("0.2.0/store.img").unwrap(), killed("0.2.0"));
-        for (bytes, has_log) in [(clean, false), (killed, true)] {
-            let parts = flip_each_block(&bytes);
-            assert!(
-                [FlawKind::Header, FlawKind::Map, FlawKind::Inner]
-                    .iter()
-                    .all(|part| parts.contains(part))
-            );
-            assert!(parts.iter().any(|part| part.keys().is_some()) && !parts.contains(&FlawKind::Log));
-            assert_eq!(parts.contains(&FlawKind::LogCopy), has_log);
-        }
-    }
-
-    #[test]
-    #[ignore = "slow"]
-    fn growth_survives_a_power_cut_at_any_write() {
-        let file = upgraded();
-        let content = read(file.path()).0;
-        // The second growth writes its map into the rings of the first.
-        for mib in [12, 14] {
-            let before = open_layouts(file.path())[0];
-            file.as_file().set_len(mib << 20).unwrap();
-            survives_power_cuts(&file, |path, write| grow(path, GrowOptions::default(), write));
-            assert!(open_layouts(file.path())[0].capacity_bytes() > before.capacity_bytes());
-            assert!(read(file.path()).0 == content);
-        }
-    }
-
-    #[test]
-    #[ignore = "slow"]
-    fn corrupt_64_kib_run_loses_only_affected_keys() {
-        let file = stored("0.3.0/store");
-        assert!(upgrade(file.path(), Voters::Stopped, &mut write_durably).unwrap());
-        let (upgraded, first) = (fs::read(&file).unwrap(), killed("0.3.0").1);
-        std::thread::scope(|scope| {
-            for before in [upgraded, released::stored("0.2.0/store.img").unwrap()] {
-                scope.spawn(move || {
-                    let (content, _, intact) = read(image(&before).path());
-                    let block = |at: usize| &before[at * BLOCK_BYTES..][..BLOCK_BYTES];
-                    for from in (first..before.len() / BLOCK_BYTES - 17).step_by(5) {
-                        let run = Vec::from_iter((from..from + 17).filter(|&at| block(at)[4] != 0));
-                        if !run.is_empty() {
-                            let (lost, _) = cost_of(&before, (&content, intact.revision()), &run);
-                            assert!(lost == 0 || run.iter().any(|&at| block(at)[10] == 10), "{run:?}");
-                        }
-                    }
-                });
-            }
-        });
-    }
-
-    #[test]
-    #[ignore = "slow"]
-    fn rekey_survives_power_cut_at_any_write_and_changes_only_secrets() {
-        const TOKENS_SLOT: u8 = 2;
-        let secrets = |path: &Path| {
-            let volume = Volume::open(path, Access::Read).unwrap();
-            let values = read(path).2.private_values(&Source::open(&volume).unwrap());
-            (volume.state().key, BTreeMap::from_iter(values.unwrap()))
-        };
-        let file: NamedTempFile = stored("e92dfa57/fenced");
-        let ((content, _, before), (old_key, mut private)) = (read(file.path()), secrets(file.path()));
-        assert!(private.remove(&TOKENS_SLOT).is_some());
-        survives_power_cuts(&file, |path, write| {
-            rekey(path, Voters::Unknown, TOKENS_SLOT, write)
-        });
-        let ((found, _, after), (new_key, kept)) = (read(file.path()), secrets(file.path()));
-        assert!(found == content && kept == private && new_key != old_key);
-        let mut expected = before.checkpoint.counters;
-        (expected.applied, expected.private_version) = (expected.applied + 1, expected.applied + 1);
-        assert_eq!(after.checkpoint.counters, expected);
-    }
-
-    #[test]
-    #[ignore = "slow"]
-    fn upgrade_survives_a_power_cut_at_any_write() {
-        let file = stored("c2783ba9/store");
-        let (content, _, draft) = read(file.path());
-        assert_eq!(content[&b"k/1/1"[..]].0, b"three", "this put is only in the log");
-        survives_power_cuts(&file, |path, write| upgrade(path, Voters::Unknown, write));
-        let (found, _, after) = read(file.path());
-        assert!(found == content && after.checkpoint.counters == draft.checkpoint.counters);
-        assert_eq!(open_layouts(file.path())[0].version(), 4);
     }
 }

@@ -1,0 +1,41 @@
+//! Connects the health monitor and the service's member to the event loop.
+
+use ostrakon_core::platform::time::{Instant, earliest};
+
+use super::HealthMonitor;
+use crate::host::{HostEvent, Steer, Steering};
+use crate::placement::{Member, NodeService, VoterMount};
+
+/// The event loop extension of a voter: its health monitor, and its `Member` if it has a service.
+pub(crate) struct VoterExtension<'a> {
+    pub(crate) health: &'a mut HealthMonitor,
+    pub(crate) member: Option<&'a mut Member>,
+}
+
+impl Steer<NodeService> for VoterExtension<'_> {
+    fn hear(&mut self, event: &HostEvent) -> bool {
+        let is_own =
+            self.health.handle_event(event) || self.member.as_mut().is_some_and(|member| member.hear(event));
+        self.health.has_response |= is_own;
+        is_own
+    }
+
+    fn turn(&mut self, now: Instant, mount: &mut VoterMount, acts: bool) -> Steering {
+        self.health.receive(now, mount);
+        let mut steering = Steering::default();
+        if let Some(member) = &mut self.member {
+            steering = member.decide(now, mount, acts, self.health.roster.as_ref());
+            if std::mem::take(&mut member.wants_recheck) {
+                self.health.self_check.forget();
+            }
+        }
+        let own = self.health.turn(now, mount, self.member.as_deref_mut(), acts);
+        let report = self
+            .member
+            .as_mut()
+            .and_then(|member| member.send_report(now, mount));
+        steering.notices.extend(own.notices);
+        steering.next_turn = earliest(&[steering.next_turn, own.next_turn, report]);
+        steering
+    }
+}
