@@ -47,13 +47,13 @@ type Task = (&'static str, fn(fn(&mut dyn FnMut())));
 const TASKS: [Task; 8] = [
     ("checksum of a block", |measured| checksums(measured, 1)),
     ("checksum of 64 blocks", |measured| {
-        checksums(measured, REGION_BLOCKS)
+        checksums(measured, REGION_BLOCKS);
     }),
     ("collect and merge of 64 blocks", |measured| {
-        collect(measured, 3, portable, REGION_BLOCKS as u32)
+        collect(measured, 3, portable, REGION_BLOCKS as u32);
     }),
     ("the same, full logs", |measured| {
-        collect(measured, 36, portable, REGION_BLOCKS as u32)
+        collect(measured, 36, portable, REGION_BLOCKS as u32);
     }),
     // Without checksums, which the others measure.
     (
@@ -114,7 +114,8 @@ fn count_all(pending_read: Option<&str>) -> Result<()> {
         .split_once(HEAD)
         .and_then(|(above, rest)| Some((above, rest.split_once("\n\n")?)))
         .ok_or_else(|| Failure::new("docs/benchmarks.md has no table of instructions"))?;
-    let (mut table, mut errors) = (String::new(), String::new());
+    let mut table = String::new();
+    let mut errors = String::new();
     for (name, _) in TASKS {
         let count = count(name)?;
         let _ = writeln!(table, "| {name} | {count} |");
@@ -201,7 +202,8 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
         transfer_blocks,
         ..Config::client(rid(500))
     };
-    let (mut now, mut collects) = (Instant(1_000_000), 0);
+    let mut now = Instant(1_000_000);
+    let mut collects = 0;
     let mut election = Election::new(&config, voter, 1);
     let mut supers = SuperStore::empty();
     election.set_wanted(now, true, None);
@@ -218,9 +220,10 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
                     let mut answer = || election.handle_disk(now, &mut supers, id, DiskOutcome::Read(read));
                     let is_last = first.0 + u64::from(count) == geometry.region.0 + REGION_BLOCKS as u64;
                     collects += u32::from(is_last);
-                    match is_last && collects == 2 {
-                        true => measured(&mut answer),
-                        false => answer(),
+                    if is_last && collects == 2 {
+                        measured(&mut answer);
+                    } else {
+                        answer();
                     }
                 }
                 DiskRequest::Write { id, first, count, .. } => {
@@ -228,7 +231,7 @@ fn collect(measured: fn(&mut dyn FnMut()), leaders: u64, checksum: Checksum, tra
                     election.handle_disk(now, &mut supers, id, DiskOutcome::Done);
                 }
                 DiskRequest::Flush { id, .. } => {
-                    election.handle_disk(now, &mut supers, id, DiskOutcome::Done)
+                    election.handle_disk(now, &mut supers, id, DiskOutcome::Done);
                 }
             }
         }

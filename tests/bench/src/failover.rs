@@ -30,12 +30,12 @@ pub(crate) struct Times {
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
     // sanlock only waits, for over a minute, so it runs beside the others.
     let sanlock = (!bench.quick).then(|| {
-        let started: Result<Sanlock> = Sanlock::start(bench, 1);
+        let started = Sanlock::start(bench, 1);
         std::thread::spawn(|| started.and_then(Sanlock::fail_over))
     });
     let mut rows: Vec<Vec<String>> = Vec::new();
-    let measured: Result<()> = ostrakon_and_etcd(bench, &mut rows);
-    let label: &str = "sanlock, I/O timeout 1 s";
+    let measured = ostrakon_and_etcd(bench, &mut rows);
+    let label = "sanlock, I/O timeout 1 s";
     let times = sanlock.map(|thread| thread.join().expect("no measurement panics"));
     if let Some(times) = times.and_then(|times| bench.report.optional(label, times)) {
         row(&mut rows, label, &times, None);
@@ -53,7 +53,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
 }
 
 fn ostrakon_and_etcd(bench: &mut Bench, rows: &mut Vec<Vec<String>>) -> Result<()> {
-    let rounds: usize = bench.rounds();
+    let rounds = bench.rounds();
     let builds = [
         Some(("ostrakon", bench.binary.clone())),
         bench.before.clone().map(|binary| ("before", binary)),
@@ -78,7 +78,8 @@ fn ostrakon(
     binary: &Path,
     rounds: usize,
 ) -> Result<()> {
-    let (agent, lease) = (&Fence::Kill, &Fence::Lease);
+    let agent = &Fence::Kill;
+    let lease = &Fence::Lease;
     let times = failovers(bench, binary, agent, &[], rounds)?;
     row(rows, &format!("{build}, agent"), &times, None);
     let fast = median(&times.killed);
@@ -130,7 +131,8 @@ fn failovers(
         let after_switch = matches!(fence, Fence::Other(_)) && signal == Signal::TERM;
         std::thread::sleep(Duration::from_millis(if after_switch { 4_500 } else { 500 }));
         let (leader, term) = server(&cluster)?;
-        let (from, started) = (cluster.log().mark(), Instant::now());
+        let from = cluster.log().mark();
+        let started = Instant::now();
         cluster.get_mut(leader).signal(signal)?;
         let served = cluster.wait(
             from,

@@ -62,7 +62,8 @@ fn lines(cluster: &Cluster, host: usize) -> usize {
 
 /// The program, as a script in a file. A tool that runs it might take its options for its own.
 fn writer(cluster: &Cluster, host: usize) -> Result<String> {
-    let (file, script) = (file(cluster, host), cluster.dir().join(format!("writer{host}")));
+    let file = file(cluster, host);
+    let script = cluster.dir().join(format!("writer{host}"));
     let text = format!("while :; do echo x >>'{}'; sleep 0.05; done\n", file.display());
     std::fs::write(&script, text).during("writing a script")?;
     Ok(script.display().to_string())
@@ -86,16 +87,19 @@ fn freeze(
     successor: impl FnOnce() -> Result<()>,
 ) -> Result<(Duration, usize)> {
     std::thread::sleep(Duration::from_secs(1));
-    let (all, started) = (
-        |what| first.iter().for_each(|&id| signal(cluster.get(id).pid(), what)),
-        Instant::now(),
-    );
+    let all = |what| {
+        for &id in first {
+            signal(cluster.get(id).pid(), what);
+        }
+    };
+    let started = Instant::now();
     // The second pass catches processes that were spawned before their parent stopped.
     all(Signal::STOP);
     std::thread::sleep(Duration::from_millis(20));
     all(Signal::STOP);
     successor()?;
-    let (took, before) = (started.elapsed(), lines(cluster, 0));
+    let took = started.elapsed();
+    let before = lines(cluster, 0);
     all(Signal::CONT);
     std::thread::sleep(Duration::from_secs(3));
     Ok((took, lines(cluster, 0) - before))

@@ -9,7 +9,7 @@ pub(crate) mod resync;
 mod system;
 pub(super) mod tuned;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_harness::failure::Result;
@@ -66,17 +66,17 @@ const TABLES: [Table; 5] = [
 ];
 
 pub(super) fn run(bench: &mut Bench) -> Result<()> {
-    let client: Client = Client::build()?;
+    let client = Client::build()?;
     let dir = bench.sandbox("snapshot")?;
-    let snapshot: PathBuf = dir.dir().join("snapshot.db");
-    let saved: Result<()> = Etcd::start_with(bench, EtcdOptions::members(1)).and_then(|etcd| {
+    let snapshot = dir.dir().join("snapshot.db");
+    let saved = Etcd::start_with(bench, EtcdOptions::members(1)).and_then(|etcd| {
         client.fill(etcd.addrs[0], IMPORTED)?;
         etcd.save(&snapshot)
     });
-    let snapshot: Option<&Path> = bench.report.optional("import", saved).map(|()| &*snapshot);
+    let snapshot = bench.report.optional("import", saved).map(|()| &*snapshot);
     // A failure must not lose the rows that were measured before it.
     let mut outcome: Result<()> = Ok(());
-    let all: [Results; Setup::ALL.len()] = Setup::ALL.map(|setup| {
+    let all = Setup::ALL.map(|setup| {
         eprintln!("{}", setup.name());
         let mut results = Results::default();
         match (setup, measure(bench, &client, setup, snapshot, &mut results)) {
@@ -86,7 +86,7 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
         }
         results
     });
-    let text: String = format!(
+    let text = format!(
         "Two ostrakon hosts without a fence, and etcd {} with its default settings. All servers and\n\
          clients share the machine and its disk.\n\n![Speed relative to one etcd member]({CHART})",
         etcd_version()
@@ -109,7 +109,7 @@ fn measure(
     snapshot: Option<&Path>,
     results: &mut Results,
 ) -> Result<()> {
-    let mut system: System = System::start(bench, setup, Duration::ZERO)?;
+    let mut system = System::start(bench, setup, Duration::ZERO)?;
     let mut meter: Meter<'_> = Meter::at_leader(bench, client, &system)?;
     results.small = meter.rates(&SMALL_REQUESTS)?;
     results.memory.push(meter.peak("during the small requests"));
@@ -139,8 +139,8 @@ fn measure(
     if let Some(snapshot) = snapshot
         && setup != Setup::ThreeMembers
     {
-        let mut empty: System = System::start(bench, setup, Duration::ZERO)?;
-        let time: Duration = empty.import(snapshot)?;
+        let mut empty = System::start(bench, setup, Duration::ZERO)?;
+        let time = empty.import(snapshot)?;
         client.expect_count(empty.addr(0), IMPORTED)?;
         results
             .large
@@ -152,7 +152,7 @@ fn measure(
 /// etcd has no such limit: it reads through the kernel's page cache.
 fn measure_beyond_cache(bench: &Bench, client: &Client, setup: Setup, results: &mut Results) -> Result<()> {
     const NAME: &str = "a range of 40 MB, with a 30 MiB store cache";
-    let system: System = System::start_with(bench, setup, Duration::ZERO, &["--store-cache=30M"])?;
+    let system = System::start_with(bench, setup, Duration::ZERO, &["--store-cache=30M"])?;
     let mut meter: Meter<'_> = Meter::at_leader(bench, client, &system)?;
     client.fill(system.addr(meter.host), RANGE.keys)?;
     results.large.push(Figure::latency(NAME, &meter.run(RANGE)?.each));
@@ -171,7 +171,7 @@ struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     fn at_leader(bench: &Bench, client: &'a Client, system: &'a System) -> Result<Self> {
-        let host: usize = system.leader()?;
+        let host = system.leader()?;
         client.fill(system.addr(host), READ)?;
         Ok(Self {
             client,
@@ -183,7 +183,9 @@ impl<'a> Meter<'a> {
     }
 
     fn run(&mut self, load: Load) -> Result<Times> {
-        let (client, addr, time) = (self.client, self.system.addr(self.host), self.time);
+        let client = self.client;
+        let addr = self.system.addr(self.host);
+        let time = self.time;
         std::thread::scope(|scope| {
             let running = scope.spawn(move || client.run(addr, load, time));
             while !running.is_finished() {
@@ -197,8 +199,8 @@ impl<'a> Meter<'a> {
     fn rates(&mut self, loads: &[(&str, Load)]) -> Result<Column> {
         let rate = |&(name, load): &(&str, Load)| {
             let Times { total, mut each } = self.run(load)?;
-            let rate: f64 = each.len() as f64 / total.as_secs_f64();
-            let text: String = format!("{} ({})", number(rate), percentiles(&mut each, &[99]));
+            let rate = each.len() as f64 / total.as_secs_f64();
+            let text = format!("{} ({})", number(rate), percentiles(&mut each, &[99]));
             Ok(Figure {
                 speed: Some(rate),
                 ..Figure::plain(name, text)

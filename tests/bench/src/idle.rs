@@ -55,7 +55,8 @@ pub(crate) fn cpu_and_memory(pid: u32) -> Result<(Duration, f64)> {
         let path = format!("/proc/{pid}/{name}");
         std::fs::read_to_string(&path).during(format!("reading {path}"))
     };
-    let (stat, status) = (read("stat")?, read("status")?);
+    let stat = read("stat")?;
+    let status = read("status")?;
     // CPU time in ticks, in the 12th and 13th field after the name in brackets.
     let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
     let ticks: u64 = fields
@@ -138,7 +139,8 @@ pub(super) fn run(bench: &mut Bench) -> Result<()> {
     std::thread::sleep(Duration::from_secs_f64(seconds));
     let mut rows = Vec::new();
     for (kind, before) in kinds.iter().zip(before) {
-        let ((before, operations), (after, later)) = (before?, kind.sample()?);
+        let (before, operations) = before?;
+        let (after, later) = kind.sample()?;
         // The mean of one host.
         let hosts = kind.hosts.len() as f64;
         let mean = |value: &dyn Fn(&Usage, &Usage) -> f64| {

@@ -92,12 +92,16 @@ fn run(mut bench: Bench) -> Result<()> {
         None => build_with_gateway(!cfg!(debug_assertions))?,
     };
     let only = bench.only.clone();
-    let file = match bench.quick || !only.is_empty() || bench.before.is_some() {
-        true => target_dir().join("bench.md"),
-        false => workspace().join("docs/benchmarks.md"),
+    let file = if bench.quick || !only.is_empty() || bench.before.is_some() {
+        target_dir().join("bench.md")
+    } else {
+        workspace().join("docs/benchmarks.md")
     };
     let version = output(Command::new(&bench.binary).arg("--version"))?;
-    let options = String::from_iter(std::env::args().skip(1).map(|option| format!(" {option}")));
+    let options: String = std::env::args()
+        .skip(1)
+        .map(|option| format!(" {option}"))
+        .collect();
     let origin = format!("{}, by `cargo xtask bench{options}`", version.trim());
     let mut failed = Vec::new();
     for (name, part) in PARTS

@@ -58,7 +58,7 @@ static NEWEST_ETCD: LazyLock<Option<(Vec<u32>, PathBuf)>> = LazyLock::new(|| {
 
 pub(crate) fn etcd_version() -> String {
     let numbers = NEWEST_ETCD.iter().flat_map(|(numbers, _)| numbers);
-    Vec::from_iter(numbers.map(u32::to_string)).join(".")
+    numbers.map(u32::to_string).collect::<Vec<_>>().join(".")
 }
 
 /// A program of the newest etcd's release.
@@ -158,7 +158,8 @@ impl Etcd {
             .enumerate()
             .map(|(number, addr)| format!("m{number}={}", peer(addr)))
             .collect();
-        let (own, client) = (peer(&self.addrs[number]), self.endpoint(number));
+        let own = peer(&self.addrs[number]);
+        let client = self.endpoint(number);
         let mut command = self.options.command();
         command
             .args([
@@ -229,13 +230,13 @@ impl Etcd {
 
     /// Replaces the data of the only member. Returns the time of the restore and of the start.
     pub(crate) fn restore(&mut self, snapshot: &Path) -> Result<Duration> {
-        let data: PathBuf = self.cluster.dir().join("m0");
+        let data = self.cluster.dir().join("m0");
         self.cluster.kill(self.members[0])?;
         std::fs::remove_dir_all(&data).during("removing etcd's data")?;
         // etcdutl came with 3.5.
-        let tool: Option<PathBuf> = Some(etcd_program("etcdutl")).filter(|path| path.exists());
+        let tool = Some(etcd_program("etcdutl")).filter(|path| path.exists());
         let mut command = Command::new(tool.unwrap_or_else(|| etcd_program("etcdctl")));
-        let began: Instant = Instant::now();
+        let began = Instant::now();
         output(
             command
                 .args(["snapshot", "restore", "--data-dir"])

@@ -98,7 +98,8 @@ pub(crate) fn spread(times: &[Duration]) -> String {
         [] => String::new(),
         [one] => ms(one),
         _ => {
-            let (least, most) = (times.iter().min().map(ms), times.iter().max().map(ms));
+            let least = times.iter().min().map(ms);
+            let most = times.iter().max().map(ms);
             format!(
                 "{} ({}-{})",
                 number(median(times)),
@@ -133,7 +134,10 @@ pub(crate) fn percentiles(times: &mut [Duration], percents: &[usize]) -> String 
     times.sort_unstable();
     let at = |percent: usize| times.get((times.len() * percent).div_ceil(100).checked_sub(1)?);
     let found = percents.iter().copied().filter_map(at);
-    Vec::from_iter(found.map(|time| number(time.as_secs_f64() * 1000.0))).join(" / ")
+    found
+        .map(|time| number(time.as_secs_f64() * 1000.0))
+        .collect::<Vec<_>>()
+        .join(" / ")
 }
 
 #[cfg(test)]

@@ -100,9 +100,10 @@ fn waits(
 }
 
 fn restart(site: &mut Site, host: usize) -> Result<()> {
-    match site.lan.pids(host)?.is_empty() {
-        true => site.start(host),
-        false => Ok(()),
+    if site.lan.pids(host)?.is_empty() {
+        site.start(host)
+    } else {
+        Ok(())
     }
 }
 
@@ -174,7 +175,8 @@ fn keepalived(bench: &Bench, interval: &str, rounds: usize) -> Result<Vec<Durati
         std::thread::sleep(Duration::from_secs(1));
         child.during("starting keepalived")
     };
-    let (mut hosts, mut writer) = ([start(0)?, start(1)?], Writer::default());
+    let mut hosts = [start(0)?, start(1)?];
+    let mut writer = Writer::default();
     let round = |_| {
         let host = usize::from(site.has_address(1)?);
         let wait = writer.through(&site, reach, || {

@@ -87,7 +87,7 @@ impl Hardware {
     }
 
     fn transfer(&self, blocks: u64, is_write: bool) {
-        let medium: Medium = self.chassis.medium.get();
+        let medium = self.chassis.medium.get();
         let (request_us, block_us): (u64, u64) = match (medium, is_write) {
             (Medium::Ideal, _) => (1_000, 0),
             (Medium::SdCard, false) => (500, 200),
@@ -95,7 +95,7 @@ impl Hardware {
             (Medium::SpiBus, false) => (500, 1_600),
             (Medium::SpiBus, true) => (2_000, 1_600),
         };
-        let start: Instant = match medium {
+        let start = match medium {
             Medium::Ideal => self.now(),
             Medium::SdCard | Medium::SpiBus => self.now().max(self.chassis.bus_free_at.get()),
         };
@@ -122,7 +122,7 @@ impl Driver for Hardware {
     }
 
     fn read(&mut self, sector: u64, bytes: &mut [u8], _: Duration) -> Result<(), DiskError> {
-        let blocks: u64 = (bytes.len() / BLOCK_BYTES) as u64;
+        let blocks = (bytes.len() / BLOCK_BYTES) as u64;
         self.transfer(blocks, false);
         self.chassis
             .blocks_read
@@ -132,7 +132,7 @@ impl Driver for Hardware {
     }
 
     fn write(&mut self, sector: u64, bytes: &[u8], _: Duration) -> Result<(), DiskError> {
-        let blocks: usize = bytes.len() / BLOCK_BYTES;
+        let blocks = bytes.len() / BLOCK_BYTES;
         self.transfer(blocks as u64, true);
         for writes in &mut self.chassis.writes.borrow_mut()[sector as usize..][..blocks] {
             *writes += 1;
@@ -230,7 +230,7 @@ impl WriteReady for Hardware {
 
 impl Write for Hardware {
     fn write(&mut self, bytes: &[u8]) -> Result<usize, Infallible> {
-        let is_listening: bool = self.peer().is_on.get() && self.peer().boots_at.get() <= self.now();
+        let is_listening = self.peer().is_on.get() && self.peer().boots_at.get() <= self.now();
         if is_listening && !self.chassis.is_cable_dead.get() {
             self.peer()
                 .incoming

@@ -9,7 +9,7 @@ mod tests;
 
 use std::rc::Rc;
 
-use hardware::{BITS_PER_SECOND, BoardState, Chassis, Hardware};
+use hardware::{BITS_PER_SECOND, Chassis, Hardware};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::platform::checksum;
 use ostrakon_core::{Config, Duration, Elector, FenceOutcome, Instant};
@@ -176,7 +176,8 @@ impl Controller {
     fn boot(hardware: Hardware) -> Self {
         hardware.own().is_on.set(true);
         hardware.own().boots_at.set(hardware.now());
-        let (setup, part) = (hardware.setup, || hardware.clone());
+        let setup = hardware.setup;
+        let part = || hardware.clone();
         let disk = BlockingDisk::new(part(), vec![0; setup.buffer_kib * 1024].leak()).expect("a buffer");
         let adjust = |config: &mut Config| {
             config.silence_max = setup.silence_ms.map_or(config.silence_max, Duration::from_millis);
@@ -192,7 +193,7 @@ impl Controller {
         } else {
             let link = Link::new(part(), BITS_PER_SECOND, Box::leak(Box::new(LinkMemory::EMPTY)));
             let kit = Kit::new(part(), disk, part(), link.expect("a link"));
-            let memory: kv::raw::Parts = setup.volume.memory();
+            let memory = setup.volume.memory();
             let options = Options::serial([Slot::First, Slot::Second][hardware.slot]);
             Firmware::Voter(Box::new(
                 Node::with_config(kit, memory, options, adjust).expect("a node"),
@@ -207,10 +208,10 @@ impl Controller {
     }
 
     fn power_off(&self) {
-        let state: &BoardState = self.hardware.own();
-        [&state.is_on, &state.leads, &state.serves]
-            .iter()
-            .for_each(|flag| flag.set(false));
+        let state = self.hardware.own();
+        for flag in &[&state.is_on, &state.leads, &state.serves] {
+            flag.set(false);
+        }
         state.incoming.take();
         state.events.take();
         state.warning.take();
@@ -231,20 +232,21 @@ impl Controller {
         if !self.hardware.own().is_on.get() {
             return Instant::NEVER;
         }
-        let arrival: Instant = self.hardware.own().incoming.borrow().next_arrival();
+        let arrival = self.hardware.own().incoming.borrow().next_arrival();
         self.wake_at.min(arrival).max(self.hardware.now())
     }
 
     fn turn(&mut self) {
-        let before: Instant = self.hardware.own().now.replace(self.due_at());
+        let before = self.hardware.own().now.replace(self.due_at());
         let sleep = match &mut self.firmware {
             Firmware::Elector(kit, elector) => kit.poll_elector(elector).continue_value(),
             Firmware::Voter(node) => node.poll().ok(),
         };
         self.wake_at = self.hardware.sleep_end(sleep.expect("the board keeps running"));
-        self.stalled_turns = match self.hardware.now() == before {
-            true => self.stalled_turns + 1,
-            false => 0,
+        self.stalled_turns = if self.hardware.now() == before {
+            self.stalled_turns + 1
+        } else {
+            0
         };
         assert!(self.stalled_turns < STALLED_TURNS_MAX, "the board spins");
     }
@@ -272,7 +274,8 @@ pub struct Pair {
 impl Pair {
     /// Boots both boards, and lets them settle. The seed also decides the phase of their timers.
     pub fn settled(setup: Setup, seed: u64) -> Self {
-        let (chassis, mut random) = (Rc::new(Chassis::default()), fastrand::Rng::with_seed(seed));
+        let chassis = Rc::new(Chassis::default());
+        let mut random = fastrand::Rng::with_seed(seed);
         chassis.disk.replace(vec![0; setup.volume.bytes() as usize]);
         chassis
             .writes
@@ -315,7 +318,7 @@ impl Pair {
 
     /// Runs until a board is active, and returns its slot.
     fn run_until_active(&mut self) -> usize {
-        let limit: Instant = self.now + Duration::from_secs(60);
+        let limit = self.now + Duration::from_secs(60);
         loop {
             if let Some(slot) = self.boards.iter().position(Controller::is_active) {
                 return slot;
@@ -335,17 +338,17 @@ impl Pair {
     /// leads, or until the leading voter has completed a get. The pair then settles.
     pub fn power_cycle(&mut self, delays: [Duration; 2]) -> Duration {
         self.now += Duration::from_secs(1);
-        let began: Instant = self.now;
+        let began = self.now;
         for (board, delay) in self.boards.iter_mut().zip(delays) {
             board.reboot(began + delay);
         }
-        let slot: usize = self.run_until_active();
-        let leader: &mut Controller = &mut self.boards[slot];
+        let slot = self.run_until_active();
+        let leader = &mut self.boards[slot];
         if let Firmware::Voter(node) = &mut leader.firmware {
             assert_eq!(node.get(b"key", &mut [0; 8]), Ok(Some(&b"value"[..])));
             leader.wake_at = self.now;
         }
-        let time: Duration = leader.hardware.now().since(began);
+        let time = leader.hardware.now().since(began);
         self.run(Duration::from_secs(15));
         time
     }
@@ -354,12 +357,12 @@ impl Pair {
     pub fn put_many(&mut self, puts: u64, pause: Duration) -> Wear {
         self.chassis.writes.borrow_mut().fill(0);
         for number in 0..puts {
-            let leader: &mut Controller = &mut self.boards[0];
+            let leader = &mut self.boards[0];
             let Firmware::Voter(node) = &mut leader.firmware else {
                 panic!("electors have no store");
             };
             leader.hardware.own().now.set(leader.hardware.now().max(self.now));
-            let key: String = format!("cfg/{:05}", number % 100);
+            let key = format!("cfg/{:05}", number % 100);
             node.put(key.as_bytes(), &u128::from(number).to_le_bytes())
                 .expect("an acknowledged put");
             self.now = leader.hardware.now();

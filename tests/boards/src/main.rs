@@ -4,7 +4,7 @@
 
 use std::process::ExitCode;
 
-use ostrakon_boards::{Failover, Medium, Pair, Role, Scheduler, Setup, Signal, Volume, Wear};
+use ostrakon_boards::{Failover, Medium, Pair, Role, Scheduler, Setup, Signal, Volume};
 use ostrakon_core::{Duration, FenceOutcome};
 
 const HELP: &str = "\
@@ -30,7 +30,8 @@ fn setups() -> Vec<Setup> {
         (Role::Electors, 60, Signal::SlowHeartbeat),
         (Role::Voters, 100, Signal::Wired),
     ] {
-        let (usual, short) = (Setup::new(role, None, 32), Setup::new(role, Some(short_ms), 32));
+        let usual = Setup::new(role, None, 32);
+        let short = Setup::new(role, Some(short_ms), 32);
         all.extend([
             Setup {
                 fence: FenceOutcome::Done,
@@ -77,10 +78,11 @@ fn row(setup: Setup) -> String {
         .map(|seed| Pair::settled(setup, seed).fail_over())
         .collect();
     runs.sort_unstable();
-    let (median, worst) = (runs[runs.len() / 2], runs[runs.len() - 1]);
-    let mut pair: Pair = Pair::settled(setup, 0);
-    let idle_blocks: u64 = pair.blocks_written_per_day();
-    let mut power_ons: [Duration; 3] = [(); 3].map(|()| pair.power_cycle([Duration::ZERO; 2]));
+    let median = runs[runs.len() / 2];
+    let worst = runs[runs.len() - 1];
+    let mut pair = Pair::settled(setup, 0);
+    let idle_blocks = pair.blocks_written_per_day();
+    let mut power_ons = [(); 3].map(|()| pair.power_cycle([Duration::ZERO; 2]));
     power_ons.sort_unstable();
     let others = [
         (setup.medium == Medium::SdCard, "SD card"),
@@ -119,7 +121,7 @@ fn row(setup: Setup) -> String {
 fn wear_rows() -> Vec<String> {
     let mut rows: Vec<String> = Vec::new();
     for volume in [Volume::Small, Volume::Medium, Volume::Large] {
-        let mut pair: Pair = Pair::settled(
+        let mut pair = Pair::settled(
             Setup {
                 volume,
                 ..Setup::new(Role::Voters, None, 32)
@@ -133,7 +135,7 @@ fn wear_rows() -> Vec<String> {
             ("every 3 minutes", 4, 180),
         ] {
             pair.quiesce();
-            let wear: Wear = pair.put_many(puts, Duration::from_secs(pause_s));
+            let wear = pair.put_many(puts, Duration::from_secs(pause_s));
             rows.push(format!(
                 "| {} MiB | {pace} | {} | {:.1} |",
                 volume.bytes() >> 20,
@@ -156,7 +158,9 @@ fn main() -> ExitCode {
     match std::env::args().nth(1).as_deref() {
         None => {
             println!("{HEAD}");
-            setups().into_iter().for_each(|setup| println!("{}", row(setup)));
+            for setup in setups() {
+                println!("{}", row(setup));
+            }
             println!("\n{WEAR_HEAD}\n{}", wear_rows().join("\n"));
         }
         Some("--help" | "-h") => print!("{HELP}"),

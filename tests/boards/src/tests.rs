@@ -2,10 +2,10 @@
 //! that has power panics.
 
 use ostrakon_core::platform::event::GaveUp;
-use ostrakon_core::{Duration, Event, Instant};
+use ostrakon_core::{Duration, Event};
 
 use crate::hardware::FenceState;
-use crate::{Medium, Pair, Role, Setup, Volume, Wear};
+use crate::{Medium, Pair, Role, Setup, Volume};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ROLES: [Role; 2] = [Role::Electors, Role::Voters];
@@ -30,13 +30,13 @@ fn count_events(pair: &Pair, slot: usize, matches: fn(&Event) -> bool) -> usize 
 }
 
 fn time_until_active(pair: &mut Pair, slot: usize) -> Duration {
-    let began: Instant = pair.now;
+    let began = pair.now;
     assert_eq!(pair.run_until_active(), slot);
     pair.now.since(began)
 }
 
 fn blocked_pair(role: Role, fence: FenceState) -> Pair {
-    let mut pair: Pair = pair_on(role, Medium::Ideal);
+    let mut pair = pair_on(role, Medium::Ideal);
     pair.chassis.fence.set(fence);
     pair.boards[0].power_off();
     pair.run(SECOND.times(60));
@@ -47,7 +47,7 @@ fn blocked_pair(role: Role, fence: FenceState) -> Pair {
 fn last_leader_leads_again_if_both_boards_boot_within_4_s() {
     for role in ROLES {
         for medium in [Medium::Ideal, Medium::SpiBus] {
-            let mut pair: Pair = pair_on(role, medium);
+            let mut pair = pair_on(role, medium);
             for delays_ms in [[0, 0], [300, 0], [0, 2_000], [2_000, 0], [0, 4_000], [4_000, 0]] {
                 println!("{role:?}, {medium:?}, {delays_ms:?}");
                 pair.power_cycle(delays_ms.map(Duration::from_millis));
@@ -61,10 +61,10 @@ fn last_leader_leads_again_if_both_boards_boot_within_4_s() {
 fn standby_waits_briefly_for_last_leader_only_after_boot() {
     for role in ROLES {
         assert!(pair_on(role, Medium::Ideal).fail_over().time < SECOND.times(3));
-        let mut pair: Pair = pair_on(role, Medium::Ideal);
+        let mut pair = pair_on(role, Medium::Ideal);
         pair.boards[0].power_off();
         pair.boards[1].reboot(pair.now);
-        let time: Duration = time_until_active(&mut pair, 1);
+        let time = time_until_active(&mut pair, 1);
         assert!(
             SECOND.times(5) < time && time < SECOND.times(8),
             "{role:?}: {time:?}"
@@ -74,7 +74,7 @@ fn standby_waits_briefly_for_last_leader_only_after_boot() {
 
 #[test]
 fn after_boot_with_dead_cable_one_board_stays_active_and_both_warn() {
-    let mut pair: Pair = pair_on(Role::Voters, Medium::Ideal);
+    let mut pair = pair_on(Role::Voters, Medium::Ideal);
     pair.chassis.is_cable_dead.set(true);
     pair.power_cycle([Duration::ZERO; 2]);
     pair.run(SECOND.times(90));
@@ -102,8 +102,8 @@ fn after_boot_with_dead_cable_one_board_stays_active_and_both_warn() {
 #[test]
 fn failing_fence_retries_and_writes_once_per_second() {
     for role in ROLES {
-        let mut pair: Pair = blocked_pair(role, FenceState::Fails);
-        let blocks: u64 = pair.blocks_written_in(SECOND.times(100));
+        let mut pair = blocked_pair(role, FenceState::Fails);
+        let blocks = pair.blocks_written_in(SECOND.times(100));
         assert!(blocks <= 100, "{role:?}: {blocks}");
         let is_timeout: fn(&Event) -> bool = |event| {
             matches!(
@@ -130,7 +130,7 @@ fn hung_fence_writes_at_most_one_block_per_second() {
 #[test]
 fn blocked_candidate_yields_to_rebooted_leader() {
     for role in ROLES {
-        let mut pair: Pair = blocked_pair(role, FenceState::Fails);
+        let mut pair = blocked_pair(role, FenceState::Fails);
         pair.boards[0].reboot(pair.now);
         assert!(time_until_active(&mut pair, 0) < SECOND.times(15));
         // Its own earlier boot is the only victim.
@@ -145,7 +145,7 @@ fn blocked_candidate_yields_to_rebooted_leader() {
 fn idle_voters_write_nothing_to_slow_disk_until_it_becomes_faster() {
     // The standby's timeouts depend on the published latency, so a lower one replaces it if that matters.
     for (silence_ms, refresh_blocks) in [(None, 0), (Some(300), 2)] {
-        let mut pair: Pair = Pair::settled(
+        let mut pair = Pair::settled(
             Setup {
                 medium: Medium::SpiBus,
                 ..Setup::new(Role::Voters, silence_ms, 32)
@@ -162,7 +162,7 @@ fn idle_voters_write_nothing_to_slow_disk_until_it_becomes_faster() {
 #[test]
 fn checkpoints_are_amortized_across_puts() {
     for (volume, bytes_max, hottest_max) in [(Volume::Small, 13_000, 15.0), (Volume::Medium, 11_000, 5.0)] {
-        let mut pair: Pair = Pair::settled(
+        let mut pair = Pair::settled(
             Setup {
                 volume,
                 ..Setup::new(Role::Voters, None, 32)
@@ -170,7 +170,7 @@ fn checkpoints_are_amortized_across_puts() {
             1,
         );
         for (puts, pause) in [(500, Duration::ZERO), (176, SECOND.times(10))] {
-            let wear: Wear = pair.put_many(puts, pause);
+            let wear = pair.put_many(puts, pause);
             assert!(
                 wear.bytes <= bytes_max && wear.hottest_percent <= hottest_max,
                 "{volume:?}: {wear:?}"
@@ -182,7 +182,7 @@ fn checkpoints_are_amortized_across_puts() {
 #[test]
 fn deferred_checkpoint_adds_little_failover_io() {
     let blocks_written = |puts: u64, idle_s: u64| -> u64 {
-        let mut pair: Pair = Pair::settled(
+        let mut pair = Pair::settled(
             Setup {
                 volume: Volume::Large,
                 ..Setup::new(Role::Voters, None, 32)
@@ -197,7 +197,7 @@ fn deferred_checkpoint_adds_little_failover_io() {
         pair.chassis.writes.borrow().iter().sum()
     };
     // Recovery writes two copies of each log block. A long log gets its checkpoint within 5 s.
-    let [idle, short_log, long_log]: [u64; 3] = [
+    let [idle, short_log, long_log] = [
         blocks_written(15, 121),
         blocks_written(15, 6),
         blocks_written(50, 6),

@@ -206,7 +206,8 @@ impl Scenario {
     /// Switches these hosts on, and waits until all are connected.
     pub(crate) fn elect(&mut self, title: &str, hosts: std::ops::Range<usize>) -> Result<()> {
         self.step(title);
-        let (from, moment) = (self.cluster.log().mark(), Instant::now());
+        let from = self.cluster.log().mark();
+        let moment = Instant::now();
         let mut nodes = Vec::new();
         for host in hosts {
             nodes.push(self.power_on(host)?);
@@ -244,10 +245,12 @@ impl Scenario {
         let [title, done] = fault.describe();
         self.step(title);
         let (host, ballot) = self.leader()?;
-        let (from, moment) = (self.cluster.log().mark(), Instant::now());
+        let from = self.cluster.log().mark();
+        let moment = Instant::now();
         self.inject(host, fault)?;
         meanwhile(self)?;
-        let (name, term) = (&self.hosts[host].name, ballot.term);
+        let name = &self.hosts[host].name;
+        let term = ballot.term;
         self.print(moment, &format!("{name}, leader of term {term}, {done}"));
         let node = self.hosts[host].node.take();
         let node = node.ok_or_else(|| Failure::new("the leader is not running"))?;
@@ -321,7 +324,8 @@ impl Scenario {
             self.cluster.kill(lost.node)?;
         }
         let (_, before) = self.leader()?;
-        let (from, moment) = (self.cluster.log().mark(), Instant::now());
+        let from = self.cluster.log().mark();
+        let moment = Instant::now();
         let node = self.power_on(lost.host)?;
         let connected = self.cluster.wait_connected(&[node], from)?;
         self.print(connected, &format!("{name} is connected, with a new node ID"));
@@ -344,7 +348,8 @@ impl Scenario {
     pub(crate) fn thaw(&mut self, lost: &Lost) -> Result<()> {
         let Lost { host, node, ballot } = lost;
         let name = self.hosts[*host].name.clone();
-        let (from, (_, leader)) = (self.cluster.log().mark(), self.leader()?);
+        let from = self.cluster.log().mark();
+        let (_, leader) = self.leader()?;
         let before = self.cluster.dump()?;
         // The new leader may still write records of its clients.
         let mut bytes_before = Vec::new();
@@ -418,7 +423,8 @@ impl Scenario {
     pub(crate) fn one_leaves(&mut self) -> Result<()> {
         self.step("A voter that is not needed leaves (SIGTERM)");
         let (leader, before) = self.leader()?;
-        let (from, moment) = (self.cluster.log().mark(), Instant::now());
+        let from = self.cluster.log().mark();
+        let moment = Instant::now();
         let leaver = self.follower(leader)?;
         self.unmount(leaver)?;
         let node = self.wait_exit(leaver)?;
@@ -513,11 +519,9 @@ impl Scenario {
     /// predecessor as silent.
     pub(crate) fn verify_server(&self, serving: &Record, silent: Option<&Ballot>) -> Result<()> {
         let id = serving.node;
-        let (name, rid, addr) = (
-            self.cluster.name(id),
-            self.cluster.rid(id)?,
-            self.cluster.get(id).options().server_addr,
-        );
+        let name = self.cluster.name(id);
+        let rid = self.cluster.rid(id)?;
+        let addr = self.cluster.get(id).options().server_addr;
         let status = self.cluster.status()?;
         let server = status.server.as_ref();
         let right = server.is_some_and(|server| {
@@ -530,7 +534,7 @@ impl Scenario {
         ensure(right && status.server_addr == addr && addr.is_some(), || {
             format!("expected {name} ({rid}) as leader after {silent:?}; the device shows {status:?}")
         })?;
-        let term: u64 = serving.event.term.unwrap_or_default();
+        let term = serving.event.term.unwrap_or_default();
         self.verified(&format!(
             "{name} is the leader of term {term}; no earlier leader can write"
         ));
@@ -575,10 +579,11 @@ impl Scenario {
             Kind::Serving,
         ];
         for record in self.cluster.log().since(from) {
-            if record.node == leader && steps.contains(&record.event.kind) {
-                self.format_event(&record)
-                    .into_iter()
-                    .for_each(|line| println!("{line}"));
+            if record.node == leader
+                && steps.contains(&record.event.kind)
+                && let Some(line) = self.format_event(&record)
+            {
+                println!("{line}");
             }
         }
     }

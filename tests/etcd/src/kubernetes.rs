@@ -47,7 +47,8 @@ fn play(gateways: &mut Gateways, bin: &Path) -> Result<()> {
     for (round, (fault, targets_leader)) in ROUNDS.into_iter().enumerate() {
         let leader = gateways.leader()?;
         let victim = if targets_leader { leader } else { 1 - leader };
-        let (survivor, namespace) = (&servers[1 - victim], format!("round{round}"));
+        let survivor = &servers[1 - victim];
+        let namespace = format!("round{round}");
         output(&mut survivor.kubectl(&format!("create namespace {namespace}")))?;
         let list = format!("get configmaps --namespace {namespace} --output name --chunk-size 3");
 
@@ -60,7 +61,9 @@ fn play(gateways: &mut Gateways, bin: &Path) -> Result<()> {
             gateways.inject(victim, fault)?;
             gateways.restart_after_fault(victim)
         })?;
-        let expected = Vec::from_iter((0..count).map(|number| format!("configmap/{}", name(number))));
+        let expected: Vec<_> = (0..count)
+            .map(|number| format!("configmap/{}", name(number)))
+            .collect();
         let is_complete = |text: String| {
             ensure(text.lines().eq(&expected), || {
                 format!("expected {count} objects, found:\n{text}")
@@ -100,8 +103,10 @@ pub(crate) fn move_in_and_out(binary: &Path, bin: &Path) -> Result<()> {
 }
 
 fn migrate(gateways: &mut Gateways, bin: &Path) -> Result<()> {
-    let (gateway, cluster) = (gateways.addr(0), &mut gateways.cluster);
-    let (token, snapshot) = (make_secrets(cluster.dir())?, cluster.dir().join("snap.db"));
+    let gateway = gateways.addr(0);
+    let cluster = &mut gateways.cluster;
+    let token = make_secrets(cluster.dir())?;
+    let snapshot = cluster.dir().join("snap.db");
     let mut migration = Migration {
         bin,
         token,
@@ -150,7 +155,8 @@ impl Migration<'_> {
             let revision = list["metadata"]["resourceVersion"].as_str().unwrap_or_default();
             revision.parse::<u64>().during("the revision of a list")
         };
-        let (found, revision) = (kubectl(LIST)?, revision_now()?);
+        let found = kubectl(LIST)?;
+        let revision = revision_now()?;
         ensure(self.objects.is_empty() || found == self.objects, || {
             format!("{place} has:\n{found}\nexpected:\n{}", self.objects)
         })?;
@@ -195,7 +201,8 @@ fn name(number: usize) -> String {
 
 /// Creates one object after the other while `fault` runs. Returns their number.
 fn create_through(server: &Server, namespace: &str, fault: impl FnOnce() -> Result<()>) -> Result<usize> {
-    let (count, stops) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let count = AtomicUsize::new(0);
+    let stops = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let creator = scope.spawn(|| {
             while !stops.load(SeqCst) {
@@ -243,7 +250,9 @@ impl Server {
         token: &str,
     ) -> Result<Self> {
         let addr = cluster.free_addr()?;
-        let (ip, port, has_cache) = (addr.ip(), addr.port(), cache == Cache::On);
+        let ip = addr.ip();
+        let port = addr.port();
+        let has_cache = cache == Cache::On;
         let arguments = format!(
             "--etcd-servers=http://{etcd} --watch-cache={has_cache} --etcd-compaction-interval=30s \
              --bind-address={ip} --advertise-address={ip} --external-hostname={ip} --secure-port={port} \

@@ -140,9 +140,12 @@ fn run(arguments: Arguments) -> Result<()> {
             freeze_every,
             seed,
         } => {
-            let fault = |number: usize| match number.is_multiple_of(freeze_every) {
-                true => Fault::Freeze,
-                false => Fault::Kill,
+            let fault = |number: usize| {
+                if number.is_multiple_of(freeze_every) {
+                    Fault::Freeze
+                } else {
+                    Fault::Kill
+                }
             };
             let plan = Plan {
                 seed: seed.unwrap_or_else(|| fastrand::u64(..)),
@@ -158,10 +161,8 @@ fn run(arguments: Arguments) -> Result<()> {
         Test::Freezes { count, seed } => {
             let seed = seed.unwrap_or_else(|| fastrand::u64(..));
             let freezes = Freeze::draw(count, &mut fastrand::Rng::with_seed(seed));
-            let (short, leaders) = (
-                freezes.len() - count,
-                freezes.iter().map(|freeze| freeze.leaders).sum::<usize>(),
-            );
+            let short = freezes.len() - count;
+            let leaders = freezes.iter().map(|freeze| freeze.leaders).sum::<usize>();
             let plan = Plan {
                 seed,
                 faults: Faults::Unfenced(freezes),

@@ -159,12 +159,11 @@ impl Databases {
 
     /// Starts a member that knows only this gateway.
     fn add(&mut self, gateway: SocketAddr) -> Result<()> {
-        let (name, dir) = (format!("patroni{}", self.members.len()), self.cluster.dir());
-        let (rest, postgres, data) = (
-            self.cluster.free_addr()?,
-            self.cluster.free_addr()?,
-            dir.join(&name),
-        );
+        let name = format!("patroni{}", self.members.len());
+        let dir = self.cluster.dir();
+        let rest = self.cluster.free_addr()?;
+        let postgres = self.cluster.free_addr()?;
+        let data = dir.join(&name);
         let account = |user: &str| json!({"username": user, "password": self.password});
         let settings = json!({
             "scope": "test",

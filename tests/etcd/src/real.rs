@@ -20,7 +20,8 @@ pub struct Etcd {
 impl Etcd {
     /// Starts an etcd with its data in the directory `name` of the cluster, from a snapshot or empty.
     pub fn start(cluster: &mut Cluster, name: &str, snapshot: Option<&Path>) -> Result<Self> {
-        let (addr, peer) = (cluster.free_addr()?, cluster.free_addr()?);
+        let addr = cluster.free_addr()?;
+        let peer = cluster.free_addr()?;
         let member = format!(
             "--data-dir={name} --initial-advertise-peer-urls=http://{peer} --initial-cluster=default=http://{peer}"
         );

@@ -20,15 +20,15 @@ const VALUE_BYTES: usize = 256;
 /// client, or if a voter has lost its server or was elected.
 pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
     let hosts = Gateways::start_with_seats(binary, &target_dir(), "1G", &ROLES, &[])?;
-    let (mark, until) = (hosts.cluster.log().mark(), Instant::now() + time);
+    let mark = hosts.cluster.log().mark();
+    let until = Instant::now() + time;
     let outcomes = std::thread::scope(|scope| {
         let addrs = (0..CLIENTS).map(|client| hosts.addr(client % ROLES.len()));
-        let threads = Vec::from_iter(addrs.map(|addr| scope.spawn(move || work(addr, until))));
-        Result::<Vec<_>>::from_iter(
-            threads
-                .into_iter()
-                .map(|thread| thread.join().expect("no client panics")),
-        )
+        let threads: Vec<_> = addrs.map(|addr| scope.spawn(move || work(addr, until))).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("no client panics"))
+            .collect::<Result<Vec<_>>>()
     });
     hosts.cluster.expect_undisturbed(mark)?;
     let add = |(responses, longest): (u64, Duration), (more, wait)| (responses + more, longest.max(wait));
@@ -40,13 +40,16 @@ pub fn run(binary: &Path, time: Duration) -> Result<(u64, Duration)> {
 
 /// Three puts and a get in turn, without a pause.
 fn work(addr: SocketAddr, until: Instant) -> Result<(u64, Duration)> {
-    let (client, value) = (Client::connect(addr)?, "v".repeat(VALUE_BYTES));
-    let (mut responses, mut longest) = (0_u64, Duration::ZERO);
+    let client = Client::connect(addr)?;
+    let value = "v".repeat(VALUE_BYTES);
+    let mut responses = 0_u64;
+    let mut longest = Duration::ZERO;
     while let Some(started_at) = Some(Instant::now()).filter(|&now| now < until) {
         let key = fastrand::u32(..KEYS).to_string();
-        match responses.is_multiple_of(4) {
-            true => drop(client.call(&get(&key))?),
-            false => drop(client.call(&put(&key, &value))?),
+        if responses.is_multiple_of(4) {
+            client.call(&get(&key))?;
+        } else {
+            client.call(&put(&key, &value))?;
         }
         (responses, longest) = (responses + 1, longest.max(started_at.elapsed()));
     }

@@ -18,7 +18,7 @@ pub const DISK_BLOCKS: u64 = 256;
 
 /// Formats the whole disk, with a quorum of one. A volume without `clients` is for electors.
 pub fn format_volume(disk: &mut impl Driver, clients: u32) {
-    let sectors_per_block: u64 = BLOCK_BYTES as u64 / u64::from(disk.sector_bytes());
+    let sectors_per_block = BLOCK_BYTES as u64 / u64::from(disk.sector_bytes());
     let geometry = Geometry::plan(disk.sectors() / sectors_per_block, clients).expect("space for a volume");
     let state = SuperBlock::of_new_volume(VolumeId([1; 16]), VolumeKey([2; 32]), 1, geometry);
     let write = |at: BlockNo, block: &[u8]| disk.write(at.0 * sectors_per_block, block, Duration::ZERO);

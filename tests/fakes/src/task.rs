@@ -33,7 +33,7 @@ pub struct WakeFlag {
 impl WakeFlag {
     /// A flag with this initial state.
     pub fn new(is_set: bool) -> Self {
-        let flag: Arc<Flag> = Arc::new(Flag(is_set.into()));
+        let flag = Arc::new(Flag(is_set.into()));
         Self {
             waker: flag.clone().into(),
             flag,

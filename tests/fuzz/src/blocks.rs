@@ -16,7 +16,8 @@ type Block = [u8; BLOCK_BYTES];
 
 /// Makes a block, damages it, and decodes it as every kind.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
-    let (at, volume) = (BlockNo(u.arbitrary()?), VolumeId(u.arbitrary()?));
+    let at = BlockNo(u.arbitrary()?);
+    let volume = VolumeId(u.arbitrary()?);
     let mut bytes = any_block(u, at, volume)?;
     if u.ratio(7, 8)? {
         damage(u, &mut bytes)?;
@@ -135,7 +136,7 @@ fn check_decoders(bytes: &[u8], at: BlockNo, volume: VolumeId) {
     // The mirror replaces a block that is not intact.
     let is_whole = is_whole(bytes, at, &volume, checksum);
     assert!(is_whole || accepted == 0, "a valid block counts as damaged");
-    let named: Option<VolumeId> = intact_header(bytes, at, checksum).map(|(_, volume)| volume);
+    let named = intact_header(bytes, at, checksum).map(|(_, volume)| volume);
     assert_eq!(named == Some(volume), is_whole);
     assert!(names_volume(bytes, &volume) || !is_whole);
 }

@@ -110,7 +110,8 @@ fn inject_network_fault(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usiz
         }
         return Ok(());
     }
-    let (wire, end) = (u.choose_index(cluster.wires.len())?, u.choose_index(2)?);
+    let wire = u.choose_index(cluster.wires.len())?;
+    let end = u.choose_index(2)?;
     let received = &mut cluster.wires[wire].ends[end].received;
     match u.int_in_range(0..=3)? {
         0 => received.extend(any_frame(u)?),
@@ -127,11 +128,15 @@ fn inject_network_fault(cluster: &mut Cluster, u: &mut Unstructured<'_>, n: usiz
 
 /// Does one random operation.
 fn any_operation(cluster: &mut Cluster, u: &mut Unstructured<'_>) -> Result<()> {
-    let (n, now) = (u.choose_index(cluster.nodes.len())?, cluster.now);
-    let (mount, host) = (&mut cluster.nodes[n], &mut cluster.hosts[n]);
+    let n = u.choose_index(cluster.nodes.len())?;
+    let now = cluster.now;
+    let mount = &mut cluster.nodes[n];
+    let host = &mut cluster.hosts[n];
     match u.int_in_range(0..=15)? {
         0 | 1 => {
-            cluster.hosts.iter_mut().for_each(|host| host.can_listen = true);
+            for host in &mut cluster.hosts {
+                host.can_listen = true;
+            }
             // This stops at the first round of the last instant, so requests may stay unanswered.
             let span = Duration::from_millis(u.int_in_range(1..=600)?);
             cluster.run_until(span, |cluster| cluster.now == now + span);

@@ -53,7 +53,7 @@ fn damage(u: &mut Unstructured<'_>, bytes: &mut [u8]) -> Result<()> {
 }
 
 fn transmit<'a>(u: &mut Unstructured<'_>, frame: &'a mut FrameBuffer, length: usize) -> Result<&'a [u8]> {
-    let length: usize = match u.int_in_range(0..=7)? {
+    let length = match u.int_in_range(0..=7)? {
         6 => damage(u, &mut frame[..length]).map(|()| length)?,
         7 => u.choose_index(frame.len())?,
         _ => length,
@@ -64,14 +64,16 @@ fn transmit<'a>(u: &mut Unstructured<'_>, frame: &'a mut FrameBuffer, length: us
 /// Each leader either serves or reports a problem, and nothing panics.
 pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
     let mut disk: Vec<[u8; BLOCK_BYTES]> = vec![[0; _]; (SITE.first.0 + SITE.blocks) as usize];
-    let (mut frame, mut block): (FrameBuffer, [u8; BLOCK_BYTES]) = ([0; _], [0; _]);
+    let mut frame: FrameBuffer = [0; _];
+    let mut block: [u8; BLOCK_BYTES] = [0; _];
     let mut client = Client::new(SPEC);
     for term in (1..=8).map(Term) {
         let mut server = Server::new(SPEC, Echo, vec![0xa5; SPEC.memory_bytes(SITE.clients)]);
         server.start(&Site { term, ..SITE });
         server.expect_late_writes(NOW);
         client.begin_stream();
-        let (sender, length): (Rid, usize) = (rid(u.int_in_range(0..=1)?), u.int_in_range(0..=17)?);
+        let sender = rid(u.int_in_range(0..=1)?);
+        let length: usize = u.int_in_range(0..=17)?;
         let _ = client.send(u.bytes(length)?);
         if let Some(length) = client.give(&mut frame) {
             let _ = server.take(Seat(0), sender, transmit(u, &mut frame, length)?);
@@ -81,8 +83,7 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
             let Some(transfer) = server.poll_disk(NOW, &mut block) else {
                 break;
             };
-            let stored: &mut [u8; BLOCK_BYTES] =
-                &mut disk[Transfer::locate(SITE.first, transfer.first).0 as usize];
+            let stored = &mut disk[Transfer::locate(SITE.first, transfer.first).0 as usize];
             if transfer.action == Action::Read {
                 server.handle_disk(NOW, 0, DiskOutcome::Read(stored));
             } else {
@@ -98,10 +99,10 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
             let _ = client.take(transmit(u, &mut frame, length)?);
             let _ = client.take_response();
         }
-        let at: BlockNo = Transfer::locate(SITE.first, *u.choose(&[0, 1, 2, 32, 33, 34, Transfer::OWNER])?);
-        let forged: &mut [u8; BLOCK_BYTES] = &mut disk[at.0 as usize];
+        let at = Transfer::locate(SITE.first, *u.choose(&[0, 1, 2, 32, 33, 34, Transfer::OWNER])?);
+        let forged = &mut disk[at.0 as usize];
         damage(u, &mut forged[4..160])?;
-        let crc: u32 = crc32c::crc32c(&forged[4..]);
+        let crc = crc32c::crc32c(&forged[4..]);
         forged[..4].copy_from_slice(&crc.to_le_bytes());
         if let Some(label) = read_label(forged, at, SITE.volume, SITE.checksum) {
             assert!(holds_data(forged, at, SITE.volume, SITE.checksum));

@@ -57,7 +57,8 @@ fn read_hello(u: &mut Unstructured<'_>) -> Result<()> {
 
 /// Any bytes are a valid offer, and both sides must agree on the same features.
 fn read_offers(u: &mut Unstructured<'_>) -> Result<()> {
-    let (ours, bytes) = (any_offer(u)?, <[u8; Offer::BYTES]>::arbitrary(u)?);
+    let ours = any_offer(u)?;
+    let bytes = <[u8; Offer::BYTES]>::arbitrary(u)?;
     let theirs = Offer::decode(&bytes);
     assert_eq!(theirs.encode(), bytes, "{theirs:?} does not round-trip");
     drop(theirs.to_string());
@@ -84,7 +85,8 @@ fn read_offers(u: &mut Unstructured<'_>) -> Result<()> {
 /// A client connects to an unauthenticated peer that sends a challenge and then anything. The client must not
 /// mistake it for a server.
 fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
-    let (volume, key) = (VolumeId(u.arbitrary()?), VolumeKey(u.arbitrary()?));
+    let volume = VolumeId(u.arbitrary()?);
+    let key = VolumeKey(u.arbitrary()?);
     let secret = Secret {
         volume,
         key: &key,
@@ -129,7 +131,8 @@ fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
 /// A server gets a hello that may be damaged or incomplete. It must accept only the client's own bytes.
 fn fuzz_corrupt_hello(u: &mut Unstructured<'_>) -> Result<()> {
     let mut entropy = Entropy::new(u.arbitrary()?);
-    let (identity, key) = (KeyPair::draw(&mut entropy), VolumeKey(u.arbitrary()?));
+    let identity = KeyPair::draw(&mut entropy);
+    let key = VolumeKey(u.arbitrary()?);
     let secret = Secret {
         volume: VolumeId(u.arbitrary()?),
         key: &key,
@@ -137,7 +140,8 @@ fn fuzz_corrupt_hello(u: &mut Unstructured<'_>) -> Result<()> {
     };
     let mut client = Initiator::new(any_offer(u)?);
     let mut server = Responder::default();
-    let (mut challenge, mut sent) = ([0; CHALLENGE_BYTES], [0; MESSAGE_BYTES_MAX]);
+    let mut challenge = [0; CHALLENGE_BYTES];
+    let mut sent = [0; MESSAGE_BYTES_MAX];
     assert!(server.challenge(&mut entropy, &mut challenge).is_some());
     assert!(client.take(&secret, &identity, &mut challenge).is_ok());
     assert!(
@@ -152,7 +156,8 @@ fn fuzz_corrupt_hello(u: &mut Unstructured<'_>) -> Result<()> {
     if u.ratio(1, 8)? {
         received.truncate(u.choose_index(HELLO_BYTES)?);
     }
-    let (is_intact, length) = (received == sent[..HELLO_BYTES], received.len());
+    let is_intact = received == sent[..HELLO_BYTES];
+    let length = received.len();
     match server.take(&secret, &mut received) {
         Ok((Arrived::Hello, HELLO_BYTES)) => assert!(is_intact, "a damaged hello was accepted"),
         Ok((Arrived::Nothing, 0)) => assert!(length < HELLO_BYTES, "a hello that never ends"),

@@ -15,7 +15,7 @@ use ostrakon_core::{
 };
 use ostrakon_mirror::blocks::{
     Card, Codec, CopyLabel, Identity, LABELS, Label, ReplicaHistories, SeatHistories, UNDO_HEADER, UndoId,
-    WitnessView, history_blocks, identify, witness_blocks,
+    history_blocks, identify, witness_blocks,
 };
 use ostrakon_mirror::history::{BranchId, History, Position};
 use ostrakon_mirror::rules::{Head, PairId, Rank, Rules, Slot, Standing, WitnessId};
@@ -80,7 +80,9 @@ fn any_label(u: &mut Unstructured<'_>) -> Result<CopyLabel> {
 
 /// At most one decoder accepts a block, and its result round-trips through the encoder.
 fn read_blocks(u: &mut Unstructured<'_>) -> Result<()> {
-    let (at, seat, witness) = (LABELS[0], SeatNumber::One, WitnessId::MIN);
+    let at = LABELS[0];
+    let seat = SeatNumber::One;
+    let witness = WitnessId::MIN;
     let Settings { codec, addr, .. } = settings();
     let card = Card {
         stamp: u.arbitrary()?,
@@ -114,37 +116,39 @@ fn read_histories(u: &mut Unstructured<'_>) -> Result<()> {
         identity: IDENTITY,
         checksum,
     };
-    let label: CopyLabel = CopyLabel {
+    let label = CopyLabel {
         names_histories: true,
         ..any_label(u)?
     };
     let fork = |from: Option<&History>| {
         History::standalone(from, &label.head, Position::default(), BranchId::MAX, 1)
     };
-    let (own, seat): (Option<History>, SeatNumber) = (Some(fork(None)), SeatNumber::One);
-    let mut bytes: Block = match u.arbitrary()? {
-        true => codec.replica_histories(
+    let own = Some(fork(None));
+    let seat = SeatNumber::One;
+    let mut bytes = if u.arbitrary()? {
+        codec.replica_histories(
             history_blocks(label.seq)[0],
             label.seq,
             &ReplicaHistories { own, rival: None },
-        ),
-        false => codec.seat_histories(
+        )
+    } else {
+        codec.seat_histories(
             seat,
             &SeatHistories {
                 present: own,
                 ..SeatHistories::default()
             },
-        ),
+        )
     };
     damage(u, &mut bytes[..384])?;
     repair(&mut bytes);
-    let published: Option<SeatHistories> = codec.read_seat_histories(seat, &bytes);
-    let view: WitnessView = codec.read_witness(|_| &bytes[..]);
+    let published = codec.read_seat_histories(seat, &bytes);
+    let view = codec.read_witness(|_| &bytes[..]);
     assert_eq!(view.histories[0], published);
     assert!(published.is_none_or(|found| codec.seat_histories(seat, &found) == bytes));
-    let stored: ReplicaHistories = codec.read_replica_histories(&label, [&bytes, &[]], BranchId::MIN);
+    let stored = codec.read_replica_histories(&label, [&bytes, &[]], BranchId::MIN);
     if let Some(found) = stored.own {
-        let mut promoted: History = fork(None);
+        let mut promoted = fork(None);
         promoted.abandon(&found);
         assert!(
             found.tip == promoted.tip
@@ -156,13 +160,15 @@ fn read_histories(u: &mut Unstructured<'_>) -> Result<()> {
 }
 
 fn check_decoders(bytes: &[u8]) {
-    let (at, seat) = (LABELS[0], SeatNumber::One);
+    let at = LABELS[0];
+    let seat = SeatNumber::One;
     let codec = Codec {
         identity: IDENTITY,
         checksum,
     };
     let label = codec.read_label(at, bytes);
-    let (card, slot) = (codec.read_card(seat, bytes), codec.read_slot(at, bytes));
+    let card = codec.read_card(seat, bytes);
+    let slot = codec.read_slot(at, bytes);
     let kinds = [label.is_some(), card.is_some(), slot.is_some()];
     assert!(kinds.iter().filter(|&&is| is).count() <= 1, "two kinds at once");
     assert_eq!(
@@ -178,8 +184,8 @@ fn check_decoders(bytes: &[u8]) {
         slot.and_then(|slot| codec.read_slot(at, &codec.slot(at, slot)))
     );
     if let Ok(block) = Block::try_from(bytes) {
-        let entry: Block = codec.undo_entry(UndoId::MIN, at, block);
-        let saved: Option<Block> = codec.read_undo_entry(UndoId::MIN, at, &entry);
+        let entry = codec.undo_entry(UndoId::MIN, at, block);
+        let saved = codec.read_undo_entry(UndoId::MIN, at, &entry);
         assert!(saved == Some(block) || label.is_none() && saved == Some([0; BLOCK_BYTES]));
         assert!(label.is_none() || !Codec::is_undo_header(&block));
     }
@@ -190,7 +196,8 @@ fn check_decoders(bytes: &[u8]) {
 
 /// A host with another key is at the other end, and its bytes may be damaged.
 fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
-    let (ours, mut theirs) = (settings(), settings());
+    let ours = settings();
+    let mut theirs = settings();
     theirs.state.key.0[u.choose_index(KEY.0.len())?] ^= 1;
     let (listens, connects) = if u.arbitrary()? {
         (&ours, &theirs)
@@ -202,7 +209,8 @@ fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
         Tunnel::connected(connects, u.arbitrary()?),
     ];
     for _ in 0..4 {
-        let ([from, to], mut wire) = (&mut ends, Vec::new());
+        let [from, to] = &mut ends;
+        let mut wire = Vec::new();
         from.transmit(&mut wire).expect("the keys are new");
         if u.ratio(1, 2)? {
             wire.extend(Vec::<u8>::arbitrary(u)?);
@@ -226,7 +234,7 @@ fn fuzz_unauthenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
 fn any_message(u: &mut Unstructured<'_>) -> Result<Option<Message>> {
     let mut bytes = Vec::new();
     for _ in 0..u.int_in_range(1..=24)? {
-        let number: u64 = match u.int_in_range(0..=7)? {
+        let number = match u.int_in_range(0..=7)? {
             0..=3 => u.int_in_range(0..=4)?,
             4 => u.int_in_range(0..=settings().state.geometry.total_blocks())?,
             5 => u.int_in_range(0..=2)? * BLOCK_BYTES as u64,
@@ -250,7 +258,8 @@ impl Devices {
         else {
             return None;
         };
-        let (geometry, blocks) = (settings().state.geometry, first.0..first.0 + u64::from(count));
+        let geometry = settings().state.geometry;
+        let blocks = first.0..first.0 + u64::from(count);
         let end = match device {
             Device::Copy | Device::Undo => geometry.total_blocks(),
             Device::Witness => witness_blocks(&geometry),
@@ -264,7 +273,7 @@ impl Devices {
         let written = &mut self.0[device as usize];
         if matches!(request, DiskRequest::Read { .. }) {
             let block = |at| written.get(&at).copied().unwrap_or([0; BLOCK_BYTES]);
-            return Some(Vec::from_iter(blocks.map(block)).concat());
+            return Some(blocks.map(block).collect::<Vec<_>>().concat());
         }
         assert_eq!(bytes.len(), count as usize * BLOCK_BYTES, "{request:?}");
         written.extend(blocks.zip(bytes.as_chunks().0.iter().copied()));
@@ -275,7 +284,7 @@ impl Devices {
     fn settle(&mut self, now: Instant, mirror: &mut Mirror, mount: &mut Client) {
         for _ in 0..TURNS_MAX {
             mirror.turn(now, mount, false);
-            let outputs = Vec::from_iter(std::iter::from_fn(|| mirror.next_output()));
+            let outputs: Vec<_> = std::iter::from_fn(|| mirror.next_output()).collect();
             if outputs.is_empty() {
                 return;
             }
@@ -300,12 +309,12 @@ type Client = Mount<FixedMemory<1, 1>, NoService>;
 
 /// A host that does not lead gets any messages, between writes of its own election.
 fn fuzz_authenticated_peer(u: &mut Unstructured<'_>) -> Result<()> {
-    let (settings, mut now, mut devices) = (settings(), Instant(1), Devices::default());
-    let (codec, geometry, label) = (
-        settings.codec,
-        settings.state.geometry,
-        Label::Copy(any_label(u)?),
-    );
+    let settings = settings();
+    let mut now = Instant(1);
+    let mut devices = Devices::default();
+    let codec = settings.codec;
+    let geometry = settings.state.geometry;
+    let label = Label::Copy(any_label(u)?);
     let [copy, witness, _] = &mut devices.0;
     copy.extend(LABELS.map(|at| (at.0, codec.label(at, &label))));
     witness.extend(

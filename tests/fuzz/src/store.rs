@@ -127,10 +127,8 @@ impl World {
         };
         let written = NewStore::new(&state, layout, checksum).lay_out(&mut [0; _], write);
         written.expect("whole blocks are written");
-        let (store, client) = (
-            Store::new(Memory::new(), Parallel::ONE),
-            Client::new(Requests::default()),
-        );
+        let store = Store::new(Memory::new(), Parallel::ONE);
+        let client = Client::new(Requests::default());
         let mut world = Self {
             now: Instant(1),
             site: Site {
@@ -171,7 +169,11 @@ impl World {
         let kind = u
             .int_in_range(Kind::StoreLabel as u8..=20)?
             .min(Kind::StorePage as u8);
-        let of_kind = Vec::from_iter(self.device.values_mut().filter(|block| block[10] == kind));
+        let of_kind: Vec<_> = self
+            .device
+            .values_mut()
+            .filter(|block| block[10] == kind)
+            .collect();
         let Ok(block) = u.choose_iter(of_kind) else {
             return Ok(());
         };
@@ -215,7 +217,8 @@ impl World {
     /// Moves one frame in each direction, and executes one transfer.
     fn turn(&mut self, u: &mut Unstructured<'_>, odds: u8) -> Result<()> {
         self.now += Duration(100);
-        let (mut frame, rid) = ([0; _], Rid::new(1).expect("it is not 0"));
+        let mut frame = [0; _];
+        let rid = Rid::new(1).expect("it is not 0");
         let mut is_broken = false;
         match self.store.poll(self.now, Some(&|client| client == rid)) {
             Phase::Running => {
@@ -289,8 +292,10 @@ fn any_request(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
     let key = vec![u.arbitrary()?; *u.choose(&[1, 2, KEY_BYTES_MAX])?];
     let value = vec![7; *u.choose(&[0, 300, 1_000, 15_000])?];
     let keys = *u.choose(&[Keys::One(&key), Keys::Prefix(&key[..1]), Keys::From(&key)])?;
-    let (number, flag) = (u.int_in_range(0..=40)?, u.arbitrary()?);
-    let (lease, previous) = (LeaseId(number), flag);
+    let number = u.int_in_range(0..=40)?;
+    let flag = u.arbitrary()?;
+    let lease = LeaseId(number);
+    let previous = flag;
     let put = Op::put(&key, &value);
     let ops = [*u.choose(&[
         Op::Put {
@@ -306,7 +311,8 @@ fn any_request(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
             ..Range::of(keys)
         }),
     ])?];
-    let (relation, field) = (Relation::Less, Field::Version(number));
+    let relation = Relation::Less;
+    let field = Field::Version(number);
     let control = *u.choose(&[
         Control::Grant(number * 200),
         Control::KeepAlive(lease),
@@ -315,14 +321,12 @@ fn any_request(u: &mut Unstructured<'_>) -> Result<Vec<u8>> {
         Control::Compact(number),
         Control::Usage,
     ])?;
-    let (compares, puts) = (
-        [Compare {
-            keys,
-            relation,
-            field,
-        }],
-        [put],
-    );
+    let compares = [Compare {
+        keys,
+        relation,
+        field,
+    }];
+    let puts = [put];
     let request = *u.choose(&[
         Request::of(&puts),
         Request::of(&ops),

@@ -49,7 +49,8 @@ pub fn after_leader_crash() -> &'static (Disk, Ballot) {
 /// Corrupts a few blocks, and sometimes cuts the device short.
 pub fn corrupt(disk: &mut Disk, u: &mut Unstructured<'_>) -> Result<Corruption> {
     let geometry = Disk::geometry(CLIENTS);
-    let (mut region, mut supers) = (BTreeSet::new(), BTreeSet::new());
+    let mut region = BTreeSet::new();
+    let mut supers = BTreeSet::new();
     let mut corruption = Corruption::default();
     let forges = u.ratio(1, 2)?;
     for _ in 0..u.int_in_range(0..=10)? {

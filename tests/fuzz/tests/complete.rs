@@ -97,7 +97,8 @@ fn code(text: &str) -> String {
 
 /// The public functions of a file that decode bytes.
 fn decoders(text: &str) -> Vec<Decoder> {
-    let (mut found, mut of_type) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut of_type = None;
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if let Some(head) = line.strip_prefix("impl") {

@@ -191,7 +191,8 @@ impl Gateways {
 
     /// Waits until a host's voter has exited and its gateway has stopped listening.
     pub fn wait_down(&mut self, host: usize) -> Result<()> {
-        let (node, clients) = (self.node(host), self.addr(host));
+        let node = self.node(host);
+        let clients = self.addr(host);
         let ended = self.cluster.get_mut(node).wait_exit(TEST_TIMEOUT);
         self.with_logs(ended)?;
         self.with_logs(retry("a gateway to exit", || {
@@ -202,7 +203,8 @@ impl Gateways {
 
     /// Injects a fault into the leader, waits until its successor serves, and restarts the host.
     pub fn fail_over(&mut self, fault: Fault) -> Result<()> {
-        let (leader, mark) = (self.leader()?, self.cluster.log().mark());
+        let leader = self.leader()?;
+        let mark = self.cluster.log().mark();
         let victim = self.node(leader);
         self.inject(leader, fault)?;
         self.cluster.wait(mark, TEST_TIMEOUT, "a successor", |record| {
@@ -234,8 +236,11 @@ pub fn is_healthy(addr: SocketAddr) -> Result<bool> {
 
 /// Waits until [`is_healthy`].
 pub fn wait_healthy(addr: SocketAddr) -> Result<()> {
-    retry("a healthy server", || match is_healthy(addr)? {
-        true => Ok(()),
-        false => Err(Failure::new(format!("{addr} has no leader"))),
+    retry("a healthy server", || {
+        if is_healthy(addr)? {
+            Ok(())
+        } else {
+            Err(Failure::new(format!("{addr} has no leader")))
+        }
     })
 }

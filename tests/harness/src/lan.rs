@@ -45,7 +45,8 @@ impl Lan {
     }
 
     fn add(&self, host: usize) -> Result<()> {
-        let (name, port) = (self.namespace(host), port_name(host));
+        let name = self.namespace(host);
+        let port = port_name(host);
         self.ip(&["netns", "add", &name])?;
         let hub = self.hub();
         self.ip(&[

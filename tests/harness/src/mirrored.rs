@@ -179,7 +179,8 @@ impl Mirrored {
     /// The same, and waits until its gateway serves.
     pub fn boot(&mut self, host: usize) -> Result<()> {
         self.start(host)?;
-        let (lan, addr) = (self.lan.as_deref(), self.addr(host));
+        let lan = self.lan.as_deref();
+        let addr = self.addr(host);
         let wait = || {
             lan.map_or(Ok(()), |lan| lan.enter(host))
                 .and_then(|()| wait_healthy(addr))
@@ -212,7 +213,8 @@ impl Mirrored {
 
     /// Like [`stall`](Self::stall), but only for writes.
     pub fn stall_writes(&self, host: usize, device: Device) -> Result<()> {
-        let (path, draft) = (self.stall_file(host, device), self.cluster.dir().join("stall"));
+        let path = self.stall_file(host, device);
+        let draft = self.cluster.dir().join("stall");
         let made = fs::write(&draft, "writes").and_then(|()| fs::rename(draft, path));
         made.during("stalling a device")
     }
@@ -256,7 +258,8 @@ impl Mirrored {
                 list.as_array()
                     .is_some_and(|list| list.len() == VOTERS && list.iter().all(holds))
             };
-            let (now, cards) = (&status["leader"], &status["mirror"]["copies"]);
+            let now = &status["leader"];
+            let cards = &status["mirror"]["copies"];
             let is_intact = all(cards, &|card| card["standing"] == "paired")
                 && all(&now["hosts"], &|host| {
                     host["copy"] == "paired" && host["unfit"].is_null()
@@ -280,7 +283,8 @@ impl Mirrored {
         name: &str,
         holds: impl Fn(&Value) -> bool,
     ) -> Result<Record> {
-        let (node, kind) = (self.node(host), Kind::Other(name.to_owned()));
+        let node = self.node(host);
+        let kind = Kind::Other(name.to_owned());
         self.cluster.wait(
             from,
             TEST_TIMEOUT,

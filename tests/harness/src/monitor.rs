@@ -6,7 +6,8 @@ use std::io::{Read, Result, Write};
 pub fn send_command(mut monitor: impl Read + Write, command: &str) -> Result<()> {
     // The monitor prompts before and after a command.
     for line in [format!("{command}\n"), String::new()] {
-        let (mut printed, mut byte) = (Vec::new(), [0]);
+        let mut printed = Vec::new();
+        let mut byte = [0];
         while !printed.ends_with(b"(qemu) ") {
             match monitor.read_exact(&mut byte) {
                 Err(_) if command == "quit" && line.is_empty() => return Ok(()),

@@ -1,6 +1,6 @@
 //! Fixtures from earlier releases: the files that they wrote, and their sources.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -61,11 +61,18 @@ pub fn stored(name: &str) -> Result<Vec<u8>> {
     Ok(unpacked.stdout)
 }
 
-/// Unpacks a commit from the repository's history into the target directory, and returns its directory.
+/// Unpacks a commit from the repository's history into the target directory, once, and returns its directory.
 pub fn sources(commit: &str) -> Result<PathBuf> {
     let dir = target_dir().join("released").join(commit);
-    fs::create_dir_all(&dir).during(format!("creating {}", dir.display()))?;
+    let partial = dir.with_extension("partial");
     let archive = dir.with_extension("tar");
+    fs::create_dir_all(dir.with_file_name("")).during("creating a directory for releases")?;
+    // Parallel checks need the same commit.
+    let lock = File::create(dir.with_extension("lock")).during("creating a lock file")?;
+    lock.lock().during("waiting for another check")?;
+    if dir.exists() {
+        return Ok(dir);
+    }
     let mut git = Command::new("git");
     git.current_dir(workspace())
         .args(["archive", commit, "--output"])
@@ -73,6 +80,8 @@ pub fn sources(commit: &str) -> Result<PathBuf> {
     output(&mut git).during(format!(
         "reading commit {commit}, which needs a clone with its history"
     ))?;
-    output(Command::new("tar").arg("-xf").arg(&archive).current_dir(&dir))?;
+    fs::create_dir_all(&partial).during(format!("creating {}", partial.display()))?;
+    output(Command::new("tar").arg("-xf").arg(&archive).current_dir(&partial))?;
+    fs::rename(&partial, &dir).during(format!("creating {}", dir.display()))?;
     Ok(dir)
 }

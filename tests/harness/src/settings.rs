@@ -56,7 +56,8 @@ impl Chassis<'_> {
             .stdout(Stdio::piped());
         let mut process = command.spawn().during(format!("starting {command:?}"))?;
         let console = process.stdout.take().ok_or_else(|| Failure::new("no console"))?;
-        let (id, sender) = (process.id(), self.lines.0.clone());
+        let id = process.id();
+        let sender = self.lines.0.clone();
         std::thread::spawn(move || {
             let lines = BufReader::new(console).lines().map_while(std::io::Result::ok);
             lines
@@ -110,7 +111,7 @@ impl Chassis<'_> {
         let Some(board) = &mut self.boards[slot] else {
             return Ok(());
         };
-        match Vec::from_iter(line.split(' '))[..] {
+        match line.split(' ').collect::<Vec<_>>()[..] {
             ["active", ..] | ["event", "leading", _] => board.is_active = true,
             ["not", "active"] | ["event", "stepped_down"] => board.is_active = false,
             ["defaults"] => board.settings.clear(),
@@ -138,15 +139,17 @@ impl Chassis<'_> {
     /// Gives a command to the standby, or to the only board. Then waits until one board is active,
     /// and all have exactly these settings. Returns the active board.
     fn settle(&mut self, command: Option<&str>, settings: &[&str]) -> Result<usize> {
-        let (deadline, mut typed_at) = (Instant::now() + TEST_TIMEOUT, None);
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        let mut typed_at = None;
         loop {
-            let boards = Vec::from_iter((0..2).filter_map(|slot| Some((slot, self.boards[slot].as_ref()?))));
-            let active = Vec::from_iter(
-                boards
-                    .iter()
-                    .filter(|(_, board)| board.is_active)
-                    .map(|&(slot, _)| slot),
-            );
+            let boards: Vec<_> = (0..2)
+                .filter_map(|slot| Some((slot, self.boards[slot].as_ref()?)))
+                .collect();
+            let active: Vec<_> = boards
+                .iter()
+                .filter(|(_, board)| board.is_active)
+                .map(|&(slot, _)| slot)
+                .collect();
             if let ([active], true) = (&active[..], boards.iter().all(|(_, board)| board.boots.is_some())) {
                 if boards.iter().all(|(_, board)| board.settings.iter().eq(settings)) {
                     return Ok(*active);
@@ -193,7 +196,8 @@ pub fn play(dir: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
         boots: BTreeSet::new(),
         started: Instant::now(),
     };
-    let (fan, password) = ("cfg/fan=70", "cfg/password=swordfish");
+    let fan = "cfg/fan=70";
+    let password = "cfg/password=swordfish";
 
     println!("\nBoth boards boot from a blank disk, and the standby changes a setting");
     (0..2).try_for_each(|slot| chassis.power_on(slot))?;

@@ -53,7 +53,8 @@ impl Device {
         let mut pending = std::mem::take(&mut self.pending);
         pending.sort_by_key(|pending_read| (pending_read.first, pending_read.count));
         for group in pending.chunk_by(|one, other| (one.first, one.count) == (other.first, other.count)) {
-            let (first, count) = (group[0].first, group[0].count as usize);
+            let first = group[0].first;
+            let count = group[0].count as usize;
             let mut buffer = AlignedBuffer::blocks(count);
             let read = self.file.read_at(first, buffer.bytes_mut());
             for pending_read in group {

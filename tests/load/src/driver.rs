@@ -51,7 +51,8 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(options: &LoadOptions, shared: Arc<Shared>) -> Result<Self> {
         let now = clock::now();
-        let (host, boot) = (machine::host_id(), machine::boot_id());
+        let host = machine::host_id();
+        let boot = machine::boot_id();
         let units: Vec<Unit> = (0..options.clients)
             .map(|number| {
                 let config = Config {
@@ -160,14 +161,17 @@ impl Driver {
             self.is_touched[index] = false;
             self.drive(index)?;
         }
-        let (device, units) = (&mut self.device, &mut self.units);
+        let device = &mut self.device;
+        let units = &mut self.units;
         let mut acknowledged = Vec::new();
         device.serve(|(unit, id, read)| {
             let outcome = read.map_or_else(DiskOutcome::Failed, DiskOutcome::Read);
             units[unit].mount.handle_disk(clock::now(), id, outcome);
             acknowledged.push(unit);
         });
-        acknowledged.into_iter().for_each(|index| self.touch(index));
+        for index in acknowledged {
+            self.touch(index);
+        }
         Ok(())
     }
 
@@ -189,7 +193,8 @@ impl Driver {
             self.device.enqueue(index, request)?;
         }
         unit.socket.flush();
-        let (again, deadline) = (unit.has_events(), unit.mount.next_deadline());
+        let again = unit.has_events();
+        let deadline = unit.mount.next_deadline();
         if again || deadline.is_some_and(|at| at <= now) {
             self.touch(index);
         } else if let Some(at) = deadline

@@ -45,7 +45,9 @@ impl Disk {
             return Err(DiskError::Medium);
         }
         let mut bytes = Vec::with_capacity(count as usize * BLOCK_BYTES);
-        (first..first + count).for_each(|at| bytes.extend_from_slice(self.block(at)));
+        for at in first..first + count {
+            bytes.extend_from_slice(self.block(at));
+        }
         Ok(bytes)
     }
 
@@ -56,9 +58,10 @@ impl Disk {
         for (at, block) in (first..).zip(bytes.as_chunks().0) {
             let old = std::mem::replace(&mut self.blocks[at as usize], Rc::new(*block));
             self.bad.remove(&at);
-            match is_durable {
-                true => drop(self.durable.remove(&at)),
-                false => drop(self.durable.entry(at).or_insert(old)),
+            if is_durable {
+                self.durable.remove(&at);
+            } else {
+                self.durable.entry(at).or_insert(old);
             }
         }
     }
@@ -121,7 +124,8 @@ impl World {
     }
 
     pub(crate) fn submit(&mut self, host: usize, device: Device, request: DiskRequest, bytes: Vec<u8>) {
-        let (id, open_count) = (self.next_id(), self.hosts[host].open_counts[device as usize]);
+        let id = self.next_id();
+        let open_count = self.hosts[host].open_counts[device as usize];
         let usual = self.dice.scattered(self.latency / 8, self.latency);
         let delay = match self.hosts[host].paths[device as usize] {
             PathState::Slow(time) => time,
@@ -155,13 +159,13 @@ impl World {
 
     /// Whether the disk acknowledges this store write but drops it.
     fn drops(&mut self, io: &PendingIo) -> bool {
-        let origin: Option<Origin> = io.bytes.first_chunk().and_then(Origin::of);
+        let origin = io.bytes.first_chunk().and_then(Origin::of);
         let is_due = |excludes_log: &mut bool| {
             io.device == Device::Copy
                 && origin.is_some_and(|origin| !(*excludes_log && matches!(origin, Origin::Log(_))))
                 && self.dice.one_in(3)
         };
-        let drops: bool = self.hosts[io.host].drops_write.take_if(is_due).is_some();
+        let drops = self.hosts[io.host].drops_write.take_if(is_due).is_some();
         if drops && let DiskRequest::Write { first, .. } = io.request {
             self.stale_block = Some((first.0, *self.hosts[io.host].replica.block(first.0)));
             trace!(
@@ -225,8 +229,9 @@ impl World {
             .pending_io
             .iter()
             .filter(|(_, io)| io.host == host && io.is_hung);
-        for (id, is_late) in
-            Vec::from_iter(hung.map(|(&id, io)| (id, io.device == Device::Witness && io.is_completed)))
+        for (id, is_late) in hung
+            .map(|(&id, io)| (id, io.device == Device::Witness && io.is_completed))
+            .collect::<Vec<_>>()
         {
             let delay = self.dice.scattered(1, if is_late { 2_000 * MS } else { 10 * MS });
             self.schedule(delay, SimEvent::ExecuteIo(id));

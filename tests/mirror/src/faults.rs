@@ -43,7 +43,8 @@ impl World {
     }
 
     pub(crate) fn draw_fault(&mut self) -> Fault {
-        let (host, loses_power) = (self.dice.below(2) as usize, self.dice.one_in(2));
+        let host = self.dice.below(2) as usize;
+        let loses_power = self.dice.one_in(2);
         match self.dice.below(21) {
             0..=1 => Fault::Crash { host, loses_power },
             2..=5 => Fault::CrashSoon { host, loses_power },
@@ -98,11 +99,17 @@ impl World {
             Fault::ResetConnections => self.reset_connections(),
             Fault::Path(host, device, path) => self.set_path(host, device, path),
             Fault::Witness(path) => {
-                (0..self.hosts.len()).for_each(|host| self.set_path(host, Device::Witness, path))
+                for host in 0..self.hosts.len() {
+                    self.set_path(host, Device::Witness, path);
+                }
             }
             Fault::ReopenWitness(host) => self.queue_input(host, Input::Vanished(Device::Witness)),
             Fault::CorruptRead(host) => self.hosts[host].corrupts_next_read = true,
-            Fault::Switchover => (0..2).for_each(|host| self.queue_input(host, Input::Resign)),
+            Fault::Switchover => {
+                for host in 0..2 {
+                    self.queue_input(host, Input::Resign);
+                }
+            }
         }
     }
 
@@ -118,8 +125,11 @@ impl World {
             Fault::Partition => self.is_partitioned = false,
             Fault::NetworkDown(host) => self.hosts[host].is_network_down = false,
             Fault::Path(host, device, _) => self.set_path(host, device, PathState::Healthy),
-            Fault::Witness(_) => (0..self.hosts.len())
-                .for_each(|host| self.set_path(host, Device::Witness, PathState::Healthy)),
+            Fault::Witness(_) => {
+                for host in 0..self.hosts.len() {
+                    self.set_path(host, Device::Witness, PathState::Healthy);
+                }
+            }
             Fault::ReopenWitness(host) => self.queue_input(host, Input::Opened(Device::Witness)),
             Fault::CorruptRead(host) => self.hosts[host].corrupts_next_read = false,
             Fault::ResetConnections | Fault::Switchover => {}

@@ -24,7 +24,7 @@ pub(crate) struct Growth {
 
 impl World {
     pub(crate) fn request_growth(&mut self) {
-        let blocks: u64 = self.growth.requested.max(self.state.geometry.reserved_blocks) + STEP_BLOCKS;
+        let blocks = self.growth.requested.max(self.state.geometry.reserved_blocks) + STEP_BLOCKS;
         if blocks <= GROWN_BLOCKS_MAX {
             self.growth.requested = blocks;
         }
@@ -36,7 +36,7 @@ impl World {
 
     /// The blocks that either replica has for the store.
     pub(crate) fn store_blocks(&self) -> Range<u64> {
-        let blocks: Range<u64> = store(&self.state.geometry);
+        let blocks = store(&self.state.geometry);
         let extents = self
             .hosts
             .iter()
@@ -53,11 +53,9 @@ impl Process {
         let (Some(mirror), blocks @ 1..) = (&mut self.mirror, world.growth.requested) else {
             return;
         };
-        let (ends, extent) = (
-            &mut self.mount.service().0,
-            volume::state().geometry.reserved.0 + blocks,
-        );
-        let present: Option<u64> = ends.backend.store.dimensions().map(|store| store.layout.blocks());
+        let ends = &mut self.mount.service().0;
+        let extent = volume::state().geometry.reserved.0 + blocks;
+        let present = ends.backend.store.dimensions().map(|store| store.layout.blocks());
         world.growth.reached = present.unwrap_or(world.growth.reached);
         if let Some(missing) = mirror.missing_extent(present.map_or(0, |_| extent))
             && world.dice.one_in(ALLOCATION_POLLS)

@@ -60,7 +60,8 @@ impl World {
         if !self.histories.is_tracking {
             return;
         }
-        let (headers, histories) = ([0, 1].map(|host| self.header(host)), &mut self.histories);
+        let headers = [0, 1].map(|host| self.header(host));
+        let histories = &mut self.histories;
         histories.rank = (0..2)
             .filter(|&host| histories.diverged_host != Some(host))
             .filter_map(|host| headers[host].rank())
@@ -68,9 +69,9 @@ impl World {
         histories
             .diverged_host
             .take_if(|host| headers[*host].standing != Standing::Alone);
-        let acknowledged: Rc<Ledger> = Rc::new(self.ledger.clone());
+        let acknowledged = Rc::new(self.ledger.clone());
         for (host, header) in headers.into_iter().enumerate() {
-            let is_paired: bool = header.standing == Standing::Paired;
+            let is_paired = header.standing == Standing::Paired;
             if header.rank() == Some(histories.rank) && histories.diverged_host != Some(host) {
                 histories.guaranteed[host] = Rc::clone(&acknowledged);
                 if is_paired {
@@ -87,14 +88,15 @@ impl World {
 
     /// This host's replica was promoted, and continues at `revision`.
     pub(crate) fn begin_history(&mut self, host: usize, revision: u64, had_witness: bool) {
-        let (rank, theirs) = (self.header(host).rank(), self.header(1 - host).rank());
+        let rank = self.header(host).rank();
+        let theirs = self.header(1 - host).rank();
         let [kept, other] = [host, 1 - host].map(|host| &self.hosts[host].replica);
         let abandoned = (self.store_blocks().map(|at| (at, *other.block(at))))
             .filter(|(at, block)| block != kept.block(*at) && Origin::of(block).is_some());
         self.histories.abandoned = abandoned.collect();
 
-        let histories: &mut Histories = &mut self.histories;
-        let is_informed: bool = histories.is_exceeded_by(rank);
+        let histories = &mut self.histories;
+        let is_informed = histories.is_exceeded_by(rank);
         histories
             .earlier
             .push(histories.first_revision..=histories.last_revision);
@@ -102,7 +104,7 @@ impl World {
             revision <= used.end() + REVISION_MARGIN
                 && (is_informed || revision + REVISION_MARGIN >= *used.start())
         };
-        let collision: Option<RangeInclusive<u64>> = histories.earlier.iter().find(collides).cloned();
+        let collision = histories.earlier.iter().find(collides).cloned();
         (histories.first_revision, histories.last_revision) = (revision, revision);
         (histories.rank, histories.diverged_host) =
             (rank.unwrap_or_default(), (theirs >= rank).then_some(1 - host));

@@ -29,7 +29,7 @@ pub(crate) struct Images {
 }
 
 fn save(disk: &Disk, blocks: u64, path: &Path) {
-    let file: File = File::create(path).expect("the scratch directory is writable");
+    let file = File::create(path).expect("the scratch directory is writable");
     let written = (0..blocks)
         .filter(|&at| *disk.block(at) != BLANK)
         .try_for_each(|at| file.write_all_at(disk.block(at), at * BLOCK_BYTES as u64));
@@ -39,7 +39,8 @@ fn save(disk: &Disk, blocks: u64, path: &Path) {
 
 /// The tools flush, so all of it is durable.
 fn load(path: &Path) -> Disk {
-    let (mut disk, bytes): (Disk, Vec<u8>) = (volume::blank(), fs::read(path).expect("the image exists"));
+    let mut disk = volume::blank();
+    let bytes = fs::read(path).expect("the image exists");
     for (at, block) in (0..)
         .zip(bytes.as_chunks().0)
         .filter(|(_, block)| **block != BLANK)
@@ -52,7 +53,9 @@ fn load(path: &Path) -> Disk {
 impl World {
     /// Crashes all processes, keeps them stopped, and waits for their last transfers.
     pub(crate) fn stop_all(&mut self) {
-        (0..HOSTS).for_each(|host| self.disable(host));
+        for host in 0..HOSTS {
+            self.disable(host);
+        }
         self.expect("the end of all transfers", RECOVERY_TIME, |world| {
             !world.has_faults() && world.pending_io.is_empty()
         });
@@ -60,7 +63,7 @@ impl World {
     }
 
     pub(crate) fn disable(&mut self, host: usize) {
-        let loses_power: bool = self.dice.one_in(2);
+        let loses_power = self.dice.one_in(2);
         self.hosts[host].is_disabled = true;
         self.inject(Fault::Crash { host, loses_power });
     }
@@ -80,17 +83,17 @@ impl World {
         has_witness: bool,
         commands: impl FnOnce(&mut Self, &Images) -> T,
     ) -> T {
-        let directory: TempDir =
+        let directory =
             TempDir::new_in(ostrakon_harness::scratch::dir()).expect("the scratch directory is writable");
         let [witness, replica, undo] =
             ["witness", "replica", "replica.undo"].map(|name| directory.path().join(name));
-        let images: Images = Images {
+        let images = Images {
             witness,
             replica,
             undo,
             _directory: directory,
         };
-        let blocks: u64 = self.store_blocks().end;
+        let blocks = self.store_blocks().end;
         save(&self.hosts[host].replica, blocks, &images.replica);
         if *self.hosts[host].undo.block(UNDO_HEADER.0) != BLANK {
             save(&self.hosts[host].undo, blocks, &images.undo);
@@ -102,9 +105,9 @@ impl World {
                 &images.witness,
             );
         }
-        let outcome: T = commands(self, &images);
+        let outcome = commands(self, &images);
         self.note_label(host);
-        let before: Disk = std::mem::replace(&mut self.hosts[host].replica, load(&images.replica));
+        let before = std::mem::replace(&mut self.hosts[host].replica, load(&images.replica));
         self.hosts[host].replica.contents = before.contents;
         self.note_label(host);
         if !images.undo.exists() {

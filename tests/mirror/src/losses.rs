@@ -104,13 +104,13 @@ impl World {
         let Some(label) = volume::replica_label(&self.hosts[host].replica) else {
             return;
         };
-        let contents: &mut Contents = &mut self.hosts[host].replica.contents;
+        let contents = &mut self.hosts[host].replica.contents;
         match (label.head.pair, contents.resync.take()) {
             (Some(pair), resync) if !label.is_consistent => {
                 contents.resync = resync.filter(|it| it.0 == pair).or(Some((pair, BTreeSet::new())));
             }
             (Some(pair), Some((_, incoming))) if label.head.standing == Standing::Paired => {
-                let mut next: Contents = self.losses.pairings.get(&pair).cloned().unwrap_or_default();
+                let mut next = self.losses.pairings.get(&pair).cloned().unwrap_or_default();
                 next.writes.extend(incoming);
                 let is_abandoned =
                     |write: &LogWrite| next.chosen_at >= contents.chosen_at && next.abandoned.contains(write);
@@ -139,7 +139,7 @@ impl World {
 
     /// The operator has accepted the loss of all earlier writes that this replica lacks.
     pub(crate) fn note_promotion(&mut self, host: usize) {
-        let contents: &mut Contents = &mut self.hosts[host].replica.contents;
+        let contents = &mut self.hosts[host].replica.contents;
         contents.abandoned = &self.losses.acknowledged - &contents.writes;
         contents.chosen_at = self.now;
         self.stats.promotions += 1;

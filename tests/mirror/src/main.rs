@@ -47,9 +47,11 @@ fn parse_rule(name: &str) -> Result<Rule, String> {
 }
 
 fn main() -> ExitCode {
-    let (options, begun) = (Options::parse(), Instant::now());
+    let options = Options::parse();
+    let begun = Instant::now();
     let runs = if options.trace { 1 } else { options.runs };
-    let (next, results) = (AtomicU64::new(0), Mutex::new((0, Stats::default(), 0)));
+    let next = AtomicU64::new(0);
+    let results = Mutex::new((0, Stats::default(), 0));
     let worker = || {
         while let Some(number) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|&number| number < runs) {
             let config = RunConfig {

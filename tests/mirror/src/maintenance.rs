@@ -13,15 +13,14 @@ use ostrakon_mirror::blocks::{LABELS, identify};
 use ostrakon_mirror::rules::Standing;
 use ostrakon_simulator::store::growth::GROWN_BLOCKS_MAX;
 
-use crate::faults::Fault;
 use crate::growth::STEP_BLOCKS;
 use crate::images::Images;
 use crate::run::RECOVERY_TIME;
 use crate::volume;
-use crate::world::{MS, SECOND, Time, World, trace};
+use crate::world::{MS, SECOND, World, trace};
 
 fn store_format(replica: &Path) -> Option<u32> {
-    let volume: Volume = Volume::open(replica, Access::Read).ok()?;
+    let volume = Volume::open(replica, Access::Read).ok()?;
     Some(StoreHead::read(&volume)?.layout()?.version())
 }
 
@@ -29,14 +28,18 @@ impl World {
     pub(crate) fn maintain(&mut self, mut host: usize) {
         for _ in 0..self.dice.between(1, 3) {
             // The voters stop in the middle of a fault, an election or a resync.
-            let (fault, time): (Fault, Time) = (self.draw_fault(), self.dice.scattered(MS, 2 * SECOND));
+            let fault = self.draw_fault();
+            let time = self.dice.scattered(MS, 2 * SECOND);
             self.inject_transient(fault);
             self.run_for(time);
-            match self.dice.one_in(2) {
-                true => self.upgrade(host),
-                false => self.repair_and_grow(host),
+            if self.dice.one_in(2) {
+                self.upgrade(host);
+            } else {
+                self.repair_and_grow(host);
             }
-            (0..2).for_each(|host| self.enable(host));
+            for host in 0..2 {
+                self.enable(host);
+            }
             self.expect_healthy();
             host = self.dice.below(2) as usize;
         }
@@ -46,8 +49,8 @@ impl World {
     fn upgrade(&mut self, first: usize) {
         self.stop_all();
         for host in [first, 1 - first] {
-            let outcome: Result<bool, Failure> = self.with_images(host, true, |world, images| {
-                let before: Option<u32> = store_format(&images.replica);
+            let outcome = self.with_images(host, true, |world, images| {
+                let before = store_format(&images.replica);
                 world
                     .complete(|limit| in_process::upgrade_replica(&images.witness, &images.replica, limit))?;
                 Ok(store_format(&images.replica) > before)
@@ -59,7 +62,7 @@ impl World {
                     if why.contains("not known to be the only")
                         && self.header(host).standing != Standing::Alone => {}
                 Err(failure) => {
-                    self.report_violation(format!("the upgrade on host {host} fails: {failure:?}"))
+                    self.report_violation(format!("the upgrade on host {host} fails: {failure:?}"));
                 }
             }
         }
@@ -75,23 +78,22 @@ impl World {
         self.expect("a standalone host", RECOVERY_TIME, |world| {
             world.header(host).standing == Standing::Alone
         });
-        let time: Time = self.dice.scattered(MS, SECOND);
+        let time = self.dice.scattered(MS, SECOND);
         self.run_for(time);
         self.stop_all();
         if self.violation.is_some() {
             return;
         }
-        let outcome: Result<(), Failure> =
-            self.with_images(host, true, |world, images| world.rebuild(host, images));
+        let outcome = self.with_images(host, true, |world, images| world.rebuild(host, images));
         trace!(
             self,
             "REPAIR AND GROWTH on host {host}: {outcome:?}, {:?}", self.state.geometry
         );
-        let labels: [&[u8]; 2] = LABELS.map(|at| &self.hosts[host].replica.block(at.0)[..]);
+        let labels = LABELS.map(|at| &self.hosts[host].replica.block(at.0)[..]);
         match (outcome, identify(labels, self.codec.checksum)) {
             (Ok(()), Some((identity, _))) => self.codec.identity = identity,
             (outcome, _) => {
-                self.report_violation(format!("the maintenance on host {host} fails: {outcome:?}"))
+                self.report_violation(format!("the maintenance on host {host} fails: {outcome:?}"));
             }
         }
         self.hosts[1 - host].replica = volume::blank();
@@ -99,15 +101,15 @@ impl World {
 
     fn rebuild(&mut self, host: usize, images: &Images) -> Result<(), Failure> {
         in_process::undo(&images.witness, &images.replica)?;
-        let blocks: u64 = self.state.geometry.reserved_blocks + STEP_BLOCKS;
-        let grows: bool = blocks <= GROWN_BLOCKS_MAX && self.dice.one_in(2);
+        let blocks = self.state.geometry.reserved_blocks + STEP_BLOCKS;
+        let grows = blocks <= GROWN_BLOCKS_MAX && self.dice.one_in(2);
         if !grows || self.dice.one_in(2) {
             self.corrupt_maps(host, images);
-            let has_repaired: bool = self.complete(|limit| in_process::repair(&images.replica, limit))?;
+            let has_repaired = self.complete(|limit| in_process::repair(&images.replica, limit))?;
             self.stats.repairs += u64::from(has_repaired);
         }
         if grows {
-            let device_blocks: u64 = self.state.geometry.reserved.0 + blocks;
+            let device_blocks = self.state.geometry.reserved.0 + blocks;
             self.complete(|limit| in_process::grow(&images.replica, device_blocks, limit))?;
             self.stats.growths += 1;
         }
@@ -126,7 +128,7 @@ impl World {
                 Some(Origin::Map(_))
             )
         };
-        let file: File = (File::options().write(true).open(&images.replica)).expect("the image exists");
+        let file = (File::options().write(true).open(&images.replica)).expect("the image exists");
         for at in self.store_blocks().filter(is_map) {
             (file.write_all_at(&[0x5a; BLOCK_BYTES], at * BLOCK_BYTES as u64))
                 .expect("the block is allocated");

@@ -75,11 +75,13 @@ impl World {
         let (Some(end), Some(other)) = (self.endpoints.get(&to), self.endpoints.get(&(to ^ 1))) else {
             return;
         };
-        let (host, sender) = (end.host, other.host);
+        let host = end.host;
+        let sender = other.host;
         if !self.is_reachable(host, sender) {
             return;
         }
-        let (incarnation, is_gone) = (self.hosts[host].incarnation, self.hosts[host].process.is_none());
+        let incarnation = self.hosts[host].incarnation;
+        let is_gone = self.hosts[host].process.is_none();
         let end = self.endpoints.get_mut(&to).expect("the endpoint exists");
         if *end.incarnation.get_or_insert(incarnation) != incarnation || is_gone {
             if end
@@ -92,7 +94,7 @@ impl World {
             return;
         }
         let count = if self.dice.one_in(4) { 1 } else { end.packets.len() };
-        let packets = Vec::from_iter(end.packets.drain(..count.min(end.packets.len())));
+        let packets: Vec<_> = end.packets.drain(..count.min(end.packets.len())).collect();
         if !end.packets.is_empty() {
             let delay = self.dice.scattered(1, self.latency / 4);
             self.schedule(delay, SimEvent::Deliver(to));
@@ -113,12 +115,13 @@ impl World {
 
     /// Delivers the packets that a partition held back.
     pub(crate) fn resume_net(&mut self) {
-        for id in Vec::from_iter(
-            self.endpoints
-                .iter()
-                .filter(|(_, end)| !end.packets.is_empty())
-                .map(|(&id, _)| id),
-        ) {
+        for id in self
+            .endpoints
+            .iter()
+            .filter(|(_, end)| !end.packets.is_empty())
+            .map(|(&id, _)| id)
+            .collect::<Vec<_>>()
+        {
             let delay = self.dice.scattered(100, 200_000);
             self.schedule(delay, SimEvent::Deliver(id));
         }

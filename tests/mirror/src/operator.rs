@@ -13,7 +13,7 @@ use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
 use crate::run::{RECOVERY_TIME, is_healthy};
 use crate::volume;
-use crate::world::{MS, SECOND, Time, World, trace};
+use crate::world::{MS, SECOND, World, trace};
 
 /// After this many promotions, the advice counts as circular.
 const ADVISED_PROMOTIONS_MAX: usize = 2;
@@ -75,16 +75,14 @@ struct Operator {
 impl World {
     pub(crate) fn operate_carelessly(&mut self) {
         (self.checks_responses, self.has_restored_replica) = (false, true);
-        let mut operator: Operator = Operator::default();
+        let mut operator = Operator::default();
         for _ in 0..self.dice.between(2, 7) {
             self.take_snapshots(&mut operator);
-            let (action, host): (Action, usize) = (
-                self.dice.pick(&ACTIONS).expect("some"),
-                self.dice.below(2) as usize,
-            );
+            let action = self.dice.pick(&ACTIONS).expect("some");
+            let host = self.dice.below(2) as usize;
             trace!(self, "OPERATOR: {action:?}, host {host}");
             self.act(&mut operator, action, host);
-            let pause: Time = self.dice.scattered(200 * MS, 4 * SECOND);
+            let pause = self.dice.scattered(200 * MS, 4 * SECOND);
             self.run_for(pause);
         }
         self.act(&mut operator, Action::EndPartition, 0);
@@ -101,7 +99,11 @@ impl World {
     fn act(&mut self, operator: &mut Operator, action: Action, host: usize) {
         match action {
             Action::Stop => self.disable(host),
-            Action::Start => (0..2).for_each(|host| self.enable(host)),
+            Action::Start => {
+                for host in 0..2 {
+                    self.enable(host);
+                }
+            }
             Action::Promote => {
                 if self.dice.one_in(2) {
                     self.disable(1 - host);
@@ -111,7 +113,7 @@ impl World {
             Action::PromoteBehindPartition => {
                 self.power_off(host);
                 self.run_for(3 * SECOND);
-                let hiding: [Fault; 3] = [
+                let hiding = [
                     Fault::Partition,
                     Fault::Freeze(1 - host),
                     Fault::Path(1 - host, Device::Witness, PathState::Fails),
@@ -126,7 +128,7 @@ impl World {
                 self.power_off(1 - host);
                 self.run_for(3 * SECOND);
                 self.power_off(host);
-                let witness: Disk = self.witness.clone();
+                let witness = self.witness.clone();
                 self.promote_carelessly(operator, 1 - host);
                 self.power_off(1 - host);
                 self.replace_witness(Some(&witness));
@@ -135,12 +137,12 @@ impl World {
                 self.enable(1 - host);
             }
             Action::RestoreDisk => {
-                let index: usize = self.dice.below(operator.disks[host].len() as u64) as usize;
+                let index = self.dice.below(operator.disks[host].len() as u64) as usize;
                 self.losses.has_restored_disk = true;
                 self.plug_in(host, operator.disks[host][index].clone());
             }
             Action::RollBack => {
-                let time: Time = self.dice.scattered(20 * MS, 2 * SECOND);
+                let time = self.dice.scattered(20 * MS, 2 * SECOND);
                 self.run_for(time);
                 self.power_off(1 - host);
                 self.losses.has_restored_disk = true;
@@ -152,29 +154,36 @@ impl World {
             Action::BlankDisk => self.plug_in(host, [volume::blank(), volume::blank()]),
             // Both voters refuse the other seat's replica, until each has its own again.
             Action::SwapDisks => {
-                (0..2).for_each(|host| self.power_off(host));
+                for host in 0..2 {
+                    self.power_off(host);
+                }
                 for _ in 0..2 {
                     let [one, two] =
                         [0, 1].map(|host| [self.hosts[host].replica.clone(), self.hosts[host].undo.clone()]);
                     self.plug_in(0, two);
                     self.plug_in(1, one);
                     self.run_for(500 * MS);
-                    (0..2).for_each(|host| self.power_off(host));
+                    for host in 0..2 {
+                        self.power_off(host);
+                    }
                 }
-                (0..2).for_each(|host| self.erase_replica_of_other_seat(host));
+                for host in 0..2 {
+                    self.erase_replica_of_other_seat(host);
+                }
             }
             Action::RestoreWitness | Action::NewWitness => {
-                let index: usize = self.dice.below(operator.witnesses.len() as u64) as usize;
+                let index = self.dice.below(operator.witnesses.len() as u64) as usize;
                 self.replace_witness(
                     matches!(action, Action::RestoreWitness).then_some(&operator.witnesses[index]),
                 );
                 operator.has_bypassed_witness = true;
             }
             Action::FaultBurst => self.fault_burst(false),
-            Action::EndPartition => operator
-                .partition
-                .drain(..)
-                .for_each(|fault| self.clear_fault(fault)),
+            Action::EndPartition => {
+                for fault in operator.partition.drain(..) {
+                    self.clear_fault(fault);
+                }
+            }
         }
     }
 
@@ -220,13 +229,14 @@ impl World {
 
     /// The command's watch of the witness, in virtual time.
     fn sees_voter(&mut self, host: usize) -> bool {
-        let (before, seat): (WitnessView, SeatNumber) = (self.witness_view(), SeatNumber::ALL[host]);
+        let before = self.witness_view();
+        let seat = SeatNumber::ALL[host];
         self.run_for(before.watch_time(seat).map_or(0, |time| time.0));
         self.witness_view().has_acted_since(&before, seat)
     }
 
     fn run_promote(&mut self, operator: &mut Operator, host: usize, has_witness: bool, limit: WriteLimit) {
-        let outcome: Result<[u64; 2], Failure> = self.with_images(host, has_witness, |_, images| {
+        let outcome = self.with_images(host, has_witness, |_, images| {
             in_process::promote(&images.witness, &images.replica, limit)
         });
         trace!(
@@ -243,7 +253,7 @@ impl World {
             Ok(_) => self.note_promotion(host),
             Err(Failure::Interrupted) => self.stats.interrupted_commands += 1,
             Err(Failure::Reported(why)) if why.contains("already") => {
-                self.hosts[host].replica.contents.chosen_at = self.now
+                self.hosts[host].replica.contents.chosen_at = self.now;
             }
             Err(failure) => self.report_violation(format!("the promotion of host {host} fails: {failure:?}")),
         }
@@ -251,7 +261,9 @@ impl World {
 
     /// Whether the pair becomes healthy without the operator.
     fn recovers(&mut self) -> bool {
-        (0..2).for_each(|host| self.enable(host));
+        for host in 0..2 {
+            self.enable(host);
+        }
         // A replaced witness is noticed by the next probe.
         self.run_for(3 * SECOND);
         let has_recovered = |world: &Self| {
@@ -279,7 +291,7 @@ impl World {
             if candidates.is_empty() || self.violation.is_some() {
                 return;
             }
-            let advice: [String; 2] = [0, 1].map(|host| {
+            let advice = [0, 1].map(|host| {
                 self.with_images(host, true, |_, images| {
                     simulated_advice(&images.witness, &images.replica)
                 })

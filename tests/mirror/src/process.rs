@@ -103,7 +103,8 @@ fn outcome(result: &Result<Option<Vec<u8>>, DiskError>) -> DiskOutcome<'_> {
 
 impl Process {
     pub(crate) fn new(world: &mut World, host: usize, first_blocks: &[u8]) -> Self {
-        let (now, seat) = (Instant(world.now), SeatNumber::ALL.get(host).copied());
+        let now = Instant(world.now);
+        let seat = SeatNumber::ALL.get(host).copied();
         let config = Config {
             voter: seat.map(|_| VoterConfig {
                 can_fence: false,
@@ -125,9 +126,10 @@ impl Process {
             silence_max: Duration(world.link_silences[host]),
             cut_off_delay: Duration::ZERO,
             scrub_period: Duration::from_secs(9),
-            rules: match world.hosts[host].runs_old_release {
-                true => world.rules.without(Rule::Ancestry),
-                false => world.rules,
+            rules: if world.hosts[host].runs_old_release {
+                world.rules.without(Rule::Ancestry)
+            } else {
+                world.rules
             },
         });
         let ends = Ends::new(StoreProfile::STEADY, seat.map(|seat| (seat, holder(seat))));
@@ -157,10 +159,10 @@ impl Process {
             (Input::Transfer(device, open_count, ..), _)
                 if open_count != world.hosts[host].open_counts[device as usize] => {}
             (Input::Transfer(device, _, id, result), Some(mirror)) => {
-                mirror.handle_transfer(now, device, id, outcome(&result))
+                mirror.handle_transfer(now, device, id, outcome(&result));
             }
             (Input::Transfer(_, _, id, result) | Input::Completion(id, result), _) => {
-                self.mount.handle_disk(now, id, outcome(&result))
+                self.mount.handle_disk(now, id, outcome(&result));
             }
             (Input::Opened(device), Some(mirror)) => {
                 world.hosts[host].open_counts[device as usize] += 1;
@@ -171,16 +173,19 @@ impl Process {
                 mirror.handle_vanished(now, device);
             }
             (Input::Opened(_) | Input::Vanished(_), None) => {}
-            (Input::Packets(end, packets), _) => packets
-                .into_iter()
-                .for_each(|packet| self.receive(world, end, packet)),
+            (Input::Packets(end, packets), _) => {
+                for packet in packets {
+                    self.receive(world, end, packet);
+                }
+            }
             (Input::Resign, _) => self.mount.resign(now),
             (Input::Shutdown, _) => self.is_shutdown_requested = true,
         }
     }
 
     fn receive(&mut self, world: &mut World, end: EndpointId, packet: Packet) {
-        let (now, sockets) = (Instant(world.now), &mut self.sockets);
+        let now = Instant(world.now);
+        let sockets = &mut self.sockets;
         let port = sockets
             .open
             .iter()
@@ -221,7 +226,7 @@ impl Process {
                 match (port, mirror) {
                     (Port::Mount(conn), _) => self.mount.handle_closed(now, ConnId(conn)),
                     (Port::Link, Some(mirror)) if std::mem::take(&mut sockets.is_linked) => {
-                        mirror.handle_unlinked(now)
+                        mirror.handle_unlinked(now);
                     }
                     (Port::Link, _) => {}
                 }
@@ -259,7 +264,8 @@ impl Process {
         }
         self.poll_growth(world);
         self.poll_mirror(world, host);
-        let (sockets, mirror) = (&mut self.sockets, self.mirror.as_mut());
+        let sockets = &mut self.sockets;
+        let mirror = self.mirror.as_mut();
         self.has_unmounted |= self
             .mount
             .turn(&mut SimPlatform {
@@ -271,9 +277,9 @@ impl Process {
             .is_some();
         while let Some(notice) = self.mount.service().0.backend.store.poll_notice() {
             world.check_notice(host, &notice);
-            self.mirror
-                .iter_mut()
-                .for_each(|mirror| mirror.handle_notice(now, &notice));
+            if let Some(mirror) = &mut self.mirror {
+                mirror.handle_notice(now, &notice);
+            }
         }
         self.poll_mirror(world, host);
         let deadlines = [

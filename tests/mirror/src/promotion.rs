@@ -1,17 +1,16 @@
 //! Episodes with the real `ostrakon mirror promote`.
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
-use ostrakon_mirror::blocks::{CopyLabel, Label, UNDO_HEADER, history_blocks};
+use ostrakon_linux::offline::in_process::{self, Failure};
+use ostrakon_mirror::blocks::{Label, UNDO_HEADER, history_blocks};
 use ostrakon_mirror::history::{BranchId, History};
 use ostrakon_mirror::rules::{Rank, Rules, Standing};
 use ostrakon_mirror::{Obstacle, Redundancy};
 
-use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::run::RECOVERY_TIME;
 use crate::volume;
-use crate::world::{MS, SECOND, Time, World, trace};
+use crate::world::{MS, SECOND, World, trace};
 
 /// The witness during a promotion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,11 +37,10 @@ impl World {
     fn promote(&mut self, mut host: usize, witness: Witness) -> usize {
         while self.violation.is_none() {
             host = if self.is_promotable(host) { host } else { 1 - host };
-            let limit: WriteLimit = self.draw_write_limit();
-            let outcome: Result<[u64; 2], Failure> =
-                self.with_images(host, witness != Witness::Unreachable, |_, images| {
-                    in_process::promote(&images.witness, &images.replica, limit)
-                });
+            let limit = self.draw_write_limit();
+            let outcome = self.with_images(host, witness != Witness::Unreachable, |_, images| {
+                in_process::promote(&images.witness, &images.replica, limit)
+            });
             trace!(
                 self,
                 "PROMOTION of host {host}, witness {witness:?}: {outcome:?}, {:?}",
@@ -53,7 +51,7 @@ impl World {
                 Ok([_, revision]) => {
                     self.note_promotion(host);
                     self.has_restored_replica = true;
-                    let is_informed: bool = self.histories.is_exceeded_by(rank);
+                    let is_informed = self.histories.is_exceeded_by(rank);
                     self.begin_history(host, revision, witness == Witness::Present);
                     if !is_informed {
                         self.drop_higher_ranks(rank, theirs);
@@ -67,7 +65,7 @@ impl World {
                 }
                 Err(Failure::Reported(why)) if why.contains("already") && rank > theirs => break,
                 Err(failure) => {
-                    self.report_violation(format!("the promotion of host {host} fails: {failure:?}"))
+                    self.report_violation(format!("the promotion of host {host} fails: {failure:?}"));
                 }
             }
         }
@@ -85,9 +83,9 @@ impl World {
 
     /// A replica's history as of its last label.
     pub(crate) fn history(&self, host: usize) -> Option<History> {
-        let replica: &Disk = &self.hosts[host].replica;
-        let label: CopyLabel = volume::replica_label(replica)?;
-        let copies: [&[u8]; 2] = history_blocks(label.seq).map(|at| &replica.block(at.0)[..]);
+        let replica = &self.hosts[host].replica;
+        let label = volume::replica_label(replica)?;
+        let copies = history_blocks(label.seq).map(|at| &replica.block(at.0)[..]);
         self.codec
             .read_replica_histories(&label, copies, BranchId::MIN)
             .own
@@ -100,7 +98,7 @@ impl World {
     }
 
     fn serve_for_a_while(&mut self) {
-        let time: Time = self.dice.scattered(10 * MS, 2 * SECOND);
+        let time = self.dice.scattered(10 * MS, 2 * SECOND);
         self.run_for(time);
     }
 
@@ -135,7 +133,7 @@ impl World {
         self.run_until(20 * SECOND, |world| {
             (world.report(1 - host)).is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
         });
-        let last_step: u64 = self.stats.steps + self.dice.below(1_000);
+        let last_step = self.stats.steps + self.dice.below(1_000);
         self.run_until(SECOND, |world| world.stats.steps >= last_step);
         self.disable(host);
     }
@@ -157,13 +155,13 @@ impl World {
         // Both hosts write their status records meanwhile.
         self.run_for(SECOND);
         self.stop_all();
-        let choice: usize = self.dice.below(2) as usize;
+        let choice = self.dice.below(2) as usize;
         self.promote(choice, Witness::Present)
     }
 
     fn promote_and_serve(&mut self, host: usize, witness: Witness) -> usize {
-        let mut kept: usize = self.promote(host, witness);
-        let is_recorded: bool = (self
+        let mut kept = self.promote(host, witness);
+        let is_recorded = (self
             .witness_view()
             .latest(SeatNumber::ALL[1 - kept])
             .map(|it| it.tip))
@@ -187,10 +185,10 @@ impl World {
             self.expect_failover();
         }
         self.serve_for_a_while();
-        let mut kept: usize = host;
+        let mut kept = host;
         for _ in 0..self.dice.between(1, 3) {
             self.stop_all();
-            let witness: Witness = match self.dice.below(6) {
+            let witness = match self.dice.below(6) {
                 0 => Witness::Unreachable,
                 1 => Witness::New,
                 _ => Witness::Present,
@@ -215,14 +213,16 @@ impl World {
 
     /// The abandoned disk returns, perhaps only after a blank one has taken its place. Then the leader changes.
     fn pair_again(&mut self, kept: usize) {
-        let other: usize = 1 - kept;
+        let other = 1 - kept;
         if self.hosts[other].is_disabled && self.dice.one_in(4) {
             self.stop_all();
-            let abandoned: [Disk; 2] = [
+            let abandoned = [
                 std::mem::replace(&mut self.hosts[other].replica, volume::blank()),
                 std::mem::replace(&mut self.hosts[other].undo, volume::blank()),
             ];
-            (0..2).for_each(|host| self.enable(host));
+            for host in 0..2 {
+                self.enable(host);
+            }
             self.expect_healthy();
             self.has_restored_replica = true;
             self.disable(other);
@@ -238,7 +238,7 @@ impl World {
 
     /// All processes are stopped, and the witness may have forgotten anything.
     pub(crate) fn recover_by_promotion(&mut self, host: usize) {
-        let kept: usize = self.promote_and_serve(host, Witness::New);
+        let kept = self.promote_and_serve(host, Witness::New);
         self.pair_again(kept);
     }
 
@@ -256,12 +256,12 @@ impl World {
     pub(crate) fn recover_from_permanent_loss(&mut self, host: usize) -> bool {
         // A wiped host restarts, and the probes find a new witness.
         self.run_for(3 * SECOND);
-        let from: Time = self.now;
+        let from = self.now;
         if self.run_until(10 * SECOND, |world| world.last_served_request_at > from) {
             return true;
         }
         self.stop_all();
-        let has_data: bool = (0..2).any(|host| self.is_promotable(host));
+        let has_data = (0..2).any(|host| self.is_promotable(host));
         if has_data {
             self.recover_by_promotion(host);
         }

@@ -13,13 +13,14 @@ use crate::faults::Fault;
 use crate::process::Input;
 use crate::run::is_healthy;
 use crate::volume::{self, CODEC};
-use crate::world::{MS, SECOND, SimEvent, Time, World, trace};
+use crate::world::{MS, SECOND, SimEvent, World, trace};
 
 /// All corrupt blocks are alike to the store.
 fn intact_or_empty(at: u64, block: Block) -> Block {
-    match is_whole(&block, BlockNo(at), &CODEC.identity.volume, CODEC.checksum) {
-        true => block,
-        false => [0; BLOCK_BYTES],
+    if is_whole(&block, BlockNo(at), &CODEC.identity.volume, CODEC.checksum) {
+        block
+    } else {
+        [0; BLOCK_BYTES]
     }
 }
 
@@ -41,7 +42,8 @@ impl World {
     /// Finds a block that a resync has skipped, before the scrub hides that. Writes in flight may end first.
     pub(crate) fn check_equal(&mut self) {
         let mut suspects: Vec<u64> = self.store_blocks().collect();
-        let (end, repaired_blocks) = (self.now + 500 * MS, self.stats.repaired_blocks);
+        let end = self.now + 500 * MS;
+        let repaired_blocks = self.stats.repaired_blocks;
         while !self.has_corruption
             && self.violation.is_none()
             && (0..2).all(|host| self.report(host).is_some_and(is_healthy))
@@ -59,7 +61,8 @@ impl World {
 
     /// A promotion must find the state from before the resync, or the label of an in-sync replica.
     fn check_promotable(&mut self, host: usize, before: &Disk) {
-        let (replica, undo) = (&self.hosts[host].replica, &self.hosts[host].undo);
+        let replica = &self.hosts[host].replica;
+        let undo = &self.hosts[host].undo;
         let Some(Label::Copy(label)) = volume::label(replica) else {
             return self.report_violation("the replica has lost its label".to_owned());
         };
@@ -67,12 +70,10 @@ impl World {
             .undo
             .filter(|&id| *undo.block(UNDO_HEADER.0) == self.codec.undo_header(id));
         let is_unchanged = |at: u64| {
-            let saved: Option<Block> =
-                id.and_then(|id| self.codec.read_undo_entry(id, BlockNo(at), undo.block(at)));
+            let saved = id.and_then(|id| self.codec.read_undo_entry(id, BlockNo(at), undo.block(at)));
             intact_or_empty(at, saved.unwrap_or(*replica.block(at))) == intact_or_empty(at, *before.block(at))
         };
-        let is_promotable: bool =
-            (label.is_consistent || id.is_some()) && self.store_blocks().all(is_unchanged);
+        let is_promotable = (label.is_consistent || id.is_some()) && self.store_blocks().all(is_unchanged);
         if !is_promotable {
             self.report_violation(format!(
                 "the replica of host {host} cannot be promoted: {label:?}"
@@ -82,8 +83,9 @@ impl World {
 
     /// Interrupts a resync up to three times. The leader's disk could be lost at each of these moments.
     pub(crate) fn interrupt_resync(&mut self, host: usize) {
-        let mut outage: Fault = self.cut_power(host);
-        let (before, epoch) = (self.hosts[host].replica.clone(), self.header(host).epoch);
+        let mut outage = self.cut_power(host);
+        let before = self.hosts[host].replica.clone();
+        let epoch = self.header(host).epoch;
         self.expect_failover();
         let time = self.dice.scattered(100 * MS, 6 * SECOND);
         self.run_for(time);
@@ -97,7 +99,7 @@ impl World {
                     .report(1 - host)
                     .is_some_and(|report| matches!(report.replicas, Redundancy::Resyncing(_)))
             });
-            let last_step: u64 = self.stats.steps + self.dice.below(300);
+            let last_step = self.stats.steps + self.dice.below(300);
             self.run_until(SECOND, |world| {
                 world.stats.steps >= last_step || has_paired(world)
             });
@@ -116,21 +118,23 @@ impl World {
     pub(crate) fn lose_write(&mut self, host: usize) {
         // Until then, most writes go to empty blocks.
         self.run_for(2 * SECOND);
-        let excludes_log: bool = !self.dice.one_in(4);
+        let excludes_log = !self.dice.one_in(4);
         (self.hosts[host].drops_write, self.has_corruption) = (Some(excludes_log), true);
         self.run_until(15 * SECOND, |world| world.hosts[host].drops_write.is_none());
         self.hosts[host].drops_write = None;
         let time = self.dice.scattered(10 * MS, 2 * SECOND);
         self.run_for(time);
-        let follow_up: u64 = self.dice.below(4);
+        let follow_up = self.dice.below(4);
         match follow_up {
             0 => {}
-            1 => (0..2).for_each(|host| {
-                self.inject_transient(Fault::Crash {
-                    host,
-                    loses_power: false,
-                })
-            }),
+            1 => {
+                for host in 0..2 {
+                    self.inject_transient(Fault::Crash {
+                        host,
+                        loses_power: false,
+                    });
+                }
+            }
             _ => self.inject(Fault::Switchover),
         }
         self.run_for(SECOND);
@@ -166,7 +170,7 @@ impl World {
 
     /// Both hosts restart in turn, and the second one does not wait for the resync.
     pub(crate) fn rolling_restart(&mut self, first: usize) {
-        let outage: Option<Fault> = self.dice.one_in(2).then_some(Fault::Witness(PathState::Fails));
+        let outage = self.dice.one_in(2).then_some(Fault::Witness(PathState::Fails));
         outage.inspect(|&fault| self.inject(fault));
         for host in [first, 1 - first] {
             trace!(self, "host {host} is asked to shut down");
@@ -201,8 +205,8 @@ impl World {
             };
             (0..2).all(is_in_sync) && world.leader().is_some()
         });
-        let power_cut: Option<Fault> = self.leader().map(|leader| self.cut_power(leader));
-        let pause: Time = self.dice.scattered(100 * MS, 10 * SECOND);
+        let power_cut = self.leader().map(|leader| self.cut_power(leader));
+        let pause = self.dice.scattered(100 * MS, 10 * SECOND);
         self.run_for(pause);
         self.clear_fault(outage);
         self.expect_service(20 * SECOND);
@@ -219,11 +223,12 @@ impl World {
             self.has_restored_replica,
             self.checks_responses,
         ) = (false, true, false);
-        let (witness, first) = (self.witness.clone(), self.cut_power(1 - host));
+        let witness = self.witness.clone();
+        let first = self.cut_power(1 - host);
         self.expect("a standalone host", 20 * SECOND, |world| {
             world.header(host).standing == Standing::Alone
         });
-        let second: Fault = self.cut_power(host);
+        let second = self.cut_power(host);
         self.abort_io(|io| io.device == Device::Witness);
         self.witness = witness;
         self.clear_fault(first);
@@ -239,12 +244,12 @@ impl World {
                     .is_some_and(|report| report.obstacle == Some(Obstacle::Split))
             })
         });
-        let leaders: u64 = self.stats.leaders;
+        let leaders = self.stats.leaders;
         self.cut_power(1 - host);
         if self.run_until(6 * SECOND, |world| world.stats.leaders > leaders) {
             self.report_violation("a host has taken over after split brain".to_owned());
         }
-        let kept: usize = self.dice.below(2) as usize;
+        let kept = self.dice.below(2) as usize;
         self.stop_all();
         (self.is_workload_enabled, self.checks_responses) = (true, true);
         self.schedule(0, SimEvent::IssueRequests);

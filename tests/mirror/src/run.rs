@@ -187,15 +187,13 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             CarelessOperator,
             CarelessOperator,
         ]);
-        let (episode, host) = (
-            config
-                .grows()
-                .then_some(Growth)
-                .or(config.episode)
-                .or(drawn)
-                .unwrap_or(FaultBurst),
-            world.dice.below(2) as usize,
-        );
+        let episode = config
+            .grows()
+            .then_some(Growth)
+            .or(config.episode)
+            .or(drawn)
+            .unwrap_or(FaultBurst);
+        let host = world.dice.below(2) as usize;
         trace!(world, "EPISODE {episode:?}");
         match episode {
             FaultBurst => world.fault_burst(false),
@@ -218,9 +216,10 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             }
             PermanentLoss => {
                 world.track_histories();
-                match world.dice.one_in(4) {
-                    true => world.lose_standalone_host_and_witness(host),
-                    false => world.fault_burst(true),
+                if world.dice.one_in(4) {
+                    world.lose_standalone_host_and_witness(host);
+                } else {
+                    world.fault_burst(true);
                 }
                 if !world.recover_from_permanent_loss(host) {
                     return world.violation.map_or(Ok(world.stats), Err);
@@ -234,7 +233,7 @@ pub fn run(config: &RunConfig) -> Result<Stats, String> {
             old = snapshot(&world);
         }
     }
-    let puts: u64 = world.stats.puts;
+    let puts = world.stats.puts;
     world.expect("a leader and an acknowledged put", RECOVERY_TIME, |world| {
         world.stats.puts > puts && world.leader().is_some()
     });
@@ -302,7 +301,8 @@ impl World {
     pub(crate) fn fault_burst(&mut self, destroys_devices: bool) {
         self.is_in_fault_burst = true;
         for _ in 0..self.dice.between(2, 7) {
-            let (fault, host) = (self.draw_fault(), self.dice.below(2) as usize);
+            let fault = self.draw_fault();
+            let host = self.dice.below(2) as usize;
             match self.dice.below(6) {
                 0 if destroys_devices => self.replace_replica(host, volume::blank()),
                 1 if destroys_devices => self.replace_witness(None),
@@ -318,7 +318,7 @@ impl World {
 
     /// No step needs the operator, and the pair ends up migrated.
     fn mix_releases(&mut self, first: usize) {
-        let second: (usize, bool) = (self.dice.below(2) as usize, self.dice.one_in(2));
+        let second = (self.dice.below(2) as usize, self.dice.one_in(2));
         for (host, is_old) in [(first, true), second, (1 - first, false), (first, false)] {
             self.hosts[host].runs_old_release = is_old;
             self.inject_transient(Fault::Crash {
@@ -338,12 +338,14 @@ impl World {
     fn grow(&mut self, host: usize, old: &Disk) {
         for is_in_fault_burst in [true, false] {
             self.request_growth();
-            let pause: Time = self.dice.scattered(MS, SECOND);
+            let pause = self.dice.scattered(MS, SECOND);
             self.run_for(pause);
-            match is_in_fault_burst {
-                true if self.dice.one_in(4) => self.promote_repeatedly(host),
-                true => self.fault_burst(false),
-                false => self.lose_host(host, old),
+            if !is_in_fault_burst {
+                self.lose_host(host, old);
+            } else if self.dice.one_in(4) {
+                self.promote_repeatedly(host);
+            } else {
+                self.fault_burst(false);
             }
             self.expect("a grown store", RECOVERY_TIME, Self::has_grown);
             self.expect_healthy();
@@ -426,7 +428,8 @@ impl World {
         };
         self.inject(fault);
         self.expect_service(2 * SECOND);
-        let (before, from) = (self.leader(), self.now);
+        let before = self.leader();
+        let from = self.now;
         let has_leader_changed = |world: &Self| {
             world.last_served_request_at > from && world.leader().is_some_and(|leader| Some(leader) != before)
         };
@@ -465,7 +468,9 @@ impl World {
             .pick(&[[0, 1], [1, 2], [1, 3]])
             .map(|[from, to]| from..to)
             .expect("three")];
-        faults.iter().for_each(|&fault| self.inject(fault));
+        for &fault in faults {
+            self.inject(fault);
+        }
         self.expect_warning(host);
         self.expect_failover();
         if faults[0] != Fault::Partition {
@@ -475,11 +480,14 @@ impl World {
             });
             self.expect_failover();
         }
-        faults.iter().for_each(|&fault| self.clear_fault(fault));
+        for &fault in faults {
+            self.clear_fault(fault);
+        }
     }
 
     fn is_intact(&self, host: usize, at: u64) -> bool {
-        let (replica, volume) = (&self.hosts[host].replica, &CODEC.identity.volume);
+        let replica = &self.hosts[host].replica;
+        let volume = &CODEC.identity.volume;
         !replica.bad.contains(&at)
             && is_whole(
                 replica.block(at),
@@ -492,7 +500,9 @@ impl World {
     /// Clients must not notice the corruption, unless the standby takes over before its one corrupt block
     /// is repaired.
     fn corrupt_blocks(&mut self, host: usize) {
-        let mut blocks = Vec::from_iter(store(&self.state.geometry).filter(|&at| self.is_intact(host, at)));
+        let mut blocks: Vec<_> = store(&self.state.geometry)
+            .filter(|&at| self.is_intact(host, at))
+            .collect();
         self.dice.shuffle(&mut blocks);
         let changes_leader = self.leader() != Some(host) && self.dice.one_in(2);
         blocks.truncate(if changes_leader {

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::store::rules::{Marker, SEAT_TURNS, TURNS};
-use ostrakon_core::store::{Layout, NewStore, SeatNumber, tools};
+use ostrakon_core::store::{NewStore, SeatNumber, tools};
 use ostrakon_core::{BlockNo, Geometry, NewVolume, SuperBlock, VolumeId, VolumeKey};
 use ostrakon_mirror::blocks::{self, Codec, CopyLabel, Identity, LABELS, Label};
 use ostrakon_mirror::rules::WitnessId;
@@ -41,7 +41,7 @@ fn put(disk: &mut Disk, at: BlockNo, bytes: &[u8]) -> Result<(), Infallible> {
 }
 
 fn with_election(state: SuperBlock) -> Disk {
-    let mut disk: Disk = blank();
+    let mut disk = blank();
     let Ok(()) = NewVolume { state }.lay_out(CODEC.checksum, &mut [0; BLOCK_BYTES], |at, bytes| {
         put(&mut disk, at, bytes)
     });
@@ -58,19 +58,19 @@ pub(crate) fn witness(codec: Codec, state: SuperBlock, id: WitnessId) -> Disk {
 
 pub(crate) fn first_replica(witness: WitnessId, grows: bool) -> Disk {
     // A store for small caches would stay in format 3 at an upgrade.
-    let layout: Layout = match grows {
-        true => growable_layout(true),
-        false => layout(false).for_large_caches().with_seats(),
+    let layout = if grows {
+        growable_layout(true)
+    } else {
+        layout(false).for_large_caches().with_seats()
     };
-    let (mut disk, state) = (with_election(state()), state());
+    let mut disk = with_election(state());
+    let state = state();
     let store = NewStore::new(&state, layout, CODEC.checksum);
     let Ok(()) = store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| put(&mut disk, at, bytes));
     let codec = tools::Codec::of_layout(&state, CODEC.checksum, layout).expect("it fits");
     for turn in 0..TURNS {
-        let (number, host) = (
-            0,
-            Some(blocks::holder(SeatNumber::ALL[(turn / SEAT_TURNS) as usize])),
-        );
+        let number = 0;
+        let host = Some(blocks::holder(SeatNumber::ALL[(turn / SEAT_TURNS) as usize]));
         for at in tools::Codec::seat_marker_blocks(turn) {
             let (at, block) = codec.seat_marker(at, Marker { number, host });
             disk.write(state.geometry.reserved.0 + at, &block, true);

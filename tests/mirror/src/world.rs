@@ -265,13 +265,15 @@ impl World {
                     .pending_io
                     .values()
                     .any(|io| io.host == host && io.device == Device::Copy);
-                match is_busy
+                if is_busy
                     || matches!(
                         self.hosts[host].paths[Device::Copy as usize],
                         PathState::Fails | PathState::Hangs
-                    ) {
-                    true => self.schedule(100 * MS, SimEvent::OpenReplica(host, incarnation)),
-                    false => self.deliver_input(host, incarnation, Input::Opened(Device::Copy)),
+                    )
+                {
+                    self.schedule(100 * MS, SimEvent::OpenReplica(host, incarnation));
+                } else {
+                    self.deliver_input(host, incarnation, Input::Opened(Device::Copy));
                 }
             }
             SimEvent::OpenReplica(..) => {}
@@ -324,7 +326,7 @@ impl World {
             trace!(self, "host {host}: {report:?}");
             self.stats.repaired_blocks += report.healed - before.map_or(0, |before| before.healed);
         }
-        let stays_down: bool = process.is_shutdown_requested;
+        let stays_down = process.is_shutdown_requested;
         self.hosts[host].process = Some(process);
         match self.hosts[host].crash_countdown {
             Some((0, loses_power)) => self.inject_transient(Fault::Crash { host, loses_power }),
@@ -411,10 +413,8 @@ impl World {
 
     fn issue_requests(&mut self) {
         for _ in 0..self.dice.scattered(1, 4) {
-            let (host, key) = (
-                self.dice.below(HOSTS as u64) as usize,
-                self.dice.below(KEYS.into()) as u8,
-            );
+            let host = self.dice.below(HOSTS as u64) as usize;
+            let key = self.dice.below(KEYS.into()) as u8;
             let ask = match self.dice.below(10) {
                 0..=3 => Operation::Put(key),
                 4..=5 => Operation::Count(key),
@@ -437,7 +437,8 @@ impl World {
         let Some(process) = &mut self.hosts[host].process else {
             return false;
         };
-        let (rid, ends) = (process.mount.rid(), &mut process.mount.service().0);
+        let rid = process.mount.rid();
+        let ends = &mut process.mount.service().0;
         let lanes = if ask == Operation::Watch { 3..4 } else { 0..3 };
         let Some(lane) = lanes.map(Lane).find(|&lane| !ends.client.is_busy(lane)) else {
             return false;
@@ -465,7 +466,7 @@ impl World {
                 ResponsePart::Ended(Err(Failure::Damaged(_) | Failure::Stuck { .. }))
                     if self.has_corruption =>
                 {
-                    self.ledger.forget((rid, lane))
+                    self.ledger.forget((rid, lane));
                 }
                 _ => {
                     if let Err(violation) = self.ledger.hear((rid, lane), heard) {
@@ -495,7 +496,7 @@ impl World {
             }
             Notice::Superseded => {}
             Notice::Damaged(_) | Notice::Stuck { .. } if self.has_corruption => {
-                self.has_store_seen_corruption = true
+                self.has_store_seen_corruption = true;
             }
             _ => self.report_violation(format!("the store of host {host} reports {notice:?}")),
         }

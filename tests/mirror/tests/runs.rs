@@ -79,7 +79,7 @@ fn simulation_detects_violation_when_a_replication_safety_rule_is_disabled() {
 /// The sync point after a resync flushes too, and would hide nearly all of these failures.
 #[test]
 fn simulation_detects_violation_when_final_resync_flush_is_disabled() {
-    let rules: Rules = Rules::ALL.without(Rule::FlushSyncPoint);
+    let rules = Rules::ALL.without(Rule::FlushSyncPoint);
     let passes = |seed: u64, rules: Rules| run(&config(seed, Episode::InterruptedResync, rules)).is_ok();
     assert!(
         (0..SEEDS_MAX).any(|seed| !passes(seed, rules.without(Rule::FlushResync)) && passes(seed, rules))
@@ -102,7 +102,7 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn each_fault_scenario_passes_with_several_seeds() {
-        let stats: Stats = run_each_episode(8);
+        let stats = run_each_episode(8);
         assert!(
             stats.leaders > 80
                 && stats.responses > 5_000

@@ -113,19 +113,20 @@ impl<'a> Converter<'a> {
         silent_up_to: u8,
         own: u8,
     ) -> Log {
-        let (mut log, silent_up_to) = (Log::new(), self.mark(silent_up_to));
+        let mut log = Log::new();
+        let silent_up_to = self.mark(silent_up_to);
         let read = if self.config.rules.void_before_highest {
             read
         } else {
             self.highest_of_each_rid(read)
         };
-        members(read).for_each(|number| {
+        for number in members(read) {
             log.add(
                 &(&self.entry(number, confirmed)).into(),
                 silent_up_to,
                 &self.void_term(voids),
             );
-        });
+        }
         let own = (own != 0).then(|| self.entry(own, 0));
         log.settle(silent_up_to, &self.void_term(voids), own.as_ref())
             .expect("a log has room for all ballots of the model");
@@ -135,10 +136,10 @@ impl<'a> Converter<'a> {
     /// R12: adds the entries of a block to a log that holds only `limit` entries. Returns the ballots
     /// in the log, and whether all entries fitted.
     pub fn merge_within(&self, limit: u32, process: &Process, block: Ballots) -> (Ballots, bool) {
-        let (mut log, silent_up_to): (Log, Mark) =
-            (Log::with_limit(limit as usize), self.mark(process.silent_up_to));
+        let mut log = Log::with_limit(limit as usize);
+        let silent_up_to = self.mark(process.silent_up_to);
         let void_term = self.void_term(process.voids | self.own_voids(process));
-        let mut fits: bool = true;
+        let mut fits = true;
         for number in members(process.log).chain(members(block)) {
             fits &= log.try_add(&(&self.entry(number, 0)).into(), silent_up_to, &void_term);
         }
@@ -211,13 +212,16 @@ impl<'a> Converter<'a> {
     pub fn is_sealed(&self, process: &Process) -> bool {
         const ME: u64 = 1;
         const OTHER: u64 = 2;
-        let (me, other) = (Rid::new(ME).expect("not 0"), Rid::new(OTHER).expect("not 0"));
+        let me = Rid::new(ME).expect("not 0");
+        let other = Rid::new(OTHER).expect("not 0");
         let target = Some(self.ballot(process.own));
         let blocks = || process.seen.iter().take(self.config.blocks).enumerate();
         let mut seal = SealCheck::new();
         if process.looked {
             seal.begin(target);
-            blocks().for_each(|(at, seen)| seal.valid(at, other, WriteNr(1), seen & seen::BEFORE != 0));
+            for (at, seen) in blocks() {
+                seal.valid(at, other, WriteNr(1), seen & seen::BEFORE != 0);
+            }
             seal.complete();
         }
         for (at, _) in blocks().filter(|(_, seen)| *seen & seen::MINE_READ != 0) {

@@ -70,7 +70,9 @@ impl World<'_> {
         if self.config.lease {
             self.wait_out(p);
         } else {
-            members(me.victims).for_each(|victim| self.fence(p, victim));
+            for victim in members(me.victims) {
+                self.fence(p, victim);
+            }
         }
         if self.config.confirmed {
             self.give_up_after_fences(p);
@@ -126,10 +128,9 @@ impl World<'_> {
             .find(|process| process.rid == rid && process.step == Step::Update);
         if self.config.rules.fence_stops_writes {
             let dropped = |late: &LateWrite| late.at > 0 && late.rid == rid;
-            next.late
-                .iter_mut()
-                .filter(|late| dropped(late))
-                .for_each(|late| *late = LateWrite::default());
+            for late in next.late.iter_mut().filter(|late| dropped(late)) {
+                *late = LateWrite::default();
+            }
             let late = &mut next.late_update;
             if late.at > 0 && self.state.rids[usize::from(late.ballot)] == rid {
                 late.fenced = true;
@@ -184,9 +185,9 @@ impl World<'_> {
         let me = &mut next.processes[p];
         if self.is_overtaken(view, me.own) {
             if me.claimed {
-                reset_process(me)
+                reset_process(me);
             } else {
-                give_up(me)
+                give_up(me);
             }
             me.step = Step::Begin;
             return;
@@ -199,7 +200,7 @@ impl World<'_> {
             (me.right, me.right_before) = (true, me.check_before);
         }
         self.issue(p, next, &view.state, view.first_to_write() as u8, |state, own| {
-            succession::claim(state, own)
+            succession::claim(state, own);
         });
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::config::Config;
-use crate::state::{Ballots, Process, State, Step};
+use crate::state::{State, Step};
 use crate::world::{Successor, World};
 
 /// The verdict on each device that was examined.
@@ -17,7 +17,7 @@ impl Recovery {
         if config.log_limit.is_none() {
             return false;
         }
-        let mut after_reset: State = State::new(0, 0, 0, 0);
+        let mut after_reset = State::new(0, 0, 0, 0);
         (after_reset.supers, after_reset.rids) = (state.supers, state.rids);
         after_reset.blocks = state.blocks;
         *self
@@ -28,13 +28,14 @@ impl Recovery {
 }
 
 fn can_free_entry(config: &Config, first: State) -> bool {
-    let alone: Config = Config {
+    let alone = Config {
         processes: 1,
         calm: true,
         ..*config
     };
-    let mut visited: HashSet<State> = HashSet::from([first]);
-    let (mut open, mut successors): (Vec<State>, Vec<Successor>) = (vec![first], Vec::new());
+    let mut visited = HashSet::from([first]);
+    let mut open = vec![first];
+    let mut successors: Vec<Successor> = Vec::new();
     while let Some(state) = open.pop() {
         if has_room(config, &state) {
             return true;
@@ -48,12 +49,12 @@ fn can_free_entry(config: &Config, first: State) -> bool {
 
 /// The named server is not counted. It stays in the log, and a real log has more than one entry.
 fn has_room(config: &Config, state: &State) -> bool {
-    let me: &Process = &state.processes[0];
-    let listed: Ballots = state
+    let me = &state.processes[0];
+    let listed = state
         .blocks
         .iter()
         .fold(me.log, |listed, block| listed | block.log & me.evicted);
-    let others: Ballots = listed & !(1 << state.newest().server);
+    let others = listed & !(1 << state.newest().server);
     me.step == Step::Collected
         && !me.partial
         && config.log_limit.is_some_and(|limit| others.count_ones() < limit)

@@ -66,7 +66,9 @@ pub fn search(config: &Config) -> Report {
     let first = World::canonical(config, &first);
     let mut seen = Seen::default();
     seen.insert(hash(&first), 0);
-    let (mut level, mut following, mut successors) = (vec![first], Vec::new(), Vec::new());
+    let mut level = vec![first];
+    let mut following = Vec::new();
+    let mut successors = Vec::new();
     let report = |seen: &Seen, depth, complete, violation| Report {
         states: seen.len() as u64,
         depth,
@@ -74,7 +76,7 @@ pub fn search(config: &Config) -> Report {
         took: began.elapsed(),
         violation,
     };
-    let mut recovery: Recovery = Recovery::default();
+    let mut recovery = Recovery::default();
     for depth in 0.. {
         for state in &level {
             let from = hash(state);
@@ -119,7 +121,9 @@ fn trace(config: &Config, seen: &Seen, first: &State, last: u64) -> (Vec<Action>
         path.push(before);
     }
     path.reverse();
-    let (mut state, mut steps, mut successors) = (*first, Vec::new(), Vec::new());
+    let mut state = *first;
+    let mut steps = Vec::new();
+    let mut successors = Vec::new();
     for &next in &path[1..] {
         World::successors(config, &state, &mut successors);
         let step = successors

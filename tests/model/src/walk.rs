@@ -20,9 +20,9 @@ impl World<'_> {
             && succession::is_overtaken(view, self.converter.ballot(me.own))
         {
             if me.claimed {
-                reset_process(me)
+                reset_process(me);
             } else {
-                give_up(me)
+                give_up(me);
             }
         }
         me.silent_up_to = silent_up_to;
@@ -83,7 +83,8 @@ impl World<'_> {
         let is_own = |at: usize| self.state.processes[p].seen[at] & seen::MINE != 0;
         let targets = (0..self.config.blocks).filter(|&at| !self.config.calm || !is_own(at));
         for at in targets.collect::<Vec<usize>>() {
-            let (mut next, block) = (*self.state, self.state.blocks[at]);
+            let mut next = *self.state;
+            let block = self.state.blocks[at];
             let me = &mut next.processes[p];
             me.confirmed |= block.confirmed;
             let voids = block.voids | self.converter.own_voids(me);
@@ -140,7 +141,7 @@ impl World<'_> {
 
     /// Merges ballots. Returns whether all of them fitted.
     fn add_to_log(&self, me: &mut Process, ballots: Ballots) -> bool {
-        let (log, fits): (Ballots, bool) = match self.config.log_limit {
+        let (log, fits) = match self.config.log_limit {
             None => (me.log | ballots, true),
             Some(limit) => self.converter.merge_within(limit, me, ballots),
         };
@@ -182,7 +183,7 @@ impl World<'_> {
         if me.stage == Stage::Lead {
             return self.looked(me, higher);
         }
-        let is_blind: bool = me.partial && self.config.rules.no_partial_seal;
+        let is_blind = me.partial && self.config.rules.no_partial_seal;
         if (higher && self.config.rules.abort || is_blind) && !me.claimed {
             return give_up(me);
         }
@@ -257,7 +258,9 @@ impl World<'_> {
         if self.config.fences_first && me.own == 0 {
             let others = members(me.log & !me.confirmed)
                 .filter(|&ballot| self.state.rids[usize::from(ballot)] != me.rid);
-            others.for_each(|victim| self.fence(p, victim));
+            for victim in others {
+                self.fence(p, victim);
+            }
         }
         let has_waited = self.state.late_update.at == 0 || !self.config.rules.purge_waits;
         if self.config.purges && me.own == 0 && me.log & me.confirmed != 0 && has_waited {
@@ -277,12 +280,12 @@ impl World<'_> {
             probed => usize::from(probed) == at + 1,
         };
         if me.partial {
-            let mut next: State = *self.state;
+            let mut next = *self.state;
             next.processes[p].step = Step::Begin;
             self.emit(Action::Cycle(p as u8), next);
         }
         let is_writable = |&at: &usize| me.seen[at] & seen::UNMERGED == 0 || !config.rules.merged_blocks_only;
-        let has_room: bool = config.log_limit.is_none_or(|limit| me.log.count_ones() < limit);
+        let has_room = config.log_limit.is_none_or(|limit| me.log.count_ones() < limit);
         for at in (0..config.blocks).filter(is_target).filter(is_writable) {
             if me.own == 0 && has_room && !me.partial {
                 self.elect(p, Some(at));
@@ -333,7 +336,8 @@ impl World<'_> {
     }
 
     fn write_block(&mut self, p: usize, at: usize, mut next: State, elected: Option<u8>) {
-        let (process, number) = (p as u8, at as u8);
+        let process = p as u8;
+        let number = at as u8;
         if self.config.overlap {
             next.processes[p].step = Step::Writing;
             next.processes[p].writing = number + 1;
@@ -355,10 +359,9 @@ impl World<'_> {
 
     fn complete(&self, p: usize, at: usize, next: &mut State) {
         if !self.config.probes {
-            next.processes[p]
-                .seen
-                .iter_mut()
-                .for_each(|seen| *seen &= !seen::MINE);
+            for seen in &mut next.processes[p].seen {
+                *seen &= !seen::MINE;
+            }
         }
         land(next, Some(p), at, self.block_of(&next.processes[p]));
         let me = &mut next.processes[p];
@@ -379,7 +382,7 @@ impl World<'_> {
         self.complete(p, at, &mut next);
         self.emit(Action::EndWrite(p as u8), next);
         if self.config.retries {
-            let mut next: State = *self.state;
+            let mut next = *self.state;
             land(&mut next, None, at, self.block_of(&self.state.processes[p]));
             self.emit(Action::RetryWrite(p as u8), next);
         }
@@ -397,9 +400,9 @@ impl World<'_> {
         let me = &mut next.processes[p];
         me.looked = false;
         me.writing = 0;
-        me.seen
-            .iter_mut()
-            .for_each(|seen| *seen &= !(seen::MINE | seen::BEFORE));
+        for seen in &mut me.seen {
+            *seen &= !(seen::MINE | seen::BEFORE);
+        }
         me.step = match me.stage {
             Stage::Silence => Step::SilenceNext,
             Stage::Lead => Step::Idle,

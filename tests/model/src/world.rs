@@ -32,7 +32,9 @@ impl<'a> World<'a> {
             converter,
             out,
         };
-        (0..config.processes).for_each(|p| world.process(p));
+        for p in 0..config.processes {
+            world.process(p);
+        }
         world.late();
     }
 
@@ -62,7 +64,7 @@ impl<'a> World<'a> {
         }
         match me.step {
             Step::Begin | Step::AfterSeal | Step::BeforeClaim | Step::EndLeaseCheck | Step::Stopping => {
-                self.read(p)
+                self.read(p);
             }
             Step::Collect => self.collect(p),
             Step::Collected => self.write(p),
@@ -196,7 +198,8 @@ impl<'a> World<'a> {
 
     /// The violation between this state and the next, if there is one.
     fn violation(&self, next: &State) -> Option<Violation> {
-        let (before, after) = (self.state.newest(), next.newest());
+        let before = self.state.newest();
+        let after = next.newest();
         let settled = self.state.supers[0] == self.state.supers[1];
         let landed = self.state.late_update.fenced && next.late_update.at == 0;
         let unfinished = landed && !settled && self.config.copies == 2 && after.seq > 0;
@@ -279,7 +282,9 @@ impl<'a> World<'a> {
             process.check_before &= waiting;
             if process.stage != Stage::Seal {
                 process.looked = false;
-                process.seen.iter_mut().for_each(|seen| *seen &= seen::OF_COLLECT);
+                for seen in &mut process.seen {
+                    *seen &= seen::OF_COLLECT;
+                }
             }
             if !self.config.lease || process.own == 0 {
                 (process.right, process.check_expired) = (false, false);
@@ -294,12 +299,16 @@ impl<'a> World<'a> {
             }
             if !matches!(process.step, Step::Collect | Step::Collected) {
                 process.partial = false;
-                process.seen.iter_mut().for_each(|seen| *seen &= !seen::UNMERGED);
+                for seen in &mut process.seen {
+                    *seen &= !seen::UNMERGED;
+                }
             }
             if process.step != Step::Collect {
                 process.left_out = 0;
                 process.voids = 0;
-                process.seen.iter_mut().for_each(|seen| *seen &= !seen::READ);
+                for seen in &mut process.seen {
+                    *seen &= !seen::READ;
+                }
             }
             if !matches!(process.step, Step::Collect | Step::EndLeaseCheck) {
                 process.silent_up_to = 0;

@@ -24,14 +24,14 @@ impl Application for Allocator {
         state.resize(STATE_BYTES)?;
         let (last, holders) = state.as_chunks_mut().0.split_first_mut().ok_or(INVALID)?;
         let mut next_id = || -> String {
-            let id: u64 = u64::from_le_bytes(*last) + 1;
+            let id = u64::from_le_bytes(*last) + 1;
             *last = id.to_le_bytes();
             id.to_string()
         };
-        let line: &str = str::from_utf8(request.body).map_err(|_| INVALID)?;
-        let (verb, lock): (&str, &str) = line.split_once(' ').unwrap_or((line, ""));
-        let holder: Option<&mut [u8; 8]> = lock.parse().ok().and_then(|lock: usize| holders.get_mut(lock));
-        let client: [u8; 8] = request.client.value().to_le_bytes();
+        let line = str::from_utf8(request.body).map_err(|_| INVALID)?;
+        let (verb, lock) = line.split_once(' ').unwrap_or((line, ""));
+        let holder = lock.parse().ok().and_then(|lock: usize| holders.get_mut(lock));
+        let client = request.client.value().to_le_bytes();
         match (verb, holder) {
             ("next", None) => out.extend(next_id().as_bytes()),
             // The fencing token is a new ID, so it exceeds that of every earlier holder.
@@ -60,7 +60,7 @@ impl Application for Allocator {
 /// Sends each line of stdin as a request, and prints its response.
 fn run_client(device: &str) -> Result<ExitCode, Box<dyn std::error::Error>> {
     // The timeout of each call must outlast a failover.
-    let connection: Connection = Connection::open(device, SPEC, Duration::from_secs(60))?;
+    let connection = Connection::open(device, SPEC, Duration::from_secs(60))?;
     for line in std::io::stdin().lines() {
         println!("{}", connection.call(line?.as_bytes())?.escape_ascii());
     }
@@ -70,7 +70,7 @@ fn run_client(device: &str) -> Result<ExitCode, Box<dyn std::error::Error>> {
 fn main() -> ExitCode {
     // Optional: a second process of this program then reports a leader's crash at once.
     ostrakon_linux::net::reporter::enable();
-    let result = match &Vec::from_iter(std::env::args())[..] {
+    let result = match &std::env::args().collect::<Vec<_>>()[..] {
         [_, role, options @ ..] if role == "voter" => Ok(run_voter(SPEC, Allocator, options)),
         [_, role, device] if role == "client" => run_client(device),
         _ => Err("usage: allocator voter DEVICE OPTIONS | allocator client DEVICE".into()),

@@ -1,13 +1,11 @@
 //! The allocator of docs/own-service.md, as real processes.
 
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ostrakon_core::Geometry;
 use ostrakon_harness::cargo::binary_under_test;
 use ostrakon_harness::cluster::TEST_TIMEOUT;
 use ostrakon_harness::fixture::{Fixture, Node, free_addr};
@@ -23,8 +21,8 @@ const ALLOCATOR: &str = env!("CARGO_BIN_EXE_allocator");
 const OWNER_LABEL_AT: u64 = 28 * 4_096;
 
 fn voter_command(fixture: &Fixture, program: &str) -> Command {
-    let mut command: Command = Command::new(program);
-    let mut path: Vec<PathBuf> = vec![binary_under_test().with_file_name("")];
+    let mut command = Command::new(program);
+    let mut path = vec![binary_under_test().with_file_name("")];
     path.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap()));
     command
         .env("PATH", std::env::join_paths(path).unwrap())
@@ -59,7 +57,7 @@ fn volume(fixture: &Fixture) -> Volume {
 
 #[test]
 fn guide_shows_this_program_in_at_most_100_lines() {
-    let program: &str = include_str!("../src/main.rs");
+    let program = include_str!("../src/main.rs");
     assert!(program.lines().count() <= 100);
     assert!(GUIDE.contains(program));
 }
@@ -75,7 +73,7 @@ mod slow {
     use ostrakon_harness::cargo::{cargo, target_dir, workspace};
     use ostrakon_harness::processes::output;
 
-    use super::{GUIDE, PathBuf, kill_and_freeze};
+    use super::{GUIDE, kill_and_freeze};
 
     fn code_block(language: &str) -> &'static str {
         GUIDE
@@ -88,8 +86,8 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn guide_works_as_an_outside_crate() {
-        let directory: PathBuf = target_dir().join("own-service");
-        let manifest: String = code_block("toml").replace("../ostrakon", workspace().to_str().unwrap());
+        let directory = target_dir().join("own-service");
+        let manifest = code_block("toml").replace("../ostrakon", workspace().to_str().unwrap());
         fs::create_dir_all(directory.join("src")).unwrap();
         fs::write(directory.join("Cargo.toml"), manifest + "[workspace]\n").unwrap();
         fs::write(directory.join("src/main.rs"), code_block("rust")).unwrap();
@@ -101,13 +99,13 @@ mod slow {
 
 fn kill_and_freeze(program: &str) {
     let voter = |fixture: &Fixture| -> Node { Node::start(voter_command(fixture, program)) };
-    let fixture: Fixture = Fixture::formatted("2");
-    let mut voters: Vec<Node> = Vec::from_iter((0..3).map(|_| voter(&fixture)));
-    let clients: [Connection; 2] = [connect(&fixture), connect(&fixture)];
+    let fixture = Fixture::formatted("2");
+    let mut voters: Vec<Node> = (0..3).map(|_| voter(&fixture)).collect();
+    let clients = [connect(&fixture), connect(&fixture)];
     assert_eq!(call(&clients[0], "lock 3"), "token 1");
     let (ids, is_over): (Mutex<Vec<usize>>, AtomicBool) = Default::default();
     let await_progress = || {
-        let goal: usize = ids.lock().unwrap().len() + 20;
+        let goal = ids.lock().unwrap().len() + 20;
         wait::until("more IDs", || ids.lock().unwrap().len() >= goal);
     };
     std::thread::scope(|scope| {
@@ -122,8 +120,8 @@ fn kill_and_freeze(program: &str) {
         let faults = scope.spawn(|| {
             for signal in [Signal::KILL, Signal::STOP] {
                 await_progress();
-                let leader: String = volume(&fixture).state().server.unwrap().rid.to_string();
-                let index: usize = voters.iter_mut().position(|voter| voter.rid() == leader).unwrap();
+                let leader = volume(&fixture).state().server.unwrap().rid.to_string();
+                let index = voters.iter_mut().position(|voter| voter.rid() == leader).unwrap();
                 voters[index].signal(signal);
                 assert!(!voters[index].wait_exit().success(), "a frozen leader is fenced");
                 voters[index] = voter(&fixture);
@@ -135,15 +133,15 @@ fn kill_and_freeze(program: &str) {
         is_over.store(true, Ordering::SeqCst);
         outcome.unwrap();
     });
-    let mut ids: Vec<usize> = ids.into_inner().unwrap();
+    let mut ids = ids.into_inner().unwrap();
     ids.sort_unstable();
     assert!(
         ids.iter().copied().eq(2..ids.len() + 2),
         "no ID is repeated or skipped"
     );
-    let [holder, waiter]: [Connection; 2] = clients;
+    let [holder, waiter] = clients;
     drop(holder);
-    let token: String = wait::find("the lock", || {
+    let token = wait::find("the lock", || {
         Some(call(&waiter, "lock 3")).filter(|text| text != "busy")
     });
     assert_eq!(token, format!("token {}", ids.len() + 2));
@@ -151,14 +149,15 @@ fn kill_and_freeze(program: &str) {
 
 #[test]
 fn voter_without_the_application_hands_over() {
-    let fixture: Fixture = Fixture::formatted("1");
-    let mut plain: Node = fixture.voter(&[]);
+    let fixture = Fixture::formatted("1");
+    let mut plain = fixture.voter(&[]);
     plain.wait("serving");
-    let impatient: Connection = Connection::open(fixture.image(), SPEC, Duration::from_millis(100)).unwrap();
+    let impatient = Connection::open(fixture.image(), SPEC, Duration::from_millis(100)).unwrap();
     wait::until("the reason", || {
         impatient.call(b"") == Err(CallError::TimedOut(Some(Problem::OtherApplication)))
     });
-    let (mut first, client): (Node, Connection) = (voter(&fixture), connect(&fixture));
+    let mut first = voter(&fixture);
+    let client = connect(&fixture);
     assert_eq!(call(&client, "next"), "1");
     let await_status = |text: &str| {
         wait::until(text, || {
@@ -175,11 +174,11 @@ fn voter_without_the_application_hands_over() {
 
 #[test]
 fn application_state_is_replaced_only_with_force() {
-    let fixture: Fixture = Fixture::formatted("1");
-    let mut leader: Node = voter(&fixture);
+    let fixture = Fixture::formatted("1");
+    let mut leader = voter(&fixture);
     assert_eq!(call(&connect(&fixture), "next"), "1");
     leader.expect_clean_stop();
-    let refusal: String = fixture.expect(3, &["grow", "IMAGE", "--store"]).1;
+    let refusal = fixture.expect(3, &["grow", "IMAGE", "--store"]).1;
     assert!(refusal.contains("allocator version 1"), "{refusal}");
     let other = Connection::open(fixture.image(), Spec::new("allocator", 2, 0, 32), TEST_TIMEOUT);
     assert!(
@@ -202,7 +201,7 @@ fn application_state_is_replaced_only_with_force() {
             .unwrap();
     }
     image.sync_all().unwrap();
-    let mut leader: Node = voter(&fixture);
+    let mut leader = voter(&fixture);
     assert_eq!(
         connect(&fixture).call(b"next"),
         Err(CallError::Request(Error::Unavailable(Problem::Corrupt)))
@@ -211,7 +210,7 @@ fn application_state_is_replaced_only_with_force() {
     leader.expect_clean_stop();
 
     fixture.expect(0, &["grow", "IMAGE", "--store", "--force"]);
-    let refusal: Output = voter_command(&fixture, ALLOCATOR).output().unwrap();
+    let refusal = voter_command(&fixture, ALLOCATOR).output().unwrap();
     assert_eq!(refusal.status.code(), Some(3), "{refusal:?}");
 }
 
@@ -226,11 +225,11 @@ fn overwrite(fixture: &Fixture, at: u64, bytes: &[u8]) {
 
 #[test]
 fn erased_application_area_is_reported_corrupt_and_stays_reserved() {
-    let fixture: Fixture = Fixture::formatted("1");
-    let mut first: Node = voter(&fixture);
+    let fixture = Fixture::formatted("1");
+    let mut first = voter(&fixture);
     assert_eq!(call(&connect(&fixture), "next"), "1");
     first.expect_clean_stop();
-    let geometry: Geometry = volume(&fixture).state().geometry;
+    let geometry = volume(&fixture).state().geometry;
     overwrite(
         &fixture,
         geometry.reserved.0 * 4_096,
@@ -247,7 +246,7 @@ fn erased_application_area_is_reported_corrupt_and_stays_reserved() {
         "true",
     ];
     for command in [&run[..], &["grow", "IMAGE", "--store"]] {
-        let (output, errors): (String, String) = fixture.expect(3, command);
+        let (output, errors) = fixture.expect(3, command);
         assert!((output + &errors).contains("allocator version 1"), "{errors}");
     }
     let _second: Node = voter(&fixture);
@@ -259,7 +258,7 @@ fn erased_application_area_is_reported_corrupt_and_stays_reserved() {
 
 #[test]
 fn used_device_is_rejected_until_it_is_formatted() {
-    let fixture: Fixture = Fixture::empty();
+    let fixture = Fixture::empty();
     let format = |option: &str| {
         fixture.expect(
             0,
@@ -287,15 +286,15 @@ fn used_device_is_rejected_until_it_is_formatted() {
 /// The label appears after this leader's start. So like one before 0.8.0, it reports no fault.
 #[test]
 fn status_is_down_if_leader_is_unaware_of_application() {
-    let fixture: Fixture = Fixture::formatted("1");
-    let mut first: Node = voter(&fixture);
+    let fixture = Fixture::formatted("1");
+    let mut first = voter(&fixture);
     assert_eq!(call(&connect(&fixture), "next"), "1");
     first.expect_clean_stop();
-    let at: u64 = volume(&fixture).state().geometry.reserved.0 * 4_096;
-    let area: &[u8] = &std::fs::read(fixture.image()).unwrap()[at as usize..][..34 * 4_096];
+    let at = volume(&fixture).state().geometry.reserved.0 * 4_096;
+    let area = &std::fs::read(fixture.image()).unwrap()[at as usize..][..34 * 4_096];
     overwrite(&fixture, at, &vec![0; area.len()]);
     overwrite(&fixture, OWNER_LABEL_AT, &[0; 4_096]);
-    let mut plain: Node = fixture.voter(&[]);
+    let mut plain = fixture.voter(&[]);
     plain.wait("serving");
     overwrite(&fixture, at, area);
     wait::until("the fault", || {

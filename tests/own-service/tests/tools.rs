@@ -20,7 +20,7 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 fn adding_store_overwrites_application_data_only_with_force() {
-    let fixture: Fixture = Fixture::empty();
+    let fixture = Fixture::empty();
     fixture.expect(0, &words(FORMAT));
     let image = std::fs::File::options()
         .write(true)
@@ -29,8 +29,8 @@ fn adding_store_overwrites_application_data_only_with_force() {
     // Beyond the new store, which could grow into it later.
     image.write_all_at(b"state", 3_000 * 4_096 + 77).unwrap();
     image.sync_all().unwrap();
-    let before: Vec<u8> = std::fs::read(fixture.image()).unwrap();
-    let message: String = fixture.expect(3, &words("grow IMAGE --store --store-size 8M")).1;
+    let before = std::fs::read(fixture.image()).unwrap();
+    let message = fixture.expect(3, &words("grow IMAGE --store --store-size 8M")).1;
     assert!(
         message.contains("block 3000") && message.contains("--force"),
         "{message}"
@@ -42,10 +42,10 @@ fn adding_store_overwrites_application_data_only_with_force() {
 
 #[test]
 fn single_block_of_application_is_not_mistaken_for_torn_write() {
-    let fixture: Fixture = Fixture::empty();
+    let fixture = Fixture::empty();
     fixture.expect(0, &words(FORMAT));
-    let volume: Volume = Volume::open(&fixture.image(), Access::Read).unwrap();
-    let first: u64 = volume.state().geometry.reserved.0;
+    let volume = Volume::open(&fixture.image(), Access::Read).unwrap();
+    let first = volume.state().geometry.reserved.0;
     drop(volume);
     let image = std::fs::File::options()
         .write(true)
@@ -54,7 +54,7 @@ fn single_block_of_application_is_not_mistaken_for_torn_write() {
     for block in first..first + 6 {
         image.write_all_at(b"state", block * 4_096).unwrap();
         image.sync_all().unwrap();
-        let message: String = fixture.expect(3, &words("grow IMAGE --store")).1;
+        let message = fixture.expect(3, &words("grow IMAGE --store")).1;
         assert!(message.contains(&format!("block {block} holds")), "{message}");
         image.write_all_at(&[0; 5], block * 4_096).unwrap();
     }
@@ -79,13 +79,15 @@ impl Service for Application {
 
 #[test]
 fn admin_commands_report_unsupported_without_calling_application() {
-    let (fixture, orders, (sender, started)) = (Fixture::empty(), Orders::default(), mpsc::channel());
+    let fixture = Fixture::empty();
+    let orders = Orders::default();
+    let (sender, started) = mpsc::channel();
     fixture.expect(0, &words(FORMAT));
-    let volume: Volume = Volume::open(&fixture.image(), Access::ReadWrite).unwrap();
+    let volume = Volume::open(&fixture.image(), Access::ReadWrite).unwrap();
     let addr: std::net::SocketAddr = free_addr().parse().unwrap();
-    let stop: Orders = orders.clone();
+    let stop = orders.clone();
     let leader = std::thread::spawn(move || {
-        let mut options: HostOptions = HostOptions::client(volume, orders).unwrap();
+        let mut options = HostOptions::client(volume, orders).unwrap();
         options.config.voter = Some(VoterConfig::fencing(addr, FenceParam::default()));
         options.memory = HeapMemory::clients(8);
         Host::start(options, Application(sender))
@@ -95,7 +97,7 @@ fn admin_commands_report_unsupported_without_calling_application() {
     });
     started.recv_timeout(Duration::from_secs(60)).unwrap();
     for line in ["move IMAGE", "cleanup IMAGE", "status --service IMAGE"] {
-        let (output, errors): (String, String) = fixture.expect(6, &words(line));
+        let (output, errors) = fixture.expect(6, &words(line));
         assert!(
             format!("{output}{errors}").contains("does not support"),
             "{line}: {output}{errors}"

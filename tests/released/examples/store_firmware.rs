@@ -21,17 +21,17 @@ const CACHE_PAGES: usize = 256;
 
 fn main() -> common::Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let ["run", path, addr] = Vec::from_iter(arguments.iter().map(String::as_str))[..] else {
+    let ["run", path, addr] = arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
         return Err("store_firmware run FILE IP:PORT".into());
     };
     let areas: Areas<'_> = Areas {
         pages: vec![[0; BLOCK_BYTES]; CACHE_PAGES].leak(),
-        frames: Vec::from_iter((0..CACHE_PAGES).map(|_| Frame::EMPTY)).leak(),
+        frames: (0..CACHE_PAGES).map(|_| Frame::EMPTY).collect::<Vec<_>>().leak(),
         log: vec![[0; BLOCK_BYTES]; 4].leak(),
         maps: vec![0; 64 << 10].leak(),
         requests: vec![0; 2 << 20].leak(),
-        calls: Vec::from_iter((0..8).map(|_| CallSlot::EMPTY)).leak(),
-        seats: Vec::from_iter((0..CLIENTS).map(|_| SeatSlot::EMPTY)).leak(),
+        calls: (0..8).map(|_| CallSlot::EMPTY).collect::<Vec<_>>().leak(),
+        seats: (0..CLIENTS).map(|_| SeatSlot::EMPTY).collect::<Vec<_>>().leak(),
     };
     let mut kit = common::kit(path, sockets::Sockets::default())?;
     let mut place = MaybeUninit::<Mount<FixedMemory<CLIENTS, CONNECTIONS>, _>>::uninit();

@@ -37,9 +37,9 @@ impl Drop for KilledOnDrop {
 
 /// `commits` begin with the newest.
 pub(crate) fn check(commits: &[&str]) -> Result<()> {
-    let program: &Path = binary_under_test();
+    let program = binary_under_test();
     for (commit, firmware) in commits.iter().zip(build_firmware(commits)?) {
-        let commands: BTreeSet<String> = format_options(commit)?;
+        let commands = format_options(commit)?;
         for options in &commands {
             check_command(program, options, &firmware).during(format!(
                 "`ostrakon format DEVICE {options}` from the guides of {commit}"
@@ -59,7 +59,7 @@ pub(crate) fn check(commits: &[&str]) -> Result<()> {
 /// The options of each complete `format` command in the manual of a release.
 fn format_options(commit: &str) -> Result<BTreeSet<String>> {
     const COMMAND: &str = "(ostrakon |`)format [^ -]+ [^`#|]*--quorum-count [0-9]+[^`#|]*";
-    let mut grep: Command = Command::new("git");
+    let mut grep = Command::new("git");
     grep.current_dir(workspace())
         .args(["grep", "-ohE", COMMAND, commit, "--", "*.md"]);
     let options = |line: &str| Some(line[line.find("--")?..].trim().to_owned());
@@ -76,10 +76,11 @@ fn clients_max(options: &str) -> Option<&str> {
 
 fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<()> {
     let formatted = |more: &str| -> Result<Trial> {
-        let trial: Trial = Trial::new(program)?;
-        let size: String = match options.contains("--size") {
-            true => String::new(),
-            false => format!("--size {DEVICE_SIZE}"),
+        let trial = Trial::new(program)?;
+        let size = if options.contains("--size") {
+            String::new()
+        } else {
+            format!("--size {DEVICE_SIZE}")
         };
         trial.run(&format!("format IMAGE {options} {size} {more}"))?;
         Ok(trial)
@@ -87,7 +88,7 @@ fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<(
     match clients_max(options) {
         Some("0") => lead(&formatted("")?, &firmware.elector, None).map(drop),
         Some(_) => {
-            let trial: Trial = formatted("")?;
+            let trial = formatted("")?;
             lead(
                 &trial,
                 &firmware.voter,
@@ -95,9 +96,9 @@ fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<(
             )?;
             // The store's guide adds its options to any command, and recommends `upgrade` after each release.
             for store in ["--store", "--store --store-for-firmware"] {
-                let trial: Trial = formatted(store)?;
+                let trial = formatted(store)?;
                 trial.run("upgrade IMAGE")?;
-                let addr: String = trial.cluster.free_addr()?.to_string();
+                let addr = trial.cluster.free_addr()?.to_string();
                 let _leader: KilledOnDrop = lead(&trial, &firmware.store, Some(addr))?;
                 trial
                     .run("kv put IMAGE town Delphi")
@@ -106,11 +107,12 @@ fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<(
             Ok(())
         }
         None => {
-            let format: Option<u64> = formatted("")?.status()?["store"]["label"]["version"].as_u64();
-            let expected: Option<u64> = match options.contains("--kv-volume-bytes") {
+            let format = formatted("")?.status()?["store"]["label"]["version"].as_u64();
+            let expected: Option<u64> = if options.contains("--kv-volume-bytes") {
                 // This prepares a card for firmware.
-                true => Some(3),
-                false => options.contains("--store").then_some(4),
+                Some(3)
+            } else {
+                options.contains("--store").then_some(4)
             };
             ensure(format == expected, || {
                 format!("found store format {format:?}, expected {expected:?}")
@@ -121,8 +123,8 @@ fn check_command(program: &Path, options: &str, firmware: &Firmware) -> Result<(
 
 /// Starts an example on the image, and waits until it leads.
 fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnDrop> {
-    let log: PathBuf = trial.cluster.dir().join("firmware.log");
-    let mut command: Command = Command::new(example);
+    let log = trial.cluster.dir().join("firmware.log");
+    let mut command = Command::new(example);
     command.arg("run").arg(trial.cluster.image()).args(addr);
     command
         .stdin(Stdio::piped())
@@ -133,7 +135,7 @@ fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnD
             .during(format!("starting {}", example.display()))?,
     );
     retry("the firmware to lead", || {
-        let text: String = fs::read_to_string(&log).during("reading the log")?;
+        let text = fs::read_to_string(&log).during("reading the log")?;
         ensure(text.contains("ACTIVE"), || text)
     })?;
     Ok(process)
@@ -141,8 +143,9 @@ fn lead(trial: &Trial, example: &Path, addr: Option<String>) -> Result<KilledOnD
 
 /// A package of its own, because the workspace would enable `store-large`.
 fn build_firmware(commits: &[&str]) -> Result<Vec<Firmware>> {
-    let (directory, today): (PathBuf, PathBuf) = (target_dir().join("guides"), workspace());
-    let mut manifest: String = format!(
+    let directory = target_dir().join("guides");
+    let today = workspace();
+    let mut manifest = format!(
         "[workspace]\n[package]\nname = 'guides'\nedition = '2024'\n[dependencies]\n\
          ostrakon-core.path = '{0}/core'\n\
          ostrakon-kit = {{ path = '{0}/core/kit', features = ['voter', 'blocking', 'store'] }}\n",
@@ -154,17 +157,17 @@ fn build_firmware(commits: &[&str]) -> Result<Vec<Firmware>> {
     };
     let mut firmware: Vec<Firmware> = Vec::new();
     for commit in commits {
-        let sources: PathBuf = released::sources(commit)?;
-        let examples: PathBuf = sources.join("core/examples");
+        let sources = released::sources(commit)?;
+        let examples = sources.join("core/examples");
         // The examples before 0.3.0 have no kit, so that release stands in for them.
-        let store: PathBuf = if examples.join("common/sockets.rs").exists() {
-            let copy: PathBuf = sources.join(STORE_EXAMPLE);
+        let store = if examples.join("common/sockets.rs").exists() {
+            let copy = sources.join(STORE_EXAMPLE);
             fs::create_dir_all(copy.with_file_name(""))
                 .and_then(|()| fs::copy(today.join(STORE_EXAMPLE), &copy))
                 .during("copying the store's example")?;
             add(format!("store-{commit}"), copy)
         } else {
-            let newer: Option<&Firmware> = firmware.last();
+            let newer = firmware.last();
             newer
                 .ok_or_else(|| Failure::new(format!("{commit} has no kit")))?
                 .store
@@ -180,7 +183,7 @@ fn build_firmware(commits: &[&str]) -> Result<Vec<Firmware>> {
         .and_then(|()| fs::write(directory.join("Cargo.toml"), manifest))
         .and_then(|()| fs::copy(today.join("Cargo.lock"), directory.join("Cargo.lock")))
         .during("writing a package of the examples")?;
-    let mut command: Command = cargo("build --offline --target-dir target");
+    let mut command = cargo("build --offline --target-dir target");
     succeed(
         command
             .current_dir(&directory)

@@ -60,11 +60,10 @@ pub(crate) fn from_crates(dir: &Path) -> Result<PathBuf> {
         }
     }
     // The packaged crates stand in for those of the registry.
-    let [core, mirror, shim]: [String; 3] =
-        ["ostrakon-core", "ostrakon-mirror", "ostrakon-linux-shim"].map(|name| {
-            let path = dir.join(format!("{name}-{VERSION}"));
-            format!("--config=patch.crates-io.{name}.path='{}'", path.display())
-        });
+    let [core, mirror, shim] = ["ostrakon-core", "ostrakon-mirror", "ostrakon-linux-shim"].map(|name| {
+        let path = dir.join(format!("{name}-{VERSION}"));
+        format!("--config=patch.crates-io.{name}.path='{}'", path.display())
+    });
     let kit = dir.join(format!("ostrakon-kit-{VERSION}"));
     succeed(cargo_in(&kit, "check --all-features").arg(&core))?;
     let c_files = [
@@ -131,7 +130,7 @@ mod tests {
         let published = packages.filter(|package| package["publish"].is_null());
         let names = published.map(|package| package["name"].as_str().unwrap());
         assert_eq!(
-            Vec::from_iter(names.filter(|name| !CRATES.contains(name))),
+            names.filter(|name| !CRATES.contains(name)).collect::<Vec<_>>(),
             [""; 0]
         );
         Ok(())

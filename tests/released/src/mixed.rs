@@ -53,7 +53,8 @@ pub(crate) fn check() -> Result<()> {
 /// Returns the program `ostrakon` of a commit. A commit never changes, so it is built only once.
 fn build_commit(commit: &str) -> Result<PathBuf> {
     let dir = target_dir().join("released");
-    let (built, kept) = (dir.join("build"), dir.join(format!("{commit}-programs")));
+    let built = dir.join("build");
+    let kept = dir.join(format!("{commit}-programs"));
     if !kept.exists() {
         let mut build = cargo("install --debug --locked --path platform-linux --target-dir");
         build.arg(built).arg("--root").arg(kept.with_extension("new"));
@@ -88,19 +89,18 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
     let mut trial = Trial::new(old)?;
     trial.run("mirror create IMAGE --copy copy1 --size 16M")?;
     let voter = |seat: u8| -> Result<String> {
-        let (addr, copy_addr) = (trial.cluster.free_addr()?, trial.cluster.free_addr()?);
+        let addr = trial.cluster.free_addr()?;
+        let copy_addr = trial.cluster.free_addr()?;
         Ok(format!(
             "mount IMAGE --json --copy copy{seat} --seat {seat} --server-addr {addr} --copy-addr {copy_addr}"
         ))
     };
     let voters = [voter(1)?, voter(2)?];
-    let programs: [Cell<&Path>; 2] = [old, new].map(Cell::new);
+    let programs = [old, new].map(Cell::new);
     let on_host = |trial: &mut Trial, host: usize, line: &str| {
         programs[host].get().clone_into(&mut trial.program);
-        let (mut command, own) = (
-            trial.command(line),
-            trial.cluster.dir().join(format!("host{host}")),
-        );
+        let mut command = trial.command(line);
+        let own = trial.cluster.dir().join(format!("host{host}"));
         command
             .env("OSTRAKON_RUNTIME_DIR", own.join("runtime"))
             .env("OSTRAKON_STATE_DIR", own.join("state"));
@@ -114,7 +114,7 @@ fn replicas_on_both(old: &Path, new: &Path) -> Result<()> {
     let mut nodes = [boot(&mut trial, 0)?, boot(&mut trial, 1)?];
     let restarts: [(usize, &Path); 6] = [(0, old), (1, new), (0, new), (1, old), (0, old), (1, old)];
     for (round, (lost, next)) in (1..).zip(restarts) {
-        let survivor: usize = 1 - lost;
+        let survivor = 1 - lost;
         let mut status = on_host(&mut trial, lost, "status IMAGE --require-successor");
         retry("the resync", || output(&mut status))?;
         output(&mut on_host(
@@ -150,7 +150,9 @@ fn seats_with_gateways(old: &Path, new: &Path) -> Result<()> {
     let gateways = [trial.cluster.free_addr()?, trial.cluster.free_addr()?];
     let boot = |trial: &mut Trial, program: &Path, host: usize| {
         program.clone_into(&mut trial.program);
-        let (voter, gateway, seat) = (voters[host], gateways[host], host + 1);
+        let voter = voters[host];
+        let gateway = gateways[host];
+        let seat = host + 1;
         let line = format!("etcd IMAGE --json --server-addr {voter} --seat {seat}");
         let node = trial.start(trial.command(&format!("{line} --listen-client-urls http://{gateway}")))?;
         trial.wait(node, Kind::Connected)?;
@@ -230,7 +232,7 @@ fn store_host_by_host(old: &Path, new: &Path, knows_format_4: bool) -> Result<()
 /// The tools of an older release do not change a store of format 4.
 fn refuses_newest_store(trial: &Trial) -> Result<()> {
     let image = || fs::read(trial.cluster.image()).during("reading the image");
-    let before: Vec<u8> = image()?;
+    let before = image()?;
     for line in ["kv repair IMAGE", "grow IMAGE --store"] {
         ensure(trial.run(line).is_err() && image()? == before, || {
             format!("{line} accepts format 4")
@@ -265,7 +267,7 @@ fn service_on_both(old: &Path, new: &Path) -> Result<()> {
         program.clone_into(&mut trial.program);
         trial.run(&format!("move a.toml {node}"))?;
         let status = trial.run("status a.toml")?;
-        let has_other_file: bool = (status.lines().filter(|line| !line.starts_with("Not checked")))
+        let has_other_file = (status.lines().filter(|line| !line.starts_with("Not checked")))
             .any(|line| line.contains("differ") || line.contains("another service file"));
         ensure(
             status.contains(&format!("on {node} for")) && !has_other_file,
@@ -285,7 +287,8 @@ fn first_layout(old: &Path, new: &Path) -> Result<()> {
     })?;
     trial.leave(&voters)?;
     trial.run("upgrade IMAGE")?;
-    let (before, after) = (before.event.term, trial.elect(2)?.1.event.term);
+    let before = before.event.term;
+    let after = trial.elect(2)?.1.event.term;
     ensure(after > before, || {
         format!("term {after:?} follows term {before:?}")
     })?;

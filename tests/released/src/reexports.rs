@@ -14,7 +14,7 @@ const ID_OFFSET: u64 = 1 << 24;
 
 /// Rewrites `file` as if its crate defined the items of `dependency_file` itself.
 pub(crate) fn inline(file: &Path, dependency_file: &Path) -> Result<()> {
-    let mut document: Value = read(file)?;
+    let mut document = read(file)?;
     merge(&mut document, read(dependency_file)?);
     fs::write(file, document.to_string()).during(file.display())
 }
@@ -30,8 +30,8 @@ fn merge(document: &mut Value, mut dependency: Value) {
         .filter_map(|(path, id)| Some((id, *known.get(&path)?)))
         .collect();
     let new_id: &dyn Fn(u64) -> u64 = &|id| shared.get(&id).copied().unwrap_or(id + ID_OFFSET);
-    let crate_name: Value = document["index"][document["root"].to_string()]["name"].clone();
-    let implementations: Vec<(Value, Value)> = implementations(document);
+    let crate_name = document["index"][document["root"].to_string()]["name"].clone();
+    let implementations = implementations(document);
     for table in ["index", "paths"] {
         for (id, entry) in dependency[table].as_object_mut().into_iter().flatten() {
             renumber(entry, new_id);
@@ -43,7 +43,7 @@ fn merge(document: &mut Value, mut dependency: Value) {
             if table == "paths" && entry["crate_id"] == 0 {
                 entry["path"][0] = crate_name.clone();
             }
-            let slot: &mut Value = &mut document[table][new_id(parse_id(id)).to_string()];
+            let slot = &mut document[table][new_id(parse_id(id)).to_string()];
             if slot.is_null() || entry["crate_id"] == 0 {
                 *slot = entry.take();
             }
@@ -86,11 +86,19 @@ fn renumber(value: &mut Value, new_id: &dyn Fn(u64) -> u64) {
     const WITHOUT_IDS: [&str; 3] = ["attrs", "crate_id", "span"];
     match value {
         Value::Number(id) => *value = id.as_u64().map(new_id).into(),
-        Value::Array(items) => items.iter_mut().for_each(|item| renumber(item, new_id)),
-        Value::Object(fields) => fields
-            .iter_mut()
-            .filter(|(name, _)| !WITHOUT_IDS.contains(&name.as_str()))
-            .for_each(|(_, field)| renumber(field, new_id)),
+        Value::Array(items) => {
+            for item in items.iter_mut() {
+                renumber(item, new_id);
+            }
+        }
+        Value::Object(fields) => {
+            for (_, field) in fields
+                .iter_mut()
+                .filter(|(name, _)| !WITHOUT_IDS.contains(&name.as_str()))
+            {
+                renumber(field, new_id);
+            }
+        }
         _ => {}
     }
 }

@@ -106,7 +106,8 @@ fn cargo_in(dir: &Path, arguments: &str) -> Command {
 /// Describes each library with all its features. `name` names the directory of the descriptions.
 fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
     let libraries = libraries(sources)?;
-    let (made, kept) = (build_dir().join("doc"), build_dir().join(name));
+    let made = build_dir().join("doc");
+    let kept = build_dir().join(name);
     // Without its output, cargo runs rustdoc again.
     for dir in [&made, &kept].into_iter().filter(|dir| dir.exists()) {
         fs::remove_dir_all(dir).during(format!("removing {}", dir.display()))?;
@@ -126,7 +127,7 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
         ))?;
     }
     fs::rename(&made, &kept).during("keeping the descriptions")?;
-    let shim: PathBuf = kept.join("ostrakon_linux_shim.json");
+    let shim = kept.join("ostrakon_linux_shim.json");
     // Older releases have no shim.
     if shim.exists() {
         reexports::inline(&kept.join("ostrakon_linux.json"), &shim)?;
@@ -141,7 +142,8 @@ fn describe(sources: &Path, name: &str) -> Result<Vec<Library>> {
 }
 
 fn compile_examples(sources: &Path) -> Result<()> {
-    let (dir, today) = (build_dir().join("examples"), workspace());
+    let dir = build_dir().join("examples");
+    let today = workspace();
     let mut manifest = format!(
         "[workspace]\n[package]\nname = 'examples'\nedition = '2024'\n[dependencies]\n\
          ostrakon-core.path = '{0}/core'\nostrakon-linux.path = '{0}/platform-linux'\n\

@@ -44,7 +44,7 @@ const REQUIRES: &str = " requires only: ";
 pub(crate) fn lost<'a>(old: &'a BTreeSet<String>, new: &'a BTreeSet<String>) -> Vec<&'a str> {
     let required = |line: &'a String| {
         let (path, members) = line.split_once(REQUIRES)?;
-        Some((path, BTreeSet::from_iter(members.split_whitespace())))
+        Some((path, members.split_whitespace().collect::<BTreeSet<_>>()))
     };
     let is_relaxed = |line: &'a String| {
         required(line).is_some_and(|(path, before)| {
@@ -101,7 +101,10 @@ fn visit(document: &Value, id: &Value, parent: &str, alias: Option<&str>, lines:
     lines.insert(path.clone());
     lines.extend(
         closed_members(document, item).map(|members| match inner.get("trait") {
-            Some(_) => format!("{path}{REQUIRES}{}", Vec::from_iter(members).join(" ")),
+            Some(_) => format!(
+                "{path}{REQUIRES}{}",
+                members.into_iter().collect::<Vec<_>>().join(" ")
+            ),
             None => format!("{path} has only {members:?}"),
         }),
     );

@@ -41,7 +41,8 @@ impl Dice {
 
     /// A number from `low` to `high`. Every power of two in between is equally likely.
     pub fn scattered(&mut self, low: u64, high: u64) -> u64 {
-        let (small, large) = (low.max(1).ilog2(), high.max(1).ilog2());
+        let small = low.max(1).ilog2();
+        let large = high.max(1).ilog2();
         let power = self.between(u64::from(small), u64::from(large));
         self.between(1 << power, (2 << power) - 1).clamp(low, high)
     }

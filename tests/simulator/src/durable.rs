@@ -36,7 +36,7 @@ pub struct DurableProfile {
 
 impl Options {
     pub(super) fn draw_durable(&mut self, seed: u64) {
-        let mut dice: Dice = Dice::new(seed ^ SEED);
+        let mut dice = Dice::new(seed ^ SEED);
         self.durable = Some(DurableProfile {
             every: Span(0, dice.scattered(50_000, 1_000_000)),
             state_bytes: dice.pick(&[64, 64, 3_952, 9_000]).unwrap_or(64),
@@ -85,10 +85,8 @@ impl Application for Allocator {
         let (holders, ids) = state.as_chunks_mut::<8>().0.split_at_mut(LOCKS.into());
         assert!(ids.iter().all(|id| *id == ids[0]), "a commit is atomic");
         ids.fill((u64::from_le_bytes(ids[0]) + 1).to_le_bytes());
-        let (holder, client) = (
-            &mut holders[usize::from(request.body[1])],
-            request.client.value().to_le_bytes(),
-        );
+        let holder = &mut holders[usize::from(request.body[1])];
+        let client = request.client.value().to_le_bytes();
         response.extend(&ids[0])?;
         response.extend(holder)?;
         match request.body[0] {
@@ -101,9 +99,9 @@ impl Application for Allocator {
 
     fn reclaim(&self, state: &mut Buffer<'_>, client: Rid) {
         let holders = state.as_chunks_mut().0.iter_mut().take(LOCKS.into());
-        holders
-            .filter(|holder| **holder == client.value().to_le_bytes())
-            .for_each(|holder| holder.fill(0));
+        for holder in holders.filter(|holder| **holder == client.value().to_le_bytes()) {
+            holder.fill(0);
+        }
     }
 }
 
@@ -243,9 +241,10 @@ impl World {
         if let Some(leader) = self.server().filter(writes)
             && self.dice.one_in(2)
         {
-            match self.dice.one_in(3) {
-                true => self.power_off(leader),
-                false => self.crash(leader),
+            if self.dice.one_in(3) {
+                self.power_off(leader)
+            } else {
+                self.crash(leader)
             };
             self.after(500_000, SimEvent::Start(leader));
         } else if let Some(leader) = self.server()
@@ -259,10 +258,8 @@ impl World {
             });
         }
         for _ in 0..self.dice.scattered(1, 6) {
-            let (host, lock): (u64, u64) = (
-                self.dice.below(self.hosts.len() as u64),
-                self.dice.below(u64::from(LOCKS) + 1),
-            );
+            let host = self.dice.below(self.hosts.len() as u64);
+            let lock = self.dice.below(u64::from(LOCKS) + 1);
             self.call(
                 host as usize,
                 if lock < LOCKS.into() {
@@ -272,15 +269,15 @@ impl World {
                 },
             );
         }
-        let pause: u64 = profile.every.draw(&mut self.dice);
+        let pause = profile.every.draw(&mut self.dice);
         self.after(pause, SimEvent::Work);
     }
 
     /// A lock's holder releases it instead.
     fn call(&mut self, host: usize, call: Call) -> Option<()> {
-        let proc: usize = self.process_on(host).filter(|&proc| self.is_running(proc))?;
-        let rid: Rid = Some(self.procs[proc].rid).filter(|rid| !self.calls.open.contains_key(rid))?;
-        let (call, request): (Call, [u8; 2]) = match call {
+        let proc = self.process_on(host).filter(|&proc| self.is_running(proc))?;
+        let rid = Some(self.procs[proc].rid).filter(|rid| !self.calls.open.contains_key(rid))?;
+        let (call, request) = match call {
             Call::Next => (call, [b'n', 0]),
             Call::Lock(lock) if !self.calls.holders.remove(&(lock, rid)) => (call, [b'l', lock]),
             Call::Lock(lock) | Call::Unlock(lock) => (Call::Unlock(lock), [b'u', lock]),
@@ -299,7 +296,7 @@ impl World {
 
     /// Checks the I/O and the response of a process's last turn.
     pub(super) fn check_durable(&mut self, process: &mut Process) {
-        let proc: usize = process.id;
+        let proc = process.id;
         // The second copy hides one late write from the clients, so the responses would rarely reveal it.
         if self.options.durable.is_some() && (self.state_writers().count() > 1 || self.loads_early(proc)) {
             return violate!(
@@ -311,12 +308,14 @@ impl World {
         let Some(response) = client_of(process).and_then(Client::take_response) else {
             return;
         };
-        let (name, rid): (String, Rid) = (self.procs[proc].name.clone(), self.procs[proc].rid);
-        let (call, floor): (Call, u64) = self.calls.open.remove(&rid).expect("a call is open");
+        let name = self.procs[proc].name.clone();
+        let rid = self.procs[proc].rid;
+        let (call, floor) = self.calls.open.remove(&rid).expect("a call is open");
         let Ok(&[id, holder]) = response.map(|bytes| bytes.as_chunks().0) else {
             return violate!(self, "{name} receives {response:?}");
         };
-        let (id, holder): (u64, Option<Rid>) = (u64::from_le_bytes(id), Rid::new(u64::from_le_bytes(holder)));
+        let id = u64::from_le_bytes(id);
+        let holder = Rid::new(u64::from_le_bytes(holder));
         note!(
             self,
             &name,
@@ -352,12 +351,14 @@ impl World {
         if self.options.durable.is_none() || self.failure.is_some() || self.dice.one_in(2) {
             return;
         }
-        let cut: CutAt = CutAt {
+        let cut = CutAt {
             write: self.dice.scattered(1, 60),
             cut: Cut::Mixed,
         };
         if self.run_until_cut(cut, self.now + 2_000_000) {
-            (0..self.hosts.len()).for_each(|host| self.after(1_000, SimEvent::Start(host)));
+            for host in 0..self.hosts.len() {
+                self.after(1_000, SimEvent::Start(host));
+            }
         }
     }
 
@@ -384,12 +385,12 @@ impl World {
         }
         self.run_until_holds("a leader with the application", |world| {
             let could_serve = |host: usize| -> bool {
-                let machine: Option<&Machine> = world.hosts[host].process.as_ref().map(|process| &process.mount);
+                let machine = world.hosts[host].process.as_ref().map(|process| &process.mount);
                 !world.lacks_application(host)
                     && matches!(machine, Some(Machine::Ours(mount)) if mount.could_lead(world.hosts[host].clock.local(world.now)))
             };
-            let staying: usize = world.store_clients().filter(|&host| world.hosts[host].voter).count();
-            let must_hand_over: bool = staying >= usize::from(world.options.quorum_count)
+            let staying = world.store_clients().filter(|&host| world.hosts[host].voter).count();
+            let must_hand_over = staying >= usize::from(world.options.quorum_count)
                 && world.leader_lacks_application()
                 && world.store_clients().any(could_serve);
             !must_hand_over && world.is_converged() && world.is_settled()
@@ -407,12 +408,12 @@ impl World {
                 && !procs.any(|proc| world.calls.open.contains_key(&world.procs[proc].rid))
         };
         for lock in 0..LOCKS {
-            let mut has_called: bool = false;
+            let mut has_called = false;
             self.run_until_holds_mut("a lock without a departed holder", |world| {
                 let (true, Some(host)) = (is_idle(world), world.store_clients().next()) else {
                     return is_idle(world);
                 };
-                let is_sound: bool = world
+                let is_sound = world
                     .calls
                     .last_holder
                     .is_none_or(|rid| world.check.record(rid).is_some());

@@ -119,7 +119,8 @@ impl World {
         let Some(process) = &self.hosts[host].process else {
             return false;
         };
-        let (proc, paused) = (process.id, process.paused);
+        let proc = process.id;
+        let paused = process.paused;
         self.resume_process(proc);
         paused
     }

@@ -59,7 +59,7 @@ impl World {
             return;
         }
         let profile = self.options.fence;
-        let limit: Time = self.options.fence_time_max_ms * 1_000;
+        let limit = self.options.fence_time_max_ms * 1_000;
         let delay = profile.delay.draw(&mut self.dice);
         let report = delay + profile.report.draw(&mut self.dice);
         let refused = self.dice.chance(profile.refuse_ppm)
@@ -70,10 +70,12 @@ impl World {
             self.after(delay, SimEvent::Fence(FenceStep::Act(by, victim)));
         }
         let confirmed = !refused && !hangs && !false_alarm && report <= limit;
-        let (after, outcome) = match confirmed {
-            true => (report, FenceOutcome::Done),
-            false if hangs => (limit, FenceOutcome::Failed),
-            false => (report.min(limit), FenceOutcome::Failed),
+        let (after, outcome) = if confirmed {
+            (report, FenceOutcome::Done)
+        } else if hangs {
+            (limit, FenceOutcome::Failed)
+        } else {
+            (report.min(limit), FenceOutcome::Failed)
         };
         self.after(after, SimEvent::Fence(FenceStep::Report(by, victim, outcome)));
         if outcome == FenceOutcome::Failed && !refused && !hangs && !false_alarm {
@@ -122,7 +124,8 @@ impl World {
     /// asked to switch off its own host. After a reboot, the victim must also be silent on the
     /// device. Only an agent that kills processes needs no wait.
     fn local_wait_time(&self, by: ProcId, victim: Ballot) -> Option<Time> {
-        let (own, victim) = (&self.procs[by], &self.procs[*self.by_rid.get(&victim.rid)?]);
+        let own = &self.procs[by];
+        let victim = &self.procs[*self.by_rid.get(&victim.rid)?];
         let asks = own.host != victim.host || self.options.fence.kind == FenceKind::KillProcess;
         let silence = if own.boot == victim.boot {
             0

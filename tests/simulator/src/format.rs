@@ -32,11 +32,13 @@ pub fn format(
     let blocks = Geometry::plan(0, clients_max).expect_err("nothing fits on an empty device");
     let blocks = blocks + store.map_or(own_blocks, |layout| layout.blocks());
     let geometry = Geometry::plan(blocks, clients_max).expect("the size that was asked for is enough");
-    let geometry = match store.is_some_and(|layout| layout.has_seats()) {
-        true => geometry.with_seats(),
-        false => geometry,
+    let geometry = if store.is_some_and(|layout| layout.has_seats()) {
+        geometry.with_seats()
+    } else {
+        geometry
     };
-    let (mut volume, mut key) = ([0; 16], [0; 32]);
+    let mut volume = [0; 16];
+    let mut key = [0; 32];
     dice.fill(&mut volume);
     dice.fill(&mut key);
     let super_block = SuperBlock {
@@ -52,8 +54,8 @@ pub fn format(
         geometry,
         key: VolumeKey(key),
     };
-    let grows: bool = store.is_some_and(|layout| layout.is_large());
-    let blocks: u64 = if grows {
+    let grows = store.is_some_and(|layout| layout.is_large());
+    let blocks = if grows {
         geometry.reserved.0 + GROWN_BLOCKS_MAX
     } else {
         blocks
@@ -74,7 +76,8 @@ pub fn format(
 }
 
 fn write_all(super_block: &SuperBlock, bytes: &mut [u8]) {
-    let (geometry, volume) = (super_block.geometry, super_block.volume);
+    let geometry = super_block.geometry;
+    let volume = super_block.volume;
     let mut block = |at: BlockNo, encode: &dyn Fn(BlockNo, &mut [u8])| {
         let start = at.0 as usize * BLOCK_BYTES;
         encode(at, &mut bytes[start..start + BLOCK_BYTES]);

@@ -260,7 +260,9 @@ impl World {
         ) = (false, false, false);
         let now = machine.clock.local(self.now);
         let id = self.procs.len();
-        let (voter, addr, seat) = (machine.voter, machine.addr, self.options.seat_of(host));
+        let voter = machine.voter;
+        let addr = machine.addr;
+        let seat = self.options.seat_of(host);
         let mount = match self.options.rules {
             Rules::Ours
             | Rules::WithStore
@@ -268,10 +270,12 @@ impl World {
             | Rules::Durable
             | Rules::HalfDead
             | Rules::Storm => {
-                let clients = match voter {
-                    true if small => 1,
-                    true => self.options.clients_max as usize,
-                    false => 0,
+                let clients = if !voter {
+                    0
+                } else if small {
+                    1
+                } else {
+                    self.options.clients_max as usize
                 };
                 let mut service = Adder::new(self.options.store.map(|profile| Ends::new(profile, seat)));
                 service.durable = self
@@ -338,7 +342,8 @@ impl World {
     }
 
     fn config(&self, host: usize, rid: Rid) -> Config {
-        let (options, machine) = (&self.options, &self.hosts[host]);
+        let options = &self.options;
+        let machine = &self.hosts[host];
         let (lease, can_fence) = match options.silence {
             Silence::Fence => (None, true),
             Silence::Seats(_) => (None, false),
@@ -450,7 +455,8 @@ impl World {
             return self.put_process(host, process);
         }
         self.count_round(host);
-        let (id, now) = (process.id, self.hosts[host].clock.local(self.now));
+        let id = process.id;
+        let now = self.hosts[host].clock.local(self.now);
         let had_right = self.options.store.is_some() && process.mount.right(now).is_some();
         let mut port = Port {
             world: self,

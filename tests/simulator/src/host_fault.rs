@@ -79,9 +79,10 @@ impl World {
 
     /// How long a disk request takes on this host, if it takes `latency` elsewhere.
     pub(crate) fn latency_on(&self, host: usize, latency: Time) -> Time {
-        let latency = match self.has_fault(host, HostFault::SlowDisk) {
-            true => latency * SLOWER,
-            false => latency,
+        let latency = if self.has_fault(host, HostFault::SlowDisk) {
+            latency * SLOWER
+        } else {
+            latency
         };
         let latency = latency + self.hosts[host].disk_lag;
         latency.max(self.hosts[host].stalled_until.saturating_sub(self.now))

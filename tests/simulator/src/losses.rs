@@ -38,9 +38,10 @@ impl World {
             SUPER_COPIES[copy].0
         } else if self.dice.one_in(2) {
             let layout = self.device.geometry();
-            match layout.is_for_electors() {
-                true => layout.doorbell.0 + self.dice.below(2),
-                false => layout.clients.0 + self.dice.below(2 * u64::from(layout.clients_blocks)),
+            if layout.is_for_electors() {
+                layout.doorbell.0 + self.dice.below(2)
+            } else {
+                layout.clients.0 + self.dice.below(2 * u64::from(layout.clients_blocks))
             }
         } else if self.spend_torn() {
             self.device.random_region_block(&mut self.dice)

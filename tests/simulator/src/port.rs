@@ -63,7 +63,7 @@ impl Port<'_> {
             let guarded = self.guard.is_some_and(|until| self.now < until);
             self.world.check_right_to_write(self.proc, guarded, area);
         }
-        let freezes_winner: bool = self.world.freezes_winner(first, bytes);
+        let freezes_winner = self.world.freezes_winner(first, bytes);
         let machine = &mut self.world.hosts[self.host];
         if std::mem::take(&mut machine.freeze_in_write) || freezes_winner {
             self.end.held = Some((request, bytes.to_vec()));

@@ -211,7 +211,9 @@ impl World {
                 self.decode_table(block, copy);
             }
         }
-        let (fenced, server, barrier) = (self.check.silent_up_to, self.check.server, self.check.barrier);
+        let fenced = self.check.silent_up_to;
+        let server = self.check.server;
+        let barrier = self.check.barrier;
         let found = self.check.super_block().copied();
         let held = found.is_some_and(|state| {
             (state.silent_up_to, state.server, state.unmount_barrier) == (fenced, server, barrier)

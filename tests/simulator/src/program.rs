@@ -117,7 +117,8 @@ impl World {
             pending.may_land() && writer.fenced && pending.proc != proc
         });
         if let Some(late) = late {
-            let (name, theirs) = (&self.procs[proc].name, &self.procs[late.proc].name);
+            let name = &self.procs[proc].name;
+            let theirs = &self.procs[late.proc].name;
             violate!(
                 self,
                 "{name} acts under {ballot}, and a write of {theirs}, who was fenced, may still land"
@@ -134,7 +135,8 @@ impl World {
         };
         let other = others.find_map(|(host, program)| program.filter(|program| writes(program, host)));
         if let Some(other) = other {
-            let (name, theirs) = (&self.procs[proc].name, &self.procs[other.proc].name);
+            let name = &self.procs[proc].name;
+            let theirs = &self.procs[other.proc].name;
             violate!(
                 self,
                 "{name} acts under {ballot}, and what {theirs} ran under {} still writes: two writers",

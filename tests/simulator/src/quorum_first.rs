@@ -119,14 +119,16 @@ impl World {
     /// A quorum of voters that are not leaving. `None` if there are too few, or if no voter is left
     /// outside the recovered quorum.
     fn core(&self, plan: QuorumFirst) -> Option<Vec<usize>> {
-        let (voters, quorum) = (self.options.voters, usize::from(self.options.quorum_count));
+        let voters = self.options.voters;
+        let quorum = usize::from(self.options.quorum_count);
         // If one voter cannot be reached, all others are needed, and they need a little more time.
         if quorum >= voters || self.options.unreachable.is_some() {
             return None;
         }
-        let size = match plan.rest.may_vote() {
-            true => quorum.max(voters - quorum + 1),
-            false => quorum,
+        let size = if plan.rest.may_vote() {
+            quorum.max(voters - quorum + 1)
+        } else {
+            quorum
         };
         let stays = |&host: &usize| self.process_on(host).is_none() || self.is_staying(host);
         let all = (0..voters).map(|host| (host + plan.first) % voters);

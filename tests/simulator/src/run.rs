@@ -481,9 +481,10 @@ impl World {
         let served = self.check.counts.served - others;
         self.stats.served_after = served;
         // While links are cut, a voter learns whom it reaches only when it leads.
-        let learners = match self.may_replace_a_leader() {
-            true => self.options.voters as u64,
-            false => self.stats.cut_off + self.voters_without_application(),
+        let learners = if self.may_replace_a_leader() {
+            self.options.voters as u64
+        } else {
+            self.stats.cut_off + self.voters_without_application()
         };
         if self.failure.is_none() && served > SERVED_AFTER_MAX + TURNS_MAX * learners {
             stall!(self, "{served} leaders served before the world became calm");
@@ -495,7 +496,8 @@ impl World {
         if self.failure.is_some() {
             return;
         }
-        let (elected, fences) = (self.check.counts.elected, self.check.counts.fences);
+        let elected = self.check.counts.elected;
+        let fences = self.check.counts.fences;
         let server = self.server();
         let requests: Vec<u64> = self.procs.iter().map(|proc| proc.requests).collect();
         self.run_until(self.now + WATCH);
@@ -517,12 +519,14 @@ impl World {
             let proc = &self.procs[id];
             let outside = Some(proc.host) == server || self.is_cut_from_leader(proc.host);
             // An elector reads the heartbeat, and the superblock after a beat that it has missed.
-            let allowed = match self.uses_electors() {
-                true => self.elector_reads_max(proc.host),
-                false => u64::from(proc.voter) * self.idle_reads_max(),
+            let allowed = if self.uses_electors() {
+                self.elector_reads_max(proc.host)
+            } else {
+                u64::from(proc.voter) * self.idle_reads_max()
             };
             if !outside && proc.requests > before + allowed {
-                let (name, io) = (proc.name.clone(), proc.requests - before);
+                let name = proc.name.clone();
+                let io = proc.requests - before;
                 stall!(
                     self,
                     "{name} does not serve and made {io} disk requests in a calm world"

@@ -225,7 +225,9 @@ pub fn run_many_of(
     let mut summary = Summary::default();
     std::thread::scope(|scope| {
         for _ in 0..plan.jobs.max(1) {
-            let (send, next, stop) = (send.clone(), &next, &stop);
+            let send = send.clone();
+            let next = &next;
+            let stop = &stop;
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let index = next.fetch_add(1, Ordering::Relaxed);

@@ -121,7 +121,8 @@ impl Scenario {
 
     /// Gives the volume a store, and no fence.
     pub const fn seats(mut self) -> Self {
-        let (hangs_ppm, duplicates_ppm) = (0, 0);
+        let hangs_ppm = 0;
+        let duplicates_ppm = 0;
         self.options.silence = Silence::Seats(super::seats::OverdueProfile {
             hangs_ppm,
             duplicates_ppm,

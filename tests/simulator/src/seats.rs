@@ -123,7 +123,8 @@ pub(super) fn assign_seats(state: &SuperBlock, bytes: &mut [u8]) {
         bytes[state.geometry.reserved.0 as usize * BLOCK_BYTES..].as_chunks_mut::<BLOCK_BYTES>();
     let (codec, _) = Codec::of_label(state, checksum, &blocks[0], 0).expect("the volume has a store");
     for turn in 0..2 * SEAT_TURNS {
-        let (number, host) = (0, Some(holder((turn / SEAT_TURNS) as usize)));
+        let number = 0;
+        let host = Some(holder((turn / SEAT_TURNS) as usize));
         for at in Codec::seat_marker_blocks(turn) {
             (_, blocks[at as usize]) = codec.seat_marker(at, Marker { number, host });
         }
@@ -150,7 +151,8 @@ impl World {
         };
         let hangs = self.dice.chance(profile.hangs_ppm / rarer);
         if hangs || area != Area::Store && self.dice.chance(profile.duplicates_ppm / rarer) {
-            let (host, bytes) = (self.procs[proc].host, bytes.to_vec());
+            let host = self.procs[proc].host;
+            let bytes = bytes.to_vec();
             self.seats.writes += 1;
             self.seats
                 .overdue
@@ -167,7 +169,8 @@ impl World {
         };
         let count = (bytes.len() / BLOCK_BYTES) as u32;
         if !self.device.refuses(first, count) {
-            let (name, area) = (&self.hosts[host].name, self.device.area(first, count));
+            let name = &self.hosts[host].name;
+            let area = self.device.area(first, count);
             note!(self, "disk", "an overdue write of {name} lands on {area:?}");
             self.device.write_sectors(first, 0, &bytes);
             self.check.counts.overdue += 1;
@@ -178,17 +181,18 @@ impl World {
 
     /// Lands all overdue writes, in any order.
     pub(super) fn land_all_overdue(&mut self) {
-        let mut numbers = Vec::from_iter(self.seats.overdue.keys().copied());
+        let mut numbers: Vec<_> = self.seats.overdue.keys().copied().collect();
         self.dice.shuffle(&mut numbers);
-        numbers
-            .into_iter()
-            .for_each(|number| self.land_overdue_write(number));
+        for number in numbers {
+            self.land_overdue_write(number);
+        }
     }
 
     /// Checks that only a seat writes the store, and that it takes a turn only when its earlier
     /// writes have ended (F2). The overdue ones end now, as the design assumes.
     pub(super) fn check_submission_with_seats(&mut self, proc: ProcId, area: Area, bytes: &[u8]) {
-        let (host, name) = (self.procs[proc].host, self.procs[proc].name.clone());
+        let host = self.procs[proc].host;
+        let name = self.procs[proc].name.clone();
         match area {
             Area::Region(_) | Area::Doorbell => return self.note_region_io(proc),
             Area::Outside => return violate!(self, "{name} writes where nobody may"),
@@ -213,7 +217,7 @@ impl World {
             .overdue
             .iter()
             .filter(|(_, write)| write.host == host && in_store(write.first));
-        for number in Vec::from_iter(own.map(|(&number, _)| number)) {
+        for number in own.map(|(&number, _)| number).collect::<Vec<_>>() {
             self.land_overdue_write(number);
         }
         if is_early {

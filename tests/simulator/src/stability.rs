@@ -53,11 +53,11 @@ impl Options {
         };
         let shortest_ms = SILENCE_MIN_MS + 16 * (latency + delay) / 1_000;
         let detection = |_| Detection {
-            silence_max_ms: match dice.one_in(4) {
-                true => self.silence_max_ms,
-                false => dice
-                    .between(shortest_ms, shortest_ms + 200)
-                    .min(self.silence_max_ms),
+            silence_max_ms: if dice.one_in(4) {
+                self.silence_max_ms
+            } else {
+                dice.between(shortest_ms, shortest_ms + 200)
+                    .min(self.silence_max_ms)
             },
             slow_heartbeat: dice.one_in(2),
         };
@@ -128,10 +128,8 @@ impl World {
             return;
         };
         let rounds = 1 + (1 + (self.now - since) / MINUTE).ilog2();
-        let (found, most) = (
-            self.check.counts.elected - elected,
-            2 * self.options.voters as u64 * u64::from(rounds),
-        );
+        let found = self.check.counts.elected - elected;
+        let most = 2 * self.options.voters as u64 * u64::from(rounds);
         if found > most {
             stall!(
                 self,
@@ -151,7 +149,9 @@ impl World {
         }
         self.require_stability();
         for (signal, time) in [(PeerSignal::Alive, 500_000), (PeerSignal::Down, 1_500_000)] {
-            (0..self.options.voters).for_each(|host| self.signal(host, signal));
+            for host in 0..self.options.voters {
+                self.signal(host, signal);
+            }
             self.run_until(self.now + time);
         }
         self.run_until_holds("a server after false alarms", Self::is_converged);

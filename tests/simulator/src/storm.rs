@@ -11,7 +11,7 @@ use ostrakon_core::platform::checksum::portable;
 
 use super::clock::Time;
 use super::dice::Dice;
-use super::options::{FenceKind, Options, Span};
+use super::options::{FenceKind, Span};
 use super::scenario::voters;
 use super::trace::TraceMode;
 use super::world::{SimEvent, World};
@@ -30,10 +30,10 @@ pub struct Storm {
 
 /// The world of this seed. Odd seeds have electors.
 pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
-    let mut dice: Dice = Dice::new(seed);
-    let quorum: u64 = dice.between(1, 2);
-    let spare: u64 = dice.between(quorum, 3);
-    let mut options: Options = voters((quorum + spare) as usize).quorum(quorum as u16).options;
+    let mut dice = Dice::new(seed);
+    let quorum = dice.between(1, 2);
+    let spare = dice.between(quorum, 3);
+    let mut options = voters((quorum + spare) as usize).quorum(quorum as u16).options;
     options.write_time_max_ms = dice.between(2_000, 3_000);
     options.disk.latency = Span(500, dice.scattered(1_000, 4_000));
     options.restart_after = Some(Span(10_000, 100_000));
@@ -47,7 +47,7 @@ pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
         options.for_electors();
         (options.silence_max_ms, options.one_buffer) = (600, dice.one_in(2));
     }
-    let mut world: World = World::new(options, dice, trace_mode);
+    let mut world = World::new(options, dice, trace_mode);
     world.storm = Some(Storm::default());
     world
 }
@@ -55,15 +55,18 @@ pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
 impl World {
     /// Runs the storm of this world, and then requires a leader.
     pub(super) fn run_storm(&mut self) {
-        (0..self.hosts.len()).for_each(|host| self.at(0, SimEvent::Start(host)));
+        for host in 0..self.hosts.len() {
+            self.at(0, SimEvent::Start(host));
+        }
         self.chaos = true;
-        let limit: usize = match self.uses_electors() {
-            true => Limits::ELECTOR.log_entries,
-            false => LOG_ENTRIES_MAX,
+        let limit = if self.uses_electors() {
+            Limits::ELECTOR.log_entries
+        } else {
+            LOG_ENTRIES_MAX
         };
         for _ in 0..2 * limit {
-            let running: usize = self.hosts.len() - self.frozen_hosts().len();
-            let freezes: bool = running > self.options.quorum_count.into();
+            let running = self.hosts.len() - self.frozen_hosts().len();
+            let freezes = running > self.options.quorum_count.into();
             if !freezes && self.ballots_in_region() + running > limit {
                 break;
             }
@@ -71,7 +74,7 @@ impl World {
         }
         for host in self.frozen_hosts() {
             self.resume(host);
-            let moment: Time = self.dice.scattered(1_000, 20_000);
+            let moment = self.dice.scattered(1_000, 20_000);
             self.run_until(self.now + moment);
             if !self.dice.one_in(4) {
                 self.crash(host);
@@ -79,7 +82,7 @@ impl World {
         }
         // These resets interrupt the recovery.
         for _ in 0..self.dice.below(4) {
-            let time: Time = self.dice.scattered(200_000, ROUND_TIME_MAX);
+            let time = self.dice.scattered(200_000, ROUND_TIME_MAX);
             self.fail_takeover(false, time);
         }
         self.heal_all();
@@ -103,16 +106,17 @@ impl World {
             freezes_winner,
             winner: None,
         });
-        let end: Time = self.now + time;
+        let end = self.now + time;
         self.at(end, SimEvent::Nothing);
         let winner = |world: &Self| world.storm.and_then(|storm| storm.winner);
         while self.now < end && winner(self).is_none() && self.step() {}
-        let victim: usize = winner(self).unwrap_or_else(|| self.dice.below(self.hosts.len() as u64) as usize);
+        let victim = winner(self).unwrap_or_else(|| self.dice.below(self.hosts.len() as u64) as usize);
         self.storm = Some(Storm::default());
         // A seal takes more than 28 requests.
-        let writing: Time = self.options.disk.latency.1 * self.dice.between(2, 12);
+        let writing = self.options.disk.latency.1 * self.dice.between(2, 12);
         self.run_until(self.now + writing);
-        let (frozen, hits_all): (Vec<usize>, bool) = (self.frozen_hosts(), !self.dice.one_in(12));
+        let frozen = self.frozen_hosts();
+        let hits_all = !self.dice.one_in(12);
         for host in (0..self.hosts.len()).filter(|host| !frozen.contains(host)) {
             if hits_all || host == victim {
                 self.crash(host);
@@ -132,7 +136,7 @@ impl World {
         let Some(storm) = self.storm.as_mut().filter(|storm| storm.freezes_winner) else {
             return false;
         };
-        let has_own_entry: bool = match RegionBlock::decode(bytes, at, self.volume, portable) {
+        let has_own_entry = match RegionBlock::decode(bytes, at, self.volume, portable) {
             Ok(RegionBlock::Written(head, mut log)) => log.any(|entry| Some(entry.ballot) == head.own),
             _ => false,
         };

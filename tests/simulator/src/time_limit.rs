@@ -90,7 +90,8 @@ impl World {
         if self.uses_2019_rules() || self.waits_for_slot() {
             return;
         }
-        let (server, all) = (self.options.time_to_leader(), self.options.time_to_connect());
+        let server = self.options.time_to_leader();
+        let all = self.options.time_to_connect();
         if self.stats.to_leader.unwrap_or(after) > server {
             self.too_late("no server", server);
         } else if self.stats.to_connect.unwrap_or(after) > all {

@@ -192,11 +192,14 @@ const STEPS_MAX: u64 = 20_000_000;
 impl World {
     /// A newly formatted volume, and hosts without power.
     pub fn new(options: Options, mut dice: Dice, trace_mode: TraceMode) -> Self {
-        let layout = options.store.map(|profile| match profile.grows {
-            true => store::growth::growable_layout(options.has_seats()),
-            false => store::layout(options.has_seats()),
+        let layout = options.store.map(|profile| {
+            if profile.grows {
+                store::growth::growable_layout(options.has_seats())
+            } else {
+                store::layout(options.has_seats())
+            }
         });
-        let own_blocks: u64 = options
+        let own_blocks = options
             .durable
             .map_or(0, |_| durable::SPEC.disk_blocks(options.clients_max));
         let volume = format::format(
@@ -255,7 +258,8 @@ impl World {
     /// Adds an event to the queue. If its time is over, it happens now.
     pub(crate) fn at(&mut self, at: Time, what: SimEvent) {
         self.order += 1;
-        let (order, at) = (self.order, at.max(self.now));
+        let order = self.order;
+        let at = at.max(self.now);
         let next = Reverse(Queued { at, order, what });
         if std::mem::take(&mut self.spent)
             && let Some(mut first) = self.queue.peek_mut()

@@ -6,13 +6,13 @@ use ostrakon_simulator::machine::Rules;
 use ostrakon_simulator::run::{random_run_under, random_world};
 use ostrakon_simulator::runner::replay_line;
 use ostrakon_simulator::trace::TraceMode;
-use ostrakon_simulator::{Outcome, World};
 
 #[test]
 fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
-    let (mut ids, mut evictions): (u64, u64) = (0, 0);
+    let mut ids: u64 = 0;
+    let mut evictions: u64 = 0;
     for seed in 0..100 {
-        let outcome: Outcome = random_run_under(Rules::Durable, seed, TraceMode::Off);
+        let outcome = random_run_under(Rules::Durable, seed, TraceMode::Off);
         assert_eq!(
             outcome.verdict.failure(),
             None,
@@ -28,11 +28,11 @@ fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
 #[test]
 fn simulation_detects_violation_when_wait_for_late_writes_is_disabled() {
     let failure = |seed: u64| -> Option<(u64, String)> {
-        let mut world: World = random_world(Rules::Durable, seed, TraceMode::Off);
+        let mut world = random_world(Rules::Durable, seed, TraceMode::Off);
         world.options.durable.as_mut()?.waits = false;
         Some((seed, world.run_to_end().verdict.failure()?))
     };
-    let (seed, failure): (u64, String) = (0..5_000).find_map(failure).expect("a run fails");
+    let (seed, failure) = (0..5_000).find_map(failure).expect("a run fails");
     println!("seed {seed}: {failure}");
     assert!(failure.contains("a late write may land"), "{seed}: {failure}");
     assert_eq!(

@@ -65,10 +65,10 @@ fn election_stalls_when_log_overflow_recovery_is_disabled() {
     let _turn = TURN.lock();
     switch_off(Rule::OverflowRecovery);
     let stalls = |seed: u64| {
-        let verdict: Verdict = random_run_under(Rules::Storm, seed, TraceMode::Off).verdict;
+        let verdict = random_run_under(Rules::Storm, seed, TraceMode::Off).verdict;
         matches!(verdict, Verdict::Failed(RunFailure::NoProgress(_)))
     };
-    let noticed: [bool; 2] = [0, 1].map(|first| (first..16).step_by(2).any(stalls));
+    let noticed = [0, 1].map(|first| (first..16).step_by(2).any(stalls));
     switch_on_all();
     assert_eq!(noticed, [true; 2]);
 }

@@ -34,7 +34,7 @@ pub struct BadReads {
 
 impl BadReads {
     fn inject(&mut self, bytes: &mut [u8]) -> Option<DiskError> {
-        let mut is_bad: bool = false;
+        let mut is_bad = false;
         for block in bytes.chunks_mut(BLOCK_BYTES) {
             if block[10] == self.kind as u8 && self.rng.u8(..100) < self.percent {
                 block[2000] ^= 1;
@@ -141,9 +141,10 @@ impl Device {
             Action::Read => {
                 self.reads += u64::from(count);
                 self.read_blocks.extend(blocks.clone());
-                blocks.for_each(|at| io.bytes.extend_from_slice(self.block(at)));
-                let error: Option<DiskError> =
-                    self.bad_reads.as_mut().and_then(|bad| bad.inject(&mut io.bytes));
+                for at in blocks {
+                    io.bytes.extend_from_slice(self.block(at));
+                }
+                let error = self.bad_reads.as_mut().and_then(|bad| bad.inject(&mut io.bytes));
                 return error.map_or(DiskOutcome::Read(&io.bytes), DiskOutcome::Failed);
             }
             Action::Flush => self.before_flush.clear(),

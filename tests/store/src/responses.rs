@@ -136,7 +136,7 @@ impl Application for Calls {
             }
             Piece::Item(item) => {
                 self.seen = self.seen.max(item.modified);
-                let long_key: Vec<u8> = std::mem::take(&mut call.long_key);
+                let long_key = std::mem::take(&mut call.long_key);
                 let key: &[u8] = if item.key.is_empty() { &long_key } else { item.key };
                 let item = Item { key, ..item };
                 call.partial = Some((item_line(&item), item.value.to_vec(), item.value_bytes as usize));
@@ -165,7 +165,7 @@ impl Application for Calls {
     }
 
     fn key_part(&mut self, lane: Lane, offset: usize, bytes: &[u8]) {
-        let key: &mut Vec<u8> = &mut self.all[self.on_lane[usize::from(lane.0)]].long_key;
+        let key = &mut self.all[self.on_lane[usize::from(lane.0)]].long_key;
         assert!(
             offset == 0 || offset == key.len(),
             "a part is missing or repeated"

@@ -124,10 +124,8 @@ impl World {
         } else {
             geometry
         };
-        let (state, mut device) = (
-            SuperBlock::of_new_volume(VOLUME, VolumeKey([1; 32]), 1, geometry),
-            Device::default(),
-        );
+        let state = SuperBlock::of_new_volume(VOLUME, VolumeKey([1; 32]), 1, geometry);
+        let mut device = Device::default();
         let write = |at: BlockNo, bytes: &[u8]| {
             device.blocks.insert(at.0 - geometry.reserved.0, bytes.to_vec());
             Ok::<(), ()>(())
@@ -205,7 +203,9 @@ impl World {
     /// The same with this seat. Its earlier leader ends, and so do that leader's writes (F2).
     pub fn elect_in(&mut self, seat: Option<SeatNumber>) {
         self.site.term.0 += 1;
-        let (term, machine, mut site) = (self.site.term.0, self.machine, self.site);
+        let term = self.site.term.0;
+        let machine = self.machine;
+        let mut site = self.site;
         let mut store = Store::new(Heap::new(machine, &self.layout), machine.parallel).with_rules(self.rules);
         if let Some(number) = seat {
             self.end_servers(|server| server.seat == seat);
@@ -219,9 +219,10 @@ impl World {
             self.servers.retain(|server| server.term + 2 >= term);
             self.late.retain(|late| late.term + 2 >= term);
         }
-        let mut store: Box<dyn AnyStore> = match self.is_maintained {
-            true => Box::new(Maintained::new(store, self.layout)),
-            false => Box::new(store),
+        let mut store: Box<dyn AnyStore> = if self.is_maintained {
+            Box::new(Maintained::new(store, self.layout))
+        } else {
+            Box::new(store)
         };
         store.start(&site);
         if self.is_maintained {
@@ -243,7 +244,9 @@ impl World {
     /// Pauses a seat's leader for this many steps, or resumes it.
     pub fn pause(&mut self, seat: SeatNumber, steps: u32) {
         let of_seat = self.servers.iter_mut().filter(|server| server.seat == Some(seat));
-        of_seat.for_each(|server| server.pause = steps);
+        for server in of_seat {
+            server.pause = steps;
+        }
     }
 
     /// Ends all servers. Each write in flight is lost, complete, torn or late.
@@ -253,7 +256,8 @@ impl World {
 
     fn end_servers(&mut self, ends: impl Fn(&Server) -> bool) {
         for server in self.servers.extract_if(.., |server| ends(server)) {
-            let (term, seat) = (server.term, server.seat);
+            let term = server.term;
+            let seat = server.seat;
             for mut io in server.in_flight.into_iter().filter(PendingIo::is_write) {
                 match self.rng.u8(..5) {
                     0 => {}
@@ -274,7 +278,9 @@ impl World {
 
     /// Lets the leader make its last checkpoint, and ends it.
     pub fn stop_cleanly(&mut self) {
-        (0..self.nodes.len()).for_each(|node| self.disconnect(node));
+        for node in 0..self.nodes.len() {
+            self.disconnect(node);
+        }
         let leader = self.servers.len() - 1;
         let mut polls = 0..1_000_000;
         let finishes = self.servers[leader].store.finish();
@@ -299,7 +305,8 @@ impl World {
 
     /// Completes a transfer that was taken from [`in_flight`](Self::in_flight).
     pub fn complete(&mut self, mut io: PendingIo) {
-        let (server, tag) = (self.servers.last_mut().expect("a leader"), io.transfer.tag);
+        let server = self.servers.last_mut().expect("a leader");
+        let tag = io.transfer.tag;
         server
             .store
             .handle_disk(self.now, tag, self.device.complete(&mut io));
@@ -346,10 +353,8 @@ impl World {
     /// Like [`begin`](Self::begin), for an encoded request.
     pub fn begin_bytes(&mut self, node: usize, request: Vec<u8>) -> usize {
         let client = &mut self.nodes[node].client;
-        let (lane, index) = (
-            client.free_lane().expect("a free lane"),
-            client.application.all.len(),
-        );
+        let lane = client.free_lane().expect("a free lane");
+        let index = client.application.all.len();
         client.application.all.push(Call {
             request,
             ..Call::default()
@@ -429,9 +434,10 @@ impl World {
             is_active |= self.poll_server(server);
         }
         let has_failed = |server: &Server| matches!(server.phase, Phase::Failed(_));
-        match self.has_seats {
-            true => self.end_servers(has_failed),
-            false => self.servers.retain(|server| !has_failed(server)),
+        if self.has_seats {
+            self.end_servers(has_failed);
+        } else {
+            self.servers.retain(|server| !has_failed(server));
         }
         if self
             .servers
@@ -439,9 +445,9 @@ impl World {
             .is_none_or(|server| server.term < self.site.term.0)
         {
             if self.has_seats {
-                self.elect()
+                self.elect();
             } else {
-                self.fail_over()
+                self.fail_over();
             }
         } else if !is_active {
             self.now += Duration::from_millis(10);
@@ -449,7 +455,8 @@ impl World {
     }
 
     fn move_frames(&mut self, index: usize) -> bool {
-        let (node, mut frame) = (&mut self.nodes[index], [0; BODY_BYTES_MAX]);
+        let node = &mut self.nodes[index];
+        let mut frame = [0; BODY_BYTES_MAX];
         let leader = match self.servers.last() {
             Some(server) if node.is_mounted && server.phase != Phase::Starting => Some(server.term),
             _ => None,
@@ -498,7 +505,8 @@ impl World {
 
     /// Completes a transfer, and polls the store if that is due. So a lost wake-up stops the world.
     fn poll_server(&mut self, index: usize) -> bool {
-        let (server, now) = (&mut self.servers[index], self.now);
+        let server = &mut self.servers[index];
+        let now = self.now;
         if server.pause > 0 {
             server.pause -= 1;
             return true;
@@ -510,7 +518,8 @@ impl World {
                 (0..server.in_flight.len()).filter(|&index| is_ready(&&server.in_flight[index]));
             let index = indexes.nth(self.rng.usize(..ready)).expect("it was counted");
             let mut io = server.in_flight.swap_remove(index);
-            let (tag, fails) = (io.transfer.tag, self.rng.u32(..1000) < self.read_errors);
+            let tag = io.transfer.tag;
+            let fails = self.rng.u32(..1000) < self.read_errors;
             // These errors are transient: no block fails twice in a row.
             let fails = fails && self.failed.insert(io.transfer.first);
             if !fails {
@@ -536,7 +545,9 @@ impl World {
         };
         server.phase = server.store.poll(now, Some(&is_mounted));
         if server.store.take_restart() {
-            (0..self.nodes.len()).for_each(|node| self.disconnect(node));
+            for node in 0..self.nodes.len() {
+                self.disconnect(node);
+            }
         }
         let server = &mut self.servers[index];
         while let Some(notice) = (*server.store).as_mut().poll_notice() {

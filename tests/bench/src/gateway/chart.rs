@@ -32,10 +32,11 @@ fn rectangle(x: f64, y: usize, width: f64, height: usize, colour: &str) -> Strin
 }
 
 fn bar(ratio: f64, y: usize, colour: &str) -> String {
-    let end: f64 = x_of(ratio);
-    let (label_x, style): (f64, &str) = match ratio < 1.0 {
-        true => (end - 3.0, "font-size='10' text-anchor='end'"),
-        false => (end + 3.0, "font-size='10'"),
+    let end = x_of(ratio);
+    let (label_x, style) = if ratio < 1.0 {
+        (end - 3.0, "font-size='10' text-anchor='end'")
+    } else {
+        (end + 3.0, "font-size='10'")
     };
     rectangle(
         end.min(PARITY_X),
@@ -48,15 +49,15 @@ fn bar(ratio: f64, y: usize, colour: &str) -> String {
 
 /// The title, the legend and the axis.
 fn frame(height: usize) -> String {
-    let title: &str = "Speed relative to one etcd member: right is faster";
-    let mut svg: String = rectangle(0.0, 0, WIDTH as f64, height, "white");
+    let title = "Speed relative to one etcd member: right is faster";
+    let mut svg = rectangle(0.0, 0, WIDTH as f64, height, "white");
     svg += &text(10.0, 22, "font-size='16' font-weight='bold'", title);
     for ((setup, colour), x) in SERIES.into_iter().zip([10.0, 190.0, 390.0]) {
         svg += &(rectangle(x, 35, 12.0, 12, colour) + &text(x + 17.0, 46, "", setup.name()));
     }
     for doublings in -DOUBLINGS..=DOUBLINGS {
-        let x: f64 = x_of(2.0_f64.powi(doublings));
-        let label: String = format!(
+        let x = x_of(2.0_f64.powi(doublings));
+        let label = format!(
             "{}{}",
             if doublings < 0 { "1/" } else { "" },
             1 << doublings.abs()
@@ -75,7 +76,8 @@ fn frame(height: usize) -> String {
 
 /// Takes each table's title, and its columns in the order of [`Setup::ALL`].
 pub(super) fn draw(tables: &[(&str, [&Column; Setup::ALL.len()])]) -> String {
-    let (mut bars, mut y): (String, usize) = (String::new(), TOP);
+    let mut bars = String::new();
+    let mut y = TOP;
     for (title, columns) in tables {
         for (index, reference) in columns[Setup::OneMember as usize].iter().enumerate() {
             let Some(parity) = reference.speed else { continue };
@@ -85,7 +87,7 @@ pub(super) fn draw(tables: &[(&str, [&Column; Setup::ALL.len()])]) -> String {
             }
             bars += &text(20.0, y + 2 * BAR_HEIGHT, "", &reference.row);
             for (setup, colour) in SERIES {
-                let speed: Option<f64> = columns[setup as usize].get(index).and_then(|own| own.speed);
+                let speed = columns[setup as usize].get(index).and_then(|own| own.speed);
                 bars.extend(speed.map(|speed| bar(speed / parity, y, colour)));
                 y += BAR_HEIGHT;
             }
@@ -109,7 +111,7 @@ mod tests {
     #[test]
     fn chart_draws_worse_latency_leftward_and_omits_missing_values() {
         let column = |ms: u64| vec![Figure::latency("range", &[Duration::from_millis(ms)])];
-        let svg: String = draw(&[("Reads", [&column(5), &column(20), &column(10), &Vec::new()])]);
+        let svg = draw(&[("Reads", [&column(5), &column(20), &column(10), &Vec::new()])]);
         assert!(
             svg.contains("<rect x='560' y='96' width='52'") && svg.contains(">2.00<"),
             "{svg}"

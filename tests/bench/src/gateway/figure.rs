@@ -33,7 +33,7 @@ impl Figure {
 }
 
 pub(super) fn rows(columns: &[&Column]) -> Vec<Vec<String>> {
-    let longest: Option<&Column> = columns.iter().copied().max_by_key(|column| column.len());
+    let longest = columns.iter().copied().max_by_key(|column| column.len());
     let row = |(index, figure): (usize, &Figure)| -> Vec<String> {
         let cell = |column: &&Column| column.get(index).map_or_else(String::new, |own| own.text.clone());
         [figure.row.clone()]

@@ -62,7 +62,8 @@ pub(super) struct Client(PathBuf);
 
 impl Client {
     pub(super) fn build() -> Result<Self> {
-        let (program, mut go) = (target_dir().join("bench-load"), Command::new("go"));
+        let program = target_dir().join("bench-load");
+        let mut go = Command::new("go");
         go.args(["build", "-o"]).arg(&program);
         go.arg(workspace().join("tests/bench/go/load.go"));
         output(go.env("GOPATH", LIBRARIES).env("GO111MODULE", "off"))

@@ -35,13 +35,16 @@ pub(super) fn measure_with(
     retry_timeout: Duration,
     rest: Duration,
 ) -> Result<Column> {
-    let (mut patient, mut hasty, mut failed) = (Vec::new(), Vec::new(), 0);
+    let mut patient = Vec::new();
+    let mut hasty = Vec::new();
+    let mut failed = 0;
     for round in 0..kills {
         if round > 0 {
             std::thread::sleep(rest);
         }
         let leader = system.leader()?;
-        let (addr, killed) = (system.addr((leader + 1) % system.hosts()), &OnceLock::new());
+        let addr = system.addr((leader + 1) % system.hosts());
+        let killed = &OnceLock::new();
         let (signal, [first, second]) = std::thread::scope(|scope| {
             let clients = [TEST_TIMEOUT, retry_timeout]
                 .map(|timeout| scope.spawn(move || put_through(addr, timeout, killed)));
@@ -82,8 +85,11 @@ pub(super) fn measure_with(
 fn put_through(addr: SocketAddr, timeout: Duration, killed: &OnceLock<Instant>) -> Result<(Duration, usize)> {
     // A dying leader may still acknowledge the first ones.
     const RESPONSES_AFTER_KILL: usize = 20;
-    let (mut acknowledged, mut longest) = (Instant::now(), Duration::ZERO);
-    let (mut connection, mut responses, mut failed) = (None, 0, 0);
+    let mut acknowledged = Instant::now();
+    let mut longest = Duration::ZERO;
+    let mut connection = None;
+    let mut responses = 0;
+    let mut failed = 0;
     while responses < RESPONSES_AFTER_KILL {
         let is_after_kill = killed.get().is_some();
         let put = connection

@@ -4,7 +4,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::event::Record;
-use ostrakon_harness::cluster::log::Mark;
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Mirrored, VOTERS};
 use ostrakon_harness::processes::with_background;
@@ -63,7 +62,8 @@ fn time_until_in_sync(
     hosts: &mut Mirrored,
     act: impl FnOnce(&mut Mirrored) -> Result<()>,
 ) -> Result<Duration> {
-    let (mark, started_at): (Mark, Instant) = (hosts.cluster.log().mark(), Instant::now());
+    let mark = hosts.cluster.log().mark();
+    let started_at = Instant::now();
     act(hosts)?;
     let wait = |from: Instant, holds: fn(&Record) -> bool| {
         hosts
@@ -74,7 +74,7 @@ fn time_until_in_sync(
             })
     };
     // Hosts that were killed together count as in sync until one of them leads.
-    let resyncing: Instant = wait(started_at, |record| {
+    let resyncing = wait(started_at, |record| {
         record.event.object["swept_percent"].is_number()
     })?;
     Ok(wait(resyncing, |record| record.event.object["count"] == 2)? - started_at)
@@ -98,18 +98,18 @@ fn under_load(
 
 /// One cell for each of [`EVENTS`], and one for the first resync.
 fn column(bench: &Bench, client: &Client, size: &str) -> Result<Vec<String>> {
-    let mut hosts: Mirrored = Mirrored::new(&bench.binary, None)?;
+    let mut hosts = Mirrored::new(&bench.binary, None)?;
     hosts.run(0, &format!("mirror create WITNESS --copy COPY --size {size}"))?;
     hosts.boot(0)?;
     [LONG, PUTS.keys]
         .into_iter()
         .try_for_each(|keys| client.fill(hosts.addr(0), keys))?;
-    let first: Duration = time_until_in_sync(&mut hosts, |hosts| hosts.start(1))?;
+    let first = time_until_in_sync(&mut hosts, |hosts| hosts.start(1))?;
     let mut cells: Vec<String> = Vec::new();
     for (_, event) in EVENTS {
-        let mut times: Vec<Duration> = vec![Duration::ZERO; bench.rounds()];
+        let mut times = vec![Duration::ZERO; bench.rounds()];
         for time in &mut times {
-            let leader: usize = hosts.wait_until_in_sync()?;
+            let leader = hosts.wait_until_in_sync()?;
             *time = event(&mut hosts, client, leader)?;
         }
         cells.push(spread(&times));
@@ -119,7 +119,7 @@ fn column(bench: &Bench, client: &Client, size: &str) -> Result<Vec<String>> {
 }
 
 pub(crate) fn run(bench: &mut Bench) -> Result<()> {
-    let client: Client = Client::build()?;
+    let client = Client::build()?;
     let sizes: &[&str] = if bench.quick { &["2G"] } else { &["2G", "20G"] };
     let names = EVENTS
         .iter()

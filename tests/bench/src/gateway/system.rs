@@ -59,8 +59,8 @@ impl System {
         disk_delay: Duration,
         options: &[&str],
     ) -> Result<Self> {
-        let delay: String = format!("--io-delay-ms={}", disk_delay.as_millis());
-        let options: Vec<&str> = [options, &[&delay]].concat();
+        let delay = format!("--io-delay-ms={}", disk_delay.as_millis());
+        let options = [options, &[&delay]].concat();
         let etcd = |members: u16| {
             Etcd::start_with(
                 bench,
@@ -170,7 +170,7 @@ impl System {
 
     /// Returns the time until the keys of an etcd snapshot are served.
     pub(super) fn import(&mut self, snapshot: &Path) -> Result<Duration> {
-        let began: Instant = Instant::now();
+        let began = Instant::now();
         match self {
             Self::Gateways(Gateways { cluster, .. }) | Self::Replicas(Mirrored { cluster, .. }) => {
                 output(

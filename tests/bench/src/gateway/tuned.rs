@@ -34,9 +34,9 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
     let seconds = bench
         .soak_minutes
         .map_or(if bench.quick { 3 } else { 20 }, |minutes| 60 * minutes);
-    let terms: [u64; 2] = [systems[0].term()?, systems[1].term()?];
+    let terms = [systems[0].term()?, systems[1].term()?];
     let end = Instant::now() + Duration::from_secs(seconds);
-    let puts: [u64; 2] = std::thread::scope(|scope| {
+    let puts = std::thread::scope(|scope| {
         let addrs = systems.each_ref().map(|system| system.addr(0));
         let clients = addrs.map(|addr| scope.spawn(move || put_until(addr, end)));
         clients.map(|client| client.join().expect("no client panics"))
@@ -82,7 +82,8 @@ pub(crate) fn run(bench: &mut Bench) -> Result<()> {
 
 /// Returns the number of acknowledged puts.
 fn put_until(addr: SocketAddr, end: Instant) -> u64 {
-    let (mut connection, mut acknowledged): (Option<Client>, u64) = (None, 0);
+    let mut connection: Option<Client> = None;
+    let mut acknowledged: u64 = 0;
     while Instant::now() < end {
         let began = Instant::now();
         connection = connection.or_else(|| Client::with_timeout(addr, Duration::from_secs(1)).ok());

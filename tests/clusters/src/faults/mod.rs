@@ -69,7 +69,9 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
     ensure_usage(!rows.is_empty(), || {
         "no row name contains all of these words".to_owned()
     })?;
-    let (all, waiting, failed) = (rows.len(), Mutex::new(rows.into_iter()), Mutex::new(Vec::new()));
+    let all = rows.len();
+    let waiting = Mutex::new(rows.into_iter());
+    let failed = Mutex::new(Vec::new());
     let next = || waiting.lock().expect("the lock is not poisoned").next();
     let work = || {
         while let Some(row) = next() {
@@ -98,7 +100,11 @@ pub fn run(binary: &Path, options: &Options) -> Result<()> {
             }
         }
     };
-    thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(work))));
+    thread::scope(|scope| {
+        for _ in 0..options.jobs {
+            scope.spawn(work);
+        }
+    });
     let failed = failed.into_inner().expect("the lock is not poisoned");
     println!("{} of {all} rows passed", all - failed.len());
     ensure(failed.is_empty(), || {
@@ -122,9 +128,10 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
         // Both hosts notice that, and tell each other.
         thread::sleep(Duration::from_secs(8));
     }
-    let marks: [usize; 2] = pair.log_marks();
+    let marks = pair.log_marks();
     pair.prepare_fault()?;
-    let (started_at, is_over): (Instant, AtomicBool) = (Instant::now(), AtomicBool::new(false));
+    let started_at = Instant::now();
+    let is_over = AtomicBool::new(false);
     let (injected, validated) = thread::scope(|scope| {
         let inject = scope.spawn(|| row.inject(pair, &|| is_over.load(Ordering::Relaxed)));
         let validated = check_fault(pair, row, started_at, marks)
@@ -137,7 +144,7 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
     let recovered = within(WAIT_TIME, "full recovery", || pair.is_recovered())?;
     pair.has_every_key()?;
     pair.drill()?;
-    let mut leader: usize = pair::LEADER;
+    let mut leader = pair::LEADER;
     within(WAIT_TIME, "a healthy verdict", || {
         pair.healthy_leader(pair::LEADER).map(|host| leader = host)
     })?;
@@ -151,7 +158,7 @@ fn play(pair: &Pair, row: Row) -> Result<Times> {
 
 /// The last two promises, while the fault lasts.
 fn act_on_status(pair: &Pair, row: Row) -> Result<()> {
-    let host: usize = row.server().unwrap_or(pair::STANDBY);
+    let host = row.server().unwrap_or(pair::STANDBY);
     if row.hands_over() {
         within(WAIT_TIME, "a handover", || pair.leads(pair::STANDBY))?;
     }

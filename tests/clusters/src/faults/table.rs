@@ -160,7 +160,7 @@ impl Row {
             GatewayHangs,
             WitnessHangs,
         ];
-        let of_standby: [Fault; 3] = [PortDropped, PortRejected, PortDroppedBeforeMove];
+        let of_standby = [PortDropped, PortRejected, PortDroppedBeforeMove];
         let faults = [
             (Victim::Leader, [&of_both[..], &of_one, &of_leader].concat()),
             (Victim::Standby, [&of_both[..], &of_one, &of_standby].concat()),
@@ -200,7 +200,7 @@ impl Row {
             victim,
             fault,
         }));
-        let of_store: [(Program, Victim, Fault); 8] = [
+        let of_store = [
             (Program::Etcd, Victim::Leader, OtherVolumeAtAddress),
             (Program::Etcd, Victim::Leader, CertificateExpired),
             (Program::Etcd, Victim::Standby, CertificateExpired),
@@ -352,7 +352,7 @@ impl Row {
     /// `None` if the hosts could tolerate one more fault.
     pub(super) fn symptom(self) -> Option<Symptom> {
         use Fault::*;
-        let victim: usize = self.victims()[0];
+        let victim = self.victims()[0];
         let part = match self.fault {
             DiskSlow if self.program == Program::Replicas => return None,
             DiskGone | DiskHangs | DiskWritesHang | DiskFlaps if self.program == Program::Replicas => "copy",

@@ -194,7 +194,8 @@ impl Torture {
         // Tests a copy of the binary, because a build may replace the original. `cp` and `sh` write
         // programs. If this process wrote them, a child started at that moment would inherit the
         // open file, and the kernel would refuse to run it.
-        let (copy, agent) = (dir.join("ostrakon"), dir.join("power-switch"));
+        let copy = dir.join("ostrakon");
+        let agent = dir.join("power-switch");
         processes::run("cp", &[&binary.to_string_lossy(), &copy.to_string_lossy()])?;
         let write = r#"printf %s "$0" >"$1" && chmod 755 "$1""#;
         processes::run("sh", &["-c", write, POWER_SWITCH, &agent.to_string_lossy()])?;
@@ -253,8 +254,10 @@ impl Torture {
         }
         self.stop()?;
         waited.sort();
-        let faults: usize = self.injected.len();
-        let (rounds, programs, records) = (waited.len(), self.witness.programs(), self.witness.records());
+        let faults = self.injected.len();
+        let rounds = waited.len();
+        let programs = self.witness.programs();
+        let records = self.witness.records();
         let at = |part: usize| waited.get(rounds.saturating_sub(1) * part / 100);
         let [median, most, all] = [50, 95, 100].map(|part| at(part).map_or(0.0, Duration::as_secs_f64));
         println!(
@@ -268,10 +271,8 @@ impl Torture {
 
     fn set_agent_mode(&self, mode: &str) -> Result<()> {
         // Renamed, because an agent may read the file at this moment.
-        let (new, path) = (
-            self.sandbox.dir().join("mood.new"),
-            self.sandbox.dir().join("mood"),
-        );
+        let new = self.sandbox.dir().join("mood.new");
+        let path = self.sandbox.dir().join("mood");
         let set = std::fs::write(&new, mode).and_then(|()| std::fs::rename(new, path));
         set.during("setting the power switch's mode")
     }
@@ -283,8 +284,8 @@ impl Torture {
             _ => self.witness.leader(),
         };
         let service = self.hosts[host].service().map(Pid::from_child);
-        let service = Vec::from_iter(service);
-        let fault: Fault = self.options.faults[self.rng.index(self.options.faults.len())];
+        let service: Vec<_> = service.into_iter().collect();
+        let fault = self.options.faults[self.rng.index(self.options.faults.len())];
         self.injected.push((fault, host));
         match fault {
             Fault::Kill => lan::signal(&service, Signal::KILL),
@@ -338,7 +339,8 @@ impl Torture {
 
     fn command(&self, host: usize) -> Command {
         let dir = self.sandbox.dir();
-        let (addr, plug) = (self.lan.addr(host).to_string(), self.lan.namespace(host));
+        let addr = self.lan.addr(host).to_string();
+        let plug = self.lan.namespace(host);
         let agent = format!("agent:{}", dir.join("power-switch").display());
         let fence: &[&str] = match self.options.method {
             Method::Agent => &[
@@ -366,7 +368,8 @@ impl Torture {
 
     /// Waits until a program writes. Returns how long that took.
     fn wait_written(&mut self) -> Result<Duration> {
-        let (started_at, before) = (Instant::now(), self.witness.records());
+        let started_at = Instant::now();
+        let before = self.witness.records();
         while self.witness.records() == before {
             self.supervise()?;
             ensure(started_at.elapsed() < RECOVERY_MAX, || {
@@ -379,7 +382,14 @@ impl Torture {
     /// Stops all services, and checks what they leave.
     fn stop(&mut self) -> Result<()> {
         for host in &self.hosts {
-            lan::signal(&Vec::from_iter(host.service().map(Pid::from_child)), Signal::TERM)?;
+            lan::signal(
+                &host
+                    .service()
+                    .map(Pid::from_child)
+                    .into_iter()
+                    .collect::<Vec<_>>(),
+                Signal::TERM,
+            )?;
         }
         let started_at = Instant::now();
         for host in &mut self.hosts {
@@ -406,7 +416,7 @@ impl Torture {
         self.reaper.keep_dir();
         let dir = self.sandbox.dir().display();
         let mut text = format!("{error}\nseed {}, all logs are in {dir}\n", self.options.seed);
-        let errors: String = self.witness.program_errors();
+        let errors = self.witness.program_errors();
         text += &format!(
             "faults and hosts: {:?}\nthe programs' errors: {errors:?}\n",
             self.injected

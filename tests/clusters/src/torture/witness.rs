@@ -181,8 +181,8 @@ mod tests {
             }
             for name in cut grep sed sync tail; do eval "$name() { child $name \"\$@\"; }"; done
             head() { exit; }"#;
-        let sandbox: Sandbox = Sandbox::create(&std::env::temp_dir(), "witness")?;
-        let mut witness: Witness = Witness::create(sandbox.dir())?;
+        let sandbox = Sandbox::create(&std::env::temp_dir(), "witness")?;
+        let mut witness = Witness::create(sandbox.dir())?;
         std::fs::write(witness.path(), "3 begins on 0\n3 29 .\n").during("writing the witness")?;
         std::fs::write(sandbox.dir().join("log"), "3 28 .\n3 29 .\n3 3").during("writing the log")?;
         Command::new("sh")
@@ -197,8 +197,8 @@ mod tests {
 
     #[test]
     fn killed_child_of_program_is_not_mistaken_for_lost_write() {
-        let last_numbers: [u64; 3] = [0, 1, 2].map(|victim: usize| {
-            let witness: Witness = run_with_killed_child(victim).expect("no false alarm");
+        let last_numbers = [0, 1, 2].map(|victim: usize| {
+            let witness = run_with_killed_child(victim).expect("no false alarm");
             witness.last.1
         });
         assert_eq!(last_numbers, [29, 29, 30]);

@@ -383,7 +383,8 @@ fn earlier_boot_that_no_longer_writes_is_fenced_without_agent() {
 /// The kernel may still have a write of the container's last start.
 #[test]
 fn container_boot_id_change_is_not_a_reboot() {
-    let (fixture, addr) = (Fixture::formatted("1"), free_addr());
+    let fixture = Fixture::formatted("1");
+    let addr = free_addr();
     let contained = |command: &Command| with_boot_id_in(&fixture.image().with_file_name("id"), command);
     let tried = contained(&Command::new("true")).status();
     if !tried.is_ok_and(|status| status.success()) {

@@ -46,8 +46,9 @@ fn fill_log(fixture: &Fixture, index: u64, quiet_ms: u32) {
         fence_confirmed: false,
         fence_param: FenceParam::default(),
     };
-    let log = Vec::from_iter((0..LOG_ENTRIES_MAX as u64).map(entry));
-    let (at, mut block) = (BlockNo(state.geometry.region.0 + index), [0; BLOCK_BYTES]);
+    let log: Vec<_> = (0..LOG_ENTRIES_MAX as u64).map(entry).collect();
+    let at = BlockNo(state.geometry.region.0 + index);
+    let mut block = [0; BLOCK_BYTES];
     let head = QuorumHead {
         writer: Rid::new(1).unwrap(),
         host: HostId(1),
@@ -76,7 +77,7 @@ fn fill_log(fixture: &Fixture, index: u64, quiet_ms: u32) {
 fn clear_log_keeps_terms_and_keys() {
     let fixture = Fixture::empty();
     let format = "format IMAGE --size 8M --clients-max 100 --quorum-count 1 --store";
-    fixture.expect(0, &Vec::from_iter(format.split(' ')));
+    fixture.expect(0, &format.split(' ').collect::<Vec<_>>());
     let mut voter = voter_with_a_lease(&fixture);
     fixture.expect(0, &["kv", "put", "IMAGE", "town", "Athens"]);
     voter.signal(Signal::TERM);

@@ -24,14 +24,16 @@ fn configured(keys: &str) -> (Fixture, String) {
     let fixture = Fixture::empty();
     fixture.expect(
         0,
-        &Vec::from_iter("format IMAGE --size=8M --quorum-count=1 --store --no-fence".split(' ')),
+        &"format IMAGE --size=8M --quorum-count=1 --store --no-fence"
+            .split(' ')
+            .collect::<Vec<_>>(),
     );
     write(
         &fixture,
         "a.host.toml",
         &format!("seat = 1\nserver-addr = '{}'", free_addr()),
     );
-    let path: String = write(
+    let path = write(
         &fixture,
         "a.toml",
         &format!("device = {:?}\njson = true\n{keys}", fixture.image()),
@@ -70,7 +72,7 @@ fn daemon_and_commands_share_one_config_file() {
         expect_output(&fixture, 0, &["check", &file], unit);
         expect_output(&fixture, 2, &["standby", &file], "runs no service");
         expect_output(&fixture, 0, &["dump", &file, "seats"], "seat=2");
-        let yaml: String = write(&fixture, "a.yml", "name: a");
+        let yaml = write(&fixture, "a.yml", "name: a");
         expect_output(&fixture, 4, &["dump", &yaml], "looks like a configuration file");
         stop(node);
         expect_output(&fixture, 3, &["rekey", &file], "--voters-are-stopped");
@@ -107,8 +109,8 @@ fn check_reports_the_settings_that_the_unit_would_ignore() {
             expected,
         );
     }
-    let conf: String = file.replace(".toml", ".conf");
-    let host_file: String = write(&fixture, "a.host.toml", "client-cert-auth = true");
+    let conf = file.replace(".toml", ".conf");
+    let host_file = write(&fixture, "a.host.toml", "client-cert-auth = true");
     expect_output(&fixture, 2, &["check", &conf], "the unit ignores");
     fs::remove_file(host_file).unwrap();
     expect_output(
@@ -122,7 +124,7 @@ fn check_reports_the_settings_that_the_unit_would_ignore() {
 #[test]
 fn check_refuses_file_that_only_unconfined_root_can_read() {
     let (fixture, file) = configured(&listen_key());
-    let yaml: String = write(&fixture, "etcd.yml", "name: a");
+    let yaml = write(&fixture, "etcd.yml", "name: a");
     let check: [&str; 4] = ["check", &file, "--config-file", &yaml];
     fixture.expect(0, &check);
     if !rustix::process::geteuid().is_root() || chown(&yaml, Some(NOBODY), None).is_err() {
@@ -138,7 +140,7 @@ fn seat_tolerates_new_machine_id_file_but_not_changed_id() {
         // An overlay, because this machine may have no such file to mount over.
         const SCRIPT: &str = r#"mount -t overlay -o "lowerdir=${0%/*}:/etc" none /etc && exec "$@""#;
         fs::create_dir_all(fixture.image().with_file_name(format!("etc{id}"))).unwrap();
-        let path: String = write(&fixture, &format!("etc{id}/machine-id"), &id.repeat(32));
+        let path = write(&fixture, &format!("etc{id}/machine-id"), &id.repeat(32));
         within(&["unshare", "--mount", "sh", "-c", SCRIPT, &path], command)
     };
     if !on_machine("", &Command::new("true"))
@@ -147,7 +149,7 @@ fn seat_tolerates_new_machine_id_file_but_not_changed_id() {
     {
         return skipped::note("a late machine ID", "it takes root, unshare and overlayfs");
     }
-    let second_addr: String = format!("--server-addr={}", free_addr());
+    let second_addr = format!("--server-addr={}", free_addr());
     let second_seat: [&str; 2] = ["--seat=2", &second_addr];
     let command = |id: &str, verb: &str, more: &[&str]| {
         on_machine(id, &fixture.command(&[&[verb, &file], more].concat()))

@@ -32,7 +32,8 @@ fn scsi_disk(fixture: &Fixture) -> PathBuf {
 fn rejects_lease_until_disk_timeouts_are_lowered() {
     let fixture = Fixture::formatted("1");
     let disk = scsi_disk(&fixture);
-    let (addr, sysfs) = (free_addr(), disk.to_str().unwrap());
+    let addr = free_addr();
+    let sysfs = disk.to_str().unwrap();
     let voter = [
         "mount",
         "IMAGE",
@@ -155,9 +156,10 @@ fn voter_is_rejected_on_layer_that_may_hide_writes_of_other_hosts() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
         let mut host = fixture.voter(&["--pretend-sysfs", top.to_str().unwrap()]);
-        match refused {
-            true => assert_eq!(host.wait_exit().code(), Some(3), "{text}"),
-            false => drop(host.wait("serving")),
+        if refused {
+            assert_eq!(host.wait_exit().code(), Some(3), "{text}");
+        } else {
+            host.wait("serving");
         }
     }
 }
@@ -166,7 +168,8 @@ fn voter_is_rejected_on_layer_that_may_hide_writes_of_other_hosts() {
 fn check_and_mount_reject_same_configurations() {
     let fixture = Fixture::formatted("1");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (taken, free) = (taken.local_addr().unwrap().to_string(), free_addr());
+    let taken = taken.local_addr().unwrap().to_string();
+    let free = free_addr();
     for (code, addr, more) in [
         (2, &free, "--fence lease --fence scsi"),
         (1, &free, "--fence lease --watchdog /nonexistent"),
@@ -174,7 +177,11 @@ fn check_and_mount_reject_same_configurations() {
         (3, &taken, "--fence lease --watchdog /nonexistent"),
     ] {
         let line = |command| format!("{command} IMAGE --json --server-addr {addr} {more}");
-        let run = |command| fixture.expect(code, &Vec::from_iter(line(command).split(' '))).0;
+        let run = |command| {
+            fixture
+                .expect(code, &line(command).split(' ').collect::<Vec<_>>())
+                .0
+        };
         assert_eq!(run("mount"), "");
         let report: serde_json::Value = run("check").parse().unwrap();
         assert_eq!(report["would_start"], false, "{report}");
@@ -185,7 +192,8 @@ fn check_and_mount_reject_same_configurations() {
 #[test]
 fn check_requires_running_leader_in_fence_map() {
     let fixture = Fixture::formatted("1");
-    let (addr, map) = (free_addr(), fixture.image().with_file_name("map"));
+    let addr = free_addr();
+    let map = fixture.image().with_file_name("map");
     let voter = [
         "IMAGE",
         "--json",
@@ -216,7 +224,8 @@ fn check_requires_running_leader_in_fence_map() {
 #[test]
 fn check_queries_resource_agent() {
     let fixture = Fixture::formatted("1");
-    let (root, addr) = (fixture.image().with_file_name("ocf"), free_addr());
+    let root = fixture.image().with_file_name("ocf");
+    let addr = free_addr();
     let agent = root.join("resource.d/test/agent");
     // A file that this process has written may be busy in the child of another test.
     let make = r#"printf '#!/bin/sh\necho "$SAYS"; exit $CODE' | install -D /dev/stdin "$0""#;
@@ -232,7 +241,7 @@ fn check_queries_resource_agent() {
         let line = format!(
             "check IMAGE --server-addr={addr} --fence=script:false --ocf=test:agent --stop-timeout-ms=9000"
         );
-        let mut command = fixture.command(&Vec::from_iter(line.split(' ')));
+        let mut command = fixture.command(&line.split(' ').collect::<Vec<_>>());
         command
             .env("OCF_ROOT", &root)
             .env("SAYS", expect_output)

@@ -23,7 +23,8 @@ fn maintenance(fixture: &Fixture, on: bool) -> Output {
 
 #[test]
 fn maintenance_is_persisted_before_command_returns() {
-    let (fixture, state) = (Fixture::formatted("1"), tempfile::tempdir().unwrap());
+    let fixture = Fixture::formatted("1");
+    let state = tempfile::tempdir().unwrap();
     let mut host = host(&fixture, state.path());
     let volume = host.events_so_far()[0]["volume"].as_str().unwrap().to_owned();
     let file = state.path().join(format!("ostrakon/{volume}.a/directives"));

@@ -90,7 +90,8 @@ mod timed {
                 json!(600 + 3 * 400 + 500),
                 "others wait for it too"
             );
-            let (started_at, before) = (Instant::now(), fed().len());
+            let started_at = Instant::now();
+            let before = fed().len();
             while fed().len() < before + 8 {
                 assert!(started_at.elapsed() < Duration::from_secs(20), "it is hardly fed");
                 std::thread::sleep(Duration::from_millis(5));
@@ -112,7 +113,8 @@ mod timed {
         }
         // The killed leader may have left something that runs. So its successor on this host must let the
         // watchdog reset the host.
-        let (before, addr) = (fed(), free_addr());
+        let before = fed();
+        let addr = free_addr();
         let guarded = [
             "--watchdog",
             path.to_str().unwrap(),
@@ -163,7 +165,8 @@ mod timed {
         let watchdog = fixture.image().with_file_name("watchdog");
         let stall = fixture.image().with_file_name("stall");
         fs::write(&watchdog, "").unwrap();
-        let (device, file) = (watchdog.to_str().unwrap(), stall.to_str().unwrap());
+        let device = watchdog.to_str().unwrap();
+        let file = stall.to_str().unwrap();
         let addr = free_addr();
         let host = [
             "mount",

@@ -167,10 +167,8 @@ fn failed_on_deposed_hook_makes_stop_unclean() {
 fn on_deposed_runs_after_crash_before_fence_completes() {
     let fixture = Fixture::formatted("1");
     let mounted = fixture.image().with_file_name("mounted");
-    let (mount, unmount) = (
-        format!("mkdir {}", mounted.display()),
-        format!("rmdir {}", mounted.display()),
-    );
+    let mount = format!("mkdir {}", mounted.display());
+    let unmount = format!("rmdir {}", mounted.display());
     let voter = || {
         let hooks = ["--on-elected", &mount, "--on-deposed", &unmount];
         fixture.voter_with_agent("false", &[&["--io-timeout-ms", "500"], &hooks[..]].concat())
@@ -270,7 +268,9 @@ fn notifies_systemd_of_ready_watchdog_and_stopping() {
         }
     };
     await_notification("READY=1");
-    (0..5).for_each(|_| await_notification("WATCHDOG=1"));
+    for _ in 0..5 {
+        await_notification("WATCHDOG=1");
+    }
     assert!(
         started_at.elapsed() >= Duration::from_millis(300),
         "twice per timeout, no more"

@@ -9,17 +9,15 @@ const SPARE_BYTES: u64 = 20 << 20;
 
 /// Returns a voter whose address space is limited, after its leader has been told to leave.
 fn take_over_without_memory(clients_max: &str) -> (Fixture, Node, Node) {
-    let fixture: Fixture = Fixture::empty();
-    let format: String =
-        format!("format IMAGE --size 256M --clients-max {clients_max} --quorum-count 1 --store");
-    fixture.expect(0, &Vec::from_iter(format.split(' ')));
-    let mut leader: Node = fixture.voter(&[]);
+    let fixture = Fixture::empty();
+    let format = format!("format IMAGE --size 256M --clients-max {clients_max} --quorum-count 1 --store");
+    fixture.expect(0, &format.split(' ').collect::<Vec<_>>());
+    let mut leader = fixture.voter(&[]);
     leader.wait("store_ready");
     fixture.expect(0, &["kv", "put", "IMAGE", "key", "value"]);
-    let mut standby: Node = fixture.voter(&[]);
+    let mut standby = fixture.voter(&[]);
     standby.wait("connected");
-    let statm: String =
-        std::fs::read_to_string(format!("/proc/{}/statm", standby.pid().as_raw_nonzero())).unwrap();
+    let statm = std::fs::read_to_string(format!("/proc/{}/statm", standby.pid().as_raw_nonzero())).unwrap();
     let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
     limit_memory(&standby, Some(pages * 4096 + SPARE_BYTES));
     leader.signal(Signal::TERM);
@@ -27,7 +25,7 @@ fn take_over_without_memory(clients_max: &str) -> (Fixture, Node, Node) {
 }
 
 fn limit_memory(mount: &Node, current: Option<u64>) {
-    let limit: Rlimit = Rlimit {
+    let limit = Rlimit {
         current,
         ..getrlimit(Resource::As)
     };

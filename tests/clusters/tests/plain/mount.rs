@@ -19,7 +19,8 @@ fn at_ms(event: &serde_json::Value) -> u64 {
 #[test]
 fn one_voter_serves_a_client_and_both_leave() {
     let fixture = Fixture::formatted("1");
-    let (mut voter, mut client) = (fixture.voter(&[]), fixture.client(&[]));
+    let mut voter = fixture.voter(&[]);
+    let mut client = fixture.client(&[]);
     let serving = voter.wait("serving");
     voter.wait("connected");
     let connected = client.wait("connected");
@@ -73,7 +74,9 @@ fn killed_leader_is_fenced_and_clients_fail_over() {
     let mut voters = [fixture.voter(&[]), fixture.voter(&[]), fixture.voter(&[])];
     let mut client = fixture.client(&[]);
     let first = client.wait("connected");
-    voters.iter_mut().for_each(|voter| drop(voter.wait("connected")));
+    for voter in &mut voters {
+        drop(voter.wait("connected"));
+    }
     let server = first["server_rid"].clone();
     let index = (0..3)
         .find(|&index| json!(voters[index].rid()) == server)
@@ -94,7 +97,8 @@ fn killed_leader_is_fenced_and_clients_fail_over() {
 fn elections_complete_on_a_slow_disk() {
     let fixture = Fixture::formatted("2");
     let delay = ["--io-delay-ms", "40"];
-    let (mut one, mut two) = (fixture.voter(&delay), fixture.voter(&delay));
+    let mut one = fixture.voter(&delay);
+    let mut two = fixture.voter(&delay);
     let first = one.wait("connected");
     assert_eq!(two.wait("connected")["term"], first["term"]);
 }
@@ -138,7 +142,8 @@ fn sighup_exits_cleanly_unless_under_nohup() {
 #[test]
 fn second_signal_forces_exit() {
     let fixture = Fixture::formatted("2");
-    let (mut one, mut two) = (fixture.voter(&[]), fixture.voter(&[]));
+    let mut one = fixture.voter(&[]);
+    let mut two = fixture.voter(&[]);
     one.wait("connected");
     two.wait("connected");
     // One voter is killed, so the other cannot leave: there is no quorum.
@@ -155,10 +160,8 @@ fn second_signal_forces_exit() {
 #[test]
 fn unmount_without_quorum_times_out() {
     let fixture = Fixture::formatted("2");
-    let (mut one, mut two) = (
-        fixture.voter(&[]),
-        fixture.voter(&["--unmount-timeout-ms", "500"]),
-    );
+    let mut one = fixture.voter(&[]);
+    let mut two = fixture.voter(&["--unmount-timeout-ms", "500"]);
     one.wait("connected");
     two.wait("connected");
     one.signal(Signal::KILL);

@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::path::Path;
+use std::process::{Output, Stdio};
 
 use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::fixture::{Fixture, free_addr};
@@ -23,12 +23,13 @@ fn text_of(output: &Output) -> String {
 
 fn leaves(command: &clap::Command) -> Vec<String> {
     let below = |inner: &clap::Command| -> Vec<String> {
-        match inner.has_subcommands() {
-            true => leaves(inner)
+        if inner.has_subcommands() {
+            leaves(inner)
                 .iter()
                 .map(|leaf| format!("{inner} {leaf}"))
-                .collect(),
-            false => vec![inner.to_string()],
+                .collect()
+        } else {
+            vec![inner.to_string()]
         }
     };
     command.get_subcommands().flat_map(below).collect()
@@ -54,14 +55,14 @@ fn extra_arguments(command: &str) -> &'static str {
 
 #[test]
 fn every_command_resolves_config_name_to_device() {
-    let fixture: Fixture = Fixture::empty();
-    let [file, absent]: [PathBuf; 2] = ["a.toml", "absent"].map(|name| fixture.image().with_file_name(name));
+    let fixture = Fixture::empty();
+    let [file, absent] = ["a.toml", "absent"].map(|name| fixture.image().with_file_name(name));
     let mut failures: Vec<String> = Vec::new();
     for command in leaves(&ostrakon_linux::cli::command()) {
         if WITHOUT_VOLUME.contains(&&*command) {
             continue;
         }
-        let mut keys: String = format!(
+        let mut keys = format!(
             "device = {:?}\nserver-addr = '{}'\n",
             absent.join("disk"),
             free_addr()
@@ -72,12 +73,12 @@ fn every_command_resolves_config_name_to_device() {
                 .then(|| format!("copy = {:?}", absent.join("replica"))),
         );
         configure(&file, &keys);
-        let mut line: Command = fixture.command(&Vec::from_iter(command.split(' ')));
+        let mut line = fixture.command(&command.split(' ').collect::<Vec<_>>());
         line.arg(&file).args(extra_arguments(&command).split_whitespace());
-        let output: Output = within(&["timeout", "--kill-after=1", "60"], &line)
+        let output = within(&["timeout", "--kill-after=1", "60"], &line)
             .output()
             .unwrap();
-        let text: String = text_of(&output);
+        let text = text_of(&output);
         if output.status.success() || !text.contains(absent.to_str().unwrap()) {
             failures.push(format!("{command}: {text}"));
         }
@@ -88,9 +89,9 @@ fn every_command_resolves_config_name_to_device() {
 #[test]
 fn local_file_argument_never_touches_configured_volume() {
     const SCRIPT: &str = r#"cd "$0" && mount -t overlay -o "lowerdir=$0/etc:/etc" none /etc && exec "$@""#;
-    let fixture: Fixture = Fixture::empty();
-    let directory: PathBuf = fixture.image().parent().unwrap().to_owned();
-    let [witness, replica]: [PathBuf; 2] = ["witness", "replica"].map(|name| directory.join(name));
+    let fixture = Fixture::empty();
+    let directory = fixture.image().parent().unwrap().to_owned();
+    let [witness, replica] = ["witness", "replica"].map(|name| directory.join(name));
     configure(
         &directory.join("etc/ostrakon/disk.toml"),
         &format!("device = {:?}", fixture.image()),
@@ -100,7 +101,7 @@ fn local_file_argument_never_touches_configured_volume() {
         &format!("OSTRAKON_ARGS=--seat 1 {witness:?} --copy {replica:?}"),
     );
     let run = |line: &str| -> std::io::Result<Output> {
-        let outer: [&str; 6] = [
+        let outer = [
             "unshare",
             "--mount",
             "sh",
@@ -108,7 +109,7 @@ fn local_file_argument_never_touches_configured_volume() {
             SCRIPT,
             directory.to_str().unwrap(),
         ];
-        within(&outer, &fixture.command(&Vec::from_iter(line.split(' '))))
+        within(&outer, &fixture.command(&line.split(' ').collect::<Vec<_>>()))
             .stdout(Stdio::piped())
             .output()
     };
@@ -116,7 +117,7 @@ fn local_file_argument_never_touches_configured_volume() {
         return skipped::note("names in /etc/ostrakon", "it takes root, unshare and overlayfs");
     }
     let expect_output = |code: i32, line: &str, expected: &str| {
-        let output: Output = run(line).unwrap();
+        let output = run(line).unwrap();
         assert!(
             output.status.code() == Some(code) && text_of(&output).contains(expected),
             "{line}: {output:?}"
@@ -144,7 +145,7 @@ fn local_file_argument_never_touches_configured_volume() {
 
     let contents =
         || -> [Vec<u8>; 3] { [&fixture.image(), &witness, &replica].map(|path| fs::read(path).unwrap()) };
-    let before: [Vec<u8>; 3] = contents();
+    let before = contents();
     for line in [
         "format disk --quorum-count 1 --force",
         "mirror create pair --force",

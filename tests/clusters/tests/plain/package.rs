@@ -167,13 +167,11 @@ fn unit_can_bind_privileged_port() {
 
 #[test]
 fn units_have_no_ordering_cycle_with_cluster_share() {
-    let (packaging, directory) = (
-        workspace().join("platform-linux/packaging"),
-        tempfile::tempdir().unwrap(),
-    );
+    let packaging = workspace().join("platform-linux/packaging");
+    let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
     for unit in ["ostrakon@", "ostrakon-run@", "ostrakon-etcd@"] {
-        let text: String = fs::read_to_string(packaging.join(format!("{unit}.service"))).unwrap();
+        let text = fs::read_to_string(packaging.join(format!("{unit}.service"))).unwrap();
         write(
             &format!("{unit}.service"),
             &text.replace("/usr/bin/ostrakon", "/bin/true"),
@@ -189,14 +187,14 @@ fn units_have_no_ordering_cycle_with_cluster_share() {
             "boot.target",
             &format!("[Unit]\nWants=remote-fs.target mnt-share.mount {unit}a.service\n"),
         );
-        let mut verify: Command = Command::new("systemd-analyze");
+        let mut verify = Command::new("systemd-analyze");
         verify
             .args(["verify", "--man=no"])
             .arg(directory.path().join("boot.target"));
         let Ok(output) = verify.output() else {
             return skipped::note("the order of the units", "it takes systemd-analyze");
         };
-        let report: String = String::from_utf8_lossy(&output.stderr).into_owned();
+        let report = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
             output.status.success() && !report.contains("cycle"),
             "{unit}: {report}"

@@ -33,7 +33,8 @@ fn await_successors(leader: &mut Node) -> serde_json::Value {
 impl Pair {
     /// Each host gets one more line in its file.
     fn new(lines: [&str; 2]) -> Self {
-        let (pair, mut map) = (Self(Fixture::formatted("1")), String::new());
+        let pair = Self(Fixture::formatted("1"));
+        let mut map = String::new();
         pair.write("agent", AGENT);
         let dir = pair.path("").display().to_string();
         for (node, line) in ["a", "b"].into_iter().zip(lines) {
@@ -68,7 +69,8 @@ impl Pair {
     }
 
     fn command(&self, node: &str, verb: &str) -> Command {
-        let (mut command, dir) = (self.0.command(&[verb]), self.path(node));
+        let mut command = self.0.command(&[verb]);
+        let dir = self.path(node);
         command
             .arg(dir.join("s.toml"))
             .env("OSTRAKON_RUNTIME_DIR", &dir)
@@ -205,8 +207,8 @@ fn all_hosts_learn_that_a_standby_cannot_fence_the_leader() {
 
 #[test]
 fn warning_degrades_health_but_allows_takeover() {
-    let pair: Pair = Pair::new(["", "on-connected = '/no/such'"]);
-    let [mut a, _b]: [Node; 2] = pair.start();
+    let pair = Pair::new(["", "on-connected = '/no/such'"]);
+    let [mut a, _b] = pair.start();
     await_successors(&mut a);
     until("the finding", || {
         String::from_utf8_lossy(&pair.command("a", "status").output().unwrap().stdout)
@@ -279,19 +281,19 @@ fn drill_visits_each_host_and_fences_only_with_consent() {
 
 #[test]
 fn drill_fails_if_the_service_exits_after_its_start() {
-    let pair: Pair = Pair::new(["", ""]);
+    let pair = Pair::new(["", ""]);
     pair.write("b/s.toml", &pair.read("b/s.toml").replace("'300'", "'1'"));
-    let [mut a, _b]: [Node; 2] = pair.start();
+    let [mut a, _b] = pair.start();
     await_successors(&mut a);
     pair.expect("a", &["drill"], 1, "the drill has failed on b");
 }
 
 #[test]
 fn leader_without_the_service_hands_over() {
-    let pair: Pair = Pair::new(["", ""]);
-    let mut plain: Node = pair.0.voter(&[]);
+    let pair = Pair::new(["", ""]);
+    let mut plain = pair.0.voter(&[]);
     plain.wait("serving");
-    let mut a: Node = Node::start(pair.command("a", "run"));
+    let mut a = Node::start(pair.command("a", "run"));
     plain.wait("handing_over");
     a.wait("program_started");
 }

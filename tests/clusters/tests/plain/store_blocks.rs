@@ -20,14 +20,15 @@ const FIRST_MAP: u64 = 22;
 fn formatted() -> Fixture {
     let fixture = Fixture::empty();
     let format = "format IMAGE --size 8M --clients-max 100 --quorum-count 1 --store";
-    fixture.expect(0, &Vec::from_iter(format.split(' ')));
+    fixture.expect(0, &format.split(' ').collect::<Vec<_>>());
     fixture
 }
 
 /// Changes a block of the store, and returns its number in the volume.
 fn change(fixture: &Fixture, at: u64, change: impl FnOnce(&mut [u8; 4096])) -> u64 {
     let first = fixture.json(&["dump", "IMAGE", "store", "--json"])["store"][0]["block"].as_u64();
-    let (number, mut block) = (first.unwrap() + at, [0; 4096]);
+    let number = first.unwrap() + at;
+    let mut block = [0; 4096];
     let image = File::options()
         .read(true)
         .write(true)
@@ -56,11 +57,10 @@ fn status_and_dump_show_the_store() {
     leader.signal(Signal::KILL);
     leader = fixture.voter(&[]);
     leader.wait("store_ready");
-    let (status, usage) = (
-        fixture.status(),
-        fixture.expect(0, &["kv", "usage", "IMAGE", "--json"]).0,
-    );
-    let (label, root) = (&status["store"]["label"], &status["store"]["root"]);
+    let status = fixture.status();
+    let usage = fixture.expect(0, &["kv", "usage", "IMAGE", "--json"]).0;
+    let label = &status["store"]["label"];
+    let root = &status["store"]["root"];
     assert!(
         usage.contains(&format!("\"used_bytes_max\":{}", label["used_bytes_max"])),
         "{status}"

@@ -2,7 +2,6 @@
 //! and after all nodes have left.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use ostrakon_core::format::ids::{Ballot, Rid, Term};
 use ostrakon_core::platform::event::Unmounted;
@@ -29,7 +28,8 @@ fn status_matches_simulated_cluster_state() {
         let mut world = random_world(Rules::Ours, seed, TraceMode::Off);
         world.begin_chaos();
         for check in 1..=CHECKS {
-            let (after, before) = (check - 1, check);
+            let after = check - 1;
+            let before = check;
             world.run_until(world.options.chaos_ms * 1_000 * after / CHECKS);
             let end = world.options.chaos_ms * 1_000 * before / CHECKS;
             while world.now < end && !is_between_two_copies(&world) && world.step() {}
@@ -56,7 +56,8 @@ const CUT_WITHIN: u64 = 30_000_000;
 #[test]
 fn status_matches_simulated_state_after_power_cut() {
     let fixture = Fixture::empty();
-    let (mut seen, mut cuts) = (Seen::default(), 0);
+    let mut seen = Seen::default();
+    let mut cuts = 0;
     let kinds = [Cut::Lost, Cut::Whole, Cut::Torn, Cut::Mixed];
     for (seed, &cut) in (1_000..1_000 + CUT_SEEDS).zip(kinds.iter().cycle()) {
         let mut world = random_world(Rules::Ours, seed, TraceMode::Off);
@@ -108,7 +109,7 @@ struct StatusCheck<'a> {
 
 impl<'a> StatusCheck<'a> {
     fn at(world: &'a World, fixture: &Fixture, seed: u64) -> Self {
-        let image: PathBuf = fixture.image();
+        let image = fixture.image();
         std::fs::write(&image, world.image()).unwrap();
         Self {
             world,
@@ -141,7 +142,8 @@ impl<'a> StatusCheck<'a> {
     }
 
     fn check_leader(&self, seen: &mut Seen) {
-        let (world, server) = (self.world, &self.status["server"]);
+        let world = self.world;
+        let server = &self.status["server"];
         let named = (!server.is_null()).then(|| Ballot {
             term: Term(server["term"].as_u64().unwrap()),
             rid: rid_of(&server["rid"]),

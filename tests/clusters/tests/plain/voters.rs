@@ -37,7 +37,8 @@ impl Seats {
     }
 
     fn command(&self, verb: &str, seat: usize, device: &str) -> Command {
-        let (addr, seat) = (&self.1[seat - 1], seat.to_string());
+        let addr = &self.1[seat - 1];
+        let seat = seat.to_string();
         let mut command = self
             .0
             .command(&[verb, device, "--server-addr", addr, "--seat", &seat]);
@@ -52,22 +53,22 @@ impl Seats {
     }
 
     fn trust_disk(&self, device: &str) -> Option<i32> {
-        let mut command: Command = self.0.command(&["trust-disk", device]);
+        let mut command = self.0.command(&["trust-disk", device]);
         command.env("OSTRAKON_STATE_DIR", self.path("state"));
         command.output().unwrap().status.code()
     }
 
     /// Serves another volume at the first address. Unless it `is_known`, it runs as if on another host.
     fn other_volume(&self, name: &str, is_known: bool) -> Node {
-        let image: String = self.path(name);
-        let format: &str = "format --size=8M --quorum-count=1 --store --no-fence";
+        let image = self.path(name);
+        let format = "format --size=8M --quorum-count=1 --store --no-fence";
         self.0
-            .expect(0, &Vec::from_iter(format.split(' ').chain([&*image])));
-        let mut command: Command = self.command("mount", 1, &image);
+            .expect(0, &format.split(' ').chain([&*image]).collect::<Vec<_>>());
+        let mut command = self.command("mount", 1, &image);
         command
             .arg("--json")
             .envs((!is_known).then(|| ("OSTRAKON_RUNTIME_DIR", self.path("elsewhere"))));
-        let mut other: Node = Node::start(command);
+        let mut other = Node::start(command);
         other.wait("store_ready");
         other
     }
@@ -82,7 +83,7 @@ impl Seats {
             "--server-addr",
             &free_addr(),
         ];
-        let mut command: Command = self.0.command(&arguments);
+        let mut command = self.0.command(&arguments);
         command.env("OSTRAKON_STATE_DIR", self.path("state"));
         Node::start(command)
     }
@@ -105,7 +106,8 @@ impl Seats {
 
     /// The file of the first host's unit, with these extra options.
     fn unit_file(&self, options: &str) -> String {
-        let (path, image) = (self.path("etcd.conf"), self.0.image());
+        let path = self.path("etcd.conf");
+        let image = self.0.image();
         let line = format!(
             "OSTRAKON_ARGS={} --server-addr {} --seat 1 {options}\r\n",
             image.display(),
@@ -126,10 +128,8 @@ impl Seats {
 #[test]
 fn status_move_and_drill_accept_unit_config_file() {
     let seats = Seats::new();
-    let (unit, mut first) = (
-        seats.unit_file("--listen-client-urls http://127.0.0.1:2379"),
-        seats.leader(),
-    );
+    let unit = seats.unit_file("--listen-client-urls http://127.0.0.1:2379");
+    let mut first = seats.leader();
     seats.expect_output(0, &["status", &unit], ": degraded\n");
     seats.expect_output(0, &["status", &unit], "no other host can take over");
     seats.expect_output(6, &["status", &unit, "--require-successor"], "No host is known");
@@ -162,18 +162,18 @@ fn status_move_and_drill_accept_unit_config_file() {
 
 #[test]
 fn mismatched_settings_degrade_health_but_allow_move() {
-    let seats: Seats = Seats::new();
+    let seats = Seats::new();
     let start = |seat: usize, options: &[&str]| -> Node {
-        let mut command: Command = seats.command("etcd", seat, "IMAGE");
+        let mut command = seats.command("etcd", seat, "IMAGE");
         command
             .args(["--json", "--listen-client-urls=http://127.0.0.1:0"])
             .args(options);
         Node::start(command)
     };
-    let mut first: Node = start(1, &[]);
+    let mut first = start(1, &[]);
     first.wait("store_ready");
     let _second: Node = start(2, &["--max-txn-ops=9", "--silence-ms=2000"]);
-    let mut status: serde_json::Value = serde_json::Value::Null;
+    let mut status = serde_json::Value::Null;
     until("the standby's report", || {
         status = seats.0.json(&["status", "IMAGE", "--json"])["leader"].take();
         status["successors"][0] == seats.1[1]
@@ -233,7 +233,8 @@ fn check_accepts_gateway_options() {
 #[test]
 fn voter_with_copied_disk_does_not_lead_even_after_its_restart() {
     let seats = Seats::new();
-    let (mut leader, copy) = (seats.leader(), seats.path("copy"));
+    let mut leader = seats.leader();
+    let copy = seats.path("copy");
     fs::copy(seats.0.image(), &copy).unwrap();
     let check = |device| seats.command("check", 2, device).output().unwrap().status.code();
     assert_eq!([check("IMAGE"), check(&copy)], [Some(0), Some(3)]);
@@ -265,7 +266,8 @@ fn voter_with_copied_disk_does_not_lead_even_after_its_restart() {
     );
     assert_eq!(seats.trust_disk(&copy), Some(3), "a proven clone");
     drop(clone);
-    let (_leader, mut repaired) = (seats.leader(), seats.start(2, "IMAGE"));
+    let _leader = seats.leader();
+    let mut repaired = seats.start(2, "IMAGE");
     assert_eq!(repaired.wait("restored")["part"], "shared_disk");
 }
 
@@ -273,7 +275,8 @@ fn voter_with_copied_disk_does_not_lead_even_after_its_restart() {
 fn disk_clone_from_earlier_term_is_detected() {
     for is_copied_while_off in [false, true] {
         let seats = Seats::new();
-        let (mut leader, copy) = (seats.leader(), seats.path("copy"));
+        let mut leader = seats.leader();
+        let copy = seats.path("copy");
         fs::copy(seats.0.image(), &copy).unwrap();
         leader.expect_clean_stop();
         if is_copied_while_off {
@@ -291,13 +294,13 @@ fn disk_clone_from_earlier_term_is_detected() {
 #[test]
 fn other_volume_at_leader_address_blocks_election_until_identified_or_cleared() {
     for is_on_this_host in [true, false] {
-        let seats: Seats = Seats::new();
+        let seats = Seats::new();
         seats.leader().expect_clean_stop();
         let _other: Node = seats.other_volume("other", false);
-        let mut voter: Node = seats.start(2, "IMAGE");
+        let mut voter = seats.start(2, "IMAGE");
         assert_eq!(voter.wait("impaired")["part"], "shared_disk");
         seats.await_clone_record();
-        let mut status: Command = seats.0.command(&["status", "IMAGE"]);
+        let mut status = seats.0.command(&["status", "IMAGE"]);
         status.env("OSTRAKON_STATE_DIR", seats.path("state"));
         until("the advice", || {
             String::from_utf8_lossy(&status.output().unwrap().stdout).contains("run `ostrakon trust-disk /")
@@ -320,15 +323,16 @@ fn other_volume_at_leader_address_blocks_election_until_identified_or_cleared() 
 
 #[test]
 fn unidentified_leader_blocks_election_again_after_clone_record_is_cleared() {
-    let seats: Seats = Seats::new();
+    let seats = Seats::new();
     seats.leader().expect_clean_stop();
     // The voter must not win in between.
     seats
         .0
         .expect(0, &["set-quorum-count", "IMAGE", "2", "--voters-are-stopped"]);
-    let (mut other, mut voter): (Node, Node) = (seats.other_volume("other", false), seats.start(2, "IMAGE"));
+    let mut other = seats.other_volume("other", false);
+    let mut voter = seats.start(2, "IMAGE");
     voter.wait("impaired");
-    let standby: Node = seats.join("other");
+    let standby = seats.join("other");
     assert_eq!(voter.wait("restored")["part"], "shared_disk");
     drop(standby);
     other.signal(Signal::KILL);
@@ -340,15 +344,17 @@ fn unidentified_leader_blocks_election_again_after_clone_record_is_cleared() {
 /// The recorded leader may have been this volume's own, so its successor at that address proves nothing.
 #[test]
 fn later_volume_at_same_address_does_not_clear_clone_record() {
-    let seats: Seats = Seats::new();
+    let seats = Seats::new();
     seats.leader().expect_clean_stop();
-    let (mut first, mut voter): (Node, Node) = (seats.other_volume("first", false), seats.start(2, "IMAGE"));
+    let mut first = seats.other_volume("first", false);
+    let mut voter = seats.start(2, "IMAGE");
     voter.wait("impaired");
     seats.await_clone_record();
     voter.signal(Signal::KILL);
     voter.wait_exit();
     first.expect_clean_stop();
-    let (_later, mut voter): (Node, Node) = (seats.other_volume("later", true), seats.start(2, "IMAGE"));
+    let _later: Node = seats.other_volume("later", true);
+    let mut voter = seats.start(2, "IMAGE");
     assert_eq!(voter.wait("impaired")["part"], "shared_disk");
     std::thread::sleep(std::time::Duration::from_secs(5));
     assert!(
@@ -365,8 +371,9 @@ fn later_volume_at_same_address_does_not_clear_clone_record() {
 fn status_reports_full_client_table_instead_of_dead_leader() {
     let seats = Seats::new();
     let format = "format IMAGE --force --quorum-count=1 --store --no-fence --clients-max=2";
-    seats.0.expect(0, &Vec::from_iter(format.split(' ')));
-    let (_leader, mut standby) = (seats.leader(), seats.start(2, "IMAGE"));
+    seats.0.expect(0, &format.split(' ').collect::<Vec<_>>());
+    let _leader = seats.leader();
+    let mut standby = seats.start(2, "IMAGE");
     standby.wait("connected");
     seats.expect_output(0, &["status", "IMAGE"], "client table is full");
 }

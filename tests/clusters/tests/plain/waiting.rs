@@ -25,7 +25,8 @@ fn expect(node: &mut Node, what: &str, words: &str) -> Value {
 #[test]
 fn client_and_voter_report_what_they_wait_for() {
     let fixture = Fixture::formatted("2");
-    let (mut voter, mut leader) = (fixture.voter(&[]), fixture.voter(&[]));
+    let mut voter = fixture.voter(&[]);
+    let mut leader = fixture.voter(&[]);
     leader.wait("connected");
     if voter.wait("connected")["server_rid"] == json!(voter.rid()) {
         std::mem::swap(&mut voter, &mut leader);

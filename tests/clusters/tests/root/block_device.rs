@@ -67,7 +67,8 @@ fn block_device_is_formatted_mounted_and_taken_over() {
     let (_, error) = fixture.expect(3, &FORMAT);
     assert!(error.contains("ostrakon volume"), "{error}");
 
-    let (mut first, mut second) = (fixture.voter(&[]), fixture.voter(&[]));
+    let mut first = fixture.voter(&[]);
+    let mut second = fixture.voter(&[]);
     let server = second.wait("connected")["server_rid"].clone();
     first.wait("connected");
     let (_, error) = fixture.expect(3, &FORMAT);
@@ -109,7 +110,7 @@ fn service_on_a_block_device_must_name_its_disks() {
         (0, "check", "--fence lease -- true"),
     ] {
         let line = format!("{command} IMAGE --server-addr {} {options}", free_addr());
-        let (_, error) = device.fixture.expect(code, &Vec::from_iter(line.split(' ')));
+        let (_, error) = device.fixture.expect(code, &line.split(' ').collect::<Vec<_>>());
         assert_eq!(
             error.contains("no disks configured"),
             code == 2,
@@ -151,7 +152,8 @@ fn node_opens_block_device_exclusively_or_warns() {
         options.read(true).custom_flags(OFlags::EXCL.bits().cast_signed());
         options.open(&device.device)
     };
-    let (mut first, mut second) = (fixture.voter(&[]), fixture.voter(&[]));
+    let mut first = fixture.voter(&[]);
+    let mut second = fixture.voter(&[]);
     first.wait("connected");
     second.wait("connected");
     assert!(claim().is_err(), "others can claim the device");

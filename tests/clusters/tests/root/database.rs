@@ -33,8 +33,10 @@ fn count_until_it_breaks(database: SocketAddr, at_least: u64, kill: impl FnOnce(
         );
     };
     let mut responses = BufReader::new(stream.try_clone().unwrap());
-    let (mut stream, mut kill) = (stream, Some(kill));
-    let (mut acknowledged, mut count) = (0, 0);
+    let mut stream = stream;
+    let mut kill = Some(kill);
+    let mut acknowledged = 0;
+    let mut count = 0;
     loop {
         let mut response = String::new();
         let sent = stream.write_all(b"INCR counter\r\n");
@@ -79,7 +81,8 @@ fn has_redis(test: &str) -> bool {
 fn host(fixture: &Fixture, addr: &str, port: u16, bind: &str, wrap: impl Fn(Command) -> Command) -> Node {
     let data = fixture.image().with_file_name("data");
     fs::create_dir_all(&data).unwrap();
-    let (port, dir) = (port.to_string(), data.to_str().unwrap());
+    let port = port.to_string();
+    let dir = data.to_str().unwrap();
     let own = [
         "run",
         "IMAGE",
@@ -161,7 +164,8 @@ fn redis_fails_over_after_whole_host_is_killed() {
     leader.wait("program_started");
     let mut acknowledged = 0;
     for round in 0..=ROUNDS {
-        let (leads, waits) = (round % 2, (round + 1) % 2);
+        let leads = round % 2;
+        let waits = (round + 1) % 2;
         let mut next = host(waits);
         next.wait("connected");
         // The writer runs on the host that survives.
@@ -221,10 +225,8 @@ fn manual_commands_work_as_written() {
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let (out, err) = (
-        String::from_utf8_lossy(&ended.stdout),
-        String::from_utf8_lossy(&ended.stderr),
-    );
+    let out = String::from_utf8_lossy(&ended.stdout);
+    let err = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success(), "{out}\n{err}");
     for reported in ["\nOK\n", "\nDelphi\n", " since term 2, at 10.0.0.2:7000"] {
         assert!(out.contains(reported), "{reported:?} is not in\n{out}\n{err}");

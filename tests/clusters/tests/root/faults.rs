@@ -14,7 +14,7 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
     if let Err(why) = Lan::new(0) {
         return skipped::note("half-dead hosts", &format!("no network namespaces: {why}"));
     }
-    let mut rows: Vec<(Program, Victim, Fault)> = vec![
+    let mut rows = vec![
         (Program::Etcd, Victim::Leader, Fault::LinkAndAddressGone),
         (Program::Etcd, Victim::Both, Fault::LinkAndAddressGone),
         (Program::Etcd, Victim::Standby, Fault::DiskHangs),
@@ -29,16 +29,17 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
         Ok(_) => rows.push((Program::Run, Victim::Standby, Fault::PortRejected)),
         Err(why) => skipped::note("blocked ports", &format!("no nftables: {why}")),
     }
-    match ostrakon_harness::processes::is_installed("openssl") {
-        true => rows.push((Program::Etcd, Victim::Standby, Fault::CertificateExpired)),
-        false => skipped::note("etcd with TLS", "openssl is missing"),
+    if ostrakon_harness::processes::is_installed("openssl") {
+        rows.push((Program::Etcd, Victim::Standby, Fault::CertificateExpired));
+    } else {
+        skipped::note("etcd with TLS", "openssl is missing");
     }
     // Voters run at real-time priority, so all rows at once would stall each other and the other suites.
     const PARALLEL_ROWS: usize = 4;
     for batch in rows.chunks(PARALLEL_ROWS) {
         std::thread::scope(|scope| {
             for &(program, victim, fault) in batch {
-                let row: Row = Row {
+                let row = Row {
                     program,
                     victim,
                     fault,
@@ -52,12 +53,12 @@ fn partially_failed_host_hands_over_or_reports_and_recovers() {
 #[test]
 #[ignore = "needs root"]
 fn witness_on_replica_host_degrades_verdict_except_on_loopback() {
-    let lan: Lan = match Lan::new(3) {
+    let lan = match Lan::new(3) {
         Ok(lan) => lan,
         Err(why) => return skipped::note("a local witness", &format!("no network namespaces: {why}")),
     };
     for (lan, words) in [(Some(lan), "share a filesystem"), (None, ": healthy\n")] {
-        let mut hosts: Mirrored = Mirrored::new(binary_under_test(), lan).unwrap();
+        let mut hosts = Mirrored::new(binary_under_test(), lan).unwrap();
         hosts.create("8M").unwrap();
         until(words, || {
             hosts
@@ -70,11 +71,11 @@ fn witness_on_replica_host_degrades_verdict_except_on_loopback() {
 #[test]
 #[ignore = "needs root"]
 fn partitioned_standby_sees_the_leader_on_the_witness() {
-    let lan: Lan = match Lan::new(3) {
+    let lan = match Lan::new(3) {
         Ok(lan) => lan,
         Err(why) => return skipped::note("a partitioned standby", &format!("no network namespaces: {why}")),
     };
-    let mut hosts: Mirrored = Mirrored::new(binary_under_test(), Some(lan)).unwrap();
+    let mut hosts = Mirrored::new(binary_under_test(), Some(lan)).unwrap();
     hosts.create("8M").unwrap();
     hosts.stop(1).unwrap();
     hosts.lan.as_ref().unwrap().isolate(1).unwrap();
@@ -83,7 +84,7 @@ fn partitioned_standby_sees_the_leader_on_the_witness() {
         (hosts.run(1, "status WITNESS"))
             .is_ok_and(|text| text.contains("is alive") && !text.contains("promote"))
     });
-    let refusal: String = (hosts.run(1, "mirror promote WITNESS --copy COPY --accept-loss"))
+    let refusal = (hosts.run(1, "mirror promote WITNESS --copy COPY --accept-loss"))
         .unwrap_err()
         .to_string();
     assert!(refusal.contains("has just written to the witness"), "{refusal}");

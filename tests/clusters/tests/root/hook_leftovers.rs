@@ -162,7 +162,8 @@ fn hidden_disk_writer_prevents_clean_stop() {
         let mut writer = host.shell("exec python3 -c \"$1\"").arg(script).spawn().unwrap();
         host.await_file("hidden");
         voter.signal(Signal::TERM);
-        let (hook, code) = (voter.wait("hook"), voter.wait_exit().code());
+        let hook = voter.wait("hook");
+        let code = voter.wait_exit().code();
         writer.kill().unwrap();
         writer.wait().unwrap();
         assert!(

@@ -35,15 +35,15 @@ impl Lun {
             skipped::note("a hung block device", "needs root, loop devices and io_uring");
             return Ok(None);
         }
-        let hosts: Mirrored = Mirrored::new(binary_under_test(), None)?;
-        let server: Child = Command::new("setsid")
+        let hosts = Mirrored::new(binary_under_test(), None)?;
+        let server = Command::new("setsid")
             .args(["unshare", "--mount", "sh", "-ec", SERVER])
             .arg(hosts.path(0, Device::Witness))
             .current_dir(hosts.cluster.dir())
             .stdin(Stdio::piped())
             .spawn()
             .unwrap();
-        let lun: Self = Self { server, hosts };
+        let lun = Self { server, hosts };
         until("a loop device", || lun.hosts.path(0, Device::Witness).exists());
         Ok(Some(lun))
     }
@@ -56,9 +56,9 @@ impl Lun {
     }
 
     fn start(&self, host: usize, line: &str) -> Process {
-        let log: tempfile::NamedTempFile = tempfile::NamedTempFile::new().unwrap();
+        let log = tempfile::NamedTempFile::new().unwrap();
         let [stdout, stderr] = [(); 2].map(|()| log.as_file().try_clone().unwrap());
-        let child: Child = self
+        let child = self
             .hosts
             .command(host, line)
             .stdout(stdout)
@@ -84,7 +84,7 @@ struct Process {
 impl Process {
     fn logs(&self, expected: &str) -> Result<()> {
         retry("a log line", || {
-            let log: String = fs::read_to_string(&self.log).unwrap();
+            let log = fs::read_to_string(&self.log).unwrap();
             ensure(log.contains(expected), || format!("expected {expected:?}: {log}"))
         })
     }
@@ -120,7 +120,7 @@ mod timed {
         "--silence-ms 8000".clone_into(&mut lun.hosts.options);
         lun.hosts.run(0, "mirror create WITNESS --copy COPY --size 16M")?;
         lun.hosts.boot(0)?;
-        let mut standby: Process = lun.start(1, "mount WITNESS VOTER");
+        let mut standby = lun.start(1, "mount WITNESS VOTER");
         standby.logs("both replicas are in sync")?;
         lun.hang();
         standby.logs("it does not respond")?;
@@ -140,15 +140,15 @@ mod timed {
         };
         lun.hosts
             .run(0, "format WITNESS --quorum-count 1 --store --no-fence")?;
-        let addr: std::net::SocketAddr = lun.hosts.cluster.free_addr()?;
-        let voter: Process = lun.start(
+        let addr = lun.hosts.cluster.free_addr()?;
+        let voter = lun.start(
             0,
             &format!("mount WITNESS --seat 1 --server-addr {addr} --unmount-timeout-ms 600000"),
         );
         lun.hosts.run(0, "kv put WITNESS town Delphi")?;
         lun.hang();
-        let device: String = lun.hosts.path(0, Device::Witness).display().to_string();
-        let mut status: Process = lun.start(0, "status WITNESS");
+        let device = lun.hosts.path(0, Device::Witness).display().to_string();
+        let mut status = lun.start(0, "status WITNESS");
         status.exits(1)?;
         status.logs(&format!("{device} does not respond"))?;
         voter.terminate();

@@ -25,14 +25,19 @@ fn stop_during_direct_write(options: &[&str], waits: bool) {
     let Some(rig) = DiskRig::new("a write in flight") else {
         return;
     };
-    let (dir, file) = (rig.path("folder0"), rig.path("folder0/disk"));
+    let dir = rig.path("folder0");
+    let file = rig.path("folder0/disk");
     command("mount", &[&rig.disks[0], &dir]).unwrap();
     fs::write(&file, vec![0; 1 << 20]).unwrap();
     let disk = command("losetup", &["--find", "--show", &file]).unwrap();
     let options = options
         .iter()
         .map(|&word| if word == "DISK" { &disk } else { word });
-    let mut host = rig.host(1, &[AGENT, &Vec::from_iter(options)].concat(), RUNS);
+    let mut host = rig.host(
+        1,
+        &[AGENT, &options.into_iter().collect::<Vec<_>>()].concat(),
+        RUNS,
+    );
     rig.wait_for("runs");
 
     command("fsfreeze", &["--freeze", &dir]).unwrap();
@@ -52,9 +57,10 @@ fn stop_during_direct_write(options: &[&str], waits: bool) {
     }
     host.signal(Signal::TERM);
     host.wait("program_ended");
-    match waits {
-        true => std::thread::sleep(Duration::from_millis(400)),
-        false => drop(host.wait("program_gone")),
+    if waits {
+        std::thread::sleep(Duration::from_millis(400));
+    } else {
+        host.wait("program_gone");
     }
     let was_gone = host
         .events_so_far()
@@ -83,10 +89,8 @@ fn keeps_waiting_for_write_during_fd_exhaustion() {
     let Some(rig) = DiskRig::new("a passing shortage") else {
         return;
     };
-    let (fake, counter) = (
-        rig.path("inflight"),
-        rig.disks[1].replace("/dev", "/sys/block") + "/inflight",
-    );
+    let fake = rig.path("inflight");
+    let counter = rig.disks[1].replace("/dev", "/sys/block") + "/inflight";
     fs::write(&fake, "0 1\n").unwrap();
     let options = [AGENT, &["--disk", &rig.disks[1]]].concat();
     let mut host = start_with_fake(&fake, &counter, &rig.command(1, &options, RUNS));
@@ -211,7 +215,8 @@ fn disabled_iostats_prevents_start_and_clean_stop() {
     let Some(rig) = DiskRig::new("a disk without counters") else {
         return;
     };
-    let (file, mut host) = (rig.path("iostats"), host_with_counters(&rig, "0\n"));
+    let file = rig.path("iostats");
+    let mut host = host_with_counters(&rig, "0\n");
     let failed = host.wait("program_failed");
     assert!(failed.to_string().contains("queue/iostats"), "{failed}");
     fs::write(&file, "1\n").unwrap();
@@ -256,11 +261,13 @@ fn stop_with_busy_filesystem(rig: &DiskRig, mut host: Node, mkfs: &str, disks: u
     rig.wait_for("runs");
     let dir = rig.path("folder0");
     command("mount", &[&rig.disks[0], &dir]).unwrap();
-    let disks = Vec::from_iter((0..disks).map(|number| {
-        let file = format!("{dir}/disk{number}");
-        fs::File::create(&file).unwrap().set_len(128 << 20).unwrap();
-        command("losetup", &["--find", "--show", &file]).unwrap()
-    }));
+    let disks: Vec<_> = (0..disks)
+        .map(|number| {
+            let file = format!("{dir}/disk{number}");
+            fs::File::create(&file).unwrap().set_len(128 << 20).unwrap();
+            command("losetup", &["--find", "--show", &file]).unwrap()
+        })
+        .collect();
     let script = format!(
         "{mkfs} $@ >/dev/null && mount $1 $0 && fsfreeze --freeze {dir} && echo frozen >>{} && \
          touch $0/new && sync $0/new; umount $0",

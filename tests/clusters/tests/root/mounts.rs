@@ -51,7 +51,8 @@ fn service_mounts_two_subvolumes_of_one_btrfs() {
         return ostrakon_harness::skipped::note(test, "no btrfs here");
     }
     let Some(rig) = DiskRig::new(test) else { return };
-    let (disk, dirs) = (&rig.disks[0], ["folder0", "folder1"].map(|name| rig.path(name)));
+    let disk = &rig.disks[0];
+    let dirs = ["folder0", "folder1"].map(|name| rig.path(name));
     let make = "mkfs.btrfs -qf --mixed $0 && mount $0 $1 && btrfs subvolume create $1/a && btrfs subvolume create $1/b";
     command("unshare", &["--mount", "sh", "-c", make, disk, &dirs[0]]).unwrap();
     let [a, b] =
@@ -122,7 +123,9 @@ fn after_failed_unmount(test: &str) -> Option<DiskRig> {
 }
 
 fn fail_unmount(rig: &DiskRig) {
-    let (disk, dir, copy) = (&rig.disks[0], rig.path("folder0"), rig.path("copy"));
+    let disk = &rig.disks[0];
+    let dir = rig.path("folder0");
+    let copy = rig.path("copy");
     let script = ["--mount", "sh", "-c", FAIL_UNMOUNT, disk, &dir, &copy];
     command("unshare", &script).unwrap();
 }
@@ -134,7 +137,8 @@ fn operator_mount_loses_nothing_after_journal_rescue() {
     let Some(rig) = DiskRig::new("a rescue by hand") else {
         return;
     };
-    let (disk, dir) = (&rig.disks[1], rig.path("folder1"));
+    let disk = &rig.disks[1];
+    let dir = rig.path("folder1");
     let _held = hold_first_page(disk);
     fail_unmount(&rig);
     rig.fixture.expect(0, &["rescue-journal", disk]);
@@ -200,7 +204,8 @@ fn rescue_journal_refuses_directory_and_disk_that_is_in_use() {
     let Some(rig) = DiskRig::new("a refused rescue") else {
         return;
     };
-    let (disk, dir) = (&rig.disks[0], rig.path("folder0"));
+    let disk = &rig.disks[0];
+    let dir = rig.path("folder0");
     rig.fixture.expect(2, &["rescue-journal", &dir]);
     let filesystem = format!("--filesystem={disk}={dir}");
     let _host = rig.host(
@@ -219,7 +224,8 @@ fn journal_that_failed_unmount_has_marked_as_empty_is_replayed() {
     let Some(rig) = after_failed_unmount("a failed unmount") else {
         return;
     };
-    let (disk, dir) = (&rig.disks[0], rig.path("folder0"));
+    let disk = &rig.disks[0];
+    let dir = rig.path("folder0");
     let filesystem = format!("--filesystem={disk}={dir}");
     // The second start finds the same error in the superblock, and a journal that is really empty.
     for start in 1..=2 {
@@ -243,7 +249,8 @@ fn rescue_journal_saves_journal_without_error_flag_and_skips_empty_journal() {
         let Some(rig) = DiskRig::new("a failed thaw") else {
             return;
         };
-        let (disk, dir) = (&rig.disks[0], rig.path("folder0"));
+        let disk = &rig.disks[0];
+        let dir = rig.path("folder0");
         command("sh", &["-c", "mke2fs -qF $1 $0", disk, format]).unwrap();
         rig.fixture.expect(0, &["rescue-journal", disk]);
         assert!(
@@ -277,7 +284,9 @@ fn journal_is_not_discarded_if_write_that_saves_it_fails() {
     let Some(rig) = after_failed_unmount("a failed rescue of a journal") else {
         return;
     };
-    let (disk, dir, tools) = (&rig.disks[0], rig.path("folder0"), rig.path("tools"));
+    let disk = &rig.disks[0];
+    let dir = rig.path("folder0");
+    let tools = rig.path("tools");
     let _monitor = File::open(disk).unwrap();
     let make = r#"mkdir $0 && echo "$1" >$0/debugfs && chmod +x $0/debugfs"#;
     command("sh", &["-c", make, &tools, FAIL_DEBUGFS_ONCE]).unwrap();
@@ -387,7 +396,8 @@ fn hold_page_and_write_elsewhere(rig: &DiskRig) -> impl Sized + use<> {
 }
 
 fn hold_first_page(disk: &str) -> impl Sized + use<> {
-    let (backup, (reader, pipe)) = (File::open(disk).unwrap(), std::io::pipe().unwrap());
+    let backup = File::open(disk).unwrap();
+    let (reader, pipe) = std::io::pipe().unwrap();
     rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
     (backup, reader)
 }

@@ -43,7 +43,7 @@ fn loses_nothing(recipe: &Recipe) -> Result<()> {
             site.await_service(1 - host).map(drop)
         })?;
         let stored = recipe.numbers(&site)?;
-        let lost = Vec::from_iter(writer.acknowledged.difference(&stored));
+        let lost: Vec<_> = writer.acknowledged.difference(&stored).collect();
         assert!(lost.is_empty(), "{}", site.failed(&format!("lost: {lost:?}")));
         repair(&mut site, host)?;
     }

@@ -180,7 +180,7 @@ fn btrfs_replicas_disable_copy_on_write() -> Result<()> {
         "2"
     );
     for attribute in ["c", "m"] {
-        let directory: String = format!("data/{attribute}");
+        let directory = format!("data/{attribute}");
         pair.sh(&format!("mkdir {directory}; chattr +{attribute} {directory}"))?;
         for command in [
             format!("mirror create {attribute} --copy {directory}/replica --size 16M"),
@@ -206,7 +206,7 @@ fn detects_witness_on_replica_filesystem_behind_bind_mount() -> Result<()> {
         "$0" mount other --copy data/replica --seat 1 --server-addr 10.0.0.1:340 >/dev/null &
         trap "kill $!; wait" EXIT
         for try in $(seq 120); do "$0" status other | grep 'share a filesystem' && exit; sleep 0.5; done; false"#;
-    let voter: Command = within(
+    let voter = within(
         &["unshare", "--net", "sh", "-ec", VOTER],
         &pair.hosts.command(1, ""),
     );

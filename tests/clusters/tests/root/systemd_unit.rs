@@ -74,7 +74,8 @@ impl Systemd {
             .stdout(Stdio::null())
             .spawn()
             .map_err(|error| error.to_string())?;
-        let (mut systemd, started_at) = (Self { unshare, group }, Instant::now());
+        let mut systemd = Self { unshare, group };
+        let started_at = Instant::now();
         while !systemd.succeeds("systemctl is-system-running") {
             if systemd.unshare.try_wait().is_ok_and(|ended| ended.is_some())
                 || started_at.elapsed().as_secs() > 20
@@ -99,7 +100,7 @@ impl Systemd {
         let options = "run IMAGE --json --server-addr=127.0.0.1:340 --fence=agent:false --io-timeout-ms=300";
         let inner = rig
             .fixture
-            .command(&[&Vec::from_iter(options.split(' ')), more].concat());
+            .command(&[&options.split(' ').collect::<Vec<_>>(), more].concat());
         let mut outer = self.inside().unwrap();
         // Commands write to the same stream as the events.
         let only_events = r#"exec 3>&2; exec "$@" 2> >(exec grep --line-buffered '^{' >&3)"#;
@@ -199,7 +200,8 @@ fn failed_stop_command_or_leftover_process_prevents_clean_stop() {
 #[ignore = "needs root"]
 fn disk_left_in_use_by_unit_prevents_clean_stop_across_restart() {
     let Some((rig, systemd)) = booted() else { return };
-    let (options, dir) = (["--unit=mounts", "--disk", &rig.disks[0]], rig.path("folder0"));
+    let options = ["--unit=mounts", "--disk", &rig.disks[0]];
+    let dir = rig.path("folder0");
     let mut host = systemd.run(&rig, &options);
     host.wait("program_ready");
     // No mount table shows the filesystem any more.

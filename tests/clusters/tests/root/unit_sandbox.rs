@@ -1,6 +1,6 @@
 //! `check` against a real systemd: it must fail exactly if the packaged unit, with a drop-in, does not start.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use ostrakon_harness::cargo::{binary_under_test, workspace};
 
@@ -30,7 +30,7 @@ systemctl daemon-reload
 "#;
 
 fn run(systemd: &Systemd, script: &str, arguments: [&str; 2]) -> Output {
-    let mut shell: Command = systemd.inside().unwrap();
+    let mut shell = systemd.inside().unwrap();
     shell
         .args(["sh", "-ec", script])
         .args(arguments)
@@ -43,7 +43,7 @@ fn run(systemd: &Systemd, script: &str, arguments: [&str; 2]) -> Output {
 fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
     let Some((_rig, systemd)) = booted() else { return };
     let unit = workspace().join("platform-linux/packaging/ostrakon@.service");
-    let installed: Output = run(
+    let installed = run(
         &systemd,
         INSTALL,
         [binary_under_test(), &unit].map(|path| path.to_str().unwrap()),
@@ -132,8 +132,8 @@ fn check_predicts_whether_a_unit_with_a_drop_in_starts() {
             "not checked",
         ),
     ] {
-        let checked: Output = run(&systemd, CHECK, [&drop_in, &format!("{directory}/a.prom")]);
-        let report: String = String::from_utf8_lossy(&checked.stdout).into_owned();
+        let checked = run(&systemd, CHECK, [&drop_in, &format!("{directory}/a.prom")]);
+        let report = String::from_utf8_lossy(&checked.stdout).into_owned();
         assert_eq!(
             systemd.succeeds("systemctl start ostrakon@a"),
             starts,

@@ -117,7 +117,8 @@ fn clients_from(fixture: &Fixture, clients: usize, sources: Vec<Ipv4Addr>) -> Lo
 
 /// Starts a flood at this port, and calls `then` when the queue is full.
 fn during_flood(port: SocketAddr, then: impl FnOnce()) {
-    let (over, opened) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let over = AtomicBool::new(false);
+    let opened = AtomicUsize::new(0);
     thread::scope(|scope| {
         let _ends = StopOnDrop(&over);
         scope.spawn(|| Flood::new(port).run(&over, &opened));

@@ -79,7 +79,8 @@ fn tolerates_attack(name: &str, attackers: &[Attacker]) -> Result<()> {
 
 /// Opens connections and sends nothing. Keeps as many open as it may.
 fn silence(target: &Target, over: &AtomicBool, _rng: Rng) -> u32 {
-    let (mut held, mut opened) = (Vec::new(), 0);
+    let mut held = Vec::new();
+    let mut opened = 0;
     while !over.load(Ordering::Relaxed) {
         if let Ok(stream) = TcpStream::connect_timeout(&target.port, Duration::from_secs(1)) {
             opened += 1;
@@ -119,7 +120,8 @@ fn flood(target: &Target, over: &AtomicBool, _rng: Rng) -> u32 {
 
 /// Sends only a part of a valid hello, as fast as it can and on many connections.
 fn half_open(target: &Target, over: &AtomicBool, mut rng: Rng) -> u32 {
-    let (mut held, mut opened) = (Vec::new(), 0);
+    let mut held = Vec::new();
+    let mut opened = 0;
     while !over.load(Ordering::Relaxed) {
         let Ok(mut stream) = target.connect() else {
             continue;

@@ -57,7 +57,8 @@ fn hung_disk_does_not_block_networking() -> Result<()> {
     // The new client's record keeps the disk busy from now on. A loop that waits for the disk would stall.
     let newcomer = start_clients(1)?;
     std::thread::sleep(STALL);
-    let (lost, welcomes) = (mounted.losses(), newcomer.welcomes());
+    let lost = mounted.losses();
+    let welcomes = newcomer.welcomes();
     ensure(lost == 0, || {
         let words = format!("{lost} clients lost their connection while the disk hung");
         cluster.failed(&words).to_string()

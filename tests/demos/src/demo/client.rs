@@ -63,7 +63,8 @@ impl Client {
         value: &str,
         Watch(addr, watch): &mut Watch,
     ) -> Result<()> {
-        let (from, sent) = (cluster.log().mark(), Instant::now());
+        let from = cluster.log().mark();
+        let sent = Instant::now();
         self.print(&format!("the client sends `put {KEY} {value}`"));
         let request = json!({ "key": encoded(KEY), "value": encoded(value) });
         let revision = number(&call(*addr, "kv/put", &request)?.next()?["header"]["revision"])?;

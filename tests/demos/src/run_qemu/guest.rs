@@ -90,10 +90,8 @@ impl Qemu {
             let mut command = self.command(cluster, number, host, name);
             command.stdin(OwnedFd::from(theirs)).stdout(OwnedFd::from(other));
             let id = cluster.start(name, options, command)?;
-            let (line, log) = (
-                ours.try_clone().during("sharing a control line")?,
-                cluster.log().clone(),
-            );
+            let line = ours.try_clone().during("sharing a control line")?;
+            let log = cluster.log().clone();
             let switch = self.switch.clone();
             thread::spawn(move || follow(&line, id, &log, &switch));
             host.line = Some(ours);
@@ -233,7 +231,7 @@ pub(super) fn settings_board(firmware: &Path, slot: &str) -> Command {
 
 /// The board of the FRAM example in this slot.
 pub(super) fn fram_board(firmware: &Path, slot: &str) -> Command {
-    let mut command: Command = board_machine(firmware);
+    let mut command = board_machine(firmware);
     command
         .args(["-append", slot, "-chardev", "stdio,id=control,signal=off"])
         .args(["-semihosting", "-device", "virtio-rng-device"]);

@@ -256,7 +256,8 @@ fn show(options: Options) -> Result<()> {
         .concat();
     ensure(missing.is_empty(), || missing.join("\n"))?;
     let program = |bare: Option<&Bare>| bare.map_or_else(|| Ok(PathBuf::new()), Bare::build);
-    let (image, board) = (program(image)?, program(board)?);
+    let image = program(image)?;
+    let board = program(board)?;
     let mut scenario = Scenario::new(new_volume(options, &image)?, &[]);
     for (name, count, machine, votes) in options.hosts() {
         for number in 1..=count {
@@ -294,10 +295,10 @@ fn settings() -> Result<()> {
 }
 
 fn fram() -> Result<()> {
-    let missing: Vec<String> = FRAM.prepare()?;
+    let missing = FRAM.prepare()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
-    let program: PathBuf = FRAM.build()?;
-    let dir: tempfile::TempDir = tempfile::tempdir_in(target_dir()).during("creating a directory")?;
+    let program = FRAM.build()?;
+    let dir = tempfile::tempdir_in(target_dir()).during("creating a directory")?;
     ostrakon_harness::settings::fram::play(dir.path(), &|slot| guest::fram_board(&program, slot))
 }
 
@@ -404,7 +405,8 @@ fn hang(scenario: &mut Scenario) -> Result<()> {
         return Ok(());
     }
     scenario.step("The leader's main loop hangs, until its watchdog resets it");
-    let (from, moment) = (scenario.cluster.log().mark(), Instant::now());
+    let from = scenario.cluster.log().mark();
+    let moment = Instant::now();
     scenario.send_command(host, "hang")?;
     let again = |node| scenario.cluster.wait_event(node, Kind::Started, from);
     let reset = scenario.hosts[host].node.map(again).transpose()?;
@@ -486,7 +488,9 @@ fn lint(bare: &Bare, verbs: &[&str]) -> Result<bool> {
             succeed(bare.cargo(verb).args(["--", "-D", "warnings"]))?;
         }
     }
-    missing.iter().for_each(|reason| println!("SKIPPED {reason}"));
+    for reason in &missing {
+        println!("SKIPPED {reason}");
+    }
     Ok(missing.is_empty())
 }
 

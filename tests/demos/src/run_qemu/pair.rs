@@ -18,7 +18,8 @@ const IDLE_TIME: Duration = Duration::from_secs(3);
 
 pub(super) fn script(scenario: &mut Scenario, only_election: bool) -> Result<()> {
     scenario.step("Two boards without a network card are powered on");
-    let (from, moment) = (scenario.cluster.log().mark(), Instant::now());
+    let from = scenario.cluster.log().mark();
+    let moment = Instant::now();
     scenario.power_on(0)?;
     scenario.power_on(1)?;
     let following = wait_for(scenario, "following", from)?;
@@ -42,9 +43,11 @@ pub(super) fn script(scenario: &mut Scenario, only_election: bool) -> Result<()>
 /// While nothing fails, no board reports anything and the superblock stays as it is.
 fn stay_idle(scenario: &mut Scenario) -> Result<()> {
     scenario.step("Without a failure, the leader does not change");
-    let (before, from) = (scenario.cluster.status()?, scenario.cluster.log().mark());
+    let before = scenario.cluster.status()?;
+    let from = scenario.cluster.log().mark();
     std::thread::sleep(IDLE_TIME);
-    let (after, events) = (scenario.cluster.status()?, scenario.cluster.log().since(from));
+    let after = scenario.cluster.status()?;
+    let events = scenario.cluster.log().since(from);
     ensure(events.is_empty() && before == after, || {
         format!("expected no change of {before:?}; found {after:?} and {events:?}")
     })?;
@@ -59,13 +62,14 @@ fn stay_idle(scenario: &mut Scenario) -> Result<()> {
 fn take_over(scenario: &mut Scenario, fault: Fault) -> Result<Lost> {
     scenario.step(&format!("The leader {}", fault.describe()[1]));
     let (host, ballot) = scenario.leader()?;
-    let (from, moment) = (scenario.cluster.log().mark(), Instant::now());
+    let from = scenario.cluster.log().mark();
+    let moment = Instant::now();
     scenario.inject(host, fault)?;
     let node = scenario.hosts[host].node.take();
     let node = node.ok_or_else(|| Failure::new("the leader is off"))?;
     let leading = wait_for(scenario, "leading", from)?;
     print_since(scenario, from);
-    let failover: Duration = leading.seen - moment;
+    let failover = leading.seen - moment;
     println!("      failover time: {} ms, with {TIMES}", failover.as_millis());
     scenario.took(
         &format!("failover when the leader {}", fault.describe()[1]),
@@ -78,7 +82,8 @@ fn take_over(scenario: &mut Scenario, fault: Fault) -> Result<Lost> {
 /// The lost board is switched on again. It must follow the leader.
 fn rejoin(scenario: &mut Scenario, lost: &Lost) -> Result<()> {
     scenario.step(&format!("{} rejoins", scenario.hosts[lost.host].name));
-    let (from, (_, leader)) = (scenario.cluster.log().mark(), scenario.leader()?);
+    let from = scenario.cluster.log().mark();
+    let (_, leader) = scenario.leader()?;
     scenario.power_on(lost.host)?;
     wait_for(scenario, "following", from)?;
     print_since(scenario, from);
@@ -89,7 +94,8 @@ fn rejoin(scenario: &mut Scenario, lost: &Lost) -> Result<()> {
 fn hand_over(scenario: &mut Scenario) -> Result<()> {
     scenario.step("The leader leaves cleanly, and needs no fence");
     let (host, ballot) = scenario.leader()?;
-    let (from, moment) = (scenario.cluster.log().mark(), Instant::now());
+    let from = scenario.cluster.log().mark();
+    let moment = Instant::now();
     scenario.unmount(host)?;
     let leading = wait_for(scenario, "leading", from)?;
     print_since(scenario, from);
@@ -135,7 +141,8 @@ fn verify_leader(scenario: &Scenario, predecessor: Option<&Ballot>) -> Result<()
     ensure(in_order, || {
         format!("{ballot:?} leads after {predecessor:?}, fenced up to {silent:?}")
     })?;
-    let (name, term) = (&scenario.hosts[host].name, ballot.term);
+    let name = &scenario.hosts[host].name;
+    let term = ballot.term;
     scenario.verified(&format!(
         "{name} is the leader of term {term}; no earlier leader can write"
     ));

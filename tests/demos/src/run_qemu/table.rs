@@ -291,7 +291,7 @@ fn size() -> (usize, usize) {
     let size = text
         .split_once(' ')
         .and_then(|(rows, columns)| Some((rows.parse().ok()?, columns.parse().ok()?)));
-    let (rows, columns): (usize, usize) = size
+    let (rows, columns) = size
         .filter(|&(rows, columns)| rows > 0 && columns > 0)
         .unwrap_or((24, 80));
     // The last line stays empty. Otherwise the screen would scroll.

@@ -41,7 +41,7 @@ async fn count(url: &str) -> Result<(), Error> {
             .events()
             .iter()
             .map(|event| event.kv().map(|kv| kv.version()));
-        assert_eq!(Vec::from_iter(versions), [Some(version)]);
+        assert_eq!(versions.into_iter().collect::<Vec<_>>(), [Some(version)]);
 
         keeper.keep_alive().await?;
         assert_eq!(

@@ -10,7 +10,7 @@ use crate::requests::UNBOUNDED;
 /// Whether a transaction has a duplicate that etcd neither refuses nor handles.
 pub(super) fn escapes_etcd(txn: &Txn) -> bool {
     [&txn.success, &txn.failure].into_iter().any(|steps| {
-        let ops = Vec::from_iter(ops(steps));
+        let ops: Vec<_> = ops(steps).collect();
         ops.iter().enumerate().any(|(index, op)| {
             matches!(op, Op::Txn(inner) if escapes_etcd(inner))
                 || ops[index + 1..].iter().any(|later| clash(op, later))

@@ -61,11 +61,13 @@ impl Stats {
 
 /// Runs these seeds. The failure has the first difference of each seed, the shortest one first.
 pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Stats> {
-    let (mut stats, mut failures) = (Stats::default(), Vec::new());
+    let mut stats = Stats::default();
+    let mut failures = Vec::new();
     let mut servers = Servers::start(binary, mix)?;
     for seed in seeds {
         let etcd = Client::connect(servers.etcd)?;
-        let (gateway, mut random) = (Client::connect(servers.gateways.addr(0))?, Random::new(seed, mix));
+        let gateway = Client::connect(servers.gateways.addr(0))?;
+        let mut random = Random::new(seed, mix);
         let played = match mix {
             Mix::Streams => {
                 // An idle connection would delay the stop.
@@ -78,7 +80,8 @@ pub fn run(binary: &Path, seeds: std::ops::Range<u64>, mix: Mix) -> Result<Stats
                 users::play(clients, random, &mut stats)
             }
             Mix::All | Mix::Nested | Mix::Large => {
-                let (clients, keys) = ([etcd, gateway], RangeResponse::default());
+                let clients = [etcd, gateway];
+                let keys = RangeResponse::default();
                 Round {
                     clients,
                     random,
@@ -118,7 +121,7 @@ struct Servers {
 impl Servers {
     fn start(binary: &Path, mix: Mix) -> Result<Self> {
         let mut gateways = Gateways::start(binary, &scratch::dir(), "64M", &[])?;
-        let large: String = format!("--max-txn-ops={LARGE_OPS}");
+        let large = format!("--max-txn-ops={LARGE_OPS}");
         let options: Vec<&str> = QUICK_HASHES
             .into_iter()
             .chain((mix == Mix::Large).then_some(&*large))
@@ -135,10 +138,8 @@ impl Servers {
 /// Starts one member, which ends with the cluster.
 fn start_etcd(cluster: &mut Cluster, options: &[&str]) -> Result<SocketAddr> {
     let addr = cluster.free_addr()?;
-    let (clients, peers) = (
-        format!("http://{addr}"),
-        format!("http://{}", cluster.free_addr()?),
-    );
+    let clients = format!("http://{addr}");
+    let peers = format!("http://{}", cluster.free_addr()?);
     let mut command = Command::new("etcd");
     command
         .args([
@@ -214,7 +215,8 @@ impl Round<'_> {
     fn send(&mut self, request: &Request) -> Result<()> {
         let responses = self.clients.each_ref().map(|client| call(client, request));
         equal(request, &responses).map_err(|failure| {
-            let (keys, compacted) = (brief(&self.keys), self.compacted);
+            let keys = brief(&self.keys);
+            let compacted = self.compacted;
             Failure::new(format!(
                 "{failure}\n  before: {keys}, compacted in this round at {compacted}"
             ))
@@ -236,13 +238,15 @@ impl Round<'_> {
     fn begin_watch(&mut self) -> Result<Option<(Watch, [Watcher; 2])>> {
         if self.compacted == 0 {
             // Some watches begin just before and just after the compacted revision, so it must be known.
-            let (revision, physical) = (self.random.now, true);
+            let revision = self.random.now;
+            let physical = true;
             self.send(&Request::Compact(Compact { revision, physical }))?;
             self.compacted = revision;
         }
         let watch = self.random.watch(self.compacted);
         let [theirs, ours] = self.clients.each_ref().map(|client| client.watch(watch.clone()));
-        let (theirs, ours) = (theirs?, ours?);
+        let theirs = theirs?;
+        let ours = ours?;
         equal(&watch, &[theirs.1, ours.1])?;
         let mut watchers = [theirs.0, ours.0];
         if !(1..self.compacted).contains(&watch.start_revision) {
@@ -262,7 +266,8 @@ impl Round<'_> {
     fn end_watch(&mut self, watch: &Watch, watchers: [Watcher; 2]) -> Result<()> {
         let last = self.random.now - i64::from(watch.filters.contains(&Filter::NoDelete.into()));
         let [theirs, ours] = watchers.map(|watcher| events_through(watcher, last));
-        let (theirs, ours) = (theirs?, ours?);
+        let theirs = theirs?;
+        let ours = ours?;
         for index in 0..theirs.len().max(ours.len()) {
             equal(watch, &[theirs.get(index), ours.get(index)])?;
         }
@@ -282,7 +287,9 @@ fn events_through(mut watcher: Watcher, revision: i64) -> Result<Vec<Event>> {
 
 fn equal<T: PartialEq + Debug>(request: &impl Debug, [theirs, ours]: &[T; 2]) -> Result<()> {
     ensure(theirs == ours, || {
-        let (request, theirs, ours) = (brief(request), brief(theirs), brief(ours));
+        let request = brief(request);
+        let theirs = brief(theirs);
+        let ours = brief(ours);
         format!("the responses differ\n  request: {request}\n  etcd:    {theirs}\n  gateway: {ours}")
     })
 }

@@ -114,7 +114,7 @@ impl Random {
         let mut keys: Vec<Bytes> = self.all_keys().into();
         if self.mix == Mix::Large {
             keys.extend((keys.len()..LARGE_OPS).map(|number| {
-                let key: [u8; 3] = [b'a', 1 + (number >> 8) as u8, number as u8];
+                let key = [b'a', 1 + (number >> 8) as u8, number as u8];
                 if number % 16 == 0 {
                     self.stretched(&key)
                 } else {
@@ -128,11 +128,12 @@ impl Random {
 
     /// Some puts and ranges, at random places among many gets. It may be one too long.
     fn large_txn(&mut self) -> Txn {
-        let length: usize = self.pick(&[129, 257, 700, LARGE_OPS, LARGE_OPS + 1]);
+        let length = self.pick(&[129, 257, 700, LARGE_OPS, LARGE_OPS + 1]);
         let [success, failure] = [(); 2].map(|()| {
             let mut ops: Vec<Op> = Vec::new();
             for key in self.all_keys() {
-                let (value, prev_kv) = (bytes(self.pick(&VALUES)), self.rng.bool());
+                let value = bytes(self.pick(&VALUES));
+                let prev_kv = self.rng.bool();
                 ops.push(Op::Put(Put {
                     key,
                     value,
@@ -154,8 +155,7 @@ impl Random {
             self.rng.shuffle(&mut ops);
             steps(ops)
         });
-        let mut compares: Vec<Compare> =
-            vec![compare("absent", Relation::Equal, Operand::Version(0)); length - 1];
+        let mut compares = vec![compare("absent", Relation::Equal, Operand::Version(0)); length - 1];
         compares.push(self.compare());
         Txn {
             compare: compares,
@@ -196,9 +196,10 @@ impl Random {
             }),
             4..10 => Request::Grant(Grant {
                 id,
-                ttl: match self.one_in(20) {
-                    true => TTL_TOO_LONG_SECONDS,
-                    false => self.rng.i64(TTL_SECONDS),
+                ttl: if self.one_in(20) {
+                    TTL_TOO_LONG_SECONDS
+                } else {
+                    self.rng.i64(TTL_SECONDS)
                 },
             }),
             10..12 => Request::Revoke(Revoke { id }),
@@ -236,12 +237,11 @@ impl Random {
 
     /// Sometimes empty, which is an error.
     fn key(&mut self) -> Bytes {
-        match self.one_in(200) {
-            true => Bytes::new(),
-            false => {
-                let key: &[u8] = self.pick(&KEYS);
-                self.stretched(key)
-            }
+        if self.one_in(200) {
+            Bytes::new()
+        } else {
+            let key = self.pick(&KEYS);
+            self.stretched(key)
         }
     }
 
@@ -266,7 +266,8 @@ impl Random {
     }
 
     fn put(&mut self) -> Put {
-        let (ignore_value, ignore_lease) = (self.one_in(12), self.one_in(12));
+        let ignore_value = self.one_in(12);
+        let ignore_lease = self.one_in(12);
         // A value beside `ignore_value` is an error, and so is a lease beside `ignore_lease`.
         Put {
             key: self.key(),
@@ -350,13 +351,14 @@ impl Random {
     }
 
     fn steps(&mut self, depth: usize) -> Vec<Step> {
-        let (count, times) = (
-            self.pick(&[0, 1, 1, 2, 2, 3]),
-            if self.mix == Mix::Nested { 3 } else { 8 },
-        );
-        steps((0..count).map(|_| match depth < DEPTH_MAX && self.one_in(times) {
-            true => Op::Txn(self.txn(depth + 1)),
-            false => self.plain_op(),
+        let count = self.pick(&[0, 1, 1, 2, 2, 3]);
+        let times = if self.mix == Mix::Nested { 3 } else { 8 };
+        steps((0..count).map(|_| {
+            if depth < DEPTH_MAX && self.one_in(times) {
+                Op::Txn(self.txn(depth + 1))
+            } else {
+                self.plain_op()
+            }
         }))
     }
 

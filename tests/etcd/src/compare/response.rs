@@ -47,6 +47,6 @@ pub(super) fn brief(message: &impl Debug) -> String {
     let text = format!("{message:?}").replace(" }", ", }").replace("{ ", "{, ");
     let defaults = [": 0", ": false", ": b\"\"", ": \"\"", ": None", ": []"];
     let has_value = |field: &&str| !defaults.iter().any(|default| field.ends_with(default));
-    let fields = Vec::from_iter(text.split(", ").filter(has_value));
+    let fields: Vec<_> = text.split(", ").filter(has_value).collect();
     fields.join(", ").replace("{, ", "{ ").replace(", }", " }")
 }

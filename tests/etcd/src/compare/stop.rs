@@ -7,7 +7,6 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use ostrakon_harness::cluster::NodeId;
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::gateways::Gateways;
 
@@ -19,13 +18,11 @@ use crate::requests::{delete, get, put};
 
 /// Restarts the host. Begins and ends without keys.
 pub(super) fn play(servers: &mut Servers, random: &mut Random, stats: &mut Stats) -> Result<()> {
-    let (puts, delay): (usize, Duration) = (
-        random.pick(&[1, 8, 60]),
-        Duration::from_millis(random.pick(&[5, 50, 200])),
-    );
-    let etcd: Client = Client::connect(servers.etcd)?;
+    let puts: usize = random.pick(&[1, 8, 60]);
+    let delay = Duration::from_millis(random.pick(&[5, 50, 200]));
+    let etcd = Client::connect(servers.etcd)?;
     let expected = |_| -> Outcome { Ok(Some(etcd.call(&put("a", "late"))?.header.revision)) };
-    let outcomes: [Vec<Outcome>; 2] = [
+    let outcomes = [
         (0..puts).map(expected).collect(),
         stop(&mut servers.gateways, puts, delay)?,
     ];
@@ -34,7 +31,7 @@ pub(super) fn play(servers: &mut Servers, random: &mut Random, stats: &mut Stats
         &outcomes,
     )?;
     servers.gateways.restart_after_fault(0)?;
-    let deletion: Delete = Delete {
+    let deletion = Delete {
         prev_kv: true,
         ..delete("a")
     };
@@ -50,18 +47,17 @@ type Outcome = std::result::Result<Option<i64>, Error>;
 
 fn stop(gateways: &mut Gateways, puts: usize, delay: Duration) -> Result<Vec<Outcome>> {
     let gate: Arc<Mutex<()>> = Arc::default();
-    let client: Client =
-        Client::connect(relay(gateways.addr(0), Arc::clone(&gate)).during("starting a relay")?)?;
+    let client = Client::connect(relay(gateways.addr(0), Arc::clone(&gate)).during("starting a relay")?)?;
     client.call(&get("a"))?;
     let closed: MutexGuard<'_, ()> = gate.lock().expect("the relay does not panic");
     let mut calls: Vec<Stream> = Vec::new();
     for _ in 0..puts {
-        let mut call: Stream = client.open("KV/Put")?;
+        let mut call = client.open("KV/Put")?;
         call.send(&put("a", "late"), true)?;
         calls.push(call);
     }
     client.flush();
-    let process: NodeId = gateways.node(0);
+    let process = gateways.node(0);
     gateways.cluster.get_mut(process).terminate()?;
     std::thread::sleep(delay);
     drop(closed);
@@ -74,10 +70,11 @@ fn stop(gateways: &mut Gateways, puts: usize, delay: Duration) -> Result<Vec<Out
 
 /// Forwards one connection. The client's bytes wait while `gate` is locked.
 fn relay(server: SocketAddr, gate: Arc<Mutex<()>>) -> io::Result<SocketAddr> {
-    let listener: TcpListener = TcpListener::bind("127.0.0.1:0")?;
-    let addr: SocketAddr = listener.local_addr()?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let addr = listener.local_addr()?;
     std::thread::spawn(move || -> io::Result<()> {
-        let (client, server): (TcpStream, TcpStream) = (listener.accept()?.0, TcpStream::connect(server)?);
+        let client = listener.accept()?.0;
+        let server = TcpStream::connect(server)?;
         std::thread::scope(|scope| {
             scope.spawn(|| forward(&server, &client, &Mutex::default()));
             forward(&client, &server, &gate)

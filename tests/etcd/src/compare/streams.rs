@@ -65,8 +65,8 @@ impl Watches {
     /// Reads one response. Returns it, unless it has events.
     fn read(&mut self) -> Result<Option<WatchResponse>> {
         let response: Option<WatchResponse> = self.stream.receive()?;
-        let response: WatchResponse = response.ok_or_else(|| Failure::new("the watch stream has ended"))?;
-        let id: i64 = response.watch_id;
+        let response = response.ok_or_else(|| Failure::new("the watch stream has ended"))?;
+        let id = response.watch_id;
         if response.canceled {
             self.events.remove(&id);
         } else if response.created {
@@ -96,7 +96,7 @@ impl Watches {
             .last()
             .is_none_or(|event| event.kv.mod_revision < revision)
         {
-            let response: Option<WatchResponse> = self.read()?;
+            let response = self.read()?;
             ensure(response.is_none(), || {
                 format!("expected events, found {response:?}")
             })?;
@@ -119,27 +119,26 @@ impl Round<'_> {
 
     /// Each batch meets a stream that has not read the events of the preceding changes.
     fn watches(&mut self) -> Result<()> {
-        let [theirs, ours]: [Stream; 2] = self.open("Watch/Watch")?;
-        let mut streams: [Watches; 2] =
-            [(theirs, true), (ours, false)].map(|(stream, allows_late_events)| Watches {
-                stream,
-                events: BTreeMap::new(),
-                allows_late_events,
-            });
+        let [theirs, ours] = self.open("Watch/Watch")?;
+        let mut streams = [(theirs, true), (ours, false)].map(|(stream, allows_late_events)| Watches {
+            stream,
+            events: BTreeMap::new(),
+            allows_late_events,
+        });
         let mut open: BTreeMap<i64, Watch> = BTreeMap::new();
         self.send(&Request::Op(Op::Put(put("a", ""))))?;
-        let first: i64 = self.random.now;
+        let first = self.random.now;
         for _ in 0..WATCH_BATCHES {
-            let batch: Vec<WatchOp> = self.watch_batch(open.keys().copied().collect(), first);
+            let batch = self.watch_batch(open.keys().copied().collect(), first);
             for Watches { stream, .. } in &mut streams {
                 batch
                     .iter()
                     .try_for_each(|op| stream.send(&WatchRequest { op: Some(op.clone()) }, false))?;
             }
             for op in batch {
-                let responses: [WatchResponse; 2] = both(streams.each_mut().map(Watches::response))?;
+                let responses = both(streams.each_mut().map(Watches::response))?;
                 equal(&op, &responses)?;
-                let [response, _]: [WatchResponse; 2] = responses;
+                let [response, _] = responses;
                 match op {
                     WatchOp::Create(_) if response.canceled => {
                         *self.stats.refusals.entry(response.cancel_reason).or_default() += 1;
@@ -161,9 +160,8 @@ impl Round<'_> {
             ..delete(UNBOUNDED)
         })))?;
         for (id, watch) in open {
-            let last: i64 = self.random.now - i64::from(watch.filters.contains(&Filter::NoDelete.into()));
-            let [theirs, ours]: [Vec<Event>; 2] =
-                both(streams.each_mut().map(|stream| stream.events_through(id, last)))?;
+            let last = self.random.now - i64::from(watch.filters.contains(&Filter::NoDelete.into()));
+            let [theirs, ours] = both(streams.each_mut().map(|stream| stream.events_through(id, last)))?;
             for index in 0..theirs.len().max(ours.len()) {
                 equal(&watch, &[theirs.get(index), ours.get(index)])?;
             }
@@ -176,7 +174,7 @@ impl Round<'_> {
     fn watch_batch(&mut self, mut open: Vec<i64>, first_revision: i64) -> Vec<WatchOp> {
         let length: usize = self.random.pick(&[1, 10, 40]);
         let request = |_| -> WatchOp {
-            let id: Option<i64> = (!open.is_empty()).then(|| self.random.pick(&open));
+            let id = (!open.is_empty()).then(|| self.random.pick(&open));
             match (self.random.pick(&[0, 0, 1, 2, 3, 3, 3]), id) {
                 (0, Some(watch_id)) => {
                     open.retain(|&other| other != watch_id);
@@ -197,7 +195,7 @@ impl Round<'_> {
     }
 
     fn change(&mut self) -> Result<()> {
-        let request: Request = match self.random.pick(&[Some("a"), Some("b"), None, None]) {
+        let request = match self.random.pick(&[Some("a"), Some("b"), None, None]) {
             Some(key) => Request::Op(Op::Put(put(key, &"v".repeat(LARGE_VALUE_BYTES)))),
             None => self.random.request(false),
         };
@@ -208,8 +206,8 @@ impl Round<'_> {
         for id in LEASES {
             self.send(&Request::Grant(Grant { id, ttl: 3_000 }))?;
         }
-        let mut streams: [Stream; 2] = self.open("Lease/LeaseKeepAlive")?;
-        let revoked: i64 = self.random.pick(&LEASES);
+        let mut streams = self.open("Lease/LeaseKeepAlive")?;
+        let revoked = self.random.pick(&LEASES);
         self.revoke_during_stall(&mut streams, revoked)?;
         let ids: Vec<i64> = (0..self.random.pick(&[1, 20, 700]))
             .map(|_| self.random.pick(&LEASES))
@@ -225,7 +223,7 @@ impl Round<'_> {
             equal(&KeepAlive { id }, &both(streams.each_mut().map(renewal))?)?;
             self.stats.responses += 1;
         }
-        let codes: [Option<u32>; 2] = streams.each_mut().map(|stream| match renewal(stream) {
+        let codes = streams.each_mut().map(|stream| match renewal(stream) {
             Err(Error::Status(code, _)) => Some(code),
             _ => None,
         });

@@ -225,8 +225,10 @@ impl Round<'_> {
     }
 
     fn change(&mut self, actor: &str) -> Result<()> {
-        let (user, role) = (self.random.pick(&USERS), self.random.pick(&ROLES));
-        let (password, (key, range_end)) = (self.random.pick(&PASSWORDS), self.random.pick(&RANGES));
+        let user = self.random.pick(&USERS);
+        let role = self.random.pick(&ROLES);
+        let password = self.random.pick(&PASSWORDS);
+        let (key, range_end) = self.random.pick(&RANGES);
         let permission = Permission {
             kind: self.random.pick(&[0, 1, 2, 2]),
             key: key.into(),
@@ -257,11 +259,10 @@ impl Round<'_> {
             (1, "RoleDelete", fields(ROOT, "", "")),
             (1, "UserRevokeRole", fields(ROOT, ROOT, "")),
         ];
-        let weighted = Vec::from_iter(
-            choices
-                .iter()
-                .flat_map(|choice| std::iter::repeat_n(choice, choice.0)),
-        );
+        let weighted: Vec<_> = choices
+            .iter()
+            .flat_map(|choice| std::iter::repeat_n(choice, choice.0))
+            .collect();
         let (_, method, request) = self.random.pick(&weighted);
         if self.manage(actor, method, request)? && ["UserChangePassword", "UserDelete"].contains(method) {
             self.send(user, &Request::Op(Op::Range(get_all())))?;

@@ -77,7 +77,12 @@ type Outcome = (Vec<(usize, Entry)>, Vec<Change>);
 
 /// The specification: what a request does to a plain map, if its changes get this revision.
 pub(super) fn apply(action: Action, state: &State, revision: i64) -> Outcome {
-    let find = |key: usize| Vec::from_iter(state[key].map(|entry| (key, entry)));
+    let find = |key: usize| {
+        state[key]
+            .map(|entry| (key, entry))
+            .into_iter()
+            .collect::<Vec<_>>()
+    };
     let write = |key: usize, value: Option<u64>| change(state, revision, key, value);
     match action {
         Action::Get { key } => (find(key), Vec::new()),
@@ -93,7 +98,10 @@ pub(super) fn apply(action: Action, state: &State, revision: i64) -> Outcome {
             (Vec::new(), vec![write(key, Some(value))])
         }
         Action::Update { key, .. } => (find(key), Vec::new()),
-        Action::Delete { key } => (find(key), Vec::from_iter(state[key].map(|_| write(key, None)))),
+        Action::Delete { key } => (
+            find(key),
+            state[key].map(|_| write(key, None)).into_iter().collect(),
+        ),
     }
 }
 
@@ -162,7 +170,9 @@ impl Clock {
             .operations
             .iter()
             .filter_map(|operation| operation.response.as_ref());
-        let mut times = Vec::from_iter(responses.map(|response| (response.ended, response.revision)));
+        let mut times: Vec<_> = responses
+            .map(|response| (response.ended, response.revision))
+            .collect();
         times.sort_unstable();
         let mut highest = history.first;
         for (_, revision) in &mut times {
@@ -201,11 +211,12 @@ fn explain_rest(
             .push(operation);
     }
     // Deletions of one key look alike. The earliest one fits wherever a later one does.
-    failed
-        .values_mut()
-        .for_each(|operations| operations.sort_by_key(|operation| operation.started));
+    for operations in failed.values_mut() {
+        operations.sort_by_key(|operation| operation.started);
+    }
     for (revision, pair) in (history.first + 1..).zip(timeline.revisions.windows(2)) {
-        let (before, changes) = (&pair[0].1, pair[1].0);
+        let before = &pair[0].1;
+        let changes = pair[1].0;
         if authors.contains_key(&revision) {
             continue;
         }

@@ -74,10 +74,12 @@ impl Shared {
 
     /// Sends random requests until the run stops.
     pub(super) fn work(&self, gateway: &Gateway, mut rng: Rng) -> Vec<Operation> {
-        let (mut operations, mut modified) = (Vec::new(), [0; KEYS]);
+        let mut operations = Vec::new();
+        let mut modified = [0; KEYS];
         self.reconnecting(gateway, |client| {
             while !self.stops.load(SeqCst) {
-                let (key, value) = (rng.usize(..KEYS), self.values.fetch_add(1, SeqCst));
+                let key = rng.usize(..KEYS);
+                let value = self.values.fetch_add(1, SeqCst);
                 let action = match rng.u32(..10) {
                     0 | 1 => Action::Get { key },
                     2 => Action::List,
@@ -139,7 +141,8 @@ impl Shared {
     pub(super) fn watch_late(&self, gateway: &Gateway, mut rng: Rng) -> Vec<Watched> {
         let mut watches = Vec::new();
         while !self.stops.load(SeqCst) {
-            let (key, newest) = (rng.bool().then(|| rng.usize(..KEYS)), self.newest.load(SeqCst));
+            let key = rng.bool().then(|| rng.usize(..KEYS));
+            let newest = self.newest.load(SeqCst);
             let from = (newest - rng.i64(0..LATE_REVISIONS_MAX)).max(self.first + 1);
             watches.push(self.watch(gateway, key, from, newest + LATE_REVISIONS_AHEAD));
         }
@@ -148,7 +151,8 @@ impl Shared {
 
     /// Reads until the revision `through`, or until the last writes of the run.
     fn watch(&self, gateway: &Gateway, key: Option<usize>, from: i64, through: i64) -> Watched {
-        let (mut responses, mut next) = (Vec::new(), from);
+        let mut responses = Vec::new();
+        let mut next = from;
         self.reconnecting(gateway, |client| {
             let request = key.map_or_else(|| watch_all(next), |key| watch(&key.to_string(), next));
             let (mut watcher, _) = client.watch(request)?;
@@ -185,7 +189,11 @@ fn send(client: &Client, action: Action) -> Result<(i64, bool, Vec<KeyValue>), E
                 prev_kv: true,
                 ..write(key, value)
             })?;
-            return Ok((response.header.revision, true, Vec::from_iter(response.prev_kv)));
+            return Ok((
+                response.header.revision,
+                true,
+                response.prev_kv.into_iter().collect(),
+            ));
         }
         Action::Delete { key } => {
             let response = client.call(&Delete {

@@ -39,7 +39,8 @@ impl Freeze {
     pub fn draw(count: usize, rng: &mut Rng) -> Vec<Self> {
         let mut freezes = Vec::new();
         for _ in 0..count {
-            let (leaders, then) = (0, Duration::from_millis(rng.u64(400..1100)));
+            let leaders = 0;
+            let then = Duration::from_millis(rng.u64(400..1100));
             freezes.extend((rng.u8(..4) == 0).then_some(Self { leaders, then }));
             let most = [1, 1, 3, LEADERS_MAX][rng.usize(..4)];
             freezes.push(Self {
@@ -52,7 +53,8 @@ impl Freeze {
 
     /// The frozen host's gateway keeps running, so its clients use the later leaders too.
     pub(super) fn play(self, hosts: &mut Gateways, gateways: &[Gateway]) -> Result<()> {
-        let (frozen, mut mark) = (hosts.leader()?, hosts.cluster.log().mark());
+        let frozen = hosts.leader()?;
+        let mut mark = hosts.cluster.log().mark();
         let other = 1 - frozen;
         hosts.inject(frozen, Fault::Freeze)?;
         for number in 1..=self.leaders {

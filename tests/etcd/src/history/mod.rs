@@ -138,7 +138,11 @@ fn play(
     let (history, played) = record(&gateways, &shared, plan, enter, inject);
     let errors = shared.errors.into_inner().unwrap_or_else(PoisonError::into_inner);
     let stats = stats(&history, errors.len());
-    let mut error_lines = Vec::from_iter(played.err().map(|failure| failure.to_string()));
+    let mut error_lines: Vec<_> = played
+        .err()
+        .map(|failure| failure.to_string())
+        .into_iter()
+        .collect();
     for error in errors.into_iter().take(10) {
         match plan.faults {
             Faults::Fenced(_) => error_lines.push(error),
@@ -169,7 +173,8 @@ fn record(
     };
     thread::scope(|scope| {
         let log = scope.spawn(|| shared.watch_all(gateway(SURVIVOR)));
-        let (mut workers, mut watchers) = (Vec::new(), Vec::new());
+        let mut workers = Vec::new();
+        let mut watchers = Vec::new();
         for host in 0..gateways.len() {
             watchers.push(scope.spawn(move || vec![shared.watch_all(gateway(host))]));
             for _ in 0..plan.workers {
@@ -183,7 +188,7 @@ fn record(
         }
         let played = inject(gateways, &mut rng);
         shared.stops.store(true, SeqCst);
-        let mut operations = Vec::from_iter(workers.into_iter().flat_map(join));
+        let mut operations: Vec<_> = workers.into_iter().flat_map(join).collect();
         let ended = in_own_thread(|| write_last(shared, gateway(SURVIVOR), &mut operations));
         let history = History {
             first: shared.first,
@@ -204,11 +209,10 @@ fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
 /// Waits until each of these gateways has served more requests.
 fn wait_for_responses(gateways: &[Gateway], rng: &mut Rng) -> Result<()> {
     let more = RESPONSES_BETWEEN + rng.u64(..RESPONSES_BETWEEN);
-    let goals = Vec::from_iter(
-        gateways
-            .iter()
-            .map(|gateway| gateway.responses.load(SeqCst) + more),
-    );
+    let goals: Vec<_> = gateways
+        .iter()
+        .map(|gateway| gateway.responses.load(SeqCst) + more)
+        .collect();
     gateways.iter().zip(goals).try_for_each(|(gateway, goal)| {
         retry("answers", || {
             ensure(gateway.responses.load(SeqCst) >= goal, || {
@@ -259,7 +263,7 @@ fn write_last(shared: &Shared, gateway: &Gateway, operations: &mut Vec<Operation
 
 fn stats(history: &History, failed_on_survivors: usize) -> Stats {
     let wait = |operation: &Operation| Some(operation.response.as_ref()?.ended - operation.started);
-    let waits = Vec::from_iter(history.operations.iter().filter_map(wait));
+    let waits: Vec<_> = history.operations.iter().filter_map(wait).collect();
     Stats {
         acknowledged: waits.len(),
         failed: history.operations.len() - waits.len(),

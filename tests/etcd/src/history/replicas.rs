@@ -155,7 +155,8 @@ impl Injector<'_> {
 
     fn cut_off(&mut self, host: usize) -> Result<()> {
         // A witness on NFS uses the same cable.
-        let (keeps_link, loses_witness) = (self.rng.bool(), self.rng.bool());
+        let keeps_link = self.rng.bool();
+        let loses_witness = self.rng.bool();
         if keeps_link {
             self.lan.isolate(host)
         } else {

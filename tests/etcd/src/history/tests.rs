@@ -21,15 +21,20 @@ const fn update(modified: i64, value: u64) -> Action {
 
 /// These requests one after the other from revision 1 on, and a watch of all keys.
 fn serial(actions: &[Action]) -> History {
-    let (mut state, mut revision): (State, i64) = ([None; KEYS], 1);
-    let (mut operations, mut responses) = (Vec::new(), Vec::new());
+    let mut state: State = [None; KEYS];
+    let mut revision: i64 = 1;
+    let mut operations = Vec::new();
+    let mut responses = Vec::new();
     for (second, &action) in (0..).step_by(2).zip(actions) {
         let (found, changes) = apply(action, &state, revision + 1);
         let wrote = !changes.is_empty();
         revision += i64::from(wrote);
-        changes.iter().for_each(|change| state[change.key] = change.after);
+        for change in &changes {
+            state[change.key] = change.after;
+        }
         responses.extend(wrote.then_some(changes));
-        let (started, ended) = (Duration::from_secs(second), Duration::from_secs(second + 1));
+        let started = Duration::from_secs(second);
+        let ended = Duration::from_secs(second + 1);
         let response = Some(Response {
             ended,
             revision,
@@ -192,7 +197,7 @@ fn checker_rejects_inconsistent_watch_stream() {
     ];
     for corrupt in corruptions {
         let rule = broken(&[PUT, PUT_AGAIN, PUT_TWO], |history| {
-            corrupt(&mut history.watches[0].responses)
+            corrupt(&mut history.watches[0].responses);
         });
         assert_eq!(rule, Some(Rule::Watch));
     }

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use ostrakon_etcd_tests::client::{Client, Stream};
+use ostrakon_etcd_tests::client::Client;
 use ostrakon_etcd_tests::messages::{Grant, KeepAlive, LeaseResponse, WatchOp, WatchRequest, WatchResponse};
 use ostrakon_etcd_tests::requests::{put, watch};
 use ostrakon_harness::failure::{During, Result};
@@ -18,13 +18,13 @@ const CONTROL_BYTES: u64 = 9;
 
 /// How many such requests the gateway has sent, if it has sent nothing else.
 fn store_requests(addr: SocketAddr) -> Result<u64> {
-    let (mut socket, mut text): (TcpStream, String) =
-        (TcpStream::connect(addr).during("connecting")?, String::new());
+    let mut socket = TcpStream::connect(addr).during("connecting")?;
+    let mut text = String::new();
     socket
         .write_all(b"GET /metrics HTTP/1.0\r\n\r\n")
         .during("asking for metrics")?;
     socket.read_to_string(&mut text).during("reading metrics")?;
-    let line: &str = text
+    let line = text
         .lines()
         .find(|line| line.starts_with("etcd_network_peer_sent_bytes_total"))
         .unwrap();
@@ -38,14 +38,12 @@ fn keepalive_backlog_is_coalesced_and_survives_failover() -> Result<()> {
     const UNKNOWN_ID: i64 = 1 << 60;
     const KEEP_ALIVES: i64 = 72_000;
     on(&HOSTS, |gateways| {
-        let client: Client = Client::connect(gateways.addr(2))?;
+        let client = Client::connect(gateways.addr(2))?;
         for id in UNKNOWN_ID + 1..=UNKNOWN_ID + LEASES {
             client.call(&Grant { id, ttl: 600 })?;
         }
-        let (mut stream, before): (Stream, u64) = (
-            client.open("Lease/LeaseKeepAlive")?,
-            store_requests(gateways.addr(2))?,
-        );
+        let mut stream = client.open("Lease/LeaseKeepAlive")?;
+        let before = store_requests(gateways.addr(2))?;
         gateways.inject(gateways.leader()?, Fault::Freeze)?;
         let ids = || (0..KEEP_ALIVES).map(|number| UNKNOWN_ID + number % (LEASES + 1));
         ids().try_for_each(|id| stream.send(&KeepAlive { id }, false))?;
@@ -54,7 +52,7 @@ fn keepalive_backlog_is_coalesced_and_survives_failover() -> Result<()> {
             let response: LeaseResponse = stream.receive()?.unwrap();
             assert_eq!((response.id, response.ttl > 0), (id, id != UNKNOWN_ID));
         }
-        let renewals: u64 = store_requests(gateways.addr(2))? - before;
+        let renewals = store_requests(gateways.addr(2))? - before;
         assert!(
             (LEASES..KEEP_ALIVES / 3).contains(&(renewals as i64)),
             "{renewals}"
@@ -67,12 +65,12 @@ fn keepalive_backlog_is_coalesced_and_survives_failover() -> Result<()> {
 fn pipelined_watch_creations_survive_failover_and_share_store_requests() -> Result<()> {
     const WATCHES: i64 = 20_000;
     on(&HOSTS, |gateways| {
-        let client: Client = Client::connect(gateways.addr(2))?;
-        let (mut stream, before): (Stream, u64) =
-            (client.open("Watch/Watch")?, store_requests(gateways.addr(2))?);
+        let client = Client::connect(gateways.addr(2))?;
+        let mut stream = client.open("Watch/Watch")?;
+        let before = store_requests(gateways.addr(2))?;
         gateways.inject(gateways.leader()?, Fault::Freeze)?;
         for id in 0..WATCHES {
-            let op: Option<WatchOp> = Some(WatchOp::Create(watch(&id.to_string(), 0)));
+            let op = Some(WatchOp::Create(watch(&id.to_string(), 0)));
             stream.send(&WatchRequest { op }, false)?;
         }
         for id in 0..WATCHES {
@@ -82,7 +80,7 @@ fn pipelined_watch_creations_survive_failover_and_share_store_requests() -> Resu
                 (id, true, false)
             );
         }
-        let requests: u64 = store_requests(gateways.addr(2))? - before;
+        let requests = store_requests(gateways.addr(2))? - before;
         assert!((1..WATCHES / 10).contains(&(requests as i64)), "{requests}");
         client.call(&put("12345", ""))?;
         let response: WatchResponse = stream.receive()?.unwrap();

@@ -50,7 +50,8 @@ fn etcdctl_works_across_failovers() -> Result<()> {
     }
     on(&[Role::Both, Role::Both], |gateways| {
         for fault in [Fault::Kill, Fault::Freeze] {
-            let (leader, key) = (gateways.leader()?, format!("{fault:?}"));
+            let leader = gateways.leader()?;
+            let key = format!("{fault:?}");
             let url = gateways.url(1 - leader);
             let expect_output = |arguments: &str| output(&mut etcdctl(&url, arguments));
             let granted = expect_output("lease grant 600")?;

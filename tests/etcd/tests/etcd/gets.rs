@@ -16,10 +16,13 @@ const PUTS: usize = 150;
 #[test]
 fn concurrent_gets_see_acknowledged_puts() -> Result<()> {
     on(&[Role::Both, Role::Gateway], |gateways| {
-        let (writer, readers_addr) = (Client::connect(gateways.addr(0))?, gateways.addr(1));
-        let (acknowledged, is_over) = (AtomicI64::new(0), AtomicBool::new(false));
+        let writer = Client::connect(gateways.addr(0))?;
+        let readers_addr = gateways.addr(1);
+        let acknowledged = AtomicI64::new(0);
+        let is_over = AtomicBool::new(false);
         let read = || -> Result<()> {
-            let (client, mut is_last) = (Client::connect(readers_addr)?, false);
+            let client = Client::connect(readers_addr)?;
+            let mut is_last = false;
             while !is_last {
                 is_last = is_over.load(Ordering::SeqCst);
                 let expected = acknowledged.load(Ordering::SeqCst);

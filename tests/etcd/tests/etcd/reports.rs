@@ -43,8 +43,12 @@ fn either_host_can_crash_without_client_errors_on_surviving_host() -> Result<()>
                 let updated = client.call(&update("pod", modified, "running"))?;
                 assert!(updated.succeeded, "{updated:?}");
                 modified = updated.header.revision;
-                let (events, listed) = (watcher.events()?, client.call(&get_all())?.kvs);
-                assert_eq!(Vec::from_iter(events.into_iter().map(|event| event.kv)), listed);
+                let events = watcher.events()?;
+                let listed = client.call(&get_all())?.kvs;
+                assert_eq!(
+                    events.into_iter().map(|event| event.kv).collect::<Vec<_>>(),
+                    listed
+                );
                 assert_eq!(listed[0].mod_revision, modified);
             }
             gateways.restart_after_fault(victim)?;
@@ -77,7 +81,9 @@ fn single_host_has_all_acknowledged_writes_after_both_crash() -> Result<()> {
         let client = Client::connect(gateways.addr(1 - leader))?;
         let found = client.call(&get_all())?.kvs.into_iter();
         assert_eq!(
-            Vec::from_iter(found.map(|kv| (kv.key, kv.value, kv.mod_revision))),
+            found
+                .map(|kv| (kv.key, kv.value, kv.mod_revision))
+                .collect::<Vec<_>>(),
             written
         );
         assert_eq!(client.call(&put("next", ""))?.header.revision, written[39].2 + 1);
@@ -96,7 +102,8 @@ fn idle_watch_reports_progress() -> Result<()> {
                 progress_notify: is_periodic,
                 ..watch("quiet", 0)
             })?;
-            let (mut reported, written) = (created.header.revision, client.call(&put("other", ""))?);
+            let mut reported = created.header.revision;
+            let written = client.call(&put("other", ""))?;
             assert!(reported > 0, "{created:?}");
             retry("a report of progress", || {
                 if !is_periodic {
@@ -132,7 +139,7 @@ fn deletion_of_1000_leased_keys_is_one_watch_response() -> Result<()> {
     on(&[Role::Both], |gateways| {
         let client = Client::connect(gateways.addr(0))?;
         let lease = client.call(&HOUR)?.id;
-        let keys = Vec::from_iter((0..1000).map(|number| format!("event{number:04}")));
+        let keys: Vec<_> = (0..1000).map(|number| format!("event{number:04}")).collect();
         for some in keys.chunks(100) {
             client.call(&put_together(some.iter().map(|key| Put {
                 lease,

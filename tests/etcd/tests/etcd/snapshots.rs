@@ -121,10 +121,8 @@ fn import_keeps_lock_order_with_many_leases() -> Result<()> {
     };
     for id in (1..=LEASES).rev() {
         // Short requests overtake a long one.
-        let (key, value) = (
-            BASE64_STANDARD.encode(format!("lock/{id:02}")),
-            "dnZ2".repeat(if id % 7 == 0 { 20_000 } else { 0 }),
-        );
+        let key = BASE64_STANDARD.encode(format!("lock/{id:02}"));
+        let value = "dnZ2".repeat(if id % 7 == 0 { 20_000 } else { 0 });
         for (path, body) in [
             ("/v3/lease/grant", json!({ "ID": id, "TTL": 3600 })),
             ("/v3/kv/put", json!({ "key": key, "value": value, "lease": id })),
@@ -179,9 +177,11 @@ fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
     let etcd = Etcd::start(&mut gateways.cluster, "etcd", None)?;
     let too_long = "key=$(seq -f %05000g 1); etcdctl put $key v; etcdctl del $key";
     script(&gateways.cluster, etcd.addr, &format!("{too_long}; {FILL}"))?;
-    let ((keys, leases), snapshot) = (content(&gateways, etcd.addr)?, save(&gateways, etcd.addr, "")?);
+    let (keys, leases) = content(&gateways, etcd.addr)?;
+    let snapshot = save(&gateways, etcd.addr, "")?;
 
-    let (length, untouched) = (snapshot.len(), content(&gateways, gateways.addr(0))?);
+    let length = snapshot.len();
+    let untouched = content(&gateways, gateways.addr(0))?;
     let flipped = |at: usize| [&snapshot[..at], &[!snapshot[at]], &snapshot[at + 1..]].concat();
     let cut = |bytes: usize| (snapshot[..bytes].to_vec(), "truncated");
     let cuts = [30, 4100, length / 2, length - 4096, length - 32, length - 1].map(cut);
@@ -214,13 +214,12 @@ fn etcd_snapshot_import_is_all_or_nothing() -> Result<()> {
     assert!(again.status.success(), "{again:?}");
     let (copy, copied_leases) = content(&gateways, gateways.addr(0))?;
     let fields = |response: &Value, name: &str| {
-        Vec::from_iter(
-            response["kvs"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|kv| kv[name].clone()),
-        )
+        response["kvs"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|kv| kv[name].clone())
+            .collect::<Vec<_>>()
     };
     for name in ["key", "value", "lease"] {
         assert!(fields(&copy, name) == fields(&keys, name), "{name}");

@@ -115,7 +115,8 @@ impl Node {
         };
         reaper.watch_group(node.pid())?;
         if let Some(output) = output {
-            let (name, log) = (name.to_owned(), log.clone());
+            let name = name.to_owned();
+            let log = log.clone();
             thread::spawn(move || follow(id, &name, output, &log));
         }
         Ok(node)

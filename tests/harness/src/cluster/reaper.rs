@@ -123,7 +123,8 @@ mod tests {
     fn reaper_kills_watched_processes_on_drop() {
         let dir = dir("ends");
         let reaper = Reaper::start(&dir).expect("sh starts");
-        let (mut watched, mut forgotten) = (sleeper(), sleeper());
+        let mut watched = sleeper();
+        let mut forgotten = sleeper();
         for child in [&watched, &forgotten] {
             reaper.watch(child.id()).expect("noted");
         }

@@ -35,7 +35,8 @@ impl Sandbox {
         let dir = parent.join(format!("{name}-{pid}-{number}"));
         std::fs::create_dir_all(dir.join("run")).during(format!("creating {}", dir.display()))?;
         // A free port alone is not enough: another process could take it before we listen there.
-        let (high, low) = (u8_of(pid / 250), u8_of(pid % 250));
+        let high = u8_of(pid / 250);
+        let low = u8_of(pid % 250);
         Ok(Self {
             dir,
             ip: Ipv4Addr::new(127, 1 + high % 250, 1 + low, u8_of(2 + number % 250)),

@@ -70,7 +70,7 @@ impl Tool {
     /// Makes and formats an image of a size such as `16M`, with room for this many clients.
     pub fn format_for(&self, quorum_count: usize, size: &str, clients: usize) -> Result<()> {
         let arguments = format!("--quorum-count {quorum_count} --size {size} --clients-max {clients}");
-        self.succeed("format", &Vec::from_iter(arguments.split(' ')))
+        self.succeed("format", &arguments.split(' ').collect::<Vec<_>>())
             .map(drop)
     }
 

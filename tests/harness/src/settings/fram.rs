@@ -56,7 +56,8 @@ impl Backplane<'_> {
 
     /// Gives `command` to the active board, and runs until `is_done` holds.
     fn run_until(&mut self, command: Option<&str>, is_done: impl Fn(&Self) -> bool) -> Result<()> {
-        let (deadline, mut types_at): (Instant, Instant) = (Instant::now() + TEST_TIMEOUT, Instant::now());
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        let mut types_at = Instant::now();
         while !is_done(self) {
             ensure(Instant::now() < deadline, || "this step has timed out".to_owned())?;
             if let (&[slot], Some(command)) = (&self.slots(|board| board.is_active)[..], command)
@@ -94,14 +95,14 @@ impl Backplane<'_> {
 /// # Panics
 /// If `bus.img` cannot be written.
 pub fn play(dir: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
-    let mut chip: Vec<u8> = INVENTORY.to_vec();
+    let mut chip = INVENTORY.to_vec();
     chip.resize(CHIP_BYTES, 0);
     fs::write(dir.join("shared.img"), chip).during("creating a blank chip")?;
-    let bus: File = File::create(dir.join("bus.img")).during("creating the bus")?;
+    let bus = File::create(dir.join("bus.img")).during("creating the bus")?;
     bus.set_len(4).during("creating the bus")?;
     let release_bus = |slot: usize| {
         bus.write_all_at(&[0; 2], 2 * slot as u64)
-            .expect("a writable bus.img")
+            .expect("a writable bus.img");
     };
     let boot = |name: &str| -> Command {
         release_bus(usize::from(name == SLOTS[1]));
@@ -119,7 +120,7 @@ pub fn play(dir: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
 
     println!("\nBoth boards boot from a blank chip, and the active one saves a setting");
     (0..2).try_for_each(|slot| plane.chassis.power_on(slot))?;
-    let active: usize = plane.settle(Some("set fan 70"), "fan=70")?;
+    let active = plane.settle(Some("set fan 70"), "fan=70")?;
 
     println!("\nThe active board {} loses its power", SLOTS[active]);
     plane.chassis.boards[active] = None;
@@ -140,7 +141,7 @@ pub fn play(dir: &Path, command: &dyn Fn(&str) -> Command) -> Result<()> {
     })?;
     plane.settle(None, "fan=40")?;
 
-    let chip: Vec<u8> = fs::read(dir.join("shared.img")).during("reading the chip")?;
+    let chip = fs::read(dir.join("shared.img")).during("reading the chip")?;
     ensure(chip.starts_with(INVENTORY) && chip.len() == CHIP_BYTES, || {
         "a board wrote outside its area".to_owned()
     })?;

@@ -46,7 +46,8 @@ pub struct Site {
 impl Site {
     /// Makes the hosts, and an empty filesystem. This needs root.
     pub fn new(binary: &Path, parent: &Path, name: &str) -> Result<Self> {
-        let (lan, cluster) = (Lan::new(3)?, Cluster::format(binary, parent, name, 1)?);
+        let lan = Lan::new(3)?;
+        let cluster = Cluster::format(binary, parent, name, 1)?;
         let data = cluster.dir().join("data");
         File::create(&data)
             .and_then(|file| file.set_len(DISK_BYTES))
@@ -106,7 +107,8 @@ impl Site {
 
     /// Runs a script in the mounted filesystem, and returns its output. No host may run.
     pub fn on_disk(&self, script: &str) -> Result<String> {
-        let (disk, script) = (&self.disks[0].path, local(script));
+        let disk = &self.disks[0].path;
+        let script = local(script);
         run("blockdev", &["--flushbufs", disk])?;
         let script = format!("{OWN_SRV} && mount {disk} /srv/$0 && cd /srv/$0 && {script}");
         run("unshare", &["--mount", "sh", "-ec", &script, &self.name])
@@ -229,7 +231,7 @@ impl Site {
     pub fn failed(&self, message: &str) -> Failure {
         let tail = |host| {
             let log = self.log(host);
-            let lines = Vec::from_iter(log.lines());
+            let lines: Vec<_> = log.lines().collect();
             format!(
                 "{}:\n{}",
                 NODES[host],

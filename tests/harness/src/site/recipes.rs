@@ -57,12 +57,12 @@ pub const ETCD: Recipe = Recipe {
     write: |number| post("put", &format!(r#"{{"key":"{number:08}"}}"#)).map(drop),
     read: || {
         let all = post("range", r#"{"key":"AA==","range_end":"AA==","keys_only":true}"#)?;
-        Ok(Vec::from_iter(
-            all.split(r#""key":""#)
-                .skip(1)
-                .filter_map(|rest| rest.split('"').next()),
-        )
-        .join(" "))
+        Ok(all
+            .split(r#""key":""#)
+            .skip(1)
+            .filter_map(|rest| rest.split('"').next())
+            .collect::<Vec<_>>()
+            .join(" "))
     },
 };
 
@@ -79,12 +79,11 @@ pub const SAMBA: Recipe = Recipe {
     write: |number| smbclient(&format!("put /etc/passwd n{number}")).map(drop),
     read: || {
         let listing = smbclient("ls")?;
-        Ok(Vec::from_iter(
-            listing
-                .split_whitespace()
-                .filter_map(|word| word.strip_prefix('n')),
-        )
-        .join(" "))
+        Ok(listing
+            .split_whitespace()
+            .filter_map(|word| word.strip_prefix('n'))
+            .collect::<Vec<_>>()
+            .join(" "))
     },
 };
 
@@ -141,11 +140,13 @@ impl Writer {
         write: fn(u32) -> io::Result<()>,
         fault: impl FnOnce() -> Result<()>,
     ) -> Result<Duration> {
-        let (is_over, lan) = (AtomicBool::new(false), &site.lan);
+        let is_over = AtomicBool::new(false);
+        let lan = &site.lan;
         let (wrote, has_written) = std::sync::mpsc::channel();
         let client = || {
             lan.enter(CLIENT)?;
-            let (mut last, mut longest) = (None, Duration::ZERO);
+            let mut last = None;
+            let mut longest = Duration::ZERO;
             let started_at = Instant::now();
             while last.unwrap_or(started_at).elapsed() < TEST_TIMEOUT {
                 let is_last = is_over.load(Ordering::SeqCst);
@@ -188,7 +189,8 @@ pub fn connect(port: u16) -> io::Result<TcpStream> {
 
 /// Sends a request, and reads until EOF.
 fn exchange(port: u16, request: &[u8], success: &str) -> io::Result<String> {
-    let (mut stream, mut response) = (connect(port)?, Vec::new());
+    let mut stream = connect(port)?;
+    let mut response = Vec::new();
     stream.write_all(request)?;
     stream.read_to_end(&mut response)?;
     let response = String::from_utf8_lossy(&response).into_owned();

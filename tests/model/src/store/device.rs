@@ -72,17 +72,20 @@ pub(super) struct Name {
 
 impl Name {
     pub(super) fn writer(self) -> Generation {
-        let (number, term) = (self.generation.into(), self.term.into());
+        let number = self.generation.into();
+        let term = self.term.into();
         Generation { number, term }
     }
 
     pub(super) fn of_root(self) -> RootName {
-        let (generation, seq) = (self.writer(), self.count.into());
+        let generation = self.writer();
+        let seq = self.count.into();
         RootName { generation, seq }
     }
 
     pub(super) fn of_log(self) -> LogName {
-        let (generation, number) = (self.writer(), self.count.into());
+        let generation = self.writer();
+        let number = self.count.into();
         LogName { generation, number }
     }
 }
@@ -295,7 +298,8 @@ impl PartialEq for Device {
 impl Device {
     /// An empty store, as `NewStore` lays it out. `host` gives the name in the marker of a turn.
     pub(super) fn new(host: impl Fn(u8) -> Option<Host>) -> Self {
-        let (blocks, mut root) = ([[Block::Invalid; 2]; BLOCKS], Root::default());
+        let blocks = [[Block::Invalid; 2]; BLOCKS];
+        let mut root = Root::default();
         let mut device = Self {
             blocks,
             further: Vec::new(),

@@ -40,7 +40,7 @@ impl Leader {
     }
 
     fn begin_commit(&mut self, layout: u8) {
-        let old: LayoutState = self.root.shape;
+        let old = self.root.shape;
         self.root.name.count += 1;
         self.root.shape = LayoutState {
             layout,
@@ -53,13 +53,14 @@ impl Leader {
 
 impl World<'_> {
     pub(super) fn growths(&mut self, index: usize, leader: &Leader) {
-        let (config, shape) = (self.config, leader.root.shape);
+        let config = self.config;
+        let shape = leader.root.shape;
         if leader.stage != Stage::Serving || leader.checkpoint != Checkpoint::Settled {
             return;
         }
         for layout in shape.layout + 1..LAYOUTS {
-            let is_announced: bool = shape.planned == Some(layout);
-            let may_begin: bool =
+            let is_announced = shape.planned == Some(layout);
+            let may_begin =
                 self.state.growths < config.growths && config.rules.may_announce(shape.planned, layout);
             if (is_announced || may_begin)
                 && config

@@ -63,7 +63,8 @@ impl State {
 
 impl World<'_> {
     pub(super) fn hosts(&mut self, seats: Seats) {
-        let (config, state) = (self.config, self.state);
+        let config = self.config;
+        let state = self.state;
         if state.landings < config.late {
             for leader in state.leaders.iter().flatten() {
                 self.writes_in_part(leader);
@@ -90,7 +91,8 @@ impl World<'_> {
 
     /// A process that is refused needs no step, because it writes nothing.
     fn begin(&mut self, index: usize, host: Host) {
-        let (config, mut leader) = (self.config, Leader::on(host));
+        let config = self.config;
+        let mut leader = Leader::on(host);
         if leader.read(config, &self.state.device).is_ok() && leader.stage != Stage::Stopped {
             self.step(Step(leader.id(), Act::Begins), |state| {
                 state.terms += 1;
@@ -101,7 +103,8 @@ impl World<'_> {
     }
 
     fn begin_hand_over(&mut self, spare: ThirdHost) {
-        let (config, command) = (self.config, Leader::hand_over());
+        let config = self.config;
+        let command = Leader::hand_over();
         self.step(Step(command.id(), Act::BeginsHandOver), |state| {
             (state.terms, state.moved) = (state.terms + 1, HandoverState::Begun);
             if spare != ThirdHost::EarlyReplacement {
@@ -163,9 +166,10 @@ pub(super) fn check_progress(config: &Config, state: &State) -> Result<(), Viola
     } else {
         Host::C
     };
-    match serves(owner, device) && serves(Host::B, state.device.clone()) {
-        true => Ok(()),
-        false => Err(Violation::NoProgress),
+    if serves(owner, device) && serves(Host::B, state.device.clone()) {
+        Ok(())
+    } else {
+        Err(Violation::NoProgress)
     }
 }
 
@@ -176,10 +180,9 @@ fn run_alone(config: &Config, device: &mut Device, mut leader: Leader) -> Leader
             device.write(write);
             leader.wrote(config, write.block);
         } else if let Checkpoint::Pages(..) = leader.checkpoint {
-            leader
-                .page_writes(config)
-                .into_iter()
-                .for_each(|write| device.write(write));
+            for write in leader.page_writes(config) {
+                device.write(write);
+            }
             leader.checkpoint = Checkpoint::Root;
         } else if leader.checkpoint == Checkpoint::Durable && leader.look_succeeds(config, device) {
             leader.settle(config, true);

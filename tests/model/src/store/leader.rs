@@ -45,7 +45,8 @@ pub(super) enum Stage {
 
 impl Stage {
     const fn marker(number: u8) -> Self {
-        let (turn, copies) = (number % TURNS as u8, Copies::Both);
+        let turn = number % TURNS as u8;
+        let copies = Copies::Both;
         Self::Marker {
             turn,
             copies,
@@ -136,7 +137,8 @@ impl Leader {
 
     /// The turn and the slot of `root`.
     fn root_slot(&self, config: &Config) -> (u64, u64) {
-        let (rules, name) = (config.rules, self.root.name);
+        let rules = config.rules;
+        let name = self.root.name;
         (rules.turn(name.generation.into()), rules.slot(name.count.into()))
     }
 
@@ -250,7 +252,8 @@ impl Leader {
     }
 
     fn take_map(&mut self, config: &Config, device: &Device) -> Result<(), Violation> {
-        let ((turn, slot), root) = (self.root_slot(config), self.root.name);
+        let (turn, slot) = self.root_slot(config);
+        let root = self.root.name;
         if (device.maps(self.layout(config)))
             .any(|map| map.generation > root.generation && map.count >= root.count + 2)
             || self.has_successor_served(config, device)
@@ -367,10 +370,8 @@ impl Leader {
 
     /// The zone gets the lowest free page, so that pages are reused as early as possible.
     pub(super) fn begin_checkpoint(&mut self, config: &Config, log_from: u8) {
-        let (turn, page) = (
-            self.turn(config) as usize,
-            self.is_dirty().then_some(self.history),
-        );
+        let turn = self.turn(config) as usize;
+        let page = self.is_dirty().then_some(self.history);
         if self.zones[turn] == 0 {
             let is_free = |page_no: &u8| *page_no != self.tree.page_no && !self.zones.contains(page_no);
             self.zones[turn] = self
@@ -411,9 +412,10 @@ impl Leader {
                 At::log(self.turn(config), number % config.ring).in_area(self.layout(config)),
                 block,
             );
-            match config.rules.hold(Rule::BothLogCopies) {
-                true => write,
-                false => write.only(Copies::First),
+            if config.rules.hold(Rule::BothLogCopies) {
+                write
+            } else {
+                write.only(Copies::First)
             }
         })
     }
@@ -423,7 +425,8 @@ impl Leader {
         let Checkpoint::Pages(page, zones) = self.checkpoint else {
             return Vec::new();
         };
-        let ((turn, slot), tree) = (self.root_slot(config), self.root.tree);
+        let (turn, slot) = self.root_slot(config);
+        let tree = self.root.tree;
         let page = page.map(|page| Write::new(At::page(tree.page_no), Block::Page(tree.written_by, page)));
         let map = Write::new(
             At::map(turn, slot).in_area(self.root.shape.layout),
@@ -433,7 +436,8 @@ impl Leader {
     }
 
     pub(super) fn root_write(&self, config: &Config) -> Option<Write> {
-        let (durable, until) = (self.durable.into(), self.root.log_until.into());
+        let durable = self.durable.into();
+        let until = self.root.log_until.into();
         let may_write = matches!(self.checkpoint, Checkpoint::Flush | Checkpoint::Root)
             && (config.rules).may_write_root(self.checkpoint == Checkpoint::Root, durable, until);
         let (turn, slot) = self.root_slot(config);

@@ -135,9 +135,10 @@ impl Model for Leases {
         if state.durable.renewed.is_none() && state.now < state.promised {
             return Err(Violation::LeaseEndsEarly);
         }
-        match (0..state.leaders.len()).any(|host| self.left(state, host) > Some(LEASE_TICKS)) {
-            true => Err(Violation::LeaseEndsLate),
-            false => Ok(()),
+        if (0..state.leaders.len()).any(|host| self.left(state, host) > Some(LEASE_TICKS)) {
+            Err(Violation::LeaseEndsLate)
+        } else {
+            Ok(())
         }
     }
 }
@@ -152,7 +153,8 @@ impl Leases {
     /// The ticks until a serving leader may end the lease.
     fn left(&self, state: &State, host: usize) -> Option<u8> {
         let leader = state.leaders[host]?;
-        let (mut renewed, (_, clock_then)) = (leader.rows?.renewed?, leader.since?);
+        let mut renewed = leader.rows?.renewed?;
+        let (_, clock_then) = leader.since?;
         if !self.rules.hold(Rule::NoTerm) {
             // As in format 1: a leader takes a row with its term for its own.
             renewed = renewed.max(clock_then);
@@ -162,7 +164,9 @@ impl Leases {
 
     /// `None` if this step is not possible.
     fn act(&self, mut state: State, host: usize, act: Act) -> Option<State> {
-        let (rules, clock, left) = (self.rules, self.clock(&state, host), self.left(&state, host));
+        let rules = self.rules;
+        let clock = self.clock(&state, host);
+        let left = self.left(&state, host);
         if let Act::Begins = act {
             state.marker += 1;
             let number = state.marker;

@@ -8,8 +8,8 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use ostrakon_mirror::history::{BranchId, History, Peer, Position, Relation};
-use ostrakon_mirror::rules::{Head, Invitation, Rule, Rules, Standing};
+use ostrakon_mirror::history::{BranchId, History, Peer, Relation};
+use ostrakon_mirror::rules::{Head, Rule, Rules, Standing};
 
 use super::Violation;
 use super::search::{Model, Successors, hash};
@@ -125,16 +125,17 @@ impl Cluster {
 
     fn begin_branch(&mut self, rules: Rules, host: usize, epoch: u64) {
         self.stop(host);
-        let (tip, disk): (BranchId, &mut Disk) = (self.new_id(), &mut self.disks[host]);
-        let at: Position = disk.history.as_ref().map(|it| it.position).unwrap_or_default();
+        let tip = self.new_id();
+        let disk = &mut self.disks[host];
+        let at = disk.history.as_ref().map(|it| it.position).unwrap_or_default();
         disk.history = (rules.hold(Rule::Ancestry))
             .then(|| History::standalone(disk.history.as_ref(), &disk.head, at, tip, epoch));
         (disk.head.standing, disk.head.epoch, disk.last_replicated) = (Standing::Alone, epoch, 0);
     }
 
     fn write(&mut self, host: usize) {
-        let (write, is_replicated): (Writes, bool) =
-            (self.acknowledged + 1, self.roles[host] == Role::LeadsBoth);
+        let write = self.acknowledged + 1;
+        let is_replicated = self.roles[host] == Role::LeadsBoth;
         self.acknowledged |= write;
         for (_, disk) in self
             .disks
@@ -151,9 +152,11 @@ impl Cluster {
     }
 
     fn publish(&mut self, host: usize) {
-        let mut history: Option<History> = self.disks[host].history.clone();
-        let is_open: bool = matches!(self.roles[host], Role::LeadsStandalone | Role::MissedHeartbeats);
-        history.iter_mut().for_each(|history| history.is_open = is_open);
+        let mut history = self.disks[host].history.clone();
+        let is_open = matches!(self.roles[host], Role::LeadsStandalone | Role::MissedHeartbeats);
+        if let Some(history) = &mut history {
+            history.is_open = is_open;
+        }
         self.witness[host] = (self.disks[host].head.epoch, history);
     }
 
@@ -163,18 +166,19 @@ impl Cluster {
         } else {
             Default::default()
         };
-        let their_tip: Option<BranchId> = self.disks[1 - host].history.as_ref().map(|it| it.tip);
+        let their_tip = self.disks[1 - host].history.as_ref().map(|it| it.tip);
         if self.roles[1 - host] == Role::LeadsStandalone
             && seen.as_ref().is_some_and(|it| Some(it.tip) == their_tip)
         {
             self.roles[1 - host] = Role::MissedHeartbeats;
         }
-        let epoch: u64 =
-            (self.disks[host].head.epoch.max(seen_epoch) + 1).next_multiple_of(EPOCHS_PER_PROMOTION);
+        let epoch = (self.disks[host].head.epoch.max(seen_epoch) + 1).next_multiple_of(EPOCHS_PER_PROMOTION);
         self.begin_branch(rules, host, epoch);
-        let disk: &mut Disk = &mut self.disks[host];
+        let disk = &mut self.disks[host];
         for abandoned in disk.rival.take().iter().chain(&seen) {
-            disk.history.iter_mut().for_each(|own| own.abandon(abandoned));
+            if let Some(own) = &mut disk.history {
+                own.abandon(abandoned);
+            }
         }
         (disk.head.pair, disk.given_up) = (None, self.acknowledged & !disk.writes);
         if has_witness {
@@ -184,19 +188,20 @@ impl Cluster {
 
     /// `None` if the target refuses.
     fn resync(&mut self, rules: Rules, host: usize) -> Option<Result<(), Violation>> {
-        let pair: BranchId = self.new_id();
-        let (source, target): (&Disk, &Disk) = (&self.disks[host], &self.disks[1 - host]);
+        let pair = self.new_id();
+        let source = &self.disks[host];
+        let target = &self.disks[1 - host];
         let peer: Peer<'_> = Peer {
             head: source.head,
             history: source.history.as_ref(),
             newest: source.head.rank(),
         };
-        let yields: bool = match &target.history {
+        let yields = match &target.history {
             Some(own) => peer.may_overwrite(rules, &target.head, Some(own)),
             None => target.head.rank().is_none() || rules.outranked(&target.head, peer.newest?).is_some(),
         };
         yields.then_some(())?;
-        let tolerated: Writes = if self.has_restored {
+        let tolerated = if self.has_restored {
             target.last_replicated
         } else {
             0
@@ -204,8 +209,8 @@ impl Cluster {
         if target.writes & !(source.writes | source.given_up | tolerated) != 0 {
             return Some(Err(Violation::Lost));
         }
-        let invitation: Invitation = rules.invitation(&source.head, pair);
-        let paired: Disk = Disk {
+        let invitation = rules.invitation(&source.head, pair);
+        let paired = Disk {
             head: invitation.paired(None),
             history: source.history.as_ref().map(|it| it.paired(invitation)),
             rival: None,
@@ -218,7 +223,7 @@ impl Cluster {
 
     /// `None` if the step is impossible.
     fn step(&mut self, rules: Rules, host: usize, action: Action) -> Option<Result<(), Violation>> {
-        let head: Head = self.disks[host].head;
+        let head = self.disks[host].head;
         match (action, self.roles[host]) {
             (Action::GetsItsOtherDisk, _) => {
                 self.stop(host);
@@ -235,8 +240,8 @@ impl Cluster {
             (Action::Writes, _) => self.write(host),
             (Action::Publishes, _) => self.publish(host),
             (Action::SeesItsPeer, _) => {
-                let theirs: History = self.disks[1 - host].history.clone()?;
-                let relation: Relation = self.disks[host].history.as_ref()?.relation(rules, &theirs);
+                let theirs = self.disks[1 - host].history.clone()?;
+                let relation = self.disks[host].history.as_ref()?.relation(rules, &theirs);
                 self.disks[host].rival = (relation == Relation::Diverged).then_some(theirs);
             }
             (Action::ResyncsItsPeer, _) if head.standing == Standing::Alone => {
@@ -256,7 +261,7 @@ impl Model for Operator {
     type Step = Step;
 
     fn first(&self) -> State {
-        let mut cluster: Cluster = Cluster {
+        let mut cluster = Cluster {
             disks: Default::default(),
             roles: [Role::Idle; 2],
             witness: Default::default(),
@@ -271,7 +276,9 @@ impl Model for Operator {
             Some(Ok(())),
             "a blank replica accepts any source"
         );
-        (0..2).for_each(|host| cluster.publish(host));
+        for host in 0..2 {
+            cluster.publish(host);
+        }
         State {
             cluster,
             steps_left: self.steps,
@@ -289,8 +296,8 @@ impl Model for Operator {
             &ACTIONS
         };
         for (host, &action) in (0..2).flat_map(|host| actions.iter().map(move |action| (host, action))) {
-            let mut cluster: Cluster = state.cluster.clone();
-            let outcome: Option<Result<(), Violation>> = cluster.step(self.rules, host, action);
+            let mut cluster = state.cluster.clone();
+            let outcome = cluster.step(self.rules, host, action);
             out.extend(outcome.map(|it| (Step(host, action), it.map(|()| State { cluster, steps_left }))));
         }
     }

@@ -78,7 +78,8 @@ impl<const MAX: usize> Hasher for Bytes<MAX> {
 
 /// Hashes a value of at most `MAX` bytes.
 pub(super) fn hash<const MAX: usize>(value: &impl Hash) -> u64 {
-    let (bytes, length) = ([0; MAX], 0);
+    let bytes = [0; MAX];
+    let length = 0;
     let mut hasher = Bytes { bytes, length };
     value.hash(&mut hasher);
     hasher.finish()
@@ -91,7 +92,8 @@ fn name(state: &impl Hash) -> u64 {
 pub(super) fn search(model: &impl Model, states_max: usize) -> Report {
     let mut seen = Seen::default();
     seen.insert(name(&model.first()), 0);
-    let (mut level, mut successors) = (vec![model.first()], Vec::new());
+    let mut level = vec![model.first()];
+    let mut successors = Vec::new();
     let report = |seen: &Seen, complete, violation| Report {
         states: seen.len(),
         complete,
@@ -128,7 +130,9 @@ pub(super) fn search(model: &impl Model, states_max: usize) -> Report {
 fn trace(model: &impl Model, seen: &Seen, last: u64) -> Vec<String> {
     let before = |at: &u64| Some(seen[at]).filter(|&before| before != 0);
     let path: Vec<u64> = std::iter::successors(Some(last), before).collect();
-    let (mut state, mut steps, mut successors) = (model.first(), Vec::new(), Vec::new());
+    let mut state = model.first();
+    let mut steps = Vec::new();
+    let mut successors = Vec::new();
     for &wanted in path.iter().rev().skip(1) {
         model.successors(&state, &mut successors);
         let found = (successors.drain(..))

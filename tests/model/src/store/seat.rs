@@ -67,7 +67,8 @@ impl Leader {
     }
 
     fn take_turn(&mut self, config: &Config, device: &Device, host: Host) -> Option<Stage> {
-        let (rules, markers) = (config.rules, device.markers());
+        let rules = config.rules;
+        let markers = device.markers();
         if !rules.has_seat(host.seat(), host.id(), &markers) {
             return None;
         }

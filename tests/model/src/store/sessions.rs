@@ -159,7 +159,9 @@ impl State {
     }
 
     fn drop_frames(&mut self) {
-        self.lanes.iter_mut().for_each(|lane| lane.up = None);
+        for lane in &mut self.lanes {
+            lane.up = None;
+        }
     }
 
     /// The client may send a call any number of times, as after a lost connection.
@@ -207,7 +209,9 @@ impl State {
             Answer::NoStore => {
                 (lane.request, self.session) = (None, None);
                 if rules.hold(Rule::EndCallsWithSession) {
-                    self.lanes.iter_mut().for_each(|lane| lane.request = None);
+                    for lane in &mut self.lanes {
+                        lane.request = None;
+                    }
                 }
             }
         }

@@ -214,7 +214,8 @@ impl World<'_> {
 
     /// A new leader begins at any moment. Either of the two earlier ones may run on.
     fn elections(&mut self) {
-        let (config, [newest, earlier, _]) = (self.config, self.state.leaders);
+        let config = self.config;
+        let [newest, earlier, _] = self.state.leaders;
         if self.state.terms == config.leaders {
             return;
         }
@@ -265,7 +266,8 @@ impl World<'_> {
         if !leader.may_read(self.config) || is_short_lived && leader.stage == Stage::Roots(0) {
             return;
         }
-        let (mut next, step) = (*leader, Step(leader.id(), Act::Reads(leader.stage)));
+        let mut next = *leader;
+        let step = Step(leader.id(), Act::Reads(leader.stage));
         let config = self.config;
         match next.read_and_check(config, &self.state.device) {
             // A leader that stops needs no step, because any leader may do nothing.
@@ -279,13 +281,14 @@ impl World<'_> {
 
     /// A failed leadership check stops the leader. That needs no step, because any leader may do nothing.
     fn checks_leadership(&mut self, index: usize, leader: &Leader) {
-        let (config, rules) = (self.config, self.config.rules);
+        let config = self.config;
+        let rules = self.config.rules;
         if !leader.look_succeeds(config, &self.state.device) {
             return;
         }
         if leader.checkpoint == Checkpoint::Durable {
             self.act(index, Act::ChecksLeadership(None), |_, leader| {
-                leader.settle(config, true)
+                leader.settle(config, true);
             });
         }
         if leader.stage != Stage::Serving {
@@ -295,14 +298,16 @@ impl World<'_> {
         let Some(back) = (0..=leader.end).find(confirms) else {
             return;
         };
-        let (mut next, shown) = (self.state.clone(), leader.history.without_last(back));
+        let mut next = self.state.clone();
+        let shown = leader.history.without_last(back);
         let step = Step(leader.id(), Act::ChecksLeadership(Some(shown.length())));
         self.out
             .push((step, next.answer(shown, back == 0).map(|()| next)));
     }
 
     fn requests(&mut self, index: usize, leader: &Leader) {
-        let (config, state) = (self.config, self.state);
+        let config = self.config;
+        let state = self.state;
         if leader.may_begin_checkpoint() && state.checkpoints < config.checkpoints {
             for log_from in leader.cuts() {
                 self.act(index, Act::BeginsCheckpoint, |state, leader| {
@@ -311,7 +316,7 @@ impl World<'_> {
                 });
             }
         }
-        let has_request: bool = state.requests < config.requests && state.terms > config.idle_leaders;
+        let has_request = state.requests < config.requests && state.terms > config.idle_leaders;
         if leader.stage != Stage::Serving || !has_request || !leader.has_room(config) {
             return;
         }
@@ -383,9 +388,9 @@ impl World<'_> {
         }
         if state.damaged < self.config.damage {
             let config = self.config;
-            At::all()
-                .filter(|at| config.splits(at.kind()))
-                .for_each(|at| self.damage(at));
+            for at in At::all().filter(|at| config.splits(at.kind())) {
+                self.damage(at);
+            }
         }
     }
 
@@ -404,8 +409,10 @@ impl World<'_> {
     }
 
     fn land(&mut self, index: usize, late: &PendingWrite, copies: Copies) {
-        let (config, write) = (self.config, late.write.only(copies));
-        let (at, rest) = (write.at, late.write.copies.without(copies));
+        let config = self.config;
+        let write = late.write.only(copies);
+        let at = write.at;
+        let rest = late.write.copies.without(copies);
         self.step(Step(late.writer, Act::Lands(at, copies)), |state| {
             state.take_late(config, index, rest);
             state.write_durably(write);
@@ -420,9 +427,10 @@ impl World<'_> {
         }
         self.step(Step(late.writer, Act::LandsTorn(at, copies)), |state| {
             state.take_late(config, index, None);
-            state.tear(match config.tears_equal_bytes {
-                true => Write::new(at, Block::Invalid).only(copies),
-                false => write,
+            state.tear(if config.tears_equal_bytes {
+                Write::new(at, Block::Invalid).only(copies)
+            } else {
+                write
             });
         });
         if config.caches_durable_writes {

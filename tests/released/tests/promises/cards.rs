@@ -17,16 +17,16 @@ const CARD_BYTES: usize = 8 << 20;
 
 /// Runs the guide's shell block that has this text on a card, and returns the card.
 fn run_block(trial: &Trial, text: &str, card: &[u8]) -> Vec<u8> {
-    let block: &str = GUIDE
+    let block = GUIDE
         .split("```")
         .filter_map(|part| part.strip_prefix("sh\n"))
         .find(|block| block.contains(text))
         .unwrap();
-    let script: String = block
+    let script = block
         .replace("ostrakon ", "\"$0\" ")
         .replace("127.0.0.1:4792", &trial.cluster.free_addr().unwrap().to_string());
     trial.write(trial.cluster.image(), card).unwrap();
-    let mut shell: Command = Command::new("sh");
+    let mut shell = Command::new("sh");
     shell
         .args(["-c", &script])
         .arg(&trial.program)
@@ -42,7 +42,7 @@ fn run_block(trial: &Trial, text: &str, card: &[u8]) -> Vec<u8> {
 }
 
 fn boot(card: &[u8], volume_bytes: u64, value_bytes: usize) -> Appliance {
-    let mut rig: Appliance = Appliance::new(1);
+    let mut rig = Appliance::new(1);
     rig.chassis().insert_card(card);
     for board in &mut rig.chassis().boards {
         board.setup.declaration = Declaration {
@@ -58,28 +58,28 @@ fn boot(card: &[u8], volume_bytes: u64, value_bytes: usize) -> Appliance {
 
 #[test]
 fn pair_serves_a_prepared_card_and_its_restored_backup() {
-    let (trial, blank): (Trial, Vec<u8>) = (Trial::new(binary_under_test()).unwrap(), vec![0; CARD_BYTES]);
-    let mut rig: Appliance = boot(&run_block(&trial, "format", &blank), 4 << 20, 256);
-    let entries: Vec<(Vec<u8>, Vec<u8>)> =
-        Vec::from_iter((1..40).map(|byte| (vec![byte; 128], vec![!byte; 256])));
+    let trial = Trial::new(binary_under_test()).unwrap();
+    let blank: Vec<u8> = vec![0; CARD_BYTES];
+    let mut rig = boot(&run_block(&trial, "format", &blank), 4 << 20, 256);
+    let entries: Vec<(Vec<u8>, Vec<u8>)> = (1..40).map(|byte| (vec![byte; 128], vec![!byte; 256])).collect();
     for (key, value) in entries.clone() {
         assert!(rig.call(0, Call::Put(key, value)).succeeded());
     }
     assert_eq!(rig.chassis().format_writes, 0);
-    let pulled: Vec<u8> = rig.chassis().disk.bytes.clone();
+    let pulled = rig.chassis().disk.bytes.clone();
     assert!(run_block(&trial, "kv export", &pulled) == pulled);
-    let restored: Vec<u8> = run_block(&trial, "kv import", &run_block(&trial, "format", &blank));
-    let mut rig: Appliance = boot(&restored, 4 << 20, 256);
+    let restored = run_block(&trial, "kv import", &run_block(&trial, "format", &blank));
+    let mut rig = boot(&restored, 4 << 20, 256);
     assert!(rig.call(1, Call::List(Vec::new())).entries == entries);
     assert!(rig.call(1, Call::Put(b"k".into(), b"v".into())).succeeded());
 }
 
 #[test]
 fn prepared_card_matches_firmware_layout() {
-    let trial: Trial = Trial::new(binary_under_test()).unwrap();
+    let trial = Trial::new(binary_under_test()).unwrap();
     // The superblock's geometry, and the store's label.
     let layout = || -> (Vec<u8>, Value) {
-        let card: Vec<u8> = fs::read(trial.cluster.image()).unwrap();
+        let card = fs::read(trial.cluster.image()).unwrap();
         (
             card[16 * 4096..][144..200].into(),
             trial.status().unwrap()["store"]["label"].take(),
@@ -92,7 +92,7 @@ fn prepared_card_matches_firmware_layout() {
                 &boot(&vec![0; CARD_BYTES], volume, value).chassis().disk.bytes,
             )
             .unwrap();
-        let expected: (Vec<u8>, Value) = layout();
+        let expected = layout();
         trial
             .run(&format!(
                 "format IMAGE --force --quorum-count 1 --kv-volume-bytes {volume} --kv-value-bytes {value}"
@@ -107,7 +107,7 @@ fn prepared_card_matches_firmware_layout() {
         (1, "4M --clients-max 9"),
         (2, "4M"),
     ] {
-        let line: String = format!("format IMAGE --force --quorum-count {quorum} --kv-volume-bytes {wrong}");
+        let line = format!("format IMAGE --force --quorum-count {quorum} --kv-volume-bytes {wrong}");
         assert_eq!(
             trial.command(&line).output().unwrap().status.code(),
             Some(2),

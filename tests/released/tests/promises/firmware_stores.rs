@@ -10,7 +10,7 @@ fn store_format(trial: &Trial) -> Option<u64> {
 }
 
 fn after(lines: &[&str]) -> Trial {
-    let trial: Trial = Trial::new(binary_under_test()).unwrap();
+    let trial = Trial::new(binary_under_test()).unwrap();
     for line in lines {
         trial.run(line).unwrap();
     }
@@ -30,14 +30,14 @@ fn small_fenced_store_defaults_to_firmware_format() {
         ("--size 132M --clients-max 8", "", 4),
         ("--size 64M --clients-max 8", "--store-request-max 2M", 4),
     ] {
-        let format: String = format!("format IMAGE --quorum-count 1 {volume}");
-        let formatted: Option<u64> = store_format(&after(&[&format!("{format} --store {store}")]));
-        let added: Option<u64> = store_format(&after(&[&format, &format!("grow IMAGE --store {store}")]));
+        let format = format!("format IMAGE --quorum-count 1 {volume}");
+        let formatted = store_format(&after(&[&format!("{format} --store {store}")]));
+        let added = store_format(&after(&[&format, &format!("grow IMAGE --store {store}")]));
         assert_eq!([formatted, added], [Some(expected); 2], "{volume} {store}");
     }
-    let format: &str = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
+    let format = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
     assert_eq!(store_format(&after(&[&format!("{format} --no-fence")])), Some(4));
-    let contradiction: String = format!("{format} --store-for-linux --store-request-max 32K");
+    let contradiction = format!("{format} --store-for-linux --store-request-max 32K");
     assert_eq!(
         after(&[]).command(&contradiction).output().unwrap().status.code(),
         Some(2)
@@ -46,9 +46,9 @@ fn small_fenced_store_defaults_to_firmware_format() {
 
 #[test]
 fn growth_and_plain_upgrade_keep_format_that_was_chosen() {
-    let format: &str = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
+    let format = "format IMAGE --quorum-count 1 --size 8M --clients-max 8 --store";
     for (option, expected) in [("", 3), ("--store-for-linux", 4)] {
-        let trial: Trial = after(&[
+        let trial = after(&[
             &format!("{format} {option}"),
             "grow IMAGE --size 140M",
             "upgrade IMAGE",
@@ -60,9 +60,9 @@ fn growth_and_plain_upgrade_keep_format_that_was_chosen() {
 #[test]
 fn only_explicit_upgrade_drops_firmware_compatibility() {
     for name in ["c2783ba9/store", "0.2.0/store", "e92dfa57/fenced"] {
-        let trial: Trial = Trial::of_stored(binary_under_test(), &format!("{name}.img")).unwrap();
-        let was_current: bool = store_format(&trial) == Some(3);
-        let before: Vec<u8> = fs::read(trial.cluster.image()).unwrap();
+        let trial = Trial::of_stored(binary_under_test(), &format!("{name}.img")).unwrap();
+        let was_current = store_format(&trial) == Some(3);
+        let before = fs::read(trial.cluster.image()).unwrap();
         let output = trial.command("upgrade IMAGE").output().unwrap();
         assert!(output.status.success(), "{name}: {output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("--store-for-linux"));

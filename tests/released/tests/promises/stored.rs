@@ -39,10 +39,9 @@ fn assert_holds(found: &Value, expected: &Value, place: &str) {
             }
         }
         (Value::Array(found), Value::Array(expected)) if found.len() == expected.len() => {
-            found
-                .iter()
-                .zip(expected)
-                .for_each(|(found, expected)| assert_holds(found, expected, place));
+            for (found, expected) in found.iter().zip(expected) {
+                assert_holds(found, expected, place);
+            }
         }
         _ => assert_eq!(found, expected, "{place}"),
     }
@@ -59,7 +58,7 @@ const REWORDED: [(&str, &str); 3] = [
 ];
 
 fn assert_status(trial: &Trial, name: &str, except: &[&str]) {
-    let released: String = REWORDED
+    let released = REWORDED
         .iter()
         .fold(text(&format!("{name}.json")), |text, (old, new)| {
             text.replace(old, new)
@@ -322,7 +321,7 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
             assert_status(&trial, &name, &[]);
         }
         if upgrades {
-            let options: &str = match image {
+            let options = match image {
                 "witness" => "--copy copy",
                 "fenced" => "--store-for-linux",
                 _ => "",
@@ -346,7 +345,7 @@ fn stores_of_0_5_0_keep_their_keys_history_leases_and_users() {
         }
         assert!(trial.run("kv lease list IMAGE").unwrap().starts_with("1267\t"));
         let long = trial.run(&format!("kv put IMAGE {} value", "k".repeat(4096)));
-        let ending: &str = match image {
+        let ending = match image {
             "fenced" => " --store-for-linux`",
             _ => " --voters-are-stopped`",
         };
@@ -405,7 +404,9 @@ fn imports_0_5_0_export_and_snapshot() {
             .unwrap()
             .iter()
             .filter(|entry| entry["type"] == "found");
-        Vec::from_iter(found.map(|entry| ["key", "value", "value_hex"].map(|field| entry[field].clone())))
+        found
+            .map(|entry| ["key", "value", "value_hex"].map(|field| entry[field].clone()))
+            .collect::<Vec<_>>()
     };
     // The first key has a lease, which only a snapshot restores.
     for (backup, skipped) in [("export.jsonl", 1), ("snapshot.db", 0)] {
@@ -429,7 +430,8 @@ fn imports_0_5_0_export_and_snapshot() {
 
 #[test]
 fn export_of_format_1_is_imported() {
-    let (mut old, mut new) = (open("c2783ba9/store"), Trial::new(binary_under_test()).unwrap());
+    let mut old = open("c2783ba9/store");
+    let mut new = Trial::new(binary_under_test()).unwrap();
     new.run("format IMAGE --size 8M --quorum-count 1 --store")
         .unwrap();
     new.write("export", stored("c2783ba9/export.jsonl").unwrap())
@@ -447,7 +449,9 @@ fn upgrade_that_would_fill_the_store_is_rejected() {
     let mut trial = open("e92dfa57/fenced");
     let (voters, _) = trial.elect(1).unwrap();
     let keys = (1000..8000).map(|number| json!({ "key": format!("{number:x<590}"), "value": "" }));
-    let file = trial.write("keys", Value::from_iter(keys).to_string()).unwrap();
+    let file = trial
+        .write("keys", keys.into_iter().collect::<Value>().to_string())
+        .unwrap();
     trial
         .run(&format!("kv import IMAGE --force {}", file.display()))
         .unwrap();
@@ -465,16 +469,16 @@ fn upgrade_that_would_fill_the_store_is_rejected() {
 
 #[test]
 fn stores_of_0_6_0_need_no_upgrade_and_keep_their_keys() {
-    let mut trial: Trial = open("3e0988e9/firmware");
+    let mut trial = open("3e0988e9/firmware");
     assert!(refusal(&trial, "upgrade IMAGE", 0).contains("for firmware already"));
     assert_elects(&mut trial);
     assert_eq!(trial.run("kv get IMAGE cfg/ --prefix --count").unwrap(), "202");
 
-    let mut trial: Trial = open("3e0988e9/fenced");
+    let mut trial = open("3e0988e9/fenced");
     assert!(refusal(&trial, "upgrade IMAGE", 0).contains("format already"));
     assert_elects(&mut trial);
     for (range, expected) in [("''", "keys"), ("k/03/ --revision 61", "k03-at-61")] {
-        let found: String = trial
+        let found = trial
             .run(&format!("kv get IMAGE {range} --prefix --json"))
             .unwrap();
         assert_holds(

@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::{DiskError, Duration, Instant};
+use ostrakon_core::{DiskError, Duration};
 use ostrakon_kit::kv::Error;
 
 use super::cards::{CARD_BYTES, Declaration, ForeignCard};
 use super::{
-    Appliance, BadRead, Bytes, Call, CallId, Chassis, End, Frequency, Record, WRITE_TIME, glitch_search,
-    search,
+    Appliance, BadRead, Bytes, Call, Chassis, End, Frequency, Record, WRITE_TIME, glitch_search, search,
 };
 use crate::dice::Dice;
 use crate::run::{Outcome, Verdict, last_panic};
@@ -41,11 +40,11 @@ struct Run {
 
 /// The runs of [`search`] and [`glitch_search`], and for some seeds also that of this module.
 pub fn combined_run(seed: u64, trace_mode: TraceMode) -> Outcome {
-    let mut outcome: Outcome = search::random_run(seed, trace_mode);
-    let count: usize = 1 + usize::from(seed.is_multiple_of(SEED_STEP));
+    let mut outcome = search::random_run(seed, trace_mode);
+    let count = 1 + usize::from(seed.is_multiple_of(SEED_STEP));
     for run in &[glitch_search::random_run, random_run][..count] {
         if outcome.verdict == Verdict::Passed {
-            let (verdict, conditions): (Verdict, BTreeSet<&str>) = run(seed, trace_mode);
+            let (verdict, conditions) = run(seed, trace_mode);
             outcome.verdict = verdict;
             outcome.conditions.extend(conditions);
         }
@@ -55,7 +54,7 @@ pub fn combined_run(seed: u64, trace_mode: TraceMode) -> Outcome {
 
 /// Runs this seed. Also returns what has happened in the run.
 pub fn random_run(seed: u64, trace_mode: TraceMode) -> (Verdict, BTreeSet<&'static str>) {
-    let mut run: Run = Run {
+    let mut run = Run {
         rig: Appliance::new(seed),
         dice: Dice::new(!seed),
         keys: Keys::new(),
@@ -64,7 +63,7 @@ pub fn random_run(seed: u64, trace_mode: TraceMode) -> (Verdict, BTreeSet<&'stat
         conditions: BTreeSet::new(),
     };
     run.rig.chassis().is_verbose = trace_mode == TraceMode::Print;
-    let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
+    let verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
         .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Passed);
     (verdict, run.conditions)
 }
@@ -117,7 +116,7 @@ impl Run {
     /// Repeats a call that a fence or a failover has interrupted.
     fn settle(&mut self, board: usize, call: &Call) -> Record {
         for _ in 1..ATTEMPTS_MAX {
-            let record: Record = self.rig.call(board, call.clone());
+            let record = self.rig.call(board, call.clone());
             if matches!(
                 record.end,
                 Some(End::Ok(_) | End::Failed(Error::VolumeMismatch | Error::Damaged))
@@ -129,14 +128,14 @@ impl Run {
     }
 
     fn check_board(&mut self, board: usize) {
-        let listing: Record = self.settle(board, &Call::List(b"cfg/".into()));
+        let listing = self.settle(board, &Call::List(b"cfg/".into()));
         assert_eq!(
-            (listing.end, &Keys::from_iter(listing.entries)),
+            (listing.end, &listing.entries.into_iter().collect::<Keys>()),
             (Some(End::Ok(true)), &self.keys)
         );
         for _ in 0..self.dice.scattered(1, 40) {
             let key: Bytes = format!("cfg/{}", self.dice.below(100)).into();
-            let value: Bytes = self.dice.any().to_le_bytes().repeat(8);
+            let value = self.dice.any().to_le_bytes().repeat(8);
             assert_eq!(
                 self.settle(board, &Call::Put(key.clone(), value.clone())).end,
                 Some(End::Ok(true))
@@ -147,7 +146,9 @@ impl Run {
 
     fn check_pair(&mut self) {
         self.rig.until(Chassis::is_pair);
-        (0..2).for_each(|board| self.check_board(board));
+        for board in 0..2 {
+            self.check_board(board);
+        }
     }
 
     fn run_up_to(&mut self, time_max: Duration) {
@@ -155,25 +156,24 @@ impl Run {
     }
 
     fn break_reads(&mut self, board: usize) {
-        let frequency: Frequency = Frequency::Percent(self.dice.scattered(1, 100));
+        let frequency = Frequency::Percent(self.dice.scattered(1, 100));
         self.rig.chassis().boards[board].driver.fault = self.dice.pick(&BadRead::ALL).zip(Some(frequency));
     }
 
     fn end_faults(&mut self) {
         let mut chassis: RefMut<'_, Chassis> = self.rig.chassis();
         chassis.is_line_cut = false;
-        chassis
-            .boards
-            .iter_mut()
-            .for_each(|board| board.driver.fault = None);
+        for board in &mut chassis.boards {
+            board.driver.fault = None;
+        }
     }
 
     /// Boots a board with this declaration. Returns whether it serves.
     fn install(&mut self, board: usize, declaration: Declaration) -> bool {
         self.rig.chassis().boards[board].setup.declaration = declaration;
         self.rig.chassis().reset(board, Some(Duration::ZERO));
-        let began: Instant = self.rig.chassis().now;
-        let serves: bool =
+        let began = self.rig.chassis().now;
+        let serves =
             self.settle(board, &Call::Get(b"none".into())).end != Some(End::Failed(Error::VolumeMismatch));
         assert!(
             serves || self.rig.chassis().now.since(began) < SECOND,
@@ -184,8 +184,9 @@ impl Run {
 
     /// A rolling update. If the new memory is too small, the operator reformats too early, and again later.
     fn update(&mut self) {
-        let (new, old): (Declaration, Declaration) = (self.draw_declaration(), self.formatted_as);
-        let first: usize = self.dice.below(2) as usize;
+        let new = self.draw_declaration();
+        let old = self.formatted_as;
+        let first = self.dice.below(2) as usize;
         if self.install(first, new) {
             self.note("changed declaration");
             self.check_pair();
@@ -196,7 +197,7 @@ impl Run {
             "{new:?} must serve {old:?}"
         );
         self.note("reformat beside a leader");
-        let reformat: CallId = self.rig.chassis().begin(first, Call::Reformat);
+        let reformat = self.rig.chassis().begin(first, Call::Reformat);
         self.run_up_to(SECOND);
         match self.dice.below(5) {
             0 => self.rig.chassis().is_line_cut = true,
@@ -216,8 +217,8 @@ impl Run {
     /// Reformats from one board or both, perhaps through a power cut or a freeze.
     fn reformat(&mut self, declaration: Declaration) {
         self.rig.chassis().allow_reformat();
-        let board: usize = self.dice.below(2) as usize;
-        let mut calls: Vec<CallId> = vec![self.rig.chassis().begin(board, Call::Reformat)];
+        let board = self.dice.below(2) as usize;
+        let mut calls = vec![self.rig.chassis().begin(board, Call::Reformat)];
         if self.dice.one_in(2) {
             calls.push(self.rig.chassis().begin(1 - board, Call::Reformat));
         }
@@ -230,25 +231,29 @@ impl Run {
                 .freeze(board, Duration(self.dice.below(40 * SECOND.0))),
             _ => {}
         }
-        calls.into_iter().for_each(|call| drop(self.rig.finish(call)));
+        for call in calls {
+            drop(self.rig.finish(call));
+        }
         self.rig.run(WRITE_TIME);
         assert_eq!(self.settle(board, &Call::Reformat).end, Some(End::Ok(true)));
         (self.keys, self.formatted_as) = (Keys::new(), declaration);
     }
 
     fn take_over_foreign_card(&mut self) {
-        let card: ForeignCard = self.dice.pick(&ForeignCard::ALL).expect("there are cards").0;
+        let card = self.dice.pick(&ForeignCard::ALL).expect("there are cards").0;
         self.note("foreign card");
         self.rig.chassis().trace(0, format_args!("{card:?}"));
-        let image: Vec<u8> = card.image();
+        let image = card.image();
         self.declare_both(Declaration::DEFAULT);
         self.rig.chassis().power_cycle();
         self.rig.chassis().insert_card(&image);
         if card.protection().is_some() {
             self.break_reads(0);
-            (0..2).for_each(|board| assert!(!self.rig.call(board, Call::Reformat).succeeded()));
+            for board in 0..2 {
+                assert!(!self.rig.call(board, Call::Reformat).succeeded());
+            }
             // A board that reads no volume may write its lock block, which lies before block 32.
-            let from: usize = card.protected_from().max(32 * BLOCK_BYTES);
+            let from = card.protected_from().max(32 * BLOCK_BYTES);
             assert!(self.rig.chassis().disk.bytes[from..] == image[from..]);
             self.end_faults();
             self.rig.chassis().power_cycle();
@@ -265,17 +270,17 @@ impl Run {
             "swap for a blank card"
         });
         let blank: (Vec<u8>, Keys, Declaration) = (vec![0; CARD_BYTES], Keys::new(), self.draw_declaration());
-        let (image, keys, declaration): (Vec<u8>, Keys, Declaration) = self.pulled.take().unwrap_or(blank);
+        let (image, keys, declaration) = self.pulled.take().unwrap_or(blank);
         self.declare_both(declaration);
-        let resets: [u32; 2] = self.rig.chassis().boards.each_ref().map(|board| board.resets);
+        let resets = self.rig.chassis().boards.each_ref().map(|board| board.resets);
         self.begin_puts();
         self.run_up_to(Duration::from_millis(30));
         self.rig.chassis().disk.outage = Some(DiskError::Failed);
         self.rig.run(Duration(self.dice.scattered(30_000, 3 * SECOND.0)));
         // The simulated driver decides a request's result when it begins.
         self.rig.until(|chassis| chassis.writer().is_none());
-        let old: Vec<u8> = self.rig.chassis().disk.bytes.clone();
-        let old_id: [u8; 16] = self.rig.chassis().disk.volume().expect("a volume").0;
+        let old = self.rig.chassis().disk.bytes.clone();
+        let old_id = self.rig.chassis().disk.volume().expect("a volume").0;
         self.pulled = Some((old, std::mem::replace(&mut self.keys, keys), self.formatted_as));
         self.formatted_as = declaration;
         self.rig.chassis().insert_card(&image);
@@ -300,21 +305,21 @@ impl Run {
 
     fn inspect_through_bad_reads(&mut self) {
         self.note("20 % bad reads");
-        let kind: Option<BadRead> = self.dice.pick(&[BadRead::Unfilled, BadRead::FlipsBit]);
+        let kind = self.dice.pick(&[BadRead::Unfilled, BadRead::FlipsBit]);
         for board in &mut self.rig.chassis().boards {
             board.driver.fault = kind.zip(Some(Frequency::Percent(20)));
         }
         for call in [Call::Verify, Call::List(Vec::new()), Call::Repair] {
-            let id: CallId = self.rig.chassis().begin(self.dice.below(2) as usize, call);
+            let id = self.rig.chassis().begin(self.dice.below(2) as usize, call);
             // Failing reads also make leaders step down, so a call need not end while they last.
-            let until: Instant = self.rig.chassis().now + SECOND.times(30);
+            let until = self.rig.chassis().now + SECOND.times(30);
             self.rig
                 .until(|chassis| chassis.calls[id].end.is_some() || chassis.now >= until);
             if self.rig.chassis().now >= until {
                 self.end_faults();
             }
-            let record: Record = self.rig.finish(id);
-            let is_corrupt: bool = matches!(record.end, Some(End::Ok(false) | End::Failed(Error::Damaged)));
+            let record = self.rig.finish(id);
+            let is_corrupt = matches!(record.end, Some(End::Ok(false) | End::Failed(Error::Damaged)));
             assert!(!is_corrupt && record.lost.is_empty(), "{record:?}");
         }
         self.end_faults();

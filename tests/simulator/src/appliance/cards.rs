@@ -46,7 +46,7 @@ impl Declaration {
         if self == Self::DEFAULT {
             return default;
         }
-        let sizes: Sizes = Sizes::declared(self.volume_bytes, self.value_bytes, self.watches);
+        let sizes = Sizes::declared(self.volume_bytes, self.value_bytes, self.watches);
         Parts {
             sizes,
             frames: vec![Frame::EMPTY; sizes.pages].leak(),
@@ -131,8 +131,8 @@ impl ForeignCard {
 
     /// The content of such a card.
     pub fn image(self) -> Vec<u8> {
-        let (mut card, mut state): (Medium, SuperBlock) = self.format();
-        let labels: [u64; 3] = Codec::LABELS.map(|index| state.geometry.reserved.0 + index);
+        let (mut card, mut state) = self.format();
+        let labels = Codec::LABELS.map(|index| state.geometry.reserved.0 + index);
         for at in SUPER_COPIES {
             match self {
                 Self::Replica => {
@@ -143,7 +143,7 @@ impl ForeignCard {
                 Self::NewerVolume | Self::TornNewerVolume => patch(card.block(at.0), VERSION_AT, 2),
                 Self::NewerFlag => patch(card.block(at.0), FLAGS_AT, 2),
                 Self::StrangeLeader => {
-                    let leader: LogEntry = foreign_node();
+                    let leader = foreign_node();
                     state.server = Some(leader.ballot);
                     state.encode_led(Some(&(&leader).into()), at, crc32c::crc32c, card.block(at.0));
                 }
@@ -154,7 +154,7 @@ impl ForeignCard {
             match self {
                 Self::NewerLabels => patch(card.block(at), VERSION_AT, 2),
                 Self::ClosedLabels => {
-                    let index: u64 = at - state.geometry.reserved.0;
+                    let index = at - state.geometry.reserved.0;
                     if let Some((codec, _)) = Codec::of_label(&state, crc32c::crc32c, card.block(at), index) {
                         card.block(at).copy_from_slice(&codec.label(index, true).1);
                     }
@@ -173,22 +173,20 @@ impl ForeignCard {
             Self::Electors => 0,
             _ => 8,
         };
-        let mut geometry: Geometry = Geometry::plan(BLOCKS, clients).expect("the volume fits");
+        let mut geometry = Geometry::plan(BLOCKS, clients).expect("the volume fits");
         let request_bytes: usize = if self == Self::LongRequests { 4_000 } else { 0 };
-        let mut layout: Layout =
-            Layout::plan_for(geometry.reserved_blocks - Layout::SEAT_BLOCKS, request_bytes)
-                .expect("the store fits");
+        let mut layout = Layout::plan_for(geometry.reserved_blocks - Layout::SEAT_BLOCKS, request_bytes)
+            .expect("the store fits");
         match self {
             Self::NoFence | Self::Replica => {
-                (geometry, layout) = (geometry.with_seats(), layout.with_seats())
+                (geometry, layout) = (geometry.with_seats(), layout.with_seats());
             }
             Self::Truncated => geometry.reserved_blocks *= 100,
             _ => {}
         }
         let quorum: u16 = if self == Self::QuorumOfThree { 3 } else { 1 };
-        let state: SuperBlock =
-            SuperBlock::of_new_volume(VolumeId([7; _]), VolumeKey([8; _]), quorum, geometry);
-        let mut card: Medium = Medium::default();
+        let state = SuperBlock::of_new_volume(VolumeId([7; _]), VolumeKey([8; _]), quorum, geometry);
+        let mut card = Medium::default();
         card.bytes = vec![0; CARD_BYTES];
         let mut write = |at: BlockNo, block: &[u8]| -> Result<(), std::convert::Infallible> {
             card.block(at.0).copy_from_slice(block);
@@ -220,7 +218,7 @@ fn foreign_node() -> LogEntry {
 /// Changes one byte of a block, and corrects its checksum.
 fn patch(block: &mut [u8], at: usize, byte: u8) {
     block[at] = byte;
-    let sum: u32 = crc32c::crc32c(&block[4..]);
+    let sum = crc32c::crc32c(&block[4..]);
     block[..4].copy_from_slice(&sum.to_le_bytes());
 }
 
@@ -236,11 +234,11 @@ impl Chassis {
 
     /// Writes the client table as a leader does that has admitted a third node.
     pub fn add_foreign_client(&mut self) {
-        let at: BlockNo = SUPER_COPIES[0];
-        let state: SuperBlock =
-            SuperBlock::decode(self.disk.block(at.0), at, None, crc32c::crc32c).expect("a volume");
-        let (node, at): (LogEntry, BlockNo) = (foreign_node(), state.geometry.clients);
-        let client: ClientRecord = ClientRecord {
+        let at = SUPER_COPIES[0];
+        let state = SuperBlock::decode(self.disk.block(at.0), at, None, crc32c::crc32c).expect("a volume");
+        let node = foreign_node();
+        let at = state.geometry.clients;
+        let client = ClientRecord {
             rid: node.ballot.rid,
             barrier: state.unmount_barrier,
             voter: false,

@@ -142,10 +142,10 @@ pub struct Chassis {
 
 impl Chassis {
     pub(super) fn new(seed: u64) -> Self {
-        let mut dice: Dice = Dice::new(seed);
-        let mut disk: Medium = Medium::default();
+        let mut dice = Dice::new(seed);
+        let mut disk = Medium::default();
         disk.bytes = vec![if dice.one_in(2) { 0 } else { u8::MAX }; BLOCKS as usize * BLOCK_BYTES];
-        let boards: [Controller; 2] = [Slot::First, Slot::Second].map(|slot| Controller {
+        let boards = [Slot::First, Slot::Second].map(|slot| Controller {
             setup: Setup {
                 slot,
                 declaration: Declaration::DEFAULT,
@@ -219,7 +219,7 @@ impl Chassis {
     pub fn reset(&mut self, board: usize, off: Option<Duration>) {
         self.trace(board, format_args!("is reset for {off:?}"));
         self.end_call(board, End::Abandoned);
-        let controller: &mut Controller = &mut self.boards[board];
+        let controller = &mut self.boards[board];
         if let Some(write) = std::mem::take(&mut controller.boot).write {
             self.disk.interrupt(
                 self.now,
@@ -237,14 +237,14 @@ impl Chassis {
     pub fn power_cycle(&mut self) {
         self.disk.lose_power(&mut self.dice);
         for board in 0..2 {
-            let off: Duration = Duration(self.dice.scattered(1, 300_000));
+            let off = Duration(self.dice.scattered(1, 300_000));
             self.reset(board, Some(off));
         }
     }
 
     /// Lowers W to the longest durable write plus one round of a superloop, and removes all other work.
     pub fn tighten_write_time(&mut self) {
-        let requests: u64 = 1 + u64::from(self.disk.has_write_cache);
+        let requests = 1 + u64::from(self.disk.has_write_cache);
         for Controller { setup, .. } in &mut self.boards {
             setup.write_time = Duration(requests * self.disk_latency.0 * 3 / 2 + 600);
             (setup.work, setup.watch_pause) = (Duration::ZERO, setup.watch_pause.and(Some(Duration::ZERO)));
@@ -300,7 +300,7 @@ impl Chassis {
     }
 
     pub(super) fn next_call(&mut self, board: usize) -> Option<(CallId, Call)> {
-        let id: CallId = self.boards[board].queued.pop_front()?;
+        let id = self.boards[board].queued.pop_front()?;
         self.boards[board].boot.call = Some(id);
         self.observations.push(Observation::Began(id));
         self.trace(board, format_args!("begins call {id}: {}", self.calls[id].call));
@@ -316,12 +316,12 @@ impl Chassis {
     }
 
     pub(super) fn note_change(&mut self, board: usize, change: Result<Change<'_>, kv::Error>) {
-        let controller: &mut Controller = &mut self.boards[board];
+        let controller = &mut self.boards[board];
         let keys: &mut BTreeMap<Bytes, Bytes> = controller
             .watched
             .as_mut()
             .unwrap_or(&mut controller.boot.loading);
-        let observation: Observation = match change {
+        let observation = match change {
             Ok(Change::Put { key, value }) => {
                 keys.insert(key.into(), value.into());
                 Observation::Changed(board, key.into(), Some(value.into()))
@@ -348,7 +348,7 @@ impl Chassis {
         let Boot {
             leads, is_connected, ..
         } = self.boards[board].boot;
-        let is_true: bool = match state.role {
+        let is_true = match state.role {
             Role::Active => leads,
             Role::Standby => is_connected && !leads,
             _ => !state.is_standby_ready,
@@ -365,10 +365,12 @@ impl Chassis {
             frozen_until,
             ..
         } = &self.boards[board];
-        let input_at: Instant = match boot.is_asleep {
-            false => Instant::NEVER,
-            true if self.has_call_to_begin(board) => self.now,
-            true => boot.input.next_arrival().min(self.next_order_at(board)),
+        let input_at = if !boot.is_asleep {
+            Instant::NEVER
+        } else if self.has_call_to_begin(board) {
+            self.now
+        } else {
+            boot.input.next_arrival().min(self.next_order_at(board))
         };
         input_at.min(*wakes_at).max(*frozen_until)
     }
@@ -383,7 +385,7 @@ impl Chassis {
 
     /// `line_error_percent` of the writes are truncated, or have a flipped bit.
     pub(super) fn send(&mut self, board: usize, bytes: &[u8]) {
-        let peer: &mut Boot = &mut self.boards[1 - board].boot;
+        let peer = &mut self.boards[1 - board].boot;
         if peer.is_running
             && !self.is_line_cut
             && peer.input.backlog() < BURSTS_MAX
@@ -391,10 +393,11 @@ impl Chassis {
             && self.line_error_percent > 0
             && self.dice.below(100) < self.line_error_percent
         {
-            let at: usize = self.dice.below(burst.len() as u64) as usize;
-            match self.dice.one_in(2) {
-                true => burst.truncate(at + 1),
-                false => burst[at] ^= 1 << self.dice.below(8),
+            let at = self.dice.below(burst.len() as u64) as usize;
+            if self.dice.one_in(2) {
+                burst.truncate(at + 1);
+            } else {
+                burst[at] ^= 1 << self.dice.below(8);
             }
         }
     }
@@ -418,7 +421,7 @@ impl Chassis {
             return;
         }
         self.boards[board].boot.is_mounted = true;
-        let is_quiet: bool = self
+        let is_quiet = self
             .disk
             .late
             .iter()
@@ -428,18 +431,18 @@ impl Chassis {
             "a write of an earlier format may still land",
         );
         if let Some(found) = self.disk.volume() {
-            let first: VolumeId = *self.volume.get_or_insert(found);
+            let first = *self.volume.get_or_insert(found);
             self.require(first == found, "the disk was formatted twice");
         }
     }
 
     /// Begins a disk request. Returns when it ends, and its error.
     pub(super) fn begin_request(&mut self, limit: Duration) -> (Instant, Result<(), DiskError>) {
-        let latency: Duration = Duration(
+        let latency = Duration(
             self.dice
                 .between(self.disk_latency.0 / 2, self.disk_latency.0 * 3 / 2),
         );
-        let fails: bool = self.disk_error_percent > 0 && self.dice.below(100) < self.disk_error_percent;
+        let fails = self.disk_error_percent > 0 && self.dice.below(100) < self.disk_error_percent;
         match self.disk.outage {
             _ if latency > limit || fails && self.dice.one_in(4) => {
                 (self.now + limit, Err(DiskError::TimedOut))
@@ -451,7 +454,7 @@ impl Chassis {
 
     pub(super) fn end_read(&mut self, board: usize, first: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let Controller { driver, boot, .. } = &mut self.boards[board];
-        let content: &[u8] = self.disk.read(board, first, buffer.len())?;
+        let content = self.disk.read(board, first, buffer.len())?;
         driver.deliver(content, buffer, !boot.is_mounted, &mut self.dice);
         self.noise
             .as_mut()
@@ -460,7 +463,7 @@ impl Chassis {
 
     /// A write that fails may still have landed.
     pub(super) fn end_write(&mut self, board: usize, has_failed: bool) {
-        let write: Write = self.boards[board]
+        let write = self.boards[board]
             .boot
             .write
             .take()
@@ -470,7 +473,7 @@ impl Chassis {
             return;
         }
         // A reformat rings the doorbell to find out whether the volume is in use.
-        let is_ring: bool = write.first == self.geometry.doorbell.0
+        let is_ring = write.first == self.geometry.doorbell.0
             && self
                 .volume
                 .is_some_and(|volume| ostrakon_core::format::names_volume(&write.bytes, &volume));

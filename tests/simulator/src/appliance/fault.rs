@@ -4,7 +4,6 @@ use ostrakon_core::{DiskError, Duration, FenceOutcome};
 
 use super::noise::{Noise, ReadError};
 use super::{BadRead, Chassis, Frequency};
-use crate::dice::Dice;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
@@ -42,23 +41,24 @@ impl Fault {
             Self::LineErrors => chassis.line_error_percent = 0,
             Self::DiskOutage => chassis.disk.outage = None,
             Self::DiskErrors => chassis.disk_error_percent = 0,
-            Self::BadReads => chassis
-                .boards
-                .iter_mut()
-                .for_each(|board| board.driver.fault = None),
+            Self::BadReads => {
+                for board in &mut chassis.boards {
+                    board.driver.fault = None;
+                }
+            }
             Self::FenceFails => chassis.fence = FenceOutcome::Done,
             Self::BusNoise => chassis.noise = None,
         }
     }
 
     pub(super) fn begin(self, chassis: &mut Chassis, time: Duration) {
-        let anyone: usize = chassis.dice.below(2) as usize;
+        let anyone = chassis.dice.below(2) as usize;
         let board = match chassis.writer().or(chassis.leader()) {
             Some(active) if !chassis.dice.one_in(3) => active,
             _ => anyone,
         };
         chassis.trace(board, format_args!("FAULT {self:?} for {time:?}"));
-        let dice: &mut Dice = &mut chassis.dice;
+        let dice = &mut chassis.dice;
         match self {
             Self::PowerCut => chassis.power_cycle(),
             Self::Reset => chassis.reset(board, Some(time)),
@@ -76,16 +76,16 @@ impl Fault {
                         percent: dice.between(1, 10),
                         until: chassis.now + time,
                         reads_left: u64::MAX,
-                    })
+                    });
             }
             Self::BadReads => {
-                let frequency: Frequency = match dice.below(4) {
+                let frequency = match dice.below(4) {
                     0 => Frequency::Percent(100),
                     1 => Frequency::Percent(dice.between(1, 99)),
                     2 => Frequency::AllButEach(dice.scattered(2, 200)),
                     _ => Frequency::Next(dice.scattered(1, 2_000)),
                 };
-                let fault: Option<(BadRead, Frequency)> = dice.pick(&BadRead::ALL).zip(Some(frequency));
+                let fault = dice.pick(&BadRead::ALL).zip(Some(frequency));
                 // A new driver comes with a boot.
                 if !dice.one_in(3) {
                     chassis.reset(board, Some(Duration::ZERO));

@@ -7,12 +7,10 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::{Config, Duration, FenceParam, FixedMemory, Instant, Mount, NoService};
+use ostrakon_core::{Config, Duration, FixedMemory, Instant, Mount, NoService};
 use ostrakon_fakes::WakeFlag;
 use ostrakon_kit::asynch::{AsyncDisk, AsyncPort};
-use ostrakon_kit::kv::{
-    self, AsyncWatch, Damage, Found, Handle, Node, Options, PairState, Request, Step, Watch,
-};
+use ostrakon_kit::kv::{self, Damage, Found, Handle, Node, Options, PairState, Request, Step};
 use ostrakon_kit::link::{Link, LinkMemory};
 use ostrakon_kit::{BlockingDisk, Board, Clock, Disk, Kit, Network};
 
@@ -47,17 +45,18 @@ fn configure(config: &mut Config, setup: Setup) {
 
 /// Returns when the node has ended.
 pub(super) fn run(hardware: Hardware<'_>, ram: &'static mut Ram) -> Result<(), kv::Error> {
-    let setup: Setup = hardware.chassis().boards[hardware.board].setup;
-    let mut options: Options = Options::serial(setup.slot)
+    let setup = hardware.chassis().boards[hardware.board].setup;
+    let mut options = Options::serial(setup.slot)
         .with_maintenance()
         .with_timeout(setup.timeout);
     if !setup.may_format {
         options = options.without_formatting();
     }
     ram.disk_buffer.resize(setup.buffer_blocks * BLOCK_BYTES, 0);
-    match setup.is_async {
-        true => run_async(hardware, ram, setup, options),
-        false => run_blocking(hardware, ram, setup, options),
+    if setup.is_async {
+        run_async(hardware, ram, setup, options)
+    } else {
+        run_blocking(hardware, ram, setup, options)
     }
 }
 
@@ -69,7 +68,11 @@ macro_rules! perform {
         let done = |result: Result<(), kv::Error>| result.map(|()| true);
         let result: Result<bool, kv::Error> = match &$call {
             Call::Get(key) => done($store.get(key, &mut [0; VALUE_BYTES])$(.$await)?
-                .map(|value| value.into_iter().for_each(|value| entry(key, value)))),
+                .map(|value| {
+                    if let Some(value) = value {
+                        entry(key, value);
+                    }
+                })),
             Call::List(prefix) => done($store.list(prefix, entry)$(.$await)?),
             Call::Put(key, value) => done($store.put(key, value)$(.$await)?),
             Call::Delete(key) => $store.delete(key)$(.$await)?,
@@ -116,7 +119,8 @@ fn perform_polled(
     hardware: Hardware<'_>,
     (id, call): (CallId, &Call),
 ) -> Option<End> {
-    let (steps, peer): (Vec<Step<'_>>, FenceParam) = (call.steps(), fence_param(1 - hardware.board));
+    let steps: Vec<Step<'_>> = call.steps();
+    let peer = fence_param(1 - hardware.board);
     let request: Request<'_> = match call {
         _ if !hardware.setup().is_superloop => return None,
         Call::Get(key) => Request::Get(key),
@@ -131,11 +135,11 @@ fn perform_polled(
         Call::Reformat => Request::Reformat(&peer),
         _ => return None,
     };
-    let mut result: Option<Result<bool, kv::Error>> = store.begin(request).err().map(Err);
+    let mut result = store.begin(request).err().map(Err);
     while result.is_none() {
         hardware.work();
         // The end of the node also ends the call. Unread changes of the watch make the time zero.
-        let time: Duration = store.poll().unwrap_or_default().max(SUPERLOOP_ROUND);
+        let time = store.poll().unwrap_or_default().max(SUPERLOOP_ROUND);
         hardware.suspend(hardware.now() + time, true);
         result = store.result(|found| match found {
             Found::Entry(key, value) => hardware.chassis().calls[id]
@@ -158,7 +162,7 @@ fn run_blocking(
     setup: Setup,
     options: Options,
 ) -> Result<(), kv::Error> {
-    let speed: u32 = hardware.chassis().bits_per_second;
+    let speed = hardware.chassis().bits_per_second;
     let disk = BlockingDisk::new(hardware, &mut ram.disk_buffer)?;
     let cable: Cable<_> = Cable {
         link: Link::new(hardware, speed, &mut ram.link)?,
@@ -173,14 +177,14 @@ fn run_blocking(
         })?;
         return Ok(kit.run_mount(mount).map(drop)?);
     }
-    let memory: kv::raw::Parts = setup.declaration.resize((&mut ram.node).into());
+    let memory = setup.declaration.resize((&mut ram.node).into());
     let mut store = Node::with_config(kit, memory, options, |config| configure(config, setup))?;
-    let watch: Option<Watch> = setup.watch_pause.map(|_| store.watch(WATCHED)).transpose()?;
-    let mut watches_at: Instant = Instant(0);
+    let watch = setup.watch_pause.map(|_| store.watch(WATCHED)).transpose()?;
+    let mut watches_at = Instant(0);
     loop {
-        let next: Option<(CallId, Call)> = hardware.chassis().next_call(hardware.board);
+        let next = hardware.chassis().next_call(hardware.board);
         if let Some((id, call)) = next {
-            let end: End = perform_polled(&mut store, hardware, (id, &call))
+            let end = perform_polled(&mut store, hardware, (id, &call))
                 .unwrap_or_else(|| perform!(store, hardware, id, call));
             hardware.chassis().end_call(hardware.board, end);
         }
@@ -194,7 +198,7 @@ fn run_blocking(
         hardware.work();
         match watches_at.since(hardware.now()) {
             Duration::ZERO if !setup.catches_up => {
-                let time: Duration = hardware.time_poll(|| store.poll())?;
+                let time = hardware.time_poll(|| store.poll())?;
                 hardware.suspend(hardware.now() + time, true);
             }
             Duration::ZERO => store.wait(Duration::from_secs(10))?,
@@ -203,7 +207,7 @@ fn run_blocking(
                 if setup.work > Duration::ZERO {
                     store.wait(Duration::ZERO)?;
                 }
-                let time: Duration = store.poll()?.max(Duration(pause.0 / 4 + 1));
+                let time = store.poll()?.max(Duration(pause.0 / 4 + 1));
                 hardware.suspend(hardware.now() + time.min(pause), true);
             }
         }
@@ -226,9 +230,10 @@ impl Task {
     }
 
     fn due(&self) -> Instant {
-        match self.woken.is_set() {
-            true => Instant(0),
-            false => self.alarm.get(),
+        if self.woken.is_set() {
+            Instant(0)
+        } else {
+            self.alarm.get()
         }
     }
 
@@ -253,12 +258,13 @@ fn run_async(
     setup: Setup,
     options: Options,
 ) -> Result<(), kv::Error> {
-    let tasks: [Task; 3] = [(); 3].map(|()| Task::new());
+    let tasks = [(); 3].map(|()| Task::new());
     let [devices, caller, watcher] = tasks.each_ref().map(|task| Hardware {
         alarm: &task.alarm,
         ..hardware
     });
-    let (board, speed): (usize, u32) = (hardware.board, hardware.chassis().bits_per_second);
+    let board = hardware.board;
+    let speed = hardware.chassis().bits_per_second;
     let link = Link::new(AsyncPort::new(devices, devices), speed, &mut ram.link)?;
     let kit = Kit::new(
         devices,
@@ -266,23 +272,24 @@ fn run_async(
         devices,
         link,
     );
-    let memory: kv::raw::Parts = setup.declaration.resize((&mut ram.node).into());
+    let memory = setup.declaration.resize((&mut ram.node).into());
     let (store, mut runner) =
         Node::with_config(kit, memory, options, |config| configure(config, setup))?.split();
     if setup.catches_up && !setup.driver_blocks {
         runner = runner.with_busy_polling();
     }
     let mut node = pin!(runner.run(async |time: Duration| {
-        let order_at: Instant = devices.chassis().next_order_at(board);
+        let order_at = devices.chassis().next_order_at(board);
         devices.until(order_at.min(devices.now() + time)).await;
     }));
     let mut calls = pin!(make_calls(caller, store));
     let mut changes = pin!(take_changes(watcher, store, setup.watch_pause));
     loop {
-        let (now, has_call): (Instant, bool) = (hardware.now(), hardware.chassis().has_call_to_begin(board));
+        let now = hardware.now();
+        let has_call = hardware.chassis().has_call_to_begin(board);
         // The calls go first, so that a reformat at boot precedes the first opening.
         let _ = tasks[1].poll(now, has_call, calls.as_mut());
-        let has_bytes: bool = hardware.chassis().boards[board].boot.input.next_arrival() <= now;
+        let has_bytes = hardware.chassis().boards[board].boot.input.next_arrival() <= now;
         if let Poll::Ready(outcome) = hardware.time_poll(|| tasks[0].poll(now, has_bytes, node.as_mut())) {
             return outcome.map(drop);
         }
@@ -303,12 +310,12 @@ async fn make_calls(hardware: Hardware<'_>, store: Handle) {
                 .next_call(hardware.board)
                 .map_or(Poll::Pending, Poll::Ready)
         };
-        let (id, call): (CallId, Call) = poll_fn(next).await;
-        let dropped_after: Option<Duration> = hardware.chassis().calls[id].dropped_after;
+        let (id, call) = poll_fn(next).await;
+        let dropped_after = hardware.chassis().calls[id].dropped_after;
         let mut timer =
             pin!(hardware.until(dropped_after.map_or(Instant::NEVER, |time| hardware.now() + time)));
         let mut performed = pin!(async { perform!(store, hardware, id, call, await) });
-        let end: End = poll_fn(|context| match performed.as_mut().poll(context) {
+        let end = poll_fn(|context| match performed.as_mut().poll(context) {
             Poll::Pending => timer.as_mut().poll(context).map(|()| End::Abandoned),
             ready => ready,
         })
@@ -322,7 +329,7 @@ async fn take_changes(hardware: Hardware<'_>, store: Handle, pause: Option<Durat
         return pending().await;
     };
     // This fails only if the node has ended.
-    let Ok(mut watch): Result<AsyncWatch, kv::Error> = store.watch(WATCHED).await else {
+    let Ok(mut watch) = store.watch(WATCHED).await else {
         return pending().await;
     };
     let mut buffer: [u8; kv::KEY_BYTES_MAX + VALUE_BYTES] = [0; _];

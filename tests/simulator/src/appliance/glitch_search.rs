@@ -6,7 +6,7 @@ use std::cell::RefMut;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use ostrakon_core::{DiskError, Duration, Instant};
+use ostrakon_core::{DiskError, Duration};
 use ostrakon_kit::kv::Error;
 
 use super::noise::{Noise, ReadError};
@@ -32,21 +32,21 @@ struct Run {
 
 /// Runs this seed. Also returns what has happened in the run.
 pub fn random_run(seed: u64, trace_mode: TraceMode) -> (Verdict, BTreeSet<&'static str>) {
-    let mut run: Run = Run {
+    let mut run = Run {
         rig: Appliance::new(seed),
         dice: Dice::new(!seed),
         last_value: 0,
         conditions: BTreeSet::new(),
     };
     run.rig.chassis().is_verbose = trace_mode == TraceMode::Print;
-    let verdict: Verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
+    let verdict = catch_unwind(AssertUnwindSafe(|| run.execute()))
         .map_or_else(|_| Verdict::Panic(last_panic()), |()| Verdict::Passed);
     (verdict, run.conditions)
 }
 
 impl Run {
     fn execute(&mut self) {
-        let is_tight: bool = self.dice.one_in(2);
+        let is_tight = self.dice.one_in(2);
         let mut chassis: RefMut<'_, Chassis> = self.rig.chassis();
         search::preformat(&mut chassis);
         chassis.disk.has_write_cache = self.dice.one_in(3);
@@ -72,9 +72,9 @@ impl Run {
     }
 
     fn glitch(&mut self, is_tight: bool) {
-        let (step_downs, resets): (u32, [u32; 2]) = self.disruptions();
-        let burst: Duration = Duration(self.dice.scattered(1_000, 400_000));
-        let name: &str = match self.dice.below(6) {
+        let (step_downs, resets) = self.disruptions();
+        let burst = Duration(self.dice.scattered(1_000, 400_000));
+        let name = match self.dice.below(6) {
             0 => self.put_through("burst of read errors", ReadError::Fails, 100, burst),
             1 => self.put_through("burst of all-ones reads", ReadError::AllOnes, 100, burst),
             2 => self.put_through("10 % failed reads", ReadError::Fails, 10, burst),
@@ -102,7 +102,8 @@ impl Run {
     /// Returns the call, its board and its value.
     fn begin_put(&mut self) -> (CallId, usize, Bytes) {
         self.last_value += 1;
-        let (board, value): (usize, Bytes) = (self.dice.below(2) as usize, keys::value(self.last_value));
+        let board = self.dice.below(2) as usize;
+        let value = keys::value(self.last_value);
         (
             self.rig
                 .chassis()
@@ -114,7 +115,7 @@ impl Run {
 
     fn get(&mut self, board: usize) -> Option<Bytes> {
         let mut attempts = (0..8).map(|_| self.rig.call(board, Call::Get(keys::key(0))));
-        let mut record: Record = attempts.find(Record::succeeded).expect("a get succeeds");
+        let mut record = attempts.find(Record::succeeded).expect("a get succeeds");
         record.entries.pop().map(|(_, value)| value)
     }
 
@@ -125,15 +126,15 @@ impl Run {
         percent: u64,
         time: Duration,
     ) -> &'static str {
-        let (id, board, value): (CallId, usize, Bytes) = self.begin_put();
+        let (id, board, value) = self.begin_put();
         self.rig
             .run(Duration(self.dice.below(2) * self.dice.below(20_000)));
         self.rig
             .chassis()
             .trace(board, format_args!("EPISODE {name} for {time:?}"));
-        let until: Instant = self.rig.chassis().now + time;
+        let until = self.rig.chassis().now + time;
         // The store treats 16 invalid reads in a row as a corrupt block (S7).
-        let reads_left: u64 = if error == ReadError::AllOnes { 15 } else { u64::MAX };
+        let reads_left = if error == ReadError::AllOnes { 15 } else { u64::MAX };
         self.rig.chassis().noise = Some(Noise {
             error,
             percent,
@@ -141,7 +142,7 @@ impl Run {
             reads_left,
         });
         assert_eq!(self.rig.finish(id).end, Some(End::Ok(true)), "{name}: the put");
-        let now: Instant = self.rig.chassis().now;
+        let now = self.rig.chassis().now;
         assert!(
             now < until + PUT_TIME_MAX,
             "{name}: the put ends {:?} later",
@@ -155,13 +156,13 @@ impl Run {
     /// The card stalls for longer than a call waits, while the checkpoint that the put needs is written.
     fn read_after_timeout(&mut self) -> &'static str {
         for _ in 0..self.dice.below(8) {
-            let (id, ..): (CallId, usize, Bytes) = self.begin_put();
+            let (id, ..) = self.begin_put();
             assert!(self.rig.finish(id).succeeded());
         }
-        let (id, board, _): (CallId, usize, Bytes) = self.begin_put();
+        let (id, board, _) = self.begin_put();
         self.rig.chassis().stall = Some(Duration::from_millis(1_100));
-        let is_unknown: bool = self.rig.finish(id).end == Some(End::Failed(Error::OutcomeUnknown));
-        let first: Option<Bytes> = self.get(board);
+        let is_unknown = self.rig.finish(id).end == Some(End::Failed(Error::OutcomeUnknown));
+        let first = self.get(board);
         self.rig.run(SECOND);
         assert!(
             self.get(board) == first,
@@ -174,30 +175,32 @@ impl Run {
 
     /// All transfers fail for a while, from some moment of a put on.
     fn outage(&mut self) {
-        let before: Option<Bytes> = self.get(0);
-        let (id, _, value): (CallId, usize, Bytes) = self.begin_put();
-        let latency: u64 = self.rig.chassis().disk_latency.0;
-        let step_downs: u32 = self.disruptions().0;
+        let before = self.get(0);
+        let (id, _, value) = self.begin_put();
+        let latency = self.rig.chassis().disk_latency.0;
+        let step_downs = self.disruptions().0;
         self.rig.run(Duration(self.dice.below(4 * latency)));
         self.rig.chassis().trace(0, format_args!("EPISODE outage"));
         self.rig.chassis().disk.outage = Some(DiskError::Failed);
         self.rig.run(Duration(self.dice.scattered(20_000, SECOND.0)));
         self.rig.chassis().disk.outage = None;
         self.rig.run(Duration::from_millis(100));
-        let leaderless: Duration = self.rig.until(|chassis| chassis.leader().is_some());
-        let limit: Duration = FAILOVER_TIME_MAX + self.rig.chassis().boards[0].setup.write_time.times(4);
+        let leaderless = self.rig.until(|chassis| chassis.leader().is_some());
+        let limit = FAILOVER_TIME_MAX + self.rig.chassis().boards[0].setup.write_time.times(4);
         assert!(
             leaderless <= limit,
             "no leader for {leaderless:?} after an outage"
         );
-        let (is_acknowledged, found): (bool, Option<Bytes>) = (self.rig.finish(id).succeeded(), self.get(0));
+        let is_acknowledged = self.rig.finish(id).succeeded();
+        let found = self.get(0);
         assert!(
             found == Some(value) || !is_acknowledged && found == before,
             "a put was lost"
         );
-        self.conditions.insert(match self.disruptions().0 == step_downs {
-            true => "outage, leader stays",
-            false => "outage with a failover",
+        self.conditions.insert(if self.disruptions().0 == step_downs {
+            "outage, leader stays"
+        } else {
+            "outage with a failover"
         });
     }
 }

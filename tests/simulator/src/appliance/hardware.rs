@@ -17,7 +17,7 @@ use ostrakon_kit::link::embedded_io;
 use ostrakon_kit::{Board, Clock, Driver, Order};
 
 use super::BLOCKS;
-use super::chassis::{Chassis, Controller, Setup};
+use super::chassis::{Chassis, Setup};
 use super::medium::Write;
 
 const SECTORS_PER_BLOCK: u64 = (BLOCK_BYTES / SECTOR_BYTES) as u64;
@@ -51,8 +51,9 @@ impl<'a> Hardware<'a> {
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
         chassis.boards[self.board].wakes_at = until;
         chassis.boards[self.board].boot.is_asleep = is_asleep;
-        let (now, controller): (Instant, &mut Controller) = (chassis.now, &mut chassis.boards[self.board]);
-        let awake: Duration = now.since(*controller.boot.awake_since.get_or_insert(now));
+        let now = chassis.now;
+        let controller = &mut chassis.boards[self.board];
+        let awake = now.since(*controller.boot.awake_since.get_or_insert(now));
         controller.awake_max = controller.awake_max.max(awake);
         if is_asleep && until > now {
             controller.boot.awake_since = None;
@@ -74,9 +75,10 @@ impl<'a> Hardware<'a> {
 
     /// Records the duration of a poll.
     pub(super) fn time_poll<T>(self, poll: impl FnOnce() -> T) -> T {
-        let began: Instant = self.now();
-        let (result, time): (T, Duration) = (poll(), self.now().since(began));
-        let longest: &mut Duration = &mut self.chassis().boards[self.board].poll_max;
+        let began = self.now();
+        let result = poll();
+        let time = self.now().since(began);
+        let longest = &mut self.chassis().boards[self.board].poll_max;
         *longest = time.max(*longest);
         result
     }
@@ -106,29 +108,31 @@ impl<'a> Hardware<'a> {
     }
 
     fn begin_write(self, sector: u64, bytes: &[u8], limit: Duration) -> (Instant, Result<(), DiskError>) {
-        let (board, first): (usize, u64) = (self.board, sector / SECTORS_PER_BLOCK);
+        let board = self.board;
+        let first = sector / SECTORS_PER_BLOCK;
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
         chassis.boards[board].boot.write = Some(Write {
             board,
             first,
             bytes: bytes.into(),
         });
-        let stall: Duration = chassis.stall.take().unwrap_or_default().min(limit);
-        let (end, result): (Instant, Result<(), DiskError>) = chassis.begin_request(limit - stall);
+        let stall = chassis.stall.take().unwrap_or_default().min(limit);
+        let (end, result) = chassis.begin_request(limit - stall);
         (end + stall, result)
     }
 
     /// Only a disk with a write cache needs time for a flush.
     fn begin_flush(self, limit: Duration) -> (Instant, Result<(), DiskError>) {
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
-        match chassis.disk.has_write_cache {
-            true => chassis.begin_request(limit),
-            false => (chassis.now, Ok(())),
+        if chassis.disk.has_write_cache {
+            chassis.begin_request(limit)
+        } else {
+            (chassis.now, Ok(()))
         }
     }
 
     fn receive(self, buffer: &mut [u8]) -> usize {
-        let now: Instant = self.now();
+        let now = self.now();
         self.chassis().boards[self.board].boot.input.receive(now, buffer)
     }
 }
@@ -154,13 +158,14 @@ impl Board for Hardware<'_> {
             return Some(FenceOutcome::Failed);
         }
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
-        let is_peer: bool = request.victim.fence_param == fence_param(1 - self.board);
+        let is_peer = request.victim.fence_param == fence_param(1 - self.board);
         chassis.require(is_peer, "a fence names no other board");
-        let (outcome, time): (FenceOutcome, Duration) = (chassis.fence_peer(self.board), chassis.fence_time);
+        let outcome = chassis.fence_peer(self.board);
+        let time = chassis.fence_time;
         if time == Duration::ZERO {
             return Some(outcome);
         }
-        let order: Order = Order::Fenced(request.victim.ballot, outcome);
+        let order = Order::Fenced(request.victim.ballot, outcome);
         chassis.boards[self.board]
             .boot
             .orders
@@ -172,10 +177,10 @@ impl Board for Hardware<'_> {
         let mut chassis: RefMut<'_, Chassis> = self.chassis();
         // The destructors of a dead firmware run, but a real reset would skip them.
         if chassis.boards[self.board].resets == self.resets {
-            let leads: bool = matches!(leadership, Leadership::Lead { .. });
+            let leads = matches!(leadership, Leadership::Lead { .. });
             chassis.step_downs += u32::from(chassis.boards[self.board].boot.leads && !leads);
             chassis.boards[self.board].boot.leads = leads;
-            let is_split: bool = chassis.boards.iter().all(|board| board.boot.leads);
+            let is_split = chassis.boards.iter().all(|board| board.boot.leads);
             chassis.require(!is_split, "two boards lead");
         }
         Some(Remains::Nothing)
@@ -292,7 +297,7 @@ impl embedded_io::ErrorType for Hardware<'_> {
 
 impl embedded_io::ReadReady for Hardware<'_> {
     fn read_ready(&mut self) -> Result<bool, Infallible> {
-        let now: Instant = self.now();
+        let now = self.now();
         Ok(self.chassis().boards[self.board].boot.input.next_arrival() <= now)
     }
 }

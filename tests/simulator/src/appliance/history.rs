@@ -44,9 +44,9 @@ impl Operation {
         };
         let some_keys = |states: &[KeyState]| -> KeySubset {
             let mut values: KeySubset = [None; KEYS];
-            states
-                .iter()
-                .for_each(|(key, value)| values[index(key)] = Some(id(value.as_ref())));
+            for (key, value) in states {
+                values[index(key)] = Some(id(value.as_ref()));
+            }
             values
         };
         Some(match call {
@@ -146,8 +146,8 @@ pub(super) fn check(calls: &[Record], observations: &[Observation], reads_fail: 
 
 impl Checker<'_> {
     fn end(&mut self, id: CallId) -> Result<(), &'static str> {
-        let record: &Record = &self.calls[id];
-        let end: End = record.end.expect("the call has ended");
+        let record = &self.calls[id];
+        let end = record.end.expect("the call has ended");
         if !record.lost.is_empty() {
             return Err("it reports lost keys, but no fault has destroyed any");
         }
@@ -161,12 +161,12 @@ impl Checker<'_> {
         };
         match (end, operation) {
             (End::Ok(flag), _) => {
-                let response: Response = (flag, contents_of(&record.entries).ok_or("its entries are wrong")?);
+                let response = (flag, contents_of(&record.entries).ok_or("its entries are wrong")?);
                 self.apply_open_calls();
                 self.candidates
                     .retain(|candidate| candidate.applied.get(&id) == Some(&response));
                 // The guide says that a later read shows whether a write in doubt was applied.
-                let calls: &[Record] = self.calls;
+                let calls = self.calls;
                 self.close(|open| calls[open].board == record.board);
             }
             (_, Operation::Read(_)) => self.close(|open| open == id),
@@ -183,7 +183,7 @@ impl Checker<'_> {
     }
 
     fn apply_open_calls(&mut self) {
-        let mut unexplored: Vec<Candidate> = Vec::from_iter(self.candidates.iter().cloned());
+        let mut unexplored: Vec<Candidate> = self.candidates.iter().cloned().collect();
         while let Some(candidate) = unexplored.pop() {
             // A write in doubt takes effect before its board's next successful call, or never.
             let is_overtaken = |id: CallId| {
@@ -197,8 +197,8 @@ impl Checker<'_> {
                 .iter()
                 .filter(|&(&id, _)| !candidate.applied.contains_key(&id) && !is_overtaken(id))
             {
-                let mut next: Candidate = candidate.clone();
-                let response: Response = operation.apply(&mut next.contents);
+                let mut next = candidate.clone();
+                let response = operation.apply(&mut next.contents);
                 next.applied.insert(id, response);
                 if self.candidates.insert(next.clone()) {
                     unexplored.push(next);
@@ -248,27 +248,31 @@ mod tests {
 
     /// One call after the other, by board 0 and board 1 in turn. The last element is what a get reads.
     fn check_sequence(steps: &[(Call, End, Option<ValueId>)]) -> Result<(), String> {
-        let calls: Vec<Record> =
-            Vec::from_iter(steps.iter().enumerate().map(|(id, (call, end, read))| Record {
+        let calls: Vec<Record> = steps
+            .iter()
+            .enumerate()
+            .map(|(id, (call, end, read))| Record {
                 board: id % 2,
                 call: call.clone(),
                 dropped_after: None,
-                entries: Vec::from_iter(read.map(|id| (keys::key(0), keys::value(id)))),
+                entries: read
+                    .map(|id| (keys::key(0), keys::value(id)))
+                    .into_iter()
+                    .collect(),
                 lost: Vec::new(),
                 end: Some(*end),
-            }));
+            })
+            .collect();
         let observations = (0..calls.len()).flat_map(|id| [Observation::Began(id), Observation::Ended(id)]);
-        check(&calls, &Vec::from_iter(observations), false)
+        check(&calls, &observations.into_iter().collect::<Vec<_>>(), false)
     }
 
     #[test]
     fn write_visibility_must_match_its_result() {
         let put = |end: End| (Call::Put(keys::key(0), keys::value(1)), end, None);
         let get = |read: Option<ValueId>| (Call::Get(keys::key(0)), End::Ok(true), read);
-        let (unknown, refused) = (
-            End::Failed(Error::OutcomeUnknown),
-            End::Failed(Error::Unavailable),
-        );
+        let unknown = End::Failed(Error::OutcomeUnknown);
+        let refused = End::Failed(Error::Unavailable);
         assert!(check_sequence(&[put(End::Ok(true)), get(Some(1))]).is_ok());
         assert!(check_sequence(&[put(End::Ok(true)), get(None)]).is_err());
         assert!(check_sequence(&[put(refused), get(Some(1))]).is_err());

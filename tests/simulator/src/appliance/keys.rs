@@ -19,7 +19,7 @@ pub(super) type ValueId = u16;
 pub(super) type Contents = [ValueId; KEYS];
 
 pub(super) fn key(index: usize) -> Bytes {
-    let prefix: &str = if index < WATCHED_KEYS { "cfg" } else { "var" };
+    let prefix = if index < WATCHED_KEYS { "cfg" } else { "var" };
     format!("{prefix}/{index:02}").into_bytes()
 }
 
@@ -30,7 +30,7 @@ pub(super) fn index_of(name: &[u8]) -> Option<usize> {
 
 /// One value in three is long, up to the limit.
 pub(super) fn value(id: ValueId) -> Bytes {
-    let mut bytes: Bytes = format!("{id:05}").into_bytes();
+    let mut bytes = format!("{id:05}").into_bytes();
     if id.is_multiple_of(3) {
         bytes.resize(VALUE_BYTES - usize::from(id % 4) * 60, b'a' + (id % 26) as u8);
     }

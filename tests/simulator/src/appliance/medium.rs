@@ -1,7 +1,6 @@
 //! The shared disk of an appliance, which may hold anything, and the faults of a read driver.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, SECTOR_BYTES};
 use ostrakon_core::format::{Kind, SUPER_COPIES};
@@ -49,7 +48,7 @@ impl Medium {
         let has =
             |block: &[u8]| block.contains(&part[0]) && block.windows(part.len()).any(|found| found == part);
         let blocks = (0..).zip(self.bytes.chunks(BLOCK_BYTES));
-        Vec::from_iter(blocks.filter(|(_, block)| has(block)).map(|(at, _)| at))
+        blocks.filter(|(_, block)| has(block)).map(|(at, _)| at).collect()
     }
 
     /// The volume that a valid copy of the superblock names.
@@ -61,14 +60,14 @@ impl Medium {
     }
 
     pub(super) fn read(&mut self, board: usize, first: u64, length: usize) -> Result<&[u8], DiskError> {
-        let blocks: Range<u64> = first..first + (length / BLOCK_BYTES) as u64;
+        let blocks = first..first + (length / BLOCK_BYTES) as u64;
         if self.unreadable.range(blocks.clone()).next().is_some() {
             return Err(DiskError::Medium);
         }
         // What the other board has read is durable (A2).
         self.unflushed
             .retain(|at, (writer, _)| *writer == board || !blocks.contains(at));
-        let start: usize = first as usize * BLOCK_BYTES;
+        let start = first as usize * BLOCK_BYTES;
         self.bytes.get(start..start + length).ok_or(DiskError::Failed)
     }
 
@@ -88,7 +87,10 @@ impl Medium {
     pub(super) fn corrupt_page(&mut self, dice: &mut Dice) {
         let is_page = |block: &[u8]| block[4..8] == *b"OSTR" && block[10] == Kind::StorePage as u8;
         let blocks = (0..).zip(self.bytes.chunks(BLOCK_BYTES));
-        let pages: Vec<u64> = Vec::from_iter(blocks.filter(|(_, block)| is_page(block)).map(|(at, _)| at));
+        let pages: Vec<u64> = blocks
+            .filter(|(_, block)| is_page(block))
+            .map(|(at, _)| at)
+            .collect();
         if let Some(at) = dice.pick(&pages) {
             self.block(at)[dice.below(BLOCK_BYTES as u64) as usize] ^= 1;
         }
@@ -125,7 +127,7 @@ impl Medium {
 
     pub(super) fn land_late_writes(&mut self, now: Instant) {
         while let Some(index) = self.late.iter().position(|late| late.0 <= now) {
-            let (_, write): (Instant, Write) = self.late.remove(index);
+            let (_, write) = self.late.remove(index);
             self.write(&write);
         }
     }
@@ -211,12 +213,12 @@ impl ReadDriver {
             return buffer.copy_from_slice(content);
         };
         self.reads += 1;
-        let is_due: bool = match frequency {
+        let is_due = match frequency {
             Frequency::Percent(percent) => dice.below(100) < *percent,
             Frequency::AllButEach(period) => !self.reads.is_multiple_of(*period),
             Frequency::Next(left) => std::mem::replace(left, left.saturating_sub(1)) > 0,
         };
-        let kind: BadRead = *kind;
+        let kind = *kind;
         if is_due && (is_opening || kind.is_incomplete() || kind == BadRead::FlipsBit) {
             self.bad_reads += 1;
             self.deliver_bad(kind, content, buffer, dice);
@@ -228,7 +230,7 @@ impl ReadDriver {
 
     fn deliver_bad(&self, kind: BadRead, content: &[u8], buffer: &mut [u8], dice: &mut Dice) {
         let pad = |buffer: &mut [u8], start: &[u8]| {
-            let length: usize = start.len().min(buffer.len());
+            let length = start.len().min(buffer.len());
             buffer[..length].copy_from_slice(&start[..length]);
             buffer[length..].fill(0);
         };
@@ -239,8 +241,7 @@ impl ReadDriver {
                 buffer[dice.below(content.len() as u64) as usize] ^= 1;
             }
             BadRead::MissesLine => {
-                let start: usize =
-                    dice.below(content.len() as u64) as usize / CACHE_LINE_BYTES * CACHE_LINE_BYTES;
+                let start = dice.below(content.len() as u64) as usize / CACHE_LINE_BYTES * CACHE_LINE_BYTES;
                 buffer[..start].copy_from_slice(&content[..start]);
                 buffer[start + CACHE_LINE_BYTES..].copy_from_slice(&content[start + CACHE_LINE_BYTES..]);
             }

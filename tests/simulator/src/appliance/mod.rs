@@ -37,7 +37,6 @@ use corosensei::stack::DefaultStack;
 use hardware::Hardware;
 pub use medium::{BadRead, Frequency, Medium, ReadDriver};
 use ostrakon_core::{Duration, Instant};
-use ostrakon_kit::kv;
 
 use super::world::RunFailure;
 
@@ -87,7 +86,7 @@ impl Appliance {
     /// Makes a call, and runs until it has ended. This panics as [`until`](Self::until) does.
     #[track_caller]
     pub fn call(&mut self, board: usize, call: Call) -> Record {
-        let id: CallId = self.chassis().begin(board, call);
+        let id = self.chassis().begin(board, call);
         self.finish(id)
     }
 
@@ -104,7 +103,7 @@ impl Appliance {
     /// If a check fails, or the condition times out.
     #[track_caller]
     pub fn until(&mut self, holds: impl Fn(&Chassis) -> bool) -> Duration {
-        let began: Instant = self.chassis().now;
+        let began = self.chassis().now;
         assert_eq!(
             self.advance(began + PROGRESS_TIMEOUT, &holds),
             Ok(true),
@@ -119,7 +118,7 @@ impl Appliance {
     /// If a check fails.
     #[track_caller]
     pub fn run(&mut self, time: Duration) {
-        let end: Instant = self.chassis().now + time;
+        let end = self.chassis().now + time;
         assert_eq!(self.advance(end, &|_| false), Ok(false));
     }
 
@@ -127,7 +126,7 @@ impl Appliance {
     fn advance(&mut self, limit: Instant, holds: &dyn Fn(&Chassis) -> bool) -> Result<bool, RunFailure> {
         loop {
             let mut guard: RefMut<'_, Chassis> = self.chassis();
-            let chassis: &mut Chassis = &mut guard;
+            let chassis = &mut *guard;
             if let Some(violation) = chassis.violation.take() {
                 return Err(RunFailure::Safety(violation));
             } else if holds(chassis) {
@@ -135,9 +134,9 @@ impl Appliance {
             } else if chassis.now >= limit {
                 return Ok(false);
             }
-            let due: [Instant; 2] = [0, 1].map(|board| chassis.due(board).max(chassis.now));
+            let due = [0, 1].map(|board| chassis.due(board).max(chassis.now));
             // Two boards that are both due take turns.
-            let board: usize = if due[0] == due[1] {
+            let board = if due[0] == due[1] {
                 chassis.dice.below(2) as usize
             } else {
                 usize::from(due[1] < due[0])
@@ -153,7 +152,7 @@ impl Appliance {
 
     /// Lets a board run until it waits. A board that was reset boots.
     fn resume(&mut self, board: usize) {
-        let resets: u32 = self.chassis().boards[board].resets;
+        let resets = self.chassis().boards[board].resets;
         if self.firmware[board]
             .as_ref()
             .is_none_or(|firmware| firmware.0 != resets)
@@ -166,7 +165,7 @@ impl Appliance {
     }
 
     fn boot(&mut self, board: usize, resets: u32) {
-        let stack: DefaultStack = match self.firmware[board].take() {
+        let stack = match self.firmware[board].take() {
             Some((_, mut dead)) => {
                 dead.force_unwind();
                 dead.into_stack()
@@ -181,9 +180,9 @@ impl Appliance {
             chassis.boards[board].queued.rotate_right(1);
         }
         drop(chassis);
-        let chassis: Rc<RefCell<Chassis>> = self.chassis.clone();
+        let chassis = self.chassis.clone();
         let firmware = Coroutine::with_stack(stack, move |scheduler, ()| {
-            let alarm: &Cell<Instant> = &Cell::new(Instant::NEVER);
+            let alarm = &Cell::new(Instant::NEVER);
             let hardware: Hardware<'_> = Hardware {
                 board,
                 resets,
@@ -192,8 +191,7 @@ impl Appliance {
                 alarm,
             };
             // The kit borrows its memory permanently, so each boot leaks about 0.2 MiB.
-            let outcome: Result<(), kv::Error> =
-                firmware::run(hardware, Box::leak(Box::new(firmware::Ram::new())));
+            let outcome = firmware::run(hardware, Box::leak(Box::new(firmware::Ram::new())));
             hardware.chassis().trace(board, format_args!("ends: {outcome:?}"));
             hardware.chassis().reset(board, Some(BOOT_TIME));
         });

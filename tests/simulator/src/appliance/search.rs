@@ -72,7 +72,7 @@ struct Run {
 
 /// A volume right after its format. Half of the runs begin with it, which saves a format's surveys.
 static FORMATTED: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let mut appliance: Appliance = Appliance::new(0);
+    let mut appliance = Appliance::new(0);
     appliance.chassis().reset(0, Some(Duration::ZERO));
     appliance.until(|chassis| chassis.volume.is_some());
     std::mem::take(&mut appliance.chassis().disk.bytes)
@@ -95,7 +95,7 @@ pub fn random_run(seed: u64, trace_mode: TraceMode) -> Outcome {
 
 /// Runs this seed with firmware whose transactions are not atomic, which the checker should notice.
 pub fn run_with_split_transactions(seed: u64) -> Outcome {
-    let run: Run = Run::new(seed, TraceMode::Off);
+    let run = Run::new(seed, TraceMode::Off);
     for board in &mut run.appliance.chassis().boards {
         (board.setup.splits_transactions, board.setup.is_superloop) = (true, false);
     }
@@ -103,7 +103,7 @@ pub fn run_with_split_transactions(seed: u64) -> Outcome {
 }
 
 fn outcome_of(mut run: Run) -> Outcome {
-    let verdict: Verdict = match catch_unwind(AssertUnwindSafe(|| run.execute())) {
+    let verdict = match catch_unwind(AssertUnwindSafe(|| run.execute())) {
         Ok(result) => result.map_or_else(Verdict::Failed, |()| Verdict::Passed),
         Err(_) => Verdict::Panic(last_panic()),
     };
@@ -113,7 +113,7 @@ fn outcome_of(mut run: Run) -> Outcome {
         verdict,
         counts: Default::default(),
         stats: Default::default(),
-        conditions: Vec::from_iter(run.conditions),
+        conditions: run.conditions.into_iter().collect(),
         time: chassis.now.0,
         steps: chassis.calls.len() as u64,
         digest: chassis.dice.clone().any(),
@@ -137,7 +137,7 @@ fn conditions(chassis: &Chassis) -> impl Iterator<Item = &'static str> {
     };
     let is_transaction: fn(&Call) -> bool = |call| matches!(call, Call::Transaction(..));
     let is_save: fn(&Call) -> bool = |call| matches!(call, Call::PutIfChanged(..));
-    let all: [(&'static str, bool); 18] = [
+    let all = [
         ("tight W", chassis.boards[0].setup.write_time < WRITE_TIME),
         ("transaction", has_call(is_transaction, End::Ok(true))),
         ("unmet condition", has_call(is_transaction, End::Ok(false))),
@@ -171,10 +171,11 @@ fn conditions(chassis: &Chassis) -> impl Iterator<Item = &'static str> {
 
 impl Run {
     fn new(seed: u64, trace_mode: TraceMode) -> Self {
-        let (appliance, mut dice): (Appliance, Dice) = (Appliance::new(seed), Dice::new(!seed));
-        let is_first_boot: bool = dice.one_in(2);
-        let (is_foreign, forbids_formatting): (bool, bool) =
-            (is_first_boot && dice.one_in(8), is_first_boot && dice.one_in(8));
+        let appliance = Appliance::new(seed);
+        let mut dice = Dice::new(!seed);
+        let is_first_boot = dice.one_in(2);
+        let is_foreign = is_first_boot && dice.one_in(8);
+        let forbids_formatting = is_first_boot && dice.one_in(8);
         let mut chassis: RefMut<'_, Chassis> = appliance.chassis();
         chassis.is_verbose = trace_mode == TraceMode::Print;
         chassis.disk.has_write_cache = dice.one_in(3);
@@ -185,7 +186,7 @@ impl Run {
             board.setup.buffer_blocks = dice.pick(&[1, 3, 16, 16, 64, 64]).unwrap_or(1);
             board.setup.may_format = !forbids_formatting;
             board.setup.timeout = Duration(dice.scattered(SECOND_US, 60 * SECOND_US));
-            let pause: Duration = Duration(dice.below(2) * dice.scattered(1_000, SECOND_US / 2));
+            let pause = Duration(dice.below(2) * dice.scattered(1_000, SECOND_US / 2));
             board.setup.watch_pause = (!dice.one_in(4)).then_some(pause);
             (board.setup.is_superloop, board.setup.driver_blocks) = (dice.one_in(3), dice.one_in(4));
             board.setup.work = Duration(u64::from(dice.one_in(6)) * dice.scattered(500, 100_000));
@@ -200,9 +201,13 @@ impl Run {
         } else if is_foreign {
             // No long read begins at one of these blocks.
             let blocks = (1..BLOCKS).step_by(6);
-            blocks.for_each(|at| dice.fill(&mut chassis.disk.block(at)[..64]));
+            for at in blocks {
+                dice.fill(&mut chassis.disk.block(at)[..64]);
+            }
         }
-        (0..2).for_each(|board| chassis.trace(board, format_args!("{:?}", chassis.boards[board].setup)));
+        for board in 0..2 {
+            chassis.trace(board, format_args!("{:?}", chassis.boards[board].setup));
+        }
         chassis.power_cycle();
         drop(chassis);
         let mut faults = Vec::new();
@@ -236,12 +241,12 @@ impl Run {
     }
 
     fn execute(&mut self) -> Result<(), RunFailure> {
-        let played: Result<(), RunFailure> = self.inject_faults().and_then(|()| self.recover());
+        let played = self.inject_faults().and_then(|()| self.recover());
         // A wrong result explains more than the stall that follows from it.
         let chassis: RefMut<'_, Chassis> = self.appliance.chassis();
         if !matches!(played, Err(RunFailure::Safety(_))) {
-            let count: usize = self.corrupted_after.unwrap_or(chassis.observations.len());
-            let reads_fail: bool = self
+            let count = self.corrupted_after.unwrap_or(chassis.observations.len());
+            let reads_fail = self
                 .faults
                 .iter()
                 .any(|(fault, _)| matches!(fault, Fault::DiskErrors | Fault::BadReads));
@@ -255,11 +260,12 @@ impl Run {
     fn inject_faults(&mut self) -> Result<(), RunFailure> {
         self.conditions.extend(self.is_first_boot.then_some("first boot"));
         for _ in 0..self.dice.between(1, 8) {
-            let end: Instant = self.now() + Duration(self.dice.scattered(100_000, 12 * SECOND_US));
+            let end = self.now() + Duration(self.dice.scattered(100_000, 12 * SECOND_US));
             // Half of the faults strike during a write.
-            let writes: u64 = match self.dice.one_in(2) {
-                true => self.appliance.chassis().disk.writes + self.dice.scattered(1, 120),
-                false => u64::MAX,
+            let writes = if self.dice.one_in(2) {
+                self.appliance.chassis().disk.writes + self.dice.scattered(1, 120)
+            } else {
+                u64::MAX
             };
             self.work(end, &|chassis| {
                 chassis.disk.writes >= writes && chassis.writer().is_some()
@@ -269,18 +275,18 @@ impl Run {
             }
             if let Some((fault, name)) = self.dice.pick(&self.faults) {
                 // Bad reads matter most if they outlast the opener's wait for W.
-                let time_min_us: u64 = if fault == Fault::BadReads {
+                let time_min_us = if fault == Fault::BadReads {
                     2 * WRITE_TIME.0
                 } else {
                     100_000
                 };
-                let time: Duration = Duration(self.dice.scattered(time_min_us, 20 * SECOND_US));
+                let time = Duration(self.dice.scattered(time_min_us, 20 * SECOND_US));
                 fault.begin(&mut self.appliance.chassis(), time);
                 self.lasting.push((self.now() + time, fault));
                 self.conditions.insert(name);
             }
         }
-        let end: Instant = self.now() + Duration(self.dice.below(10 * SECOND_US));
+        let end = self.now() + Duration(self.dice.below(10 * SECOND_US));
         self.work(end, &|_| false)
     }
 
@@ -288,7 +294,9 @@ impl Run {
         let mut chassis: RefMut<'_, Chassis> = self.appliance.chassis();
         if chassis.volume.is_some() {
             chassis.trace(0, format_args!("FAULT corrupt pages"));
-            (0..self.dice.scattered(1, 8)).for_each(|_| chassis.disk.corrupt_page(&mut self.dice));
+            for _ in 0..self.dice.scattered(1, 8) {
+                chassis.disk.corrupt_page(&mut self.dice);
+            }
             self.corrupted_after.get_or_insert(chassis.observations.len());
             self.conditions.insert("corrupt pages");
         }
@@ -297,16 +305,16 @@ impl Run {
     /// Makes calls and ends lasting faults, until `end` or until `is_over`.
     fn work(&mut self, end: Instant, is_over: &dyn Fn(&Chassis) -> bool) -> Result<(), RunFailure> {
         while self.now() < end && !is_over(&self.appliance.chassis()) {
-            let now: Instant = self.now();
+            let now = self.now();
             for (_, fault) in self.lasting.extract_if(.., |lasting| lasting.0 <= now) {
                 self.appliance
                     .chassis()
                     .trace(0, format_args!("END of {fault:?}"));
                 fault.end(&mut self.appliance.chassis());
             }
-            let calls_at: [Instant; 2] = [0, 1].map(|board| self.drive_caller(board));
+            let calls_at = [0, 1].map(|board| self.drive_caller(board));
             let due = self.lasting.iter().map(|lasting| lasting.0).chain(calls_at);
-            let calls: [Option<CallId>; 2] = self.callers.each_ref().map(|caller| caller.call);
+            let calls = self.callers.each_ref().map(|caller| caller.call);
             self.appliance.advance(due.fold(end, Instant::min), &|chassis| {
                 is_over(chassis) || calls.iter().flatten().any(|&id| chassis.calls[id].end.is_some())
             })?;
@@ -318,22 +326,23 @@ impl Run {
     fn check_format(&mut self) -> Result<(), RunFailure> {
         let mut chassis: RefMut<'_, Chassis> = self.appliance.chassis();
         if self.is_commissioned_later && chassis.volume.is_some() {
-            chassis
-                .boards
-                .iter_mut()
-                .for_each(|board| board.setup.may_format = false);
+            for board in &mut chassis.boards {
+                board.setup.may_format = false;
+            }
         }
-        match self.needs_reformat && chassis.format_writes > 0 {
-            true => Err(RunFailure::Safety(
+        if self.needs_reformat && chassis.format_writes > 0 {
+            Err(RunFailure::Safety(
                 "the disk was formatted without the order that it needs".into(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
     /// Takes the end of a board's call, and begins the next one. Returns when that is due.
     fn drive_caller(&mut self, board: usize) -> Instant {
-        let (now, caller): (Instant, &mut Caller) = (self.now(), &mut self.callers[board]);
+        let now = self.now();
+        let caller = &mut self.callers[board];
         if let Some(id) = caller.call {
             let Record {
                 call, end: Some(end), ..
@@ -358,10 +367,10 @@ impl Run {
         } else if now < caller.next_at {
             return caller.next_at;
         }
-        let call: Call = self.draw_call(board);
+        let call = self.draw_call(board);
         self.needs_reformat &= call != Call::Reformat;
         let mut chassis: RefMut<'_, Chassis> = self.appliance.chassis();
-        let id: CallId = chassis.begin(board, call);
+        let id = chassis.begin(board, call);
         chassis.calls[id].dropped_after = self
             .dice
             .one_in(10)
@@ -377,27 +386,27 @@ impl Run {
 
     /// At most one of three consecutive values is long, so the transaction fits.
     fn draw_transaction(&mut self, first: usize) -> Call {
-        let condition: Option<KeyState> = self
+        let condition = self
             .dice
             .one_in(2)
             .then(|| (keys::key(first), self.likely[first].clone()));
-        let writes: Vec<KeyState> = Vec::from_iter((0..self.dice.between(2, 3)).map(|offset| {
-            let index: usize = (first + offset as usize) % self.key_count as usize;
-            self.likely[index] = None;
-            (
-                keys::key(index),
-                (!self.dice.one_in(8)).then(|| self.new_value(index)),
-            )
-        }));
-        Call::Transaction(Vec::from_iter(condition), writes)
+        let writes: Vec<KeyState> = (0..self.dice.between(2, 3))
+            .map(|offset| {
+                let index = (first + offset as usize) % self.key_count as usize;
+                self.likely[index] = None;
+                (
+                    keys::key(index),
+                    (!self.dice.one_in(8)).then(|| self.new_value(index)),
+                )
+            })
+            .collect();
+        Call::Transaction(condition.into_iter().collect::<Vec<_>>(), writes)
     }
 
     fn draw_call(&mut self, board: usize) -> Call {
-        let index: usize = self.dice.below(self.key_count) as usize;
-        let (key, prefix): (Bytes, Bytes) = (
-            keys::key(index),
-            self.dice.pick(&PREFIXES).unwrap_or_default().into(),
-        );
+        let index = self.dice.below(self.key_count) as usize;
+        let key = keys::key(index);
+        let prefix: Bytes = self.dice.pick(&PREFIXES).unwrap_or_default().into();
         match self.dice.below(200) {
             0..100 if self.has_operator && self.callers[board].lacks_volume => Call::Reformat,
             0..100 if self.callers[board].needs_repair => Call::Repair,
@@ -406,7 +415,7 @@ impl Run {
             35..40 => Call::PutIfChanged(key, self.new_value(index)),
             // The checker of watches needs unique values, so only an unwatched key repeats one.
             40..50 => {
-                let last: Option<Bytes> = self.likely[KEYS - 1].clone();
+                let last = self.likely[KEYS - 1].clone();
                 Call::PutIfChanged(
                     keys::key(KEYS - 1),
                     last.unwrap_or_else(|| self.new_value(KEYS - 1)),
@@ -415,7 +424,7 @@ impl Run {
             50..55 => Call::PairState,
             55..90 => Call::Put(key, self.new_value(index)),
             90..120 => {
-                let old: Option<Bytes> = self.likely[index].take();
+                let old = self.likely[index].take();
                 Call::CompareAndSwap(key, old, (!self.dice.one_in(8)).then(|| self.new_value(index)))
             }
             120..150 => Call::Get(key),
@@ -433,7 +442,7 @@ impl Run {
     }
 
     fn expect(&mut self, what: &str, holds: &dyn Fn(&Chassis) -> bool) -> Result<(), RunFailure> {
-        let holds: bool = self.appliance.advance(self.now() + RECOVERY_TIME, holds)?;
+        let holds = self.appliance.advance(self.now() + RECOVERY_TIME, holds)?;
         holds
             .then_some(())
             .ok_or_else(|| RunFailure::NoProgress(format!("after the faults, {what}")))
@@ -445,16 +454,17 @@ impl Run {
         board: usize,
         mut draw: impl FnMut(&mut Self) -> Call,
     ) -> Result<Record, RunFailure> {
-        let deadline: Instant = self.now() + RECOVERY_TIME;
+        let deadline = self.now() + RECOVERY_TIME;
         loop {
-            let call: Call = draw(self);
-            let id: CallId = self.appliance.chassis().begin(board, call);
+            let call = draw(self);
+            let id = self.appliance.chassis().begin(board, call);
             self.expect("a call does not end", &|chassis| chassis.calls[id].end.is_some())?;
-            let record: Record = self.appliance.chassis().calls[id].clone();
+            let record = self.appliance.chassis().calls[id].clone();
             if record.succeeded() {
                 return Ok(record);
             } else if self.now() >= deadline {
-                let (call, end): (Call, Option<End>) = (record.call, record.end);
+                let call = record.call;
+                let end = record.end;
                 return Err(RunFailure::NoProgress(format!(
                     "after the faults, {call} of board {board} keeps ending with {end:?}"
                 )));
@@ -466,10 +476,10 @@ impl Run {
 
     /// Follows the guide: a repair, and a factory reset if the damage is beyond it.
     fn repair(&mut self) -> Result<(), RunFailure> {
-        let first: CallId = self.appliance.chassis().calls.len();
+        let first = self.appliance.chassis().calls.len();
         self.retry_until_success(0, |run| {
             let is_damaged = |record: &Record| record.end == Some(End::Failed(Error::Damaged));
-            let is_beyond_repair: bool = run.appliance.chassis().calls[first..].iter().any(is_damaged);
+            let is_beyond_repair = run.appliance.chassis().calls[first..].iter().any(is_damaged);
             if is_beyond_repair {
                 Call::FactoryReset
             } else {
@@ -483,9 +493,9 @@ impl Run {
         self.appliance
             .chassis()
             .trace(0, format_args!("END of all faults"));
-        Fault::ALL
-            .iter()
-            .for_each(|(fault, _)| fault.end(&mut self.appliance.chassis()));
+        for (fault, _) in &Fault::ALL {
+            fault.end(&mut self.appliance.chassis());
+        }
         self.expect("a call does not end", &|chassis| {
             chassis.calls.iter().all(|record| record.end.is_some())
         })?;
@@ -501,10 +511,11 @@ impl Run {
             self.retry_until_success(board, |_| Call::List(Vec::new()))?;
             self.retry_until_success(board, |run| Call::Put(keys::key(board), run.new_value(board)))?;
         }
-        let stored: BTreeMap<Bytes, Bytes> = BTreeMap::from_iter(
-            self.retry_until_success(0, |_| Call::List(WATCHED.into()))?
-                .entries,
-        );
+        let stored: BTreeMap<Bytes, Bytes> = self
+            .retry_until_success(0, |_| Call::List(WATCHED.into()))?
+            .entries
+            .into_iter()
+            .collect();
         self.expect("a watch stays out of date", &|chassis| {
             let mut watchers = chassis
                 .boards

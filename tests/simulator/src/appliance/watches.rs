@@ -23,18 +23,17 @@ struct Stream<'a> {
 
 /// The watched keys and values that a call may have written.
 fn watched_writes(record: &Record) -> Vec<(&Bytes, &Bytes)> {
-    let mut writes: Vec<(&Bytes, &Bytes)> = match &record.call {
+    let mut writes = match &record.call {
         Call::Put(key, value)
         | Call::PutIfChanged(key, value)
         | Call::CompareAndSwap(key, _, Some(value)) => vec![(key, value)],
-        Call::Transaction(_, writes) => Vec::from_iter(
-            writes
-                .iter()
-                .filter_map(|(key, value)| Some((key, value.as_ref()?))),
-        ),
+        Call::Transaction(_, writes) => writes
+            .iter()
+            .filter_map(|(key, value)| Some((key, value.as_ref()?)))
+            .collect::<Vec<_>>(),
         _ => Vec::new(),
     };
-    let may_apply: bool = record
+    let may_apply = record
         .end
         .is_none_or(|end| end == End::Ok(true) || is_in_doubt(end));
     writes.retain(|(key, _)| may_apply && key.starts_with(WATCHED));
@@ -100,7 +99,7 @@ impl<'a> Stream<'a> {
                     .acknowledged
                     .is_some_and(|acknowledged| acknowledged < put.began)
         };
-        let is_complete: bool = puts
+        let is_complete = puts
             .iter()
             .all(|(value, earlier)| !is_due(earlier) || self.values.contains(value));
         is_complete.then_some(()).ok_or("it has skipped an earlier write")

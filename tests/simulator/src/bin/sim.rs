@@ -122,7 +122,12 @@ fn one_or_more(text: &str) -> Result<u64, String> {
 /// Finds the condition with this name.
 fn condition(text: &str) -> Result<&'static str, String> {
     let known = Options::condition_names().find(|name| *name == text);
-    known.ok_or_else(|| format!("expected one of {:?}", Vec::from_iter(Options::condition_names())))
+    known.ok_or_else(|| {
+        format!(
+            "expected one of {:?}",
+            Options::condition_names().collect::<Vec<_>>()
+        )
+    })
 }
 
 /// Parses a positive number of minutes.
@@ -263,7 +268,9 @@ fn disable_rule(name: &str, arguments: &Arguments) -> Option<ExitCode> {
                  The simulator's rules are:"
             );
         }
-        Rule::ALL.iter().for_each(|rule| println!("{}", rule.name()));
+        for rule in Rule::ALL {
+            println!("{}", rule.name());
+        }
         return Some(match name {
             "list" => ExitCode::SUCCESS,
             _ => ExitCode::from(EXIT_USAGE),
@@ -329,7 +336,9 @@ fn run_one(
     if !matches!(trace_mode, TraceMode::Print) {
         let world = random_world(rules, seed, TraceMode::Off);
         println!("{}", world.options);
-        world.case.iter().for_each(|case| println!("{case}"));
+        if let Some(case) = &world.case {
+            println!("{case}");
+        }
     }
     let outcome = match draw {
         None => random_run_under(rules, seed, trace_mode),
@@ -373,7 +382,8 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         print_stats(&summary.search_stats);
     }
     for (name, condition) in &summary.conditions {
-        let (counts, runs) = (condition.counts, condition.runs as f64);
+        let counts = condition.counts;
+        let runs = condition.runs as f64;
         eprintln!(
             "{name:>24}: {:6} runs, {:.2} elections per run, {:.2} leaders after the faults (at most {}, seed {}), {} fences, {} needless, {} of healthy hosts after the faults",
             condition.runs,
@@ -404,7 +414,8 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         eprintln!("{} writes landed after the write timeout", counts.overdue);
     }
     if matches!(plan.rules, Rules::WithStore | Rules::WithSeats) {
-        let (answered, replayed) = (counts.answered, counts.replayed);
+        let answered = counts.answered;
+        let replayed = counts.replayed;
         eprintln!("the store completed {answered} requests, and recovery replayed {replayed} records");
         eprintln!("{} online growths began", counts.growths);
     }
@@ -426,15 +437,17 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
 
 /// Runs the kit's search, and prints how many runs met each condition.
 fn run_kit(arguments: &Arguments) -> Summary {
-    let (mut plan, trace_mode): (Plan, TraceMode) = (arguments.plan(), arguments.trace_mode());
-    let wanted: u64 = if arguments.is_single() {
+    let mut plan = arguments.plan();
+    let trace_mode = arguments.trace_mode();
+    let wanted = if arguments.is_single() {
         1
     } else {
         plan.runs.unwrap_or(u64::MAX)
     };
     plan.runs = Some(wanted.min(KIT_RUNS_PER_PROCESS));
-    let (start, mut last): (Instant, Instant) = (Instant::now(), Instant::now());
-    let summary: Summary = run_many_of(
+    let start = Instant::now();
+    let mut last = Instant::now();
+    let summary = run_many_of(
         &|seed| ostrakon_simulator::appliance::card_search::combined_run(seed, trace_mode),
         plan,
         |seed, outcome, summary| {
@@ -449,11 +462,12 @@ fn run_kit(arguments: &Arguments) -> Summary {
     for (name, condition) in &summary.conditions {
         eprintln!("{name:>24}: {:6} runs", condition.runs);
     }
-    let time_left: Option<Duration> = plan.time.map(|time| time.saturating_sub(start.elapsed()));
+    let time_left = plan.time.map(|time| time.saturating_sub(start.elapsed()));
     if summary.violations() == 0 && summary.runs < wanted && time_left != Some(Duration::ZERO) {
         println!("{summary}, from seed {}", plan.first_seed);
-        let (seed, runs): (u64, u64) = (plan.first_seed.wrapping_add(summary.runs), wanted - summary.runs);
-        let error: std::io::Error = Command::new(std::env::current_exe().expect("this program has a path"))
+        let seed = plan.first_seed.wrapping_add(summary.runs);
+        let runs = wanted - summary.runs;
+        let error = Command::new(std::env::current_exe().expect("this program has a path"))
             .args(format!("--kit --seed {seed} --runs {runs} --jobs {}", plan.jobs).split(' '))
             .args(time_left.map(|time| format!("--minutes={}", time.as_secs_f64() / 60.0)))
             .args([format!("--failures={}", plan.failures_max)])

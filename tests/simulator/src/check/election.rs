@@ -133,7 +133,8 @@ impl World {
     /// The theorem of the design: every collect shows a sealed ballot until it is silent, is void,
     /// or its fence was confirmed. This must hold even if the collect leaves out K blocks.
     fn check_carriers(&mut self) {
-        let (silent_up_to, confirmed) = (self.check.silent_up_to, &self.check.fence_confirmed);
+        let silent_up_to = self.check.silent_up_to;
+        let confirmed = &self.check.fence_confirmed;
         let lost = self.check.leaders.iter().find(|(ballot, leader)| {
             let gone = leader.gave_up || silent_up_to.covers(**ballot) || confirmed.contains(ballot);
             // The late claim of a fenced candidate covers the leaders that it has silenced.
@@ -239,7 +240,8 @@ impl World {
             return;
         };
         leader.gave_up = true;
-        let (proc, issued) = (leader.proc, leader.issued);
+        let proc = leader.proc;
+        let issued = leader.issued;
         let named = self
             .check
             .supers

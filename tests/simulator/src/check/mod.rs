@@ -527,7 +527,8 @@ impl World {
         proc.gave_up = proc.ended == Some(Unmounted::NotSteppedDown)
             || (waited || degraded) && proc.ended == Some(Unmounted::LeftRecord);
         let proc = &self.procs[id];
-        let (rid, name) = (proc.rid, proc.name.clone());
+        let rid = proc.rid;
+        let name = proc.name.clone();
         let outstanding = self
             .in_flight
             .iter()

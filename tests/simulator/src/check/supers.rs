@@ -29,7 +29,8 @@ impl World {
         let Some(leader) = self.check.leaders.get_mut(&ballot) else {
             return violate!(self, "{name} writes the superblock, but never won under {ballot}");
         };
-        let (sealed, gave_up) = (leader.sealed, leader.gave_up);
+        let sealed = leader.sealed;
+        let gave_up = leader.gave_up;
         let last = leader.last_written.replace(state);
         let reuses = last.is_some_and(|last| state.seq <= last.seq && state != last);
         let first = !std::mem::replace(&mut leader.issued, true);

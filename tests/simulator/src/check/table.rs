@@ -187,7 +187,8 @@ impl World {
         proc.connected = Some(server);
         proc.was_connected |= !proc.unmounting;
         let rid = proc.rid;
-        let (leaving, gone) = (proc.unmounting, proc.evicted || proc.unmounting);
+        let leaving = proc.unmounting;
+        let gone = proc.evicted || proc.unmounting;
         let name = proc.name.clone();
         // A leaving node may greet a leader that has forgotten it, or never knew it.
         if !self.check.recorded.contains(&rid) && !leaving {

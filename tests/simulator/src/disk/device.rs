@@ -95,7 +95,8 @@ impl Device {
     /// Purpose of these blocks. [`Area::Outside`] if they have different purposes.
     pub fn area(&self, first: u64, count: u32) -> Area {
         let last = first + u64::from(count.max(1)) - 1;
-        let (kind, end) = (self.kind(first), self.kind(last));
+        let kind = self.kind(first);
+        let end = self.kind(last);
         let one_kind = match (kind, end) {
             (Area::Region(_), Area::Region(_)) | (Area::Store, Area::Store) => true,
             (Area::Table { copy: a, .. }, Area::Table { copy: b, .. }) => a == b,
@@ -200,13 +201,18 @@ impl Device {
         };
         // The newest change comes first, so that the oldest content remains if a sector was
         // overwritten twice.
-        let mut changes: Vec<Overwritten> = match pieces.is_empty() {
-            true => Vec::new(),
-            false => self.overwritten.iter().rev().filter(was_seen).cloned().collect(),
+        let mut changes: Vec<Overwritten> = if pieces.is_empty() {
+            Vec::new()
+        } else {
+            self.overwritten.iter().rev().filter(was_seen).cloned().collect()
         };
-        changes.iter_mut().for_each(|change| self.swap(change));
+        for change in &mut changes {
+            self.swap(change);
+        }
         let shown = show(self, self.blocks(first, count));
-        changes.iter_mut().rev().for_each(|change| self.swap(change));
+        for change in changes.iter_mut().rev() {
+            self.swap(change);
+        }
         shown
     }
 

@@ -155,10 +155,12 @@ impl World {
         }
         let fails = self.dice.chance(profile.error_ppm) || refused_once;
         let outlasts = latency > limit;
-        let land_within = match fails || outlasts {
-            false => Some(latency),
-            true if self.dice.one_in(2) => Some(self.dice.between(0, self.write_time())),
-            true => None,
+        let land_within = if !(fails || outlasts) {
+            Some(latency)
+        } else if self.dice.one_in(2) {
+            Some(self.dice.between(0, self.write_time()))
+        } else {
+            None
         };
         let outcome = match (outlasts, fails) {
             (true, _) => Err(DiskError::TimedOut),
@@ -209,7 +211,9 @@ impl World {
             self.note_region_io(proc);
             // R2: a collect counts only if it begins when the last write is over.
             if !self.is_written_by(proc) {
-                (index..index + count as usize).for_each(|block| self.procs[proc].region_read |= 1 << block);
+                for block in index..index + count as usize {
+                    self.procs[proc].region_read |= 1 << block;
+                }
             }
         }
         let plan = self.plan(proc, limit, None);
@@ -376,7 +380,9 @@ impl World {
             // The device has all of the write's content, so the remaining pieces change nothing. They must
             // not land later over the writes of others. Only in the region they may, because a region write
             // counts as in flight until it was answered.
-            pending.pieces.iter_mut().for_each(|piece| piece.done = true);
+            for piece in &mut pending.pieces {
+                piece.done = true;
+            }
         }
         if pending.pieces.iter().all(|piece| piece.done) {
             if !pending.torn {
@@ -384,8 +390,11 @@ impl World {
                 // meanwhile.
                 self.device.write_sectors(pending.target, 0, &pending.data);
             }
-            let (proc, target, count) = (pending.proc, pending.target, pending.count);
-            let (torn, misplaced) = (pending.torn, pending.target != pending.first);
+            let proc = pending.proc;
+            let target = pending.target;
+            let count = pending.count;
+            let torn = pending.torn;
+            let misplaced = pending.target != pending.first;
             if pending.answered {
                 self.in_flight.remove(id);
             }
@@ -402,7 +411,8 @@ impl World {
         let Some(pending) = self.in_flight.get_mut(id) else {
             return;
         };
-        let (proc, io) = (pending.proc, pending.io);
+        let proc = pending.proc;
+        let io = pending.io;
         let host = self.procs[proc].host;
         if pending.outcome.is_ok() && self.hosts[host].path != Path::Fine {
             // The path has failed during the request. Its effect stays, but the process gets an
@@ -423,7 +433,9 @@ impl World {
             );
         }
         let pending = self.in_flight.get(id).expect("it was there a moment ago");
-        let (first, count, is_write) = (pending.first, pending.count, pending.is_write);
+        let first = pending.first;
+        let count = pending.count;
+        let is_write = pending.is_write;
         let over = !is_write || pending.pieces.iter().all(|piece| piece.done);
         let medium = !is_write && count > 0 && self.device.is_bad(first, count);
         if !self.is_running(proc) {
@@ -467,7 +479,8 @@ impl World {
             Ok(()) if medium => Err(DiskError::Medium),
             Ok(()) if pending.is_write || pending.count == 0 => Ok(None),
             Ok(()) => {
-                let (first, count) = (pending.first, pending.count);
+                let first = pending.first;
+                let count = pending.count;
                 let keep = |_: &Device, seen: &[u8]| seen.to_vec();
                 Ok(Some(self.device.as_seen(first, count, &pending.pieces, keep)))
             }

@@ -43,7 +43,7 @@ impl World {
         let in_region = matches!(area, Area::Region(_));
         let only_copy = self.writes_only_copy(pending);
         let fenced = self.procs[pending.proc].fenced;
-        let is_state: bool = area == Area::Store && self.options.durable.is_some();
+        let is_state = area == Area::Store && self.options.durable.is_some();
         let kept = (fenced || is_state) && self.dice.chance(self.options.fence.late_ppm);
         let wanted = match (self.supply.write_outcome(&mut self.dice), self.dice.below(10)) {
             (Some(write_outcome), _) => write_outcome,

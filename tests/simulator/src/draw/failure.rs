@@ -17,10 +17,8 @@ impl Drawing<'_> {
         let line = r##"stroke="#c00" stroke-width="2""##;
         self.svg.line((x, top), (x, bottom), line, what);
         for proc in self.named(what) {
-            let (host, description) = (
-                self.host(proc),
-                format!("{}: {what}", self.world.procs[proc].name),
-            );
+            let host = self.host(proc);
+            let description = format!("{}: {what}", self.world.procs[proc].name);
             if host < self.rows {
                 let y = self.y(host);
                 self.svg.mark(x - 7.0, y - 4.0, "l7 4l-7 4z", RED, &description);

@@ -162,9 +162,10 @@ impl Drawing<'_> {
             let x = self.scale.x(at);
             let style = r##"stroke="#393" stroke-width="2" stroke-dasharray="6 3""##;
             self.svg.line((x, TOP - 4.0), (x, bottom), style, "faults stop");
-            let (at, anchor) = match x + TICK < WIDTH {
-                true => (x + 3.0, "start"),
-                false => (x - 3.0, "end"),
+            let (at, anchor) = if x + TICK < WIDTH {
+                (x + 3.0, "start")
+            } else {
+                (x - 3.0, "end")
             };
             let style = format!(r##"fill="#393" font-size="10" text-anchor="{anchor}""##);
             self.svg.text(at, bottom - 2.0, &style, "faults stop");
@@ -270,7 +271,8 @@ impl Drawing<'_> {
                 .mark(x - 3.0, y - 5.0, "h6v10h-6z", r#"class="w""#, description),
             MarkKind::Vote(candidate) => {
                 let host = self.host(candidate);
-                let (length, own) = (if host < mark.host { -6.0 } else { 6.0 }, host == mark.host);
+                let length = if host < mark.host { -6.0 } else { 6.0 };
+                let own = host == mark.host;
                 let from = if length < 0.0 { y - 4.0 } else { y + 4.0 };
                 let shape = if own {
                     "m-3 -7h6".to_owned()
@@ -289,14 +291,14 @@ impl Drawing<'_> {
                 .mark(x, high - 7.0, "l5 7h-10z", r#"class="w""#, description),
             MarkKind::Sealed => {
                 self.svg
-                    .mark(x, high - 8.0, "l4 4l-4 4l-4 -4z", r##"fill="#000""##, description)
+                    .mark(x, high - 8.0, "l4 4l-4 4l-4 -4z", r##"fill="#000""##, description);
             }
             MarkKind::GaveUp => self
                 .svg
                 .mark(x - 4.0, high - 4.0, "h8", r#"class="x""#, description),
             MarkKind::Stopped => {
                 self.svg
-                    .mark(x - 4.0, high - 8.0, "h8v8h-8z", r##"fill="#555""##, description)
+                    .mark(x - 4.0, high - 8.0, "h8v8h-8z", r##"fill="#555""##, description);
             }
             MarkKind::Fenced { by, acted } => {
                 let by = self.host(by);
@@ -339,7 +341,8 @@ impl Drawing<'_> {
             let until = supers.get(index + 1).map_or(self.world.now, |(next, _)| *next);
             let to = self.scale.x(until);
             let Some(server) = state.server else { continue };
-            let (name, term) = (self.world.name_of(server).to_owned(), server.term.0);
+            let name = self.world.name_of(server).to_owned();
+            let term = server.term.0;
             let stopped = state.silent_up_to.covers(server);
             let what = match (state.server_addr, stopped) {
                 (Some(addr), _) => format!("at {addr}"),
@@ -373,9 +376,10 @@ impl Drawing<'_> {
                 &description,
             );
             if to - from > 60.0 {
-                let (words, ink) = match stopped {
-                    true => ("stopped".to_owned(), "#555"),
-                    false => (name.clone(), "#fff"),
+                let (words, ink) = if stopped {
+                    ("stopped".to_owned(), "#555")
+                } else {
+                    (name.clone(), "#fff")
                 };
                 self.svg
                     .text(from + 4.0, y + 9.0, &format!(r#"fill="{ink}" class="b""#), &words);

@@ -38,7 +38,9 @@ impl Scale {
             points.push((pair[1], at));
         }
         let stretch = if at > 0.0 { (right - left) / at } else { 1.0 };
-        points.iter_mut().for_each(|(_, x)| *x = left + *x * stretch);
+        for (_, x) in &mut points {
+            *x = left + *x * stretch;
+        }
         Self { points }
     }
 

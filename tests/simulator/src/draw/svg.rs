@@ -23,7 +23,10 @@ impl Svg {
     /// A band with a tooltip.
     pub(super) fn band(&mut self, x: f64, y: f64, width: f64, height: f64, style: &str, description: &str) {
         let width = width.max(0.6);
-        let (x, y, width, height) = (short(x), short(y), short(width), short(height));
+        let x = short(x);
+        let y = short(y);
+        let width = short(width);
+        let height = short(height);
         self.titled(
             &format!(r#"<rect x="{x}" y="{y}" width="{width}" height="{height}" {style}"#),
             "rect",
@@ -70,7 +73,9 @@ impl Svg {
 
     /// Returns the whole file.
     pub(super) fn finish(self, width: f64, height: f64, style: &str) -> String {
-        let (width, height, body) = (short(width), short(height), self.0);
+        let width = short(width);
+        let height = short(height);
+        let body = self.0;
         format!(
             r##"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="11">
 <style>{style}</style>

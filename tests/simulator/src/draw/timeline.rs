@@ -218,9 +218,10 @@ impl Timeline {
             }
             RecordedEvent::Dies(proc, silent) => {
                 self.gone(*proc, at);
-                let (sign, description) = match silent {
-                    true => (MarkKind::PowerOff, "loses power"),
-                    false => (MarkKind::Crash, "crashes"),
+                let (sign, description) = if *silent {
+                    (MarkKind::PowerOff, "loses power")
+                } else {
+                    (MarkKind::Crash, "crashes")
                 };
                 self.mark(world, *proc, at, sign, description.to_owned());
             }
@@ -260,17 +261,19 @@ impl Timeline {
             }
             RecordedEvent::Link(from, to, cut) => {
                 let (a, b) = (&world.hosts[*from].name, &world.hosts[*to].name);
-                let (sign, description) = match cut {
-                    true => (MarkKind::Cut(*to), format!("nothing gets from {a} to {b}")),
-                    false => (MarkKind::Healed, format!("{a} reaches {b} again")),
+                let (sign, description) = if *cut {
+                    (MarkKind::Cut(*to), format!("nothing gets from {a} to {b}"))
+                } else {
+                    (MarkKind::Healed, format!("{a} reaches {b} again"))
                 };
                 self.on_host(*from, at, sign, description);
             }
             RecordedEvent::Path(host, fine) => {
                 let name = &world.hosts[*host].name;
-                let (sign, description) = match fine {
-                    true => (MarkKind::DiskRestored, format!("{name} has its disk again")),
-                    false => (MarkKind::DiskLost, format!("{name} loses its way to the disk")),
+                let (sign, description) = if *fine {
+                    (MarkKind::DiskRestored, format!("{name} has its disk again"))
+                } else {
+                    (MarkKind::DiskLost, format!("{name} loses its way to the disk"))
                 };
                 self.on_host(*host, at, sign, description);
             }

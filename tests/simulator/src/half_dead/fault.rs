@@ -130,7 +130,8 @@ impl ActiveFault {
 
     /// Makes the part fail, or work again.
     fn turn(&mut self, world: &mut World, fails: bool) {
-        let (host, Case { part, way, .. }) = (self.host, self.case);
+        let host = self.host;
+        let Case { part, way, .. } = self.case;
         if let Some(since) = self.since
             && world.hosts[host].path != Path::Hanging
         {
@@ -150,7 +151,7 @@ impl ActiveFault {
         let lag = |world: &mut World, low, high| u64::from(fails) * world.dice.between(low, high);
         match (part, way, fails) {
             (Component::Link, FailureMode::Slow, _) => {
-                world.hosts[host].net_lag = lag(world, TICK, 12 * TICK)
+                world.hosts[host].net_lag = lag(world, TICK, 12 * TICK);
             }
             (Component::Link | Component::Address, _, false) => _ = world.heal(),
             // Another machine has taken the address, and gets the packets.
@@ -166,7 +167,7 @@ impl ActiveFault {
                 world.isolate(host);
             }
             (Component::Disk, FailureMode::Slow, _) => {
-                world.hosts[host].disk_lag = lag(world, SECOND + TICK, 3 * SECOND)
+                world.hosts[host].disk_lag = lag(world, SECOND + TICK, 3 * SECOND);
             }
             (Component::Disk, _, false) => _ = world.restore_disk(host),
             (Component::Disk, _, true) => {
@@ -193,11 +194,13 @@ fn fill_the_log(world: &mut World) {
             world.power_off(host);
             world.restart(host);
         }
-        let time_limit = match world.dice.one_in(4) {
-            true => world.dice.between(SECOND, 12 * SECOND),
-            false => 20 * SECOND,
+        let time_limit = if world.dice.one_in(4) {
+            world.dice.between(SECOND, 12 * SECOND)
+        } else {
+            20 * SECOND
         };
-        let (end, seen) = (world.now + time_limit, world.history.len());
+        let end = world.now + time_limit;
+        let seen = world.history.len();
         let is_elected = |(_, _, event): &(_, _, Event)| matches!(event, Event::Elected(_));
         while world.now < end && !world.history[seen..].iter().any(is_elected) && world.step() {}
         let writing = world.dice.between(2, 20) * world.options.disk.latency.1;

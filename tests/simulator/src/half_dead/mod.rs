@@ -163,7 +163,8 @@ impl Case {
 
 /// The world of this seed. Consecutive seeds go through all cases.
 pub(super) fn world(seed: u64, trace_mode: TraceMode) -> World {
-    let (all, mut dice) = (Case::all(), Dice::new(seed));
+    let all = Case::all();
+    let mut dice = Dice::new(seed);
     let case = all[(seed % all.len() as u64) as usize];
     let mut world = World::new(case.options(&mut dice), dice, trace_mode);
     world.case = Some(case);

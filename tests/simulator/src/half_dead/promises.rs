@@ -115,7 +115,8 @@ impl World {
 
     /// Promise 1: if a host can serve, one does. Returns while there is a leader.
     fn serve_for(&mut self, active_fault: &mut ActiveFault, time: Time, gap_max: Time) -> Result<(), Failed> {
-        let (end, mut gap) = (self.now + time, 0);
+        let end = self.now + time;
+        let mut gap = 0;
         while self.now < end || gap > 0 {
             self.tick(active_fault)?;
             gap = if active_fault.is_served(self) {

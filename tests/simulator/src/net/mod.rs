@@ -263,7 +263,8 @@ impl World {
             return;
         };
         let to = 1 - from;
-        let (source, target) = (conn.ends[from].host, conn.ends[to].host);
+        let source = conn.ends[from].host;
+        let target = conn.ends[to].host;
         let reaches = !self.net.is_cut(source, target) && self.is_reachable(conn, target);
         let Some(conn) = self.net.conns.get_mut(&key) else {
             return;
@@ -498,7 +499,7 @@ impl World {
         }
         for (key, end) in resent {
             // Retransmission timers back off, so a longer cut is noticed later.
-            let after: Time = self.dice.scattered(1_000, 1_000_000);
+            let after = self.dice.scattered(1_000, 1_000_000);
             self.after(after, SimEvent::Net(NetStep::Arrive(key, end)));
         }
     }

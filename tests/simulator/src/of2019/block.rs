@@ -71,7 +71,8 @@ impl Super {
         if magic(bytes) != SUPER_MAGIC {
             return Self::default();
         }
-        let (ip, port) = (number(bytes, 32) as u32, number(bytes, 40) as u16);
+        let ip = number(bytes, 32) as u32;
+        let port = number(bytes, 40) as u16;
         let addr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::from(ip), port));
         Self {
             fenced_term: number(bytes, 8),
@@ -105,7 +106,8 @@ impl Vote {
         let count = (number(bytes, 40) as usize).min(ENTRIES_MAX);
         let entry = |index: usize| {
             let at = HEAD_BYTES + index * ENTRY_BYTES;
-            let (term, rid) = (number(bytes, at), number(bytes, at + 8));
+            let term = number(bytes, at);
+            let rid = number(bytes, at + 8);
             (rid != 0).then_some(Entry { term, rid })
         };
         Some(Self {

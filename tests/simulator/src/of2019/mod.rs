@@ -470,22 +470,25 @@ impl Mount {
             _ => return None,
         };
         self.next_io += 1;
-        let (id, (first, count, write), limit) = (IoId(self.next_io), request, self.config.limit);
+        let id = IoId(self.next_io);
+        let (first, count, write) = request;
+        let limit = self.config.limit;
         self.io = Some(id);
-        Some(match write {
-            true => DiskRequest::Write {
+        Some(if write {
+            DiskRequest::Write {
                 id,
                 first,
                 count,
                 durable: true,
                 limit,
-            },
-            false => DiskRequest::Read {
+            }
+        } else {
+            DiskRequest::Read {
                 id,
                 first,
                 count,
                 limit,
-            },
+            }
         })
     }
 

@@ -191,9 +191,12 @@ impl Network {
             Client::Connected(_, heard, ping) => Some(ping.min(heard + SILENCE_MAX)),
             Client::Off | Client::Failed(_) => None,
         };
-        let peers = self.peers.values().map(|peer| match peer.greeted {
-            true => peer.heard + SILENCE_MAX,
-            false => peer.since + GREETING_MAX,
+        let peers = self.peers.values().map(|peer| {
+            if peer.greeted {
+                peer.heard + SILENCE_MAX
+            } else {
+                peer.since + GREETING_MAX
+            }
         });
         own.into_iter().chain(peers).min()
     }
@@ -240,7 +243,9 @@ impl Network {
             return 0;
         }
         let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-        let (kind, term, rid) = (number(0), number(8), number(16));
+        let kind = number(0);
+        let term = number(8);
+        let rid = number(16);
         match (id == ConnId::CLIENT, kind) {
             (true, WELCOME) => {
                 if let (Client::Greeting(_), Some(rid)) = (self.client, Rid::new(rid)) {

@@ -62,7 +62,8 @@ impl Options {
         if dice.one_in(RARE_ONE_IN) {
             self.unmount_time_max_ms = Some(dice.scattered(100, 30_000));
         }
-        let (handicapped, mut host_fault) = (dice.one_in(2), HostFault::draw(&mut dice));
+        let handicapped = dice.one_in(2);
+        let mut host_fault = HostFault::draw(&mut dice);
         if host_fault == HostFault::SlowDisk && self.silence.has_lease() {
             // The lease is made for the other disks.
             host_fault = HostFault::PortTaken;

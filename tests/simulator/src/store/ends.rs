@@ -42,7 +42,8 @@ impl Ends {
     }
 
     pub fn begin(&mut self, lane: Lane, request: Vec<u8>) {
-        let (desk, index) = (&mut self.client.application, usize::from(lane.0));
+        let desk = &mut self.client.application;
+        let index = usize::from(lane.0);
         (desk.requests[index], desk.items[index]) = (request, None);
         self.client.begin(lane);
     }

@@ -15,7 +15,7 @@ const BURSTS_PER_GROWTH: u64 = 6;
 
 /// The blocks of [`layout`](super::layout) in format 4.
 pub fn growable_layout(has_seats: bool) -> Layout {
-    let layout: Layout = Layout::plan_large(super::layout(false).blocks(), Some(VALUE_BYTES_MAX + 256))
+    let layout = Layout::plan_large(super::layout(false).blocks(), Some(VALUE_BYTES_MAX + 256))
         .expect("the store fits");
     if has_seats { layout.with_seats() } else { layout }
 }
@@ -26,11 +26,10 @@ impl Ends {
         let Some(Dimensions { layout, planned, .. }) = self.backend.store.dimensions() else {
             return false;
         };
-        let blocks: u64 = blocks(&layout).min(GROWN_BLOCKS_MAX);
+        let blocks = blocks(&layout).min(GROWN_BLOCKS_MAX);
         // The limits of a larger store, so that the zones and the rings grow too.
-        let like: Layout =
-            Layout::plan_large(blocks + 1_400, Some(VALUE_BYTES_MAX + 256)).expect("the store fits");
-        let new: Option<Layout> = planned.or_else(|| layout.grown_online(blocks, &like));
+        let like = Layout::plan_large(blocks + 1_400, Some(VALUE_BYTES_MAX + 256)).expect("the store fits");
+        let new = planned.or_else(|| layout.grown_online(blocks, &like));
         new.inspect(|&new| self.backend.store.grow(new).expect("the layout follows"))
             .is_some()
     }
@@ -43,7 +42,8 @@ impl World {
             let Some(proc) = self.process_on(host).filter(|&proc| self.is_running(proc)) else {
                 continue;
             };
-            let (is_due, more) = (self.dice.one_in(BURSTS_PER_GROWTH), self.dice.between(200, 350));
+            let is_due = self.dice.one_in(BURSTS_PER_GROWTH);
+            let more = self.dice.between(200, 350);
             let ends = self.hosts[host]
                 .process
                 .as_mut()

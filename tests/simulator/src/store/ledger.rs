@@ -282,7 +282,9 @@ impl Call {
             Operation::Put(key) | Operation::Count(key) | Operation::Read(key) => &[PREFIX, key],
             Operation::Watch | Operation::Lock | Operation::Unlock => LOCK,
         };
-        let (value, keys, previous) = (value(self.number), Keys::One(key), true);
+        let value = value(self.number);
+        let keys = Keys::One(key);
+        let previous = true;
         let put = |value, lease| Op::Put {
             key,
             value,
@@ -302,7 +304,8 @@ impl Call {
             ),
             Operation::Read(_) => (None, None),
             Operation::Watch => {
-                let (keys, from) = (Keys::Prefix(&[PREFIX]), self.revision + 1);
+                let keys = Keys::Prefix(&[PREFIX]);
+                let from = self.revision + 1;
                 return encode(Request::Watch(Watch { keys, from, previous }));
             }
         };
@@ -315,7 +318,7 @@ impl Call {
                     field,
                 })
                 .as_slice(),
-            then: &Vec::from_iter(change.into_iter().chain([Op::get(key)])),
+            then: &change.into_iter().chain([Op::get(key)]).collect::<Vec<_>>(),
             otherwise: &[Op::get(key)],
         })
     }

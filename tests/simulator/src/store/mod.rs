@@ -109,7 +109,7 @@ pub(crate) struct Workload {
 impl World {
     /// Lets random nodes make random requests, if the volume has a store.
     pub fn begin_work(&mut self) {
-        let has_workload: bool = self.options.store.is_some() || self.options.durable.is_some();
+        let has_workload = self.options.store.is_some() || self.options.durable.is_some();
         if has_workload && !std::mem::replace(&mut self.workload.are_busy, true) {
             self.after(0, SimEvent::Work);
         }
@@ -217,7 +217,8 @@ impl World {
         let Some(ends) = process.mount.store() else {
             return;
         };
-        let (name, rid) = (self.procs[process.id].name.clone(), self.procs[process.id].rid);
+        let name = self.procs[process.id].name.clone();
+        let rid = self.procs[process.id].rid;
         if std::mem::take(&mut ends.backend.was_driven) && !had_right {
             violate!(self, "{name} drives its store without the right to act");
         }
@@ -246,7 +247,14 @@ impl World {
         }
         let stays = |rid: &&_| self.check.record(**rid).is_some() && !self.procs[self.by_rid[rid]].unmounting;
         let stays = |rid: &&_| stays(rid) && !self.seats.lapsed.contains(*rid);
-        if let [one, other, ..] = Vec::from_iter(self.workload.ledger.holders.iter().filter(stays))[..] {
+        if let [one, other, ..] = self
+            .workload
+            .ledger
+            .holders
+            .iter()
+            .filter(stays)
+            .collect::<Vec<_>>()[..]
+        {
             violate!(self, "{one} and {other} hold the lock, and both are mounted");
         }
     }
@@ -283,9 +291,12 @@ impl World {
         self.run_until_holds_mut("a lock without a departed holder", |world| {
             let owner = world.workload.ledger.refused_by;
             // With seats, the device may lack the record of a node that the server knows.
-            let is_mounted = |rid: &_| match world.options.has_seats() {
-                true => !world.procs[world.by_rid[rid]].dead,
-                false => world.check.record(*rid).is_some(),
+            let is_mounted = |rid: &_| {
+                if world.options.has_seats() {
+                    !world.procs[world.by_rid[rid]].dead
+                } else {
+                    world.check.record(*rid).is_some()
+                }
             };
             let mut mounted = world.by_rid.keys().copied().filter(is_mounted);
             let is_stale = owner.is_some_and(|owner| !mounted.any(|rid| LeaseId::of_mount(rid) == owner));
@@ -304,7 +315,10 @@ impl World {
     pub(super) fn store_clients(&self) -> impl Iterator<Item = usize> + use<> {
         let stays = |proc: ProcId| !self.procs[proc].unmounting && !self.procs[proc].evicted;
         let is_user = |&host: &usize| self.is_connected(host) && self.process_on(host).is_some_and(stays);
-        Vec::from_iter((0..self.hosts.len()).filter(is_user)).into_iter()
+        (0..self.hosts.len())
+            .filter(is_user)
+            .collect::<Vec<_>>()
+            .into_iter()
     }
 
     /// Whether there is a server, and no connected node waits for it.
@@ -315,12 +329,15 @@ impl World {
 
     /// Lets the reads of the store's labels, markers and first roots fail, or succeed again.
     pub fn set_labels_readable(&mut self, are_readable: bool) {
-        let (first, count) = (self.device.geometry().reserved.0, HeadBlock::COUNT);
+        let first = self.device.geometry().reserved.0;
+        let count = HeadBlock::COUNT;
         if are_readable {
             let bytes = self.device.blocks(first, count as u32).to_vec();
             self.device.write_sectors(first, 0, &bytes);
         } else {
-            (first..first + count).for_each(|block| self.device.spoil(block));
+            for block in first..first + count {
+                self.device.spoil(block);
+            }
         }
     }
 

@@ -27,7 +27,7 @@ fn healed_world(scenario: &Scenario) -> (World, usize) {
 fn expect_too_late(world: &World, says: &str, limit: u64) {
     match &world.failure {
         Some(RunFailure::NoProgress(what)) => {
-            assert!(what.contains(says), "found, but for another reason: {what}")
+            assert!(what.contains(says), "found, but for another reason: {what}");
         }
         other => panic!("expected no progress that says \"{says}\", found {other:?}"),
     }
@@ -234,7 +234,8 @@ fn previously_evicted_voter_may_release_its_slot() {
     let (mut world, server) = healed_world(&voters(3));
     world.run_for(20_000);
     let procs = [0, 1, 2].map(|host| world.process_on(host).expect("it runs"));
-    let (leads, away) = (procs[server], (server + 1) % 3);
+    let leads = procs[server];
+    let away = (server + 1) % 3;
     world.net.set_cut(server, away, true);
     world.procs[procs[away]].evicted = true;
     super::stub::write_table(&mut world, leads, 1_000, &procs);

@@ -304,7 +304,7 @@ pub(super) fn write_table(world: &mut World, proc: ProcId, seq: u64, clients: &[
 pub(super) fn expect_violation(world: &World, says: &str) {
     match &world.failure {
         Some(RunFailure::Safety(what)) => {
-            assert!(what.contains(says), "found, but for another reason: {what}")
+            assert!(what.contains(says), "found, but for another reason: {what}");
         }
         other => panic!("expected a violation that says \"{says}\", found {other:?}"),
     }

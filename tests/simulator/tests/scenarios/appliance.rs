@@ -2,12 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::{Duration, Instant};
+use ostrakon_core::Duration;
 use ostrakon_kit::kv::Error;
-use ostrakon_simulator::appliance::{
-    Appliance, Bytes, Call, CallId, Chassis, End, Record, WRITE_TIME, search,
-};
-use ostrakon_simulator::run::Outcome;
+use ostrakon_simulator::appliance::{Appliance, Bytes, Call, CallId, Chassis, End, WRITE_TIME, search};
 use ostrakon_simulator::trace::TraceMode;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -31,9 +28,9 @@ pub(crate) fn put(rig: &mut Appliance, board: usize, key: &[u8], value: &[u8]) {
 
 #[track_caller]
 pub(crate) fn keys(rig: &mut Appliance, board: usize) -> Vec<Bytes> {
-    let listing: Record = rig.call(board, Call::List(Vec::new()));
+    let listing = rig.call(board, Call::List(Vec::new()));
     assert_eq!(listing.end, Some(End::Ok(true)));
-    Vec::from_iter(listing.entries.into_iter().map(|(key, _)| key))
+    listing.entries.into_iter().map(|(key, _)| key).collect()
 }
 
 fn key(number: usize) -> Vec<u8> {
@@ -41,15 +38,15 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 fn fill(rig: &mut Appliance, count: usize) {
-    (0..count).for_each(|number| put(rig, number % 2, &key(number), &SECRET.repeat(4)));
+    for number in 0..count {
+        put(rig, number % 2, &key(number), &SECRET.repeat(4));
+    }
 }
 
 /// Cuts the power of both boards, or resets or freezes the one that writes.
 pub(crate) fn strike(chassis: &mut Chassis) {
-    let (board, time) = (
-        chassis.writer().unwrap_or(0),
-        Duration(chassis.dice.below(20 * SECOND.0)),
-    );
+    let board = chassis.writer().unwrap_or(0);
+    let time = Duration(chassis.dice.below(20 * SECOND.0));
     match chassis.dice.below(4) {
         0 => chassis.power_cycle(),
         1 => chassis.reset(board, Some(Duration::ZERO)),
@@ -62,7 +59,7 @@ pub(crate) fn strike(chassis: &mut Chassis) {
 fn random_kit_runs_pass_and_meet_coverage_goals() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=60 {
-        let outcome: Outcome = search::random_run(seed, TraceMode::Off);
+        let outcome = search::random_run(seed, TraceMode::Off);
         assert_eq!(outcome.verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(outcome.conditions);
     }
@@ -85,11 +82,10 @@ fn factory_reset_from_either_board_keeps_leader() {
         let mut rig = pair(seed);
         let leader = rig.chassis().leader();
         fill(&mut rig, 20);
-        let resets: Vec<CallId> = Vec::from_iter(
-            askers
-                .iter()
-                .map(|&board| rig.chassis().begin(board, Call::FactoryReset)),
-        );
+        let resets: Vec<CallId> = askers
+            .iter()
+            .map(|&board| rig.chassis().begin(board, Call::FactoryReset))
+            .collect();
         assert!(resets.into_iter().all(|id| rig.finish(id).succeeded()));
         assert_eq!(rig.chassis().disk.blocks_with(SECRET), []);
         assert!(keys(&mut rig, 0).is_empty() && keys(&mut rig, 1).is_empty());
@@ -111,19 +107,22 @@ fn either_board_repairs_bit_flip_and_rewrites_lost_key() {
         fill(&mut rig, 200);
         rig.run(SECOND.times(20));
         rig.chassis().power_cycle();
-        let blocks: Vec<u64> = rig.chassis().disk.blocks_with(&key(100));
-        blocks
-            .into_iter()
-            .for_each(|at| rig.chassis().disk.block(at)[2000] ^= 1);
+        let blocks = rig.chassis().disk.blocks_with(&key(100));
+        for at in blocks {
+            rig.chassis().disk.block(at)[2000] ^= 1;
+        }
         rig.until(Chassis::is_pair);
-        let refused: Record = rig.call(board, Call::Put(key(100), b"default".into()));
+        let refused = rig.call(board, Call::Put(key(100), b"default".into()));
         assert_eq!(refused.end, Some(End::Failed(Error::Damaged)));
         assert_eq!(rig.call(board, Call::Verify).end, Some(End::Ok(false)));
         let repair = rig.call(board, Call::Repair);
         let [(from, Some(below))] = &repair.lost[..] else {
             panic!("{repair:?}")
         };
-        let others = Vec::from_iter((0..200).map(key).filter(|key| key < from || key >= below));
+        let others: Vec<_> = (0..200)
+            .map(key)
+            .filter(|key| key < from || key >= below)
+            .collect();
         assert!(repair.succeeded() && others.len() > 160);
         assert_eq!(keys(&mut rig, 1 - board), others);
         put(&mut rig, board, &key(100), b"default");
@@ -161,9 +160,9 @@ fn stale_client_records_do_not_lock_out_voters() {
             let standby = 1 - rig.chassis().leader().unwrap();
             for _ in 0..resets {
                 if resets_both {
-                    rig.chassis().power_cycle()
+                    rig.chassis().power_cycle();
                 } else {
-                    rig.chassis().reset(standby, Some(Duration::ZERO))
+                    rig.chassis().reset(standby, Some(Duration::ZERO));
                 }
                 rig.run(SECOND.times(period));
             }
@@ -180,17 +179,18 @@ fn stale_client_records_do_not_lock_out_voters() {
 #[test]
 fn acknowledged_puts_survive_faults_with_the_smallest_cache() {
     for seed in 0..4 {
-        let (mut rig, mut acknowledged) = (pair(seed), Vec::new());
+        let mut rig = pair(seed);
+        let mut acknowledged = Vec::new();
         for round in 0..15 {
             for key in (0..30).map(|number| key(number * 15 + round)) {
                 put(&mut rig, round % 2, &key, &[1; 100]);
                 acknowledged.push(key);
             }
-            let writes: u64 = rig.chassis().dice.below(3);
-            let next: u64 = rig.chassis().disk.writes + writes;
+            let writes = rig.chassis().dice.below(3);
+            let next = rig.chassis().disk.writes + writes;
             let is_writing = |chassis: &Chassis| chassis.disk.writes >= next && chassis.writer().is_some();
             // The idle checkpoint begins after two minutes, which is also the limit of one wait.
-            let halfway: Instant = rig.chassis().now + SECOND.times(60);
+            let halfway = rig.chassis().now + SECOND.times(60);
             rig.until(|chassis| is_writing(chassis) || chassis.now >= halfway);
             rig.until(is_writing);
             strike(&mut rig.chassis());
@@ -210,13 +210,14 @@ mod slow {
     fn factory_reset_is_atomic_under_faults() {
         let mut resumed = 0;
         for seed in 0..120 {
-            let (mut rig, asker) = (pair(seed), seed as usize % 2);
+            let mut rig = pair(seed);
+            let asker = seed as usize % 2;
             fill(&mut rig, 20);
-            let reset: CallId = rig.chassis().begin(asker, Call::FactoryReset);
+            let reset = rig.chassis().begin(asker, Call::FactoryReset);
             let mut writes = seed / 3;
             for _ in 0..=seed % 3 {
-                let next: u64 = rig.chassis().disk.writes + writes;
-                let end: Instant = rig.chassis().now + SECOND.times(20);
+                let next = rig.chassis().disk.writes + writes;
+                let end = rig.chassis().now + SECOND.times(20);
                 rig.until(|chassis| {
                     chassis.disk.writes >= next && chassis.writer().is_some() || chassis.now > end
                 });
@@ -230,7 +231,7 @@ mod slow {
                 0 => resumed += u32::from(!was_acknowledged),
                 count => assert!(count == 20 && !was_acknowledged),
             }
-            let is_empty: bool = keys(&mut rig, 1).is_empty();
+            let is_empty = keys(&mut rig, 1).is_empty();
             assert_eq!(is_empty, rig.chassis().disk.blocks_with(SECRET).is_empty());
             put(&mut rig, 1, b"a", b"");
             rig.chassis().power_cycle();

@@ -1,10 +1,8 @@
 //! The kit in a real application: a busy main loop, tasks of lower priority, transactions and alarms.
 
 use ostrakon_core::Duration;
-use ostrakon_kit::kv::{PairState, Role};
-use ostrakon_simulator::appliance::{
-    Appliance, BadRead, Bytes, Call, CallId, Chassis, End, Frequency, Setup, search,
-};
+use ostrakon_kit::kv::Role;
+use ostrakon_simulator::appliance::{Appliance, BadRead, Call, Chassis, End, Frequency, Setup, search};
 
 use crate::appliance::{SECOND, pair, put};
 
@@ -25,7 +23,7 @@ const STYLES: [Style; 4] = [
 
 /// A settled pair with the smallest disk buffer, its leader and its standby.
 fn pair_of(style: Style, work: Duration) -> (Appliance, usize, usize) {
-    let mut rig: Appliance = Appliance::new(1);
+    let mut rig = Appliance::new(1);
     for board in &mut rig.chassis().boards {
         board.setup = Setup {
             buffer_blocks: 1,
@@ -39,16 +37,15 @@ fn pair_of(style: Style, work: Duration) -> (Appliance, usize, usize) {
     rig.chassis().power_cycle();
     rig.until(Chassis::is_pair);
     rig.run(SECOND.times(15));
-    let leader: usize = rig.chassis().leader().unwrap();
+    let leader = rig.chassis().leader().unwrap();
     (rig, leader, 1 - leader)
 }
 
 #[test]
 fn other_work_between_polls_at_most_doubles_failover_time() {
     for style in STYLES {
-        let times: [Duration; 5] = [0, 1, 5, 20, 100].map(|work_ms| {
-            let (mut rig, leader, standby): (Appliance, usize, usize) =
-                pair_of(style, Duration::from_millis(work_ms));
+        let times = [0, 1, 5, 20, 100].map(|work_ms| {
+            let (mut rig, leader, standby) = pair_of(style, Duration::from_millis(work_ms));
             rig.chassis().reset(leader, None);
             if style == Style::Superloop {
                 rig.chassis().begin(standby, Call::Get(b"a".into()));
@@ -63,7 +60,7 @@ fn other_work_between_polls_at_most_doubles_failover_time() {
 #[test]
 fn long_operations_do_not_starve_lower_priorities() {
     for style in [Style::Blocking, Style::AsyncWithBlockingDriver] {
-        let (mut rig, leader, standby): (Appliance, usize, usize) = pair_of(style, Duration::ZERO);
+        let (mut rig, leader, standby) = pair_of(style, Duration::ZERO);
         for number in 0..200 {
             rig.chassis().begin(leader, Call::Put(vec![number], vec![0; 300]));
         }
@@ -84,7 +81,8 @@ fn long_operations_do_not_starve_lower_priorities() {
 
 /// Cuts the power at each moment of a transaction. Counts how often none, one and both keys have changed.
 fn outcomes_of_power_cuts(splits_transactions: bool) -> [u32; 3] {
-    let (mut rig, mut outcomes): (Appliance, [u32; 3]) = (pair(1), [0; 3]);
+    let mut rig = pair(1);
+    let mut outcomes: [u32; 3] = [0; 3];
     for cut in 0..24 {
         let change = |value: u8| -> Call {
             Call::Transaction(
@@ -94,16 +92,16 @@ fn outcomes_of_power_cuts(splits_transactions: bool) -> [u32; 3] {
                     .into(),
             )
         };
-        let board: usize = rig.chassis().leader().unwrap();
+        let board = rig.chassis().leader().unwrap();
         rig.chassis().boards[board].setup.splits_transactions = splits_transactions;
         assert!(rig.call(board, change(0)).succeeded());
         rig.run(SECOND);
-        let id: CallId = rig.chassis().begin(board, change(1));
+        let id = rig.chassis().begin(board, change(1));
         rig.run(Duration(100 + cut * cut * 30));
         rig.chassis().power_cycle();
         rig.until(Chassis::is_pair);
-        let entries: Vec<(Bytes, Bytes)> = rig.call(0, Call::List(Vec::new())).entries;
-        let changed: usize = entries.iter().filter(|entry| entry.1 == [1]).count();
+        let entries = rig.call(0, Call::List(Vec::new())).entries;
+        let changed = entries.iter().filter(|entry| entry.1 == [1]).count();
         assert!(changed == 2 || !rig.finish(id).succeeded());
         outcomes[changed] += 1;
     }
@@ -112,7 +110,7 @@ fn outcomes_of_power_cuts(splits_transactions: bool) -> [u32; 3] {
 
 #[test]
 fn power_cut_can_split_puts_but_not_transaction() {
-    let outcomes: [[u32; 3]; 2] = [true, false].map(outcomes_of_power_cuts);
+    let outcomes = [true, false].map(outcomes_of_power_cuts);
     assert!(
         matches!(outcomes, [[_, (1..), _], [(1..), 0, (1..)]]),
         "{outcomes:?}"
@@ -122,7 +120,7 @@ fn power_cut_can_split_puts_but_not_transaction() {
 #[test]
 fn simulation_detects_deliberately_non_atomic_transactions() {
     assert!((1..=200).any(|seed| {
-        let failure: String = format!(
+        let failure = format!(
             "{:?}",
             search::run_with_split_transactions(seed).verdict.failure()
         );
@@ -134,11 +132,11 @@ fn simulation_detects_deliberately_non_atomic_transactions() {
 #[test]
 fn unchanged_value_causes_no_disk_write_even_in_first_call() {
     for style in STYLES {
-        let (mut rig, leader, standby): (Appliance, usize, usize) = pair_of(style, Duration::ZERO);
+        let (mut rig, leader, standby) = pair_of(style, Duration::ZERO);
         put(&mut rig, leader, b"fan", b"70");
         // Outlasts the idle checkpoint.
         rig.run(SECOND.times(150));
-        let writes: u64 = rig.chassis().disk.writes;
+        let writes = rig.chassis().disk.writes;
         for board in [standby, leader] {
             assert_eq!(
                 rig.call(board, Call::PutIfChanged(b"fan".into(), b"70".into()))
@@ -155,14 +153,14 @@ fn unchanged_value_causes_no_disk_write_even_in_first_call() {
 
 pub(crate) fn state(rig: &mut Appliance, board: usize) -> (Role, bool) {
     rig.call(board, Call::PairState);
-    let state: PairState = rig.chassis().boards[board].pair_state.unwrap();
+    let state = rig.chassis().boards[board].pair_state.unwrap();
     (state.role, state.is_standby_ready)
 }
 
 #[test]
 fn standby_is_ready_only_while_it_runs_and_can_read_disk() {
     for style in [Style::Blocking, Style::Async] {
-        let (mut rig, leader, standby): (Appliance, usize, usize) = pair_of(style, Duration::ZERO);
+        let (mut rig, leader, standby) = pair_of(style, Duration::ZERO);
         assert_eq!(state(&mut rig, leader), (Role::Active, true));
         assert_eq!(state(&mut rig, standby), (Role::Standby, true));
         rig.chassis().reset(standby, None);
@@ -181,8 +179,8 @@ fn standby_is_ready_only_while_it_runs_and_can_read_disk() {
 
 /// The longest poll of a board that formats its disk beside 20 ms of other work, without opting in.
 fn longest_late_poll(is_async: bool) -> Duration {
-    let mut rig: Appliance = Appliance::new(1);
-    let setup: Setup = rig.chassis().boards[0].setup;
+    let mut rig = Appliance::new(1);
+    let setup = rig.chassis().boards[0].setup;
     rig.chassis().boards[0].setup = Setup {
         is_async,
         catches_up: false,

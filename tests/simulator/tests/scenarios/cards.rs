@@ -14,7 +14,6 @@ use ostrakon_simulator::appliance::cards::{CARD_BYTES, Declaration, ForeignCard}
 use ostrakon_simulator::appliance::{
     Appliance, BadRead, Call, CallId, Chassis, End, Frequency, card_search, search,
 };
-use ostrakon_simulator::run::Verdict;
 use ostrakon_simulator::trace::TraceMode;
 
 use crate::appliance::{SECOND, keys, pair, put};
@@ -41,7 +40,7 @@ fn install(rig: &mut Appliance, board: usize, declaration: Declaration) {
 
 /// Board 0 is blocking, and board 1 async. Neither runs yet.
 fn with_card(image: &[u8]) -> Appliance {
-    let rig: Appliance = Appliance::new(1);
+    let rig = Appliance::new(1);
     rig.chassis().insert_card(image);
     for (index, board) in rig.chassis().boards.iter_mut().enumerate() {
         (board.setup.is_async, board.setup.buffer_blocks) = (index == 1, 16);
@@ -52,7 +51,7 @@ fn with_card(image: &[u8]) -> Appliance {
 
 /// `leader` serves the key `a`, and the other board has too little memory for the volume.
 fn half_updated(leader: usize) -> Appliance {
-    let mut rig: Appliance = with_card(&vec![0; CARD_BYTES]);
+    let mut rig = with_card(&vec![0; CARD_BYTES]);
     install(&mut rig, leader, declared(4, 256));
     put(&mut rig, leader, b"a", b"b");
     install(&mut rig, 1 - leader, declared(2, 256));
@@ -61,7 +60,9 @@ fn half_updated(leader: usize) -> Appliance {
 }
 
 fn expect_data_after_rollback(rig: &mut Appliance) {
-    (0..2).for_each(|board| install(rig, board, declared(4, 256)));
+    for board in 0..2 {
+        install(rig, board, declared(4, 256));
+    }
     rig.until(Chassis::is_pair);
     assert_eq!(keys(rig, 0), [b"a"]);
 }
@@ -70,7 +71,7 @@ fn expect_data_after_rollback(rig: &mut Appliance) {
 fn random_card_lifecycles_pass_and_meet_coverage_goals() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in (1..=12).map(|index| index * card_search::SEED_STEP) {
-        let (verdict, reached): (Verdict, BTreeSet<&str>) = card_search::random_run(seed, TraceMode::Off);
+        let (verdict, reached) = card_search::random_run(seed, TraceMode::Off);
         assert_eq!(verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(reached);
     }
@@ -90,7 +91,8 @@ fn firmware_with_changed_size_limits_serves_existing_card_or_fails_immediately()
     .into_iter()
     .enumerate()
     {
-        let (mut rig, board): (Appliance, usize) = (with_card(&vec![0; CARD_BYTES]), index % 2);
+        let mut rig = with_card(&vec![0; CARD_BYTES]);
+        let board = index % 2;
         install(&mut rig, board, old);
         put(&mut rig, board, b"a", b"b");
         install(&mut rig, board, new);
@@ -105,7 +107,7 @@ fn firmware_with_changed_size_limits_serves_existing_card_or_fails_immediately()
             assert_eq!(keys(&mut rig, board), [b"a"]);
             continue;
         }
-        let began: Instant = rig.chassis().now;
+        let began = rig.chassis().now;
         for call in [
             Call::Get(b"a".into()),
             Call::Delete(b"a".into()),
@@ -122,18 +124,18 @@ fn reformat_erases_foreign_cards_except_from_newer_release() {
     for (card, error) in ForeignCard::ALL {
         for board in 0..2 {
             println!("{card:?}, board {board}");
-            let image: Vec<u8> = card.image();
-            let mut rig: Appliance = with_card(&image);
+            let image = card.image();
+            let mut rig = with_card(&image);
             rig.chassis().allow_reformat();
             rig.chassis().power_cycle();
             assert_eq!(
                 rig.call(board, Call::Get(b"a".into())).end,
                 Some(End::Failed(error))
             );
-            let end: Option<End> = rig.call(board, Call::Reformat).end;
+            let end = rig.call(board, Call::Reformat).end;
             if let Some(error) = card.protection() {
                 assert_eq!(end, Some(End::Failed(error)));
-                let from: usize = card.protected_from();
+                let from = card.protected_from();
                 assert!(rig.chassis().disk.bytes[from..] == image[from..]);
                 continue;
             }
@@ -147,7 +149,7 @@ fn reformat_erases_foreign_cards_except_from_newer_release() {
 #[test]
 fn reformat_preserves_a_volume_that_an_idle_peer_serves() {
     for leader in 0..2 {
-        let mut rig: Appliance = half_updated(leader);
+        let mut rig = half_updated(leader);
         assert_eq!(rig.call(1 - leader, Call::Reformat).end, MISMATCH);
         assert_eq!(rig.chassis().fences, 0);
         assert_eq!(keys(&mut rig, leader), [b"a"]);
@@ -156,7 +158,7 @@ fn reformat_preserves_a_volume_that_an_idle_peer_serves() {
 
 #[test]
 fn reformat_preserves_a_volume_whose_peer_cannot_lead_yet() {
-    let mut rig: Appliance = half_updated(0);
+    let mut rig = half_updated(0);
     rig.chassis().fence = FenceOutcome::Failed;
     install(&mut rig, 0, declared(2, 256));
     install(&mut rig, 1, declared(4, 256));
@@ -165,10 +167,10 @@ fn reformat_preserves_a_volume_whose_peer_cannot_lead_yet() {
 
 #[test]
 fn reformat_preserves_served_store_that_has_lost_its_labels() {
-    let mut rig: Appliance = half_updated(0);
-    LABELS
-        .into_iter()
-        .for_each(|at| rig.chassis().disk.block(at).fill(0));
+    let mut rig = half_updated(0);
+    for at in LABELS {
+        rig.chassis().disk.block(at).fill(0);
+    }
     rig.chassis().boards[1].setup.reformats = true;
     install(&mut rig, 1, declared(4, 256));
     rig.run(SECOND.times(40));
@@ -178,7 +180,7 @@ fn reformat_preserves_served_store_that_has_lost_its_labels() {
 
 #[test]
 fn reformat_erases_nothing_without_a_confirmed_fence() {
-    let mut rig: Appliance = half_updated(0);
+    let mut rig = half_updated(0);
     rig.chassis().fence = FenceOutcome::Failed;
     rig.chassis().freeze(0, SECOND.times(100));
     assert_eq!(
@@ -191,12 +193,12 @@ fn reformat_erases_nothing_without_a_confirmed_fence() {
 
 #[test]
 fn failing_fence_of_the_peer_does_not_make_a_volume_foreign() {
-    let mut rig: Appliance = half_updated(0);
+    let mut rig = half_updated(0);
     rig.chassis().fence = FenceOutcome::Failed;
     rig.chassis().reset(0, None);
     install(&mut rig, 1, declared(4, 256));
     rig.run(SECOND.times(20));
-    let reformat: CallId = rig.chassis().begin(1, Call::Reformat);
+    let reformat = rig.chassis().begin(1, Call::Reformat);
     rig.run(SECOND.times(10));
     rig.chassis().fence = FenceOutcome::Done;
     rig.finish(reformat);
@@ -205,7 +207,7 @@ fn failing_fence_of_the_peer_does_not_make_a_volume_foreign() {
 
 #[test]
 fn reformat_preserves_volume_of_peer_revived_by_fence() {
-    let mut rig: Appliance = half_updated(0);
+    let mut rig = half_updated(0);
     rig.chassis().freeze(0, SECOND.times(100));
     assert_eq!(rig.call(1, Call::Reformat).end, MISMATCH);
     assert_eq!(rig.chassis().fences, 1);
@@ -215,9 +217,9 @@ fn reformat_preserves_volume_of_peer_revived_by_fence() {
 /// Its peer may serve by the time that it thaws.
 #[test]
 fn board_that_freezes_during_its_last_scan_erases_nothing() {
-    let mut rig: Appliance = half_updated(0);
+    let mut rig = half_updated(0);
     rig.chassis().freeze(0, SECOND.times(100));
-    let reformat: CallId = rig.chassis().begin(1, Call::Reformat);
+    let reformat = rig.chassis().begin(1, Call::Reformat);
     rig.until(|chassis| chassis.fences == 1);
     rig.chassis().reset(0, None);
     rig.run(Duration::from_millis(5_150));
@@ -229,13 +231,13 @@ fn board_that_freezes_during_its_last_scan_erases_nothing() {
 
 #[test]
 fn reads_that_stop_working_do_not_make_a_store_look_absent() {
-    let mut rig: Appliance = half_updated(0);
+    let mut rig = half_updated(0);
     rig.chassis().reset(0, None);
     // A boot has read the labels after about eight requests.
     for delay_us in (0..8_000).step_by(500) {
         rig.chassis().boards[1].driver.fault = None;
         install(&mut rig, 1, declared(3, 1024));
-        let get: CallId = rig.chassis().begin(1, Call::Get(b"a".into()));
+        let get = rig.chassis().begin(1, Call::Get(b"a".into()));
         rig.run(Duration(delay_us));
         rig.chassis().boards[1].driver.fault = Some((BadRead::Constant(0), Frequency::Percent(100)));
         rig.run(SECOND);
@@ -245,12 +247,12 @@ fn reads_that_stop_working_do_not_make_a_store_look_absent() {
 
 #[test]
 fn put_right_after_undetected_card_swap_does_not_reach_new_card() {
-    let mut other: Appliance = pair(2);
+    let mut other = pair(2);
     put(&mut other, 0, b"other", b"pair");
-    let used: Vec<u8> = other.chassis().disk.bytes.clone();
+    let used = other.chassis().disk.bytes.clone();
     for (image, count) in [(used, 1), (vec![0; 512 * BLOCK_BYTES], 0)] {
         for board in 0..2 {
-            let mut rig: Appliance = with_card(&vec![0; image.len()]);
+            let mut rig = with_card(&vec![0; image.len()]);
             install(&mut rig, board, Declaration::DEFAULT);
             put(&mut rig, board, b"a", b"b");
             rig.run(Duration::from_millis(130));
@@ -265,14 +267,14 @@ fn put_right_after_undetected_card_swap_does_not_reach_new_card() {
 
 /// Both boards are blocking, and may erase the card. Neither runs yet.
 fn with_foreign(card: ForeignCard) -> Appliance {
-    let rig: Appliance = with_card(&card.image());
+    let rig = with_card(&card.image());
     rig.chassis().allow_reformat();
     rig.chassis().boards[1].setup.is_async = false;
     rig
 }
 
 fn expect_protection(card: ForeignCard) {
-    let mut rig: Appliance = with_foreign(card);
+    let mut rig = with_foreign(card);
     rig.chassis().power_cycle();
     assert_eq!(
         rig.call(0, Call::Reformat).end,
@@ -298,7 +300,7 @@ fn reformat_at_boot_preserves_an_interrupted_layout_change() {
 #[test]
 fn reformat_preserves_volume_without_store_while_other_firmware_uses_it() {
     for leader in 0..2 {
-        let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
+        let mut rig = with_foreign(ForeignCard::NoStore);
         rig.chassis().boards[1].setup.is_plain_voter = true;
         for board in [leader, 1 - leader] {
             install(&mut rig, board, Declaration::DEFAULT);
@@ -315,7 +317,7 @@ fn reformat_preserves_volume_without_store_while_other_firmware_uses_it() {
 
 #[test]
 fn reformat_preserves_volume_on_which_peer_leads_third_node() {
-    let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
+    let mut rig = with_foreign(ForeignCard::NoStore);
     install(&mut rig, 1, Declaration::DEFAULT);
     rig.run(SECOND.times(20));
     rig.chassis().add_foreign_client();
@@ -326,7 +328,7 @@ fn reformat_preserves_volume_on_which_peer_leads_third_node() {
 
 #[test]
 fn networked_node_votes_in_a_quorum_of_three() {
-    let mut rig: Appliance = with_foreign(ForeignCard::QuorumOfThree);
+    let mut rig = with_foreign(ForeignCard::QuorumOfThree);
     rig.chassis().boards[0].setup.is_networked = true;
     install(&mut rig, 0, Declaration::DEFAULT);
     rig.until(|chassis| chassis.disk.writes > 0);
@@ -339,8 +341,10 @@ fn networked_pair_can_reformat_unusable_cards() {
         (ForeignCard::NoFence, Error::Unavailable),
         (ForeignCard::LongRequests, Error::VolumeMismatch),
     ] {
-        let mut rig: Appliance = with_foreign(card);
-        (0..2).for_each(|board| rig.chassis().boards[board].setup.is_networked = true);
+        let mut rig = with_foreign(card);
+        for board in 0..2 {
+            rig.chassis().boards[board].setup.is_networked = true;
+        }
         rig.chassis().power_cycle();
         assert_eq!(
             rig.call(0, Call::Get(b"a".into())).end,
@@ -357,7 +361,7 @@ fn low_memory_node_is_never_a_ready_standby() {
         (false, Role::Disconnected, MISMATCH),
         (true, Role::Standby, SUCCESS),
     ] {
-        let mut rig: Appliance = with_card(&vec![0; CARD_BYTES]);
+        let mut rig = with_card(&vec![0; CARD_BYTES]);
         install(&mut rig, 1, declared(4, 2048));
         put(&mut rig, 1, b"a", b"b");
         rig.chassis().boards[0].setup.is_networked = is_networked;
@@ -373,7 +377,7 @@ fn low_memory_node_is_never_a_ready_standby() {
 
 #[test]
 fn no_standby_is_ready_until_the_volume_has_a_store() {
-    let mut rig: Appliance = with_card(&ForeignCard::NoStore.image());
+    let mut rig = with_card(&ForeignCard::NoStore.image());
     rig.chassis().power_cycle();
     rig.run(SECOND.times(30));
     assert!(!state(&mut rig, 0).1 && !state(&mut rig, 1).1);
@@ -394,7 +398,7 @@ fn transaction_must_fit_size_limits_of_both_firmware_and_volume() {
         (declared(4, 256), declared(4, 2048)),
         (declared(2, 4096), declared(4, 256)),
     ] {
-        let mut rig: Appliance = with_card(&vec![0; CARD_BYTES]);
+        let mut rig = with_card(&vec![0; CARD_BYTES]);
         install(&mut rig, 0, old);
         put(&mut rig, 0, b"a", b"b");
         install(&mut rig, 0, new);
@@ -414,20 +418,20 @@ fn transaction_must_fit_size_limits_of_both_firmware_and_volume() {
 #[test]
 fn board_that_freezes_in_its_very_last_read_erases_nothing() {
     let fenced = || -> (Appliance, CallId) {
-        let mut rig: Appliance = with_foreign(ForeignCard::ManyClients);
+        let mut rig = with_foreign(ForeignCard::ManyClients);
         rig.chassis().boards[0].setup.write_time = SECOND.times(10);
         rig.chassis().power_cycle();
-        let reformat: CallId = rig.chassis().begin(0, Call::Reformat);
+        let reformat = rig.chassis().begin(0, Call::Reformat);
         rig.until(|chassis| chassis.fences == 1);
         rig.chassis().reset(1, None);
         (rig, reformat)
     };
-    let until_erasure: Duration = fenced().0.until(|chassis| chassis.writer().is_some());
-    let (mut rig, reformat): (Appliance, CallId) = fenced();
-    let writes: u64 = rig.chassis().disk.writes;
+    let until_erasure = fenced().0.until(|chassis| chassis.writer().is_some());
+    let (mut rig, reformat) = fenced();
+    let writes = rig.chassis().disk.writes;
     rig.run(Duration(until_erasure.0 - 300));
     rig.chassis().freeze(0, SECOND.times(3));
-    let error: OpenError = OpenError::Unwritable(SUPER_COPIES[0], DiskError::TimedOut);
+    let error = OpenError::Unwritable(SUPER_COPIES[0], DiskError::TimedOut);
     assert_eq!(rig.finish(reformat).end, Some(End::Failed(Error::Volume(error))));
     assert_eq!(rig.chassis().disk.writes, writes);
 }
@@ -435,7 +439,7 @@ fn board_that_freezes_in_its_very_last_read_erases_nothing() {
 #[test]
 fn shutdown_aborts_reformat() {
     for delay_us in (0..12_000).step_by(1_500) {
-        let mut rig: Appliance = with_foreign(ForeignCard::NoStore);
+        let mut rig = with_foreign(ForeignCard::NoStore);
         install(&mut rig, 0, Declaration::DEFAULT);
         rig.run(SECOND.times(20));
         rig.chassis().order(0, Duration(delay_us), Order::Unmount);
@@ -475,7 +479,8 @@ impl Driver for HangingSuperblock<'_> {
 
 #[test]
 fn card_swap_detection_skips_block_that_times_out() {
-    let (now, mut buffer): (Cell<Instant>, [u8; BLOCK_BYTES]) = (Cell::new(Instant(1)), [0; _]);
+    let now = Cell::new(Instant(1));
+    let mut buffer: [u8; BLOCK_BYTES] = [0; _];
     let mut disk: BlockingDisk<'_, _> = BlockingDisk::new(HangingSuperblock(&now), &mut buffer).unwrap();
     disk.bind_volume(VolumeId([7; _]));
     let mut successes: Vec<bool> = Vec::new();
@@ -491,7 +496,7 @@ fn card_swap_detection_skips_block_that_times_out() {
             },
         );
         disk.complete(&|| now.get(), |_, outcome| {
-            successes.push(matches!(outcome, DiskOutcome::Done))
+            successes.push(matches!(outcome, DiskOutcome::Done));
         });
     }
     assert_eq!(successes, [false, true]);

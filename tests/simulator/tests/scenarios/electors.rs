@@ -44,17 +44,16 @@ fn idle_pair_stays_within_documented_io_rate() {
     electors(2).run(|world| {
         let leader = settled(world);
         world.run_for(5_000);
-        let (elected, before) = (
-            world.check.counts.elected,
-            [0, 1].map(|host| world.requests_of(host)),
-        );
+        let elected = world.check.counts.elected;
+        let before = [0, 1].map(|host| world.requests_of(host));
         world.run_for(100_000);
         assert_eq!(
             (world.server(), world.check.counts.elected),
             (Some(leader), elected)
         );
         let a_second = |host: usize| (world.requests_of(host) - before[host]).div_ceil(100);
-        let (leads, follows) = (a_second(leader), a_second(1 - leader));
+        let leads = a_second(leader);
+        let follows = a_second(1 - leader);
         assert!(leads <= 17 && follows <= 12, "{leads} and {follows}");
     });
 }
@@ -149,7 +148,9 @@ fn shared_disk_stall_causes_no_failover() {
     scenario.run(|world| {
         let leader = settled(world);
         let until = world.now + 3_000_000;
-        world.hosts.iter_mut().for_each(|host| host.stalled_until = until);
+        for host in &mut world.hosts {
+            host.stalled_until = until;
+        }
         world.run_for(10_000);
         assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
     });
@@ -177,9 +178,13 @@ fn one_bad_doorbell_block_neither_deposes_leader_nor_prevents_takeover() {
 fn leader_is_not_fenced_if_both_doorbells_are_bad() {
     // Not run with power cuts, because no host could take over after one.
     let mut world = World::new(electors(2).options, Dice::new(0), TraceMode::Off);
-    (0..2).for_each(|host| _ = world.restart(host));
+    for host in 0..2 {
+        world.restart(host);
+    }
     let leader = settled(&mut world);
-    DOORBELLS.into_iter().for_each(|bell| world.refuse_writes(bell));
+    for bell in DOORBELLS {
+        world.refuse_writes(bell);
+    }
     world.run_for(30_000);
     assert_eq!((world.server(), world.check.counts.fences), (Some(leader), 0));
 }
@@ -262,7 +267,8 @@ fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
         world.power_off(leader);
         world.run_for(3_000);
         let (_, winner) = world.check.leaders.last_key_value().expect("somebody has won");
-        let (winner, elected) = (world.procs[winner.proc].host, world.check.counts.elected);
+        let winner = world.procs[winner.proc].host;
+        let elected = world.check.counts.elected;
         world.pause(winner);
         world.run_for(400);
         world.resume(winner);
@@ -277,7 +283,8 @@ fn candidate_that_waits_for_lease_is_not_replaced_after_short_stall() {
 fn resigning_leader_hands_over_to_eligible_elector() {
     electors(3).run(|world| {
         let leader = settled(world);
-        let (unwilling, heir) = ((leader + 1) % 3, (leader + 2) % 3);
+        let unwilling = (leader + 1) % 3;
+        let heir = (leader + 2) % 3;
         elector(world, unwilling).set_eagerness(Eagerness::Unwilling);
         let now = world.hosts[leader].clock.local(world.now);
         elector(world, leader).resign(now);

@@ -6,7 +6,7 @@ use ostrakon_core::{
 };
 use ostrakon_kit::kv::Error;
 use ostrakon_simulator::appliance::{
-    Appliance, BLOCKS, BadRead, Call, Chassis, Controller, End, Frequency, Medium, WRITE_TIME,
+    Appliance, BLOCKS, BadRead, Call, Chassis, End, Frequency, Medium, WRITE_TIME,
 };
 
 use crate::appliance::{SECOND, SECRET, keys, pair, put, strike};
@@ -40,20 +40,19 @@ fn open_error(rig: &mut Appliance, board: usize) -> OpenError {
 fn refusal(disk: &Medium, forbids_formatting: bool) -> OpenError {
     let mut rig = Appliance::new(1);
     rig.chassis().disk = disk.clone();
-    rig.chassis()
-        .boards
-        .iter_mut()
-        .for_each(|board| board.setup.may_format = !forbids_formatting);
+    for board in &mut rig.chassis().boards {
+        board.setup.may_format = !forbids_formatting;
+    }
     rig.chassis().power_cycle();
-    let errors: [OpenError; 2] = [0, 1].map(|board| open_error(&mut rig, board));
+    let errors = [0, 1].map(|board| open_error(&mut rig, board));
     assert_eq!((rig.chassis().disk.writes, errors[0]), (disk.writes, errors[1]));
     errors[0]
 }
 
 /// Runs an opener that may not write, without the kit. Each read fills this many bytes of its block.
 fn inspect(disk: &Medium, filled: usize) -> OpenError {
-    let config: Config = Config::client(Rid::new(1).unwrap());
-    let mut opener: Opener = Opener::inspect(VolumePlan::new(BLOCKS, 8).unwrap(), &config);
+    let config = Config::client(Rid::new(1).unwrap());
+    let mut opener = Opener::inspect(VolumePlan::new(BLOCKS, 8).unwrap(), &config);
     let mut buffer: [u8; 4096] = [0; _];
     loop {
         match opener.poll(Instant(1), &mut buffer) {
@@ -100,7 +99,8 @@ fn format_survives_faults_at_any_write() {
 #[test]
 fn either_board_completes_format_started_by_dead_peer() {
     for seed in 0..32 {
-        let (mut rig, dead) = (Appliance::new(seed), seed as usize % 2);
+        let mut rig = Appliance::new(seed);
+        let dead = seed as usize % 2;
         rig.chassis().reset(dead, Some(SECOND));
         writer_after(&mut rig, seed.saturating_sub(12) * 4);
         rig.chassis().reset(dead, None);
@@ -117,7 +117,7 @@ fn no_format_while_frozen_peer_cannot_be_fenced() {
     rig.chassis().power_cycle();
     let frozen = writer_after(&mut rig, 30);
     rig.chassis().freeze(frozen, SECOND.times(30));
-    let format_writes: u64 = rig.chassis().format_writes;
+    let format_writes = rig.chassis().format_writes;
     assert_eq!(open_error(&mut rig, 1 - frozen), OpenError::FenceFailed);
     rig.run(SECOND.times(15));
     assert_eq!(rig.chassis().format_writes, format_writes);
@@ -134,11 +134,11 @@ fn board_frozen_before_locking_rescans_disk() {
     rig.chassis().reset(1, Some(SECOND));
     rig.until(|chassis| chassis.leader().is_some());
     rig.chassis().reset(1, None);
-    [16, 32]
-        .into_iter()
-        .for_each(|at| rig.chassis().disk.block(at).fill(0));
+    for at in [16, 32] {
+        rig.chassis().disk.block(at).fill(0);
+    }
     // The frozen write has outlasted its limit, which the kit may report first.
-    let errors: [OpenError; 2] = [(); 2].map(|()| open_error(&mut rig, 0));
+    let errors = [(); 2].map(|()| open_error(&mut rig, 0));
     assert_eq!(errors[1], OpenError::Corrupt);
 }
 
@@ -146,10 +146,12 @@ fn board_frozen_before_locking_rescans_disk() {
 fn simultaneous_boot_with_same_slot_pairs_or_reports_conflict() {
     let mut rig = Appliance::new(1);
     rig.chassis().boards[1].setup.slot = Slot::First;
-    let calls: [usize; 2] = [0, 1].map(|board| rig.chassis().begin(board, Call::Get(b"a".into())));
-    (0..2).for_each(|board| rig.chassis().reset(board, Some(SECOND)));
+    let calls = [0, 1].map(|board| rig.chassis().begin(board, Call::Get(b"a".into())));
+    for board in 0..2 {
+        rig.chassis().reset(board, Some(SECOND));
+    }
     rig.until(|chassis| chassis.leader().is_some());
-    let refused: Option<End> = Some(End::Failed(Error::Volume(OpenError::SlotInUse)));
+    let refused = Some(End::Failed(Error::Volume(OpenError::SlotInUse)));
     let chassis = rig.chassis();
     assert!(chassis.is_pair() || calls.iter().any(|&id| chassis.calls[id].end == refused));
 }
@@ -160,7 +162,8 @@ fn classifies_disk_states_and_never_formats_over_data() {
     let blank = rig.chassis().disk.clone();
     rig.chassis().power_cycle();
     writer_after(&mut rig, 30);
-    let (mut unfinished, used) = (rig.chassis().disk.clone(), pair(1).chassis().disk.clone());
+    let mut unfinished = rig.chassis().disk.clone();
+    let used = pair(1).chassis().disk.clone();
     assert_eq!(refusal(&blank, true), OpenError::Blank);
     assert_eq!(refusal(&unfinished, true), OpenError::Unfinished);
     assert_eq!(inspect(&blank, 4096), OpenError::Blank);
@@ -194,9 +197,11 @@ fn classifies_disk_states_and_never_formats_over_data() {
         OpenError::Corrupt
     );
     assert_eq!(
-        after(&used, &|disk| [16, 32]
-            .into_iter()
-            .for_each(|at| disk.block(at)[99] ^= 1)),
+        after(&used, &|disk| {
+            for at in [16, 32] {
+                disk.block(at)[99] ^= 1;
+            }
+        }),
         OpenError::Corrupt
     );
     assert_eq!(
@@ -213,19 +218,23 @@ fn classifies_disk_states_and_never_formats_over_data() {
         OpenError::Foreign(BlockNo(24))
     );
     assert_eq!(
-        after(&used, &|disk| [16, 32]
-            .into_iter()
-            .for_each(|at| disk.block(at)[8] = 9)),
+        after(&used, &|disk| {
+            for at in [16, 32] {
+                disk.block(at)[8] = 9;
+            }
+        }),
         OpenError::Version(9)
     );
 
     // The lock of the first boot is left, and all blocks of the election are gone.
     let locks = [24, 25].map(|at| (at, unfinished.block(at).to_vec()));
     let ruin = |disk: &mut Medium| {
-        (0..131).for_each(|at| disk.block(at).fill(0));
-        locks
-            .iter()
-            .for_each(|(at, bytes)| disk.block(*at).copy_from_slice(bytes));
+        for at in 0..131 {
+            disk.block(at).fill(0);
+        }
+        for (at, bytes) in &locks {
+            disk.block(*at).copy_from_slice(bytes);
+        }
     };
     assert_eq!(after(&used, &ruin), OpenError::Corrupt);
 }
@@ -235,17 +244,16 @@ fn erasure_preserves_valid_volume_and_fences_leader_of_corrupt_one() {
     let mut rig = pair(1);
     let standby = 1 - rig.chassis().leader().unwrap();
     put(&mut rig, 0, b"password", SECRET);
-    rig.chassis()
-        .boards
-        .iter_mut()
-        .for_each(|board| board.setup.reformats = true);
+    for board in &mut rig.chassis().boards {
+        board.setup.reformats = true;
+    }
     rig.chassis().reset(standby, Some(SECOND));
     rig.until(Chassis::is_pair);
     assert_eq!(keys(&mut rig, standby), [b"password"]);
 
-    [16, 32]
-        .into_iter()
-        .for_each(|at| rig.chassis().disk.block(at)[99] ^= 1);
+    for at in [16, 32] {
+        rig.chassis().disk.block(at)[99] ^= 1;
+    }
     rig.chassis().volume = None;
     rig.chassis().reset(standby, Some(Duration::ZERO));
     expect_working_pair(&mut rig);
@@ -257,11 +265,12 @@ fn erasure_preserves_valid_volume_and_fences_leader_of_corrupt_one() {
 fn boards_erase_foreign_disk_despite_faults() {
     for seed in 0..24 {
         let mut rig = Appliance::new(seed);
-        (0..BLOCKS).for_each(|at| rig.chassis().disk.block(at)[..SECRET.len()].copy_from_slice(SECRET));
-        rig.chassis()
-            .boards
-            .iter_mut()
-            .for_each(|board| board.setup.reformats = true);
+        for at in 0..BLOCKS {
+            rig.chassis().disk.block(at)[..SECRET.len()].copy_from_slice(SECRET);
+        }
+        for board in &mut rig.chassis().boards {
+            board.setup.reformats = true;
+        }
         rig.chassis().power_cycle();
         writer_after(&mut rig, seed * 3);
         strike(&mut rig.chassis());
@@ -282,14 +291,14 @@ const FREQUENCIES: [Frequency; 6] = [
 
 #[test]
 fn standby_with_broken_driver_never_formats_live_volume() {
-    let mut rig: Appliance = pair(1);
+    let mut rig = pair(1);
     put(&mut rig, 0, b"a", b"b");
-    let leader: usize = rig.chassis().leader().unwrap();
+    let leader = rig.chassis().leader().unwrap();
     for kind in BadRead::ALL {
         for (index, frequency) in (0..).zip(FREQUENCIES.repeat(2)) {
             println!("{kind:?}, {frequency:?}");
             let mut chassis = rig.chassis();
-            let standby: &mut Controller = &mut chassis.boards[1 - leader];
+            let standby = &mut chassis.boards[1 - leader];
             standby.driver.fault = Some((kind, frequency));
             (standby.setup.is_async, standby.setup.buffer_blocks) = (index % 2 == 0, 16);
             standby.setup.reformats = index >= FREQUENCIES.len();
@@ -309,9 +318,9 @@ fn standby_with_broken_driver_never_formats_live_volume() {
 /// The lock block is read once more right before the format. That read alone would prove nothing.
 #[test]
 fn transient_bad_reads_at_boot_never_trigger_format() {
-    let mut rig: Appliance = pair(1);
+    let mut rig = pair(1);
     put(&mut rig, 0, b"a", b"b");
-    let standby: usize = 1 - rig.chassis().leader().unwrap();
+    let standby = 1 - rig.chassis().leader().unwrap();
     // An opener makes about 160 reads before its lock, and 200 with it.
     for bad_reads in 150..400 {
         let mut chassis = rig.chassis();
@@ -327,13 +336,17 @@ fn transient_bad_reads_at_boot_never_trigger_format() {
 /// A corrupt volume has no superblock, so only the survey shows that it has data.
 #[test]
 fn broken_driver_does_not_make_a_corrupt_volume_look_blank() {
-    let mut corrupt: Medium = pair(1).chassis().disk.clone();
-    (0..40).for_each(|at| corrupt.block(at).fill(0));
+    let mut corrupt = pair(1).chassis().disk.clone();
+    for at in 0..40 {
+        corrupt.block(at).fill(0);
+    }
     // With this, only the first block of each long read has to be blank.
-    (0..BLOCKS).step_by(16).for_each(|at| corrupt.block(at).fill(0));
+    for at in (0..BLOCKS).step_by(16) {
+        corrupt.block(at).fill(0);
+    }
     for (seed, kind) in (0..).zip(BadRead::ALL) {
         for frequency in FREQUENCIES {
-            let mut rig: Appliance = Appliance::new(seed);
+            let mut rig = Appliance::new(seed);
             let mut chassis = rig.chassis();
             chassis.disk = corrupt.clone();
             (
@@ -353,7 +366,7 @@ fn incomplete_read_is_an_error_and_causes_no_write() {
     for (seed, kind) in
         (0..).zip([BadRead::Unfilled, BadRead::MissesLine, BadRead::FirstSectorOnly].repeat(2))
     {
-        let mut rig: Appliance = Appliance::new(seed);
+        let mut rig = Appliance::new(seed);
         rig.chassis().boards[0].setup.is_async = seed % 2 == 0;
         rig.chassis().boards[0].driver.fault = Some((kind, Frequency::Percent(100)));
         rig.chassis().reset(0, Some(Duration::ZERO));
@@ -368,7 +381,7 @@ fn incomplete_read_is_an_error_and_causes_no_write() {
 #[test]
 fn board_with_a_broken_driver_lets_the_other_one_format() {
     for broken in 0..2 {
-        let mut rig: Appliance = Appliance::new(1);
+        let mut rig = Appliance::new(1);
         rig.chassis().boards[broken].driver.fault = Some((BadRead::Constant(0), Frequency::Percent(100)));
         rig.chassis().reset(broken, Some(Duration::ZERO));
         assert!(matches!(open_error(&mut rig, broken), OpenError::Unwritable(..)));
@@ -381,7 +394,7 @@ fn board_with_a_broken_driver_lets_the_other_one_format() {
 #[test]
 fn commissioned_unit_formats_a_blank_disk_only_on_request() {
     for board in 0..2 {
-        let mut rig: Appliance = Appliance::new(1);
+        let mut rig = Appliance::new(1);
         for (index, controller) in rig.chassis().boards.iter_mut().enumerate() {
             (controller.setup.may_format, controller.setup.is_async) = (false, index == 0);
         }
@@ -398,12 +411,12 @@ fn commissioned_unit_formats_a_blank_disk_only_on_request() {
 #[test]
 fn leader_retries_incomplete_reads_and_reports_no_corruption() {
     for is_async in [false, true] {
-        let mut rig: Appliance = Appliance::new(1);
+        let mut rig = Appliance::new(1);
         rig.chassis().boards[0].setup.is_async = is_async;
         rig.chassis().reset(0, Some(Duration::ZERO));
         put(&mut rig, 0, b"a", b"b");
         for delay_ms in 0..10 {
-            let verify: usize = rig.chassis().begin(0, Call::Verify);
+            let verify = rig.chassis().begin(0, Call::Verify);
             rig.run(Duration::from_millis(delay_ms));
             rig.chassis().boards[0].driver.fault = Some((BadRead::Unfilled, Frequency::Next(1)));
             assert_eq!(rig.finish(verify).end, Some(End::Ok(true)));

@@ -170,7 +170,8 @@ fn slow_fence_does_not_depose_new_leader() {
     voters(3).quorum(2).with(slow).run(|world| {
         let first = world.expect_leader();
         world.expect_connected_all();
-        let (elected, fences) = (elections(world), world.check.counts.fences);
+        let elected = elections(world);
+        let fences = world.check.counts.fences;
         world.crash(first);
         world.expect_leader_other_than(first);
         assert_eq!(

@@ -143,7 +143,9 @@ fn leader_stall_does_not_slow_later_failover() {
                 // The standby rings, and the leader's disk stalls while it answers.
                 world.cut_link(leader, standby);
                 world.run_for(2_000);
-                (0..2).for_each(|host| world.stall_disk(host, 3_000_000));
+                for host in 0..2 {
+                    world.stall_disk(host, 3_000_000);
+                }
                 world.run_for(3_200);
                 world.heal();
                 world.run_for(20_000);

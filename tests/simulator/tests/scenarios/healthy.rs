@@ -1,7 +1,6 @@
 //! Healthy clients must get a slot, have time to return after an outage, and be able to leave.
 
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::format::ids::Rid;
 use ostrakon_core::platform::event::{Event, Unmounted};
 use ostrakon_simulator::host_fault::HostFault;
 use ostrakon_simulator::options::Options;
@@ -9,7 +8,7 @@ use ostrakon_simulator::{World, voters};
 
 /// Whether a leader evicted the newest process of this host.
 fn was_evicted(world: &World, host: usize) -> bool {
-    let rid: Rid = world.procs[world.newest_process_of(host)].rid;
+    let rid = world.procs[world.newest_process_of(host)].rid;
     world.count_all_events(|event| *event == Event::ClientEvicted(rid)) > 0
 }
 

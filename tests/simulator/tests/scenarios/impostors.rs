@@ -22,7 +22,8 @@ fn client_rejects_impostor(behavior: ImpostorKind) {
     voters(3).clients(2).seeds(6).run(|world| {
         let server = world.expect_leader();
         world.expect_connected_all();
-        let (ballot, client) = (world.serves(server), 3);
+        let ballot = world.serves(server);
+        let client = 3;
         world.impersonate(server, behavior);
         world.crash(client);
         world.restart(client);
@@ -150,9 +151,9 @@ fn fake_voters_cannot_keep_isolated_leader_elected() {
             world.restart(pretender);
         }
         world.expect_connected_all();
-        voters.iter().for_each(|&voter| {
+        for &voter in voters {
             world.cut_link(server, voter);
-        });
+        }
         world.expect_leader_other_than(server);
     });
 }

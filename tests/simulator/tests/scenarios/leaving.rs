@@ -12,7 +12,8 @@ fn leaving_alone(world: &mut World) -> [usize; 3] {
     let server = world.expect_leader();
     world.expect_connected_all();
     let others = world.other_voters(server);
-    let (back, leaving) = (others[0], others[1]);
+    let back = others[0];
+    let leaving = others[1];
     world.power_off(server);
     world.power_off(back);
     world.unmount(leaving);

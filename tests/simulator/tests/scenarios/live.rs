@@ -21,7 +21,8 @@ fn next_candidate(world: &World, server: usize) -> usize {
 
 /// Checks that the leader stays and that no other voter is elected during this time.
 fn expect_stable_leader(world: &mut World, ms: u64) {
-    let (server, before) = (world.server(), elections(world));
+    let server = world.server();
+    let before = elections(world);
     world.run_for(ms);
     assert_eq!(elections(world), before, "elections while nothing changed");
     assert_eq!(world.server(), server);

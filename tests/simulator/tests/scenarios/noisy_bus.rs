@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use ostrakon_core::{Duration, Instant};
+use ostrakon_core::Duration;
 use ostrakon_simulator::appliance::noise::{Noise, ReadError};
 use ostrakon_simulator::appliance::{Appliance, Call, Chassis, glitch_search, search};
-use ostrakon_simulator::run::Verdict;
 use ostrakon_simulator::trace::TraceMode;
 
 use crate::appliance::{SECOND, put};
 
 /// Board 0 runs alone, on a blank disk with a latency of 0.5 to 1.5 ms.
 fn single_board(is_async: bool, write_time: Duration) -> Appliance {
-    let rig: Appliance = Appliance::new(1);
+    let rig = Appliance::new(1);
     rig.chassis().boards[0].setup.is_async = is_async;
     rig.chassis().boards[0].setup.write_time = write_time;
     rig.chassis().reset(0, Some(Duration::ZERO));
@@ -23,7 +22,7 @@ fn single_board(is_async: bool, write_time: Duration) -> Appliance {
 fn random_bus_glitches_cause_no_switchover_and_meet_coverage_goals() {
     let mut conditions: BTreeSet<&str> = BTreeSet::new();
     for seed in 1..=40 {
-        let (verdict, reached): (Verdict, BTreeSet<&str>) = glitch_search::random_run(seed, TraceMode::Off);
+        let (verdict, reached) = glitch_search::random_run(seed, TraceMode::Off);
         assert_eq!(verdict.failure(), None, "{}", search::replay_line(seed));
         conditions.extend(reached);
     }
@@ -33,11 +32,11 @@ fn random_bus_glitches_cause_no_switchover_and_meet_coverage_goals() {
 #[test]
 fn put_survives_one_second_of_failed_reads() {
     for is_async in [false, true] {
-        let mut rig: Appliance = single_board(is_async, Duration::from_millis(2));
+        let mut rig = single_board(is_async, Duration::from_millis(2));
         put(&mut rig, 0, b"a", b"b");
         for error in [ReadError::Fails, ReadError::AllOnes] {
             rig.run(SECOND.times(10));
-            let until: Instant = rig.chassis().now + SECOND;
+            let until = rig.chassis().now + SECOND;
             rig.chassis().noise = Some(Noise {
                 error,
                 percent: 100,
@@ -54,13 +53,13 @@ fn put_survives_one_second_of_failed_reads() {
 #[test]
 fn tight_write_timeout_suffices_for_format_maintenance_and_switchover() {
     for seed in 1..=4 {
-        let mut rig: Appliance = Appliance::new(seed);
+        let mut rig = Appliance::new(seed);
         rig.chassis().tighten_write_time();
         rig.chassis().power_cycle();
         rig.until(Chassis::is_pair);
         for call in [Call::Verify, Call::Repair, Call::FactoryReset, Call::Resign] {
             rig.run(SECOND.times(15));
-            let leader: usize = rig.chassis().leader().unwrap();
+            let leader = rig.chassis().leader().unwrap();
             assert!(rig.call(leader, call).succeeded());
             put(&mut rig, leader, b"a", b"b");
         }
@@ -74,7 +73,7 @@ fn tight_write_timeout_suffices_for_format_maintenance_and_switchover() {
 #[test]
 fn too_short_write_timeout_is_reported_once_a_minute() {
     for is_async in [false, true] {
-        let mut rig: Appliance = single_board(is_async, Duration(400));
+        let mut rig = single_board(is_async, Duration(400));
         rig.run(SECOND.times(90));
         assert_eq!(rig.chassis().write_time_warnings, 2);
     }

@@ -38,7 +38,8 @@ fn hand_over(world: &mut World) -> (usize, [Vec<u8>; 2], [Vec<u8>; 2]) {
         });
         [0, 1].map(|copy| world.super_copy(copy))
     };
-    let (stop, claim) = (copies_when("the stop", true), copies_when("the claim", false));
+    let stop = copies_when("the stop", true);
+    let claim = copies_when("the claim", false);
     world.expect_leader_other_than(old);
     world.expect_left(old);
     world.run_for(10_000);
@@ -110,18 +111,18 @@ fn leader_does_not_rewrite_intact_superblock() {
 #[test]
 fn failed_superblock_claim_does_not_reuse_sequence_numbers() {
     voters(1).seeds(4).no_autostart().run(|world| {
-        SUPER_COPIES
-            .into_iter()
-            .for_each(|copy| world.refuse_writes(copy));
+        for copy in SUPER_COPIES {
+            world.refuse_writes(copy);
+        }
         world.restart(0);
         world.expect("two failed writes", |world| {
             world.count_events(0, |event| {
                 matches!(event, Event::Fault(Fault::Disk { write: true, .. }))
             }) >= 2
         });
-        SUPER_COPIES
-            .into_iter()
-            .for_each(|copy| world.accept_writes(copy));
+        for copy in SUPER_COPIES {
+            world.accept_writes(copy);
+        }
         world.expect_leader();
     });
 }

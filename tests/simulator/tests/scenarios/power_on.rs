@@ -8,10 +8,10 @@ use crate::appliance::{keys, put};
 #[test]
 fn booting_never_fences_a_board() {
     for seed in 0..6 {
-        let mut rig: Appliance = Appliance::new(seed);
+        let mut rig = Appliance::new(seed);
         for boot in 0..4_u8 {
             for board in 0..2 {
-                let off: Duration = Duration(rig.chassis().dice.between(1, 4_000_000 >> (seed % 2 * 6)));
+                let off = Duration(rig.chassis().dice.between(1, 4_000_000 >> (seed % 2 * 6)));
                 rig.chassis().reset(board, Some(off));
             }
             rig.until(Chassis::is_pair);

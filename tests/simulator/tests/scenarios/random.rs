@@ -13,7 +13,8 @@ const RUNS: u64 = 150;
 /// and must reach their second phase.
 #[test]
 fn random_runs_pass() {
-    let (mut leaving, mut cores) = (0, 0);
+    let mut leaving = 0;
+    let mut cores = 0;
     for seed in 0..RUNS {
         let outcome = random_run(seed, TraceMode::Off);
         assert_eq!(

@@ -64,16 +64,16 @@ rule_tests! {
 fn failed_superblock_claim_is_retried() {
     let no_fence = |options: &mut Options| options.fence.refuse_ppm = 1_000_000;
     voters(2).quorum(1).with(no_fence).run(|world| {
-        SUPER_COPIES
-            .into_iter()
-            .for_each(|copy| world.refuse_writes(copy));
+        for copy in SUPER_COPIES {
+            world.refuse_writes(copy);
+        }
         let failed = |event: &Event| matches!(event, Event::Fault(Fault::Disk { write: true, .. }));
         world.expect("a claim that failed", move |world| {
             world.count_all_events(failed) > 0
         });
-        SUPER_COPIES
-            .into_iter()
-            .for_each(|copy| world.accept_writes(copy));
+        for copy in SUPER_COPIES {
+            world.accept_writes(copy);
+        }
         world.expect_connected_all();
         assert_eq!(world.check.counts.fences, 0, "no host needed fencing");
     });

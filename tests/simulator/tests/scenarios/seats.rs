@@ -105,7 +105,9 @@ fn late_writes_do_not_keep_stopped_leader_from_voting() {
                 matches!(event, Event::StoppedServing { clean: true, .. })
             }) == 1
         });
-        (0..2).for_each(|copy| world.land_overdue(copy, &old[copy]));
+        for (copy, block) in old.iter().enumerate() {
+            world.land_overdue(copy, block);
+        }
         world.run_for(3_000);
         world.resume(1 - leader);
         let leader = settled(world);
@@ -119,7 +121,9 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn random_fenceless_runs_pass() {
-        let (mut answered, mut overdue, mut served) = (0, 0, 0);
+        let mut answered = 0;
+        let mut overdue = 0;
+        let mut served = 0;
         // The later seeds end with a voter that leaves late, or that pauses beside a slow seal.
         // Seed 647 grows the store again while a failed label write may still land.
         for seed in (0..150).chain([647, 16_534, 26_279, 37_695]) {

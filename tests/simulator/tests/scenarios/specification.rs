@@ -59,15 +59,16 @@ fn specification_offsets_match_golden_fields() {
     }
     let first_record = CLIENTS.iter().filter(|field| (100..208).contains(&field.0));
     for &(offset, name, _) in first_record {
-        match name.starts_with("addr.") {
-            true => assert!(
+        if name.starts_with("addr.") {
+            assert!(
                 is_specified(section("\n## Address\n"), offset - 140, name),
                 "{name}"
-            ),
-            false => assert!(
+            );
+        } else {
+            assert!(
                 is_specified(section("\n## Client table\n"), offset - 100, name),
                 "{name}"
-            ),
+            );
         }
     }
 }

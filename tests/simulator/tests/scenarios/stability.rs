@@ -29,7 +29,7 @@ fn run(scenario: &Scenario, elections_max: u64, script: impl Fn(&mut World, u64)
         });
         assert_eq!(failure, None, "seed {seed}");
     }
-    let counts: Vec<(u64, u64)> = counts.into_inner();
+    let counts = counts.into_inner();
     println!("elections and fences: {counts:?}");
     assert_eq!(counts.len(), 20, "a script did not finish");
     assert!(
@@ -58,7 +58,9 @@ fn stall(world: &mut World, host: usize, ms: u64) {
 #[test]
 fn two_voters_that_refuse_connections_cause_few_elections() {
     run(&cluster(2), 12, |world, _| {
-        world.hosts.iter_mut().for_each(|host| host.unreachable = true);
+        for host in &mut world.hosts {
+            host.unreachable = true;
+        }
         world.require_stability();
         world.run_for(300_000);
     });
@@ -108,7 +110,9 @@ fn start_in_order(world: &mut World) {
     world.expect_leader();
     world.restart(1);
     world.expect_connected_all();
-    (0..2).for_each(|host| world.signal(host, PeerSignal::Alive));
+    for host in 0..2 {
+        world.signal(host, PeerSignal::Alive);
+    }
     world.run_for(6_000);
 }
 
@@ -163,7 +167,9 @@ fn slow_heartbeat_setting_does_not_delay_cold_start() {
     let [_, electors] = pairs([200, 200], true);
     electors.seeds(3).run(|world| {
         start_in_order(world);
-        (0..2).for_each(|host| _ = world.pause(host));
+        for host in 0..2 {
+            world.pause(host);
+        }
         world.crash(1);
         world.restart(1);
         world.expect_within(3_000, "a successor", |world| world.server() == Some(1));
@@ -198,7 +204,9 @@ mod slow {
         for (count, quorum, elections_max) in [(3, 1, 6), (3, 2, 6), (5, 1, 12), (5, 3, 12)] {
             run(&cluster(count).quorum(quorum), elections_max, |world, _| {
                 settle(world);
-                (0..count).for_each(|host| _ = world.isolate(host));
+                for host in 0..count {
+                    world.isolate(host);
+                }
                 world.run_for(120_000);
             });
         }

@@ -43,7 +43,9 @@ fn begin_slow_write(world: &mut World, leader: usize, fails: bool) {
 
 #[test]
 fn random_store_runs_pass() {
-    let (mut answered, mut replayed, mut growths) = (0, 0, 0);
+    let mut answered = 0;
+    let mut replayed = 0;
+    let mut growths = 0;
     for seed in 0..40 {
         let outcome = random_run_under(Rules::WithStore, seed, TraceMode::Off);
         let replay = replay_line(Rules::WithStore, None, seed);
@@ -214,9 +216,9 @@ fn lock_survives_failover_and_ends_with_its_session() {
 fn leaders_that_cannot_serve_the_store_hand_over_once_each() {
     voters(3).store().seeds(2).run(|world| {
         let leader = settled(world);
-        (0..3)
-            .filter(|&host| host != leader)
-            .for_each(|host| world.starve_store(host));
+        for host in (0..3).filter(|&host| host != leader) {
+            world.starve_store(host);
+        }
         world.unmount(leader);
         world.run_for(20_000);
         assert_eq!(world.count_all_events(|event| *event == Event::HandingOver), 1);
@@ -229,10 +231,10 @@ fn leaders_that_cannot_serve_the_store_hand_over_once_each() {
 
 /// Starves the stores of both standbys, and stops the leader. Returns its successor that stays.
 fn leader_without_memory(world: &mut World) -> usize {
-    let first: usize = settled(world);
-    (0..3)
-        .filter(|&host| host != first)
-        .for_each(|host| world.starve_store(host));
+    let first = settled(world);
+    for host in (0..3).filter(|&host| host != first) {
+        world.starve_store(host);
+    }
     world.unmount(first);
     world.run_for(20_000);
     world.expect_leader()
@@ -241,7 +243,7 @@ fn leader_without_memory(world: &mut World) -> usize {
 #[test]
 fn leader_opens_store_once_memory_is_available() {
     voters(3).store().seeds(2).run(|world| {
-        let leader: usize = leader_without_memory(world);
+        let leader = leader_without_memory(world);
         let ballot = world.serves(leader);
         world.run_for(120_000);
         world.end_starvation(leader);
@@ -254,8 +256,8 @@ fn leader_opens_store_once_memory_is_available() {
 #[test]
 fn standby_takes_over_once_memory_is_available() {
     voters(3).store().seeds(2).run(|world| {
-        let leader: usize = leader_without_memory(world);
-        let standby: usize = world.other_voters(leader)[0];
+        let leader = leader_without_memory(world);
+        let standby = world.other_voters(leader)[0];
         world.end_starvation(standby);
         world.expect("a leader with memory", |world| world.server() == Some(standby));
         world.expect_connected_all();

@@ -1,6 +1,5 @@
 //! Storms of failed takeovers, after which a leader is required. `cargo xtask sim --storm` runs more.
 
-use ostrakon_simulator::Outcome;
 use ostrakon_simulator::machine::Rules;
 use ostrakon_simulator::run::random_run_under;
 use ostrakon_simulator::runner::replay_line;
@@ -9,7 +8,7 @@ use ostrakon_simulator::trace::TraceMode;
 fn storms(seeds: impl Iterator<Item = u64>) {
     let mut overflows: u64 = 0;
     for seed in seeds {
-        let outcome: Outcome = random_run_under(Rules::Storm, seed, TraceMode::Off);
+        let outcome = random_run_under(Rules::Storm, seed, TraceMode::Off);
         assert_eq!(
             outcome.verdict.failure(),
             None,

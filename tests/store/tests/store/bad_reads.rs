@@ -4,7 +4,7 @@ use fastrand::Rng;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::{Layout, Maintenance, Notice};
 use ostrakon_core::{DiskError, Duration};
-use ostrakon_store_tests::device::{BadReads, Device};
+use ostrakon_store_tests::device::BadReads;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::world::World;
 
@@ -13,16 +13,18 @@ use crate::repair::{maintain, succeeded};
 use crate::scenarios::{key, put};
 
 fn filled() -> World {
-    let mut world: World = World::new(1, Layout::plan(1300).unwrap(), Machine::SMALLEST, 2).maintained();
-    (0..300).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    let mut world = World::new(1, Layout::plan(1300).unwrap(), Machine::SMALLEST, 2).maintained();
+    for number in 0..300 {
+        put(&mut world, &key(number), &[1; 300]);
+    }
     world
 }
 
 #[test]
 fn all_read_paths_retry_transient_errors() {
-    let mut world: World = filled();
-    let (expected, intact): (Vec<String>, Device) =
-        (read_all(&mut world, 0, false).lines, world.device.clone());
+    let mut world = filled();
+    let expected = read_all(&mut world, 0, false).lines;
+    let intact = world.device.clone();
     for kind in [
         Kind::StoreLabel,
         Kind::StoreMarker,
@@ -65,15 +67,16 @@ fn all_read_paths_retry_transient_errors() {
 
 #[test]
 fn repair_with_read_timeouts_drops_only_corrupt_leaf() {
-    let mut world: World = filled();
+    let mut world = filled();
     world.stop_cleanly();
     for at in leaves_with(&world, b"\x02key000150") {
         world.device.block(at)[0] ^= 1;
     }
-    let corrupt: Device = world.device.clone();
+    let corrupt = world.device.clone();
     let mut keys_left = |percent: u8, seed: u64| -> usize {
         restart_on(&mut world, &corrupt);
-        let (kind, error): (Kind, Option<DiskError>) = (Kind::StorePage, Some(DiskError::TimedOut));
+        let kind = Kind::StorePage;
+        let error = Some(DiskError::TimedOut);
         world.device.bad_reads = Some(BadReads {
             kind,
             error,
@@ -87,7 +90,9 @@ fn repair_with_read_timeouts_drops_only_corrupt_leaf() {
         assert!(succeeded(&maintain(&mut world, Maintenance::Repair)));
         read_all(&mut world, 0, false).lines.len()
     };
-    let expected: usize = keys_left(0, 0);
+    let expected = keys_left(0, 0);
     assert!((270..300).contains(&expected));
-    (0..6).for_each(|seed| assert_eq!(keys_left(30, seed), expected, "seed {seed}"));
+    for seed in 0..6 {
+        assert_eq!(keys_left(30, seed), expected, "seed {seed}");
+    }
 }

@@ -11,8 +11,8 @@ const KEYS: u64 = 20_000;
 
 /// Begins to delete all keys but one, which has a lease. Returns the call, and the lease.
 fn begin_deletion(world: &mut World, lease_ms: u64) -> (usize, LeaseId) {
-    for keys in Vec::from_iter((0..KEYS).map(key)).chunks(100) {
-        let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, &[1; 100])));
+    for keys in (0..KEYS).map(key).collect::<Vec<_>>().chunks(100) {
+        let puts: Vec<_> = keys.iter().map(|key| Op::put(key, &[1; 100])).collect();
         assert_eq!(world.execute(0, &Request::of(&puts)).result, Some(Ok(())));
     }
     let (lease, _) = world
@@ -21,7 +21,8 @@ fn begin_deletion(world: &mut World, lease_ms: u64) -> (usize, LeaseId) {
         .unwrap();
     put_with(world, 0, b"alive", lease).unwrap();
     world.run_for(Duration::from_secs(10));
-    let (keys, previous) = (Keys::Prefix(b"key"), false);
+    let keys = Keys::Prefix(b"key");
+    let previous = false;
     (
         world.begin(1, &Request::of(&[Op::Delete { keys, previous }])),
         lease,
@@ -32,7 +33,9 @@ fn begin_deletion(world: &mut World, lease_ms: u64) -> (usize, LeaseId) {
 fn range_delete_is_atomic_to_readers() {
     let mut world = world(8000, Machine::SMALLEST);
     let (deletion, lease) = begin_deletion(&mut world, 60_000);
-    let (began, mut longest, mut counts) = (world.now, Duration(0), Vec::new());
+    let began = world.now;
+    let mut longest = Duration(0);
+    let mut counts = Vec::new();
     while world.call(1, deletion).outcome.is_none() {
         let sent_at = world.now;
         let ends = [0, KEYS - 1].map(key);

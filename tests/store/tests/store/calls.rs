@@ -106,7 +106,8 @@ fn concurrent_requests_share_scarce_server_slots_fairly() {
 
 #[test]
 fn rapid_changes_are_batched_for_many_watches() {
-    let (watchers, puts) = (1..300, 40);
+    let watchers = 1..300;
+    let puts = 40;
     let machine = Machine {
         calls: 512,
         ..Machine::LARGE
@@ -117,14 +118,20 @@ fn rapid_changes_are_batched_for_many_watches() {
         from: 1,
         previous: false,
     });
-    watchers.clone().for_each(|node| _ = world.begin(node, &watch));
+    for node in watchers.clone() {
+        world.begin(node, &watch);
+    }
     world.run_for(SETTLE_TIME);
-    let reported = BTreeSet::from_iter((0..puts).map(|_| {
-        put(&mut world, b"k", b"");
-        world.call(1, 0).through
-    }));
+    let reported: BTreeSet<_> = (0..puts)
+        .map(|_| {
+            put(&mut world, b"k", b"");
+            world.call(1, 0).through
+        })
+        .collect();
     assert!(reported.len() < puts / 3, "{reported:?}");
     // Only the end of the pause wakes the server for the last changes.
     world.run_for(SETTLE_TIME);
-    watchers.for_each(|node| assert_eq!(world.call(node, 0).lines.len(), puts));
+    for node in watchers {
+        assert_eq!(world.call(node, 0).lines.len(), puts);
+    }
 }

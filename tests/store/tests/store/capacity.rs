@@ -10,7 +10,8 @@ use crate::scenarios::{control, put, world};
 /// Objects of 0.1 to 6 kB change at random, as those of Kubernetes do, and slowly grow in number. Returns the
 /// bytes of the keys and values at the first refusal, in percent of the advertised capacity.
 fn fill(mut world: World) -> u64 {
-    let (mut objects, mut live) = (Vec::<Vec<u8>>::new(), 0);
+    let mut objects = Vec::<Vec<u8>>::new();
+    let mut live = 0;
     let name = |index: usize| {
         format!(
             "/registry/pods/default/pod-{:08x}",
@@ -66,7 +67,9 @@ fn keys_and_history_fill_most_of_stated_capacity() {
 #[test]
 fn compaction_succeeds_after_size_based_trimming() {
     let mut world = World::new(1, Layout::plan(1000).unwrap().with_history(0), Machine::LARGE, 1);
-    (0..9).for_each(|_| _ = put(&mut world, b"k", b""));
+    for _ in 0..9 {
+        put(&mut world, b"k", b"");
+    }
     world.run_for(Duration::from_secs(11));
     for succeeded in [true, false] {
         let call = world.execute(0, &Request::Control(Control::Compact(5)));

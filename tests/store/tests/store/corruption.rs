@@ -1,11 +1,8 @@
-//! Corrupt blocks and hostile bytes.
-
-use std::panic::{AssertUnwindSafe, catch_unwind};
+//! Corrupt and unreadable blocks.
 
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
 use ostrakon_core::store::*;
-use ostrakon_seeds::seeds;
 use ostrakon_store_tests::device::Device;
 use ostrakon_store_tests::machine::Machine;
 use ostrakon_store_tests::responses::Call;
@@ -13,10 +10,10 @@ use ostrakon_store_tests::world::{World, rid};
 
 use crate::scenarios::{control, exists, key, put, put_with, second_format, world};
 
-const KEYS: u64 = 150;
+pub(crate) const KEYS: u64 = 150;
 
 /// A store with several checkpoints behind it, and some records in its log.
-fn filled() -> World {
+pub(crate) fn filled() -> World {
     // A smaller cache makes more checkpoints, and leaves less in the log.
     let mut world = world(
         1000,
@@ -25,7 +22,9 @@ fn filled() -> World {
             ..Machine::SMALLEST
         },
     );
-    (0..KEYS).for_each(|number| _ = put(&mut world, &key(number * 7 % KEYS), &vec![7; number as usize * 3]));
+    for number in 0..KEYS {
+        put(&mut world, &key(number * 7 % KEYS), &vec![7; number as usize * 3]);
+    }
     world.run_for(Duration::from_millis(100));
     world
 }
@@ -54,8 +53,10 @@ pub(crate) fn has_kind(block: &[u8], kind: Kind) -> bool {
 #[test]
 fn corrupt_block_never_yields_wrong_data() {
     let mut world = filled();
-    let (expected, intact) = (read_all(&mut world, 0, false).lines, world.device.clone());
-    let (mut failed, mut stuck) = (0, 0);
+    let expected = read_all(&mut world, 0, false).lines;
+    let intact = world.device.clone();
+    let mut failed = 0;
+    let mut stuck = 0;
     for &at in intact.blocks.keys() {
         restart_on(&mut world, &intact);
         match at % 2 {
@@ -103,14 +104,16 @@ fn idle_store_survives_loss_of_log_or_any_checkpoint_record() {
     let mut world = second_format(1000, Machine::LARGE);
     put(&mut world, b"k", b"");
     world.run_for(Duration::from_secs(6));
-    let (intact, writes) = (world.device.clone(), world.writes);
+    let intact = world.device.clone();
+    let writes = world.writes;
     world.run_for(Duration::from_secs(20));
     assert_eq!(world.writes, writes);
     let blocks_of = |kind| {
         let blocks = intact.blocks.iter().filter(|(_, block)| has_kind(block, kind));
-        Vec::from_iter(blocks.map(|(&at, _)| at))
+        blocks.map(|(&at, _)| at).collect::<Vec<_>>()
     };
-    let (log, checkpoints) = (blocks_of(Kind::StoreLog), blocks_of(Kind::StoreRoot));
+    let log = blocks_of(Kind::StoreLog);
+    let checkpoints = blocks_of(Kind::StoreRoot);
     for lost in checkpoints.chunks(2).chain([&log[..]]) {
         restart_on(&mut world, &intact);
         world.device.unreadable.extend(lost);
@@ -134,7 +137,9 @@ pub(crate) fn assert_stuck_at_one_of(world: &mut World, blocks: &[u64]) {
 #[test]
 fn unreadable_end_of_the_log_is_not_mistaken_for_a_crash() {
     let mut world = world(1000, Machine::LARGE);
-    (0..9).for_each(|number| _ = put(&mut world, &key(number), b""));
+    for number in 0..9 {
+        put(&mut world, &key(number), b"");
+    }
     let intact = world.device.clone();
     let tail = &blocks_of(&intact, Kind::StoreLog, 1)[3..];
     restart_on(&mut world, &intact);
@@ -160,17 +165,18 @@ fn losing_all_checkpoint_records_does_not_roll_back_generation() {
         let intact = world.device.clone();
         let checkpoints = blocks_of(&intact, Kind::StoreRoot, generation);
         restart_on(&mut world, &intact);
-        match is_readable {
+        if is_readable {
             // Only the epoch record shows that the epoch has begun.
-            true => {
-                let lost = [
-                    blocks_of(&intact, Kind::StoreMarker, generation),
-                    checkpoints.clone(),
-                ]
-                .concat();
-                lost.iter().for_each(|&at| world.device.block(at).fill(7));
+            let lost = [
+                blocks_of(&intact, Kind::StoreMarker, generation),
+                checkpoints.clone(),
+            ]
+            .concat();
+            for &at in &lost {
+                world.device.block(at).fill(7);
             }
-            false => world.device.unreadable.extend(&checkpoints),
+        } else {
+            world.device.unreadable.extend(&checkpoints);
         }
         assert_stuck_at_one_of(&mut world, &checkpoints);
     }
@@ -200,7 +206,9 @@ fn detects_lost_page_write() {
     let mut world = filled();
     // Each round uses every page of the store.
     let [old, new] = [1, 2].map(|round| {
-        (0..1500).for_each(|number| _ = put(&mut world, &key(number * 7 % KEYS), &[round; 1000]));
+        for number in 0..1500 {
+            put(&mut world, &key(number * 7 % KEYS), &[round; 1000]);
+        }
         world.device.clone()
     });
     let expected = read_all(&mut world, 0, false).lines;
@@ -228,14 +236,13 @@ pub(crate) fn leaves_with(world: &World, bytes: &[u8]) -> Vec<u64> {
             && block[68] == 0
             && block.windows(bytes.len()).any(|part| part == bytes)
     };
-    Vec::from_iter(
-        world
-            .device
-            .blocks
-            .iter()
-            .filter(|(_, block)| has(block))
-            .map(|(&at, _)| at),
-    )
+    world
+        .device
+        .blocks
+        .iter()
+        .filter(|(_, block)| has(block))
+        .map(|(&at, _)| at)
+        .collect()
 }
 
 #[test]
@@ -266,7 +273,9 @@ fn keys_of_departed_client_are_deleted_once_page_is_readable() {
         put_with(&mut world, 1, b"a lock", LeaseId::of_mount(rid(1))),
         Ok(())
     );
-    (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    for number in 0..600 {
+        put(&mut world, &key(number), &[1; 300]);
+    }
     world.device.unreadable.extend(leaves_with(&world, b"\x02a lock"));
     world.evict(1);
     world.run_for(Duration::from_secs(1));
@@ -314,7 +323,9 @@ fn stuck_replay_keeps_its_log_for_the_next_leader() {
 fn unapplied_record_stays_in_log_for_next_leader() {
     let mut world = world(20_000, Machine::SMALLEST);
     put(&mut world, b"first", &[[1; 20_000], [0xee; 20_000]].concat());
-    (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    for number in 0..600 {
+        put(&mut world, &key(number), &[1; 300]);
+    }
     // The next long value goes after this one. Its record is so long that a checkpoint is due.
     world.device.unreadable.extend(leaves_with(&world, &[0xee; 100]));
     world.begin(1, &Request::of(&[Op::put(b"second", &vec![2; 1_200_000])]));
@@ -327,7 +338,9 @@ fn unapplied_record_stays_in_log_for_next_leader() {
 fn salvage_fails_if_corruption_differs_after_failover() {
     for is_corrupt_first in [false, true] {
         let mut world = world(2000, Machine::SMALLEST);
-        (0..600).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+        for number in 0..600 {
+            put(&mut world, &key(number), &[1; 300]);
+        }
         let leaves = leaves_with(&world, b"\x02key000020");
         if is_corrupt_first {
             world.device.unreadable.extend(&leaves);
@@ -354,9 +367,9 @@ fn salvage_fails_if_corruption_differs_after_failover() {
 #[test]
 fn volume_without_a_label_has_no_store_and_is_not_written() {
     let mut world = world(1000, Machine::SMALLEST);
-    [0, 21]
-        .into_iter()
-        .for_each(|copy| world.device.block(copy).fill(0));
+    for copy in [0, 21] {
+        world.device.block(copy).fill(0);
+    }
     assert_eq!(read_all(&mut world, 0, false).result, Some(Err(Failure::NoStore)));
     assert_eq!((world.writes, &world.notices[..]), (0, &[Notice::NoLabel][..]));
 }
@@ -410,86 +423,6 @@ fn store_with_mirror_member_in_checkpoint_is_not_written() {
     }
 }
 
-/// The checksums are right, so the store may return anything.
-#[test]
-fn forged_blocks_cause_no_panic() {
-    let intact = filled().device;
-    let blocks = Vec::from_iter(intact.blocks.keys().copied());
-    for seed in seeds(0..400) {
-        let mut world = world(1000, Machine::SMALLEST);
-        world.rng.seed(seed);
-        restart_on(&mut world, &intact);
-        for _ in 0..20 {
-            let at = blocks[world.rng.usize(..blocks.len())];
-            let offset =
-                [64..130, 64..4096, 3900..4096].map(|range| world.rng.usize(range))[world.rng.usize(..3)];
-            let block = world.device.block(at);
-            block[offset] = [0, 0xff, block[offset] ^ 1, world.rng.u8(..)][world.rng.usize(..4)];
-            recompute_checksum(block);
-        }
-        let delete = Op::Delete {
-            keys: Keys::Prefix(b"key0000"),
-            previous: true,
-        };
-        let everything = Op::Range(Range {
-            salvage: true,
-            ..Range::of(Keys::From(&[]))
-        });
-        world.begin(
-            0,
-            &Request::of(&[Op::put(b"key000100x", &[1; 1000]), delete, everything]),
-        );
-        world.begin(
-            1,
-            &Request::Watch(Watch {
-                keys: Keys::From(&[]),
-                from: 1,
-                previous: true,
-            }),
-        );
-        world.begin(1, &Request::Control(Control::Compact(KEYS)));
-        let ran = catch_unwind(AssertUnwindSafe(|| (0..3000).for_each(|_| world.step())));
-        assert!(ran.is_ok(), "seed {seed}");
-    }
-}
-
-#[test]
-fn mangled_requests_cause_no_panic() {
-    let mut world = filled();
-    let compare = Compare {
-        keys: Keys::Between(b"a", b"z"),
-        relation: Relation::Less,
-        field: Field::Value(b"v"),
-    };
-    let delete = Op::Delete {
-        keys: Keys::Prefix(b"key00001"),
-        previous: true,
-    };
-    let txn = Request::Txn {
-        compares: &[compare],
-        then: &[Op::put(b"k", b"v"), delete],
-        otherwise: &[Op::get(b"k")],
-    };
-    let watch = Request::Watch(Watch {
-        keys: Keys::From(b"key"),
-        from: 150,
-        previous: true,
-    });
-    for round in 0..2000 {
-        let mut bytes = vec![0; 200];
-        let length = [txn, txn, watch, Request::Control(Control::Grant(1))][round % 4]
-            .encode(&mut bytes)
-            .unwrap();
-        bytes.truncate(length - usize::from(round % 7 == 0));
-        let at = world.rng.usize(..bytes.len());
-        bytes[at] = [0xff, world.rng.u8(..12)][world.rng.usize(..2)];
-        world.begin_bytes(0, bytes);
-        (0..world.rng.u32(..40)).for_each(|_| world.step());
-        world.nodes[0].client.cancel(Lane(0));
-    }
-    put(&mut world, b"k", b"the store still works");
-}
-
 /// The epoch records and the checkpoint records of block set 0 are adjacent. Without them,
 /// generation 4 has left no trace.
 #[test]
@@ -510,8 +443,11 @@ fn store_waits_while_epoch_and_checkpoint_records_are_unreadable() {
 #[test]
 fn superseded_leader_does_not_report_reused_pages_as_corrupt() {
     let mut world = world(700, Machine::SMALLEST);
-    let put_all =
-        |world: &mut World, value| (0..600).for_each(|number| _ = put(world, &key(number), &[value; 300]));
+    let put_all = |world: &mut World, value| {
+        for number in 0..600 {
+            put(world, &key(number), &[value; 300]);
+        }
+    };
     put_all(&mut world, 1);
     world.run_for(Duration::from_secs(6));
     world.nodes[1].is_receive_paused = true;
@@ -519,7 +455,9 @@ fn superseded_leader_does_not_report_reused_pages_as_corrupt() {
     world.run_for(Duration::from_millis(100));
     world.elect();
     world.disconnect(0);
-    (2..5).for_each(|value| put_all(&mut world, value));
+    for value in 2..5 {
+        put_all(&mut world, value);
+    }
     assert!(!world.notices.contains(&Notice::Superseded));
     world.nodes[1].is_receive_paused = false;
     world.run_until(|world| world.call(1, call).result.is_some());
@@ -545,14 +483,18 @@ fn allocation_zones_prevent_reuse_of_pages_with_late_writes() {
     ] {
         let mut world = world(700, Machine::LARGE);
         world.rules = rules;
-        (0..100).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+        for number in 0..100 {
+            put(&mut world, &key(number), &[1; 300]);
+        }
         let before = world.device.clone();
         world.run_for(Duration::from_secs(6));
         let mut late = world.device.blocks.clone();
         late.retain(|at, block| has_kind(block, Kind::StorePage) && before.blocks.get(at) != Some(block));
         restart_on(&mut world, &before);
         let are_untouched = |round| {
-            (0..600).for_each(|number| _ = put(&mut world, &key(number), &[round; 300]));
+            for number in 0..600 {
+                put(&mut world, &key(number), &[round; 300]);
+            }
             late.keys()
                 .all(|at| world.device.blocks.get(at) == before.blocks.get(at))
         };

@@ -15,7 +15,9 @@ type Table<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 
 /// Keys of few letters, so that many are a prefix of another. Long ones make a deep tree.
 fn random_key(rng: &mut Rng) -> Vec<u8> {
-    let mut key = Vec::from_iter((0..rng.usize(3..8)).map(|_| [0, b'a', b'b', 0xff][rng.usize(..4)]));
+    let mut key: Vec<_> = (0..rng.usize(3..8))
+        .map(|_| [0, b'a', b'b', 0xff][rng.usize(..4)])
+        .collect();
     if rng.u8(..4) == 0 {
         key.resize(rng.usize(8..=KEY_BYTES_MAX), b'a');
     }
@@ -25,7 +27,8 @@ fn random_key(rng: &mut Rng) -> Vec<u8> {
 /// `keys` is sorted. Deletions take few keys, so that the store grows.
 fn random_op<'a>(rng: &mut Rng, keys: &'a [Vec<u8>], noise: &'a [u8]) -> Op<'a> {
     let at = rng.usize(..keys.len() - 8);
-    let (key, previous) = (&keys[at][..], rng.bool());
+    let key = &keys[at][..];
+    let previous = rng.bool();
     let few = [Keys::One(key), Keys::Between(key, &keys[at + rng.usize(..8)])][rng.usize(..2)];
     let range = |keys, limit| {
         Op::Range(Range {
@@ -71,20 +74,23 @@ fn execute(table: &mut Table<'_>, op: &Op<'_>) -> Vec<Line> {
         Op::Put { previous, .. } | Op::Delete { previous, .. } => (0, previous.then_some(Role::Previous)),
     };
     let mut rows = find(table, op.keys());
-    let found = Vec::from_iter(rows.by_ref().take(if limit > 0 { limit } else { usize::MAX }));
-    let (mut count, more) = (
-        found.len(),
-        limit > 0 && found.len() == limit && rows.next().is_some(),
-    );
+    let found: Vec<_> = rows
+        .by_ref()
+        .take(if limit > 0 { limit } else { usize::MAX })
+        .collect();
+    let mut count = found.len();
+    let more = limit > 0 && found.len() == limit && rows.next().is_some();
     drop(rows);
     match *op {
         Op::Put { key, value, .. } => {
             table.insert(key, value).unwrap();
             count = 1;
         }
-        Op::Delete { .. } => found
-            .iter()
-            .for_each(|(key, _)| drop(table.remove(&key[..]).unwrap())),
+        Op::Delete { .. } => {
+            for (key, _) in &found {
+                drop(table.remove(&key[..]).unwrap());
+            }
+        }
         Op::Range(_) => {}
     }
     let line = |(key, value): &(Vec<u8>, Vec<u8>)| {
@@ -96,7 +102,7 @@ fn execute(table: &mut Table<'_>, op: &Op<'_>) -> Vec<Line> {
 
 /// Leaves out the revisions, the version and the lease of an item. No key contains a space.
 fn without_numbers(line: &Line) -> Line {
-    match Vec::from_iter(line.splitn(7, ' '))[..] {
+    match line.splitn(7, ' ').collect::<Vec<_>>()[..] {
         [role, key, _, _, _, _, value] => format!("{role} {key} {value}"),
         _ => line.clone(),
     }
@@ -105,20 +111,23 @@ fn without_numbers(line: &Line) -> Line {
 fn run(seed: u64, machine: Machine) {
     let mut world = World::new(seed, Layout::plan(4000).unwrap(), machine, 1);
     let database = Database::builder().create_with_backend(InMemoryBackend::new());
-    let (transaction, mut rng) = (database.unwrap().begin_write().unwrap(), Rng::with_seed(seed));
+    let transaction = database.unwrap().begin_write().unwrap();
+    let mut rng = Rng::with_seed(seed);
     let mut table: Table<'_> = transaction.open_table(TableDefinition::new("kv")).unwrap();
-    let mut keys = Vec::from_iter((0..2000).map(|_| random_key(&mut rng)));
+    let mut keys: Vec<_> = (0..2000).map(|_| random_key(&mut rng)).collect();
     keys.sort();
-    let noise = Vec::from_iter((0..4000).map(|_| rng.u8(..)));
+    let noise: Vec<_> = (0..4000).map(|_| rng.u8(..)).collect();
     let mut compare = |world: &mut World, ops: &[Op<'_>]| {
-        let expected = Vec::from_iter(ops.iter().flat_map(|op| execute(&mut table, op)));
+        let expected: Vec<_> = ops.iter().flat_map(|op| execute(&mut table, op)).collect();
         let lines = world.execute(0, &Request::of(ops)).lines;
-        let found = Vec::from_iter(lines.iter().map(without_numbers));
+        let found: Vec<_> = lines.iter().map(without_numbers).collect();
         assert_eq!(found, expected, "seed {seed}");
         found.len()
     };
     for _ in 0..800 {
-        let ops = Vec::from_iter((0..rng.usize(1..8)).map(|_| random_op(&mut rng, &keys, &noise)));
+        let ops: Vec<_> = (0..rng.usize(1..8))
+            .map(|_| random_op(&mut rng, &keys, &noise))
+            .collect();
         compare(&mut world, &ops);
         if rng.u8(..50) == 0 {
             world.fail_over();

@@ -68,7 +68,9 @@ impl Run {
     /// Reads fail for a moment, at some step of a failover.
     fn inject_transient_errors(&mut self) {
         self.world.fail_over();
-        (0..self.rng.u32(..300)).for_each(|_| self.world.step());
+        for _ in 0..self.rng.u32(..300) {
+            self.world.step();
+        }
         self.world.device.outage = Some(ERRORS[self.rng.usize(..3)]);
         self.world.run_for(Duration::from_millis(self.rng.u64(..1500)));
         self.world.device.outage = None;
@@ -78,8 +80,10 @@ impl Run {
 
     /// Returns whether the corruption is confined to one copy, in format 3.
     fn inject_corruption(&mut self) -> bool {
-        let (at, kind) = (self.some_block(), WRITTEN[self.rng.usize(..WRITTEN.len())]);
-        let (error, run) = (ERRORS[self.rng.usize(..3)], at..at + self.rng.u64(1..=17));
+        let at = self.some_block();
+        let kind = WRITTEN[self.rng.usize(..WRITTEN.len())];
+        let error = ERRORS[self.rng.usize(..3)];
+        let run = at..at + self.rng.u64(1..=17);
         let device = &mut self.world.device;
         let fault = self.rng.u8(..6);
         match fault {
@@ -87,7 +91,11 @@ impl Run {
             2 => device.write_faults.push((kind, WriteFault::Misdirected(at))),
             3 => _ = device.slow.insert(at, error),
             4 => device.unreadable.extend(run),
-            _ => run.for_each(|at| device.block(at).fill(0)),
+            _ => {
+                for at in run {
+                    device.block(at).fill(0);
+                }
+            }
         }
         fault < 2 && matches!(kind, Kind::StoreRoot | Kind::StoreLog)
     }
@@ -135,7 +143,9 @@ fn run(seed: u64, rules: Rules) -> bool {
         revision: 0,
     };
     for _ in 0..run.rng.u8(1..6) {
-        (0..run.rng.u8(..40)).for_each(|_| assert!(run.put(), "a passing error has stopped the store"));
+        for _ in 0..run.rng.u8(..40) {
+            assert!(run.put(), "a passing error has stopped the store");
+        }
         run.inject_transient_errors();
     }
     assert!(run.check(), "a passing error has cost a key");
@@ -143,15 +153,20 @@ fn run(seed: u64, rules: Rules) -> bool {
     if !run.world.device.write_faults.is_empty() && run.rng.bool() {
         run.world.fail_over();
     }
-    (0..[1, 4, 60][run.rng.usize(..3)]).for_each(|_| _ = run.put());
+    for _ in 0..[1, 4, 60][run.rng.usize(..3)] {
+        run.put();
+    }
     run.world.device.write_faults.clear();
     // In format 2, only a later write of the log shows that both copies of a block are lost.
     if !layout.has_newest_format() {
-        (0..2).for_each(|_| _ = run.put());
+        for _ in 0..2 {
+            run.put();
+        }
     }
-    match run.rng.bool() {
-        true => run.world.fail_over(),
-        false => run.inject_transient_errors(),
+    if run.rng.bool() {
+        run.world.fail_over();
+    } else {
+        run.inject_transient_errors();
     }
     let is_intact = run.check();
     assert!(is_intact || !is_harmless, "the loss of one copy has cost a key");
@@ -160,9 +175,16 @@ fn run(seed: u64, rules: Rules) -> bool {
 
 #[test]
 fn acknowledged_put_survives_or_its_loss_is_reported() {
-    let results =
-        Vec::from_iter(seeds(SEEDS).map(|seed| (seed, catch_unwind(|| run(seed, Rules::ALL)).ok())));
-    let with = |result| Vec::from_iter(results.iter().filter(|run| run.1 == result).map(|run| run.0));
+    let results: Vec<_> = seeds(SEEDS)
+        .map(|seed| (seed, catch_unwind(|| run(seed, Rules::ALL)).ok()))
+        .collect();
+    let with = |result| {
+        results
+            .iter()
+            .filter(|run| run.1 == result)
+            .map(|run| run.0)
+            .collect::<Vec<_>>()
+    };
     println!(
         "whole: {}, named: {}",
         with(Some(true)).len(),

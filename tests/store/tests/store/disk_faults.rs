@@ -15,9 +15,13 @@ const KEYS: u64 = 60;
 
 /// A store with a checkpoint, and with records in its log.
 fn filled(mut world: World) -> World {
-    (0..KEYS).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    for number in 0..KEYS {
+        put(&mut world, &key(number), &[1; 300]);
+    }
     world.run_for(Duration::from_secs(6));
-    (0..3).for_each(|number| _ = put(&mut world, &key(number), &[2; 300]));
+    for number in 0..3 {
+        put(&mut world, &key(number), &[2; 300]);
+    }
     world
 }
 
@@ -89,7 +93,9 @@ fn path_outage_is_not_reported_as_corruption() {
         let expected = read_all(&mut world, 0, false).lines;
         world.fail_over();
         let call = world.begin(0, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]));
-        (0..steps).for_each(|_| world.step());
+        for _ in 0..steps {
+            world.step();
+        }
         world.device.outage = Some(DiskError::Failed);
         world.run_for(Duration::from_secs(5));
         world.device.outage = None;
@@ -161,9 +167,10 @@ fn read_errors_cause_bounded_handovers_and_corruption_causes_none() {
         let mut world = filled(world(1000, Machine::LARGE));
         world.fail_over();
         for at in blocks_of(&world.device, Kind::StoreMap, 1) {
-            match is_readable {
-                true => world.device.block(at).fill(7),
-                false => _ = world.device.unreadable.insert(at),
+            if is_readable {
+                world.device.block(at).fill(7);
+            } else {
+                _ = world.device.unreadable.insert(at);
             }
         }
         world.run_for(Duration::from_secs(10));
@@ -199,7 +206,9 @@ fn lose_first_checkpoint(world: World, writes: usize) -> World {
     let mut world = filled(world);
     world.fail_over();
     world.device.write_faults = vec![(Kind::StoreRoot, WriteFault::Lost); writes];
-    (0..3).for_each(|_| _ = put(&mut world, b"new", b""));
+    for _ in 0..3 {
+        put(&mut world, b"new", b"");
+    }
     world.fail_over();
     world
 }
@@ -226,10 +235,13 @@ fn lost_first_checkpoint_is_tolerated_or_reported() {
 #[test]
 fn format_3_survives_losing_any_64_kib_of_metadata() {
     let mut world = filled(world(1000, Machine::LARGE));
-    let (expected, intact) = (read_all(&mut world, 0, false).lines, world.device.clone());
+    let expected = read_all(&mut world, 0, false).lines;
+    let intact = world.device.clone();
     for first in 0..=5 {
         restart_on(&mut world, &intact);
-        (first..first + 17).for_each(|at| world.device.block(at).fill(0));
+        for at in first..first + 17 {
+            world.device.block(at).fill(0);
+        }
         assert!(read_all(&mut world, 0, false).lines == expected, "{first}");
     }
 }
@@ -237,10 +249,14 @@ fn format_3_survives_losing_any_64_kib_of_metadata() {
 #[test]
 fn recovery_detects_log_beyond_64_kib_of_zeros() {
     let mut world = second_format(2000, Machine::LARGE);
-    (0..14).for_each(|number| _ = put(&mut world, &key(number), b""));
+    for number in 0..14 {
+        put(&mut world, &key(number), b"");
+    }
     world.fail_over();
     let lost = &blocks_of(&world.device, Kind::StoreLog, 1)[4..22];
-    lost.iter().for_each(|&at| world.device.block(at).fill(0));
+    for &at in lost {
+        world.device.block(at).fill(0);
+    }
     assert_stuck_at_one_of(&mut world, lost);
 }
 
@@ -294,8 +310,11 @@ fn leader_preserves_fallback_of_single_copy_checkpoint() {
 fn format_3_log_survives_lost_write_or_64_kib_loss() {
     for machine in [Machine::SMALLEST, Machine::LARGE] {
         let mut world = World::new(1, Layout::plan_for(2000, 9000).unwrap(), machine, 1);
-        (0..5).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 1200]));
-        let (intact, log) = (world.device.clone(), blocks_of(&world.device, Kind::StoreLog, 1));
+        for number in 0..5 {
+            put(&mut world, &key(number), &vec![7; number as usize * 1200]);
+        }
+        let intact = world.device.clone();
+        let log = blocks_of(&world.device, Kind::StoreLog, 1);
         world.device.write_faults.push((Kind::StoreLog, WriteFault::Lost));
         put(&mut world, b"last", b"");
         world.fail_over();
@@ -305,7 +324,11 @@ fn format_3_log_survives_lost_write_or_64_kib_loss() {
         for first in log[0] - 10..=log[log.len() - 1] {
             restart_on(&mut world, &intact);
             match first % 2 {
-                0 => (first..first + 17).for_each(|at| world.device.block(at).fill(0)),
+                0 => {
+                    for at in first..first + 17 {
+                        world.device.block(at).fill(0);
+                    }
+                }
                 _ => world.device.unreadable.extend(first..first + 17),
             }
             assert!(read_all(&mut world, 0, false).lines == expected, "{first}");

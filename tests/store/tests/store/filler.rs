@@ -55,11 +55,11 @@ pub(crate) struct Pattern {
 
 impl Pattern {
     pub(crate) fn new(layout: &Layout, rng: &mut Rng) -> Self {
-        let mut pattern: Self = Self::sparsest(layout);
+        let mut pattern = Self::sparsest(layout);
         if rng.bool() {
-            let key_bytes: usize = [rng.usize(8..1200), rng.usize(300..=592), 592][rng.usize(..3)];
-            let value_bytes: usize = [0, 320, rng.usize(..=320), rng.usize(321..3000)][rng.usize(..4)];
-            let groups_percent: usize = [rng.usize(30..60), 200][rng.usize(..2)];
+            let key_bytes = [rng.usize(8..1200), rng.usize(300..=592), 592][rng.usize(..3)];
+            let value_bytes = [0, 320, rng.usize(..=320), rng.usize(321..3000)][rng.usize(..4)];
+            let groups_percent = [rng.usize(30..60), 200][rng.usize(..2)];
             pattern = Self::of(layout, (key_bytes, value_bytes), rng.bool(), groups_percent);
             pattern.shares_prefix = rng.bool();
             pattern.short_insert_bytes = (!pattern.shares_prefix && rng.bool()).then(|| rng.usize(..1000));
@@ -90,13 +90,13 @@ impl Pattern {
         is_sparse: bool,
         groups_percent: usize,
     ) -> Self {
-        let key_bytes: usize = key_bytes.min(layout.key_bytes());
-        let row_key_bytes: usize = key_bytes.min(KEY_BYTES_MAX);
-        let inline_bytes: usize = if value_bytes > 320 { 0 } else { value_bytes };
-        let kept: usize = PAGE_BYTES / (LEAF_ROW_BYTES + row_key_bytes + inline_bytes);
-        let span: usize = kept * (PAGE_BYTES / (INNER_ROW_BYTES + row_key_bytes) + 2);
-        let span: usize = if is_sparse && span <= SPAN_MAX { span } else { kept };
-        let groups_max: usize = layout.capacity_bytes() as usize / PAGE_BYTES * groups_percent / 100;
+        let key_bytes = key_bytes.min(layout.key_bytes());
+        let row_key_bytes = key_bytes.min(KEY_BYTES_MAX);
+        let inline_bytes = if value_bytes > 320 { 0 } else { value_bytes };
+        let kept = PAGE_BYTES / (LEAF_ROW_BYTES + row_key_bytes + inline_bytes);
+        let span = kept * (PAGE_BYTES / (INNER_ROW_BYTES + row_key_bytes) + 2);
+        let span = if is_sparse && span <= SPAN_MAX { span } else { kept };
+        let groups_max = layout.capacity_bytes() as usize / PAGE_BYTES * groups_percent / 100;
         Self {
             layout: *layout,
             key_bytes,
@@ -116,9 +116,9 @@ impl Pattern {
 
     fn key(&self, number: usize) -> &[u8] {
         self.keys[number].get_or_init(|| {
-            let is_short: bool = number % 2 == 1 && self.short_insert_bytes.is_some();
-            let key_bytes: usize = if is_short { SHORT_KEY_BYTES } else { self.key_bytes };
-            let mut key: Vec<u8> = vec![b'a'; key_bytes];
+            let is_short = number % 2 == 1 && self.short_insert_bytes.is_some();
+            let key_bytes = if is_short { SHORT_KEY_BYTES } else { self.key_bytes };
+            let mut key = vec![b'a'; key_bytes];
             // A short key follows the long ones of its group.
             key[3] += u8::from(is_short);
             if !self.shares_prefix {
@@ -135,7 +135,7 @@ impl Pattern {
 
     /// The puts of this size that one request holds, beside a deletion.
     fn puts_max(&self, key_and_value_bytes: usize) -> usize {
-        let bytes: usize = self.layout.request_bytes() - 2 * (self.key_bytes + OP_BYTES);
+        let bytes = self.layout.request_bytes() - 2 * (self.key_bytes + OP_BYTES);
         (bytes / (key_and_value_bytes + OP_BYTES)).min(self.layout.list_length() - 1)
     }
 }
@@ -189,7 +189,7 @@ impl<'a> Filler<'a> {
 
     /// The request that follows the `last` one, which has ended.
     pub(crate) fn next(&mut self, last: Option<&Call>, rng: &mut Rng) -> Option<PlannedRequest<'a>> {
-        let is_refused: bool = match last.and_then(|last| last.result) {
+        let is_refused = match last.and_then(|last| last.result) {
             None | Some(Ok(())) => false,
             Some(Err(Failure::Full)) => true,
             Some(Err(failure)) => panic!("{failure}"),
@@ -199,14 +199,15 @@ impl<'a> Filler<'a> {
         {
             self.lease = lease;
         }
-        let (pattern, phase): (&'a Pattern, Phase) = (self.pattern, self.phases[usize::from(is_refused)]);
-        let (planned, phases): (PlannedRequest<'a>, [Phase; 2]) = match phase {
+        let pattern = self.pattern;
+        let phase = self.phases[usize::from(is_refused)];
+        let (planned, phases) = match phase {
             Phase::Grant => (
                 PlannedRequest::Control(Control::Grant(u64::MAX)),
                 [Phase::Private { slot: 0 }; 2],
             ),
             Phase::Private { slot } if slot < pattern.private_slots => {
-                let value: &[u8] = &VALUE[..pattern.layout.request_bytes() - OP_BYTES];
+                let value = &VALUE[..pattern.layout.request_bytes() - OP_BYTES];
                 let set = Extension::SetPrivate { slot, value };
                 (
                     PlannedRequest::Extension(set),
@@ -254,10 +255,11 @@ impl<'a> Filler<'a> {
             value_bytes,
             ..
         } = *self.pattern;
-        let start: usize = next - next % span;
-        let end: usize =
-            (next + self.pattern.puts_max(self.pattern.key_bytes + value_bytes)).min(start + span);
-        let mut ops = Vec::from_iter((next..end).map(|index| self.put(2 * index, value_bytes)));
+        let start = next - next % span;
+        let end = (next + self.pattern.puts_max(self.pattern.key_bytes + value_bytes)).min(start + span);
+        let mut ops: Vec<_> = (next..end)
+            .map(|index| self.put(2 * index, value_bytes))
+            .collect();
         if end == start + span && start > 0 {
             ops.push(self.delete(start - span + kept, start));
         }
@@ -277,23 +279,25 @@ impl<'a> Filler<'a> {
     /// Each refusal leads to a slightly easier try, so the admitted transaction is near the limit.
     fn scatter(&self, round: usize, count: usize, rng: &mut Rng) -> (PlannedRequest<'a>, [Phase; 2]) {
         let Pattern { span, kept, .. } = *self.pattern;
-        let value_bytes: usize = self
+        let value_bytes = self
             .pattern
             .short_insert_bytes
             .unwrap_or([0, self.pattern.value_bytes][rng.usize(..2)]);
-        let count: usize = count.min(self.pattern.puts_max(self.pattern.key(1).len() + value_bytes));
-        let (first, index): (usize, usize) = (rng.usize(..=self.groups - count), rng.usize(..kept));
+        let count = count.min(self.pattern.puts_max(self.pattern.key(1).len() + value_bytes));
+        let first = rng.usize(..=self.groups - count);
+        let index = rng.usize(..kept);
         let puts = (first..first + count).map(|group| self.put(2 * (group * span + index) + 1, value_bytes));
         let admitted = Phase::Scatter {
             round: round + 1,
             count: self.groups,
         };
-        let refused: Phase = match self.pattern.shrinks {
-            true => Phase::Shrink { round },
-            false => Phase::Scatter {
+        let refused = if self.pattern.shrinks {
+            Phase::Shrink { round }
+        } else {
+            Phase::Scatter {
                 round,
                 count: count * 7 / 8,
-            },
+            }
         };
         (txn(puts.collect()), [admitted, refused])
     }

@@ -17,7 +17,7 @@ fn plan(blocks: u64) -> Layout {
 }
 
 fn world(seed: u64, has_seats: bool, rules: Rules) -> World {
-    let layout: Layout = if has_seats {
+    let layout = if has_seats {
         plan(BLOCKS).with_seats()
     } else {
         plan(BLOCKS)
@@ -41,7 +41,7 @@ fn dimensions(world: &mut World) -> Dimensions {
 }
 
 fn begin_growth(world: &mut World, blocks: u64) -> Result<Layout, GrowthRefusal> {
-    let new: Layout = dimensions(world)
+    let new = dimensions(world)
         .layout
         .grown_online(blocks, &plan(blocks))
         .unwrap();
@@ -50,9 +50,9 @@ fn begin_growth(world: &mut World, blocks: u64) -> Result<Layout, GrowthRefusal>
 
 /// Completes an interrupted growth first, if the store insists.
 fn grow(world: &mut World, blocks: u64) {
-    let new: Layout = begin_growth(world, blocks).unwrap_or_else(|refusal| {
+    let new = begin_growth(world, blocks).unwrap_or_else(|refusal| {
         assert_eq!(refusal, GrowthRefusal::Unfinished);
-        let planned: Layout = dimensions(world).planned.unwrap();
+        let planned = dimensions(world).planned.unwrap();
         world.store().grow(planned).unwrap();
         begin_growth(world, blocks).unwrap()
     });
@@ -85,10 +85,10 @@ fn assert_keys(world: &mut World, count: u32) {
 #[test]
 fn online_growth_raises_capacity_and_request_limit() {
     let mut world = world(1, false, Rules::ALL);
-    let before: u32 = fill(&mut world, 0);
+    let before = fill(&mut world, 0);
     // The zones grow too, and the map takes a second block.
-    let like: Layout = Layout::plan_large(20_000, Some(50_000)).unwrap();
-    let new: Layout = world.layout.grown_online(20_000, &like).unwrap();
+    let like = Layout::plan_large(20_000, Some(50_000)).unwrap();
+    let new = world.layout.grown_online(20_000, &like).unwrap();
     world.store().grow(new).unwrap();
     assert_eq!(dimensions(&mut world).layout, new);
     for number in before..before + 30 {
@@ -102,8 +102,9 @@ fn online_growth_raises_capacity_and_request_limit() {
 
 /// Returns whether the growth had ended before the crash.
 fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
-    let (mut world, mut calls) = (world(steps, has_seats, rules), Vec::new());
-    let new: Layout = begin_growth(&mut world, 700).unwrap();
+    let mut world = world(steps, has_seats, rules);
+    let mut calls = Vec::new();
+    let new = begin_growth(&mut world, 700).unwrap();
     for _ in 0..steps {
         if world.nodes[1].client.free_lane().is_some() {
             calls.push(world.begin(
@@ -113,7 +114,7 @@ fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
         }
         world.step();
     }
-    let has_ended: bool = world.store().dimensions().is_some();
+    let has_ended = world.store().dimensions().is_some();
     world.fail_over();
     if dimensions(&mut world).layout != new {
         assert!(!has_ended);
@@ -130,7 +131,7 @@ fn crash_after(steps: u64, has_seats: bool, rules: Rules) -> bool {
 #[test]
 fn crash_at_any_growth_step_neither_loses_nor_repeats_requests() {
     for has_seats in [false, true] {
-        let steps: Option<u64> = (0..2_000)
+        let steps = (0..2_000)
             .step_by(2)
             .find(|&steps| crash_after(steps, has_seats, Rules::ALL));
         assert!(steps > Some(50), "{steps:?}");
@@ -156,10 +157,12 @@ fn resume_after_two_growths(kind: Kind, rules: Rules) {
     });
     world.pause(SeatNumber::One, u32::MAX);
     world.elect_in(Some(SeatNumber::Two));
-    (0..2).for_each(|node| world.disconnect(node));
+    for node in 0..2 {
+        world.disconnect(node);
+    }
     grow(&mut world, 900);
     grow(&mut world, 1_400);
-    let count: u32 = fill(&mut world, 0);
+    let count = fill(&mut world, 0);
     world.pause(SeatNumber::One, 0);
     world.run_for(Duration::from_millis(100));
     world.fail_over();
@@ -193,7 +196,8 @@ fn stale_labels_from_before_growth_are_ignored_and_rewritten() {
     let labels = |world: &mut World| tools::Codec::LABELS.map(|at| (at, world.device.block(at).clone()));
     let old = labels(&mut world);
     grow(&mut world, 700);
-    let (new, grown) = (labels(&mut world), dimensions(&mut world));
+    let new = labels(&mut world);
+    let grown = dimensions(&mut world);
     assert!(old != new);
     world.device.blocks.extend(old);
     world.fail_over();
@@ -221,15 +225,15 @@ fn online_growth_count_is_limited_and_reset_by_offline_growth() {
     let mut world = world(5, false, Rules::ALL);
     assert_eq!(plan(BLOCKS).in_third_format().grown_online(700, &plan(700)), None);
     for count in 1..=ONLINE_GROWTHS_MAX as u64 {
-        let old: Layout = dimensions(&mut world).layout;
+        let old = dimensions(&mut world).layout;
         world
             .store()
             .grow(old.grown_online(BLOCKS + 200 * count, &old).unwrap())
             .unwrap();
     }
-    let last: Layout = dimensions(&mut world).layout;
+    let last = dimensions(&mut world).layout;
     assert_eq!(last.grown_online(20_000, &last), None);
-    let offline: Layout = last.grown(20_000, &last).unwrap();
+    let offline = last.grown(20_000, &last).unwrap();
     assert_eq!(offline.online_growths(), 0);
     assert_eq!(world.store().grow(offline), Err(GrowthRefusal::Unrelated));
 }

@@ -13,7 +13,7 @@ static VALUE: [u8; 20_000] = [7; _];
 
 /// Overwrites one key with this percentage of the quota. Returns the last revision.
 fn churn(world: &mut World, percent: u64) -> u64 {
-    let puts: u64 = world.layout.capacity_bytes() * percent / 100 / VALUE.len() as u64;
+    let puts = world.layout.capacity_bytes() * percent / 100 / VALUE.len() as u64;
     let revision: u64 = (0..puts).fold(0, |_, _| put(world, b"busy", &VALUE));
     world.run_for(Duration::from_secs(11));
     revision
@@ -21,15 +21,15 @@ fn churn(world: &mut World, percent: u64) -> u64 {
 
 #[test]
 fn history_fills_the_free_space_without_raising_the_usage() {
-    let mut world: World = large(900);
+    let mut world = large(900);
     churn(&mut world, 85);
-    let before: Usage = usage(&mut world);
+    let before = usage(&mut world);
     assert_eq!(
         (before.oldest, status(&mut world).young_revisions_dropped),
         (1, 0)
     );
     churn(&mut world, 150);
-    let after: Usage = usage(&mut world);
+    let after = usage(&mut world);
     assert!(after.used_bytes == before.used_bytes && after.used_bytes < 30_000);
     assert!((before.history_bytes..=after.history_bytes_max).contains(&after.history_bytes));
     assert_eq!(status(&mut world).young_revisions_dropped, after.oldest - 1);
@@ -37,11 +37,11 @@ fn history_fills_the_free_space_without_raising_the_usage() {
 
 #[test]
 fn puts_shrink_history_but_fragmentation_does_not() {
-    let mut world: World = large(900);
+    let mut world = large(900);
     churn(&mut world, 120);
     Shape::random(20, 300).fill(&mut world, 0..u32::MAX);
     world.run_for(Duration::from_secs(1));
-    let full: Usage = usage(&mut world);
+    let full = usage(&mut world);
     assert!(full.used_bytes * 100 > full.used_bytes_max * 99, "{full:?}");
     assert!(full.history_bytes * 100 > full.used_bytes_max * 4, "{full:?}");
 }
@@ -49,8 +49,8 @@ fn puts_shrink_history_but_fragmentation_does_not() {
 #[test]
 fn dropped_revision_count_excludes_old_and_compacted_history() {
     for (seconds, compacts, is_counted) in [(270, false, true), (300, false, false), (0, true, false)] {
-        let mut world: World = large(900);
-        let revision: u64 = churn(&mut world, 70);
+        let mut world = large(900);
+        let revision = churn(&mut world, 70);
         world.run_for(Duration::from_secs(seconds));
         if compacts {
             control(&mut world, Control::Compact(revision)).unwrap();
@@ -69,11 +69,12 @@ fn dropped_revision_count_excludes_old_and_compacted_history() {
 fn fixed_size_history_neither_grows_nor_shrinks() {
     const SIZE: u64 = 500_000;
     let mut world = World::new(1, large(900).layout.with_history(SIZE), Machine::LARGE, 1);
-    let (revision, shape) = (churn(&mut world, 70), Shape::sorted(20, 3000));
+    let revision = churn(&mut world, 70);
+    let shape = Shape::sorted(20, 3000);
     let has_size = |usage: Usage| (SIZE * 9 / 10..=SIZE).contains(&usage.history_bytes);
     assert!(has_size(usage(&mut world)) && status(&mut world).young_revisions_dropped > 0);
-    let count: u32 = shape.fill(&mut world, 0..u32::MAX);
-    let full: Usage = usage(&mut world);
+    let count = shape.fill(&mut world, 0..u32::MAX);
+    let full = usage(&mut world);
     assert!(
         has_size(full) && full.used_bytes * 100 > full.used_bytes_max * 99,
         "{full:?}"
@@ -84,11 +85,11 @@ fn fixed_size_history_neither_grows_nor_shrinks() {
 
 #[test]
 fn deletions_that_outgrow_the_history_report_exact_counts() {
-    let mut world: World = large(900);
-    let count: u32 = Shape::sorted(200, 20).fill(&mut world, 0..u32::MAX);
+    let mut world = large(900);
+    let count = Shape::sorted(200, 20).fill(&mut world, 0..u32::MAX);
     world.stop_cleanly();
     world.elect();
-    let first_256: Vec<u8> = [&[b'x'; 196][..], &[0; 3]].concat();
+    let first_256 = [&[b'x'; 196][..], &[0; 3]].concat();
     let deletions = [Keys::Prefix(&first_256), Keys::One(b"none"), Keys::From(&[])].map(|keys| Op::Delete {
         keys,
         previous: false,
@@ -115,7 +116,8 @@ fn large_put_succeeds_after_delete_that_fills_store() {
         world.fail_over();
         usage(&mut world);
     }
-    let (value, previous) = (vec![1; 390_000], false);
+    let value = vec![1; 390_000];
+    let previous = false;
     let ops = [
         Op::Delete {
             keys: Keys::From(&[]),

@@ -33,10 +33,10 @@ fn bare_metal_memory_serves_ten_thousand_items() {
     let layout = Layout::plan_for(sizes::STORE_BLOCKS_MAX, sizes::REQUEST_BYTES).unwrap();
     assert!(2 * layout.map_bytes() <= sizes::MAP_BYTES);
     let mut world = World::new(1, layout, IMAGE, 1);
-    let mut items = Vec::from_iter((0..ITEMS).map(|number| (key(number), value(number))));
+    let mut items: Vec<_> = (0..ITEMS).map(|number| (key(number), value(number))).collect();
     world.rng.shuffle(&mut items);
     for batch in items.chunks(BATCH) {
-        let puts = Vec::from_iter(batch.iter().map(|(key, value)| Op::put(key, value)));
+        let puts: Vec<_> = batch.iter().map(|(key, value)| Op::put(key, value)).collect();
         assert_eq!(world.execute(0, &Request::of(&puts)).result, Some(Ok(())));
     }
     world.fail_over();

@@ -25,7 +25,8 @@ fn lease_expires_on_time_across_leader_changes() {
         let lease = grant(&mut world, TIME.as_millis_ceil());
         put_with(&mut world, 0, b"k", lease).unwrap();
         world.run_for(Duration::from_secs(3));
-        let (mut earliest_end, mut rounds) = (world.now + TIME, 0);
+        let mut earliest_end = world.now + TIME;
+        let mut rounds = 0;
         control(&mut world, Control::KeepAlive(lease)).unwrap();
         while exists(&mut world, b"k") {
             end(&mut world);
@@ -77,7 +78,8 @@ fn chosen_lease_id_is_unique_and_skipped_by_allocator() {
 #[test]
 fn lease_key_listing_is_paginated() {
     let mut world = world(1000, Machine::SMALLEST);
-    let (lease, other) = (grant(&mut world, 60_000), grant(&mut world, 60_000));
+    let lease = grant(&mut world, 60_000);
+    let other = grant(&mut world, 60_000);
     let padded = |number| {
         [
             key(number),
@@ -85,11 +87,13 @@ fn lease_key_listing_is_paginated() {
         ]
         .concat()
     };
-    let mut keys = Vec::from_iter((0..45).map(padded));
-    keys.iter()
-        .for_each(|key| put_with(&mut world, 0, key, lease).unwrap());
+    let mut keys: Vec<_> = (0..45).map(padded).collect();
+    for key in &keys {
+        put_with(&mut world, 0, key, lease).unwrap();
+    }
     put_with(&mut world, 0, &keys.remove(3), other).unwrap();
-    let (mut found, mut has_more) = (Vec::new(), true);
+    let mut found = Vec::new();
+    let mut has_more = true;
     while has_more {
         let above = keys[..found.len()].last().map_or(&[][..], Vec::as_slice);
         found.extend(execute(&mut world, Extension::KeysOf { lease, above }).lines);
@@ -97,10 +101,9 @@ fn lease_key_listing_is_paginated() {
     }
     assert_eq!(
         found,
-        Vec::from_iter(
-            keys.iter()
-                .map(|key| format!("Found {} c0 m0 v0 l{} ", abbreviate(key), lease.0))
-        )
+        keys.iter()
+            .map(|key| format!("Found {} c0 m0 v0 l{} ", abbreviate(key), lease.0))
+            .collect::<Vec<_>>()
     );
 }
 

@@ -32,7 +32,8 @@ fn has_checkpoint_batch(world: &mut World) -> bool {
 
 #[test]
 fn checkpoint_writes_wait_for_pending_log_write() {
-    let (mut world, mut held) = (world(4_000, Machine::LARGE), 0);
+    let mut world = world(4_000, Machine::LARGE);
+    let mut held = 0;
     for _ in 0..20_000 {
         keep_busy(&mut world);
         let Some(index) = world.in_flight().iter().position(is_of_log) else {

@@ -19,10 +19,13 @@ fn log_blocks(world: &World) -> Vec<u64> {
 
 /// The leader dies just after its last response. Counts the single corruptions that change a read.
 fn harmful_corruptions(mut world: World) -> usize {
-    (0..7).for_each(|number| _ = put(&mut world, &key(number), &vec![7; number as usize * 800]));
-    let (intact, mut blocks) = (world.device.clone(), log_blocks(&world));
+    for number in 0..7 {
+        put(&mut world, &key(number), &vec![7; number as usize * 800]);
+    }
+    let intact = world.device.clone();
+    let mut blocks = log_blocks(&world);
     // Also the blocks past the end, and the ring of the successor.
-    blocks = Vec::from_iter(blocks[0]..blocks[blocks.len() - 1] + 100);
+    blocks = (blocks[0]..blocks[blocks.len() - 1] + 100).collect();
     let expected = read_all(&mut world, 0, false).lines;
     let corruptions = blocks.into_iter().flat_map(|at| [(at, false), (at, true)]);
     let is_harmful = |&(at, is_readable): &(u64, bool)| {
@@ -30,9 +33,10 @@ fn harmful_corruptions(mut world: World) -> usize {
         let call = world.begin(0, &Request::of(&[Op::Range(Range::of(Keys::From(&[])))]));
         // The block stays bad, whatever is written to it.
         while world.call(0, call).result.is_none() {
-            match is_readable {
-                true => world.device.block(at)[2000] = 0x99,
-                false => _ = world.device.unreadable.insert(at),
+            if is_readable {
+                world.device.block(at)[2000] = 0x99;
+            } else {
+                _ = world.device.unreadable.insert(at);
             }
             world.step();
         }
@@ -64,7 +68,9 @@ fn largest_requests_fit_smallest_log_across_failovers() {
     let mut world = World::new(1, layout, Machine::SMALLEST, 1);
     for round in 0..60 {
         let call = world.begin(0, &Request::of(&[Op::put(b"k", &value)]));
-        (0..round * 4).for_each(|_| world.step());
+        for _ in 0..round * 4 {
+            world.step();
+        }
         world.fail_over();
         world.run_until(|world| world.call(0, call).result.is_some());
         assert_eq!(world.call(0, call).outcome, Some((round + 2, true)));
@@ -74,12 +80,14 @@ fn largest_requests_fit_smallest_log_across_failovers() {
 #[test]
 fn log_is_not_needed_after_clean_stop() {
     for mut world in [world(1000, Machine::SMALLEST), first_format(1000, Machine::LARGE)] {
-        (0..5).for_each(|number| _ = put(&mut world, &key(number), b"answered"));
+        for number in 0..5 {
+            put(&mut world, &key(number), b"answered");
+        }
         let expected = read_all(&mut world, 0, false).lines;
         world.stop_cleanly();
-        log_blocks(&world)
-            .into_iter()
-            .for_each(|at| world.device.block(at).fill(0));
+        for at in log_blocks(&world) {
+            world.device.block(at).fill(0);
+        }
         assert_eq!(read_all(&mut world, 0, false).lines, expected);
     }
 }

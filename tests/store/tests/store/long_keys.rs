@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 use fastrand::Rng;
 use ostrakon_core::Duration;
 use ostrakon_core::format::Kind;
-use ostrakon_core::store::tools::{COPIES, Codec, Link, NODES, Root, branch_bytes};
+use ostrakon_core::store::tools::{COPIES, Link, NODES, Root, branch_bytes};
 use ostrakon_core::store::*;
 use ostrakon_seeds::seeds;
 use ostrakon_store_tests::holders::codec;
@@ -38,7 +38,8 @@ fn world(blocks: u64, request_bytes: usize, machine: Machine) -> World {
 
 /// Each key forks from an earlier one. Most forks and ends lie at or beside the end of a segment.
 fn forking_keys(seed: u64, count: usize) -> Vec<Vec<u8>> {
-    let (mut rng, mut keys) = (Rng::with_seed(seed), vec![vec![b'a']]);
+    let mut rng = Rng::with_seed(seed);
+    let mut keys = vec![vec![b'a']];
     let length = |rng: &mut Rng| match rng.u8(..8) {
         0 => rng.usize(1..40),
         1 => rng.usize(1..=LARGE_KEY_BYTES_MAX),
@@ -46,7 +47,7 @@ fn forking_keys(seed: u64, count: usize) -> Vec<Vec<u8>> {
         _ => KEY_BYTES_MAX - 1 + 512 * [0, 0, 1, 2, 6][rng.usize(..5)] + rng.usize(..4),
     };
     while keys.len() < count {
-        let mut key: Vec<u8> = keys[rng.usize(..keys.len())].clone();
+        let mut key = keys[rng.usize(..keys.len())].clone();
         key.truncate(length(&mut rng) - 1);
         key.resize(
             length(&mut rng).max(key.len() + 1),
@@ -61,7 +62,7 @@ fn forking_keys(seed: u64, count: usize) -> Vec<Vec<u8>> {
 
 /// The longest key, with a number at this offset.
 fn longest(number: u64, offset: usize) -> Vec<u8> {
-    let mut key: Vec<u8> = vec![b'x'; LARGE_KEY_BYTES_MAX];
+    let mut key = vec![b'x'; LARGE_KEY_BYTES_MAX];
     key[offset..][..8].copy_from_slice(&number.to_be_bytes());
     key
 }
@@ -75,7 +76,7 @@ fn watch(keys: Keys<'_>) -> Watch<'_> {
 }
 
 fn newest_checkpoint(world: &mut World) -> Root {
-    let codec: Codec = codec(&world.state, &mut world.device);
+    let codec = codec(&world.state, &mut world.device);
     let checkpoints = codec
         .root_blocks()
         .filter_map(|at| codec.read_root(world.device.block(at), at));
@@ -86,11 +87,12 @@ fn newest_checkpoint(world: &mut World) -> Root {
 
 /// Runs until `is_done`, and cuts the power after each of the first checkpoints. Returns their number.
 fn cut_after_checkpoints(world: &mut World, is_done: impl Fn(&World) -> bool) -> u32 {
-    let (mut tree, mut cuts) = (newest_checkpoint(world).tree, 0);
+    let mut tree = newest_checkpoint(world).tree;
+    let mut cuts = 0;
     while !is_done(world) {
-        let writes: u64 = world.writes;
+        let writes = world.writes;
         world.run_until(|world| is_done(world) || world.writes > writes);
-        let newest: Link = newest_checkpoint(world).tree;
+        let newest = newest_checkpoint(world).tree;
         if cuts < 8 && std::mem::replace(&mut tree, newest) != newest {
             world.fail_over();
             cuts += 1;
@@ -106,9 +108,10 @@ pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
     world.run_for(Duration::from_secs(12));
     put(world, b"k", b"");
     world.stop_cleanly();
-    let codec: Codec = codec(&world.state, &mut world.device);
+    let codec = codec(&world.state, &mut world.device);
 
-    let (mut links, mut tables) = (vec![newest_checkpoint(world).tree], Vec::new());
+    let mut links = vec![newest_checkpoint(world).tree];
+    let mut tables = Vec::new();
     while let Some(Link { place, .. }) = links.pop() {
         let (page, _) = codec
             .read_page(world.device.block(codec.page_block(place)), place)
@@ -118,7 +121,7 @@ pub(crate) fn tables_with_tries(world: &mut World) -> Vec<u8> {
             continue;
         }
         for (row, _) in page.rows() {
-            let row: &[u8] = row.strip_prefix(&COPIES).unwrap_or(row);
+            let row = row.strip_prefix(&COPIES).unwrap_or(row);
             tables.extend(
                 row.strip_prefix(&NODES)
                     .or(branch_bytes(row).map(|_| row))
@@ -139,34 +142,38 @@ fn long_key_responses_match_reference_map() {
             None,
         )
     };
-    let failed = Vec::from_iter(
-        seeds(0..12)
-            .filter(|&seed| catch_unwind(|| run(seed)).is_err())
-            .take(3),
-    );
+    let failed: Vec<_> = seeds(0..12)
+        .filter(|&seed| catch_unwind(|| run(seed)).is_err())
+        .take(3)
+        .collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
 /// The zone of this store is so small that checkpoints begin between the rows of one key.
 #[test]
 fn power_cuts_leave_no_unreachable_keys_or_orphan_branches() {
-    let (mut world, mut oracle, mut cuts) = (world(1200, 40_000, Machine::SMALLEST), Oracle::new(), 0);
+    let mut world = world(1200, 40_000, Machine::SMALLEST);
+    let mut oracle = Oracle::new();
+    let mut cuts = 0;
     let leases: [LeaseId; 16] = [(); _].map(|()| grant(&mut world, u64::MAX));
     let mut execute = |request: Request<'_>| {
-        let call: usize = world.begin(0, &request);
+        let call = world.begin(0, &request);
         cuts += cut_after_checkpoints(&mut world, |world| world.call(0, call).result.is_some());
         world.call(0, call).clone()
     };
     for (round, lease) in (0..).zip(leases) {
-        let keys = Vec::from_iter(
-            (0..8).map(|index| longest(index * 100 + round, [0, 0, 2000][index as usize % 3])),
-        );
-        let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
-            key,
-            value: b"v",
-            lease,
-            previous: false,
-        }));
+        let keys: Vec<_> = (0..8)
+            .map(|index| longest(index * 100 + round, [0, 0, 2000][index as usize % 3]))
+            .collect();
+        let puts: Vec<_> = keys
+            .iter()
+            .map(|key| Op::Put {
+                key,
+                value: b"v",
+                lease,
+                previous: false,
+            })
+            .collect();
         assert_eq!(execute(Request::of(&puts)).lines, oracle.execute(&puts));
     }
     let read = [Op::Range(Range::of(ALL))];
@@ -201,7 +208,7 @@ fn power_cuts_leave_no_unreachable_keys_or_orphan_branches() {
 #[test]
 fn long_keys_fill_and_empty_store_with_smallest_cache() {
     for offset in [0, LARGE_KEY_BYTES_MAX - 8] {
-        let mut world: World = world(600, 10_000, Machine::SMALLEST);
+        let mut world = world(600, 10_000, Machine::SMALLEST);
         let fits = |&number: &u64| {
             put_with(
                 &mut world,
@@ -211,7 +218,7 @@ fn long_keys_fill_and_empty_store_with_smallest_cache() {
             )
             .is_ok()
         };
-        let count: usize = (0..).take_while(fits).count();
+        let count = (0..).take_while(fits).count();
         assert!(count > 50, "{count}");
         world.fail_over();
         assert_eq!(
@@ -228,25 +235,28 @@ fn long_keys_fill_and_empty_store_with_smallest_cache() {
 
 #[test]
 fn lease_key_listing_stays_ordered_across_failovers() {
-    let (mut world, mut keys) = (world(3000, 10_000, Machine::SMALLEST), forking_keys(1, 25));
-    let lease: LeaseId = grant(&mut world, u64::MAX);
-    keys.iter()
-        .for_each(|key| put_with(&mut world, 0, key, lease).unwrap());
+    let mut world = world(3000, 10_000, Machine::SMALLEST);
+    let mut keys = forking_keys(1, 25);
+    let lease = grant(&mut world, u64::MAX);
+    for key in &keys {
+        put_with(&mut world, 0, key, lease).unwrap();
+    }
     put(&mut world, &keys.pop().unwrap(), b"no lease");
     keys.sort();
-    let (mut listed, mut cuts) = (0, 0);
+    let mut listed = 0;
+    let mut cuts = 0;
     loop {
         let above: &[u8] = keys[..listed].last().map_or(&[], |key| key);
         let mut bytes: Vec<u8> = vec![0; 11 + above.len()];
         Extension::KeysOf { lease, above }.encode(&mut bytes).unwrap();
-        let call: usize = world.begin_bytes(0, bytes);
+        let call = world.begin_bytes(0, bytes);
         world.run_until(|world| {
             world.call(0, call).result.is_some() || !world.call(0, call).long_key.is_empty()
         });
         cuts += u32::from(world.call(0, call).result.is_none());
         world.fail_over();
         let Call { mut lines, .. } = world.finish(0, call);
-        let has_more: bool = lines.pop().unwrap().ends_with("true");
+        let has_more = lines.pop().unwrap().ends_with("true");
         for line in lines {
             assert!(
                 line.starts_with(&format!("Found {} ", abbreviate(&keys[listed]))),
@@ -262,7 +272,7 @@ fn lease_key_listing_stays_ordered_across_failovers() {
 
 #[test]
 fn client_without_long_key_support_gets_error() {
-    let mut world: World = world(1000, 10_000, Machine::LARGE);
+    let mut world = world(1000, 10_000, Machine::LARGE);
     world.nodes[1].client.application.takes_long_keys = false;
     for length in [KEY_BYTES_MAX, KEY_BYTES_MAX + 1] {
         put(&mut world, &vec![b'x'; length], b"");
@@ -271,7 +281,7 @@ fn client_without_long_key_support_gets_error() {
         Request::of(&[Op::Range(Range::of(ALL))]),
         Request::Watch(watch(ALL)),
     ] {
-        let call: Call = world.execute(1, &request);
+        let call = world.execute(1, &request);
         assert_eq!(
             (call.result, call.lines.len()),
             (Some(Err(Failure::Malformed)), 1)
@@ -285,12 +295,14 @@ fn client_without_long_key_support_gets_error() {
 
 #[test]
 fn long_key_watches_do_not_block_large_requests() {
-    let mut world: World = world(1000, 10_000, Machine::LARGE);
-    let keys: [Vec<u8>; 4] = [0, 1, 2, 3].map(|number| longest(number, 4000));
+    let mut world = world(1000, 10_000, Machine::LARGE);
+    let keys = [0, 1, 2, 3].map(|number| longest(number, 4000));
     let watches =
         [0, 1, 2].map(|at| world.begin(1, &Request::Watch(watch(Keys::Between(&keys[at], &keys[at + 1])))));
     world.run_for(Duration::from_secs(1));
-    keys.iter().for_each(|key| _ = put(&mut world, key, &[7; 5800]));
+    for key in &keys {
+        put(&mut world, key, &[7; 5800]);
+    }
     world.run_for(Duration::from_secs(1));
     for (call, key) in watches.into_iter().zip(&keys) {
         let lines: &[String] = &world.call(1, call).lines;
@@ -303,31 +315,32 @@ fn long_key_watches_do_not_block_large_requests() {
 
 #[test]
 fn operations_in_largest_transaction_see_earlier_ones() {
-    let mut world: World = world(8000, 400_000, Machine::LARGE);
-    let keys = Vec::from_iter(
-        (0..100)
-            .map(key)
-            .chain([vec![b'x'; KEY_BYTES_MAX], longest(0, 0)]),
-    );
-    let values = Vec::from_iter(
-        (0..LARGE_LIST_LENGTH_MAX).map(|index| vec![index as u8; [1, 320, 320, 321][index % 4]]),
-    );
-    let ops =
-        Vec::from_iter(values.iter().zip(keys.iter().cycle()).zip(0..).map(
-            |((value, key), index)| match index % 7 {
-                0 => Op::get(key),
-                1 => Op::Delete {
-                    keys: Keys::One(key),
-                    previous: true,
-                },
-                _ => Op::Put {
-                    key,
-                    value,
-                    lease: LeaseId::NONE,
-                    previous: true,
-                },
+    let mut world = world(8000, 400_000, Machine::LARGE);
+    let keys: Vec<_> = (0..100)
+        .map(key)
+        .chain([vec![b'x'; KEY_BYTES_MAX], longest(0, 0)])
+        .collect();
+    let values: Vec<_> = (0..LARGE_LIST_LENGTH_MAX)
+        .map(|index| vec![index as u8; [1, 320, 320, 321][index % 4]])
+        .collect();
+    let ops: Vec<_> = values
+        .iter()
+        .zip(keys.iter().cycle())
+        .zip(0..)
+        .map(|((value, key), index)| match index % 7 {
+            0 => Op::get(key),
+            1 => Op::Delete {
+                keys: Keys::One(key),
+                previous: true,
             },
-        ));
+            _ => Op::Put {
+                key,
+                value,
+                lease: LeaseId::NONE,
+                previous: true,
+            },
+        })
+        .collect();
     let is_missing = Compare {
         keys: Keys::One(b"k"),
         relation: Relation::Equal,
@@ -338,11 +351,12 @@ fn operations_in_largest_transaction_see_earlier_ones() {
         then: &ops,
         otherwise: &[],
     };
-    let (mut oracle, call) = (Oracle::new(), world.begin(0, &request));
+    let mut oracle = Oracle::new();
+    let call = world.begin(0, &request);
     world.run_until(|world| world.call(0, call).lines.len() > 700 || world.call(0, call).result.is_some());
     world.fail_over();
     assert_eq!(world.finish(0, call).lines, oracle.execute(&ops));
-    let call: usize = world.begin(1, &Request::Watch(watch(ALL)));
+    let call = world.begin(1, &Request::Watch(watch(ALL)));
     world.run_until(|world| world.call(1, call).through == 2);
     assert_eq!(world.call(1, call).lines, oracle.watch(&watch(ALL), 2));
 }
@@ -356,9 +370,9 @@ fn request_past_the_limits_of_its_volume_is_rejected() {
     .map(Result::unwrap)
     {
         let mut world = World::new(1, layout, Machine::LARGE, 1);
-        let lease: LeaseId = grant(&mut world, u64::MAX);
+        let lease = grant(&mut world, u64::MAX);
         for (excess, expected) in [(0, Some(Ok(()))), (1, Some(Err(Failure::Malformed)))] {
-            let key: Vec<u8> = vec![b'x'; layout.key_bytes() + excess];
+            let key = vec![b'x'; layout.key_bytes() + excess];
             let gets: Vec<Op<'_>> = vec![Op::get(b"k"); layout.list_length() + excess];
             for ops in [
                 &gets[..],
@@ -372,7 +386,7 @@ fn request_past_the_limits_of_its_volume_is_rejected() {
                 expected
             );
         }
-        let call: Call = world.execute(
+        let call = world.execute(
             0,
             &Request::Watch(watch(Keys::One(&vec![0; layout.key_bytes() + 1]))),
         );
@@ -382,13 +396,14 @@ fn request_past_the_limits_of_its_volume_is_rejected() {
 
 #[test]
 fn page_corruption_never_alters_long_key_or_stops_store() {
-    let mut world: World = world(1000, 10_000, Machine::LARGE);
-    forking_keys(2, 30)
-        .iter()
-        .for_each(|key| _ = put(&mut world, key, b"v"));
-    let expected: Vec<String> = read_all(&mut world, 0, false).lines;
+    let mut world = world(1000, 10_000, Machine::LARGE);
+    for key in &forking_keys(2, 30) {
+        _ = put(&mut world, key, b"v");
+    }
+    let expected = read_all(&mut world, 0, false).lines;
     world.stop_cleanly();
-    let (intact, mut continued) = (world.device.clone(), 0);
+    let intact = world.device.clone();
+    let mut continued = 0;
     for (&at, _) in intact
         .blocks
         .iter()
@@ -396,18 +411,23 @@ fn page_corruption_never_alters_long_key_or_stops_store() {
     {
         restart_on(&mut world, &intact);
         world.device.block(at)[2000] ^= 1;
-        let call: Call = read_all(&mut world, 0, false);
+        let call = read_all(&mut world, 0, false);
         if call.lines != expected {
             assert!(expected.starts_with(&call.lines));
             assert_eq!(call.result, Some(Err(Failure::Damaged(world.block_number(at)))));
-            let (salvaged, mut rest) = (read_all(&mut world, 0, true), expected.iter());
-            let found = Vec::from_iter(salvaged.lines.iter().filter(|line| line.starts_with("Found")));
+            let salvaged = read_all(&mut world, 0, true);
+            let mut rest = expected.iter();
+            let found: Vec<_> = salvaged
+                .lines
+                .iter()
+                .filter(|line| line.starts_with("Found"))
+                .collect();
             assert!(
                 salvaged.result == Some(Ok(())) && found.iter().all(|&line| rest.any(|other| other == line))
             );
             continued += u32::from(found.len() > call.lines.len());
         }
-        let new: Vec<u8> = longest(0, 0);
+        let new = longest(0, 0);
         for op in [Op::put(&new, b""), DELETE_ALL] {
             let result = world.execute(0, &Request::of(&[op])).result.unwrap();
             assert!(matches!(result, Ok(()) | Err(Failure::Damaged(_))), "{result:?}");

@@ -15,6 +15,7 @@ mod differential;
 mod disk_fault_runs;
 mod disk_faults;
 mod filler;
+mod forgeries;
 mod growth;
 mod history;
 mod image;

@@ -10,15 +10,15 @@ use crate::scenarios::{key, world};
 const KEYS: u64 = 100;
 
 fn put_all(world: &mut World, keys: &[u64], value: &[u8]) -> u64 {
-    let keys = Vec::from_iter(keys.iter().copied().map(key));
-    let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, value)));
+    let keys: Vec<_> = keys.iter().copied().map(key).collect();
+    let puts: Vec<_> = keys.iter().map(|key| Op::put(key, value)).collect();
     world.execute(0, &Request::of(&puts)).outcome.unwrap().0
 }
 
 /// A store with an empty cache, an old revision, and the lines of a range at that revision.
 fn changed_store(changes: &[u64], value_bytes: usize) -> (World, u64, Vec<String>) {
     let mut world = world(20_000, Machine::LARGE);
-    let revision = put_all(&mut world, &Vec::from_iter(0..KEYS), &vec![0; value_bytes]);
+    let revision = put_all(&mut world, &(0..KEYS).collect::<Vec<_>>(), &vec![0; value_bytes]);
     let lines = world.execute(0, &Request::of(&[at(0)])).lines;
     for keys in changes.chunks(50) {
         put_all(&mut world, keys, &vec![1; value_bytes]);
@@ -45,7 +45,7 @@ fn waits_and_reads(changes: &[u64], value_bytes: usize) -> (u64, u64) {
 
 fn scattered(count: u64) -> Vec<u64> {
     let mut random = fastrand::Rng::with_seed(1);
-    Vec::from_iter((0..count).map(|_| random.u64(..KEYS)))
+    (0..count).map(|_| random.u64(..KEYS)).collect()
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn historical_range_of_hot_keys_reads_little_history() {
 
 #[test]
 fn historical_range_cost_is_linear_for_sequential_changes() {
-    let in_turn = |each: u64| Vec::from_iter((0..KEYS * each).map(|change| change / each));
+    let in_turn = |each: u64| (0..KEYS * each).map(|change| change / each).collect::<Vec<_>>();
     let [few, many] = [5, 50].map(|each| waits_and_reads(&in_turn(each), 300).1);
     assert!(many <= 12 * few, "{few} {many}");
 }

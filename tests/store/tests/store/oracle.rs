@@ -107,7 +107,8 @@ impl Oracle {
     }
 
     fn change(&mut self, key: &[u8], version: Version) {
-        let (versions, modified) = (self.versions.entry(key.to_vec()).or_default(), self.revision + 1);
+        let versions = self.versions.entry(key.to_vec()).or_default();
+        let modified = self.revision + 1;
         self.changes.push((key.to_vec(), versions.len()));
         versions.push(Version { modified, ..version });
     }
@@ -119,18 +120,20 @@ impl Oracle {
 
     /// Executes a list of operations, and returns its response.
     pub(crate) fn execute(&mut self, ops: &[Op<'_>]) -> Vec<Line> {
-        let (changes, mut lines) = (self.changes.len(), Vec::new());
+        let changes = self.changes.len();
+        let mut lines = Vec::new();
         for op in ops {
             let revision = if let Op::Range(range) = op {
                 range.revision
             } else {
                 0
             };
-            let found = Vec::from_iter(
-                self.read(op.keys(), revision)
-                    .map(|(key, version)| (key.to_vec(), version.clone())),
-            );
-            let (mut count, mut more) = (found.len(), false);
+            let found: Vec<_> = self
+                .read(op.keys(), revision)
+                .map(|(key, version)| (key.to_vec(), version.clone()))
+                .collect();
+            let mut count = found.len();
+            let mut more = false;
             if let Op::Put { previous: true, .. } | Op::Delete { previous: true, .. } = op {
                 lines.extend(
                     found
@@ -167,9 +170,11 @@ impl Oracle {
                     );
                     count = 1;
                 }
-                Op::Delete { .. } => found
-                    .iter()
-                    .for_each(|(key, _)| self.change(key, Version::default())),
+                Op::Delete { .. } => {
+                    for (key, _) in &found {
+                        self.change(key, Version::default());
+                    }
+                }
             }
             lines.push(format!("done {count} {more}"));
         }
@@ -186,9 +191,9 @@ impl Oracle {
 
     pub(crate) fn revoke(&mut self, lease: LeaseId) {
         let changes = self.changes.len();
-        self.keys_of(lease)
-            .iter()
-            .for_each(|key| self.change(key, Version::default()));
+        for key in &self.keys_of(lease) {
+            self.change(key, Version::default());
+        }
         self.commit(changes);
     }
 
@@ -196,7 +201,8 @@ impl Oracle {
     pub(crate) fn watch(&self, watch: &Watch<'_>, through: u64) -> Vec<Line> {
         let mut lines = Vec::new();
         for (key, index) in self.changes.iter().filter(|(key, _)| has(watch.keys, key)) {
-            let (old, new) = (self.versions[key][..*index].last(), &self.versions[key][*index]);
+            let old = self.versions[key][..*index].last();
+            let new = &self.versions[key][*index];
             if (watch.from..=through).contains(&new.modified) {
                 let old = old.filter(|old| watch.previous && old.version > 0);
                 lines.extend(old.map(|old| old.line(Role::Previous, key, true)));

@@ -37,13 +37,15 @@ fn world_with_all_zones(seed: u64, layout: Layout, rules: Rules) -> World {
 
 /// Fills the store until the pattern ends, or the store is stuck. The oracle has every logged request.
 fn fill(world: &mut World, pattern: &Pattern) -> Oracle {
-    let (mut filler, mut oracle, mut rng) = (Filler::new(pattern), Oracle::new(), world.rng.fork());
+    let mut filler = Filler::new(pattern);
+    let mut oracle = Oracle::new();
+    let mut rng = world.rng.fork();
     let mut last: Option<Call> = None;
     while !world.notices.iter().any(is_out_of_pages)
         && let Some(planned) = filler.next(last.as_ref(), &mut rng)
     {
-        let call: usize = planned.begin(world, 0);
-        let call: &Call = last.insert(world.finish(0, call));
+        let call = planned.begin(world, 0);
+        let call = last.insert(world.finish(0, call));
         if let PlannedRequest::Txn(_, [ops, _]) = planned
             && call.result != Some(Err(Failure::Full))
         {
@@ -55,7 +57,7 @@ fn fill(world: &mut World, pattern: &Pattern) -> Oracle {
 
 fn assert_content(world: &mut World, mut oracle: Oracle) {
     let everything: [Op<'_>; 1] = [Op::Range(Range::of(Keys::From(&[])))];
-    let call: Call = world.execute(0, &Request::of(&everything));
+    let call = world.execute(0, &Request::of(&everything));
     assert_eq!(
         (call.result, call.outcome),
         (Some(Ok(())), Some((oracle.revision, true)))
@@ -66,23 +68,25 @@ fn assert_content(world: &mut World, mut oracle: Oracle) {
 /// Fills a store as releases up to 0.6.0 do. If it gets stuck, this many such leaders use up their zones too,
 /// before one of this release takes over. Returns whether the last of them was still stuck.
 fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders: u8) -> bool {
-    let mut world: World = world_with_all_zones(seed, layout, Rules::without(Rule::RecordFits));
-    let oracle: Oracle = fill(&mut world, pattern);
+    let mut world = world_with_all_zones(seed, layout, Rules::without(Rule::RecordFits));
+    let oracle = fill(&mut world, pattern);
     let is_stuck = |world: &World| world.notices.iter().any(is_out_of_pages);
     for _ in 0..old_leaders * u8::from(is_stuck(&world)) {
         world.notices.clear();
         world.fail_over();
         world.run_until(|world| !world.notices.is_empty());
     }
-    let was_stuck: bool = is_stuck(&world);
+    let was_stuck = is_stuck(&world);
     if was_stuck {
-        let refused: Call = world.execute(0, &Request::of(&[Op::get(b"k")]));
-        let failure: Failure = refused.result.unwrap().unwrap_err();
+        let refused = world.execute(0, &Request::of(&[Op::get(b"k")]));
+        let failure = refused.result.unwrap().unwrap_err();
         assert!(failure.to_string().contains("no free page"), "{failure}");
     }
     (world.rules, world.machine) = (Rules::ALL, [Machine::SMALLEST, Machine::LARGE][seed as usize % 2]);
     for _ in 0..3 {
-        (0..world.rng.u32(..3000)).for_each(|_| world.step());
+        for _ in 0..world.rng.u32(..3000) {
+            world.step();
+        }
         world.fail_over();
     }
     assert_content(&mut world, oracle);
@@ -92,7 +96,7 @@ fn recover_stuck_store(seed: u64, layout: Layout, pattern: &Pattern, old_leaders
 
 #[test]
 fn store_overfilled_by_old_release_reports_and_recovers() {
-    let layout: Layout = layout_of(4, 1700, 100_000).with_history(0);
+    let layout = layout_of(4, 1700, 100_000).with_history(0);
     assert!(recover_stuck_store(0, layout, &Pattern::sparsest(&layout), 6));
 }
 
@@ -100,10 +104,10 @@ fn store_overfilled_by_old_release_reports_and_recovers() {
 fn random_overfilled_stores_recover() {
     for seed in seeds(0..1) {
         let mut rng = Rng::with_seed(seed);
-        let layout: Layout = layout_of([3, 4, 4][rng.usize(..3)], rng.u64(700..2000), 100_000);
-        let layout: Layout = [layout, layout.with_history(0)][rng.usize(..2)];
+        let layout = layout_of([3, 4, 4][rng.usize(..3)], rng.u64(700..2000), 100_000);
+        let layout = [layout, layout.with_history(0)][rng.usize(..2)];
         let pattern = Pattern::new(&layout, &mut rng);
-        let was_stuck: bool = recover_stuck_store(seed, layout, &pattern, rng.u8(..8));
+        let was_stuck = recover_stuck_store(seed, layout, &pattern, rng.u8(..8));
         println!("seed {seed}: stuck: {was_stuck}");
     }
 }
@@ -117,14 +121,20 @@ fn transaction_that_may_not_fit_is_rejected_but_succeeds_in_parts() {
         Machine::FULL_CACHE,
         1,
     );
-    let keys = Vec::from_iter((0..PUTS).map(|number| [&[b'k'; 500][..], &number.to_be_bytes()].concat()));
-    let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
-        key,
-        value: b"",
-        lease: LeaseId::of_mount(rid(0)),
-        previous: false,
-    }));
-    let (shape, mut count): (Shape, u32) = (Shape::sorted(592, 0), 1200);
+    let keys: Vec<_> = (0..PUTS)
+        .map(|number| [&[b'k'; 500][..], &number.to_be_bytes()].concat())
+        .collect();
+    let puts: Vec<_> = keys
+        .iter()
+        .map(|key| Op::Put {
+            key,
+            value: b"",
+            lease: LeaseId::of_mount(rid(0)),
+            previous: false,
+        })
+        .collect();
+    let shape = Shape::sorted(592, 0);
+    let mut count: u32 = 1200;
     shape.fill(&mut world, 0..count);
     let mut revision: u64 = 0;
     while world.execute(0, &Request::of(&puts)).result == Some(Ok(())) {

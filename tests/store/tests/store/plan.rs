@@ -28,12 +28,13 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn new(rng: &mut Rng) -> Self {
         let compacts = rng.bool();
-        let (blocks, history) = match compacts {
-            true => (
+        let (blocks, history) = if compacts {
+            (
                 [420, 700, 3000][rng.usize(..3)],
                 [0, 30_000, 400_000][rng.usize(..3)],
-            ),
-            false => ([1000, 4000][rng.usize(..2)], u64::MAX),
+            )
+        } else {
+            ([1000, 4000][rng.usize(..2)], u64::MAX)
         };
         let layout = Layout::plan_for(blocks, 16_000).unwrap().with_history(history);
         let layout = match rng.u8(..4) {
@@ -46,12 +47,10 @@ impl Plan {
 
     /// Draws the format, the seats, the history, the growths and the filling independently.
     pub(crate) fn mixed(rng: &mut Rng) -> Self {
-        let (blocks, request_bytes): (u64, usize) = (
-            [rng.u64(450..650), rng.u64(450..1200)][rng.usize(..2)],
-            [16_000, 50_000, 50_000][rng.usize(..3)],
-        );
+        let blocks = [rng.u64(450..650), rng.u64(450..1200)][rng.usize(..2)];
+        let request_bytes: usize = [16_000, 50_000, 50_000][rng.usize(..3)];
         let format: u8 = [1, 2, 3, 3, 4, 4, 4, 4][rng.usize(..8)];
-        let mut layout: Layout = layout_of(format, blocks, request_bytes);
+        let mut layout = layout_of(format, blocks, request_bytes);
         if rng.bool() {
             layout = layout.with_history([0, 30_000, 400_000][rng.usize(..3)]);
         }
@@ -62,8 +61,8 @@ impl Plan {
         let growths: Vec<Layout> = std::iter::successors(grow(&layout), grow)
             .take(rng.usize(..3))
             .collect();
-        let pattern: Option<Pattern> = (rng.u8(..4) == 0).then(|| Pattern::new(&layout, rng));
-        let mut plan: Self = Self::for_layout(layout, true, rng);
+        let pattern = (rng.u8(..4) == 0).then(|| Pattern::new(&layout, rng));
+        let mut plan = Self::for_layout(layout, true, rng);
         plan.lacks_fence &= !layout.has_seats();
         if let Some(pattern) = &pattern {
             // Ranges over a full store are slow.
@@ -78,7 +77,8 @@ impl Plan {
     }
 
     fn for_layout(layout: Layout, compacts: bool, rng: &mut Rng) -> Self {
-        let (key_bytes_max, padding) = ([3, 30, layout.key_bytes()][rng.usize(..3)], rng.u8(b'a'..=b'c'));
+        let key_bytes_max = [3, 30, layout.key_bytes()][rng.usize(..3)];
+        let padding = rng.u8(b'a'..=b'c');
         let count = [4, 60, 600][rng.usize(..3)];
         let key = |_| {
             let tail = [(); 3].map(|()| [0, b'a', b'b', b'c', b'd', b'e', b'f', 0xff][rng.usize(..8)]);
@@ -165,7 +165,7 @@ impl Plan {
                 ..Range::of(self.keys(rng))
             }),
         };
-        let mut ops = Vec::from_iter((0..count).map(op));
+        let mut ops: Vec<_> = (0..count).map(op).collect();
         if self.compacts && ops.iter().any(|op| matches!(op, Op::Delete { .. })) && rng.bool() {
             ops.push(Op::put(b"x", b""));
         }
@@ -179,7 +179,8 @@ impl Plan {
             3 => Control::KeepAlive(observed.lease(rng)),
             4 | 5 if self.compacts => Control::Compact(observed.revision(rng)),
             6..10 if may_watch => {
-                let (keys, from) = (self.keys(rng), observed.revision(rng) + rng.u64(..3));
+                let keys = self.keys(rng);
+                let from = observed.revision(rng) + rng.u64(..3);
                 return PlannedRequest::Watch(Watch {
                     keys,
                     from,
@@ -187,9 +188,9 @@ impl Plan {
                 });
             }
             _ => {
-                let compares = Vec::from_iter(
-                    (0..rng.usize(..5).saturating_sub(2)).map(|_| self.compare(rng, observed)),
-                );
+                let compares: Vec<_> = (0..rng.usize(..5).saturating_sub(2))
+                    .map(|_| self.compare(rng, observed))
+                    .collect();
                 let otherwise = if compares.is_empty() {
                     Vec::new()
                 } else {
@@ -208,7 +209,7 @@ pub(crate) fn layout_of(format: u8, blocks: u64, request_bytes: usize) -> Layout
         4 => Layout::plan_large(blocks, Some(request_bytes)),
         _ => Layout::plan_for(blocks, request_bytes),
     };
-    let layout: Layout = plan(blocks).or_else(plan).unwrap();
+    let layout = plan(blocks).or_else(plan).unwrap();
     match format {
         1 => layout.in_first_format().unwrap(),
         2 => layout.in_second_format(),

@@ -47,7 +47,8 @@ fn private_value_is_not_listed_and_adds_no_revision() {
     set(&mut world, 0, b"secret");
     let all = read_all(&mut world, 0, false);
     assert_eq!((all.outcome, all.lines.len()), (Some((revision, true)), 2));
-    let (keys, previous) = (Keys::From(&[]), false);
+    let keys = Keys::From(&[]);
+    let previous = false;
     world.execute(0, &Request::of(&[Op::Delete { keys, previous }]));
     assert_eq!(
         (get(&mut world, 0), get(&mut world, 1)),
@@ -61,14 +62,16 @@ fn private_value_is_atomic_across_leader_crash() {
     set(&mut world, 2, b"neighbour");
     for round in 0..60 {
         let length = [0, 1, 944, 945, 100_000, 30_000][round % 6];
-        let value = Vec::from_iter((0..length).map(|index| (index / 7 + round) as u8));
+        let value: Vec<_> = (0..length).map(|index| (index / 7 + round) as u8).collect();
         let request = Extension::SetPrivate {
             slot: 1,
             value: &value,
         };
         let before = status(&mut world).private_version;
         let call = world.begin_bytes(0, bytes_of(before, |bytes| request.encode(bytes)));
-        (0..world.rng.usize(..40 + length / 100)).for_each(|_| world.step());
+        for _ in 0..world.rng.usize(..40 + length / 100) {
+            world.step();
+        }
         world.fail_over();
         world.run_until(|world| world.call(0, call).result.is_some());
         assert_eq!(
@@ -124,7 +127,9 @@ fn store_guard_flag_rejects_legacy_clients_and_cancels_their_watches() {
     let mut world = world(1000, Machine::LARGE);
     world.legacy_node = Some(1);
     let old_get = |world: &mut World| world.execute(1, &Request::of(&[Op::get(b"k")])).result.unwrap();
-    let (keys, from, previous) = (Keys::One(b"other"), 0, false);
+    let keys = Keys::One(b"other");
+    let from = 0;
+    let previous = false;
     let watch = world.begin(1, &Request::Watch(Watch { keys, from, previous }));
     assert_eq!(old_get(&mut world), Ok(()));
     extension(&mut world, Extension::Guard(true));
@@ -157,7 +162,9 @@ fn store_of_format_2_has_a_status_and_no_private_values() {
 #[test]
 fn status_reports_corruption_found_by_scrub() {
     let mut world = world(1000, Machine::LARGE);
-    (0..30).for_each(|number| _ = put(&mut world, &key(number), &[1; 300]));
+    for number in 0..30 {
+        put(&mut world, &key(number), &[1; 300]);
+    }
     world.run_for(Duration::from_secs(6));
     assert_eq!(status(&mut world).damaged, None);
     world

@@ -22,9 +22,10 @@ pub(crate) fn usage(world: &mut World) -> Usage {
 
 /// All pages in use. A leak shows here, and not in the usage of format 4.
 pub(crate) fn tree_bytes(world: &mut World) -> u64 {
-    match world.layout.is_large() {
-        true => u64::from(status(world).tree_pages.unwrap()) * PAGE,
-        false => usage(world).used_bytes,
+    if world.layout.is_large() {
+        u64::from(status(world).tree_pages.unwrap()) * PAGE
+    } else {
+        usage(world).used_bytes
     }
 }
 
@@ -65,13 +66,13 @@ impl Shape {
     }
 
     fn key(self, number: u32) -> Vec<u8> {
-        let name: u32 = if self.is_sorted {
+        let name = if self.is_sorted {
             number
         } else {
             crc32c::crc32c(&number.to_le_bytes())
         };
-        let mut key: Vec<u8> = vec![b'x'; self.key_bytes];
-        let at: usize = if self.shares_prefix { self.key_bytes - 4 } else { 0 };
+        let mut key = vec![b'x'; self.key_bytes];
+        let at = if self.shares_prefix { self.key_bytes - 4 } else { 0 };
         key[at..at + 4].copy_from_slice(&name.to_be_bytes());
         key
     }
@@ -83,15 +84,22 @@ impl Shape {
     /// Puts keys until the store refuses a single one. Returns the number after the last.
     pub(crate) fn fill(self, world: &mut World, mut numbers: std::ops::Range<u32>) -> u32 {
         let value: Vec<u8> = vec![7; self.value_bytes];
-        let mut batch: usize = (16_000 / self.charge() as usize).clamp(1, 16);
+        let mut batch = (16_000 / self.charge() as usize).clamp(1, 16);
         while batch > 0 && !numbers.is_empty() {
-            let keys = Vec::from_iter(numbers.clone().take(batch).map(|number| self.key(number)));
-            let puts = Vec::from_iter(keys.iter().map(|key| Op::Put {
-                key,
-                value: &value,
-                lease: self.lease,
-                previous: false,
-            }));
+            let keys: Vec<_> = numbers
+                .clone()
+                .take(batch)
+                .map(|number| self.key(number))
+                .collect();
+            let puts: Vec<_> = keys
+                .iter()
+                .map(|key| Op::Put {
+                    key,
+                    value: &value,
+                    lease: self.lease,
+                    previous: false,
+                })
+                .collect();
             match world.execute(0, &Request::of(&puts)).result.unwrap() {
                 Ok(()) => numbers.start += keys.len() as u32,
                 Err(Failure::Full) => batch /= 2,
@@ -122,7 +130,7 @@ fn puts_are_rejected_when_the_usage_reaches_the_quota() {
         leased(Shape::random(2000, 50).without_prefix()),
         leased(Shape::random(100, 50)),
     ] {
-        let mut world: World = large(900);
+        let mut world = large(900);
         extension(
             &mut world,
             Extension::Grant {
@@ -133,7 +141,7 @@ fn puts_are_rejected_when_the_usage_reaches_the_quota() {
         let predicted = (world.layout.capacity_bytes() / shape.charge()) as u32;
         assert_eq!(shape.fill(&mut world, 0..predicted / 2), predicted / 2);
         world.fail_over();
-        let count: u32 = shape.fill(&mut world, predicted / 2..u32::MAX);
+        let count = shape.fill(&mut world, predicted / 2..u32::MAX);
         let Usage {
             used_bytes,
             used_bytes_max,
@@ -153,10 +161,12 @@ fn puts_are_rejected_when_the_usage_reaches_the_quota() {
 
 #[test]
 fn rejected_put_keeps_history_and_delete_frees_quota() {
-    let (mut world, shape) = (large(900), Shape::sorted(20, 3000));
-    let count: u32 = shape.fill(&mut world, 0..u32::MAX);
+    let mut world = large(900);
+    let shape = Shape::sorted(20, 3000);
+    let count = shape.fill(&mut world, 0..u32::MAX);
     assert_eq!(usage(&mut world).oldest, 1);
-    let (first, previous) = (shape.key(count / 2), false);
+    let first = shape.key(count / 2);
+    let previous = false;
     world.execute(
         0,
         &Request::of(&[Op::Delete {
@@ -170,13 +180,15 @@ fn rejected_put_keeps_history_and_delete_frees_quota() {
 
 #[test]
 fn usage_follows_replacements_deletions_and_leases_through_crashes() {
-    let mut world: World = large(900);
-    let lease: LeaseId = grant(&mut world, 1 << 40);
+    let mut world = large(900);
+    let lease = grant(&mut world, 1 << 40);
     let mut charges: [(u64, LeaseId); 200] = [(0, LeaseId::NONE); _];
     for round in 0..600 {
-        let index: usize = world.rng.usize(..charges.len());
-        let (key, value) = (key(index as u64), vec![1; world.rng.usize(..5000)]);
-        let (lease, previous) = ([LeaseId::NONE, lease][world.rng.usize(..2)], false);
+        let index = world.rng.usize(..charges.len());
+        let key = key(index as u64);
+        let value = vec![1; world.rng.usize(..5000)];
+        let lease = [LeaseId::NONE, lease][world.rng.usize(..2)];
+        let previous = false;
         let (op, charge) = match round % 4 {
             0 => (
                 Op::Delete {
@@ -196,9 +208,11 @@ fn usage_follows_replacements_deletions_and_leases_through_crashes() {
             ),
         };
         charges[index] = (charge, lease);
-        let call: usize = world.begin(0, &Request::of(&[op]));
+        let call = world.begin(0, &Request::of(&[op]));
         if round % 37 == 36 {
-            (0..world.rng.u32(..30)).for_each(|_| world.step());
+            for _ in 0..world.rng.u32(..30) {
+                world.step();
+            }
             world.fail_over();
         }
         assert_eq!(world.finish(0, call).result, Some(Ok(())));
@@ -214,7 +228,8 @@ fn usage_follows_replacements_deletions_and_leases_through_crashes() {
 
 #[test]
 fn upgraded_store_recounts_its_usage_while_keys_change() {
-    let (new, shape) = (large(1500), Shape::random(20, 300));
+    let new = large(1500);
+    let shape = Shape::random(20, 300);
     let mut world = World::new(1, new.layout.in_third_format(), Machine::SMALLEST, 1);
     shape.fill(&mut world, 0..2000);
     world.stop_cleanly();
@@ -225,7 +240,7 @@ fn upgraded_store_recounts_its_usage_while_keys_change() {
     world.elect();
     shape.fill(&mut world, 2000..2400);
     world.run_for(Duration::from_secs(6));
-    let expected: u64 = (2400 * shape.charge()).next_multiple_of(PAGE);
+    let expected = (2400 * shape.charge()).next_multiple_of(PAGE);
     assert_eq!(usage(&mut world).used_bytes, expected);
     world.fail_over();
     assert_eq!(usage(&mut world).used_bytes, expected, "the root has the count");
@@ -240,17 +255,20 @@ fn full_store_for_firmware_is_restored_to_the_same_layout() {
         Shape::sorted(20, 4096),
     ] {
         // The smallest default layout. Both the kit and the import compact its history.
-        let layout: Layout = Layout::plan(538).unwrap().with_history(0);
-        let count: u32 = shape.fill(&mut World::new(1, layout, Machine::LARGE, 1), 0..u32::MAX);
-        let mut packing: Packing = Packing::default();
-        (0..count).for_each(|_| packing.add(shape.key_bytes, shape.key_bytes - 1, shape.value_bytes as u32));
+        let layout = Layout::plan(538).unwrap().with_history(0);
+        let count = shape.fill(&mut World::new(1, layout, Machine::LARGE, 1), 0..u32::MAX);
+        let mut packing = Packing::default();
+        for _ in 0..count {
+            packing.add(shape.key_bytes, shape.key_bytes - 1, shape.value_bytes as u32);
+        }
         assert!(packing.bytes() <= layout.restore_capacity_bytes(), "{shape:?}");
 
-        let mut new: World = World::new(1, layout, Machine::LARGE, 1);
+        let mut new = World::new(1, layout, Machine::LARGE, 1);
         extension(&mut new, Extension::UseReserve);
-        let restored: u32 = shape.fill(&mut new, 0..u32::MAX);
-        (count..=restored)
-            .for_each(|_| packing.add(shape.key_bytes, shape.key_bytes - 1, shape.value_bytes as u32));
+        let restored = shape.fill(&mut new, 0..u32::MAX);
+        for _ in count..=restored {
+            packing.add(shape.key_bytes, shape.key_bytes - 1, shape.value_bytes as u32);
+        }
         assert!(
             packing.bytes() > layout.restore_capacity_bytes(),
             "an import must refuse {shape:?} up front"
@@ -274,29 +292,31 @@ fn fully_packed_format_3_store_is_restored_using_reserved_space() {
         Shape::sorted(592, 0).without_prefix(),
     ] {
         let mut old = World::new(1, Layout::plan(1200).unwrap().with_history(0), Machine::LARGE, 1);
-        let count: u32 = shape.fill(&mut old, 0..u32::MAX);
+        let count = shape.fill(&mut old, 0..u32::MAX);
         // The rings of format 4 take up to 8 % of the space.
-        let mut new: World = large(1130);
+        let mut new = large(1130);
         assert!(new.layout.capacity_bytes() * 100 <= old.layout.capacity_bytes() * 93);
-        let (mut packing, shared) = (
-            Packing::default(),
-            if shape.shares_prefix {
-                shape.key_bytes - 1
-            } else {
-                3
-            },
-        );
-        (0..count).for_each(|_| packing.add(shape.key_bytes, shared, shape.value_bytes as u32));
+        let mut packing = Packing::default();
+        let shared = if shape.shares_prefix {
+            shape.key_bytes - 1
+        } else {
+            3
+        };
+        for _ in 0..count {
+            packing.add(shape.key_bytes, shared, shape.value_bytes as u32);
+        }
         assert!(
             packing.bytes() <= new.layout.restore_capacity_bytes(),
             "{shape:?}"
         );
-        let within_quota: u32 = shape.fill(&mut new, 0..count);
+        let within_quota = shape.fill(&mut new, 0..count);
         assert!(within_quota < count);
         extension(&mut new, Extension::UseReserve);
-        let restored: u32 = shape.fill(&mut new, within_quota..u32::MAX);
+        let restored = shape.fill(&mut new, within_quota..u32::MAX);
         assert!(restored >= count, "{shape:?}");
-        (count..=restored).for_each(|_| packing.add(shape.key_bytes, shared, shape.value_bytes as u32));
+        for _ in count..=restored {
+            packing.add(shape.key_bytes, shared, shape.value_bytes as u32);
+        }
         assert!(
             packing.bytes() > new.layout.restore_capacity_bytes(),
             "an import must refuse {shape:?} up front"
@@ -316,11 +336,11 @@ fn fully_packed_format_3_store_is_restored_using_reserved_space() {
 #[test]
 fn bulk_load_writes_linearly_with_few_reads() {
     let [small, big] = [600, 6000].map(|count| {
-        let mut world: World = large(3000);
+        let mut world = large(3000);
         // A new leader drops no history at first.
         world.run_for(Duration::from_secs(11));
         world.device.read_blocks.clear();
-        let before: u64 = world.writes;
+        let before = world.writes;
         assert_eq!(Shape::sorted(20, 300).fill(&mut world, 0..count), count);
         world.run_for(Duration::from_secs(6));
         (world.writes - before, world.device.read_blocks.len())
@@ -331,7 +351,7 @@ fn bulk_load_writes_linearly_with_few_reads() {
 #[test]
 fn leaf_splitting_transaction_fits_nearly_full_store() {
     for (shape, length) in [(Shape::sorted(20, 300), 1024), (Shape::random(591, 0), 200)] {
-        let mut world: World = large(1500);
+        let mut world = large(1500);
         let count = (world.layout.capacity_bytes() * 9 / 10 / shape.charge()) as u32;
         shape.fill(&mut world, 0..count);
         // Each of four generations keeps a zone of free pages.
@@ -339,10 +359,10 @@ fn leaf_splitting_transaction_fits_nearly_full_store() {
             world.fail_over();
             usage(&mut world);
         }
-        let keys = Vec::from_iter(
-            (0..length).map(|index| [shape.key(index * 37 % length * count / length), vec![0]].concat()),
-        );
-        let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, b"")));
+        let keys: Vec<_> = (0..length)
+            .map(|index| [shape.key(index * 37 % length * count / length), vec![0]].concat())
+            .collect();
+        let puts: Vec<_> = keys.iter().map(|key| Op::put(key, b"")).collect();
         assert_eq!(world.execute(0, &Request::of(&puts)).result, Some(Ok(())));
         world.fail_over();
         put(&mut world, b"k", b"");

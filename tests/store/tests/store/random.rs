@@ -30,7 +30,8 @@ struct Sent<'a> {
 
 impl<'a> Sent<'a> {
     fn begin(world: &mut World, node: usize, planned: PlannedRequest<'a>) -> Self {
-        let (after, call): (u64, usize) = (Observed::of(world).newest, planned.begin(world, node));
+        let after = Observed::of(world).newest;
+        let call = planned.begin(world, node);
         Self {
             planned,
             node,
@@ -46,7 +47,7 @@ fn machine(plan: &Plan, is_filling: bool, rng: &mut Rng) -> Machine {
         transfer_blocks: 3,
         ..Machine::SMALLEST
     };
-    let mut machine: Machine = [Machine::SMALLEST, small, Machine::LARGE][rng.usize(..3)];
+    let mut machine = [Machine::SMALLEST, small, Machine::LARGE][rng.usize(..3)];
     if is_filling && rng.u8(..8) > 0 {
         machine = Machine::FULL_CACHE;
     }
@@ -60,7 +61,7 @@ fn machine(plan: &Plan, is_filling: bool, rng: &mut Rng) -> Machine {
 
 /// Begins the next growth, unless an earlier leader of a fenced store may still write (G5).
 fn grow(world: &mut World, plan: &Plan) {
-    let is_quiet: bool = plan.layout.has_seats() || world.has_one_leader() && world.late.is_empty();
+    let is_quiet = plan.layout.has_seats() || world.has_one_leader() && world.late.is_empty();
     if let Some(present) = world.store().dimensions()
         && is_quiet
         && let Some(&next) = plan.growths.get(present.layout.online_growths())
@@ -87,7 +88,9 @@ fn inject_fault(world: &mut World, plan: &Plan, rng: &mut Rng) {
             // Some leaders die during their recovery.
             for _ in 0..[0, 0, 1, 5][rng.usize(..4)] {
                 world.fail_over();
-                (0..rng.u32(..80)).for_each(|_| world.step());
+                for _ in 0..rng.u32(..80) {
+                    world.step();
+                }
             }
             world.fail_over();
         }
@@ -127,11 +130,12 @@ fn run_mixed(seed: u64, rules: Rules) {
 pub(crate) fn run_with_keys(seed: u64, keys: Vec<Vec<u8>>, requests: usize, cut_at: Option<u64>) -> u64 {
     let mut rng = Rng::with_seed(seed);
     let plan = Plan::new(&mut rng);
-    let (blocks, history) = match plan.compacts {
-        true => ([600, 3000][rng.usize(..2)], [0, 30_000, 400_000][rng.usize(..3)]),
-        false => (4000, u64::MAX),
+    let (blocks, history) = if plan.compacts {
+        ([600, 3000][rng.usize(..2)], [0, 30_000, 400_000][rng.usize(..3)])
+    } else {
+        (4000, u64::MAX)
     };
-    let layout: Layout = Layout::plan_large(blocks, Some(40_000))
+    let layout = Layout::plan_large(blocks, Some(40_000))
         .unwrap()
         .with_history(history);
     run_plan(
@@ -158,10 +162,11 @@ fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Optio
         NODE_COUNT,
     );
     (world.rules, world.read_errors) = (rules, [0, 0, 10][rng.usize(..3)]);
-    let (mut sent, mut held) = (Vec::<Sent<'_>>::new(), None);
+    let mut sent = Vec::<Sent<'_>>::new();
+    let mut held = None;
     let mut cut = cut_at;
     let mut filler: Option<Filler<'_>> = plan.pattern.as_ref().map(Filler::new);
-    let mut requests_left: usize = plan.requests;
+    let mut requests_left = plan.requests;
     for step in 0.. {
         assert!(step < 3_000_000, "no progress");
         if requests_left == 0 {
@@ -169,7 +174,7 @@ fn run_plan(seed: u64, (plan, mut rng): (Plan, Rng), rules: Rules, cut_at: Optio
         }
         let node = rng.usize(..NODE_COUNT);
         if let Some(active) = &mut filler {
-            let last: Option<&Call> = sent.last().map(|sent| world.call(sent.node, sent.call));
+            let last = sent.last().map(|sent| world.call(sent.node, sent.call));
             if last.is_none_or(|last| last.result.is_some()) {
                 match active.next(last, &mut rng) {
                     Some(planned) => sent.push(Sent::begin(&mut world, 0, planned)),
@@ -267,9 +272,9 @@ fn finish(world: &mut World, plan: &Plan, sent: &[Sent<'_>]) {
 pub(crate) fn require_progress(world: &mut World) {
     world.read_errors = 0;
     let put = |world: &mut World| world.execute(0, &Request::of(&[Op::put(b"x", b"")])).result;
-    let mut result: Option<Result<(), Failure>> = put(world);
+    let mut result = put(world);
     if result == Some(Err(Failure::Full)) {
-        let revision: u64 = delete_all(world);
+        let revision = delete_all(world);
         world.execute(0, &Request::Control(Control::Compact(revision)));
         result = put(world);
     }
@@ -282,11 +287,11 @@ fn delete_all(world: &mut World) -> u64 {
         keys: Keys::From(&[]),
         previous: false,
     };
-    let call: Call = world.execute(0, &Request::of(&[everything]));
+    let call = world.execute(0, &Request::of(&[everything]));
     assert_eq!(call.result, Some(Ok(())));
     if world.layout.has_private_values() {
         for slot in 0..PRIVATE_SLOTS {
-            let cleared: Call = extension(world, Extension::SetPrivate { slot, value: &[] });
+            let cleared = extension(world, Extension::SetPrivate { slot, value: &[] });
             assert_eq!(cleared.result, Some(Ok(())));
         }
     }
@@ -300,9 +305,10 @@ fn replay(world: &World, plan: &Plan, sent: &[Sent<'_>]) -> Oracle {
         let call = world.call(sent.node, sent.call);
         Some((call.outcome?, sent, call))
     });
-    let mut completed = Vec::from_iter(completed);
+    let mut completed: Vec<_> = completed.into_iter().collect();
     completed.sort_by_key(|((revision, _), ..)| *revision);
-    let (mut oracle, mut granted) = (Oracle::new(), Vec::new());
+    let mut oracle = Oracle::new();
+    let mut granted = Vec::new();
     for group in completed.chunk_by_mut(|one, other| one.0.0 == other.0.0) {
         let revision = group[0].0.0;
         group.sort_by_key(|((_, succeeded), sent, call)| {
@@ -362,8 +368,7 @@ fn accept_lower_bounds(ops: &[Op<'_>], lines: &[String], expected: &mut [String]
         .zip(expected)
         .filter(|(_, exact)| exact.starts_with("done "));
     for (op, (line, exact)) in ops.iter().zip(ends) {
-        let is_bound: bool =
-            line.starts_with("done ") && line.ends_with(" true") && count(line) <= count(exact);
+        let is_bound = line.starts_with("done ") && line.ends_with(" true") && count(line) <= count(exact);
         if is_bound && matches!(op, Op::Delete { previous: false, .. }) {
             exact.clone_from(line);
         }
@@ -394,7 +399,9 @@ fn claim(oracle: &Oracle, planned: &PlannedRequest<'_>, succeeded: bool, call: &
 fn check_that_no_page_leaks(world: &mut World) {
     delete_all(world);
     for node in 0..NODE_COUNT {
-        (0..3).for_each(|lane| world.nodes[node].client.cancel(Lane(lane)));
+        for lane in 0..3 {
+            world.nodes[node].client.cancel(Lane(lane));
+        }
     }
     for _ in 0..2 {
         let (revision, _) = world.execute(0, &Request::of(&[])).outcome.unwrap();
@@ -423,18 +430,17 @@ fn check_that_no_page_leaks(world: &mut World) {
 
 #[test]
 fn responses_match_reference_map() {
-    let failed = Vec::from_iter(
-        seeds(0..80)
-            .filter(|&seed| catch_unwind(|| run(seed, Rules::ALL, None)).is_err())
-            .take(3),
-    );
+    let failed: Vec<_> = seeds(0..80)
+        .filter(|&seed| catch_unwind(|| run(seed, Rules::ALL, None)).is_err())
+        .take(3)
+        .collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
 #[test]
 fn mixed_features_lose_nothing_and_make_progress() {
     let fails = |&seed: &u64| catch_unwind(|| run_mixed(seed, Rules::ALL)).is_err();
-    let failed = Vec::from_iter(seeds(0..16).filter(fails).take(5));
+    let failed: Vec<_> = seeds(0..16).filter(fails).take(5).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
@@ -453,7 +459,7 @@ fn simulation_exhausts_pages_without_space_check() {
         let plan = Plan::mixed(&mut Rng::with_seed(seed));
         plan.layout.is_large() && plan.layout.blocks() > 900 && plan.pattern.is_some()
     };
-    let found: Option<u64> = (120..2000).filter(is_large_and_filled).find(stops);
+    let found = (120..2000).filter(is_large_and_filled).find(stops);
     println!("seed {found:?}");
     assert!(found.is_some());
 }

@@ -35,7 +35,9 @@ fn waits_and_reads(world: &mut World, range: Range<'_>, keys: u64) -> (u64, u64)
 
 /// The same for any request, after the number of its call. A watch runs until it has caught up.
 pub(crate) fn measure(world: &mut World, request: &Request<'_>) -> (usize, u64, u64) {
-    let (call, mut waits, before) = (world.begin(0, request), 0, world.device.reads);
+    let call = world.begin(0, request);
+    let mut waits = 0;
+    let before = world.device.reads;
     while world.call(0, call).result.is_none() && world.call(0, call).through == 0 {
         let mut held = Vec::new();
         for _ in 0..200 {
@@ -44,7 +46,9 @@ pub(crate) fn measure(world: &mut World, request: &Request<'_>) -> (usize, u64, 
         }
         held.append(world.in_flight());
         waits += u64::from(!held.is_empty());
-        held.into_iter().for_each(|io| world.complete(io));
+        for io in held {
+            world.complete(io);
+        }
     }
     (call, waits, world.device.reads - before)
 }
@@ -63,7 +67,8 @@ fn long_range_batches_page_reads() {
 
 #[test]
 fn range_reads_only_values_it_returns() {
-    let (mut world, mut range) = (cold_store(4_000), Range::of(Keys::Between(b"a", b"z")));
+    let mut world = cold_store(4_000);
+    let mut range = Range::of(Keys::Between(b"a", b"z"));
     range.limit = 2;
     let (_, reads) = waits_and_reads(&mut world, range, 2);
     assert!(reads <= 18, "{reads}");
@@ -88,9 +93,14 @@ fn bad_block_in_multi_page_read_affects_only_its_page() {
     };
     world.device.unreadable.insert(bad);
     world.run_until(|world| world.call(0, call).result.is_some());
-    let (block, call) = (world.block_number(bad), world.call(0, call));
+    let block = world.block_number(bad);
+    let call = world.call(0, call);
     assert_eq!(call.result, Some(Ok(())));
-    let mut lost = Vec::from_iter(call.lines.iter().filter(|line| line.starts_with("lost")));
+    let mut lost: Vec<_> = call
+        .lines
+        .iter()
+        .filter(|line| line.starts_with("lost"))
+        .collect();
     lost.dedup();
     assert_eq!(lost, [&format!("lost {}", block.0)]);
 }

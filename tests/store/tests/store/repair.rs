@@ -50,7 +50,8 @@ fn filled(keys: u64, prefix_bytes: usize) -> (World, Content) {
 fn lost_keys(world: &mut World, content: &Content) -> Vec<Vec<u8>> {
     let all = read_all(world, 0, false);
     assert_eq!(all.result, Some(Ok(())));
-    let (mut lines, mut lost) = (all.lines.iter().peekable(), Vec::new());
+    let mut lines = all.lines.iter().peekable();
+    let mut lost = Vec::new();
     for (key, value) in content {
         match lines.next_if(|line| line.starts_with(&format!("Found {} ", abbreviate(key)))) {
             Some(line) => assert!(line.ends_with(&abbreviate(value))),
@@ -85,7 +86,13 @@ fn needed_blocks(world: &mut World, device: &Device) -> Vec<u64> {
     world.device.read_blocks.clear();
     assert!(succeeded(&maintain(world, Maintenance::Verify)));
     let is_written = |at: &u64| device.blocks.get(at).is_some_and(|bytes| bytes[..] != [0; 4096]);
-    Vec::from_iter(world.device.read_blocks.iter().copied().filter(is_written))
+    world
+        .device
+        .read_blocks
+        .iter()
+        .copied()
+        .filter(is_written)
+        .collect()
 }
 
 fn corruption(world: &mut World, at: u64) {
@@ -101,16 +108,17 @@ fn corrupt_leaves_with(world: &mut World, part: &[u8]) {
         .blocks
         .values_mut()
         .filter(|bytes| has_kind(bytes, Kind::StorePage) && bytes[LEVEL] == 0);
-    leaves
-        .filter(|bytes| bytes.windows(part.len()).any(|found| found == part))
-        .for_each(|bytes| bytes[0] ^= 1);
+    for bytes in leaves.filter(|bytes| bytes.windows(part.len()).any(|found| found == part)) {
+        bytes[0] ^= 1;
+    }
 }
 
 #[test]
 fn repair_of_one_corrupt_block_loses_keys_only_if_block_is_a_leaf() {
     for (keys, prefix_bytes) in [(1, 0), (150, 0), (50, 500)] {
         let (mut world, content) = filled(keys, prefix_bytes);
-        let (intact, mut losses) = (world.device.clone(), 0);
+        let intact = world.device.clone();
+        let mut losses = 0;
         for at in needed_blocks(&mut world, &intact) {
             println!("{keys} keys, block {at}");
             restart_on(&mut world, &intact);
@@ -130,7 +138,8 @@ fn repair_of_one_corrupt_block_loses_keys_only_if_block_is_a_leaf() {
             if at % 3 == 0 {
                 world.fail_over();
             }
-            let (lost, bytes) = (lost_keys(&mut world, &content), &intact.blocks[&at]);
+            let lost = lost_keys(&mut world, &content);
+            let bytes = &intact.blocks[&at];
             assert!(lost.iter().all(|key| repair.findings.covers(key)), "{repair:?}");
             assert!(
                 lost.len()
@@ -150,16 +159,17 @@ fn repair_of_one_corrupt_block_loses_keys_only_if_block_is_a_leaf() {
 #[test]
 fn repair_of_several_pages_survives_power_cuts() {
     let (mut world, content) = filled(50, 500);
-    let (intact, mut interrupted) = (world.device.clone(), 0);
+    let intact = world.device.clone();
+    let mut interrupted = 0;
     let mut pages = needed_blocks(&mut world, &intact);
     pages.retain(|at| has_kind(&intact.blocks[at], Kind::StorePage));
     for round in 0..80 {
         world.rng.shuffle(&mut pages);
         let [uninterrupted, cut] = [0, 3].map(|cuts| {
             restart_on(&mut world, &intact);
-            pages[..1 + round % 8]
-                .iter()
-                .for_each(|&at| corruption(&mut world, at));
+            for &at in &pages[..1 + round % 8] {
+                corruption(&mut world, at);
+            }
             let call = begin(&mut world, Maintenance::Repair);
             for _ in 0..cuts {
                 let cut = world.writes + world.rng.u64(..40);
@@ -168,10 +178,8 @@ fn repair_of_several_pages_survives_power_cuts() {
             }
             let repair = world.finish(1, call);
             assert!(succeeded(&repair), "round {round}: {repair:?}");
-            let (lost, was_cut) = (
-                lost_keys(&mut world, &content),
-                repair.findings.others.contains(&Finding::Interrupted),
-            );
+            let lost = lost_keys(&mut world, &content);
+            let was_cut = repair.findings.others.contains(&Finding::Interrupted);
             assert!(was_cut || lost.iter().all(|key| repair.findings.covers(key)));
             interrupted += u32::from(was_cut);
             expect_intact(&mut world);
@@ -194,7 +202,9 @@ fn resuming_repair_requires_maintenance_support() {
         .blocks
         .values_mut()
         .filter(|bytes| has_kind(bytes, Kind::StorePage) && bytes[LEVEL] > 0);
-    inner.for_each(|bytes| bytes[0] ^= 1);
+    for bytes in inner {
+        bytes[0] ^= 1;
+    }
     begin(&mut world, Maintenance::Repair);
     let cut = world.writes + 40;
     world.run_until(|world| world.writes > cut);
@@ -224,12 +234,14 @@ fn repair_restores_corrupt_page_from_cache() {
 fn corrupt_metadata_is_detected_and_repaired_online() {
     for kind in [Kind::StoreLabel, Kind::StoreRoot, Kind::StoreMap, Kind::StoreLog] {
         let (mut world, content) = filled(20, 0);
-        world
+        for bytes in world
             .device
             .blocks
             .values_mut()
             .filter(|bytes| has_kind(bytes, kind))
-            .for_each(|bytes| bytes[0] ^= 1);
+        {
+            bytes[0] ^= 1;
+        }
         assert!(!succeeded(&maintain(&mut world, Maintenance::Verify)), "{kind:?}");
         assert!(succeeded(&maintain(&mut world, Maintenance::Repair)));
         world.fail_over();
@@ -317,7 +329,9 @@ fn full_store_survives_the_loss_of_all_inner_pages() {
         .blocks
         .values_mut()
         .filter(|bytes| has_kind(bytes, Kind::StorePage) && bytes[LEVEL] > 0);
-    inner.for_each(|bytes| bytes[0] ^= 1);
+    for bytes in inner {
+        bytes[0] ^= 1;
+    }
     world.elect();
     assert!(succeeded(&maintain(&mut world, Maintenance::Repair)));
     assert!(lost_keys(&mut world, &content).is_empty());
@@ -330,12 +344,14 @@ fn lost_checkpoint_records_or_labels_need_offline_repair() {
         let (mut world, content) = filled(20, 0);
         let flip = |world: &mut World| {
             world.fail_over();
-            world
+            for bytes in world
                 .device
                 .blocks
                 .values_mut()
                 .filter(|bytes| has_kind(bytes, kind))
-                .for_each(|bytes| bytes[0] ^= 1);
+            {
+                bytes[0] ^= 1;
+            }
         };
         flip(&mut world);
         let repair = maintain(&mut world, Maintenance::Repair);
@@ -351,7 +367,9 @@ fn requests_during_verify_or_repair_execute_once() {
     let first = put(&mut world, b"k", b"");
     for round in 1..100 {
         let call = world.begin(0, &Request::of(&[Op::put(&key(round * 37 % 150), &[1; 3000])]));
-        (0..round % 40).for_each(|_| world.step());
+        for _ in 0..round % 40 {
+            world.step();
+        }
         let request = [Maintenance::Verify, Maintenance::Repair][round as usize % 2];
         assert!(succeeded(&maintain(&mut world, request)));
         assert_eq!(world.finish(0, call).outcome, Some((first + round, true)));
@@ -367,6 +385,7 @@ fn repair_reports_leaf_corrupted_after_verification() {
     let call = begin(&mut world, Maintenance::Repair);
     world.run_until(|world| world.call(1, call).findings.covers(&key(120)));
     corrupt_leaves_with(&mut world, b"\x02key000040");
-    let (repair, lost) = (world.finish(1, call), lost_keys(&mut world, &content));
+    let repair = world.finish(1, call);
+    let lost = lost_keys(&mut world, &content);
     assert!(lost.contains(&key(40)) && lost.iter().all(|key| repair.findings.covers(key)));
 }

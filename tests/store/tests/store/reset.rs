@@ -31,14 +31,13 @@ fn layout() -> Layout {
 fn secret_blocks(world: &World) -> Vec<u64> {
     let has_secret =
         |bytes: &[u8]| bytes != [0; 4096] && bytes.windows(SECRET.len()).any(|part| part == SECRET);
-    Vec::from_iter(
-        world
-            .device
-            .blocks
-            .iter()
-            .filter(|(_, bytes)| has_secret(bytes))
-            .map(|(&at, _)| at),
-    )
+    world
+        .device
+        .blocks
+        .iter()
+        .filter(|(_, bytes)| has_secret(bytes))
+        .map(|(&at, _)| at)
+        .collect()
 }
 
 fn expect_new_store(world: &mut World) {
@@ -67,7 +66,8 @@ fn factory_reset_cancels_watches_and_keeps_revisions_increasing() {
                 previous: false,
             }),
         );
-        let (revision, terms) = (put(&mut world, b"last", b""), world.terms());
+        let revision = put(&mut world, b"last", b"");
+        let terms = world.terms();
         let reset = maintain(&mut world, Maintenance::FactoryReset);
         assert!(succeeded(&reset) && reset.outcome.unwrap().0 > revision && world.terms() == terms);
         assert!(matches!(
@@ -81,13 +81,12 @@ fn factory_reset_cancels_watches_and_keeps_revisions_increasing() {
 /// Nobody repeats the request, and a second cut hits the leader that resumes.
 #[test]
 fn factory_reset_is_atomic_across_power_cuts() {
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for seed in 0..200 {
         let mut world = used(seed, layout(), Machine::LARGE);
-        let (call, cut) = (
-            begin(&mut world, Maintenance::FactoryReset),
-            world.writes + seed % 40,
-        );
+        let call = begin(&mut world, Maintenance::FactoryReset);
+        let cut = world.writes + seed % 40;
         world.run_until(|world| world.writes > cut || world.call(1, call).result.is_some());
         world.evict(1);
         world.fail_over();

@@ -62,11 +62,13 @@ pub(crate) fn grant(world: &mut World, time_ms: u64) -> LeaseId {
 #[test]
 fn large_value_round_trips_across_failovers() {
     let mut world = world(20_000, Machine::LARGE);
-    let value = Vec::from_iter((0..3 << 19).map(|_| world.rng.u8(..)));
+    let value: Vec<_> = (0..3 << 19).map(|_| world.rng.u8(..)).collect();
     let call = world.begin(0, &Request::of(&[Op::put(b"k", &value), Op::get(b"k")]));
     let mut crashes = 0;
     while world.call(0, call).result.is_none() {
-        (0..500 + 700 * crashes).for_each(|_| world.step());
+        for _ in 0..500 + 700 * crashes {
+            world.step();
+        }
         world.fail_over();
         crashes += 1;
     }
@@ -116,7 +118,9 @@ fn delayed_lease_grant_still_expires() {
         // This record leaves too little space in its last block for the next one.
         let value = vec![0; 19_870];
         let fills_log_buffer = world.begin(1, &Request::of(&[Op::put(b"k", &value)]));
-        (0..30 + round).for_each(|_| world.step());
+        for _ in 0..30 + round {
+            world.step();
+        }
         let call = world.begin(0, &Request::Control(Control::Grant(1)));
         while world.call(0, call).result.is_none() || world.call(1, fills_log_buffer).result.is_none() {
             world.now += Duration::from_millis(60);
@@ -134,8 +138,11 @@ fn delayed_lease_grant_still_expires() {
 #[test]
 fn lease_listing_is_paginated() {
     let mut world = world(1000, Machine::SMALLEST);
-    let granted = Vec::from_iter((0..150).map(|_| format!("lease {}", grant(&mut world, 60_000).0)));
-    let (mut listed, mut above) = (Vec::new(), LeaseId::NONE);
+    let granted: Vec<_> = (0..150)
+        .map(|_| format!("lease {}", grant(&mut world, 60_000).0))
+        .collect();
+    let mut listed = Vec::new();
+    let mut above = LeaseId::NONE;
     loop {
         let mut call = world.execute(0, &Request::Control(Control::Leases(above)));
         let end = call.lines.pop().unwrap();
@@ -178,13 +185,16 @@ fn full_store_refuses_puts_and_still_deletes_and_compacts() {
             Machine::SMALLEST,
             1,
         );
-        let (value, mut next) = (vec![1; value_bytes], 0);
+        let value = vec![1; value_bytes];
+        let mut next = 0;
         let mut fill = |world: &mut World| loop {
-            let keys = Vec::from_iter((next..next + keys_per_put).map(|number| key(number * 7919 % 100_000)));
+            let keys: Vec<_> = (next..next + keys_per_put)
+                .map(|number| key(number * 7919 % 100_000))
+                .collect();
             next += keys_per_put;
             let call = world.execute(
                 0,
-                &Request::of(&Vec::from_iter(keys.iter().map(|key| Op::put(key, &value)))),
+                &Request::of(&keys.iter().map(|key| Op::put(key, &value)).collect::<Vec<_>>()),
             );
             let Some((revision, _)) = call.outcome else {
                 assert_eq!(call.result, Some(Err(Failure::Full)));
@@ -246,14 +256,18 @@ fn paused_reader_keeps_snapshot_without_blocking_others() {
         Machine::SMALLEST,
         2,
     );
-    (0..100).for_each(|number| _ = put(&mut world, &key(number), &[1; 200]));
+    for number in 0..100 {
+        put(&mut world, &key(number), &[1; 200]);
+    }
     let everything = [Op::Range(Range::of(Keys::From(&[])))];
     let expected = world.execute(1, &Request::of(&everything)).lines;
     let call = world.begin(1, &Request::of(&everything));
     world.run_until(|world| !world.call(1, call).lines.is_empty());
     let lane = world.lane(1, call);
     world.nodes[1].client.hold(lane, true);
-    (0..200).for_each(|number| _ = put(&mut world, &key(number), b"later"));
+    for number in 0..200 {
+        put(&mut world, &key(number), b"later");
+    }
     world.run_for(Duration::from_secs(20));
     assert!(world.call(1, call).lines.len() < 50);
     world.nodes[1].client.hold(lane, false);
@@ -306,7 +320,9 @@ fn idle_watch_survives_compaction_and_failover() {
     };
     let call = world.begin(1, &Request::Watch(watch));
     world.run_for(Duration::from_secs(11));
-    (0..600).for_each(|_| _ = put(&mut world, b"busy", &[0; 100]));
+    for _ in 0..600 {
+        put(&mut world, b"busy", &[0; 100]);
+    }
     world.run_for(Duration::from_secs(1));
     let result = world.execute(0, &Request::Watch(watch)).result;
     assert!(
@@ -349,10 +365,10 @@ fn recovery_reads_barely_grow_with_store_size() {
     let reads = [200, 20_000].map(|keys| {
         let mut world = world(8000, Machine::LARGE);
         for first in (0..keys).step_by(100) {
-            let keys = Vec::from_iter((first..first + 100).map(key));
+            let keys: Vec<_> = (first..first + 100).map(key).collect();
             world.execute(
                 0,
-                &Request::of(&Vec::from_iter(keys.iter().map(|key| Op::put(key, &[1; 100])))),
+                &Request::of(&keys.iter().map(|key| Op::put(key, &[1; 100])).collect::<Vec<_>>()),
             );
         }
         world.fail_over();

@@ -19,7 +19,9 @@ fn long_key(number: u64) -> Vec<u8> {
 /// A store with many more pages than its cache has.
 fn filled() -> World {
     let mut world = world(2000, Machine::SMALLEST);
-    (0..300).for_each(|number| _ = put(&mut world, &long_key(number), &[1; 300]));
+    for number in 0..300 {
+        put(&mut world, &long_key(number), &[1; 300]);
+    }
     world.run_for(Duration::from_secs(6));
     world
 }
@@ -29,7 +31,9 @@ fn idle(world: &mut World, seconds: u64) {
     let until = world.now + Duration::from_secs(seconds);
     while world.now < until {
         world.now += Duration::from_secs(1);
-        (0..4).for_each(|_| world.step());
+        for _ in 0..4 {
+            world.step();
+        }
     }
 }
 
@@ -76,20 +80,21 @@ fn scrub_checks_every_page() {
     }
     // Each corrupt page is read up to 16 times, and an attempt takes a few time steps.
     idle(&mut world, pages * (13 + 16 * 3) + 3600);
-    let expected = BTreeSet::from_iter(read.iter().map(|&at| world.block_number(at)));
-    assert!(expected.len() > 100 && BTreeSet::from_iter(reported(&world)) == expected);
+    let expected: BTreeSet<_> = read.iter().map(|&at| world.block_number(at)).collect();
+    assert!(expected.len() > 100 && reported(&world).into_iter().collect::<BTreeSet<_>>() == expected);
 }
 
 #[test]
 fn scrub_continues_past_corrupt_inner_page() {
     let mut world = filled();
     world.await_idle_checkpoint();
-    let (pages, last) = (pages(&mut world), leaves_with(&world, &long_key(299)));
+    let pages = pages(&mut world);
+    let last = leaves_with(&world, &long_key(299));
     let has_early_key = |block: &[u8]| block.windows(9).any(|part| part.starts_with(b"kkey0000"));
     let inner = world.device.blocks.iter();
     let inner =
         inner.filter(|(_, block)| has_kind(block, Kind::StorePage) && block[68] == 1 && has_early_key(block));
-    let inner = Vec::from_iter(inner.map(|(&at, _)| at));
+    let inner: Vec<_> = inner.map(|(&at, _)| at).collect();
     world.device.unreadable.extend(inner.iter().chain(&last));
     idle(&mut world, pages * 13);
     for corrupt in [inner, last] {
@@ -104,12 +109,15 @@ fn scrub_continues_past_corrupt_inner_page() {
 #[test]
 fn scrub_is_throttled_and_does_not_evict_cache() {
     let mut world = world(8000, Machine::LARGE);
-    (0..200).for_each(|number| _ = put(&mut world, &key(number), &[1; 12_000]));
+    for number in 0..200 {
+        put(&mut world, &key(number), &[1; 12_000]);
+    }
     world.run_for(Duration::from_secs(10));
     let pages = pages(&mut world);
     let read_hot_keys = |world: &mut World| (0..20).all(|number| exists(world, &key(number)));
     assert!(pages > 2 * Machine::LARGE.pages as u64 && read_hot_keys(&mut world));
-    let (reads, writes) = (world.device.reads, world.writes);
+    let reads = world.device.reads;
+    let writes = world.writes;
     idle(&mut world, pages * 13);
     assert!((pages..pages + 20).contains(&(world.device.reads - reads + 1)) && world.writes == writes);
     world.device.read_blocks.clear();
@@ -121,8 +129,11 @@ fn scrub_is_throttled_and_does_not_evict_cache() {
 #[test]
 fn scrub_does_not_report_reused_page() {
     let mut world = world(600, Machine::LARGE);
-    let change_all =
-        |world: &mut World| (0..300).for_each(|number| _ = put(world, &key(number * 7 % 50), &[1; 1000]));
+    let change_all = |world: &mut World| {
+        for number in 0..300 {
+            put(world, &key(number * 7 % 50), &[1; 1000]);
+        }
+    };
     for _ in 0..3 {
         change_all(&mut world);
         idle(&mut world, 30);
@@ -158,15 +169,18 @@ fn scrub_pass_completes_despite_growing_history() {
     let mut world = filled();
     // Only the key table, because garbage collection reports corrupt history repeatedly.
     let row = [vec![2], long_key(0)].concat();
-    let (pages, first) = (pages(&mut world), leaves_with(&world, &row));
+    let pages = pages(&mut world);
+    let first = leaves_with(&world, &row);
     world.device.unreadable.extend(&first);
-    let blocks = Vec::from_iter(first.iter().map(|&at| world.block_number(at)));
+    let blocks: Vec<_> = first.iter().map(|&at| world.block_number(at)).collect();
     let reports = |world: &World| reported(world).iter().filter(|at| blocks.contains(at)).count();
     idle(&mut world, 30);
     let in_first_round = reports(&world);
     // Each put makes a third of a leaf of history, and the scrub reads a page every 10 s.
     for _ in 0..2 * pages {
-        (0..5).for_each(|_| _ = put(&mut world, &long_key(299), &[2; 300]));
+        for _ in 0..5 {
+            put(&mut world, &long_key(299), &[2; 300]);
+        }
         idle(&mut world, 13);
     }
     world.now += Duration::from_secs(3600);

@@ -25,7 +25,9 @@ pub(crate) fn take_over(world: &mut World, rng: &mut Rng) {
     let (old, new) = [(ONE, TWO), (TWO, ONE)][rng.usize(..2)];
     if rng.bool() {
         world.elect_in(Some(old));
-        (0..rng.u32(..300)).for_each(|_| world.step());
+        for _ in 0..rng.u32(..300) {
+            world.step();
+        }
     }
     world.pause(old, [0, 100, 3000][rng.usize(..3)]);
     world.elect_in(Some(new));
@@ -46,7 +48,9 @@ fn world(rules: Rules) -> World {
 /// Lets a seat lead, with all nodes.
 fn lead(world: &mut World, seat: SeatNumber) {
     world.elect_in(Some(seat));
-    (0..world.nodes.len()).for_each(|node| world.disconnect(node));
+    for node in 0..world.nodes.len() {
+        world.disconnect(node);
+    }
 }
 
 fn put(world: &mut World, value: &[u8]) {
@@ -68,10 +72,14 @@ fn resume_during_recovery(rules: Rules, steps: u32, leaderships: usize) {
     let mut world = world(rules);
     world.machine = Machine::SMALLEST;
     lead(&mut world, TWO);
-    (0..3).for_each(|value| put(&mut world, &[value]));
+    for value in 0..3 {
+        put(&mut world, &[value]);
+    }
     world.crash();
     lead(&mut world, ONE);
-    (0..steps).for_each(|_| world.step());
+    for _ in 0..steps {
+        world.step();
+    }
     world.pause(ONE, u32::MAX);
     for _ in 0..leaderships {
         lead(&mut world, TWO);
@@ -93,7 +101,7 @@ fn resume_at_each_step(rules: Rules) {
 #[test]
 fn responses_match_reference_map() {
     let fails = |&seed: &u64| catch_unwind(|| run_with_seats(seed, Rules::ALL)).is_err();
-    let failed = Vec::from_iter(seeds(0..40).filter(fails).take(3));
+    let failed: Vec<_> = seeds(0..40).filter(fails).take(3).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
@@ -183,7 +191,9 @@ fn lost_epoch_record_stops_store_and_is_reported() {
     lead(&mut world, ONE);
     put(&mut world, b"a");
     let copies = Codec::seat_marker_blocks(3);
-    copies.into_iter().for_each(|at| world.device.block(at)[70] ^= 1);
+    for at in copies {
+        world.device.block(at)[70] ^= 1;
+    }
     let call = world.execute(0, &Request::of(&[Op::get(b"k")]));
     assert_eq!(call.result, Some(Err(Failure::NoStore)));
     assert!(
@@ -200,14 +210,17 @@ fn host_stops_serving_once_seat_is_reassigned() {
         lead(&mut world, ONE);
         put(&mut world, b"a");
         let codec = codec(&world.state, &mut world.device);
-        let epoch_records = Vec::from_iter((0..SEAT_TURNS).flat_map(Codec::seat_marker_blocks));
+        let epoch_records: Vec<_> = (0..SEAT_TURNS).flat_map(Codec::seat_marker_blocks).collect();
         for &at in &epoch_records {
             let old = codec.read_seat_marker(world.device.block(at), at).unwrap();
             let host = Some(holder(TWO));
             *world.device.block(at) = codec.seat_marker(at, Marker { host, ..old }).1.to_vec();
         }
         let block_sets = |world: &mut World| {
-            Vec::from_iter(epoch_records.iter().map(|&at| world.device.block(at).clone()))
+            epoch_records
+                .iter()
+                .map(|&at| world.device.block(at).clone())
+                .collect::<Vec<_>>()
         };
         let before = block_sets(&mut world);
         get(&mut world, b"k");

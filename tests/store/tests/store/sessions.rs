@@ -53,12 +53,16 @@ fn eviction_never_duplicates_request() {
         let calls = [b"a", b"b", b"c"].map(|key| world.begin(0, &Request::of(&[Op::put(key, b"")])));
         world.step();
         world.nodes[0].client.hold(Lane(0), true);
-        (0..seed % 60).for_each(|_| world.step());
+        for _ in 0..seed % 60 {
+            world.step();
+        }
         world.evict(0);
         world.run_for(Duration::from_millis(100));
         world.nodes[0].is_mounted = true;
         for first_only in [true, false] {
-            (0..3).for_each(|lane| world.nodes[0].client.hold(Lane(lane), first_only && lane > 0));
+            for lane in 0..3 {
+                world.nodes[0].client.hold(Lane(lane), first_only && lane > 0);
+            }
             world.run_for(Duration::from_millis(100));
         }
         assert!(

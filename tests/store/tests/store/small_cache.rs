@@ -56,8 +56,13 @@ fn longest_keys_fill_and_empty_store_with_smallest_cache() {
 fn range_delete_exceeding_history_capacity_succeeds() {
     for before in [None, Some(Op::put(b"a", b""))] {
         let mut world = World::new(1, smallest(), Machine::SMALLEST, 1);
-        (0..1000).for_each(|number| _ = put(&mut world, &key(number), &[1; 160]));
-        let call = world.execute(0, &Request::of(&Vec::from_iter(before.into_iter().chain([ALL]))));
+        for number in 0..1000 {
+            put(&mut world, &key(number), &[1; 160]);
+        }
+        let call = world.execute(
+            0,
+            &Request::of(&before.into_iter().chain([ALL]).collect::<Vec<_>>()),
+        );
         assert_eq!(call.result, Some(Ok(())));
         // Only the count of the first change is known without the history.
         assert_eq!(
@@ -75,18 +80,16 @@ fn range_delete_exceeding_history_capacity_succeeds() {
 fn run_concurrent_work(blocks: u64, pages: usize) {
     let layout = Layout::plan_for(blocks, 2000).unwrap();
     assert_eq!(layout.cache_pages_min(), pages);
-    let (mut world, mut refusals) = (
-        World::new(
-            blocks,
-            layout,
-            Machine {
-                calls: 8,
-                ..Machine::SMALLEST
-            },
-            2,
-        ),
-        0,
+    let mut world = World::new(
+        blocks,
+        layout,
+        Machine {
+            calls: 8,
+            ..Machine::SMALLEST
+        },
+        2,
     );
+    let mut refusals = 0;
     world.begin(
         1,
         &Request::Watch(Watch {
@@ -98,10 +101,8 @@ fn run_concurrent_work(blocks: u64, pages: usize) {
     for round in 0..2 * blocks {
         let calls = [0, 0, 0, 1, 1].map(|node| {
             let key = [vec![b'x'; KEY_BYTES_MAX - 9], key(world.rng.u64(..10_000))].concat();
-            let (value, near) = (
-                vec![1; [0, 320, 1200][world.rng.usize(..3)]],
-                Keys::Prefix(&key[..KEY_BYTES_MAX - 2]),
-            );
+            let value = vec![1; [0, 320, 1200][world.rng.usize(..3)]];
+            let near = Keys::Prefix(&key[..KEY_BYTES_MAX - 2]);
             let op = match world.rng.u32(..2000) {
                 0 => Op::Delete {
                     keys: Keys::From(&key),

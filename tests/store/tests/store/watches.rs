@@ -12,7 +12,9 @@ fn each_watch_kind_gets_only_matching_changes() {
     let name = |length: usize, last: u8| {
         [&b"/registry/pods/default/a-long-name-of-a-pod"[..length], &[last]].concat()
     };
-    let keys = Vec::from_iter((0..40).flat_map(|length| [name(length, b'!'), name(length, b'~')]));
+    let keys: Vec<_> = (0..40)
+        .flat_map(|length| [name(length, b'!'), name(length, b'~')])
+        .collect();
     let kinds = |pair| {
         let [low, high]: &[Vec<u8>; 2] = pair;
         [
@@ -22,7 +24,7 @@ fn each_watch_kind_gets_only_matching_changes() {
             Keys::From(high),
         ]
     };
-    let sets = Vec::from_iter(keys.as_chunks().0.iter().flat_map(kinds));
+    let sets: Vec<_> = keys.as_chunks().0.iter().flat_map(kinds).collect();
     let mut world = World::new(
         1,
         Layout::plan(1000).unwrap(),

@@ -2,7 +2,7 @@
 
 use ostrakon_core::FenceOutcome;
 
-use crate::chassis::{BOOT_US, Bus, Counts, MS, Outage, SECOND, Setup};
+use crate::chassis::{BOOT_US, Bus, MS, Outage, SECOND, Setup};
 use crate::noise::Noise;
 use crate::pair::Pair;
 
@@ -11,9 +11,9 @@ pub(crate) fn settle(pair: &mut Pair) -> usize {
     pair.chassis().write_fault = None;
     for _ in 0..100 {
         pair.elect();
-        let before: Counts = pair.chassis().counts;
+        let before = pair.chassis().counts;
         pair.run(2 * SECOND);
-        let after: Counts = pair.chassis().counts;
+        let after = pair.chassis().counts;
         if (after.resets, after.leaderless_us) == (before.resets, before.leaderless_us)
             && pair
                 .chassis()
@@ -29,9 +29,9 @@ pub(crate) fn settle(pair: &mut Pair) -> usize {
 
 /// The time without a leader during `fault`, and until the pair has settled again.
 fn downtime_us(pair: &mut Pair, fault: impl FnOnce(&mut Pair, usize)) -> u64 {
-    let background: Noise = std::mem::take(&mut pair.chassis().noise);
-    let leader: usize = settle(pair);
-    let before: u64 = pair.chassis().counts.leaderless_us;
+    let background = std::mem::take(&mut pair.chassis().noise);
+    let leader = settle(pair);
+    let before = pair.chassis().counts.leaderless_us;
     fault(pair, leader);
     pair.chassis().noise = Noise::default();
     settle(pair);
@@ -57,12 +57,14 @@ pub(crate) fn error_burst(pair: &mut Pair, outage: Outage, time_us: u64) -> u64 
 
 pub(crate) fn resignation(pair: &mut Pair) -> u64 {
     downtime_us(pair, |pair, leader| {
-        pair.chassis().boards[leader].must_resign = true
+        pair.chassis().boards[leader].must_resign = true;
     })
 }
 
 pub(crate) fn cut_power(pair: &mut Pair) {
-    (0..2).for_each(|board| pair.chassis().reset(board, MS));
+    for board in 0..2 {
+        pair.chassis().reset(board, MS);
+    }
 }
 
 pub(crate) fn power_cut(pair: &mut Pair) -> u64 {
@@ -72,7 +74,7 @@ pub(crate) fn power_cut(pair: &mut Pair) -> u64 {
 /// Checks that the fault is reported, and that no board is reset while it lasts.
 pub(crate) fn write_protection(pair: &mut Pair, time_us: u64) -> u64 {
     downtime_us(pair, |pair, leader| {
-        let resets: u64 = pair.chassis().counts.resets;
+        let resets = pair.chassis().counts.resets;
         pair.chassis().is_write_protected = true;
         pair.run(time_us);
         pair.chassis().is_write_protected = false;
@@ -91,7 +93,7 @@ pub(crate) fn write_protection(pair: &mut Pair, time_us: u64) -> u64 {
 /// The longest takeover while both boards keep loading their settings.
 fn takeover_us_max(setup: &Setup) -> u64 {
     let waits: u64 = if setup.fence == FenceOutcome::Done { 3 } else { 2 };
-    let election_us: u64 = match setup.bus {
+    let election_us = match setup.bus {
         Bus::I2c => 12 * SECOND,
         Bus::Spi => 3 * SECOND,
     };
@@ -100,14 +102,14 @@ fn takeover_us_max(setup: &Setup) -> u64 {
 
 /// Injects one random fault, and checks its bound.
 pub(crate) fn check_random_fault(pair: &mut Pair) {
-    let setup: Setup = pair.chassis().setup;
-    let holds_off: bool = pair.chassis().boards.iter().any(|board| board.had_fence_refused);
-    let takeover_us: u64 = takeover_us_max(&setup) + if holds_off { 10 * SECOND } else { 0 };
+    let setup = pair.chassis().setup;
+    let holds_off = pair.chassis().boards.iter().any(|board| board.had_fence_refused);
+    let takeover_us = takeover_us_max(&setup) + if holds_off { 10 * SECOND } else { 0 };
     // Retries take time, for which a short `silence_max` or a tight W leaves no margin.
-    let has_margin: bool = !setup.has_signal && setup.write_time_ms >= 200;
-    let (name, time_us, time_us_max): (&str, u64, u64) = match pair.below(7) {
+    let has_margin = !setup.has_signal && setup.write_time_ms >= 200;
+    let (name, time_us, time_us_max) = match pair.below(7) {
         0..2 => {
-            let noise: Noise = Noise::draw(&mut pair.chassis().random);
+            let noise = Noise::draw(&mut pair.chassis().random);
             (
                 "noise",
                 noisy_period(pair, noise, 3 * SECOND),
@@ -115,9 +117,9 @@ pub(crate) fn check_random_fault(pair: &mut Pair) {
             )
         }
         2..4 => {
-            let outage: Outage = Outage::ALL[pair.below(3) as usize];
-            let length_us: u64 = pair.below([30 * MS, 300 * MS, 3 * SECOND][pair.below(3) as usize]);
-            let is_retried: bool = has_margin && length_us < setup.write_time_ms * MS;
+            let outage = Outage::ALL[pair.below(3) as usize];
+            let length_us = pair.below([30 * MS, 300 * MS, 3 * SECOND][pair.below(3) as usize]);
+            let is_retried = has_margin && length_us < setup.write_time_ms * MS;
             (
                 "an error burst",
                 error_burst(pair, outage, length_us),
@@ -156,7 +158,7 @@ mod tests {
 
     #[test]
     fn bus_errors_and_write_protection_cause_no_failover() {
-        let noise: Noise = Noise {
+        let noise = Noise {
             failure_percent: 10,
             ..Noise::default()
         };
@@ -172,7 +174,7 @@ mod tests {
     #[test]
     fn power_on_and_switchover_skip_the_election_timer() {
         for mut pair in pairs(Bus::I2c) {
-            let leader: usize = settle(&mut pair);
+            let leader = settle(&mut pair);
             assert!(power_cut(&mut pair) <= 3_500 * MS);
             assert_eq!(pair.chassis().leader(), Some(leader));
             assert!(resignation(&mut pair) <= 1_500 * MS);
@@ -183,9 +185,9 @@ mod tests {
     #[test]
     fn boards_do_not_wait_for_each_other_after_interrupted_failover() {
         for mut pair in pairs(Bus::I2c) {
-            let leader: usize = settle(&mut pair);
+            let leader = settle(&mut pair);
             pair.chassis().reset(leader, 60 * SECOND);
-            let elections: u64 = pair.chassis().counts.elections;
+            let elections = pair.chassis().counts.elections;
             assert!(pair.run_until(5 * SECOND, |chassis| chassis.counts.elections > elections));
             pair.run(200 * MS);
             cut_power(&mut pair);
@@ -196,11 +198,11 @@ mod tests {
     #[test]
     fn swapped_chip_ends_leadership_before_standby_takes_over() {
         // Chips that name no leader, either board, or a clean stop, with lower and higher terms.
-        let mut donor: Pair = Pair::new(Setup::new(Bus::Spi), 99);
+        let mut donor = Pair::new(Setup::new(Bus::Spi), 99);
         donor.run_until(SECOND, |chassis| chassis.counts.elections > 0);
-        let mut chips: Vec<Vec<u8>> = vec![donor.chassis().chip.clone()];
+        let mut chips = vec![donor.chassis().chip.clone()];
         for _ in 0..3 {
-            let leader: usize = settle(&mut donor);
+            let leader = settle(&mut donor);
             chips.push(donor.chassis().chip.clone());
             donor.chassis().boards[leader].must_resign = true;
             donor.run_until(SECOND, |chassis| chassis.leader().is_none());

@@ -162,8 +162,8 @@ pub(crate) struct Chassis {
 
 impl Chassis {
     pub(crate) fn new(setup: Setup, seed: u64) -> Self {
-        let mut random: fastrand::Rng = fastrand::Rng::with_seed(seed);
-        let mut chip: Vec<u8> = INVENTORY.to_vec();
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut chip = INVENTORY.to_vec();
         chip.resize(CHIP_BYTES as usize, if random.bool() { 0 } else { 0xff });
         Self {
             setup,
@@ -210,7 +210,7 @@ impl Chassis {
 
     fn tear_write(&mut self, board: usize) {
         if let Some((offset, bytes)) = self.boards[board].write.take() {
-            let length: usize = self.random.usize(..=bytes.len());
+            let length = self.random.usize(..=bytes.len());
             self.chip[offset..][..length].copy_from_slice(&bytes[..length]);
             self.counts.torn_writes += u64::from(0 < length && length < bytes.len());
         }
@@ -240,7 +240,7 @@ impl Chassis {
     fn write(&mut self, board: usize, offset: u32, bytes: &[u8]) {
         self.boards[board].had_bus_error |= self.is_write_protected || self.noise.write_error_ppm > 0;
         if !self.is_write_protected {
-            let stored: &mut [u8] = &mut self.chip[offset as usize..][..bytes.len()];
+            let stored = &mut self.chip[offset as usize..][..bytes.len()];
             stored.copy_from_slice(bytes);
             flip_bits(&mut self.random, self.noise.write_error_ppm, stored);
         }
@@ -248,8 +248,7 @@ impl Chassis {
 
     /// Draws whether noise fails a transfer.
     fn fails_transfer(&mut self, board: usize) -> bool {
-        let fails: bool =
-            self.noise.failure_percent > 0 && self.random.u8(..100) < self.noise.failure_percent;
+        let fails = self.noise.failure_percent > 0 && self.random.u8(..100) < self.noise.failure_percent;
         self.boards[board].had_bus_error |= fails;
         fails
     }
@@ -257,7 +256,7 @@ impl Chassis {
     /// Returns the fault of this write, if any.
     fn note_write(&mut self, bytes: usize) -> Option<WriteFault> {
         self.counts.longest_write_bytes = self.counts.longest_write_bytes.max(bytes);
-        let (fault, writes): (WriteFault, u64) = self.write_fault?;
+        let (fault, writes) = self.write_fault?;
         self.write_fault = writes.checked_sub(1).map(|writes| (fault, writes));
         (writes == 0).then_some(fault)
     }
@@ -277,30 +276,29 @@ impl Hardware {
 
     /// Waits for `time_us`, unless `is_done` holds sooner. Returns whether it holds.
     pub(crate) async fn wait(&self, time_us: u64, mut is_done: impl FnMut(&mut Chassis) -> bool) -> bool {
-        let end: u64 = self.now().0.saturating_add(time_us);
+        let end = self.now().0.saturating_add(time_us);
         poll_fn(|_| {
-            let chassis: &mut Chassis = &mut self.chassis();
-            match is_done(chassis) {
-                false if chassis.now < end => {
-                    chassis.boards[self.board].wakes_at = end;
-                    Poll::Pending
-                }
-                is_done => Poll::Ready(is_done),
+            let chassis = &mut self.chassis();
+            let is_done = is_done(chassis);
+            if !is_done && chassis.now < end {
+                chassis.boards[self.board].wakes_at = end;
+                return Poll::Pending;
             }
+            Poll::Ready(is_done)
         })
         .await
     }
 
     /// Fails unless `bytes` can then be transferred within `limit`.
     async fn acquire_bus(&self, bytes: usize, limit: Duration) -> Result<(), DiskError> {
-        let transfer_us: u64 = self.chassis().setup.bus.transfer_us(bytes);
-        let limit: Duration = Duration(limit.0.checked_sub(transfer_us).ok_or(DiskError::TimedOut)?);
+        let transfer_us = self.chassis().setup.bus.transfer_us(bytes);
+        let limit = Duration(limit.0.checked_sub(transfer_us).ok_or(DiskError::TimedOut)?);
         if self.chassis().outages[self.board] == Some(Outage::Errors) {
             self.chassis().boards[self.board].had_bus_error = true;
             self.wait(CPU_US, |_| false).await;
             return Err(DiskError::Failed);
         }
-        let hold_us_max: u64 = self.chassis().setup.bus_hold_us_max;
+        let hold_us_max = self.chassis().setup.bus_hold_us_max;
         self.chassis().boards[self.board].wants_bus = true;
         let is_granted = |chassis: &mut Chassis| *chassis.bus_owner.get_or_insert(self.board) == self.board;
         if !self.wait(hold_us_max.min(limit.0), is_granted).await && hold_us_max < limit.0 {
@@ -313,7 +311,7 @@ impl Hardware {
     }
 
     async fn clock_bytes(&self, bytes: usize) {
-        let time_us: u64 = self.chassis().setup.bus.transfer_us(bytes);
+        let time_us = self.chassis().setup.bus.transfer_us(bytes);
         self.wait(time_us, |_| false).await;
     }
 
@@ -329,9 +327,10 @@ impl AsyncSharedMemory for Hardware {
         self.clock_bytes(bytes.len()).await;
         self.chassis().read(self.board, offset, bytes);
         self.end_transfer().await;
-        match self.chassis().fails_transfer(self.board) {
-            true => Err(DiskError::Failed),
-            false => Ok(()),
+        if self.chassis().fails_transfer(self.board) {
+            Err(DiskError::Failed)
+        } else {
+            Ok(())
         }
     }
 
@@ -339,8 +338,8 @@ impl AsyncSharedMemory for Hardware {
         self.acquire_bus(bytes.len(), limit).await?;
         self.chassis().boards[self.board].write = Some((offset as usize, bytes.to_vec()));
         self.clock_bytes(bytes.len()).await;
-        let fault: Option<WriteFault> = self.chassis().note_write(bytes.len());
-        let fault: Option<WriteFault> = fault.or_else(|| {
+        let fault = self.chassis().note_write(bytes.len());
+        let fault = fault.or_else(|| {
             self.chassis()
                 .fails_transfer(self.board)
                 .then_some(WriteFault::BusError)
@@ -353,7 +352,7 @@ impl AsyncSharedMemory for Hardware {
             }
             Some(WriteFault::Hang) => _ = self.wait(NEVER, |_| false).await,
             Some(WriteFault::Reset) => {
-                let off_us: u64 = self.chassis().random.u64(MS..BOOT_US);
+                let off_us = self.chassis().random.u64(MS..BOOT_US);
                 self.chassis().reset(self.board, off_us);
                 pending::<()>().await;
             }
@@ -377,14 +376,14 @@ impl Board for Hardware {
     }
 
     fn fence_param(&self) -> FenceParam {
-        let mut param: FenceParam = FenceParam::default();
+        let mut param = FenceParam::default();
         param.0[..self.chassis().setup.fence_param_bytes].fill(b'A' + self.board as u8);
         param
     }
 
     fn fence(&mut self, _: Instant, request: &FenceRequest) -> Option<FenceOutcome> {
-        let chassis: &mut Chassis = &mut self.chassis();
-        let victim: usize = usize::from(request.victim.fence_param.0[0] - b'A');
+        let chassis = &mut self.chassis();
+        let victim = usize::from(request.victim.fence_param.0[0] - b'A');
         if chassis.refuses_fences {
             chassis.boards[self.board].had_fence_refused = true;
             return Some(FenceOutcome::Failed);
@@ -396,8 +395,8 @@ impl Board for Hardware {
     }
 
     fn follow(&mut self, _: Instant, leadership: Leadership) -> Option<Remains> {
-        let chassis: &mut Chassis = &mut self.chassis();
-        let leads: bool = matches!(leadership, Leadership::Lead { .. });
+        let chassis = &mut self.chassis();
+        let leads = matches!(leadership, Leadership::Lead { .. });
         assert!(!(leads && chassis.boards[1 - self.board].leads), "two leaders");
         chassis.counts.leaderships += u64::from(leads && !chassis.boards[self.board].leads);
         chassis.boards[self.board].leads = leads;
@@ -405,8 +404,8 @@ impl Board for Hardware {
     }
 
     fn peer_signal(&mut self) -> Option<PeerSignal> {
-        let chassis: &Chassis = &self.chassis();
-        let is_off: bool = chassis.boards[1 - self.board].is_off;
+        let chassis = &self.chassis();
+        let is_off = chassis.boards[1 - self.board].is_off;
         chassis.setup.has_signal.then_some(if is_off {
             PeerSignal::Down
         } else {
@@ -419,7 +418,7 @@ impl Board for Hardware {
     }
 
     fn tell(&mut self, event: &Event) {
-        let chassis: &mut Chassis = &mut self.chassis();
+        let chassis = &mut self.chassis();
         match event {
             Event::Elected(_) => {
                 chassis.counts.elections += 1;

@@ -33,14 +33,16 @@ const TABLE_SEEDS: usize = 9;
 
 /// The times of one table row, in microseconds.
 fn measure(setup: Setup, seed: u64) -> [u64; 4] {
-    let mut pair: Pair = Pair::new(setup, seed);
-    let first_boot: u64 = pair.elect();
+    let mut pair = Pair::new(setup, seed);
+    let first_boot = pair.elect();
     pair.run(30 * SECOND + pair.below(SECOND));
-    let leader: usize = pair.chassis().leader().expect("the leader stays");
+    let leader = pair.chassis().leader().expect("the leader stays");
     pair.chassis().reset(leader, NEVER);
-    let failover: u64 = pair.elect();
-    (0..2).for_each(|board| pair.chassis().reset(board, board as u64 * seed * MS));
-    let power_on: u64 = pair.elect();
+    let failover = pair.elect();
+    for board in 0..2 {
+        pair.chassis().reset(board, board as u64 * seed * MS);
+    }
+    let power_on = pair.elect();
     [
         failover,
         availability::resignation(&mut pair),
@@ -50,7 +52,7 @@ fn measure(setup: Setup, seed: u64) -> [u64; 4] {
 }
 
 fn table() -> String {
-    let mut text: String = TABLE_HEAD.to_owned();
+    let mut text = TABLE_HEAD.to_owned();
     for (bus, name) in [(Bus::I2c, "I²C, 400 kHz"), (Bus::Spi, "SPI, 20 MHz")] {
         let with_short_w = |setup: Setup| -> Setup {
             Setup {
@@ -64,14 +66,15 @@ fn table() -> String {
             with_short_w(Setup::tuned(bus)),
         ] {
             text += &format!("| {name} | {} |", setup.write_time_ms);
-            text += &match setup.has_signal {
-                true => format!(" {} ms, signal, slow heartbeat |", setup.silence_ms),
-                false => " default |".to_owned(),
+            text += &if setup.has_signal {
+                format!(" {} ms, signal, slow heartbeat |", setup.silence_ms)
+            } else {
+                " default |".to_owned()
             };
             let mut runs: [[u64; 4]; TABLE_SEEDS] = std::array::from_fn(|seed| measure(setup, seed as u64));
             for column in 0..4 {
                 runs.sort_unstable_by_key(|run| run[column]);
-                let [median, worst]: [u64; 2] =
+                let [median, worst] =
                     [TABLE_SEEDS / 2, TABLE_SEEDS - 1].map(|rank| runs[rank][column].div_ceil(MS));
                 text += &format!(" {median} ({worst}) |");
             }
@@ -109,7 +112,7 @@ fn run_seeds(first: u64, runs: u64) -> ExitCode {
             Ok(counts) => passed.push(counts),
             Err(_) => eprintln!("replay: cargo xtask sim-memory --seed {seed} --runs 1"),
         }
-        let finished: u64 = seed - first + 1;
+        let finished = seed - first + 1;
         if finished.is_multiple_of(RUNS_PER_SUMMARY) || finished == runs {
             print_summary(&passed, finished);
         }
@@ -119,7 +122,8 @@ fn run_seeds(first: u64, runs: u64) -> ExitCode {
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (mut first, mut runs): (u64, u64) = (0, 10);
+    let mut first: u64 = 0;
+    let mut runs: u64 = 10;
     for option in arguments.chunks(2) {
         match (
             option[0].as_str(),
@@ -152,7 +156,7 @@ mod tests {
     #[test]
     fn resets_at_any_byte_lose_nothing() {
         for seed in 0..3 {
-            let counts: Counts = search::run(seed);
+            let counts = search::run(seed);
             assert!(counts.torn_writes > 20 && counts.saves > 20);
         }
     }
@@ -160,7 +164,7 @@ mod tests {
     #[test]
     fn leader_that_hangs_on_bus_is_replaced_only_if_driver_resets_it() {
         for (bus_hold_us_max, is_replaced) in [(50 * MS, true), (NEVER, false)] {
-            let mut pair: Pair = Pair::new(
+            let mut pair = Pair::new(
                 Setup {
                     bus_hold_us_max,
                     ..Setup::new(Bus::Spi)
@@ -168,7 +172,7 @@ mod tests {
                 1,
             );
             pair.elect();
-            let standby: usize = 1 - pair.chassis().leader().unwrap();
+            let standby = 1 - pair.chassis().leader().unwrap();
             pair.chassis().reset(standby, SECOND);
             pair.chassis().write_fault = Some((WriteFault::Hang, 0));
             assert_eq!(
@@ -180,7 +184,7 @@ mod tests {
 
     #[test]
     fn full_election_log_fits_frames_and_recovers() {
-        let mut pair: Pair = Pair::new(
+        let mut pair = Pair::new(
             Setup {
                 fence_param_bytes: 8,
                 ..Setup::new(Bus::Spi)
@@ -198,7 +202,7 @@ mod tests {
     #[test]
     fn long_saves_and_loads_cause_no_failover() {
         for has_signal in [false, true] {
-            let mut pair: Pair = Pair::new(
+            let mut pair = Pair::new(
                 Setup {
                     settings_bytes: Some(4_000),
                     has_signal,
@@ -208,9 +212,9 @@ mod tests {
             );
             pair.elect();
             pair.run(10 * SECOND);
-            let before: Counts = pair.chassis().counts;
+            let before = pair.chassis().counts;
             pair.run(120 * SECOND);
-            let after: Counts = pair.chassis().counts;
+            let after = pair.chassis().counts;
             assert_eq!(after.elections, before.elections);
             assert!(after.saves > before.saves + 50);
         }
@@ -226,8 +230,8 @@ mod tests {
         #[test]
         #[ignore = "slow"]
         fn benchmark_page_matches_measured_table() {
-            let (page, table): (&str, String) =
-                (include_str!("../../../../../docs/benchmarks.md"), crate::table());
+            let page = include_str!("../../../../../docs/benchmarks.md");
+            let table = crate::table();
             assert!(
                 page.contains(&table),
                 "paste this into docs/benchmarks.md:\n{table}"

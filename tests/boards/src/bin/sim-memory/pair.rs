@@ -17,14 +17,14 @@ type BoardKit<'a> = Kit<Hardware, MemoryDisk<'a, Async<Hardware>>, Hardware>;
 type Firmware = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
 
 async fn firmware(hardware: Hardware) -> Result<(), Error> {
-    let setup: Setup = hardware.chassis().setup;
-    let area: Area = Area::new(CHIP_BYTES, INVENTORY.len() as u32..CHIP_BYTES)?;
+    let setup = hardware.chassis().setup;
+    let area = Area::new(CHIP_BYTES, INVENTORY.len() as u32..CHIP_BYTES)?;
     let mut buffer: [u8; BUFFER_BYTES] = [0; _];
     let mut place: MaybeUninit<Elector> = MaybeUninit::uninit();
     let disk: MemoryDisk<'_, _> =
         MemoryDisk::open_or_format_async(hardware.clone(), area, &mut buffer).await?;
     let mut kit: BoardKit<'_> = Kit::new(hardware.clone(), disk, hardware.clone(), ());
-    let elector: &mut Elector = kit.start_elector(&mut place, |config| {
+    let elector = kit.start_elector(&mut place, |config| {
         config.checksum = crc32c::crc32c;
         config.silence_max = Duration::from_millis(setup.silence_ms);
         config.write_time_max = Duration::from_millis(setup.write_time_ms);
@@ -45,7 +45,7 @@ async fn firmware(hardware: Hardware) -> Result<(), Error> {
             loads_at = hardware.now().0 + hardware.chassis().random.u64(..300 * MS);
         } else {
             // Any wakeup ends the sleep, as an interrupt does.
-            let mut has_slept: bool = false;
+            let mut has_slept = false;
             hardware
                 .wait(time.0.max(1), |_| std::mem::replace(&mut has_slept, true))
                 .await;
@@ -61,12 +61,12 @@ async fn load_and_save(
     elector: &mut Elector,
     bytes_max: usize,
 ) -> Result<(), Error> {
-    let oldest: Option<usize> = hardware.chassis().visible;
+    let oldest = hardware.chassis().visible;
     let mut buffer: [u8; SETTINGS_BYTES_MAX] = [0; _];
-    let loaded: Option<&[u8]> = kit.load_async(elector, &mut buffer).await?;
-    let (index, record): (usize, Vec<u8>) = {
-        let chassis: &mut Chassis = &mut hardware.chassis();
-        let found: Option<usize> = loaded.map(|bytes| usize::from_le_bytes(*bytes.first_chunk().unwrap()));
+    let loaded = kit.load_async(elector, &mut buffer).await?;
+    let (index, record) = {
+        let chassis = &mut hardware.chassis();
+        let found = loaded.map(|bytes| usize::from_le_bytes(*bytes.first_chunk().unwrap()));
         assert!(found >= oldest, "loaded record {found:?} after {oldest:?}");
         assert!(
             loaded == found.map(|index| &*chassis.records[index]),
@@ -75,14 +75,14 @@ async fn load_and_save(
         chassis.visible = chassis.visible.max(found);
         chassis.counts.loads += 1;
         // The standby tries to save as well.
-        let index: usize = chassis.records.len();
-        let mut record: Vec<u8> = vec![index as u8; chassis.random.usize(size_of::<usize>()..=bytes_max)];
+        let index = chassis.records.len();
+        let mut record = vec![index as u8; chassis.random.usize(size_of::<usize>()..=bytes_max)];
         record[..size_of::<usize>()].copy_from_slice(&index.to_le_bytes());
         chassis.records.push(record.clone());
         (index, record)
     };
     kit.save_async(elector, &record).await?;
-    let chassis: &mut Chassis = &mut hardware.chassis();
+    let chassis = &mut hardware.chassis();
     assert_eq!(chassis.leader(), Some(hardware.board), "a standby has saved");
     chassis.visible = chassis.visible.max(Some(index));
     chassis.counts.saves += 1;
@@ -113,11 +113,11 @@ impl Pair {
 
     /// Runs for at most `time_us`, and returns whether `is_done` holds.
     pub(crate) fn run_until(&mut self, time_us: u64, is_done: impl Fn(&Chassis) -> bool) -> bool {
-        let end: u64 = self.chassis().now + time_us;
+        let end = self.chassis().now + time_us;
         while !is_done(&self.chassis()) {
             let mut chassis: RefMut<'_, Chassis> = self.chassis.borrow_mut();
-            let board: usize = usize::from(chassis.boards[1].wakes_at < chassis.boards[0].wakes_at);
-            let next: u64 = chassis.boards[board].wakes_at.clamp(chassis.now, end);
+            let board = usize::from(chassis.boards[1].wakes_at < chassis.boards[0].wakes_at);
+            let next = chassis.boards[board].wakes_at.clamp(chassis.now, end);
             if chassis.leader().is_none() {
                 chassis.counts.leaderless_us += next - chassis.now;
             }
@@ -146,7 +146,7 @@ impl Pair {
 
     /// Runs until a board leads, and returns the time that this took.
     pub(crate) fn elect(&mut self) -> u64 {
-        let start: u64 = self.chassis().now;
+        let start = self.chassis().now;
         assert!(
             self.run_until(300 * SECOND, |chassis| chassis.leader().is_some()),
             "no leader"

@@ -10,12 +10,12 @@ use crate::pair::Pair;
 pub(crate) const RESETS: u64 = 200;
 
 fn setup(seed: u64) -> Setup {
-    let bus: Bus = if seed.is_multiple_of(2) {
+    let bus = if seed.is_multiple_of(2) {
         Bus::Spi
     } else {
         Bus::I2c
     };
-    let mut random: fastrand::Rng = fastrand::Rng::with_seed(!seed);
+    let mut random = fastrand::Rng::with_seed(!seed);
     let write_time_ms: u64 = match (random.u8(..8), bus) {
         (0, _) => 4_000,
         (1..3, Bus::I2c) => 100,
@@ -42,35 +42,37 @@ fn setup(seed: u64) -> Setup {
 
 /// Lets one of the next `writes` fail.
 fn fail_a_write(pair: &mut Pair, fault: WriteFault, writes: u64) {
-    let successes: u64 = pair.below(writes);
+    let successes = pair.below(writes);
     pair.chassis().write_fault = Some((fault, successes));
     pair.run_until(10 * SECOND, |chassis| chassis.write_fault.is_none());
 }
 
 /// Resets winners before they can claim the superblock, which fills the election log.
 pub(crate) fn reset_winners(pair: &mut Pair, winners: u64) {
-    (0..2).for_each(|board| pair.chassis().reset(board, MS));
+    for board in 0..2 {
+        pair.chassis().reset(board, MS);
+    }
     for _ in 0..winners {
-        let elections: u64 = pair.chassis().counts.elections;
+        let elections = pair.chassis().counts.elections;
         // A board that has just booted may first wait for the last leader.
         pair.run_until(40 * SECOND, |chassis| chassis.counts.elections > elections);
         // A seal takes 28 writes.
         fail_a_write(pair, WriteFault::Reset, 28);
-        let winner: usize = pair.chassis().last_winner;
+        let winner = pair.chassis().last_winner;
         pair.chassis().reset(winner, MS);
     }
 }
 
 /// Cuts one board off for up to three times `write_time_max` and two seconds, often during an election.
 fn cut_off_a_board(pair: &mut Pair) {
-    let board: usize = pair.below(2) as usize;
+    let board = pair.below(2) as usize;
     if pair.below(2) == 0 {
-        let victim: usize = pair.chassis().last_winner;
+        let victim = pair.chassis().last_winner;
         pair.chassis().reset(victim, MS);
     }
     pair.run(pair.below(2 * SECOND));
-    let outage: Outage = Outage::ALL[pair.below(3) as usize];
-    let write_time_us: u64 = pair.chassis().setup.write_time_ms * MS;
+    let outage = Outage::ALL[pair.below(3) as usize];
+    let write_time_us = pair.chassis().setup.write_time_ms * MS;
     pair.chassis().outages[board] = Some(outage);
     pair.run(pair.below(3 * write_time_us + 2 * SECOND));
     pair.chassis().outages[board] = None;
@@ -80,10 +82,10 @@ fn cut_off_a_board(pair: &mut Pair) {
 /// Overwrites one label, if both are intact.
 fn destroy_a_label(chassis: &mut Chassis) {
     const LABEL_BYTES: usize = 24;
-    let (first, rest): (&mut [u8], &mut [u8]) = chassis.chip[INVENTORY.len()..].split_at_mut(LABEL_BYTES);
-    let last: &mut [u8] = rest.last_chunk_mut::<LABEL_BYTES>().unwrap();
+    let (first, rest) = chassis.chip[INVENTORY.len()..].split_at_mut(LABEL_BYTES);
+    let last = rest.last_chunk_mut::<LABEL_BYTES>().unwrap();
     if first == last {
-        let label: &mut [u8] = if chassis.random.bool() { first } else { last };
+        let label = if chassis.random.bool() { first } else { last };
         chassis.random.fill(label);
     }
 }
@@ -94,7 +96,8 @@ fn inject_fault(pair: &mut Pair) {
     }
     match pair.below(37) {
         0 => {
-            let (winners, refuses_fences): (u64, bool) = (pair.below(30), pair.below(4) == 0);
+            let winners = pair.below(30);
+            let refuses_fences = pair.below(4) == 0;
             pair.chassis().refuses_fences = refuses_fences;
             reset_winners(pair, if refuses_fences { 3 } else { winners });
             pair.chassis().refuses_fences = false;
@@ -110,17 +113,16 @@ fn inject_fault(pair: &mut Pair) {
             pair.run(SECOND);
         }
         7..=8 => {
-            pair.chassis()
-                .boards
-                .iter_mut()
-                .for_each(|board| board.must_resign = true);
+            for board in &mut pair.chassis().boards {
+                board.must_resign = true;
+            }
             fail_a_write(pair, WriteFault::Reset, 12);
         }
         9..=16 => {
             pair.run(pair.below(SECOND));
             let boards: &[usize] = [&[0][..], &[1], &[0, 1]][pair.below(3) as usize];
             for &board in boards {
-                let off_us: u64 = pair.below(BOOT_US);
+                let off_us = pair.below(BOOT_US);
                 pair.chassis().reset(board, off_us);
             }
         }
@@ -131,8 +133,8 @@ fn inject_fault(pair: &mut Pair) {
 }
 
 pub(crate) fn run(seed: u64) -> Counts {
-    let mut pair: Pair = Pair::new(setup(seed), seed);
-    let noise: Noise = match pair.below(2) {
+    let mut pair = Pair::new(setup(seed), seed);
+    let noise = match pair.below(2) {
         0 => Noise::default(),
         _ => Noise::draw(&mut pair.chassis().random),
     };
@@ -155,7 +157,7 @@ pub(crate) fn run(seed: u64) -> Counts {
         }
     }
     pair.chassis().write_fault = None;
-    let saves: u64 = pair.chassis().counts.saves;
+    let saves = pair.chassis().counts.saves;
     assert!(
         pair.run_until(300 * SECOND, |chassis| chassis.counts.saves > saves + 2),
         "no leader saves after the faults"

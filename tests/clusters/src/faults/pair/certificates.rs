@@ -1,7 +1,6 @@
 //! The TLS files of the etcd gateways, and their faults.
 
 use std::fs;
-use std::net::IpAddr;
 use std::process::Command;
 
 use ostrakon_harness::failure::{During, Result};
@@ -39,7 +38,7 @@ impl Pair {
     pub(in crate::faults) fn set_certificate(&self, host: usize, fault: Option<Fault>) -> Result<()> {
         let owner = |wrong: Fault| -> usize { if fault == Some(wrong) { 1 - host } else { host } };
         let ca = |wrong: Fault| -> &str { if fault == Some(wrong) { "other" } else { "ca" } };
-        let ip: IpAddr = self.site.lan.addr(owner(Fault::CertificateOfOtherHost)).ip();
+        let ip = self.site.lan.addr(owner(Fault::CertificateOfOtherHost)).ip();
         fs::write(self.site.file("names", host), format!("subjectAltName=IP:{ip}")).during("the names")?;
         fs::copy(
             self.site.dir.join(ca(Fault::CertificateOfClientsRejected)),

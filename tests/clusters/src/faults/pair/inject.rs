@@ -4,14 +4,13 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::{lan, processes};
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 
 use super::{
     CLIENT_PORT, ETCD_GATEWAY, Fault, IMAGE_SECTORS, LEADER, Pair, WAIT_TIME, WITNESS_BYTES, within,
@@ -39,10 +38,8 @@ impl Pair {
     }
 
     pub(in crate::faults) fn set_address(&self, host: usize, is_installed: bool) -> Result<()> {
-        let (verb, ip) = (
-            if is_installed { "add" } else { "delete" },
-            self.site.lan.addr(host).ip(),
-        );
+        let verb = if is_installed { "add" } else { "delete" };
+        let ip = self.site.lan.addr(host).ip();
         self.ip(host, &format!("address {verb} {ip}/24 dev eth0"))
     }
 
@@ -55,9 +52,10 @@ impl Pair {
     }
 
     pub(in crate::faults) fn set_throttled(&self, host: usize, is_throttled: bool) -> Result<()> {
-        let line = match is_throttled {
-            true => "qdisc add dev eth0 root tbf rate 64kbit burst 1600 latency 400ms",
-            false => "qdisc delete dev eth0 root",
+        let line = if is_throttled {
+            "qdisc add dev eth0 root tbf rate 64kbit burst 1600 latency 400ms"
+        } else {
+            "qdisc delete dev eth0 root"
         };
         processes::output(
             &mut self
@@ -90,11 +88,11 @@ impl Pair {
 
     /// `action` is what nftables does with packets from other hosts to the row's port.
     pub(in crate::faults) fn set_firewall(&self, host: usize, action: Option<&str>) -> Result<()> {
-        let port: u16 = match self.site.row.fault {
+        let port = match self.site.row.fault {
             Fault::ClientPortDropped => CLIENT_PORT,
             _ => self.site.lan.addr(host).port(),
         };
-        let rules: String = action.map_or("delete table inet faults".to_owned(), |action| {
+        let rules = action.map_or("delete table inet faults".to_owned(), |action| {
             format!(
                 "table inet faults {{ chain input {{ type filter hook input priority 0; \
                  iifname eth0 tcp dport {port} {action}; }}; }}"
@@ -104,7 +102,7 @@ impl Pair {
     }
 
     pub(in crate::faults) fn signal_gateway(&self, host: usize, signal: Signal) -> Result<()> {
-        let mut pids: Vec<Pid> = self.site.lan.pids(host)?;
+        let mut pids = self.site.lan.pids(host)?;
         pids.retain(|pid| {
             fs::read_link(format!("/proc/{}/exe", pid.as_raw_pid()))
                 .is_ok_and(|it| it.ends_with("ostrakon-etcd"))
@@ -129,7 +127,7 @@ impl Pair {
     }
 
     pub(in crate::faults) fn set_hook(&self, host: usize, is_installed: bool) -> Result<()> {
-        let hook: PathBuf = self.site.file("hook", host);
+        let hook = self.site.file("hook", host);
         if is_installed {
             symlink("/bin/true", hook)
         } else {
@@ -139,7 +137,7 @@ impl Pair {
     }
 
     pub(in crate::faults) fn block_undo(&self, host: usize, is_blocked: bool) -> Result<()> {
-        let path: String = format!("{}.undo", self.site.replicas[host]);
+        let path = format!("{}.undo", self.site.replicas[host]);
         if is_blocked {
             fs::write(path, [1; 8192])
         } else {
@@ -158,7 +156,7 @@ impl Pair {
     }
 
     pub(in crate::faults) fn erase_witness(&self) -> Result<()> {
-        let mut witness: File = File::options()
+        let mut witness = File::options()
             .write(true)
             .open(&self.site.devices[LEADER])
             .during("the witness")?;

@@ -97,12 +97,12 @@ impl Site {
 
     /// `ostrakon` on a host.
     fn program(&self, host: usize) -> Command {
-        let mut command: Command = Command::new(&self.binary);
+        let mut command = Command::new(&self.binary);
         command
             .env("OSTRAKON_RUNTIME_DIR", self.file("run", host))
             .env("OSTRAKON_STATE_DIR", self.file("state", host));
         if self.row.program == Program::Replicas {
-            let script: &str = r#"mount --bind "$0/shared" "$0/shared" && exec "$@""#;
+            let script = r#"mount --bind "$0/shared" "$0/shared" && exec "$@""#;
             command = namespace::within(
                 &[
                     "unshare",
@@ -120,15 +120,15 @@ impl Site {
 
     /// `ostrakon VERB DEVICE` on a host.
     fn command(&self, host: usize, verb: &str) -> Command {
-        let mut command: Command = self.program(host);
+        let mut command = self.program(host);
         command.args(verb.split(' ')).arg(&self.devices[host]);
         command
     }
 
     /// The same with the arguments of that host's voter.
     fn voter(&self, host: usize, verb: &str) -> Command {
-        let mut command: Command = self.command(host, verb);
-        let is_replicated: bool = self.row.program == Program::Replicas;
+        let mut command = self.command(host, verb);
+        let is_replicated = self.row.program == Program::Replicas;
         command.args((verb != "check").then_some("--json"));
         command.args(is_replicated.then(|| format!("--copy={}", self.replicas[host])));
         command.args(["--server-addr", &self.lan.addr(host).to_string()]);
@@ -190,12 +190,12 @@ impl Site {
     }
 
     fn start(&self, host: usize) -> std::io::Result<Child> {
-        let verb: &str = match self.row.program {
+        let verb = match self.row.program {
             Program::Run if host == GATEWAY && self.row.has_plain_voter() => "mount",
             Program::Run => "run",
             Program::Etcd | Program::Replicas => "etcd",
         };
-        let mut command: Command = self.voter(host, verb);
+        let mut command = self.voter(host, verb);
         let log = File::options()
             .create(true)
             .append(true)
@@ -241,18 +241,20 @@ impl Pair {
         fs::set_permissions(dir.join("switch"), fs::Permissions::from_mode(0o755))
             .during("the fence agent")?;
         fs::create_dir(dir.join("shared")).during("creating a directory")?;
-        let (image, mut format) = (dir.join("shared/volume.img"), Command::new(binary));
+        let image = dir.join("shared/volume.img");
+        let mut format = Command::new(binary);
         format.arg("format").arg(&image).args([
             "--size=8M",
             &format!("--quorum-count={}", row.voters() - 1),
             "--store",
         ]);
-        let is_replicated: bool = row.program == Program::Replicas;
+        let is_replicated = row.program == Program::Replicas;
         if !is_replicated {
             processes::output(format.args((row.program == Program::Etcd).then_some("--no-fence")))?;
         }
-        let mut replicas: [String; 3] = [0, 1, 2].map(|host| format!("{}/replica.{host}", dir.display()));
-        let (mut devices, mut loops) = ([(); 3].map(|()| image.display().to_string()), Vec::new());
+        let mut replicas = [0, 1, 2].map(|host| format!("{}/replica.{host}", dir.display()));
+        let mut devices = [(); 3].map(|()| image.display().to_string());
+        let mut loops = Vec::new();
         // A partition can be shrunk while it is open.
         let disks: &mut [String; 3] = if is_replicated {
             &mut replicas
@@ -277,7 +279,7 @@ impl Pair {
         }
         let mut witness: Option<LoopDevice> = None;
         if is_replicated {
-            let file: PathBuf = dir.join("shared/witness.img");
+            let file = dir.join("shared/witness.img");
             fs::write(&file, vec![0; WITNESS_BYTES]).during("creating the witness")?;
             witness = Some(LoopDevice::attach(&file, &["--direct-io=on"])?);
         }
@@ -396,10 +398,8 @@ impl Pair {
             REQUEST_TIME
         };
         self.on_host(host, || {
-            let (addr, mut response) = (
-                ETCD_GATEWAY.parse().during("the gateway's address")?,
-                String::new(),
-            );
+            let addr = ETCD_GATEWAY.parse().during("the gateway's address")?;
+            let mut response = String::new();
             let mut stream = http::send(addr, &format!("POST /v3/{call}"), &body.to_string(), limit)?;
             stream
                 .read_to_string(&mut response)
@@ -533,7 +533,7 @@ impl Pair {
 
     /// Whether a host leads, each other one could take over, and nothing is impaired.
     pub(super) fn is_recovered(&self) -> Result<()> {
-        let successors: u8 = self.site.row.voters() as u8 - 1 - u8::from(self.site.row.has_plain_voter());
+        let successors = self.site.row.voters() as u8 - 1 - u8::from(self.site.row.has_plain_voter());
         for host in [LEADER, STANDBY] {
             let host_is_healthy = !self.has_gauge(host, "ostrakon_impaired{", 1)
                 && self.has_gauge(host, "_successors{", successors);

@@ -1,8 +1,7 @@
 //! The faults that take several steps, during which no host can serve. A row's clock starts after them.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::{Child, Output, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -36,9 +35,9 @@ impl Pair {
     }
 
     fn drill_broken_service(&self) -> Result<()> {
-        let flag: PathBuf = self.site.dir.join(format!("work.{STANDBY}.broken"));
+        let flag = self.site.dir.join(format!("work.{STANDBY}.broken"));
         fs::write(&flag, "").during("breaking the service")?;
-        let drill: Output = self.try_admin(LEADER, "drill", &[])?;
+        let drill = self.try_admin(LEADER, "drill", &[])?;
         ensure(
             !drill.status.success() && printed(&drill).contains("failed on h1."),
             || printed(&drill),
@@ -50,10 +49,10 @@ impl Pair {
     fn meet_other_volume(&self) -> Result<()> {
         self.set_power(STANDBY, false)?;
         self.set_power(LEADER, false)?;
-        let image: PathBuf = self.site.file("other", LEADER);
-        let format: [&str; 5] = ["format", "--size=8M", "--quorum-count=1", "--store", "--no-fence"];
+        let image = self.site.file("other", LEADER);
+        let format = ["format", "--size=8M", "--quorum-count=1", "--store", "--no-fence"];
         processes::output(self.site.program(LEADER).args(format).arg(&image))?;
-        let mut other: Child = (self.site.program(LEADER).arg("mount").arg(&image))
+        let mut other = (self.site.program(LEADER).arg("mount").arg(&image))
             .args([
                 "--seat=1",
                 "--server-addr",
@@ -62,7 +61,7 @@ impl Pair {
             .stdout(Stdio::null())
             .spawn()
             .during("the other volume")?;
-        let result: Result<()> = self.clear_clone_record();
+        let result = self.clear_clone_record();
         let _ = (other.kill(), other.wait());
         result
     }
@@ -75,8 +74,8 @@ impl Pair {
         within(WAIT_TIME, "a clone record", || {
             ensure(self.has_gauge(STANDBY, r#"part="shared_disk""#, 1), String::new)
         })?;
-        let status: String = printed(&self.try_admin(STANDBY, "status", &[])?);
-        let is_explained: bool = status.contains("outdated clone") && status.contains("another volume");
+        let status = printed(&self.try_admin(STANDBY, "status", &[])?);
+        let is_explained = status.contains("outdated clone") && status.contains("another volume");
         ensure(is_explained && self.serves(STANDBY).is_err(), || status.clone())?;
         for line in remedies(&status, true) {
             processes::output(self.site.program(STANDBY).args(line.split(' ')))?;

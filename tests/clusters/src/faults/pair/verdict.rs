@@ -1,7 +1,7 @@
 //! Tests what `status` says by acting on it: kills the leader of a healthy cluster, and runs advice.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes;
@@ -56,7 +56,7 @@ impl Pair {
             WAIT_TIME,
             "service after a healthy cluster has lost its leader",
             || {
-                let serves: bool = others
+                let serves = others
                     .iter()
                     .any(|&host| self.serves(host).is_ok() && self.accepts(host));
                 ensure(serves, || "no other host serves".to_owned())
@@ -81,13 +81,13 @@ impl Pair {
 
     /// The commands that `status` and `check` advise on this host, and `move` if it must refuse.
     fn advice(&self, host: usize, with_refusal: bool) -> Result<Vec<String>> {
-        let mut text: String = printed(&self.try_admin(host, "status", &[])?);
+        let mut text = printed(&self.try_admin(host, "status", &[])?);
         text += &printed(&self.site.voter(host, "check").output().during("check")?);
         // That list is the same for every cluster, and no remedy for a fault.
         text.truncate(text.find("Only you can confirm:").unwrap_or(text.len()));
         if with_refusal {
             for verb in ["move", "drill"] {
-                let output: Output = self.try_admin(host, verb, &[])?;
+                let output = self.try_admin(host, verb, &[])?;
                 ensure(output.status.code() == Some(REFUSED), || {
                     format!("expected {verb} to refuse: {}", printed(&output))
                 })?;
@@ -100,22 +100,21 @@ impl Pair {
     /// Runs the first advised command as printed. The cluster must become healthy, and all advice must end.
     pub(in crate::faults) fn follow_advice(&self, host: usize) -> Result<()> {
         if self.site.row.rejects_clients() {
-            let check: Output =
-                (self.site.voter(self.site.row.victims()[0], "check").output()).during("check")?;
+            let check = (self.site.voter(self.site.row.victims()[0], "check").output()).during("check")?;
             ensure(printed(&check).contains("failover would not work"), || {
                 printed(&check)
             })?;
             ensure(self.drill().is_err(), || "the drill has passed".to_owned())?;
         }
-        let advice: Vec<String> = self.advice(host, self.site.row.blocks_move())?;
+        let advice = self.advice(host, self.site.row.blocks_move())?;
         let Some(line) = advice.first() else {
             return ensure(!self.site.row.has_remedy(), || "no command is advised".to_owned());
         };
-        let mut command: Command = self.site.program(host);
+        let mut command = self.site.program(host);
         processes::output(command.args(line.split(' '))).during("following the advice")?;
         within(WAIT_TIME, &format!("`ostrakon {line}` to help"), || {
             self.healthy_leader(LEADER)?;
-            let left: Vec<String> = self.advice(host, false)?;
+            let left = self.advice(host, false)?;
             ensure(left.is_empty(), || format!("still advised: {left:?}"))
         })
         .map(drop)
@@ -123,10 +122,10 @@ impl Pair {
 
     /// Moves to the standby from its own host, where the command cannot see a firewall.
     pub(in crate::faults) fn fail_to_move(&self) -> Result<()> {
-        let output: Output = self.try_admin(STANDBY, "move", &[])?;
-        let text: String = printed(&output);
+        let output = self.try_admin(STANDBY, "move", &[])?;
+        let text = printed(&output);
         // On a slow machine, a probe may come first.
-        let is_explained: bool = text.contains("has handed back") || text.contains("cannot connect to");
+        let is_explained = text.contains("has handed back") || text.contains("cannot connect to");
         ensure(!output.status.success() && is_explained, || {
             format!("expected a failed move: {text}")
         })

@@ -4,7 +4,7 @@
 mod one_disk;
 mod replicas;
 
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ostrakon_harness::failure::{Failure, ensure};
@@ -20,19 +20,19 @@ struct Shell(Command);
 impl Shell {
     /// Runs `ostrakon LINE`, and returns whether it succeeded, and all its output.
     fn attempt(&self, line: &str) -> (bool, String) {
-        let script: String = format!("exec \"$0\" {line}");
-        let mut command: Command = within(
+        let script = format!("exec \"$0\" {line}");
+        let mut command = within(
             &["timeout", "--kill-after=1", "120", "sh", "-c", &script],
             &self.0,
         );
-        let output: Output = command.stdout(Stdio::piped()).output().unwrap();
-        let text: String = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let output = command.stdout(Stdio::piped()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.success(), text)
     }
 
     #[track_caller]
     fn run(&self, line: &str) -> String {
-        let (has_succeeded, text): (bool, String) = self.attempt(line);
+        let (has_succeeded, text) = self.attempt(line);
         assert!(has_succeeded, "{line}: {text}");
         text
     }
@@ -42,7 +42,7 @@ impl Shell {
     fn advice(&self, line: &str, subcommand: &str) -> String {
         retry(subcommand, || {
             std::thread::sleep(POLL_PAUSE);
-            let text: String = self.attempt(line).1;
+            let text = self.attempt(line).1;
             advised(&text, subcommand).ok_or(Failure::new(text))
         })
         .unwrap()
@@ -53,7 +53,7 @@ impl Shell {
     fn await_end(&self, line: &str, subcommand: &str) {
         retry("the end of the advice", || {
             std::thread::sleep(POLL_PAUSE);
-            let text: String = self.attempt(line).1;
+            let text = self.attempt(line).1;
             ensure(advised(&text, subcommand).is_none(), || text)
         })
         .unwrap();

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
@@ -15,9 +14,8 @@ const WITNESS: &str = "mirror witness";
 
 /// A host's shell, its `status` line with a configuration, and its `check` line with paths.
 fn operator(hosts: &Mirrored, host: usize) -> (Shell, String, String) {
-    let file: PathBuf = hosts.cluster.dir().join(format!("my db{host}.toml"));
-    let [witness, replica]: [PathBuf; 2] =
-        [Device::Witness, Device::Copy].map(|device| hosts.path(host, device));
+    let file = hosts.cluster.dir().join(format!("my db{host}.toml"));
+    let [witness, replica] = [Device::Witness, Device::Copy].map(|device| hosts.path(host, device));
     fs::write(
         &file,
         format!("device = {witness:?}\ncopy = {replica:?}\nseat = {}", host + 1),
@@ -41,14 +39,14 @@ fn replace_and_fail_over(hosts: &mut Mirrored, lost: usize) -> Result<()> {
 
 #[test]
 fn suggests_promotion_after_losing_peer_and_witness() -> Result<()> {
-    let (mut hosts, lost): (Mirrored, usize) = paired()?;
-    let (shell, status, check): (Shell, String, String) = operator(&hosts, 1 - lost);
+    let (mut hosts, lost) = paired()?;
+    let (shell, status, check) = operator(&hosts, 1 - lost);
     (0..2).try_for_each(|host| hosts.process(host).freeze())?;
     (0..2).try_for_each(|host| hosts.kill(host))?;
     hosts.delete(lost, Device::Witness)?;
     hosts.delete(lost, Device::Copy)?;
     fs::remove_dir_all(hosts.cluster.dir().join(format!("run{}", 1 - lost))).unwrap();
-    let text: String = shell.attempt(&check).1;
+    let text = shell.attempt(&check).1;
     assert!(
         advised(&text, PROMOTE).is_some() && advised(&text, WITNESS).is_none(),
         "{text}"
@@ -68,11 +66,11 @@ mod slow {
     #[ignore = "slow"]
     fn suggests_promotion_even_after_witness_replacement() -> Result<()> {
         for survivor_leads in [true, false] {
-            let (mut hosts, leader): (Mirrored, usize) = paired()?;
-            let lost: usize = if survivor_leads { 1 - leader } else { leader };
-            let (shell, status, check): (Shell, String, String) = operator(&hosts, 1 - lost);
+            let (mut hosts, leader) = paired()?;
+            let lost = if survivor_leads { 1 - leader } else { leader };
+            let (shell, status, check) = operator(&hosts, 1 - lost);
             hosts.delete(lost, Device::Witness)?;
-            let outdated: String = shell.advice(&status, WITNESS);
+            let outdated = shell.advice(&status, WITNESS);
             hosts.wait_for(1 - lost, Mark::START, "impaired", |event| {
                 event["part"] == "witness"
             })?;
@@ -82,7 +80,7 @@ mod slow {
             shell.await_end(&check, WITNESS);
             shell.run(&outdated);
             shell.advice(&check, PROMOTE);
-            let promote: String = shell.advice(&status, PROMOTE);
+            let promote = shell.advice(&status, PROMOTE);
             hosts.kill(1 - lost)?;
             shell.run(&promote);
             shell.await_end(&status, PROMOTE);
@@ -95,15 +93,15 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn deleted_or_overwritten_witness_is_replaced() -> Result<()> {
-        let (hosts, leader): (Mirrored, usize) = paired()?;
-        let (shell, status, check): (Shell, String, String) = operator(&hosts, leader);
+        let (hosts, leader) = paired()?;
+        let (shell, status, check) = operator(&hosts, leader);
         hosts.delete(leader, Device::Witness)?;
         shell.follow(&status, WITNESS);
         hosts.wait_until_in_sync()?;
         fs::write(hosts.path(leader, Device::Witness), vec![0xAA; 4 << 20]).unwrap();
         shell.advice(&check, WITNESS);
-        let renew: String = shell.advice(&status, WITNESS);
-        let (has_overwritten, refusal): (bool, String) = shell.attempt(&renew);
+        let renew = shell.advice(&status, WITNESS);
+        let (has_overwritten, refusal) = shell.attempt(&renew);
         assert!(
             !has_overwritten && refusal.contains("--force overwrites it"),
             "{refusal}"
@@ -116,14 +114,14 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn suggests_promotion_after_losing_only_current_replica() -> Result<()> {
-        let (mut hosts, lost): (Mirrored, usize) = paired()?;
-        let (shell, status, _): (Shell, String, String) = operator(&hosts, 1 - lost);
+        let (mut hosts, lost) = paired()?;
+        let (shell, status, _) = operator(&hosts, 1 - lost);
         hosts.stop(1 - lost)?;
         hosts.run(lost, "kv put WITNESS town Delphi")?;
         hosts.kill(lost)?;
         hosts.delete(lost, Device::Copy)?;
-        let (other_shell, _, check): (Shell, String, String) = operator(&hosts, lost);
-        let text: String = other_shell.attempt(&check).1;
+        let (other_shell, _, check) = operator(&hosts, lost);
+        let text = other_shell.attempt(&check).1;
         assert!(text.contains("--copy REPLICA --accept-loss` there"), "{text}");
         shell.follow(&status, PROMOTE);
         hosts.boot(1 - lost)?;
@@ -133,15 +131,15 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn errors_suggest_remedy_for_taken_seat_and_refused_repair() -> Result<()> {
-        let (mut hosts, _): (Mirrored, usize) = paired()?;
-        let (shell, status, _): (Shell, String, String) = operator(&hosts, 0);
-        let third: String = format!(
+        let (mut hosts, _) = paired()?;
+        let (shell, status, _) = operator(&hosts, 0);
+        let third = format!(
             "check {:?} --copy {:?} --seat 1 --server-addr {}",
             hosts.path(2, Device::Witness),
             hosts.path(2, Device::Copy),
             hosts.cluster.free_addr()?
         );
-        let text: String = Shell(hosts.command(2, "")).attempt(&third).1;
+        let text = Shell(hosts.command(2, "")).attempt(&third).1;
         assert!(
             text.contains("The other seat is in use too") && !text.contains("--seat 2"),
             "{text}"
@@ -151,8 +149,8 @@ mod slow {
         hosts.stop(1)?;
         hosts.run(0, "kv put WITNESS town Athens")?;
         hosts.stop(0)?;
-        let repair: String = status.replacen("status", "kv repair --voters-are-stopped", 1);
-        let convert: String = shell.advice(&repair, "mirror convert");
+        let repair = status.replacen("status", "kv repair --voters-are-stopped", 1);
+        let convert = shell.advice(&repair, "mirror convert");
         shell.follow(&repair, "mirror undo");
         shell.run(&repair);
         shell.run(&status.replacen("status", "grow --size 24M --voters-are-stopped", 1));

@@ -142,7 +142,8 @@ fn frozen_leader_is_fenced_after_quorum_region_rollback() -> Result<()> {
     let (mut cluster, ids) = voters("old-region", 4, 2)?;
     let blocks = region(&cluster)?.into_iter();
     let old: Vec<_> = blocks.map(|block| (block, read_block(&cluster, block))).collect();
-    let (first, from) = (leader(&cluster)?, cluster.log().mark());
+    let first = leader(&cluster)?;
+    let from = cluster.log().mark();
     let ids = without(&ids, first);
     cluster.kill(first)?;
     cluster.wait_connected(&ids, from)?;
@@ -161,7 +162,8 @@ fn new_voter_finds_leader_after_superblock_rollback() -> Result<()> {
     let from = cluster.log().mark();
     cluster.kill(old)?;
     cluster.wait_connected(&without(&ids, old), from)?;
-    let (new, from) = (leader(&cluster)?, cluster.log().mark());
+    let new = leader(&cluster)?;
+    let from = cluster.log().mark();
     for (block, bytes) in late {
         write_block(&cluster, block, &bytes?)?;
     }
@@ -177,7 +179,8 @@ fn leader_is_fenced_unless_disk_loses_all_election_writes() -> Result<()> {
     for is_lost in [false, true] {
         let mut cluster = volume("lost-cache", 1)?;
         let durable = std::fs::read(cluster.image()).during("reading the image")?;
-        let (from, first) = (cluster.log().mark(), cluster.voter("first")?);
+        let from = cluster.log().mark();
+        let first = cluster.voter("first")?;
         cluster.wait_connected(&[first], from)?;
         cluster.get_mut(first).freeze()?;
         if is_lost {

@@ -81,7 +81,8 @@ fn serve(
 ) -> std::io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_millis(5)))?;
     let conn = server.handle_accept(clock::now()).expect("nobody else is there");
-    let (mut input, mut buffer) = (Vec::new(), [0; MESSAGE_BYTES_MAX]);
+    let mut input = Vec::new();
+    let mut buffer = [0; MESSAGE_BYTES_MAX];
     while !over.load(Ordering::Relaxed) {
         let now = clock::now();
         server.poll(now, true);
@@ -141,7 +142,8 @@ fn impostor_at_address_of_dead_leader_does_not_block_election() -> Result<()> {
         .ok_or_else(|| Failure::new("no server"))?;
     let io = |error: std::io::Error| Failure::new(error.to_string());
     let from = cluster.log().mark();
-    let (over, connections) = (AtomicBool::new(false), AtomicU32::new(0));
+    let over = AtomicBool::new(false);
+    let connections = AtomicU32::new(0);
     let others = without(&ids, first);
     // The voters are frozen until the impostor listens. Otherwise they could elect another one
     // first.

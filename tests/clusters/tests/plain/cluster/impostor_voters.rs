@@ -39,7 +39,8 @@ fn old_device_copy_grants_no_access_after_new_election() -> Result<()> {
     cluster.wait_connected(&without(&ids, first), from)?;
     copy.port = port(&cluster)?;
     let io = |error: std::io::Error| Failure::new(error.to_string());
-    let (mut stream, mut challenge) = (copy.connect()?, [0; CHALLENGE_BYTES]);
+    let mut stream = copy.connect()?;
+    let mut challenge = [0; CHALLENGE_BYTES];
     stream.read_exact(&mut challenge).map_err(io)?;
     let (_, hello) = copy.hello(&mut challenge)?;
     stream.write_all(&hello).map_err(io)?;
@@ -65,7 +66,8 @@ mod timed {
         let mut cluster = volume("false-voters", 1)?;
         let io = |error: std::io::Error| Failure::new(error.to_string());
         // The agent only records its victims.
-        let (agent, called) = (cluster.dir().join("agent"), cluster.dir().join("called"));
+        let agent = cluster.dir().join("agent");
+        let called = cluster.dir().join("called");
         fs::write(
             &agent,
             format!("#!/bin/sh\nenv | grep OSTRAKON_VICTIM >>{}\n", called.display()),

@@ -109,7 +109,8 @@ mod timed {
             format!("expected {VOTERS_MAX} admitted voters: {status:?}")
         })?;
         for _ in 0..2 {
-            let (old, from) = (leader(&cluster)?, cluster.log().mark());
+            let old = leader(&cluster)?;
+            let from = cluster.log().mark();
             cluster.get_mut(old).freeze()?;
             ids = without(&ids, old);
             cluster.wait_connected(&ids, from)?;

@@ -38,8 +38,11 @@ pub(crate) struct Watch {
 impl Watch {
     /// Starts to watch a device and the ports of its voters.
     pub(crate) fn start(tool: &Tool, ports: Vec<SocketAddr>) -> Self {
-        let (over, polls) = (Arc::default(), Arc::default());
-        let (tool, stop, count) = (tool.clone(), Arc::clone(&over), Arc::clone(&polls));
+        let over = Arc::default();
+        let polls = Arc::default();
+        let tool = tool.clone();
+        let stop = Arc::clone(&over);
+        let count = Arc::clone(&polls);
         let thread = thread::spawn(move || watch(&tool, &ports, &stop, &count));
         Self { over, polls, thread }
     }
@@ -166,7 +169,7 @@ fn detects_superblock_rollback() -> Result<()> {
             now.server = Some(Ballot {
                 term: 3,
                 rid: "a".to_owned(),
-            })
+            });
         },
         |now| now.unmount_barrier = 0,
         |now| (now.seq, now.server_addr) = (5, Some(SocketAddr::from(([127, 0, 0, 1], 1)))),

@@ -23,7 +23,7 @@ fn growth_requires_both_replicas() -> Result<()> {
         .write(true)
         .open(hosts.path(leader, Device::Copy));
     replica.and_then(|replica| replica.set_len(32 << 20)).unwrap();
-    let before: [u64; 2] = replica_mib(&hosts);
+    let before = replica_mib(&hosts);
     expect_output(&hosts, leader, 3, "grow WITNESS", "Enlarge or rescan it on")?;
     expect_output(&hosts, leader, 3, "grow COPY", "Specify the witness")?;
     hosts.stop(1 - leader)?;
@@ -74,7 +74,7 @@ mod slow {
         assert_eq!(replica_mib(&hosts), [56; 2]);
         expect_output(&hosts, 0, 0, "status WITNESS --json", "1228800")?;
         hosts.run(0, "kv put WITNESS town Delphi")?;
-        let leader: usize = hosts.wait_until_in_sync()?;
+        let leader = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Delphi")?;
         hosts.delete(leader, Device::Copy)?;

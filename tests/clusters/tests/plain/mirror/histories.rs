@@ -1,7 +1,6 @@
 //! A resync overwrites a replica only if nothing is lost, or the operator gave it up.
 
 use std::fs;
-use std::path::PathBuf;
 
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::mirrored::{Device, Mirrored};
@@ -71,7 +70,7 @@ mod slow {
         hosts.stop(1)?;
         hosts.stop(0)?;
         hosts.run(1, PROMOTE_WITHOUT_WITNESS)?;
-        let replica: PathBuf = hosts.path(1, Device::Copy);
+        let replica = hosts.path(1, Device::Copy);
         fs::rename(&replica, replica.with_extension("removed")).unwrap();
         (0..2).try_for_each(|host| hosts.boot(host))?;
         hosts.wait_until_in_sync()?;
@@ -90,7 +89,7 @@ mod slow {
         hosts.stop(1)?;
         hosts.delete(1, Device::Copy)?;
         hosts.boot(1)?;
-        let leader: usize = hosts.wait_until_in_sync()?;
+        let leader = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Delphi")
     }
@@ -105,16 +104,15 @@ mod timed {
     fn restored_host_that_serves_first_does_not_overwrite_newer_replica() -> Result<()> {
         let (mut hosts, _) = paired()?;
         // With the witness restored too, nothing can reveal the rollback before the host serves.
-        let devices: [PathBuf; 2] = [Device::Copy, Device::Witness].map(|device| hosts.path(0, device));
-        let snapshots: [Vec<u8>; 2] = devices.each_ref().map(|path| fs::read(path).unwrap());
+        let devices = [Device::Copy, Device::Witness].map(|device| hosts.path(0, device));
+        let snapshots = devices.each_ref().map(|path| fs::read(path).unwrap());
         for town in ["Delphi", "Sparta"] {
             hosts.run(0, &format!("kv put WITNESS town {town}"))?;
         }
         kill_both(&mut hosts)?;
-        devices
-            .iter()
-            .zip(snapshots)
-            .for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+        for (path, bytes) in devices.iter().zip(snapshots) {
+            fs::write(path, bytes).unwrap();
+        }
         hosts.boot(0)?;
         has_town(&hosts, 0, "Athens")?;
         hosts.start(1)?;

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 
 use ostrakon_harness::cluster::event::Kind;
 use ostrakon_harness::cluster::log::Mark;
@@ -41,7 +40,8 @@ fn start_stale_replica(hosts: &mut Mirrored, host: usize) -> Result<()> {
 #[test]
 fn restored_replica_waits_for_current_replica() -> Result<()> {
     let (mut hosts, restored) = paired()?;
-    let (current, path) = (1 - restored, hosts.path(restored, Device::Copy));
+    let current = 1 - restored;
+    let path = hosts.path(restored, Device::Copy);
     hosts.stop(current)?;
     hosts.stop(restored)?;
     let snapshot = fs::read(&path).unwrap();
@@ -99,16 +99,16 @@ fn hosts_start_without_witness_and_adopt_replacement() -> Result<()> {
 fn witness_that_is_mounted_after_start_allows_failover() -> Result<()> {
     let (mut hosts, _) = paired()?;
     kill_both(&mut hosts)?;
-    let witness: PathBuf = hosts.path(0, Device::Witness);
-    let unmounted: PathBuf = witness.with_extension("unmounted");
+    let witness = hosts.path(0, Device::Witness);
+    let unmounted = witness.with_extension("unmounted");
     fs::rename(&witness, &unmounted).unwrap();
     hosts.start(0)?;
     hosts.boot(1)?;
     hosts.run(0, "kv put WITNESS town Delphi")?;
     // The first status that shows both replicas as paired must already report the missing witness.
-    let paired: Vec<Value> = retry("two paired replicas", || {
-        let status: Value = hosts.status(0)?;
-        let mut paired: Vec<Value> = status["leader"]["hosts"].as_array().cloned().unwrap_or_default();
+    let paired = retry("two paired replicas", || {
+        let status = hosts.status(0)?;
+        let mut paired = status["leader"]["hosts"].as_array().cloned().unwrap_or_default();
         paired.retain(|host| host["copy"] == "paired");
         ensure(paired.len() == 2, || status.to_string()).map(|()| paired)
     })?;
@@ -117,7 +117,7 @@ fn witness_that_is_mounted_after_start_allows_failover() -> Result<()> {
         "{paired:?}"
     );
     fs::rename(&unmounted, &witness).unwrap();
-    let leader: usize = hosts.wait_until_in_sync()?;
+    let leader = hosts.wait_until_in_sync()?;
     hosts.kill(leader)?;
     has_town(&hosts, 1 - leader, "Delphi")
 }
@@ -139,7 +139,8 @@ fn resync_repairs_corrupt_blocks_of_either_replica() -> Result<()> {
     for (corrupt, text) in [(0, "Olympia"), (1, "Corinth")] {
         hosts.run(0, &format!("kv put WITNESS town {text}"))?;
         kill_both(&mut hosts)?;
-        let (blocks, mark) = (blocks_with(&hosts, corrupt, text), hosts.cluster.log().mark());
+        let blocks = blocks_with(&hosts, corrupt, text);
+        let mark = hosts.cluster.log().mark();
         let file = File::options()
             .write(true)
             .open(hosts.path(corrupt, Device::Copy))

@@ -56,17 +56,17 @@ fn main_thread_of_a_command_never_touches_the_witness() -> Result<()> {
 
 #[test]
 fn diagnostic_commands_time_out_and_report_hung_volume() -> Result<()> {
-    let hosts: Mirrored = bare()?;
+    let hosts = bare()?;
     hosts.run(0, "format WITNESS --quorum-count 1 --store --no-fence --size 16M")?;
-    let volume: String = hosts.path(0, Device::Witness).display().to_string();
+    let volume = hosts.path(0, Device::Witness).display().to_string();
     let delay = ["-f", "-P", &volume, "-e", "inject=pread64:delay_enter=15s"];
     let children = ["status", "check", "dump", "kv verify"].map(|verb| {
-        let mut command: Command = traced(&hosts, &delay, &format!("{verb} WITNESS"))?;
+        let mut command = traced(&hosts, &delay, &format!("{verb} WITNESS"))?;
         Some((verb, command.stderr(Stdio::piped()).spawn().unwrap()))
     });
     for (verb, child) in children.into_iter().flatten() {
         let output = child.wait_with_output().unwrap();
-        let printed: String = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(
             output.status.code() == Some(1)
                 && printed.contains(&volume)

@@ -1,12 +1,10 @@
 //! Several promotions in turn.
 
 use std::fs;
-use std::path::PathBuf;
 
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::mirrored::{Device, Mirrored};
 use ostrakon_harness::wait::retry;
-use serde_json::Value;
 
 use super::{await_output, expect_output, has_town, paired};
 
@@ -21,7 +19,7 @@ fn serve(hosts: &mut Mirrored, host: usize, town: &str) -> Result<()> {
 /// The next promotion reads both ranks from the witness, so a report of one host is not enough.
 fn wait_for_split_brain(hosts: &Mirrored) -> Result<()> {
     retry("split brain on the witness", || {
-        let status: Value = hosts.status(0)?;
+        let status = hosts.status(0)?;
         ensure(status["mirror"]["split_brain"] == true, || status.to_string())
     })?;
     await_output(hosts, 0, 0, "status WITNESS", "split brain")
@@ -41,7 +39,7 @@ mod slow {
             serve(&mut hosts, host, town)?;
         }
         // Replica 0 still looks standalone, and the new witness knows nothing of replica 1.
-        let witness: PathBuf = hosts.path(0, Device::Witness);
+        let witness = hosts.path(0, Device::Witness);
         fs::remove_file(witness).unwrap();
         hosts.run(0, "mirror witness WITNESS --copy COPY")?;
         expect_output(&hosts, 0, 0, PROMOTE, "was promoted earlier")?;
@@ -53,7 +51,7 @@ mod slow {
 
         hosts.run(0, PROMOTE)?;
         (0..2).try_for_each(|host| hosts.boot(host))?;
-        let leader: usize = hosts.wait_until_in_sync()?;
+        let leader = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Thebes")
     }
@@ -77,7 +75,7 @@ mod slow {
 
         hosts.run(1, PROMOTE)?;
         (0..2).rev().try_for_each(|host| hosts.boot(host))?;
-        let leader: usize = hosts.wait_until_in_sync()?;
+        let leader = hosts.wait_until_in_sync()?;
         hosts.kill(leader)?;
         has_town(&hosts, 1 - leader, "Thebes")
     }

@@ -14,8 +14,9 @@ const REKEY: &str = "rekey WITNESS --copy COPY --voters-are-stopped";
 #[test]
 fn interrupted_rekey_still_reaches_all_devices() -> Result<()> {
     let (mut hosts, last) = paired()?;
-    let first: usize = 1 - last;
-    let (witness, replica) = (hosts.path(last, Device::Witness), hosts.path(last, Device::Copy));
+    let first = 1 - last;
+    let witness = hosts.path(last, Device::Witness);
+    let replica = hosts.path(last, Device::Copy);
     let devices = [&witness, &replica, &hosts.path(first, Device::Copy)];
     let keys = || {
         devices.map(|path| {
@@ -40,7 +41,8 @@ fn interrupted_rekey_still_reaches_all_devices() -> Result<()> {
     assert_eq!(keys(), [old; 3]);
 
     hosts.run(last, REKEY)?;
-    let ([second, own, _], interrupted) = (keys(), fs::read(&replica).unwrap());
+    let [second, own, _] = keys();
+    let interrupted = fs::read(&replica).unwrap();
     assert!(second != old && own == second);
     hosts.run(last, REKEY)?;
     fs::write(&replica, interrupted).unwrap();

@@ -19,22 +19,20 @@ const PROMOTE: &str = "mirror promote WITNESS --copy COPY --accept-loss";
 
 /// Makes a stopped replica look as if a resync had overwritten every used block. Returns the undo file.
 fn overwrite_with_undo(hosts: &Mirrored, host: usize) -> PathBuf {
-    let path: PathBuf = hosts.path(host, Device::Copy);
-    let mut image: Vec<u8> = fs::read(&path).unwrap();
+    let path = hosts.path(host, Device::Copy);
+    let mut image = fs::read(&path).unwrap();
     let (blocks, _) = image.as_chunks_mut::<BLOCK_BYTES>();
     let Some((identity, Label::Copy(label))) =
         identify(LABELS.map(|at| &blocks[at.0 as usize][..]), portable)
     else {
         panic!("no replica");
     };
-    let (codec, id) = (
-        Codec {
-            identity,
-            checksum: portable,
-        },
-        UndoId::MIN,
-    );
-    let undo: File = File::create(path.with_extension("undo")).unwrap();
+    let codec = Codec {
+        identity,
+        checksum: portable,
+    };
+    let id = UndoId::MIN;
+    let undo = File::create(path.with_extension("undo")).unwrap();
     undo.write_all_at(&codec.undo_header(id), 0).unwrap();
     let mixed = CopyLabel {
         head: label.head.with(Standing::Behind),
@@ -60,11 +58,11 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
     let (mut hosts, _) = paired()?;
     (0..2).try_for_each(|host| hosts.stop(host))?;
     hosts.delete(1, Device::Copy)?;
-    let undo: PathBuf = overwrite_with_undo(&hosts, 0);
+    let undo = overwrite_with_undo(&hosts, 0);
     hosts.run(0, "kv verify COPY")?;
     expect_output(&hosts, 0, 10, "kv export COPY --salvage", "Athens")?;
 
-    let hidden: PathBuf = undo.with_extension("hidden");
+    let hidden = undo.with_extension("hidden");
     fs::rename(&undo, &hidden).unwrap();
     for (code, line) in [
         (3, PROMOTE),
@@ -87,12 +85,12 @@ fn verify_salvage_and_promote_find_state_from_before_resync() -> Result<()> {
 fn resync_does_not_overwrite_foreign_file_at_undo_path() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.stop(1)?;
-    let foreign: PathBuf = hosts.path(1, Device::Copy).with_extension("undo");
+    let foreign = hosts.path(1, Device::Copy).with_extension("undo");
     fs::write(&foreign, "notes").unwrap();
     hosts.boot(1)?;
     hosts.wait_until_in_sync()?;
     assert_eq!(fs::read(&foreign).unwrap(), b"notes");
-    let printed: Vec<u8> = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
+    let printed = hosts.command(1, "check WITNESS VOTER").output().unwrap().stdout;
     assert!(String::from_utf8(printed).unwrap().contains("the undo file"));
     Ok(())
 }
@@ -118,10 +116,10 @@ mod timed {
     #[ignore = "needs an idle machine"]
     fn after_split_brain_no_host_takes_over_until_one_replica_is_promoted() -> Result<()> {
         let (mut hosts, _) = paired()?;
-        let witness: PathBuf = hosts.path(0, Device::Witness);
+        let witness = hosts.path(0, Device::Witness);
         (0..2).try_for_each(|host| hosts.process(host).freeze())?;
         (0..2).try_for_each(|host| hosts.kill(host))?;
-        let snapshot: Vec<u8> = fs::read(&witness).unwrap();
+        let snapshot = fs::read(&witness).unwrap();
         for (host, town) in [(0, "Delphi"), (1, "Sparta")] {
             fs::write(&witness, &snapshot).unwrap();
             hosts.boot(host)?;

@@ -89,7 +89,8 @@ fn lost_witness_is_reported_with_remedy() -> Result<()> {
 fn detects_cloned_witness() -> Result<()> {
     let (mut hosts, _) = paired()?;
     hosts.stop(1)?;
-    let (witness, clone) = (hosts.path(0, Device::Witness), hosts.cluster.dir().join("clone"));
+    let witness = hosts.path(0, Device::Witness);
+    let clone = hosts.cluster.dir().join("clone");
     fs::copy(witness, clone).unwrap();
     let mut command = hosts.command(1, "mount clone VOTER --json");
     command.stdout(std::process::Stdio::piped());

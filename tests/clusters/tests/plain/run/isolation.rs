@@ -86,7 +86,8 @@ fn rig_owned_by(user: u32) -> Option<DiskRig> {
 fn task_limits_cause_no_panic_or_missing_agent_input() {
     // The kernel counts the tasks of each user, so no other test may have this one.
     let user = 40_000 + std::process::id() % 10_000;
-    let (mut inputs, mut successes) = (Vec::new(), 0);
+    let mut inputs = Vec::new();
+    let mut successes = 0;
     for limit in 1..=20 {
         let Some(rig) = rig_owned_by(user) else { return };
         let agent = rig.witness().with_file_name("fence_test");

@@ -427,7 +427,7 @@ fn rejects_filesystem_invisible_to_daemon_that_program_uses() {
         let line = format!(
             "check IMAGE --server-addr=127.0.0.1:7 --fence=agent:false --filesystem=/dev/missing=/mnt -- {program}"
         );
-        let (_, error) = fixture.expect(code, &Vec::from_iter(line.split(' ')));
+        let (_, error) = fixture.expect(code, &line.split(' ').collect::<Vec<_>>());
         assert_eq!(error.contains("its daemon"), code == 2, "{program}: {error}");
     }
 }

@@ -80,7 +80,8 @@ fn repeated_restore_never_reuses_revisions() {
         assert!(imported.status.success(), "{imported:?}");
         site
     };
-    let (first, second) = (restore(), restore());
+    let first = restore();
+    let second = restore();
     let last_of_first = [(); 5].map(|()| numbers(&first))[4];
     assert!(
         numbers(&second)
@@ -102,14 +103,15 @@ fn compressed_input_suggests_zcat() {
 fn backup_of_a_full_store_is_restored_to_the_same_size() {
     const FIRMWARE: &str = "4M --store-for-firmware --store-history 4K";
     for (from, to) in [("4M", "4M"), (FIRMWARE, "4M"), (FIRMWARE, FIRMWARE)] {
-        let (old, new) = (Site::of_size(from), Site::of_size(to));
+        let old = Site::of_size(from);
+        let new = Site::of_size(to);
         let store = old.connect();
         let fits = |number: &u32| {
             store
                 .put(format!("{number:0200}").as_bytes(), &[b'v'; 9000])
                 .is_ok()
         };
-        let keys: usize = (0..1000).take_while(fits).count();
+        let keys = (0..1000).take_while(fits).count();
         assert!(store.status().unwrap().is_full);
         let imported = new.feed("kv import IMAGE", old.stdout(0, "kv export IMAGE").as_bytes());
         assert!(imported.status.success(), "{imported:?}");
@@ -122,15 +124,16 @@ fn backup_of_a_full_store_is_restored_to_the_same_size() {
 
 #[test]
 fn backup_above_the_quota_is_restored_with_a_warning() {
-    let (old, new) = (Site::of_size("8M"), Site::of_size("4M"));
-    let keys: u64 = new.connect().usage().unwrap().used_bytes_max / 20_000;
+    let old = Site::of_size("8M");
+    let new = Site::of_size("4M");
+    let keys = new.connect().usage().unwrap().used_bytes_max / 20_000;
     assert!(
         old.feed("kv import IMAGE", lines(keys as usize, 20_000).as_bytes())
             .status
             .success()
     );
     let imported = new.feed("kv import IMAGE", old.stdout(0, "kv export IMAGE").as_bytes());
-    let warns: bool = String::from_utf8_lossy(&imported.stderr).contains("will refuse puts");
+    let warns = String::from_utf8_lossy(&imported.stderr).contains("will refuse puts");
     assert!(imported.status.success() && warns, "{imported:?}");
     assert_eq!(
         new.stdout(0, "kv get IMAGE k --prefix --count"),
@@ -181,12 +184,11 @@ mod slow {
     fn killed_import_completes_on_rerun_in_nearly_full_store() {
         for (value_bytes, has_other_key) in [(200, false), (2000, false), (200, true)] {
             let site = Site::of_size("4M");
-            let (store, file) = (site.connect(), site.fixture.image().with_file_name("keys"));
+            let store = site.connect();
+            let file = site.fixture.image().with_file_name("keys");
             let share = if has_other_key { 90 } else { 98 };
-            let (room, mut packing) = (
-                store.usage().unwrap().used_bytes_max * share / 100,
-                Packing::default(),
-            );
+            let room = store.usage().unwrap().used_bytes_max * share / 100;
+            let mut packing = Packing::default();
             let still_fits = |_: &usize| {
                 packing.add(7, 6, value_bytes as u32);
                 packing.bytes() <= room
@@ -218,10 +220,8 @@ mod slow {
     #[test]
     #[ignore = "slow"]
     fn excessive_duplicates_are_rejected_from_stream_but_not_file() {
-        let (site, line) = (
-            Site::new(),
-            format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200)),
-        );
+        let site = Site::new();
+        let line = format!("{{\"key\":\"a\",\"value\":\"{}\"}}\n", "v".repeat(200));
         let mut import = site.fixture.command(&words("kv import IMAGE"));
         let mut import = import
             .stdin(Stdio::piped())

@@ -14,9 +14,10 @@ fn image_mib(site: &Site) -> u64 {
 #[test]
 fn store_grows_twice_under_load_and_fails_over() {
     let site = Site::of_size("8M");
-    let (mut standby, store) = (site.fixture.voter(&[]), site.connect());
+    let mut standby = site.fixture.voter(&[]);
+    let store = site.connect();
     standby.wait("connected");
-    let long: Vec<u8> = vec![b'x'; 600_000];
+    let long = vec![b'x'; 600_000];
     assert!(!site.feed("kv put IMAGE long", &long).status.success());
     File::options()
         .write(true)
@@ -80,18 +81,20 @@ fn offline_growth_rewrites_few_inner_pages() {
     let store = site.connect();
     // Separators are as long as the shared prefix, so an inner page has few children.
     let fits = |batch: &u32| {
-        let keys = Vec::from_iter((0..32).map(|index: u32| format!("{:0>590}", batch * 32 + index)));
-        let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key.as_bytes(), b"")));
+        let keys: Vec<_> = (0..32)
+            .map(|index: u32| format!("{:0>590}", batch * 32 + index))
+            .collect();
+        let puts: Vec<_> = keys.iter().map(|key| Op::put(key.as_bytes(), b"")).collect();
         store.txn(&[], &puts, &[]).is_ok()
     };
-    let keys: usize = 32 * (0..2000).take_while(fits).count();
+    let keys = 32 * (0..2000).take_while(fits).count();
     assert!(store.status().unwrap().is_full);
     store.close();
     site.leader.expect_clean_stop();
-    let before: Vec<u8> = fs::read(site.fixture.image()).unwrap();
+    let before = fs::read(site.fixture.image()).unwrap();
     site.stdout(0, "grow IMAGE --size 16M");
-    let after: Vec<u8> = fs::read(site.fixture.image()).unwrap();
-    let changed: usize = before
+    let after = fs::read(site.fixture.image()).unwrap();
+    let changed = before
         .chunks(4096)
         .zip(after.chunks(4096))
         .filter(|(old, new)| old != new)
@@ -108,14 +111,14 @@ fn offline_growth_rewrites_few_inner_pages() {
 #[test]
 fn growth_preserves_custom_request_limit() {
     use ostrakon_harness::fixture::Fixture;
-    let fixture: Fixture = Fixture::formatted("1");
+    let fixture = Fixture::formatted("1");
     std::fs::remove_file(fixture.image()).unwrap();
     for line in [
         "format IMAGE --size 16M --quorum-count 1 --store --store-request-max 65549",
         "grow IMAGE --size 48M",
     ] {
-        let (out, err): (String, String) = fixture.expect(0, &Vec::from_iter(line.split(' ')));
-        let text: String = out + &err;
+        let (out, err) = fixture.expect(0, &line.split(' ').collect::<Vec<_>>());
+        let text = out + &err;
         assert!(text.contains("up to 65550 bytes"), "{text}");
     }
 }

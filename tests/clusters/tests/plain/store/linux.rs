@@ -19,7 +19,8 @@ fn traced(fixture: &Fixture, options: &str, arguments: &[&str]) -> Option<Comman
         skipped::note("system calls", "strace is missing");
         return None;
     }
-    let (command, mut strace) = (fixture.command(arguments), Command::new("strace"));
+    let command = fixture.command(arguments);
+    let mut strace = Command::new("strace");
     // With -D, the command is the child of this test.
     strace
         .args(["-D", "-f", "-qq", "-o"])

@@ -15,19 +15,19 @@ fn content() -> Content {
     let shared = (0..60).map(|number| format!("{}{number:0<400}.{number}", "s".repeat(3200)));
     let single = (0..6).map(|number| format!("{number:u<4096}"));
     let short = (0..40).map(|number| format!("{}{number:0>300}", ["a", "z"][number % 2]));
-    let mut all = BTreeMap::from_iter(
-        shared
-            .chain(single)
-            .chain(short)
-            .map(|key| (key, "v".repeat(330))),
-    );
+    let mut all: BTreeMap<_, _> = shared
+        .chain(single)
+        .chain(short)
+        .map(|key| (key, "v".repeat(330)))
+        .collect();
     all.insert("t".repeat(700), "!".repeat(12_000));
-    Vec::from_iter(all)
+    all.into_iter().collect()
 }
 
 fn fill(store: &Connection, lease: LeaseId) {
     for (key, value) in content() {
-        let (key, value) = (key.as_bytes(), value.as_bytes());
+        let key = key.as_bytes();
+        let value = value.as_bytes();
         store
             .txn(
                 &[],
@@ -67,12 +67,13 @@ fn names(line: &Value, key: &str) -> bool {
 
 #[test]
 fn long_keys_export_in_order_and_reimport() {
-    let (mut old, new) = (Site::of_size("8M"), Site::of_size("8M"));
+    let mut old = Site::of_size("8M");
+    let new = Site::of_size("8M");
     fill(&old.connect(), LeaseId::NONE);
     assert!(exported(&old.stdout(0, "kv export IMAGE")) == content());
     old.leader.expect_clean_stop();
     old.stdout(0, "kv verify IMAGE");
-    let export: String = old.stdout(0, "kv export IMAGE --salvage");
+    let export = old.stdout(0, "kv export IMAGE --salvage");
     assert!(exported(&export) == content());
     let imported = new.feed("kv import IMAGE", export.as_bytes());
     assert!(imported.status.success(), "{imported:?}");
@@ -82,12 +83,12 @@ fn long_keys_export_in_order_and_reimport() {
 #[test]
 fn repair_reports_long_keys_lost_with_corrupt_leaf() {
     let mut site = Site::of_size("8M");
-    let store: Connection = site.connect();
-    let lease: LeaseId = store.grant(3_600_000).unwrap().id;
+    let store = site.connect();
+    let lease = store.grant(3_600_000).unwrap().id;
     fill(&store, lease);
     store.close();
     site.leader.expect_clean_stop();
-    let whole: Vec<u8> = fs::read(site.fixture.image()).unwrap();
+    let whole = fs::read(site.fixture.image()).unwrap();
     // A row begins with the lengths of its key and value.
     let marks: [(&str, &[u8]); 5] = [
         ("a shared top branch", b"\x52\x02\0\0\x02sss"),
@@ -97,19 +98,18 @@ fn repair_reports_long_keys_lost_with_corrupt_leaf() {
         ("a long value", b"!!!!!!!!"),
     ];
     for (what, mark) in marks {
-        let mut bytes: Vec<u8> = whole.clone();
+        let mut bytes = whole.clone();
         let is_hit = |block: &&mut [u8]| {
             block[10] == 10 && block[68] == 0 && block.windows(mark.len()).any(|row| row == mark)
         };
-        bytes
-            .chunks_mut(4096)
-            .filter(is_hit)
-            .for_each(|block| block[100] ^= 1);
+        for block in bytes.chunks_mut(4096).filter(is_hit) {
+            block[100] ^= 1;
+        }
         fs::write(site.fixture.image(), bytes).unwrap();
-        let report = Vec::from_iter(objects(&site.stdout(10, "kv repair IMAGE --json")));
+        let report: Vec<_> = objects(&site.stdout(10, "kv repair IMAGE --json")).collect();
         site.stdout(0, "kv verify IMAGE");
         site.leader = site.fixture.voter(&[]);
-        let store: Connection = site.connect();
+        let store = site.connect();
         let is_present = |(key, value): &(String, String)| {
             store
                 .get(key.as_bytes())
@@ -124,7 +124,7 @@ fn repair_reports_long_keys_lost_with_corrupt_leaf() {
                 .all(|(key, _)| report.iter().any(|line| names(line, key))),
             "{what}: {report:?}"
         );
-        let attached: Vec<Vec<u8>> = store.keys_of(lease).unwrap();
+        let attached = store.keys_of(lease).unwrap();
         assert!(
             attached.iter().eq(kept.iter().map(|(key, _)| key.as_bytes())),
             "{what}"

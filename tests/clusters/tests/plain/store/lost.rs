@@ -58,10 +58,8 @@ fn repair_recovers_puts_after_checkpoint_record_loss() {
 #[test]
 fn repair_keeps_access_guard_and_reports_incomplete_private_value() {
     let mut site = Site::of_size("4M");
-    let (store, long) = (
-        site.connect(),
-        [[1; 20_000], [0xee; 20_000], [2; 20_000]].concat(),
-    );
+    let store = site.connect();
+    let long = [[1; 20_000], [0xee; 20_000], [2; 20_000]].concat();
     store.set_private(0, &long).unwrap();
     store.set_private(1, b"members").unwrap();
     store.set_guard(true).unwrap();
@@ -74,15 +72,16 @@ fn repair_keeps_access_guard_and_reports_incomplete_private_value() {
     let is_lost = |block: &&mut [u8]| {
         is_of(block, Kind::StoreRoot) || is_of(block, Kind::StorePage) && is_inner_part(block)
     };
-    bytes
-        .chunks_mut(BLOCK_BYTES)
-        .filter(is_lost)
-        .for_each(|block| block.fill(0));
+    for block in bytes.chunks_mut(BLOCK_BYTES).filter(is_lost) {
+        block.fill(0);
+    }
     // Without its log, nothing brings the value back.
-    bytes
+    for block in bytes
         .chunks_mut(BLOCK_BYTES)
         .filter(|block| is_of(block, Kind::StoreLog))
-        .for_each(|block| block.fill(0));
+    {
+        block.fill(0);
+    }
     fs::write(site.fixture.image(), bytes).unwrap();
     assert!(site.stdout(10, "kv repair IMAGE").contains("internal record 0"));
     site.leader = site.fixture.voter(&[]);

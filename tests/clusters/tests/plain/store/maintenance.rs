@@ -32,10 +32,9 @@ fn corrupt_leaf_is_shown_and_repaired() {
     let has_key = |block: &&mut [u8]| {
         block[10] == 10 && block[68] == 0 && block.windows(8).any(|row| row == b"\x02k000900")
     };
-    bytes
-        .chunks_mut(4096)
-        .filter(has_key)
-        .for_each(|block| block[100] ^= 1);
+    for block in bytes.chunks_mut(4096).filter(has_key) {
+        block[100] ^= 1;
+    }
     fs::write(site.fixture.image(), bytes).unwrap();
     assert!(!site.stdout(0, "status IMAGE").contains("damaged"));
 
@@ -82,7 +81,8 @@ fn restored_store_never_reuses_revisions_or_ids() {
                 site.connect().grant(60_000).unwrap().id.0,
             ]
         };
-        let (before, new) = (numbers(&old), Site::of_size("4M"));
+        let before = numbers(&old);
+        let new = Site::of_size("4M");
         let edited = export.replacen('\n', &format!("\n{}", lines(1, 1)), 1);
         assert_eq!(
             new.feed("kv import IMAGE", edited.as_bytes()).status.code(),
@@ -117,7 +117,8 @@ fn image_is_preallocated_and_full_filesystem_is_reported() {
     if let Err(why) = processes::run("unshare", &["-rm", "true"]) {
         return skipped::note("a full filesystem", &why.to_string());
     }
-    let (mut command, dir) = (Command::new("unshare"), site.fixture.image().with_file_name(""));
+    let mut command = Command::new("unshare");
+    let dir = site.fixture.image().with_file_name("");
     command
         .args(["-rm", "sh", "-c", SCRIPT])
         .arg(binary_under_test())
@@ -173,7 +174,7 @@ fn dropping_recent_history_emits_event() {
     for _ in 0..60 {
         store.put(b"busy", &[7; 60_000]).unwrap();
     }
-    let revisions: u64 = site.leader.wait("history_dropped")["revisions"].as_u64().unwrap();
+    let revisions = site.leader.wait("history_dropped")["revisions"].as_u64().unwrap();
     assert!((1..=store.status().unwrap().young_revisions_dropped).contains(&revisions));
 }
 

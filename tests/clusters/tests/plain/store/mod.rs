@@ -4,6 +4,7 @@ mod backup;
 mod growth;
 mod hyphens;
 mod linux;
+mod locks;
 mod long_keys;
 mod lost;
 mod maintenance;
@@ -134,7 +135,7 @@ fn words(line: &str) -> Vec<&str> {
 
 /// Bytes of all values, in an order that differs with the seed.
 fn long_value(seed: u64) -> Vec<u8> {
-    let period = Vec::from_iter((0..1021_u64).map(|at| (at * 7 + seed) as u8));
+    let period: Vec<_> = (0..1021_u64).map(|at| (at * 7 + seed) as u8).collect();
     period.repeat(LONG_BYTES / period.len() + 1)[..LONG_BYTES].to_vec()
 }
 
@@ -163,11 +164,10 @@ fn basic_kv_commands_work() {
         "town/a\n"
     );
     let lines = site.stdout(0, "kv get IMAGE town/b --json");
-    let lines = Vec::from_iter(
-        lines
-            .lines()
-            .map(|line| serde_json::from_str::<Value>(line).unwrap()),
-    );
+    let lines: Vec<_> = lines
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap())
+        .collect();
     let second = first + 1;
     let expected = [
         json!({ "type": "outcome", "revision": second, "succeeded": true }),
@@ -216,7 +216,9 @@ fn keys_end_with_their_leases(site: &Site) {
     site.stdout(0, &format!("kv lease keep-alive IMAGE {lease}"));
     // The list takes several responses.
     let store = site.connect();
-    (0..25).for_each(|_| assert_eq!(store.grant(600_000).unwrap().time_ms, 600_000));
+    for _ in 0..25 {
+        assert_eq!(store.grant(600_000).unwrap().time_ms, 600_000);
+    }
     assert_eq!(site.stdout(0, "kv lease list IMAGE").lines().count(), 26);
     site.stdout(0, &format!("kv lease revoke IMAGE {lease}"));
     site.stdout(7, "kv get IMAGE a");
@@ -225,13 +227,14 @@ fn keys_end_with_their_leases(site: &Site) {
 
 #[test]
 fn reports_missing_store_or_leader() {
-    let (fixture, unserved) = (Fixture::formatted("1"), Fixture::empty());
+    let fixture = Fixture::formatted("1");
+    let unserved = Fixture::empty();
     unserved.expect(0, &words("format IMAGE --size 8M --quorum-count 1 --store"));
     let stderr = unserved.expect(8, &words("kv get IMAGE a --timeout-ms 1000")).1;
     assert!(stderr.contains("no leader has responded for 1000 ms"), "{stderr}");
     for line in ["kv put IMAGE a 1", "lock IMAGE a -- true"] {
         let stderr = fixture.expect(4, &words(line)).1;
-        let advice: String = format!("`ostrakon grow {} --store`", fixture.image().display());
+        let advice = format!("`ostrakon grow {} --store`", fixture.image().display());
         assert!(stderr.contains(&advice), "{stderr}");
     }
     let _leader = fixture.voter(&[]);
@@ -293,7 +296,8 @@ fn leader_kills_cause_no_lost_or_duplicate_requests_or_events() {
     let seen = File::create(site.fixture.image().with_file_name("seen")).unwrap();
     let watch = format!("kv watch IMAGE counter --from {first}");
     let _watch = Running::start(site.fixture.command(&words(&watch)).stdout(seen));
-    let (goes_on, increments) = (AtomicBool::new(true), AtomicU64::new(0));
+    let goes_on = AtomicBool::new(true);
+    let increments = AtomicU64::new(0);
     let sum = || increments.load(Ordering::SeqCst);
     std::thread::scope(|scope| {
         let _stopper = Stopper(&goes_on);
@@ -301,11 +305,17 @@ fn leader_kills_cause_no_lost_or_duplicate_requests_or_events() {
         for store in &stores {
             let increments = &increments;
             scope.spawn(move || {
-                rounds().for_each(|_| _ = increments.fetch_add(increment(store).into(), Ordering::SeqCst))
+                for _ in rounds() {
+                    increments.fetch_add(increment(store).into(), Ordering::SeqCst);
+                }
             });
         }
         let store = &stores[0];
-        scope.spawn(move || rounds().for_each(|version| replace_long_value(store, version)));
+        scope.spawn(move || {
+            for version in rounds() {
+                replace_long_value(store, version);
+            }
+        });
         for _ in 0..3 {
             let before = sum();
             site.kill_leader(|| until("increments", || sum() > before + 10));
@@ -320,7 +330,10 @@ fn leader_kills_cause_no_lost_or_duplicate_requests_or_events() {
     let values = seen
         .lines()
         .map(|line| line.rsplit('\t').next().unwrap().parse::<u64>().unwrap());
-    assert_eq!(Vec::from_iter(values), Vec::from_iter(0..=sum()));
+    assert_eq!(
+        values.into_iter().collect::<Vec<_>>(),
+        (0..=sum()).collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -344,11 +357,12 @@ fn slow_reader_gets_full_response_with_bounded_memory() {
 
 #[test]
 fn export_restores_consistent_revision_to_new_volume() {
-    let (old, new) = (Site::new(), Site::new());
+    let old = Site::new();
+    let new = Site::new();
     let store = old.connect();
-    let keys = Vec::from_iter((0..300_u16).map(u16::to_be_bytes));
+    let keys: Vec<_> = (0..300_u16).map(u16::to_be_bytes).collect();
     for keys in keys.chunks(100) {
-        let puts = Vec::from_iter(keys.iter().map(|key| Op::put(key, &key[1..])));
+        let puts: Vec<_> = keys.iter().map(|key| Op::put(key, &key[1..])).collect();
         store.txn(&[], &puts, &[]).unwrap();
     }
     let revision = store.put(b"long", &[b'v'; 270_000]).unwrap();
@@ -374,12 +388,11 @@ fn export_restores_consistent_revision_to_new_volume() {
         Some(3)
     );
     let keys_of = |export: String| {
-        Vec::from_iter(
-            export
-                .lines()
-                .filter(|line| line.starts_with("{\"key\"") || line.starts_with("{\"key_hex\""))
-                .map(str::to_owned),
-        )
+        export
+            .lines()
+            .filter(|line| line.starts_with("{\"key\"") || line.starts_with("{\"key_hex\""))
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
     };
     let expected = keys_of(old.stdout(0, &format!("kv export IMAGE --revision {revision}")));
     assert!(expected.len() == 301 && keys_of(new.stdout(0, "kv export IMAGE")) == expected);
@@ -387,7 +400,8 @@ fn export_restores_consistent_revision_to_new_volume() {
 
 #[test]
 fn export_fits_into_a_small_store_of_the_same_size() {
-    let (old, new) = (Site::of_size("4M"), Site::of_size("4M"));
+    let old = Site::of_size("4M");
+    let new = Site::of_size("4M");
     let store = old.connect();
     for key in 0..300_u16 {
         store.put(&key.to_be_bytes(), &[b'v'; 1000]).unwrap();
@@ -400,7 +414,8 @@ fn export_fits_into_a_small_store_of_the_same_size() {
 fn corrupt_value_fails_export_and_other_keys_are_salvaged() {
     let mut site = Site::new();
     let store = site.connect();
-    let (mark, mut value) = ([b'!'; 64], vec![b'v'; 100_000]);
+    let mark = [b'!'; 64];
+    let mut value = vec![b'v'; 100_000];
     value[50_000..][..128].fill(b'!');
     store.put(b"hit", &value).unwrap();
     // This put makes a checkpoint, so that the next leader needs no log of the first one.
@@ -439,56 +454,6 @@ fn corrupt_value_fails_export_and_other_keys_are_salvaged() {
 }
 
 #[test]
-fn lock_is_exclusive_across_failover() {
-    let site = Site::new();
-    let script = "echo begin $OSTRAKON_LOCK_TOKEN >>log; until [ -e go ]; do sleep 0.02; done; echo end >>log; exit 42";
-    let mut lockers = [(); 2].map(|()| site.lock("job", script));
-    site.lines_of("log", 1);
-    // The election cannot begin before the failure is detected, which takes more than a second.
-    let mut next = site.fixture.voter(&[]);
-    next.wait("connected");
-    site.leader.signal(Signal::STOP);
-    next.wait("store_ready");
-    site.stdout(7, "lock IMAGE job --no-wait -- true");
-    File::create(site.fixture.image().with_file_name("go")).unwrap();
-    assert_eq!(lockers.each_mut().map(Running::wait_exit), [Some(42); 2]);
-    let log = site.lines_of("log", 4);
-    let ["begin", first, "end", "begin", second, "end"] = Vec::from_iter(log.split_whitespace())[..] else {
-        panic!("{log}");
-    };
-    assert!(first.parse::<u64>().unwrap() < second.parse().unwrap(), "{log}");
-    site.stdout(7, "kv get IMAGE job");
-    assert_eq!(site.stdout(0, "kv lease list IMAGE"), "");
-}
-
-#[test]
-fn session_lock_is_released_on_disconnect() {
-    let site = Site::new();
-    let (holder, next) = (site.connect(), site.connect());
-    let lock = holder.lock(b"job", b"", Tenure::Mount).unwrap();
-    assert!(next.try_lock(b"job", b"", Tenure::Mount).unwrap().is_none());
-    assert!(lock.confirm(&holder).unwrap().is_some());
-    holder.close();
-    assert!(next.lock(b"job", b"", Tenure::Mount).unwrap().token() > lock.token());
-}
-
-#[test]
-fn lock_warns_when_waiting_on_key_without_lease() {
-    let site = Site::new();
-    site.stdout(0, "kv put IMAGE job mine");
-    let stderr = File::create(site.fixture.image().with_file_name("stderr")).unwrap();
-    let mut locker = Running::start(
-        site.fixture
-            .command(&words("lock IMAGE job -- true"))
-            .stderr(stderr),
-    );
-    assert!(site.lines_of("stderr", 1).contains("job has no lease"));
-    site.stdout(0, "kv del IMAGE job");
-    assert_eq!(locker.wait_exit(), Some(0));
-}
-
-/// With `--fence scsi`, a voter does not start beside another mount that has a lock.
-#[test]
 fn store_client_creates_no_lock_file() {
     let site = Site::new();
     let _holder = site.lock("name", "echo > held; exec sleep 1000");
@@ -510,90 +475,4 @@ fn txn_accepts_lease_and_does_not_treat_value_as_help_flag() {
     );
     site.stdout(0, &format!("kv lease revoke IMAGE {}", lease.trim()));
     site.stdout(7, "kv get IMAGE job");
-}
-
-/// These locks have short leases.
-mod timed {
-    use super::*;
-
-    #[test]
-    #[ignore = "needs an idle machine"]
-    fn program_and_children_exit_before_lock_expires() {
-        let site = Site::new();
-        let start = |name: &str, options: &str| {
-            let locker = site.lock(
-                &format!("{name}{options}"),
-                // `timeout` makes a process group of its own.
-                "timeout 100 sh -c 'echo $$ >$OSTRAKON_LOCK; exec sleep 100' & wait",
-            );
-            (locker, site.lines_of(name, 1))
-        };
-        let (mut locker, child) = start("deleted", "");
-        site.stdout(0, "kv del IMAGE deleted");
-        assert!(locker.wait_exit() == Some(9) && !runs(&child));
-
-        let (mut locker, child) = start("signalled", "");
-        locker.signal(Signal::TERM);
-        assert!(locker.wait_exit() == Some(128 + 15) && !runs(&child));
-        site.stdout(7, "kv get IMAGE signalled");
-
-        let (locker, child) = start("orphaned", "");
-        locker.signal(Signal::KILL);
-        until("the end of the orphan", || !runs(&child));
-
-        let (mut locker, child) = start("unwatched", " --with-mount");
-        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", locker.0.id())).unwrap();
-        let keeper = children
-            .split(' ')
-            .next()
-            .unwrap()
-            .parse()
-            .ok()
-            .and_then(Pid::from_raw);
-        assert_eq!(
-            rustix::process::getsid(keeper).ok(),
-            keeper,
-            "a session of its own"
-        );
-        rustix::process::kill_process(keeper.unwrap(), Signal::KILL).unwrap();
-        assert!(locker.wait_exit() == Some(9) && !runs(&child));
-        let (store, started_at) = (site.connect(), Instant::now());
-        until("the end of the lock", || {
-            store.get(b"unwatched").unwrap().is_none()
-        });
-        assert!(
-            started_at.elapsed() < Duration::from_secs(10),
-            "no lease was waited for"
-        );
-
-        let inner = format!(
-            "outer -- {} lock IMAGE inner",
-            ostrakon_harness::cargo::binary_under_test().display()
-        );
-        let mut locker = site.lock(&inner, "sleep 100 & echo $! >inner; wait");
-        let child = site.lines_of("inner", 1);
-        site.stdout(0, "kv del IMAGE outer");
-        assert_eq!(locker.wait_exit(), Some(9));
-        until("the end of the inner program", || !runs(&child));
-
-        let (mut locker, child) = start("stopped", " --lease-ms 2000");
-        locker.signal(Signal::STOP);
-        let next = format!("! grep -qs ') [^Z] ' /proc/{}/stat", child.trim());
-        assert_eq!(site.lock("stopped", &next).wait_exit(), Some(0));
-        locker.signal(Signal::CONT);
-        assert_eq!(locker.wait_exit(), Some(9));
-
-        let (mut locker, child) = start("unconfirmed", " --lease-ms 1500");
-        site.leader.signal(Signal::STOP);
-        let stopped = Instant::now();
-        until("the kill", || !runs(&child));
-        assert!(
-            stopped.elapsed() < Duration::from_secs(2),
-            "{:?}",
-            stopped.elapsed()
-        );
-        site.leader.signal(Signal::CONT);
-        assert_eq!(locker.wait_exit(), Some(9));
-        site.stdout(0, "lock IMAGE unconfirmed -- true");
-    }
 }

@@ -192,7 +192,10 @@ fn restarted_leader_waits_for_late_writes_and_third_voter_never_leads() {
     assert!(started_at.elapsed() >= WRITE_TIME);
     let leaders = pair.cluster.log().since(Mark::START).into_iter();
     let leaders = leaders.filter(|record| record.event.kind == Kind::Elected);
-    assert_eq!(Vec::from_iter(leaders.map(|record| record.node)), [first, second]);
+    assert_eq!(
+        leaders.map(|record| record.node).collect::<Vec<_>>(),
+        [first, second]
+    );
 }
 
 #[test]
@@ -208,7 +211,8 @@ fn only_last_seat_holder_can_skip_write_wait() {
         .unwrap();
     pair.stop(second);
 
-    let (runtime, addr) = (tempfile::tempdir().unwrap(), pair.addrs[0].to_string());
+    let runtime = tempfile::tempdir().unwrap();
+    let addr = pair.addrs[0].to_string();
     let mut command = pair.cluster.tool().command(&["mount", "--json", "--seat=1"]);
     command.arg(pair.cluster.image()).args(["--server-addr", &addr]);
     command
@@ -262,7 +266,9 @@ fn store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
     // Both copies of turn 0's epoch record (marker) follow the four of a store with a fence.
     let mut bytes = fs::read(pair.cluster.image()).unwrap();
     let markers = bytes.chunks_mut(4096).filter(|block| block[10] == 6);
-    markers.skip(4).take(2).for_each(|block| block[70] ^= 1);
+    for block in markers.skip(4).take(2) {
+        block[70] ^= 1;
+    }
     bytes.resize(32 << 20, 0);
     fs::write(pair.cluster.image(), bytes).unwrap();
     let voter = pair.start(0, 1);
@@ -295,16 +301,18 @@ fn store_with_seats_is_repaired_and_grows_when_its_voters_are_stopped() {
 #[test]
 fn repairs_corrupt_seat_records_after_a_crash() {
     const REPAIR: &str = "kv repair IMAGE --voters-are-stopped --io-timeout-ms 50";
-    let mut pair: Pair = Pair::new();
-    let voter: NodeId = pair.start(0, 1);
+    let mut pair = Pair::new();
+    let voter = pair.start(0, 1);
     pair.expect_output(0, "kv put IMAGE town Delphi", "");
     pair.cluster.kill(voter).unwrap();
-    let mut bytes: Vec<u8> = fs::read(pair.cluster.image()).unwrap();
+    let mut bytes = fs::read(pair.cluster.image()).unwrap();
     let epoch_records = bytes.chunks_mut(4096).filter(|block| block[10] == 6);
-    epoch_records.skip(4).take(8).for_each(|block| block.fill(0xAA));
+    for block in epoch_records.skip(4).take(8) {
+        block.fill(0xAA);
+    }
     fs::write(pair.cluster.image(), bytes).unwrap();
     // A paused leader on another host holds no lock here, but its port still accepts connections.
-    let paused: TcpListener = retry("a free port", || {
+    let paused = retry("a free port", || {
         TcpListener::bind(pair.addrs[0]).during("listening")
     })
     .unwrap();
@@ -324,7 +332,8 @@ fn repairs_corrupt_seat_records_after_a_crash() {
 #[test]
 fn store_grows_with_frozen_leader_then_offline() {
     let mut pair = Pair::new();
-    let (frozen, other) = (pair.start(0, 1), pair.start(1, 2));
+    let frozen = pair.start(0, 1);
+    let other = pair.start(1, 2);
     pair.expect_output(0, "kv put IMAGE town Athens", "");
     pair.cluster.get_mut(frozen).freeze().unwrap();
     pair.cluster

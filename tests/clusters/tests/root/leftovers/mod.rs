@@ -85,7 +85,8 @@ fn busy_filesystem_prevents_clean_stop() {
         AGENT,
         &format!("trap 'exit 0' TERM; {MOUNT} while :; do sleep 0.01; done"),
     );
-    let (rid, supervisor) = (host.rid(), host.wait("program_started")["pid"].to_string());
+    let rid = host.rid();
+    let supervisor = host.wait("program_started")["pid"].to_string();
     rig.wait_for("mounted");
     let mut shell = enter(&supervisor);
     host.signal(Signal::TERM);
@@ -122,13 +123,15 @@ fn kill_with_a_filesystem_left(is_named: bool) {
     };
     let mut options = vec!["--fence", "agent:false", "--io-timeout-ms", "500"];
     let mut script = format!("echo up >>$W; until [ -e $W.go ]; do sleep 0.01; done; {MOUNT}");
-    match is_named {
-        true => options.extend(["--disk", &rig.disks[0]]),
+    if is_named {
+        options.extend(["--disk", &rig.disks[0]]);
+    } else {
         // Only the mount's note tells of a disk that is not named.
-        false => script += "until [ -s ${W%/*}/ostrakon/*/*.mounted ]; do sleep 0.01; done; ",
+        script += "until [ -s ${W%/*}/ostrakon/*/*.mounted ]; do sleep 0.01; done; ";
     }
     let mut first = rig.host(0, &options, &format!("{script} echo ready >>$W; sleep 300"));
-    let (rid, supervisor) = (first.rid(), first.wait("program_started")["pid"].to_string());
+    let rid = first.rid();
+    let supervisor = first.wait("program_started")["pid"].to_string();
     rig.wait_for("up");
     if is_named {
         first.signal(Signal::STOP);
@@ -357,7 +360,8 @@ fn mount_in_copied_namespace_prevents_clean_stop() {
     let Some(rig) = DiskRig::new("a filesystem in a copied namespace") else {
         return;
     };
-    let (up, down) = ("mount $DISK $FOLDER", "umount $FOLDER");
+    let up = "mount $DISK $FOLDER";
+    let down = "umount $FOLDER";
     let hooks = [AGENT, &["--on-elected", up, "--on-deposed", down]].concat();
     let namespace = Namespace::new();
     let mut host = Node::start_run(namespace.enter(&rig.command(0, &hooks, "echo runs >>$W; sleep 300")));

@@ -50,7 +50,8 @@ fn successor_resets_connections_to_dead_host() {
     let Some(mut site) = site(&["fd77::3/64"]) else {
         return;
     };
-    let (host, lan) = (site.start_both().unwrap(), &site.lan);
+    let host = site.start_both().unwrap();
+    let lan = &site.lan;
     let ends = [
         ("0.0.0.0:1", "10.77.0.100:1"),
         ("[::]:2", "10.77.0.100:2"),

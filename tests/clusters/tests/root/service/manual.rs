@@ -46,7 +46,8 @@ fn commands(text: &str) -> impl Iterator<Item = &str> {
 
 /// Runs a script in a directory below that of the test, and returns what it has printed.
 fn run_script(dir: &Path, script: &str, within: impl Fn(Command) -> Command) -> String {
-    let (top, built) = (dir.parent().unwrap(), binary_under_test().parent().unwrap());
+    let top = dir.parent().unwrap();
+    let built = binary_under_test().parent().unwrap();
     let path = format!(
         "{}:{}:{}",
         top.display(),
@@ -118,7 +119,9 @@ impl Hosts {
         if !known.contains("\txfs") || !known.contains("\toverlay") || !is_installed("unshare") {
             return Err("it needs XFS, overlayfs and unshare".into());
         }
-        let (lan, scratch, mut disks) = (Lan::new(2)?, scratch(), Vec::new());
+        let lan = Lan::new(2)?;
+        let scratch = scratch();
+        let mut disks = Vec::new();
         for (name, mib) in [("VOTES", 2), ("DATA", 512)] {
             let image = scratch.dir().join(name);
             File::create(&image)?.set_len(mib << 20)?;

@@ -134,7 +134,7 @@ fn address_move_updates_client_neighbor_cache() {
             "ip",
             &[
                 &["-n", &site.lan.namespace(host)],
-                &Vec::from_iter(expected.split(' '))[..],
+                &expected.split(' ').collect::<Vec<_>>()[..],
             ]
             .concat(),
         )
@@ -230,7 +230,7 @@ fn service_is_retried_after_readiness_timeout() {
     let events = log.lines().filter_map(|line| line.split(' ').nth(1));
     let events = events.filter(|event| ["program_started", "ineligible", "eligible"].contains(event));
     assert_eq!(
-        Vec::from_iter(events)[..4],
+        events.into_iter().collect::<Vec<_>>()[..4],
         ["program_started", "ineligible", "eligible", "program_started"]
     );
 }
@@ -253,9 +253,8 @@ fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
     fs::write(site.dir().join("fences"), "10.77.0.1 plug=a\n").unwrap();
     site.start(1).unwrap();
     site.await_service(1).unwrap();
-    let (file, status) = (site.dir().join("b/test.toml"), || {
-        site.admin(1, "status", &[]).unwrap()
-    });
+    let file = site.dir().join("b/test.toml");
+    let status = || site.admin(1, "status", &[]).unwrap();
     assert!(status().contains("found that it cannot be fenced"));
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("# A comment.\n{text}")).unwrap();
@@ -270,7 +269,8 @@ fn status_warns_of_host_that_cannot_be_fenced_and_of_changed_file() {
 #[ignore = "needs root"]
 fn status_warns_if_remaining_hosts_lack_quorum() {
     let Some(mut site) = site("", PROGRAM) else { return };
-    let (binary, votes) = (binary_under_test().to_str().unwrap(), site.dir().join("a/VOTES"));
+    let binary = binary_under_test().to_str().unwrap();
+    let votes = site.dir().join("a/VOTES");
     run(binary, &["set-quorum-count", votes.to_str().unwrap(), "2"]).unwrap();
     site.start_both().unwrap();
     assert!(
@@ -316,10 +316,8 @@ fn service_sees_remote_disk_repair_after_standby() {
     site.start(0).unwrap();
     site.await_service(0).unwrap();
     site.admin(0, "standby", &[]).unwrap();
-    let (backup, (_reader, pipe)) = (
-        fs::File::open(&site.disks[0].path).unwrap(),
-        std::io::pipe().unwrap(),
-    );
+    let backup = fs::File::open(&site.disks[0].path).unwrap();
+    let (_reader, pipe) = std::io::pipe().unwrap();
     rustix::fs::sendfile(&pipe, &backup, None, 4096).unwrap();
     let repair = format!("echo repaired | dd of={} conv=fsync", site.disks[1].path);
     run("sh", &["-c", &repair]).unwrap();

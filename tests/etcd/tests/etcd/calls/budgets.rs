@@ -8,13 +8,12 @@ use http_body_util::BodyExt;
 use hyper::Request;
 use ostrakon_etcd_tests::messages::{Range, RangeResponse};
 use ostrakon_etcd_tests::requests::{get, put};
-use ostrakon_harness::fixture::{Fixture, Node};
+use ostrakon_harness::fixture::Fixture;
 use prost::Message;
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::client::Client;
 use super::gateway::{Gateway, TEST_TIMEOUT, store};
 
 const MIB: u64 = 1 << 20;
@@ -48,8 +47,8 @@ impl Announcer {
     }
 
     async fn announce(&mut self) -> ResponseFuture {
-        let mut calls: SendRequest<Bytes> = self.0.clone().ready().await.unwrap();
-        let (response, mut body): (ResponseFuture, SendStream<Bytes>) = calls
+        let mut calls = self.0.clone().ready().await.unwrap();
+        let (response, mut body) = calls
             .send_request(kv_request("Put").body(()).unwrap(), false)
             .unwrap();
         body.send_data(prefix(8 * MIB as usize - 5).into(), false)
@@ -69,23 +68,24 @@ async fn error_message(response: ResponseFuture) -> String {
 
 #[tokio::test]
 async fn rejects_over_budget_request_early_and_drops_stalled_one() {
-    let fixture: Fixture = store("8M");
-    let gateway: Gateway = Gateway::standalone(
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(
         &fixture,
         &["--no-leader-timeout=1h", "--max-request-bytes=10485760"],
     );
-    let (mut announcers, mut stalled): (Vec<Announcer>, Vec<ResponseFuture>) = (Vec::new(), Vec::new());
+    let mut announcers: Vec<Announcer> = Vec::new();
+    let mut stalled: Vec<ResponseFuture> = Vec::new();
     for _ in 0..3 {
         announcers.push(Announcer::connect(&gateway).await);
     }
     for number in 0..64 {
         stalled.push(announcers[number % 2].announce().await);
     }
-    let observer: Client = gateway.client().await;
+    let observer = gateway.client().await;
     observer
         .wait_for_metric("ostrakon_etcd_request_bytes", |held| held == 512 * MIB)
         .await;
-    let refusal: String = error_message(announcers[2].announce().await).await;
+    let refusal = error_message(announcers[2].announce().await).await;
     assert_eq!(refusal, "etcdserver: too many requests");
     let (failure, _, _) = select_all(
         stalled
@@ -100,20 +100,20 @@ async fn rejects_over_budget_request_early_and_drops_stalled_one() {
 #[tokio::test]
 async fn concurrent_large_requests_to_leader_are_bounded() {
     const PUTS: u64 = 30;
-    let fixture: Fixture = store("64M");
-    let voter: Node = fixture.voter(&[]);
-    let gateway: Gateway = Gateway::standalone(&fixture, &["--no-leader-timeout=1h"]);
-    let client: Client = gateway.client().await;
+    let fixture = store("64M");
+    let voter = fixture.voter(&[]);
+    let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout=1h"]);
+    let client = gateway.client().await;
     client.put("a", "").await;
     voter.signal(Signal::KILL);
-    let body: Bytes = framed(&put("a", &"v".repeat(MIB as usize)));
+    let body = framed(&put("a", &"v".repeat(MIB as usize)));
     let sent_bytes = async {
         client
             .wait_for_metric("etcd_server_proposals_pending", |pending| pending == PUTS)
             .await;
         client.metric(SENT).await
     };
-    let copied: u64 = tokio::select! {
+    let copied = tokio::select! {
         _ = join_all((0..PUTS).map(|_| client.send(kv_request("Put"), body.clone()))) => panic!("there is no leader"),
         bytes = sent_bytes => bytes,
     };
@@ -123,14 +123,16 @@ async fn concurrent_large_requests_to_leader_are_bounded() {
 #[tokio::test]
 async fn large_reads_are_queued_and_complete() {
     const READS: u64 = 8;
-    let fixture: Fixture = Fixture::empty();
+    let fixture = Fixture::empty();
     fixture.expect(
         0,
-        &Vec::from_iter("format IMAGE --size 64M --quorum-count 1 --store --store-request-max 4M".split(' ')),
+        &"format IMAGE --size 64M --quorum-count 1 --store --store-request-max 4M"
+            .split(' ')
+            .collect::<Vec<_>>(),
     );
-    let gateway: Gateway = Gateway::with_voter(&fixture, &["--max-request-bytes=4000000"]);
-    let client: Client = gateway.client().await;
-    let value: String = "v".repeat(3 * MIB as usize);
+    let gateway = Gateway::with_voter(&fixture, &["--max-request-bytes=4000000"]);
+    let client = gateway.client().await;
+    let value = "v".repeat(3 * MIB as usize);
     for (key, part) in ["a1", "a2", "a3", "a4", "a5", "a6"]
         .map(|key| (key, &value[..MIB as usize / 2]))
         .into_iter()
@@ -151,15 +153,14 @@ async fn large_reads_are_queued_and_complete() {
     ] {
         let read = async |_| {
             let response = client.send(kv_request("Range"), framed(&range)).await;
-            let reply: RangeResponse =
-                RangeResponse::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap();
+            let reply = RangeResponse::decode(&response.collect().await.unwrap().to_bytes()[5..]).unwrap();
             assert!(reply.kvs.iter().flat_map(|kv| &kv.value).eq(value.as_bytes()));
         };
-        let before: u64 = client.metric(SENT).await;
+        let before = client.metric(SENT).await;
         read(0).await;
-        let after_one: u64 = client.metric(SENT).await;
+        let after_one = client.metric(SENT).await;
         join_all((0..READS).map(read)).await;
-        let requests: u64 = (client.metric(SENT).await - after_one) / (after_one - before);
+        let requests = (client.metric(SENT).await - after_one) / (after_one - before);
         assert!((READS + 1..2 * READS).contains(&requests), "{requests}");
     }
     let response = client.send(kv_request("Range"), framed(&get("b"))).await;

@@ -6,7 +6,6 @@ use ostrakon_etcd_tests::client::{Client, Error, OUT_OF_RANGE};
 use ostrakon_etcd_tests::messages::Range;
 use ostrakon_etcd_tests::requests::{get, put};
 use ostrakon_harness::failure::{Result, ensure};
-use ostrakon_harness::fixture::Fixture;
 use ostrakon_harness::gateways::{Fault, Role};
 use ostrakon_harness::wait::retry;
 
@@ -20,11 +19,11 @@ fn auto_compaction_honors_retention_across_failover() -> Result<()> {
         for _ in 0..2 {
             gateways.add(Role::Both, &["--auto-compaction-retention=500ms"])?;
         }
-        let leader: usize = gateways.leader()?;
-        let client: Client = Client::connect(gateways.addr(1 - leader))?;
+        let leader = gateways.leader()?;
+        let client = Client::connect(gateways.addr(1 - leader))?;
         let expect_compaction = || -> Result<()> {
-            let revision: i64 = client.call(&put("key", "old"))?.header.revision;
-            let replaced_after: Instant = Instant::now();
+            let revision = client.call(&put("key", "old"))?.header.revision;
+            let replaced_after = Instant::now();
             client.call(&put("key", "new"))?;
             retry("a compaction", || {
                 let read = client.call(&Range {
@@ -47,8 +46,8 @@ fn auto_compaction_honors_retention_across_failover() -> Result<()> {
 
 #[test]
 fn logs_retention_setting_or_parse_error() {
-    let fixture: Fixture = store("8M");
-    let variables: [(&str, &str); 2] = [
+    let fixture = store("8M");
+    let variables = [
         ("ETCD_AUTO_COMPACTION_MODE", "revision"),
         ("ETCD_AUTO_COMPACTION_RETENTION", "1000"),
     ];

@@ -2,9 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::path::PathBuf;
 
-use ostrakon_harness::fixture::Fixture;
 use ostrakon_harness::{processes, skipped};
 
 use super::gateway::{Gateway, TEST_TIMEOUT, store};
@@ -30,33 +28,33 @@ fn grpc_c_core_client_works_over_tcp_and_unix_socket() {
             "grpcio is not installed; the package python3-grpcio provides it",
         );
     }
-    let fixture: Fixture = store("8M");
-    let socket: PathBuf = fixture.image().with_file_name("etcd.sock");
-    let socket_url: String = format!("unix://{}", socket.display());
-    let first: Gateway = Gateway::with_voter(&fixture, &["--listen-client-urls", &socket_url]);
-    let second: Gateway = Gateway::standalone(&fixture, &[]);
-    let both: String = format!("ipv4:{},{}", first.addr, second.addr);
-    let values: String = processes::run(PYTHON, &["-c", C_CORE_CLIENT, &both, &socket_url]).unwrap();
+    let fixture = store("8M");
+    let socket = fixture.image().with_file_name("etcd.sock");
+    let socket_url = format!("unix://{}", socket.display());
+    let first = Gateway::with_voter(&fixture, &["--listen-client-urls", &socket_url]);
+    let second = Gateway::standalone(&fixture, &[]);
+    let both = format!("ipv4:{},{}", first.addr, second.addr);
+    let values = processes::run(PYTHON, &["-c", C_CORE_CLIENT, &both, &socket_url]).unwrap();
     assert_eq!(values, "123123");
 }
 
 #[test]
 fn each_connection_that_gateway_closes_is_logged_with_reason() {
     const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-    let fixture: Fixture = store("8M");
-    let gateway: Gateway = Gateway::standalone(&fixture, &[]);
+    let fixture = store("8M");
+    let gateway = Gateway::standalone(&fixture, &[]);
     let send = |bytes: &[u8]| -> TcpStream {
-        let mut socket: TcpStream = TcpStream::connect(&gateway.addr).unwrap();
+        let mut socket = TcpStream::connect(&gateway.addr).unwrap();
         socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket.write_all(bytes).unwrap();
         socket
     };
     for hangup in [&b""[..], b"GET /vers", b"GET /version HTTP/1.1\r\n\r\n", HTTP2] {
-        let mut socket: TcpStream = send(hangup);
+        let mut socket = send(hangup);
         socket.shutdown(Shutdown::Write).unwrap();
         socket.read_to_end(&mut Vec::new()).unwrap();
     }
-    let violations: [(Vec<u8>, &str); 3] = [
+    let violations = [
         (
             b"\x16\x03\x01 no HTTP\r\n\r\n".to_vec(),
             "HTTP/1: invalid HTTP method",
@@ -72,7 +70,7 @@ fn each_connection_that_gateway_closes_is_logged_with_reason() {
         ),
     ];
     for (bytes, reason) in &violations {
-        let socket: TcpStream = send(bytes);
+        let socket = send(bytes);
         gateway.wait_for_log(&format!(
             "{} was disconnected: {reason}",
             socket.local_addr().unwrap()

@@ -67,10 +67,8 @@ impl Gateway {
             "--listen-client-urls",
             &format!("{scheme}://{addr}"),
         ];
-        let (mut command, log) = (
-            fixture.command(&[&own, more].concat()),
-            fixture.image().with_file_name(&addr),
-        );
+        let mut command = fixture.command(&[&own, more].concat());
+        let log = fixture.image().with_file_name(&addr);
         command
             .stderr(File::create(&log).unwrap())
             .envs(variables.iter().copied());

@@ -32,9 +32,11 @@ async fn call(
     body: Vec<u8>,
 ) -> (u32, Vec<Bytes>, HeaderMap) {
     let (head, body) = client.send(request, body).await.into_parts();
-    let (mut fields, body) = (head.headers, body.collect().await.unwrap());
+    let mut fields = head.headers;
+    let body = body.collect().await.unwrap();
     fields.extend(body.trailers().cloned().unwrap_or_default());
-    let (mut bytes, mut messages) = (body.to_bytes(), Vec::new());
+    let mut bytes = body.to_bytes();
+    let mut messages = Vec::new();
     while bytes.try_get_u8().is_ok() {
         let length = bytes.get_u32() as usize;
         messages.push(bytes.split_to(length));
@@ -64,7 +66,8 @@ async fn accepts_gzip_and_rejects_unsupported_encodings() {
         encoder.write_all(&message).unwrap();
         frame(true, &encoder.finish().unwrap())
     };
-    let (plain, encoding) = (frame(false, &put(1)), "grpc-encoding");
+    let plain = frame(false, &put(1));
+    let encoding = "grpc-encoding";
     for (header, body, code) in [
         ((encoding, "gzip"), gzip(put(3)), 0),
         ((encoding, "gzip"), gzip(put(3 << 20)), 8),
@@ -219,11 +222,10 @@ mod timed {
         let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "100ms"]);
         let client = gateway.client().await;
         gateway.wait_for_log("no leader has responded");
-        let (all, other) = (frame(false, b""), frame(false, b"\n\x01x"));
-        let (check, watch) = (
-            || request("grpc.health.v1.Health/Check"),
-            || request("grpc.health.v1.Health/Watch"),
-        );
+        let all = frame(false, b"");
+        let other = frame(false, b"\n\x01x");
+        let check = || request("grpc.health.v1.Health/Check");
+        let watch = || request("grpc.health.v1.Health/Watch");
         assert_eq!(call(&client, check(), other.clone()).await.0, 5);
         let (code, messages, _) = call(&client, watch().header("grpc-timeout", "50m"), other).await;
         assert_eq!((code, &messages[..]), (4, &[Bytes::from("\x08\x03")][..]));

@@ -13,7 +13,8 @@ use ostrakon_harness::fixture::{Fixture, Node, free_addr};
 use ostrakon_harness::wait::find;
 
 fn start_etcd(fixture: &Fixture, addr: &str) -> Node {
-    let (url, peer) = (format!("http://{addr}"), format!("http://{}", free_addr()));
+    let url = format!("http://{addr}");
+    let peer = format!("http://{}", free_addr());
     let mut etcd = Command::new("etcd");
     etcd.arg("--data-dir")
         .arg(fixture.image().with_file_name("etcd"))
@@ -42,7 +43,8 @@ async fn import_copies_keys_leases_and_lock_order() {
     if !is_installed("etcd") || !is_installed("etcdctl") {
         return skipped::note("an import from etcd", "etcd or etcdctl is missing");
     }
-    let (fixture, addr) = (store("16M"), free_addr());
+    let fixture = store("16M");
+    let addr = free_addr();
     let _etcd = start_etcd(&fixture, &addr);
     let etcdctl = |script: &str| {
         let mut shell = Command::new("sh");
@@ -74,10 +76,8 @@ async fn import_copies_keys_leases_and_lock_order() {
     let copy = client
         .call("kv/range", json!({ "key": "AA==", "range_end": "AA==" }))
         .await;
-    let (old, new) = (
-        original["kvs"].as_array().unwrap(),
-        copy["kvs"].as_array().unwrap(),
-    );
+    let old = original["kvs"].as_array().unwrap();
+    let new = copy["kvs"].as_array().unwrap();
     assert_eq!(old.len(), new.len());
     for (old, new) in old.iter().zip(new) {
         assert_eq!(
@@ -86,7 +86,8 @@ async fn import_copies_keys_leases_and_lock_order() {
         );
         assert!(number(&new["mod_revision"]) > original["header"]["revision"].as_i64().unwrap());
     }
-    let (holder, waiter) = (client.read("lock/z").await, client.read("lock/a").await);
+    let holder = client.read("lock/z").await;
+    let waiter = client.read("lock/a").await;
     assert!(number(&holder["create_revision"]) < number(&waiter["create_revision"]));
     assert_eq!(
         client
@@ -102,7 +103,8 @@ async fn import_copies_keys_leases_and_lock_order() {
 
 #[test]
 fn import_from_unreachable_etcd_changes_nothing() {
-    let (fixture, url) = (store("8M"), format!("http://{}", free_addr()));
+    let fixture = store("8M");
+    let url = format!("http://{}", free_addr());
     let (_, error) = fixture.expect(1, &["kv", "import", "IMAGE", "--from-etcd", &url]);
     assert!(
         error.contains("cannot connect") && error.contains("nothing was imported"),

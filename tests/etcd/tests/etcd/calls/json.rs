@@ -99,10 +99,8 @@ async fn gateway_reports_members_status_and_version() {
     );
     let client = gateway.client().await;
     client.put("a", "1").await;
-    let (status, list) = (
-        client.call("maintenance/status", json!({})).await,
-        client.call("cluster/member/list", json!({})).await,
-    );
+    let status = client.call("maintenance/status", json!({})).await;
+    let list = client.call("cluster/member/list", json!({})).await;
     let peers = [format!(
         "http://{}",
         fixture.status()["server_addr"].as_str().unwrap()
@@ -181,11 +179,10 @@ async fn nospace_alarm_clears_when_space_is_freed() {
 #[tokio::test]
 async fn compaction_of_already_trimmed_revision_succeeds_only_once() {
     let fixture = store("8M");
-    let (first, second) = (
-        Gateway::with_voter(&fixture, &[]),
-        Gateway::standalone(&fixture, &[]),
-    );
-    let (client, other) = (first.client().await, second.client().await);
+    let first = Gateway::with_voter(&fixture, &[]);
+    let second = Gateway::standalone(&fixture, &[]);
+    let client = first.client().await;
+    let other = second.client().await;
     client.put("a", "").await;
     let noted = client.put("a", "").await;
     let old = json!({ "key": encoded("a"), "revision": noted });

@@ -67,7 +67,7 @@ fn rejects_invalid_or_insecure_options() {
         ),
     ] {
         let line = format!("etcd IMAGE --listen-client-urls {arguments}");
-        let (_, error) = fixture.expect(2, &Vec::from_iter(line.split(' ')));
+        let (_, error) = fixture.expect(2, &line.split(' ').collect::<Vec<_>>());
         assert!(error.contains(words), "{arguments}: {error}");
     }
     let (_, error) = fixture.expect(4, &["etcd", "IMAGE"]);
@@ -84,7 +84,7 @@ fn voter_that_is_rejected_starts_no_gateway() {
         free_addr(),
         free_addr()
     );
-    let (_, error) = store("8M").expect(2, &Vec::from_iter(line.split(' ')));
+    let (_, error) = store("8M").expect(2, &line.split(' ').collect::<Vec<_>>());
     assert!(
         error.contains("--seat") && !error.contains("serving clients"),
         "{error}"
@@ -93,13 +93,14 @@ fn voter_that_is_rejected_starts_no_gateway() {
 
 #[test]
 fn port_in_use_causes_no_election() {
-    let (fixture, taken) = (store("8M"), TcpListener::bind(free_addr()).unwrap());
+    let fixture = store("8M");
+    let taken = TcpListener::bind(free_addr()).unwrap();
     let line = format!(
         "etcd IMAGE --listen-client-urls http://{} --server-addr {} --fence lease",
         taken.local_addr().unwrap(),
         free_addr()
     );
-    let (events, error) = fixture.expect(1, &Vec::from_iter(line.split(' ')));
+    let (events, error) = fixture.expect(1, &line.split(' ').collect::<Vec<_>>());
     assert!(
         events.is_empty() && error.contains("Stop the program that is using this port"),
         "{events}{error}"

@@ -17,7 +17,8 @@ const TOO_MANY: &str = "etcdserver: too many requests";
 async fn request_over_limit_is_rejected_while_others_complete() {
     let fixture = store("8M");
     let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "1h"]);
-    let (greedy, other) = (gateway.client().await, gateway.client().await);
+    let greedy = gateway.client().await;
+    let other = gateway.client().await;
     let (revisions, _voter) = tokio::join!(join_all((0..2_000).map(|_| greedy.put("a", "1"))), async {
         other
             .wait_for_metric("ostrakon_etcd_requests", |open| open == 2_001)
@@ -45,7 +46,8 @@ async fn request_over_limit_is_rejected_while_others_complete() {
 async fn streams_are_bounded_and_end_with_their_client() {
     let fixture = store("8M");
     let gateway = Gateway::with_voter(&fixture, &[]);
-    let (greedy, other) = (gateway.client().await, gateway.client().await);
+    let greedy = gateway.client().await;
+    let other = gateway.client().await;
     let mut watches =
         join_all((0..2_000).map(|key| greedy.watch(json!({ "key": encoded(key.to_string()) })))).await;
     assert_eq!(greedy.try_call("watch", "{}").await.1["message"], TOO_MANY);
@@ -92,7 +94,8 @@ fn connection_over_limit_is_closed() {
 async fn bytes_of_waiting_requests_are_bounded() {
     let fixture = store("64M");
     let gateway = Gateway::standalone(&fixture, &["--no-leader-timeout", "1h"]);
-    let (greedy, other) = (gateway.client().await, gateway.client().await);
+    let greedy = gateway.client().await;
+    let other = gateway.client().await;
     // A message of gRPC for the key `a`. An unknown field fills the rest of the body.
     let mut body = b"\0\0\x1f\xff\xfb\x0a\x01a\x7a\xf4\xff\x7f".to_vec();
     body.resize(2 << 20, 0);
@@ -128,7 +131,8 @@ fn revisions(line: &Value) -> Vec<i64> {
 async fn response_counts_toward_budget_until_read() {
     let fixture = store("64M");
     let gateway = Gateway::with_voter(&fixture, &[]);
-    let (slow, other) = (gateway.client().await, gateway.client().await);
+    let slow = gateway.client().await;
+    let other = gateway.client().await;
     other.put("a", vec![b'v'; 600_000]).await;
     let unread = slow.post("kv/range", json!({ "key": encoded("a") })).await;
     assert!(other.metric("ostrakon_etcd_answer_bytes").await > 800_000);
@@ -146,7 +150,8 @@ mod slow {
     async fn watch_over_limit_is_rejected_without_closing_stream() {
         let fixture = store("8M");
         let gateway = Gateway::with_voter(&fixture, &[]);
-        let (greedy, other) = (gateway.client().await, gateway.client().await);
+        let greedy = gateway.client().await;
+        let other = gateway.client().await;
         let create = json!({ "create_request": { "key": encoded("a") } }).to_string();
         let fill = async || {
             let mut lines = greedy.stream("watch", create.repeat(200)).await;
@@ -173,7 +178,8 @@ mod slow {
         const PUTS: i64 = 60;
         let fixture = store("256M");
         let gateway = Gateway::with_voter(&fixture, &[]);
-        let (slow, other) = (gateway.client().await, gateway.client().await);
+        let slow = gateway.client().await;
+        let other = gateway.client().await;
         let create = json!({ "key": encoded("big"), "range_end": encoded("bih"), "prev_kv": true });
         // More than the lanes for watches that are behind.
         let mut stalled = join_all((0..10).map(|_| slow.watch(create.clone()))).await;
@@ -193,6 +199,6 @@ mod slow {
         while received.len() < PUTS as usize {
             received.extend(revisions(&stalled[0].next().await));
         }
-        assert_eq!(received, Vec::from_iter(2..2 + PUTS));
+        assert_eq!(received, (2..2 + PUTS).collect::<Vec<_>>());
     }
 }

@@ -51,7 +51,8 @@ fn with_seats() -> Fixture {
 
 #[tokio::test]
 async fn member_stays_listed_until_removed() {
-    let (fixture, addrs) = (with_seats(), [free_addr(), free_addr()]);
+    let fixture = with_seats();
+    let addrs = [free_addr(), free_addr()];
     let seat = |seat: usize| {
         Gateway::standalone(
             &fixture,
@@ -61,11 +62,13 @@ async fn member_stays_listed_until_removed() {
     let mut first = seat(1);
     first.command.wait("elected");
     let second = seat(2);
-    let (here, there) = (first.client().await, second.client().await);
+    let here = first.client().await;
+    let there = second.client().await;
     let list = members(&here, 2).await;
     assert_eq!(members(&there, 2).await, list);
     assert_ne!(list[0]["name"], list[1]["name"]);
-    let ((id, leader), (other_id, same_leader)) = (ids(&here).await, ids(&there).await);
+    let (id, leader) = ids(&here).await;
+    let (other_id, same_leader) = ids(&there).await;
     assert!(id == leader && id == same_leader && id != other_id);
     for (id, gateway) in [(&id, &first), (&other_id, &second)] {
         let member = list.iter().find(|member| member["ID"] == *id).unwrap();
@@ -102,10 +105,13 @@ async fn move_leader_requires_voting_member() {
     let seat = |seat| Gateway::standalone(&fixture, &["--server-addr", &free_addr(), "--seat", seat]);
     let mut first = seat("1");
     first.command.wait("elected");
-    let (second, standalone) = (seat("2"), Gateway::standalone(&fixture, &[]));
-    let (here, there) = (first.client().await, second.client().await);
+    let second = seat("2");
+    let standalone = Gateway::standalone(&fixture, &[]);
+    let here = first.client().await;
+    let there = second.client().await;
     members(&here, 3).await;
-    let (other, lone) = (ids(&there).await.0, ids(&standalone.client().await).await.0);
+    let other = ids(&there).await.0;
+    let lone = ids(&standalone.client().await).await.0;
     let path = "maintenance/transfer-leadership";
     for (client, target, words) in [
         (&there, &other, "etcdserver: not leader"),

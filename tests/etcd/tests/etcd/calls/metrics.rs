@@ -24,11 +24,10 @@ fn has_promtool() -> bool {
 
 /// Whether the condition holds after 20 minutes. Each series has one value a minute.
 fn fires(fixture: &Fixture, condition: &str, series: &[(String, String)]) -> bool {
-    let input = Vec::from_iter(
-        series
-            .iter()
-            .map(|(name, values)| json!({ "series": name, "values": values })),
-    );
+    let input: Vec<_> = series
+        .iter()
+        .map(|(name, values)| json!({ "series": name, "values": values }))
+        .collect();
     let path = fixture.image().with_file_name("alerts.test.json");
     let holds = |samples| {
         let question =
@@ -47,7 +46,8 @@ async fn four_elections_raise_an_alert_and_three_do_not() {
     }
     let fixture = store("8M");
     let gateway = Gateway::standalone(&fixture, &[]);
-    let (client, mut values) = (gateway.client().await, Vec::new());
+    let client = gateway.client().await;
+    let mut values = Vec::new();
     for term in 1..=5 {
         let voter = fixture.voter(&[]);
         gateway.wait_for_log(&format!("the leader of term {term} is reachable"));
@@ -86,8 +86,9 @@ mod timed {
                 .lines()
                 .filter(|line| line.starts_with(WRITES))
                 .filter_map(|line| line.split_once(' '));
-            let series =
-                Vec::from_iter(buckets.map(|(name, count)| (name.to_owned(), format!("0+{count}x20"))));
+            let series: Vec<_> = buckets
+                .map(|(name, count)| (name.to_owned(), format!("0+{count}x20")))
+                .collect();
             fires(
                 &fixture,
                 &format!("histogram_quantile(0.99, rate({WRITES}[5m])) > {seconds}"),

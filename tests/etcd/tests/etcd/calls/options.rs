@@ -71,11 +71,9 @@ async fn applies_environment_and_file_and_logs_ignored_options() {
 #[tokio::test]
 async fn each_port_serves_only_its_endpoints() {
     let fixture = store("8M");
-    let (metrics, http, socket) = (
-        free_addr(),
-        free_addr(),
-        fixture.image().with_file_name("etcd.sock"),
-    );
+    let metrics = free_addr();
+    let http = free_addr();
+    let socket = fixture.image().with_file_name("etcd.sock");
     drop(UnixListener::bind(&socket).unwrap());
     let options = [
         &format!("--listen-metrics-urls=http://{metrics}"),
@@ -87,7 +85,8 @@ async fn each_port_serves_only_its_endpoints() {
         "--cors=https://page.example",
     ];
     let gateway = Gateway::with_voter(&fixture, &options);
-    let (host, status) = ("Host: db.example:1\r\n", "POST /v3/maintenance/status");
+    let host = "Host: db.example:1\r\n";
+    let status = "POST /v3/maintenance/status";
     for (addr, request, lines, expected) in [
         (&metrics, "GET /metrics", "", "etcd_server_has_leader"),
         (&metrics, "GET /livez", "", " 200 "),

@@ -18,10 +18,10 @@ fn key(index: usize) -> String {
 
 /// Returns the new revision.
 async fn fill(client: &Client, keys: &BTreeSet<String>, lease: i64) -> i64 {
-    let puts = Vec::from_iter(
-        keys.iter()
-            .map(|key| json!({ "request_put": { "key": encoded(key), "lease": lease } })),
-    );
+    let puts: Vec<_> = keys
+        .iter()
+        .map(|key| json!({ "request_put": { "key": encoded(key), "lease": lease } }))
+        .collect();
     let mut revision = 0;
     for puts in puts.chunks(128) {
         revision = number(&client.call("kv/txn", json!({ "success": puts })).await["header"]["revision"]);
@@ -52,7 +52,7 @@ impl List {
     /// Checks the next page against these keys, and returns the store's revision.
     async fn next(&mut self, client: &Client, keys: &BTreeSet<String>) -> i64 {
         let page = client.call("kv/range", self.request()).await;
-        let rest = Vec::from_iter(keys.range(self.start.clone()..));
+        let rest: Vec<_> = keys.range(self.start.clone()..).collect();
         let shown = &rest[..rest.len().min(Self::PAGE)];
         assert_eq!(
             (number(&page["count"]), page["more"] == true),
@@ -76,9 +76,10 @@ async fn concurrent_paginated_lists_count_keys_once() {
     let fixture = store("32M");
     let gateway = Gateway::with_voter(&fixture, &[]);
     let client = gateway.client().await;
-    let mut keys = BTreeSet::from_iter((0..3_000).map(key));
+    let mut keys: BTreeSet<_> = (0..3_000).map(key).collect();
     fill(&client, &keys, 0).await;
-    let (mut newest, mut pinned) = (List::new(), Vec::<(List, BTreeSet<String>)>::new());
+    let mut newest = List::new();
+    let mut pinned = Vec::<(List, BTreeSet<String>)>::new();
     for round in 0..15 {
         if round < 3 {
             let mut list = List::new();
@@ -130,18 +131,16 @@ async fn resumed_watches_get_events_before_progress_notification() {
     let fixture = store("32M");
     let gateway = Gateway::with_voter(&fixture, &[]);
     let client = gateway.client().await;
-    let keys = BTreeSet::from_iter((0..WATCHES).map(key));
+    let keys: BTreeSet<_> = (0..WATCHES).map(key).collect();
     let from = client.put("begin", "").await;
     let revisions = [fill(&client, &keys, 0).await, fill(&client, &keys, 0).await];
     let create = |key: &String| {
         json!({ "create_request": { "key": encoded(key), "start_revision": from } }).to_string()
     };
     let requests =
-        String::from_iter(keys.iter().map(create)) + &json!({ "progress_request": {} }).to_string();
-    let (mut lines, mut seen) = (
-        client.stream("watch", requests).await,
-        vec![Vec::<i64>::new(); WATCHES],
-    );
+        keys.iter().map(create).collect::<String>() + &json!({ "progress_request": {} }).to_string();
+    let mut lines = client.stream("watch", requests).await;
+    let mut seen = vec![Vec::<i64>::new(); WATCHES];
     loop {
         let response = &lines.next().await["result"];
         // The progress has no watch id, and follows all events.
@@ -162,10 +161,10 @@ async fn watches_that_fall_behind_together_share_a_scan() {
     let fixture = store("128M");
     let gateway = Gateway::with_voter(&fixture, &[]);
     let client = gateway.client().await;
-    let keys = BTreeSet::from_iter((0..100).map(key));
+    let keys: BTreeSet<_> = (0..100).map(key).collect();
     let create = |key: &String| json!({ "create_request": { "key": encoded(key) } }).to_string();
     let mut stalled = client
-        .stream("watch", String::from_iter(keys.iter().map(create)))
+        .stream("watch", keys.iter().map(create).collect::<String>())
         .await;
     for _ in &keys {
         assert_eq!(stalled.next().await["result"]["created"], true);
@@ -200,19 +199,20 @@ async fn lease_permission_check_finds_every_forbidden_key() {
     client.grant(1).await;
     let (leased, others): (Vec<usize>, Vec<usize>) =
         (0..1_500).partition(|index| index % 3 > 0 && !(400..1_200).contains(index));
-    let leased = BTreeSet::from_iter(leased.into_iter().map(key));
+    let leased: BTreeSet<_> = leased.into_iter().map(key).collect();
     fill(&client, &leased, 1).await;
     fill(&client, &others.into_iter().map(key).collect(), 0).await;
     let listed = client
         .call("lease/timetolive", json!({ "ID": 1, "keys": true }))
         .await;
-    assert_eq!(listed["keys"], json!(Vec::from_iter(leased.iter().map(encoded))));
+    assert_eq!(
+        listed["keys"],
+        json!(leased.iter().map(encoded).collect::<Vec<_>>())
+    );
 
     enable(&client).await;
-    let (root, app) = (
-        client.log_in("root", "secret").await,
-        client.log_in("app", "word").await,
-    );
+    let root = client.log_in("root", "secret").await;
+    let app = client.log_in("app", "word").await;
     let put = |key: &str| json!({ "key": encoded(key), "lease": 1 });
     app.call("kv/put", put("drop")).await;
     let before = root.metric(RECEIVED).await;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use ostrakon_etcd_tests::client::Client as Grpc;
-use ostrakon_etcd_tests::messages::{Op, Operand, Put, Range, Relation, Txn, TxnResponse};
+use ostrakon_etcd_tests::messages::{Op, Operand, Put, Range, Relation, Txn};
 use ostrakon_etcd_tests::requests;
 use ostrakon_harness::fixture::Fixture;
 use prost::Message;
@@ -15,11 +15,9 @@ use super::gateway::{Gateway, store};
 const RAISED: [&str; 2] = ["--max-request-bytes=10485760", "--max-txn-ops=1024"];
 
 fn store_with(options: &str) -> Fixture {
-    let (fixture, line) = (
-        Fixture::empty(),
-        format!("format IMAGE --quorum-count 1 --store {options}"),
-    );
-    fixture.expect(0, &Vec::from_iter(line.split(' ')));
+    let fixture = Fixture::empty();
+    let line = format!("format IMAGE --quorum-count 1 --store {options}");
+    fixture.expect(0, &line.split(' ').collect::<Vec<_>>());
     fixture
 }
 
@@ -28,7 +26,7 @@ fn put(key: &str, value_bytes: usize) -> Value {
 }
 
 fn puts(count: usize) -> Value {
-    json!({ "success": Vec::from_iter((0..count).map(|key| json!({ "request_put": put(&key.to_string(), 0) }))) })
+    json!({ "success": (0..count).map(|key| json!({ "request_put": put(&key.to_string(), 0) })).collect::<Vec<_>>() })
 }
 
 async fn refusal(client: &Client, path: &str, body: Value) -> String {
@@ -40,23 +38,20 @@ async fn refusal(client: &Client, path: &str, body: Value) -> String {
 #[tokio::test]
 async fn options_raise_limits_per_gateway() {
     let fixture = store_with("--size 144M --store-request-max 10M");
-    let (gateway, plain) = (
-        Gateway::with_voter(&fixture, &RAISED),
-        Gateway::standalone(&fixture, &[]),
-    );
-    let (client, other) = (gateway.client().await, plain.client().await);
+    let gateway = Gateway::with_voter(&fixture, &RAISED);
+    let plain = Gateway::standalone(&fixture, &[]);
+    let client = gateway.client().await;
+    let other = plain.client().await;
     // An unoptimized gateway would take seconds to parse so much JSON.
     let addr: SocketAddr = gateway.addr.parse().unwrap();
     let over_grpc = move || {
-        let (client, large) = (
-            Grpc::connect(addr).unwrap(),
-            requests::put("k", &"v".repeat((10 << 20) - 100)),
-        );
+        let client = Grpc::connect(addr).unwrap();
+        let large = requests::put("k", &"v".repeat((10 << 20) - 100));
         client.call(&large).unwrap();
         assert!(client.call(&requests::get("k")).unwrap().kvs[0].value == large.value);
     };
     tokio::task::spawn_blocking(over_grpc).await.unwrap();
-    let padded: String = puts(1024).to_string() + &" ".repeat(3 << 20);
+    let padded = puts(1024).to_string() + &" ".repeat(3 << 20);
     assert_eq!(client.try_call("kv/txn", padded).await.0, 200);
     assert_eq!(number(&other.read("1023").await["mod_revision"]), 3);
     assert!(!gateway.log().contains("allows only"), "{}", gateway.log());
@@ -76,14 +71,13 @@ async fn options_raise_limits_per_gateway() {
 #[test]
 fn request_size_limit_matches_etcd() {
     const LIMIT: usize = 2 << 20;
-    let fixture: Fixture = store_with("--size 64M --store-request-max 2M");
-    let gateway: Gateway =
-        Gateway::with_voter(&fixture, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
-    let client: Grpc = Grpc::connect(gateway.addr.parse().unwrap()).unwrap();
+    let fixture = store_with("--size 64M --store-request-max 2M");
+    let gateway = Gateway::with_voter(&fixture, &["--max-request-bytes=2097152", "--max-txn-ops=1024"]);
+    let client = Grpc::connect(gateway.addr.parse().unwrap()).unwrap();
     let keys = || (0..1024).map(|number: u32| format!("{number:04}"));
-    let full: Txn = requests::put_together(keys().map(|key| requests::put(&key, &"v".repeat(2032))));
+    let full = requests::put_together(keys().map(|key| requests::put(&key, &"v".repeat(2032))));
     assert_eq!(full.encoded_len(), LIMIT - 1024);
-    let revision: i64 = client.call(&full).unwrap().header.revision;
+    let revision = client.call(&full).unwrap().header.revision;
 
     // Each key has a compare, and a put that keeps its lease.
     let keep = |key: String| -> Put {
@@ -92,7 +86,7 @@ fn request_size_limit_matches_etcd() {
             ..requests::put(&key, "new")
         }
     };
-    let update: Txn = Txn {
+    let update = Txn {
         compare: keys()
             .map(|key| requests::compare(&key, Relation::Less, Operand::Mod(revision + 1)))
             .collect(),
@@ -109,19 +103,19 @@ fn request_size_limit_matches_etcd() {
             ..requests::get("1020")
         })
     };
-    let pages: Txn = Txn {
+    let pages = Txn {
         success: requests::steps((0..500).map(page)),
         ..Txn::default()
     };
     assert_eq!(client.call(&pages).unwrap().steps.len(), 500);
 
     // etcd limits a read only by the size of a gRPC message.
-    let long_value: Operand = Operand::Value(vec![b'a'; LIMIT + 400_000].into());
-    let read: Txn = Txn {
+    let long_value = Operand::Value(vec![b'a'; LIMIT + 400_000].into());
+    let read = Txn {
         compare: vec![requests::compare("0000", Relation::Greater, long_value)],
         ..Txn::default()
     };
-    let response: TxnResponse = client.call(&read).unwrap();
+    let response = client.call(&read).unwrap();
     assert!(
         response.succeeded && !gateway.log().contains("allows only"),
         "{}",
@@ -151,8 +145,9 @@ async fn lower_store_limit_is_reported_by_check_and_log() {
         gateway.wait_for_log(warning);
         assert!(checked.contains(warning), "{checked}");
     }
-    let (client, long) = (gateway.client().await, "k".repeat(593));
-    let too_large: &str = "etcdserver: request is too large";
+    let client = gateway.client().await;
+    let long = "k".repeat(593);
+    let too_large = "etcdserver: request is too large";
     for (path, body, text, advice) in [
         (
             "kv/put",
@@ -220,20 +215,21 @@ async fn locks_and_permissions_distinguish_long_keys() {
 mod timed {
     use ostrakon_harness::fixture::Node;
     use ostrakon_harness::released::stored;
-    use rustix::process::{Pid, Signal, kill_process};
+    use rustix::process::{Signal, kill_process};
 
     use super::*;
 
     #[tokio::test]
     #[ignore = "needs an idle machine"]
     async fn gateway_handles_long_keys_after_store_upgrade() {
-        let (fixture, long): (Fixture, String) = (Fixture::empty(), "k".repeat(700));
+        let fixture = Fixture::empty();
+        let long = "k".repeat(700);
         std::fs::write(fixture.image(), stored("0.2.0/store.img").unwrap()).unwrap();
-        let mut voter: Node = fixture.voter(&["--recovery-ms", "500"]);
+        let mut voter = fixture.voter(&["--recovery-ms", "500"]);
         let gateway = Gateway::standalone(&fixture, &[]);
-        let client: Client = gateway.client().await;
+        let client = gateway.client().await;
         let mut watch = client.watch(json!({ "key": encoded(&long) })).await;
-        let process: Pid = gateway.process();
+        let process = gateway.process();
         kill_process(process, Signal::STOP).unwrap();
         voter.expect_clean_stop();
         // As on another host, which does not see the gateway's lock on the image.

@@ -8,12 +8,11 @@ use ostrakon_etcd_tests::messages::{
 };
 use ostrakon_etcd_tests::requests::{get, put, watch};
 use ostrakon_harness::failure::Result;
-use ostrakon_harness::fixture::{Fixture, Node};
 use ostrakon_harness::http;
 use rustix::process::Signal;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::client::{Client, Lines, encoded, number, text};
+use super::client::{Client, encoded, number, text};
 use super::gateway::{Gateway, TEST_TIMEOUT, store};
 use super::users::{QUICK_HASHES, enable};
 
@@ -38,10 +37,10 @@ fn wait_for_metric(gateway: &Gateway, line: &str) {
 fn stalled_watch_stream_still_executes_requests_and_then_batches_revisions() -> Result<()> {
     const BUSY: i64 = 100;
     const PUTS: usize = 40;
-    let fixture: Fixture = store("16M");
-    let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
-    let client: GrpcClient = connect(&gateway)?;
-    let mut stream: Stream = client.open("Watch/Watch")?;
+    let fixture = store("16M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = connect(&gateway)?;
+    let mut stream = client.open("Watch/Watch")?;
     (0..BUSY).try_for_each(|_| send(&mut stream, WatchOp::Create(watch("busy", 0))))?;
     (0..BUSY).try_for_each(|_| stream.receive::<WatchResponse>().map(drop))?;
     (0..PUTS).try_for_each(|_| client.call(&put("busy", &"v".repeat(2_000))).map(drop))?;
@@ -50,7 +49,9 @@ fn stalled_watch_stream_still_executes_requests_and_then_batches_revisions() -> 
     client.flush();
     wait_for_metric(&gateway, &format!("{WATCHES} 2"));
     client.call(&put("quiet", ""))?;
-    let (mut kept, mut unwanted, mut has_quiet): (Vec<usize>, usize, bool) = (Vec::new(), 0, false);
+    let mut kept: Vec<usize> = Vec::new();
+    let mut unwanted: usize = 0;
+    let mut has_quiet = false;
     while !has_quiet || kept.iter().sum::<usize>() < PUTS {
         let response: WatchResponse = stream.receive()?.unwrap();
         match response.watch_id {
@@ -66,10 +67,11 @@ fn stalled_watch_stream_still_executes_requests_and_then_batches_revisions() -> 
 #[test]
 fn waiting_streams_allocate_little_memory() -> Result<()> {
     const PAIRS: u64 = 300;
-    let fixture: Fixture = store("8M");
-    let (voter, gateway): (Node, Gateway) = (fixture.voter(&[]), Gateway::standalone(&fixture, &[]));
+    let fixture = store("8M");
+    let voter = fixture.voter(&[]);
+    let gateway = Gateway::standalone(&fixture, &[]);
     let allocated_kib = || -> u64 {
-        let status: String = std::fs::read_to_string(format!("/proc/{}/status", gateway.process())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", gateway.process())).unwrap();
         status
             .split("VmData:")
             .nth(1)
@@ -80,19 +82,20 @@ fn waiting_streams_allocate_little_memory() -> Result<()> {
             .parse()
             .unwrap()
     };
-    let client: GrpcClient = connect(&gateway)?;
+    let client = connect(&gateway)?;
     client.call(&get("a"))?;
-    let (before, mut streams): (u64, Vec<[Stream; 2]>) = (allocated_kib(), Vec::new());
+    let before = allocated_kib();
+    let mut streams: Vec<[Stream; 2]> = Vec::new();
     voter.freeze();
     for _ in 0..PAIRS {
-        let mut pair: [Stream; 2] = [client.open("Lease/LeaseKeepAlive")?, client.open("Watch/Watch")?];
+        let mut pair = [client.open("Lease/LeaseKeepAlive")?, client.open("Watch/Watch")?];
         (1..=30).try_for_each(|id| pair[0].send(&KeepAlive { id }, false))?;
         send(&mut pair[1], WatchOp::Create(watch("a", 0)))?;
         streams.push(pair);
     }
     client.flush();
     wait_for_metric(&gateway, &format!("ostrakon_etcd_streams {}", 2 * PAIRS));
-    let kib_per_stream: u64 = allocated_kib().saturating_sub(before) / (2 * PAIRS);
+    let kib_per_stream = allocated_kib().saturating_sub(before) / (2 * PAIRS);
     assert!(kib_per_stream < 32, "{kib_per_stream}");
     voter.signal(Signal::CONT);
     for [keep_alives, _] in &mut streams {
@@ -102,7 +105,7 @@ fn waiting_streams_allocate_little_memory() -> Result<()> {
 }
 
 async fn root_and_app(gateway: &Gateway) -> (Client, Client) {
-    let nobody: Client = gateway.client().await;
+    let nobody = gateway.client().await;
     enable(&nobody).await;
     (
         nobody.log_in("root", "secret").await,
@@ -112,9 +115,9 @@ async fn root_and_app(gateway: &Gateway) -> (Client, Client) {
 
 #[tokio::test]
 async fn refused_keepalive_is_answered_in_order_and_discards_rest_of_batch() {
-    let fixture: Fixture = store("8M");
-    let gateway: Gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
-    let (root, app): (Client, Client) = root_and_app(&gateway).await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let (root, app) = root_and_app(&gateway).await;
     for id in [4, 3, 2, 1] {
         app.grant(id).await;
     }
@@ -124,10 +127,10 @@ async fn refused_keepalive_is_answered_in_order_and_discards_rest_of_batch() {
     while ttl().await > 598 {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let batch: String = [1, 2, 1, 3, 4, 1]
+    let batch = [1, 2, 1, 3, 4, 1]
         .map(|id| json!({ "ID": id }).to_string())
         .concat();
-    let mut lines: Lines = app.stream("lease/keepalive", batch).await;
+    let mut lines = app.stream("lease/keepalive", batch).await;
     for id in [1, 2, 1] {
         assert_eq!(number(&lines.next().await["result"]["ID"]), id);
     }
@@ -141,10 +144,10 @@ async fn refused_keepalive_is_answered_in_order_and_discards_rest_of_batch() {
 #[test]
 fn watch_progress_is_exact_and_not_starved_under_backpressure() -> Result<()> {
     const BUSY: usize = 200;
-    let fixture: Fixture = store("16M");
-    let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
-    let client: GrpcClient = connect(&gateway)?;
-    let mut stream: Stream = client.open("Watch/Watch")?;
+    let fixture = store("16M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = connect(&gateway)?;
+    let mut stream = client.open("Watch/Watch")?;
     (0..BUSY).try_for_each(|_| send(&mut stream, WatchOp::Create(watch("busy", 0))))?;
     (0..BUSY).try_for_each(|_| stream.receive::<WatchResponse>().map(drop))?;
     let write = || {
@@ -153,8 +156,9 @@ fn watch_progress_is_exact_and_not_starved_under_backpressure() -> Result<()> {
             .map(|put| put.header.revision)
     };
     // The first round stops here, before the first progress request.
-    let first: i64 = write()?;
-    let (mut positions, mut notifications): ([i64; BUSY], usize) = ([0; BUSY], 0);
+    let first = write()?;
+    let mut positions: [i64; BUSY] = [0; BUSY];
+    let mut notifications: usize = 0;
     for index in 0..6 * BUSY {
         let response: WatchResponse = stream.receive()?.unwrap();
         if let Some(last) = response.events.last() {
@@ -175,9 +179,9 @@ fn watch_progress_is_exact_and_not_starved_under_backpressure() -> Result<()> {
 
 #[tokio::test]
 async fn head_over_http2_has_no_body() {
-    let fixture: Fixture = store("8M");
-    let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
-    let client: Client = gateway.client().await;
+    let fixture = store("8M");
+    let gateway = Gateway::with_voter(&fixture, &[]);
+    let client = gateway.client().await;
     for (path, status) in [
         ("version", 200),
         ("metrics", 200),
@@ -194,9 +198,9 @@ async fn head_over_http2_has_no_body() {
 
 #[test]
 fn unresponsive_client_does_not_prevent_a_clean_stop() -> Result<()> {
-    let fixture: Fixture = store("8M");
-    let mut gateway: Gateway = Gateway::with_voter(&fixture, &[]);
-    let client: GrpcClient = connect(&gateway)?;
+    let fixture = store("8M");
+    let mut gateway = Gateway::with_voter(&fixture, &[]);
+    let client = connect(&gateway)?;
     client.call(&get("a"))?;
     gateway.command.signal(Signal::TERM);
     assert_eq!(gateway.command.wait_exit().code(), Some(0));
@@ -215,16 +219,16 @@ mod timed {
     #[ignore = "needs an idle machine"]
     async fn watch_creations_are_reauthorized_after_stall() {
         const CREATIONS: usize = 3_000;
-        let fixture: Fixture = store("8M");
-        let gateway: Gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
-        let (root, app): (Client, Client) = root_and_app(&gateway).await;
-        let create: Value = json!({ "create_request": { "key": encoded("app/a") } });
-        let mut lines: Lines = app.stream("watch", create.to_string().repeat(CREATIONS)).await;
+        let fixture = store("8M");
+        let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+        let (root, app) = root_and_app(&gateway).await;
+        let create = json!({ "create_request": { "key": encoded("app/a") } });
+        let mut lines = app.stream("watch", create.to_string().repeat(CREATIONS)).await;
         root.wait_for_metric(WATCHES, |open| open > 1_100).await;
         root.call("auth/user/revoke", json!({ "name": "app", "role": "own" }))
             .await;
         tokio::time::sleep(Duration::from_millis(200)).await;
-        let permitted: usize = root.metric(WATCHES).await as usize;
+        let permitted = root.metric(WATCHES).await as usize;
         for index in 0..CREATIONS {
             assert_eq!(
                 lines.next().await["result"]["canceled"] == true,
@@ -237,10 +241,10 @@ mod timed {
     #[test]
     #[ignore = "needs an idle machine"]
     fn clean_stop_serves_late_requests_on_new_and_idle_http1_connections() {
-        let fixture: Fixture = store("8M");
-        let gateway: Gateway = Gateway::with_voter(&fixture, &[]);
+        let fixture = store("8M");
+        let gateway = Gateway::with_voter(&fixture, &[]);
         connect(&gateway).unwrap().call(&get("a")).unwrap();
-        let mut sockets: [TcpStream; 2] = [(); 2].map(|()| TcpStream::connect(&gateway.addr).unwrap());
+        let mut sockets = [(); 2].map(|()| TcpStream::connect(&gateway.addr).unwrap());
         sockets[0].write_all(b"HEAD /version HTTP/1.1\r\n\r\n").unwrap();
         sockets[0].read_exact(&mut [0]).unwrap();
         gateway.command.signal(Signal::TERM);
@@ -251,7 +255,7 @@ mod timed {
                 .unwrap();
         }
         for socket in sockets {
-            let response: String = std::io::read_to_string(socket).unwrap();
+            let response = std::io::read_to_string(socket).unwrap();
             assert!(
                 response.contains("connection: close") && response.contains(r#""ID":"7""#),
                 "{response}"

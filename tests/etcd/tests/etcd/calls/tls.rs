@@ -64,20 +64,20 @@ impl Certificates {
 
 #[test]
 fn requires_trusted_client_ca_and_reloads_certificates() {
-    let (fixture, target) = (store("8M"), store("8M"));
+    let fixture = store("8M");
+    let target = store("8M");
     let Some(certs) = Certificates::new(&fixture) else {
         return;
     };
     let path = |name| certs.path(name);
-    [("server", "ca"), ("client", "ca"), ("stranger", "other-ca")]
-        .iter()
-        .for_each(|(name, ca)| certs.sign(name, ca, Some("127.0.0.1")));
+    for (name, ca) in &[("server", "ca"), ("client", "ca"), ("stranger", "other-ca")] {
+        certs.sign(name, ca, Some("127.0.0.1"));
+    }
     certs.rewrite("ca", |text| {
-        Vec::from_iter(
-            format!("\u{feff}{}", text.replace('\n', "\r\n  "))
-                .encode_utf16()
-                .flat_map(u16::to_le_bytes),
-        )
+        format!("\u{feff}{}", text.replace('\n', "\r\n  "))
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect::<Vec<_>>()
     });
     let files = [
         "--cert-file",
@@ -87,7 +87,8 @@ fn requires_trusted_client_ca_and_reloads_certificates() {
         "--trusted-ca-file",
         &path("ca"),
     ];
-    let (gateway, _voter) = (Gateway::with_voter(&fixture, &files), target.voter(&[]));
+    let gateway = Gateway::with_voter(&fixture, &files);
+    let _voter = target.voter(&[]);
     fixture.expect(0, &["kv", "put", "IMAGE", "town", "Delphi"]);
     let import = |authority: &str, client: Option<&str>| -> Output {
         let mut command = target.command(&[
@@ -160,7 +161,9 @@ impl Certificates {
     /// A gateway that trusts `ca`.
     fn gateway(&self, fixture: &Fixture, more: &[&str]) -> Gateway {
         self.sign("server", "ca", Some("127.0.0.1"));
-        let (cert, key, authority) = (self.path("server"), self.path("server.key"), self.path("ca"));
+        let cert = self.path("server");
+        let key = self.path("server.key");
+        let authority = self.path("ca");
         let files = [
             "--cert-file",
             &cert,
@@ -332,7 +335,7 @@ fn gateway_starts_with_kubeadm_command_line() {
          --peer-client-cert-auth=true --peer-key-file=peer.key --peer-trusted-ca-file=ca.crt --snapshot-count=10000",
         ostrakon_harness::fixture::free_addr()
     );
-    let gateway = certs.gateway(&fixture, &Vec::from_iter(line.split(' ')));
+    let gateway = certs.gateway(&fixture, &line.split(' ').collect::<Vec<_>>());
     assert!(certs.is_accepted(&gateway, "ca", ""));
     assert_eq!(gateway.log().matches("--peer-client-cert-auth").count(), 1);
 }
@@ -345,13 +348,11 @@ async fn certificate_name_authenticates_only_with_client_cert_auth() {
     };
     let plain = Gateway::with_voter(&fixture, &[users::QUICK_HASHES]);
     users::enable(&plain.client().await).await;
-    ["app", "unknown"]
-        .iter()
-        .for_each(|name| certs.sign(name, "ca", Some("127.0.0.1")));
-    let (counting, other) = (
-        certs.gateway(&fixture, &["--client-cert-auth"]),
-        certs.gateway(&fixture, &[]),
-    );
+    for name in &["app", "unknown"] {
+        certs.sign(name, "ca", Some("127.0.0.1"));
+    }
+    let counting = certs.gateway(&fixture, &["--client-cert-auth"]);
+    let other = certs.gateway(&fixture, &[]);
     for (gateway, name, key, words) in [
         (&counting, "app", "app/a", "revision"),
         (&counting, "app", "other", "permission denied"),

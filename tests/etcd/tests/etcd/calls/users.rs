@@ -51,10 +51,8 @@ async fn each_call_checks_permissions() {
     let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
     let nobody = gateway.client().await;
     enable(&nobody).await;
-    let (root, app) = (
-        nobody.log_in("root", "secret").await,
-        nobody.log_in("app", "word").await,
-    );
+    let root = nobody.log_in("root", "secret").await;
+    let app = nobody.log_in("app", "word").await;
     assert_eq!(root.put("other", "").await, 2, "users raise no revision");
     for (id, name) in [(1, "other"), (2, "app/a"), (3, "drop")] {
         app.grant(id).await;
@@ -134,19 +132,16 @@ async fn each_call_checks_permissions() {
 #[tokio::test]
 async fn auth_changes_apply_across_gateways_and_failover() {
     let fixture = store("8M");
-    let (first, second) = (
-        Gateway::with_voter(&fixture, &[QUICK_HASHES]),
-        Gateway::with_voter(&fixture, &[QUICK_HASHES]),
-    );
-    let (here, there) = (first.client().await, second.client().await);
+    let first = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let second = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
+    let here = first.client().await;
+    let there = second.client().await;
     there.put("app/a", "").await;
     enable(&here).await;
     let own = key("app/a");
     assert_eq!(refusal(&there, "kv/put", &own).await, EMPTY_USER_NAME);
-    let (root, app) = (
-        here.log_in("root", "secret").await,
-        there.with_token_of(&here.log_in("app", "word").await),
-    );
+    let root = here.log_in("root", "secret").await;
+    let app = there.with_token_of(&here.log_in("app", "word").await);
     let mut watch = app.watch(own.clone()).await;
     for (path, expected) in [("auth/user/revoke", DENIED), ("auth/user/grant", "")] {
         root.call(path, json!({ "name": "app", "user": "app", "role": "own" }))
@@ -236,10 +231,8 @@ async fn format_2_store_works_and_suggests_upgrade_for_auth() {
     let gateway = Gateway::with_voter(&fixture, &[]);
     let client = gateway.client().await;
     client.put("a", "").await;
-    let (status, list) = (
-        client.call("maintenance/status", json!({})).await,
-        client.call("cluster/member/list", json!({})).await,
-    );
+    let status = client.call("maintenance/status", json!({})).await;
+    let list = client.call("cluster/member/list", json!({})).await;
     assert_eq!(list["members"][0]["ID"], status["leader"]);
     assert!(
         refusal(&client, "auth/authenticate", &json!({}))
@@ -271,13 +264,13 @@ mod timed {
     async fn token_expires_only_when_unused_on_all_gateways() {
         let fixture = store("8M");
         let options = [QUICK_HASHES, "--auth-token-ttl=4"];
-        let (first, second) = (
-            Gateway::with_voter(&fixture, &options),
-            Gateway::standalone(&fixture, &options),
-        );
-        let (here, there) = (first.client().await, second.client().await);
+        let first = Gateway::with_voter(&fixture, &options);
+        let second = Gateway::standalone(&fixture, &options);
+        let here = first.client().await;
+        let there = second.client().await;
         enable(&here).await;
-        let (used, unused) = (here.log_in("app", "word").await, here.log_in("app", "word").await);
+        let used = here.log_in("app", "word").await;
+        let unused = here.log_in("app", "word").await;
         for _ in 0..21 {
             used.read("app/a").await;
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -343,11 +336,11 @@ mod timed {
 async fn rekey_revokes_tokens_and_keeps_users_leases_and_history() {
     let fixture = store("8M");
     let mut gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
-    let nobody: Client = gateway.client().await;
+    let nobody = gateway.client().await;
     enable(&nobody).await;
-    let old: Client = nobody.log_in("root", "secret").await;
+    let old = nobody.log_in("root", "secret").await;
     old.call("lease/grant", json!({ "ID": 7, "TTL": 3600 })).await;
-    let revision: i64 = old.put("a", "first").await;
+    let revision = old.put("a", "first").await;
     old.call("kv/put", json!({ "key": encoded("a"), "lease": 7 }))
         .await;
     fixture.expect(3, &["rekey", "IMAGE"]);
@@ -356,16 +349,16 @@ async fn rekey_revokes_tokens_and_keeps_users_leases_and_history() {
     fixture.expect(0, &["rekey", "IMAGE"]);
 
     let gateway = Gateway::with_voter(&fixture, &[QUICK_HASHES]);
-    let nobody: Client = gateway.client().await;
-    let stale: Client = nobody.with_token_of(&old);
+    let nobody = gateway.client().await;
+    let stale = nobody.with_token_of(&old);
     assert_eq!(refusal(&stale, "kv/range", &key("a")).await, INVALID);
-    let root: Client = nobody.log_in("root", "secret").await;
+    let root = nobody.log_in("root", "secret").await;
     assert_eq!(refusal(&stale, "kv/range", &key("a")).await, INVALID);
-    let past: Value = root
+    let past = root
         .call("kv/range", json!({ "key": encoded("a"), "revision": revision }))
         .await;
     assert_eq!(past["kvs"][0]["value"], encoded("first"));
-    let lease: Value = root
+    let lease = root
         .call("lease/timetolive", json!({ "ID": 7, "keys": true }))
         .await;
     assert_eq!(lease["keys"], json!([encoded("a")]));

@@ -41,7 +41,8 @@ impl Watcher {
 async fn large_event_reaches_all_watchers_within_memory_budget() {
     let fixture = store("64M");
     let gateway = Gateway::with_voter(&fixture, &[]);
-    let (client, other) = (gateway.client().await, gateway.client().await);
+    let client = gateway.client().await;
+    let other = gateway.client().await;
     other.put("a", vec![1; MIB]).await;
     let watchers = Watcher::many(&client, 300).await;
     other.put("a", vec![2; MIB]).await;
@@ -58,7 +59,8 @@ async fn large_event_reaches_all_watchers_within_memory_budget() {
 async fn stalled_connections_are_closed_while_small_events_flow() {
     let fixture = store("64M");
     let gateway = Gateway::with_voter(&fixture, &[]);
-    let (client, other) = (gateway.client().await, gateway.client().await);
+    let client = gateway.client().await;
+    let other = gateway.client().await;
     other.put("a", vec![1; MIB]).await;
     let mut stalled = Vec::new();
     for _ in 0..3 {
@@ -92,7 +94,8 @@ async fn large_revision_is_split_only_for_watch_that_asks_for_fragments() {
         client.put(key, vec![0; 400_000]).await;
     }
     let all = |fragment| json!({ "key": "AA==", "range_end": "AA==", "prev_kv": true, "fragment": fragment });
-    let (mut split, mut whole) = (client.watch(all(true)).await, client.watch(all(false)).await);
+    let mut split = client.watch(all(true)).await;
+    let mut whole = client.watch(all(false)).await;
     client
         .call("kv/deleterange", json!({ "key": "AA==", "range_end": "AA==" }))
         .await;
@@ -166,8 +169,8 @@ async fn only_the_compaction_revision_lacks_its_previous_value() {
     }
     client.call("kv/compaction", json!({ "revision": 3 })).await;
     let create = json!({ "key": encoded("a"), "start_revision": 3, "prev_kv": true });
-    let line: Value = client.watch(create).await.next().await;
-    let events: &Value = &line["result"]["events"];
+    let line = client.watch(create).await.next().await;
+    let events = &line["result"]["events"];
     assert_eq!(events[0]["kv"]["value"], encoded("3"));
     assert!(events[0]["prev_kv"].is_null(), "{line}");
     assert_eq!(events[1]["prev_kv"]["value"], encoded("3"));
@@ -181,7 +184,7 @@ mod slow {
     async fn range_delete_exceeding_history_capacity_reaches_up_to_date_watches() {
         let fixture = Fixture::empty();
         let format = "format IMAGE --size 32M --quorum-count 1 --store --store-history 4M";
-        fixture.expect(0, &Vec::from_iter(format.split(' ')));
+        fixture.expect(0, &format.split(' ').collect::<Vec<_>>());
         let gateway = Gateway::with_voter(&fixture, &[]);
         let client = gateway.client().await;
         for key in 0..20 {
@@ -189,7 +192,8 @@ mod slow {
         }
         let all =
             |prev_kv: bool| json!({ "key": encoded("d/"), "range_end": encoded("d0"), "prev_kv": prev_kv });
-        let (mut plain, mut with_values) = (client.watch(all(false)).await, client.watch(all(true)).await);
+        let mut plain = client.watch(all(false)).await;
+        let mut with_values = client.watch(all(true)).await;
         // This event keeps the second watch busy until the store has dropped the deletion.
         client.put("d/0", vec![b'w'; 400_000]).await;
         client.put("d/0", vec![b'x'; 400_000]).await;
@@ -202,8 +206,8 @@ mod slow {
             // The deletion may share a response with a put.
             let mut events: Vec<Value> = Vec::new();
             while events.is_empty() {
-                let line: Value = watch.next().await;
-                let all: &Vec<Value> = line["result"]["events"]
+                let line = watch.next().await;
+                let all = line["result"]["events"]
                     .as_array()
                     .unwrap_or_else(|| panic!("{line}"));
                 events.extend(all.iter().filter(|event| event["type"] == "DELETE").cloned());

@@ -98,18 +98,22 @@ impl State {
 
 impl Steps<'_> {
     pub(super) fn role_steps(&mut self) {
-        let (world, state, host) = (self.world, self.state, self.host);
-        let (own, follows) = (&state.hosts[host], state.leader_of(host).is_some());
+        let world = self.world;
+        let state = self.state;
+        let host = self.host;
+        let own = &state.hosts[host];
+        let follows = state.leader_of(host).is_some();
         let is_free = !own.leads && (!follows || !world.rules.hold(Rule::OneRole));
         let heard = (world.witness == Witness::Restored).then(|| &state.hosts[1 - host]);
-        let is_halted: bool = heard.is_some_and(|other| world.rules.is_split(&own.head, other.head.rank()));
+        let is_halted = heard.is_some_and(|other| world.rules.is_split(&own.head, other.head.rank()));
         if is_free && !is_halted && world.rules.may_lead(&own.head) && state.may_take_role(world, host) {
             self.add_checked("begins to lead", |state| {
                 state.flush_for(world, host, Occasion::Role);
                 state.hosts[host].leads = true;
-                match own.is_alone() && heard.is_some_and(Host::is_alone) {
-                    true => Err(Violation::LeadsAfterSplit),
-                    false => Ok(()),
+                if own.is_alone() && heard.is_some_and(Host::is_alone) {
+                    Err(Violation::LeadsAfterSplit)
+                } else {
+                    Ok(())
                 }
             });
         }
@@ -146,8 +150,11 @@ impl Steps<'_> {
     }
 
     pub(super) fn claim_steps(&mut self) {
-        let (world, state, host) = (self.world, self.state, self.host);
-        let (own, epoch) = (&state.hosts[host], state.hosts[host].head.epoch);
+        let world = self.world;
+        let state = self.state;
+        let host = self.host;
+        let own = &state.hosts[host];
+        let epoch = state.hosts[host].head.epoch;
         match own.claim {
             None if own.leads && !own.is_alone() && own.open_session().is_none() => {
                 for device in world
@@ -166,7 +173,7 @@ impl Steps<'_> {
             }),
             Some(Claim::Wrote(device)) if state.passes(world, host, device, Reading::After) => {
                 self.add("wins at the witness", |state| {
-                    state.hosts[host].claim = Some(Claim::Won)
+                    state.hosts[host].claim = Some(Claim::Won);
                 });
             }
             Some(Claim::Won) if own.leads => self.add("goes alone", |state| {
@@ -191,7 +198,9 @@ impl Steps<'_> {
     }
 
     pub(super) fn fault_steps(&mut self) {
-        let (world, state, host) = (self.world, self.state, self.host);
+        let world = self.world;
+        let state = self.state;
+        let host = self.host;
         let mut once = |what, change: &dyn Fn(&mut State)| {
             if !state.has_had_fault {
                 self.add(what, |state| {
@@ -213,7 +222,7 @@ impl Steps<'_> {
         let first = State::first(world).hosts[0].head;
         if matches!(world.witness, Witness::Forgetful | Witness::Restored) && host == 0 {
             once("loses its claims on the witness", &|state| {
-                state.slots = Default::default()
+                state.slots = Default::default();
             });
         } else if world.fault == Fault::Damage
             && (0..2).all(|host| has_block(host) && is_idle(&state.hosts[host]))

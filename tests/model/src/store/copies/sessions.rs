@@ -88,7 +88,8 @@ impl State {
 
     /// The head with which a host answers an opening. A higher index stands for a higher ballot.
     fn answer(&self, world: &Copies, host: usize, leader: usize, opening: Command) -> Option<Head> {
-        let (own, rules) = (&self.hosts[host], world.rules);
+        let own = &self.hosts[host];
+        let rules = world.rules;
         let gives_way = rules.gives_way(own.leads.then_some(host), own.has_asked.then_some(host), leader);
         match opening {
             Command::AskConsent(pair) if gives_way => rules.consent(&own.head, pair),
@@ -134,11 +135,14 @@ impl State {
 
 impl Steps<'_> {
     pub(super) fn session_steps(&mut self) {
-        let (world, state, host) = (self.world, self.state, self.host);
+        let world = self.world;
+        let state = self.state;
+        let host = self.host;
         let own = &state.hosts[host];
-        let may_open = match own.is_alone() {
-            true => own.head.epoch < world.epochs,
-            false => own.head.pair.is_some(),
+        let may_open = if own.is_alone() {
+            own.head.epoch < world.epochs
+        } else {
+            own.head.pair.is_some()
         };
         for other in (0..world.hosts).filter(|&other| seat(other) != seat(host)) {
             // The third host arrives after the first pairing.
@@ -181,11 +185,14 @@ impl Steps<'_> {
 
     /// The next command of this leader.
     fn peer_steps(&mut self, leader: usize, session: &Session) {
-        let (world, state, host) = (self.world, self.state, self.host);
+        let world = self.world;
+        let state = self.state;
+        let host = self.host;
         let Some(&order) = session.commands.first() else {
             return;
         };
-        let (own, keeps_role) = (&state.hosts[host], !world.rules.hold(Rule::OneRole));
+        let own = &state.hosts[host];
+        let keeps_role = !world.rules.hold(Rule::OneRole);
         let mut take = |what, change: &dyn Fn(&mut State)| {
             self.add(what, |state| {
                 state.session(leader).commands.remove(0);
@@ -220,7 +227,7 @@ impl Steps<'_> {
                 });
             }),
             Command::Confirm => take("confirms a read", &|state| {
-                state.reply(leader, Reply::Done(Lane::Request))
+                state.reply(leader, Reply::Done(Lane::Request));
             }),
             Command::Fetch(lane) => take("sends its block", &|state| {
                 state.reply(leader, Reply::Found(lane, own.disk.cached));

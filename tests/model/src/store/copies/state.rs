@@ -207,9 +207,15 @@ impl State {
         };
         for host in &mut self.hosts {
             let disk = &mut host.disk;
-            [&mut disk.cached, &mut disk.durable].into_iter().for_each(rename);
-            disk.late_write.iter_mut().for_each(rename);
-            disk.write.iter_mut().for_each(|write| rename(&mut write.value));
+            for value in [&mut disk.cached, &mut disk.durable] {
+                rename(value);
+            }
+            if let Some(value) = &mut disk.late_write {
+                rename(value);
+            }
+            if let Some(write) = &mut disk.write {
+                rename(&mut write.value);
+            }
             for (lane, task) in [Lane::Request, Lane::Comparison].into_iter().zip(&mut host.tasks) {
                 let Some(task) = task else { continue };
                 rename_in(lane, &mut task.value);
@@ -254,14 +260,15 @@ impl State {
             *pair = NonZeroU64::MIN.saturating_add(index as u64);
         };
         for host in &mut self.hosts {
-            host.head.pair.iter_mut().for_each(&mut rename);
+            if let Some(pair) = &mut host.head.pair {
+                rename(pair);
+            }
             let Some(session) = &mut host.session else {
                 continue;
             };
-            session
-                .invitation
-                .iter_mut()
-                .for_each(|invitation| rename(&mut invitation.pair));
+            if let Some(invitation) = &mut session.invitation {
+                rename(&mut invitation.pair);
+            }
             if let Some(Command::AskConsent(pair) | Command::Invite(Invitation { pair, .. })) =
                 session.commands.first_mut()
             {
@@ -285,7 +292,9 @@ impl State {
             });
             host.has_asked &= host.head.standing == Standing::Paired;
             if host.leads && !host.serves && host.is_alone() && world.has_requests {
-                self.hosts.iter_mut().for_each(|host| host.is_newest = false);
+                for host in &mut self.hosts {
+                    host.is_newest = false;
+                }
                 (self.hosts[index].serves, self.hosts[index].is_newest) = (true, true);
             }
             self.check_leader(index)?;
@@ -316,7 +325,8 @@ impl State {
             return Err(Violation::Lost);
         }
         let can_go_standalone = |own: usize| {
-            let (head, theirs) = (&self.hosts[own].head, &self.hosts[1 - own].head);
+            let head = &self.hosts[own].head;
+            let theirs = &self.hosts[1 - own].head;
             let consents = head
                 .pair
                 .is_some_and(|pair| world.rules.consent(theirs, pair).is_some());
@@ -324,9 +334,10 @@ impl State {
         };
         // Two hosts that keep their replicas never need the witness.
         let keeps_copies = world.hosts == 2 && world.fault != Fault::Restore;
-        match world.checks_progress && keeps_copies && !(0..2).any(can_go_standalone) {
-            true => Err(Violation::NoProgress),
-            false => Ok(()),
+        if world.checks_progress && keeps_copies && !(0..2).any(can_go_standalone) {
+            Err(Violation::NoProgress)
+        } else {
+            Ok(())
         }
     }
 }

@@ -30,7 +30,9 @@ impl State {
             confirmation: order.map_or(Confirmation::Unasked, |_| Confirmation::Awaited),
             is_obsolete: !self.hosts[host].is_newest,
         });
-        order.into_iter().for_each(|order| self.order(host, order));
+        if let Some(order) = order {
+            self.order(host, order);
+        }
     }
 
     /// Acts on the peer's block.
@@ -94,18 +96,20 @@ impl State {
 
 impl Steps<'_> {
     pub(super) fn disk_steps(&mut self) {
-        let (world, host, disk) = (self.world, self.host, self.state.hosts[self.host].disk);
+        let world = self.world;
+        let host = self.host;
+        let disk = self.state.hosts[self.host].disk;
         if let Some(value) = disk.late_write {
             self.add("has a write that lands late", |state| {
                 (state.hosts[host].disk.cached, state.hosts[host].disk.late_write) = (value, None);
             });
             self.add("has a write that never lands", |state| {
-                state.hosts[host].disk.late_write = None
+                state.hosts[host].disk.late_write = None;
             });
         }
         if disk.cached != disk.durable {
             self.add("has its cache written back", |state| {
-                state.hosts[host].disk.durable = disk.cached
+                state.hosts[host].disk.durable = disk.cached;
             });
         }
         let Some(write) = disk.write else { return };
@@ -122,7 +126,9 @@ impl Steps<'_> {
     }
 
     pub(super) fn task_steps(&mut self) {
-        let (world, state, host) = (self.world, self.state, self.host);
+        let world = self.world;
+        let state = self.state;
+        let host = self.host;
         let own = &state.hosts[host];
         if !own.serves {
             return;
@@ -144,8 +150,11 @@ impl Steps<'_> {
     }
 
     fn begin_requests(&mut self) {
-        let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
-        let (is_in_sync, found) = (self.state.is_in_sync(host), own.disk.cached);
+        let world = self.world;
+        let host = self.host;
+        let own = &self.state.hosts[self.host];
+        let is_in_sync = self.state.is_in_sync(host);
+        let found = own.disk.cached;
         if is_in_sync.is_none() && !own.is_alone() {
             return;
         }
@@ -177,25 +186,28 @@ impl Steps<'_> {
             self.add("begins a write", write);
         }
         self.add("begins a read", |state| {
-            match forwards && world.rules.heals_read(found.condition()) {
-                true => state.begin(
+            if forwards && world.rules.heals_read(found.condition()) {
+                state.begin(
                     host,
                     Lane::Request,
                     (Work::Fetch(None), found),
                     Some(Command::Fetch(Lane::Request)),
-                ),
-                false => state.begin(
+                );
+            } else {
+                state.begin(
                     host,
                     Lane::Request,
                     (Work::Read, found),
                     forwards.then_some(Command::Confirm),
-                ),
+                );
             }
         });
     }
 
     fn begin_comparisons(&mut self) {
-        let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
+        let world = self.world;
+        let host = self.host;
+        let own = &self.state.hosts[self.host];
         let stage = own.session.as_ref().map(|session| session.stage);
         let scrubs = stage == Some(Stage::Paired) && world.fault != Fault::None;
         if stage != Some(Stage::Resyncing) && !scrubs {
@@ -219,7 +231,9 @@ impl Steps<'_> {
     }
 
     fn advance_task(&mut self, lane: Lane, task: Task) {
-        let (world, host, own) = (self.world, self.host, &self.state.hosts[self.host]);
+        let world = self.world;
+        let host = self.host;
+        let own = &self.state.hosts[self.host];
         let access = if task.work == Work::Write {
             Access::Write
         } else {
@@ -228,7 +242,7 @@ impl Steps<'_> {
         match task.work {
             Work::Fetch(Some(theirs)) if own.disk.write.is_none() => {
                 self.add("receives its peer's block", |state| {
-                    state.repair(world, host, lane, task, theirs)
+                    state.repair(world, host, lane, task, theirs);
                 });
             }
             Work::Repair if task.confirmation != Confirmation::Awaited => {
@@ -242,7 +256,7 @@ impl Steps<'_> {
                     {
                         session.stage = Stage::Resynced;
                     }
-                })
+                });
             }
             Work::Write | Work::Read
                 if world

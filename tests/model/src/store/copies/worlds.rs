@@ -71,7 +71,7 @@ fn without(rule: Rule) -> (World, Violation) {
         FalseCorruption, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, SplitBrain, Stale,
     };
     use resync::Fault::{Fork, LostWrite, OldRelease, Restore};
-    let rules: Rules = Rules::ALL.without(rule);
+    let rules = Rules::ALL.without(rule);
     let of_resync = |fault: resync::Fault| {
         World::Resync(Resync {
             rules,
@@ -111,7 +111,7 @@ fn without(rule: Rule) -> (World, Violation) {
         Rule::HealReads | Rule::KeepIntact => (REQUESTS.fault(Fault::Damage), FalseCorruption),
         Rule::ReadAgain => (REQUESTS.fault(Fault::Misread), Lost),
     };
-    let checks_progress: bool = violation == NoProgress;
+    let checks_progress = violation == NoProgress;
     (
         World::Copies(Copies {
             rules,

@@ -54,12 +54,13 @@ type AddStep<'a> = &'a mut dyn FnMut(Step, &dyn Fn(&mut State));
 
 impl Resync {
     fn host_steps(&self, state: &State, host: usize, add: AddStep<'_>) {
-        let (own, rules) = (&state.replicas[host], self.rules);
+        let own = &state.replicas[host];
+        let rules = self.rules;
         if let Some(write) = own.write {
             let step = |what: &'static str| Step(host, what, Some(write.block.into()));
             if !own.has_marked(write) {
                 add(step("marks"), &|state| {
-                    state.replicas[host].marks |= 1 << write.block
+                    state.replicas[host].marks |= 1 << write.block;
                 });
             }
             if !write.is_saved {
@@ -69,42 +70,42 @@ impl Resync {
                 add(step("writes"), &|state| state.complete_write(self, host, false));
                 if self.fault == Fault::LostWrite && !state.has_had_fault && state.phase == Phase::InSync {
                     add(step("loses its write of"), &|state| {
-                        state.complete_write(self, host, true)
+                        state.complete_write(self, host, true);
                     });
                 }
             }
         }
         for block in (0..self.blocks).filter(|&block| own.cached[block] != own.durable[block]) {
             add(Step(host, "has its cache write back", Some(block)), &|state| {
-                state.replicas[host].durable[block] = own.cached[block]
+                state.replicas[host].durable[block] = own.cached[block];
             });
         }
         if own.open_point.is_some() {
             add(Step(host, "records the sync point", None), &|state| {
-                state.record_point(rules, host)
+                state.record_point(rules, host);
             });
         }
         add(Step(host, "loses power", None), &|state| state.crash(host));
         if state.phase == Phase::Undecided {
             add(Step(host, "goes standalone", None), &|state| {
-                state.take_over(host)
+                state.take_over(host);
             });
         }
     }
 
     fn leader_steps(&self, state: &State, add: AddStep<'_>) {
         let step = |what: &'static str, block: Option<usize>| Step(state.leader(), what, block);
-        let is_idle: bool = state.replicas.iter().all(|replica| replica.write.is_none());
+        let is_idle = state.replicas.iter().all(|replica| replica.write.is_none());
         if is_idle && state.phase != Phase::Undecided {
             for block in 0..self.blocks {
                 if state.writes < self.writes {
                     add(step("begins a write of", Some(block)), &|state| {
-                        state.submit(block)
+                        state.submit(block);
                     });
                 }
                 if state.phase == Phase::InSync || state.uncompared >> block & 1 == 1 {
                     add(step("compares", Some(block)), &|state| {
-                        state.compare(self.rules, block)
+                        state.compare(self.rules, block);
                     });
                 }
             }
@@ -114,13 +115,13 @@ impl Resync {
             if state.sync_points < self.sync_points
                 && state.replicas.iter().all(|replica| replica.open_point.is_none())
             {
-                let marks: u8 = if self.rules.hold(Rule::KeepUncompared) {
+                let marks = if self.rules.hold(Rule::KeepUncompared) {
                     state.uncompared
                 } else {
                     0
                 };
                 add(step("sets a sync point", None), &|state| {
-                    state.open_point(self.rules, marks)
+                    state.open_point(self.rules, marks);
                 });
             }
         }
@@ -130,7 +131,7 @@ impl Resync {
                 add(step("invites its peer", None), &|state| state.invite(self));
                 if is_idle && !state.has_had_fault && !matches!(self.fault, Fault::None | Fault::LostWrite) {
                     add(step("has the injected fault", None), &|state| {
-                        state.inject_fault(self)
+                        state.inject_fault(self);
                     });
                 }
             }
@@ -149,12 +150,14 @@ impl Model for Resync {
 
     fn successors(&self, state: &State, out: &mut Successors<Self>) {
         let mut add = |step: Step, change: &dyn Fn(&mut State)| {
-            let mut next: State = *state;
+            let mut next = *state;
             change(&mut next);
-            let checked: Result<(), Violation> = next.check();
+            let checked = next.check();
             out.push((step, checked.map(|()| next)));
         };
-        (0..2).for_each(|host| self.host_steps(state, host, &mut add));
+        for host in 0..2 {
+            self.host_steps(state, host, &mut add);
+        }
         self.leader_steps(state, &mut add);
     }
 }

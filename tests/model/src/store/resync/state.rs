@@ -137,7 +137,7 @@ impl State {
 
     pub(super) fn submit(&mut self, block: usize) {
         self.writes += 1;
-        let version: Version = 2 * self.writes;
+        let version = 2 * self.writes;
         self.submitted[block] = version;
         self.replicas[self.leader()].begin_write(block, version);
         if self.has_session() {
@@ -149,7 +149,8 @@ impl State {
         let Some(write) = self.replicas[host].write.take() else {
             return;
         };
-        let (own, block) = (&mut self.replicas[host], usize::from(write.block));
+        let own = &mut self.replicas[host];
+        let block = usize::from(write.block);
         if is_lost {
             (self.lost, self.has_had_fault) = (Some((host as u8, write)), true);
         } else {
@@ -171,30 +172,29 @@ impl State {
 
     pub(super) fn compare(&mut self, rules: Rules, block: usize) {
         self.uncompared &= !(1 << block);
-        let (ours, theirs) = (
-            self.replicas[self.leader()].cached[block],
-            self.standby().cached[block],
-        );
-        let was_acknowledged: bool = self.shares_history && theirs <= self.acknowledged;
-        let newer: Newer = if ours > theirs {
+        let ours = self.replicas[self.leader()].cached[block];
+        let theirs = self.standby().cached[block];
+        let was_acknowledged = self.shares_history && theirs <= self.acknowledged;
+        let newer = if ours > theirs {
             Newer::Ours
         } else {
             Newer::Theirs { was_acknowledged }
         };
-        let is_in_sync: bool = self.phase == Phase::InSync;
-        let repair: Repair = match (ours, theirs) {
+        let is_in_sync = self.phase == Phase::InSync;
+        let repair = match (ours, theirs) {
             (0, FOREIGN_IN_BLANK) => rules.repair(Condition::Invalid, Condition::Intact, is_in_sync),
             _ => rules.arbitrate(Some(newer), is_in_sync),
         };
-        let lineage: Lineage = match is_in_sync || self.shares_history {
-            true => Lineage::Shared,
-            false => Lineage::Unrelated,
+        let lineage = if is_in_sync || self.shares_history {
+            Lineage::Shared
+        } else {
+            Lineage::Unrelated
         };
         match rules.confine(repair, lineage, false) {
             _ if ours == theirs => {}
             Repair::Give => self.standby().begin_write(block, ours),
             Repair::Take => {
-                let own: &mut Replica = &mut self.replicas[self.leader()];
+                let own = &mut self.replicas[self.leader()];
                 (own.cached[block], own.durable[block]) = (theirs, theirs);
             }
             Repair::Leave => {}
@@ -204,7 +204,7 @@ impl State {
     pub(super) fn open_point(&mut self, rules: Rules, of_leader: Marks) {
         self.sync_points += 1;
         for (host, replica) in (0..).zip(&mut self.replicas) {
-            let open: Marks = if rules.hold(Rule::KeepOpenWrites) {
+            let open = if rules.hold(Rule::KeepOpenWrites) {
                 replica.open_write()
             } else {
                 0
@@ -214,7 +214,7 @@ impl State {
     }
 
     pub(super) fn record_point(&mut self, rules: Rules, host: usize) {
-        let own: &mut Replica = &mut self.replicas[host];
+        let own = &mut self.replicas[host];
         let Some(marks) = own.open_point.take() else {
             return;
         };
@@ -239,9 +239,9 @@ impl State {
         };
         (self.uncompared, self.shared_point, self.shares_history) = (0, None, false);
         self.standby().write = None;
-        self.replicas
-            .iter_mut()
-            .for_each(|replica| replica.open_point = None);
+        for replica in &mut self.replicas {
+            replica.open_point = None;
+        }
         // A dropped write that the other disk never acknowledged is like one that was never issued.
         self.lost.take_if(|(_, lost)| lost.version > self.acknowledged);
     }
@@ -256,7 +256,7 @@ impl State {
 
     pub(super) fn crash(&mut self, host: usize) {
         self.end_session();
-        let own: &mut Replica = &mut self.replicas[host];
+        let own = &mut self.replicas[host];
         (own.cached, own.recent, own.write) = (own.durable, own.marks, None);
         self.recover();
     }
@@ -268,14 +268,15 @@ impl State {
     }
 
     pub(super) fn invite(&mut self, world: &Resync) {
-        let (rules, ours) = (world.rules, self.replicas[self.leader()]);
-        let theirs: &mut Replica = self.standby();
+        let rules = world.rules;
+        let ours = self.replicas[self.leader()];
+        let theirs = self.standby();
         theirs.durable = theirs.cached;
         if rules.starts_undo(theirs.before_resync.is_none()) {
             theirs.undo = Some([None; BLOCKS_MAX]);
         }
         theirs.before_resync.get_or_insert(theirs.durable);
-        let shared: Option<[usize; 2]> = rules.shared_point(ours.points, theirs.points);
+        let shared = rules.shared_point(ours.points, theirs.points);
         let is_due = |block: &usize| {
             let is_marked = |replica: &Replica, point: usize| replica.marks_since(point) >> block & 1 == 1;
             shared.is_none_or(|[own, other]| {
@@ -283,7 +284,7 @@ impl State {
             })
         };
         self.uncompared = (0..world.blocks).filter(is_due).map(|block| 1 << block).sum();
-        let was_in_sync: bool = self
+        let was_in_sync = self
             .standby()
             .before_resync
             .is_some_and(|blocks| !blocks.contains(&FOREIGN));
@@ -293,18 +294,18 @@ impl State {
     }
 
     pub(super) fn pair(&mut self) {
-        let theirs: &mut Replica = self.standby();
+        let theirs = self.standby();
         (theirs.durable, theirs.undo, theirs.before_resync) = (theirs.cached, None, None);
         self.phase = Phase::InSync;
     }
 
     pub(super) fn inject_fault(&mut self, world: &Resync) {
         self.has_had_fault = true;
-        let own: &mut Replica = &mut self.replicas[self.leader()];
+        let own = &mut self.replicas[self.leader()];
         match world.fault {
             Fault::Restore => *self.standby() = Replica::first(),
             Fault::Fork => {
-                let blocks: Blocks = [FOREIGN, if world.blocks > 1 { FOREIGN_IN_BLANK } else { 0 }];
+                let blocks = [FOREIGN, if world.blocks > 1 { FOREIGN_IN_BLANK } else { 0 }];
                 *self.standby() = Replica {
                     cached: blocks,
                     durable: blocks,
@@ -323,11 +324,12 @@ impl State {
     }
 
     pub(super) fn check(&mut self) -> Result<(), Violation> {
-        let (ours, theirs) = (self.replicas[self.leader()], *self.standby());
-        let is_idle: bool = ours.write.is_none() && theirs.write.is_none();
+        let ours = self.replicas[self.leader()];
+        let theirs = *self.standby();
+        let is_idle = ours.write.is_none() && theirs.write.is_none();
         for block in 0..BLOCKS_MAX {
             // The leader's disk may be lost now, with or without a power failure of the standby.
-            let saved: Option<Version> = theirs.undo.and_then(|undo| undo[block]);
+            let saved = theirs.undo.and_then(|undo| undo[block]);
             let promoted = [theirs.cached, theirs.durable].map(|blocks| saved.unwrap_or(blocks[block]));
             if theirs
                 .before_resync
@@ -335,12 +337,12 @@ impl State {
             {
                 return Err(Violation::NotPromotable);
             }
-            let lost: Option<Write> = self
+            let lost = self
                 .lost
                 .map(|(_, lost)| lost)
                 .filter(|lost| usize::from(lost.block) == block);
             // The store overwrites only a block that it no longer needs.
-            let is_tolerated: bool = lost.is_some_and(|lost| {
+            let is_tolerated = lost.is_some_and(|lost| {
                 theirs.cached[block] == lost.version || self.submitted[block] > lost.version
             });
             if is_idle

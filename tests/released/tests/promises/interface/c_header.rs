@@ -17,8 +17,14 @@ const CHANGING: [&str; 8] = [
 ];
 
 pub(super) fn collect(facts: &mut Facts) {
-    let mut add = |text: &str| facts.add(format!("c {}", Vec::from_iter(text.split_whitespace()).join(" ")));
-    let (mut declaration, mut depth) = (String::new(), 0);
+    let mut add = |text: &str| {
+        facts.add(format!(
+            "c {}",
+            text.split_whitespace().collect::<Vec<_>>().join(" ")
+        ));
+    };
+    let mut declaration = String::new();
+    let mut depth = 0;
     for line in HEADER.replace("\\\n", "").lines().map(str::trim) {
         if let Some(definition) = line.strip_prefix("#define ") {
             let name = definition.split(' ').next().unwrap();

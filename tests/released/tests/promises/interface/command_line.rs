@@ -92,8 +92,8 @@ fn add_keys(facts: &mut Facts) {
             .unwrap();
         let message = String::from_utf8(trial.command("run a.toml").output().unwrap().stderr).unwrap();
         let (_, keys) = message.split_once("expected one of: ").expect(&message);
-        keys.trim()
-            .split(", ")
-            .for_each(|key| facts.add(format!("key {table}{key}")));
+        for key in keys.trim().split(", ") {
+            facts.add(format!("key {table}{key}"));
+        }
     }
 }

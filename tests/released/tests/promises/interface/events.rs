@@ -58,7 +58,9 @@ pub(super) fn collect(facts: &mut Facts) {
 }
 
 fn of_election() -> Vec<Event> {
-    let (ballot, victim, attempt) = (BALLOT, BALLOT, 1);
+    let ballot = BALLOT;
+    let victim = BALLOT;
+    let attempt = 1;
     let mut events = vec![
         Event::Asking { votes: 1, needed: 2 },
         Event::Elected(ballot),
@@ -89,7 +91,8 @@ fn of_election() -> Vec<Event> {
 }
 
 fn of_mount() -> Vec<Event> {
-    let (ballot, server) = (BALLOT, BALLOT);
+    let ballot = BALLOT;
+    let server = BALLOT;
     let mut events = vec![
         Event::Started,
         Event::Connected { server, addr: None },

@@ -25,12 +25,16 @@ impl Facts {
     /// Adds the path and the type of each field. Of a field that is null, only the path is known.
     fn add_fields(&mut self, path: &str, value: &Value) {
         match value {
-            Value::Object(fields) => fields
-                .iter()
-                .for_each(|(name, value)| self.add_fields(&format!("{path}.{name}"), value)),
-            Value::Array(items) => items
-                .iter()
-                .for_each(|item| self.add_fields(&format!("{path}[]"), item)),
+            Value::Object(fields) => {
+                for (name, value) in fields {
+                    self.add_fields(&format!("{path}.{name}"), value);
+                }
+            }
+            Value::Array(items) => {
+                for item in items {
+                    self.add_fields(&format!("{path}[]"), item);
+                }
+            }
             Value::Null => {}
             Value::Bool(_) => return self.add(format!("{path}: bool")),
             Value::Number(_) => return self.add(format!("{path}: number")),
@@ -62,8 +66,8 @@ fn released_interfaces_are_unchanged() {
     let lists = fs::read_dir(&dir)
         .unwrap()
         .map(|entry| fs::read_to_string(entry.unwrap().path()).unwrap());
-    let lists = String::from_iter(lists);
-    let released = BTreeSet::from_iter(lists.lines());
+    let lists: String = lists.into_iter().collect();
+    let released: BTreeSet<_> = lists.lines().collect();
     if let Ok(version) = std::env::var("OSTRAKON_RELEASE") {
         let added = today.0.iter().filter(|fact| !released.contains(fact.as_str()));
         let path = dir.join(format!("{version}.txt"));
@@ -71,7 +75,7 @@ fn released_interfaces_are_unchanged() {
         fs::write(path, added.fold(earlier, |text, fact| text + fact + "\n")).unwrap();
     }
     assert!(!released.is_empty());
-    let lost = Vec::from_iter(released.into_iter().filter(|fact| !today.holds(fact)));
+    let lost: Vec<_> = released.into_iter().filter(|fact| !today.holds(fact)).collect();
     assert!(
         lost.is_empty(),
         "released, but gone or changed:\n{}",

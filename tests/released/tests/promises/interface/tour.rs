@@ -47,9 +47,9 @@ const WITH_SERVER: [&str; 16] = [
 pub(super) fn collect(facts: &mut Facts) {
     let mut trial = Trial::of_stored(binary_under_test(), "c2783ba9/store-killed.img").unwrap();
     let note = trial.write("note", NOTE_VARIABLES).unwrap().display().to_string();
-    WITHOUT_SERVER
-        .iter()
-        .for_each(|line| add_response(facts, &trial, line));
+    for line in &WITHOUT_SERVER {
+        add_response(facts, &trial, line);
+    }
 
     let victim = trial.status().unwrap()["server"]["rid"].take();
     let mut fence = trial.command(&format!("fence IMAGE {} --fence", victim.as_str().unwrap()));
@@ -61,7 +61,8 @@ pub(super) fn collect(facts: &mut Facts) {
             .success()
     );
 
-    let (image, dir) = (trial.cluster.image().display(), trial.cluster.dir().display());
+    let image = trial.cluster.image().display();
+    let dir = trial.cluster.dir().display();
     let file = format!(
         "device = '{image}'\ndisk = ['none']\nio-timeout = '2s'\nmetrics-file = '{dir}/metrics'\n\
          on-elected = '{note} elected'\non-connected = '{note} connected'\non-deposed = '{note} deposed'\n\
@@ -78,14 +79,16 @@ pub(super) fn collect(facts: &mut Facts) {
         );
         std::thread::sleep(Duration::from_millis(100));
     }
-    WITH_SERVER
-        .iter()
-        .for_each(|line| add_response(facts, &trial, line));
+    for line in &WITH_SERVER {
+        add_response(facts, &trial, line);
+    }
     trial.leave(&[voter]).unwrap();
     add_response(facts, &trial, "status a.toml");
 
     let read = |name: &str| fs::read_to_string(trial.cluster.dir().join(name)).expect(name);
-    read("metrics").lines().for_each(|line| add_metric(facts, line));
+    for line in read("metrics").lines() {
+        add_metric(facts, line);
+    }
     for child in ["fence", "elected", "connected", "deposed", "program", "lock"] {
         for (name, _) in read(&format!("{child}.env"))
             .lines()
