@@ -60,7 +60,8 @@ const TARGETS: [Target; 3] = [
 
 /// The step of CI: `ostrakon` compiles for both Arm targets. This needs no cross compiler.
 pub(crate) fn check(mut command: Command) -> Result<Vec<String>> {
-    let (mut skipped, targets) = (Vec::new(), &TARGETS[..2]);
+    let mut skipped = Vec::new();
+    let targets = &TARGETS[..2];
     for target in targets {
         match without_target(target.name)? {
             None => _ = command.args(["--target", target.name]),
@@ -74,8 +75,12 @@ pub(crate) fn check(mut command: Command) -> Result<Vec<String>> {
 }
 
 pub(crate) fn command(arguments: &[&str]) -> Result<()> {
-    let all = Vec::from_iter(TARGETS.iter().map(|target| target.part).chain(["c"]));
-    let named = Vec::from_iter(arguments.iter().copied().filter(|&word| word != WITHOUT_GATEWAY));
+    let all: Vec<_> = TARGETS.iter().map(|target| target.part).chain(["c"]).collect();
+    let named: Vec<_> = arguments
+        .iter()
+        .copied()
+        .filter(|&word| word != WITHOUT_GATEWAY)
+        .collect();
     if let Some(wrong) = named.iter().find(|part| !all.contains(part)) {
         return Err(Failure::usage(format!("there is no part {wrong}\n\n{HELP}")));
     }

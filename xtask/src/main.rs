@@ -57,7 +57,7 @@ Exit codes: 0 success, 1 failure, 2 usage error. A command that runs another pro
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    exit(run(&Vec::from_iter(words.iter().map(String::as_str))))
+    exit(run(&words.iter().map(String::as_str).collect::<Vec<_>>()))
 }
 
 fn run(words: &[&str]) -> Result<()> {

@@ -24,7 +24,7 @@ const TARGET: &str = "thumbv6m-none-eabi";
 const DEFAULT_SEED: &str = "1";
 
 pub(crate) fn command(arguments: &[&str]) -> Result<()> {
-    let seed: &str = match arguments {
+    let seed = match arguments {
         [] => DEFAULT_SEED,
         ["--seed", seed] if seed.parse::<u64>().is_ok() => seed,
         _ => {
@@ -34,14 +34,14 @@ pub(crate) fn command(arguments: &[&str]) -> Result<()> {
             )));
         }
     };
-    let missing: Vec<String> = missing_tools()?;
+    let missing = missing_tools()?;
     ensure(missing.is_empty(), || missing.join("\n"))?;
     run(seed)
 }
 
 /// The CI step. Returns what is missing for it.
 pub(crate) fn check() -> Result<Vec<String>> {
-    let missing: Vec<String> = missing_tools()?;
+    let missing = missing_tools()?;
     if missing.is_empty() {
         succeed(&mut project_cargo("fmt --check"))?;
         succeed(&mut project_cargo("clippy --release --locked -- -D warnings"))?;
@@ -51,7 +51,7 @@ pub(crate) fn check() -> Result<Vec<String>> {
 }
 
 fn missing_tools() -> Result<Vec<String>> {
-    let mut missing: Vec<String> = Vec::from_iter(without_target(TARGET)?);
+    let mut missing: Vec<String> = without_target(TARGET)?.into_iter().collect();
     if !is_installed("node") || !is_installed("npm") {
         missing.push("Node.js or npm is not installed (Debian: apt-get install nodejs npm)".to_owned());
     }
@@ -63,7 +63,7 @@ fn build_directory() -> PathBuf {
 }
 
 fn project_cargo(arguments: &str) -> Command {
-    let mut command: Command = cargo(arguments);
+    let mut command = cargo(arguments);
     command
         .current_dir(workspace().join(PROJECT))
         .env("CARGO_TARGET_DIR", build_directory());
@@ -80,10 +80,10 @@ fn project_cargo(arguments: &str) -> Command {
 }
 
 fn run(seed: &str) -> Result<()> {
-    let rig: PathBuf = build_directory().join("rig");
+    let rig = build_directory().join("rig");
     // The copy keeps node_modules out of the source tree.
     copy_files(&workspace().join("tests/pico"), &rig).during("copying the emulator rig")?;
-    let install: [&str; 5] = [
+    let install = [
         "ci",
         "--prefer-offline",
         "--ignore-scripts",
@@ -92,14 +92,14 @@ fn run(seed: &str) -> Result<()> {
     ];
     succeed(Command::new("npm").args(install).current_dir(&rig))?;
     succeed(&mut project_cargo("build --release --locked"))?;
-    let image: PathBuf = build_directory().join(TARGET).join("release/ostrakon-pico");
+    let image = build_directory().join(TARGET).join("release/ostrakon-pico");
     succeed(Command::new("node").arg(rig.join("main.js")).arg(image).arg(seed))
 }
 
 fn copy_files(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
-        let entry: fs::DirEntry = entry?;
+        let entry = entry?;
         if entry.file_type()?.is_file() {
             fs::copy(entry.path(), to.join(entry.file_name()))?;
         }

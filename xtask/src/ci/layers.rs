@@ -111,7 +111,7 @@ impl Hierarchy {
 
     fn check(&self, name: &str, text: &str) -> Option<Vec<String>> {
         let file = name.strip_prefix(self.sources)?.strip_suffix(".rs")?;
-        let module = Vec::from_iter(file.trim_end_matches("/mod").split('/'));
+        let module: Vec<_> = file.trim_end_matches("/mod").split('/').collect();
         let own = *module.strip_prefix(self.within)?.first()?;
         let Some(layer) = self.layer_of(own) else {
             return Some(vec![format!(
@@ -119,10 +119,10 @@ impl Hierarchy {
                 file!()
             )]);
         };
-        let code = String::from_iter(
-            text.split_inclusive('\n')
-                .filter(|line| !line.trim_start().starts_with("//")),
-        );
+        let code: String = text
+            .split_inclusive('\n')
+            .filter(|line| !line.trim_start().starts_with("//"))
+            .collect();
         let paths = paths(&code, &module);
         let imported = paths
             .iter()

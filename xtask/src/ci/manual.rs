@@ -140,7 +140,7 @@ fn exists(tree: &Tree, from: &str, target: &str) -> bool {
 }
 
 fn resolve(from: &str, path: &str) -> Option<String> {
-    let mut parts = Vec::from_iter(from.split('/'));
+    let mut parts: Vec<_> = from.split('/').collect();
     if !path.is_empty() {
         parts.pop();
     }

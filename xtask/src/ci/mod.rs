@@ -23,15 +23,28 @@ use crate::test::{self, Extent};
 /// machine.
 struct Step {
     name: &'static str,
+    lane: Lane,
     about: &'static str,
     run: fn() -> Result<Vec<String>>,
 }
 
-/// All steps, in the order in which they run. Quick ones come first. The tests come last, so that
-/// their result is the end of the output.
+/// The steps of a lane run in order. After `First`, the lanes run in parallel.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    /// Takes seconds, so a simple mistake is reported before the long builds.
+    First,
+    /// Runs real processes with timeouts, and owns the tests' build directory. It often waits.
+    Main,
+    /// Uses the CPU time that `Main` leaves. These steps share the directory of [`cargo_for_checks`].
+    Lints,
+    /// Like `Lints`, with a build directory for each step. One compiler seldom keeps two cores busy.
+    Builds,
+}
+
 const STEPS: &[Step] = &[
     Step {
         name: "fmt",
+        lane: Lane::First,
         about: "the sources are formatted (rustfmt)",
         run: || {
             succeed(&mut cargo("fmt --all --check"))?;
@@ -42,102 +55,113 @@ const STEPS: &[Step] = &[
     },
     Step {
         name: "sources",
+        lane: Lane::First,
         about: "imports only from lower layers, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
         run: sources::check,
     },
     Step {
         name: "manual",
+        lane: Lane::First,
         about: "no broken links, no guide is too long, and the README names the right Rust version",
         run: || rust_version::check().and_then(|()| manual::check()),
     },
     Step {
         name: "deny",
+        lane: Lane::First,
         about: "licences, sources and known vulnerabilities of our dependencies (cargo-deny)",
         run: deny,
     },
     Step {
         name: "size",
+        lane: Lane::Builds,
         about: "core's size on thumbv7em is within docs/benchmarks.md and its budget",
         run: || check("size"),
     },
     Step {
         name: "no-std",
+        lane: Lane::Lints,
         about: "core and the kit without warnings for bare targets; core as a plain client, and with its logs",
         run: bare_targets,
     },
     Step {
         name: "arm",
+        lane: Lane::Lints,
         about: "the program ostrakon compiles for aarch64 with musl, and for armv7",
         run: || crate::cross::check(cargo_for_checks("check")),
     },
     Step {
         name: "big-endian",
+        lane: Lane::Lints,
         about: "core's encoding tests pass on an emulated big-endian machine",
         run: big_endian,
     },
     Step {
+        name: "demos",
+        lane: Lane::Main,
+        about: "`cargo xtask demo` passes, also with --etcd and --copies",
+        run: demos,
+    },
+    Step {
         name: "qemu",
+        lane: Lane::Main,
         about: "the bare-metal image passes clippy, and clusters of it work under QEMU",
         run: || check("run-qemu"),
     },
     Step {
         name: "firmware",
+        lane: Lane::Main,
         about: "the example firmware of a RISC-V board works with Linux nodes, as a pair without a network, with a serial line, and with the store",
         run: || check("firmware"),
     },
     Step {
         name: "counts",
+        lane: Lane::Main,
         about: "small operations take at most a tenth more instructions than docs/benchmarks.md says",
         run: || check("counts"),
     },
     Step {
         name: "clippy",
+        lane: Lane::Lints,
         about: "no compiler or clippy warnings, also in tests",
         run: clippy,
     },
     Step {
         name: "doc",
+        lane: Lane::Lints,
         about: "the documentation builds without a warning and has no broken link",
         run: || all(cargo_for_checks("doc --workspace --no-deps").env("RUSTDOCFLAGS", "-Dwarnings")),
     },
     Step {
         name: "api",
-        about: "the released Rust API is intact, and released examples compile and run on their guides' volumes",
-        run: || with_skips(&mut program("release", &["api", "guides"])?),
+        lane: Lane::Builds,
+        about: "the released Rust API is intact, and the released examples compile",
+        run: || with_skips(&mut program("release", &["api"])?),
+    },
+    Step {
+        name: "guides",
+        lane: Lane::Main,
+        about: "the newest release's examples run on the volumes that its guides format",
+        run: || with_skips(&mut program("release", &["guides"])?),
     },
     Step {
         name: "pico",
+        lane: Lane::Builds,
         about: "the Pico example passes clippy, fits its flash budget, and fails over on two emulated boards",
         run: crate::pico::check,
     },
     Step {
         name: "rules-off",
+        lane: Lane::Main,
         about: "the simulator finds a violation for each safety rule that is left out of core",
         run: rules_off,
     },
     Step {
         name: "test",
+        lane: Lane::Main,
         about: "every test passes (`cargo xtask test --all`), and the simulator and the exhaustive search find nothing",
         run: tests_and_searches,
     },
 ];
-
-/// CPU-bound steps. They run at the lowest priority, in parallel with their neighbours in [`WAITING`]. `size`
-/// comes first, because it does not lock the shared build directory.
-const COMPUTING: [&str; 8] = [
-    "size",
-    "no-std",
-    "arm",
-    "big-endian",
-    "clippy",
-    "doc",
-    "api",
-    "pico",
-];
-
-/// These steps mostly wait for emulated machines or for timeouts. `rules-off` does not, but it must
-/// end before `test` begins.
-const WAITING: [&str; 4] = ["qemu", "firmware", "rules-off", "test"];
 
 /// Arguments of the simulator in CI. The seeds are fixed, so a failure never depends on luck.
 /// Longer runs are started by hand.
@@ -173,14 +197,20 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 
 pub(crate) fn help() -> String {
     let mut text = String::from(
-        "cargo xtask ci [--keep-going] [--strict] [STEP …]\n\nRuns the named steps, or all of them, in this order. Stops at the \
+        "cargo xtask ci [--keep-going] [--strict] [STEP …]\n\nRuns the named steps, or all of them. Stops at the \
          first that fails, unless --keep-going is given. With --strict, a step also fails if it skips a\ncheck that \
          .ci/allowed-skips does not list.\n",
     );
-    let (computing, waiting) = (COMPUTING.join(", "), WAITING.join(", "));
-    text.push_str(&format!("The steps {computing} run beside {waiting}.\n\n"));
-    for step in STEPS {
-        text.push_str(&format!("  {:10} {}\n", step.name, step.about));
+    for (lane, title) in [
+        (Lane::First, "First"),
+        (Lane::Main, "Then"),
+        (Lane::Lints, "Beside those, at the lowest priority"),
+        (Lane::Builds, "And beside both, at the lowest priority"),
+    ] {
+        text.push_str(&format!("\n{title}:\n"));
+        for step in STEPS.iter().filter(|step| step.lane == lane) {
+            text.push_str(&format!("  {:10} {}\n", step.name, step.about));
+        }
     }
     text
 }
@@ -193,25 +223,19 @@ fn step(name: &str) -> Result<&'static Step> {
 /// Runs the steps. Then prints how each went, and what it could not check on this machine.
 fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
     let failed = AtomicBool::new(false);
-    let run = |steps: &[&Step]| -> String {
+    let run = |lane: Lane| -> String {
         let wanted = steps
             .iter()
+            .filter(|step| step.lane == lane)
             .take_while(|_| options.keeps_going || !failed.load(Ordering::Relaxed));
         wanted.map(|step| run_step(step, options, &failed)).collect()
     };
-    let computes = |step: &&Step| COMPUTING.contains(&step.name);
-    let shares = |step: &&Step| computes(step) || WAITING.contains(&step.name);
-    let mut report = String::new();
-    for group in steps.chunk_by(|one, next| shares(one) && shares(next)) {
-        let (computing, others): (Vec<_>, Vec<_>) = group.iter().copied().partition(computes);
-        if others.is_empty() {
-            report += &run(&computing);
-        } else {
-            let (others, computing) = with_background(|| run(&others), || run(&computing));
-            report += &(computing + &others);
-        }
-    }
-    eprint!("== steps\n{report}");
+    let first = run(Lane::First);
+    let (main, (lints, builds)) = with_background(
+        || run(Lane::Main),
+        || with_background(|| run(Lane::Lints), || run(Lane::Builds)),
+    );
+    eprint!("== steps\n{first}{lints}{builds}{main}");
     ensure(!failed.into_inner(), || {
         "a step has FAILED: see the list above".to_owned()
     })
@@ -221,9 +245,12 @@ fn run_steps(steps: &[&Step], options: Options) -> Result<()> {
 fn run_step(step: &Step, options: Options, failed: &AtomicBool) -> String {
     eprintln!("== {}: {}", step.name, step.about);
     let started = Instant::now();
-    let judge = |reasons: Vec<String>| match options.is_strict {
-        true => skips::check(&reasons).map(|()| reasons),
-        false => Ok(reasons),
+    let judge = |reasons: Vec<String>| {
+        if options.is_strict {
+            skips::check(&reasons).map(|()| reasons)
+        } else {
+            Ok(reasons)
+        }
     };
     let outcome = (step.run)()
         .and_then(judge)
@@ -264,11 +291,18 @@ fn with_skips(command: &mut Command) -> Result<Vec<String>> {
     Ok(skipped)
 }
 
+fn demos() -> Result<Vec<String>> {
+    for arguments in [&[][..], &["--etcd"], &["--copies"]] {
+        succeed(&mut program("demo", arguments)?)?;
+    }
+    Ok(Vec::new())
+}
+
 /// The tests mostly wait, so the searches run in parallel, at the lowest priority.
 fn tests_and_searches() -> Result<Vec<String>> {
     // Reuse the test build: nothing else is compiled, and assertions are enabled.
     succeed(&mut cargo("test --workspace --no-run --quiet"))?;
-    let programs: PathBuf = target_dir().join("debug");
+    let programs = target_dir().join("debug");
     let searches = [
         (programs.join("sim"), &SIM_ARGUMENTS[..]),
         (programs.join("sim"), &HALF_DEAD_ARGUMENTS),
@@ -280,7 +314,7 @@ fn tests_and_searches() -> Result<Vec<String>> {
     let report = tested?;
     println!("\n{}", report.totals);
     report.outcome.and(searched)?;
-    Ok(Vec::from_iter(report.totals.reasons))
+    Ok(report.totals.reasons.into_iter().collect())
 }
 
 fn clippy() -> Result<Vec<String>> {
@@ -318,18 +352,19 @@ fn deny() -> Result<Vec<String>> {
         succeed(deny(folder, "check licenses bans sources").args(fetched.is_ok().then_some("advisories")))?;
     }
     let reason = "known vulnerabilities: github.com/RustSec/advisory-db cannot be fetched here";
-    Ok(Vec::from_iter(fetched.is_err().then(|| reason.to_owned())))
+    Ok(fetched.is_err().then(|| reason.to_owned()).into_iter().collect())
 }
 
 /// The steps `size`, `qemu` and `firmware` build core for three more targets. `size` also shows
 /// that core links no alloc: its probe has no allocator.
 fn bare_targets() -> Result<Vec<String>> {
     let lint = |arguments: &str| {
-        succeed(&mut cargo(&format!(
+        succeed(&mut cargo_for_checks(&format!(
             "clippy -p ostrakon-core {arguments} -- -D warnings"
         )))
     };
-    let (mut installed, mut skipped) = (Vec::new(), Vec::new());
+    let mut installed = Vec::new();
+    let mut skipped = Vec::new();
     // 32 bits without atomic operations, and 64 bits.
     for target in ["thumbv6m-none-eabi", "aarch64-unknown-none"] {
         match without_target(target)? {
@@ -346,7 +381,9 @@ fn bare_targets() -> Result<Vec<String>> {
         let kit =
             "kv blocking counter link async-link sdmmc shared-memory embedded-hal-async rand_core defmt"
                 .split(' ');
-        let kit = String::from_iter(kit.map(|feature| format!(" --features ostrakon-kit/{feature}")));
+        let kit: String = kit
+            .map(|feature| format!(" --features ostrakon-kit/{feature}"))
+            .collect();
         lint(&format!("{first} -p ostrakon-kit{kit}"))?;
     }
     Ok(skipped)
@@ -354,7 +391,8 @@ fn bare_targets() -> Result<Vec<String>> {
 
 /// Builds core's encoding tests for s390x (IBM Z), and runs them with QEMU.
 fn big_endian() -> Result<Vec<String>> {
-    let (target, linker) = ("s390x-unknown-linux-gnu", "s390x-linux-gnu-gcc");
+    let target = "s390x-unknown-linux-gnu";
+    let linker = "s390x-linux-gnu-gcc";
     let mut emulators = ["qemu-s390x-static", "qemu-s390x"].into_iter();
     let (Some(emulator), true) = (emulators.find(|name| is_installed(name)), is_installed(linker)) else {
         let packages = "qemu-user-static gcc-s390x-linux-gnu libc6-dev-s390x-cross";
@@ -370,7 +408,7 @@ fn big_endian() -> Result<Vec<String>> {
         "--lib -- format:: checksum:: session::handshake::",
         "--test frozen",
     ] {
-        let mut command = cargo(&format!("{test} --target {target} {tests}"));
+        let mut command = cargo_for_checks(&format!("{test} --target {target} {tests}"));
         command.env("CARGO_TARGET_S390X_UNKNOWN_LINUX_GNU_LINKER", linker);
         succeed(command.env("CARGO_TARGET_S390X_UNKNOWN_LINUX_GNU_RUNNER", &runner))?;
     }

@@ -8,7 +8,7 @@ pub(super) fn describe(suite: &str, selector: &str, output: &str) -> String {
     let command = format!("cargo xtask test {selector}");
     let names = failed_tests(output);
     if names.is_empty() {
-        let lines = Vec::from_iter(output.lines());
+        let lines: Vec<_> = output.lines().collect();
         let last = indented(&lines[lines.len().saturating_sub(LINES_MAX)..]);
         return format!("\nFAILED {suite} ended without a result\n{last}  repeat: {command}\n");
     }
@@ -71,7 +71,7 @@ mod tests {
             "  repeat: cargo xtask test --lib -- b.rs",
         ];
         assert_eq!(
-            Vec::from_iter(describe("suite", "--lib", output).lines()),
+            describe("suite", "--lib", output).lines().collect::<Vec<_>>(),
             expected
         );
     }

@@ -62,7 +62,8 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
     let started = Instant::now();
     let (binary, suites) = suite::build()?;
     let build_time = started.elapsed();
-    let (totals, failed) = (Mutex::new(Totals::default()), Mutex::new(Vec::new()));
+    let totals = Mutex::new(Totals::default());
+    let failed = Mutex::new(Vec::new());
     let lane = |class: Class| {
         for suite in suites.iter().filter(|suite| suite.class == class) {
             if let Err(failure) = run_suite(suite, extent, &binary, &totals) {
@@ -100,17 +101,19 @@ pub(crate) fn run(extent: Extent) -> Result<Report> {
 
 /// Runs a suite, and prints its line.
 fn run_suite(suite: &Suite, extent: Extent, binary: &Path, totals: &Mutex<Totals>) -> Result<()> {
-    let selected: Option<Suite> = suite.select(extent);
-    let left_out: usize = suite.count_left_out(selected.as_ref())?;
+    let selected = suite.select(extent);
+    let left_out = suite.count_left_out(selected.as_ref())?;
     totals.lock().expect("no lane panics").left_out += left_out;
-    let Some(suite): Option<Suite> = selected else {
+    let Some(suite) = selected else {
         return Ok(());
     };
     let started = Instant::now();
     let reasons = new_reasons()?;
     let (status, text) = suite.run(extent, binary, reasons.path())?;
     let mut own = Totals::default();
-    text.lines().for_each(|line| own.add(line));
+    for line in text.lines() {
+        own.add(line);
+    }
     own.add_skips(&read(reasons.path())?);
     if !status.success() {
         let failures = failures::describe(&suite.name, &suite.selector, &text);

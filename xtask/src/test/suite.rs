@@ -117,9 +117,10 @@ pub(super) fn build() -> Result<(PathBuf, Vec<Suite>)> {
                 _ => "--lib".to_owned(),
             };
             let suite = Suite::new(&manifest, target, &selector, Some(program));
-            let (whole, mut in_parts): (usize, usize) = (suite.count()?, 0);
+            let whole = suite.count()?;
+            let mut in_parts: usize = 0;
             for part in suite.split() {
-                let count: usize = part.count()?;
+                let count = part.count()?;
                 in_parts += count;
                 part.check_ignored()?;
                 suites.extend((count > 0).then_some(part));
@@ -193,10 +194,8 @@ impl Suite {
 
     /// Plain `cargo test` must omit the tests that need `--all`.
     fn check_ignored(&self) -> Result<()> {
-        let (all, ignored): (String, String) = (
-            output(self.command().arg("--list"))?,
-            output(self.command().args(["--list", "--ignored"]))?,
-        );
+        let all = output(self.command().arg("--list"))?;
+        let ignored = output(self.command().args(["--list", "--ignored"]))?;
         let unmarked: Vec<&str> = all
             .lines()
             .filter(|line| (self.class.needs_all() || line.contains(SLOW_MODULE)) && !ignored.contains(line))
@@ -313,10 +312,10 @@ mod tests {
         #[test]
         #[ignore = "slow"]
         fn slow_test_counts_as_omitted_in_quick_run() {
-            let manifest: PathBuf = workspace().join("Cargo.toml");
-            let suite: Suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());
+            let manifest = workspace().join("Cargo.toml");
+            let suite = Suite::new(&manifest, "own", "--lib", std::env::current_exe().ok());
             for (extent, expected) in [(Extent::Quick, 1), (Extent::All, 0)] {
-                let selected: Option<Suite> = suite.select(extent);
+                let selected = suite.select(extent);
                 assert_eq!(suite.count_left_out(selected.as_ref()).unwrap(), expected);
             }
         }

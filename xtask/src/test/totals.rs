@@ -106,7 +106,9 @@ mod tests {
             "test result: ok. 2 passed; 0 failed; 1 ignored; 0 measured; 5 filtered out; finished in 0.00s",
             "test result: FAILED. 1 passed; 4 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1.00s",
         ];
-        lines.into_iter().for_each(|line| totals.add(line));
+        for line in lines {
+            totals.add(line);
+        }
         assert_eq!(
             totals.to_string(),
             "In all 2 suites:\n3 passed, 4 failed, 1 skipped"
