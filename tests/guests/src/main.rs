@@ -1,6 +1,6 @@
 //! `cargo xtask scsi` and `guests`: scenarios on Linux guests.
 
-mod console;
+mod lab;
 mod scsi;
 mod systemd;
 

@@ -1,12 +1,14 @@
 //! `ostrakon run --fence scsi`: a reservation covers the filesystem of a service.
 
+use std::collections::BTreeMap;
+use std::process::Command;
+
 use ostrakon_harness::failure::{During, Result, ensure};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::skipped;
 
-use super::guest::Guest;
-use super::image::tool;
-use super::lab::Lab;
+use super::Lab;
+use crate::lab::{Guest, Node};
 
 /// A scenario may set `limit` in the guest's shell.
 const RUN: &str = "run /dev/volume --fence scsi:volatile --io-timeout-ms ${limit:-3000} \
@@ -199,7 +201,7 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
     prepare(lab, stack)?;
     lead(&mut lab.guests[0])?;
     lab.guests[1].send_command("quit")?;
-    lab.boot_again(1)?;
+    lab.boot(&[Node::B])?;
     let [first, second] = &mut lab.guests;
     second.run_ok(stack)?;
     second.run_ok("dmsetup --noudevsync create --readonly view --table '0 8 linear /dev/dm-1 0'")?;
@@ -225,11 +227,11 @@ pub(super) fn hidden_cache(lab: &mut Lab) -> Result<()> {
 
 /// The storage turns a write cache on under a leader, as SCST may do in a LUN reset.
 pub(super) fn late_cache(lab: &mut Lab) -> Result<()> {
-    lab.target().set_write_cache(false)?;
+    lab.storage.set_write_cache(false)?;
     prepare(lab, "echo 1 >/sys/block/sdb/device/rescan && prepare ext4 0 true")?;
     lead(&mut lab.guests[0])?;
     lab.guests[0].run_ok("grep through /sys/block/dm-2/queue/write_cache")?;
-    lab.target().set_write_cache(true)?;
+    lab.storage.set_write_cache(true)?;
     let leader = &mut lab.guests[0];
     leader.wait("does not flush the write cache")?;
     leader.wait("The kernel now flushes dm-2")?;
@@ -250,7 +252,11 @@ pub(super) fn standby_path(lab: &mut Lab) -> Result<()> {
 /// Makes the filesystem, and runs a command on both guests.
 fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
     let options = ["-b4096", "-Elazy_itable_init=0,lazy_journal_init=0"];
-    output(tool("mkfs.ext4")?.args(options).arg(lab.disk("data")))?;
+    output(
+        Command::new("mkfs.ext4")
+            .args(options)
+            .arg(lab.storage.disk("data")),
+    )?;
     lab.guests.iter_mut().try_for_each(|guest| guest.run_ok(command))
 }
 
@@ -287,9 +293,10 @@ fn refuses_volatile_disk(guest: &mut Guest, why: &str) -> Result<()> {
         guest.wait(why)?;
         guest.run_ok("wait $!; [ $? = 2 ]")?;
     }
-    ["volume", "data"]
-        .iter()
-        .try_for_each(|disk| guest.run_ok(&format!("sg_persist -n -k /dev/{disk} | grep 'NO registered'")))
+    for disk in ["volume", "data"] {
+        guest.run_ok(&format!("sg_persist -n -k /dev/{disk} | grep 'NO registered'"))?;
+    }
+    Ok(())
 }
 
 /// A disk that a fenced host could zero is refused, and so is one with a thin pool. A host warns if
@@ -326,7 +333,7 @@ fn return_with_an_old_key(guest: &mut Guest) -> Result<()> {
 
 /// The first host leads and is frozen. When it continues, its program runs before ostrakon does.
 fn bar_frozen_leader(lab: &mut Lab, paths: &[&str]) -> Result<()> {
-    let data = lab.disk("data");
+    let data = lab.storage.disk("data");
     let read = || std::fs::read(&data).during("reading the data disk");
     let [first, second] = &mut lab.guests;
     first.run_ok(&format!("{INTRUDE} && kill -STOP $main"))?;
@@ -339,10 +346,14 @@ fn bar_frozen_leader(lab: &mut Lab, paths: &[&str]) -> Result<()> {
     first.send_command("cont")?;
     first.wait("scribe: ")?;
     first.run("sync")?;
-    paths.iter().try_for_each(|path| cannot_write(first, path))?;
+    for path in paths {
+        cannot_write(first, path)?;
+    }
     first.run_ok("kill -CONT $main")?;
     first.wait("is still in use; this host cannot register")?;
-    paths.iter().try_for_each(|path| cannot_write(first, path))?;
+    for path in paths {
+        cannot_write(first, path)?;
+    }
     println!("  host 1 was fenced and resumed; it did not register while its filesystem was mounted");
 
     first.run_ok("exec 7>&-")?;
@@ -381,14 +392,14 @@ fn lead_again(lab: &mut Lab) -> Result<()> {
             Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
         })
     };
-    let found = std::collections::BTreeMap::from_iter(pairs("FOUND "));
+    let found: BTreeMap<_, _> = pairs("FOUND ").collect();
     let last = found.keys().max();
     for (term, number) in pairs("DURABLE ").filter(|(term, _)| Some(term) != last) {
         ensure(found.get(&term).is_some_and(|&count| number < count), || {
             format!("record {number} of term {term} was durable, and is lost")
         })?;
     }
-    output(tool("e2fsck")?.arg("-fn").arg(lab.disk("data")))?;
+    output(Command::new("e2fsck").arg("-fn").arg(lab.storage.disk("data")))?;
     println!("  host 1 led again and found every durable record; the filesystem is clean");
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::lab::Lab;
+use super::Lab;
 use super::scenarios::{AGENT, WATCHDOG, report_records};
 
 /// A command of ostrakon, and the arguments with which it starts `write_once`.
@@ -47,7 +47,7 @@ pub(super) fn iscsid_hook(lab: &mut Lab) -> Result<()> {
 }
 
 pub(super) fn nbd(lab: &mut Lab) -> Result<()> {
-    let port = lab.export_by_nbd()?;
+    let port = lab.storage.export_by_nbd()?;
     // Only NBD is to lose its path.
     lab.guests[0].run_ok("iscsiadm -m node -T iqn.2026-01.ostrakon:data --logout")?;
     let attach = format!("nbd-client 10.0.3.2 {port} /dev/nbd0 -name data -timeout 2");

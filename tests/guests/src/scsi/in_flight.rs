@@ -2,9 +2,9 @@
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::lab::Lab;
+use super::Lab;
 use super::scenarios::{AGENT, NO_PINGS, report_records};
-use crate::console::OFF;
+use crate::lab::OFF;
 
 const AWAIT_BLOCKED: &str = "until grep -q blocked /sys/block/sdb/device/state; do sleep 0.5; done";
 

@@ -4,10 +4,8 @@
 mod campaign;
 mod data_disks;
 mod failed_write;
-mod guest;
-mod image;
+mod hosts;
 mod in_flight;
-mod lab;
 mod records;
 mod refused_commit;
 mod scenarios;
@@ -15,22 +13,23 @@ mod target;
 mod watchdog;
 mod witness;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
-use ostrakon_harness::cargo::build;
-use ostrakon_harness::failure::{Failure, Result};
+use ostrakon_harness::cargo::{build, target_dir};
+use ostrakon_harness::failure::{Failure, Result, ensure_usage};
 use ostrakon_harness::skipped;
 
-use image::Kernel;
-use lab::Lab;
+use crate::lab::{self, Hypervisor, Image, Scratch, Setup};
 use scenarios::Scenario;
+
+type Lab = lab::Lab<2, target::Target>;
 
 /// Boots two Linux guests under QEMU, whose kernels use the disks of one iSCSI target (tgt).
 ///
 /// The leader's host fails while a program on it writes. No durable record may be lost, and the
 /// program may write nothing after its successor has begun. A scenario takes about a minute without
-/// KVM. If a program is missing, the command names it and does nothing.
+/// KVM. Needs root on Debian 12 for x86-64. If a requirement is missing, the command names it and does nothing.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
@@ -73,9 +72,12 @@ pub(crate) struct Options {
     ///   needs --binary with a release build
     #[arg(value_parser = scenario, verbatim_doc_comment)]
     scenarios: Vec<Scenario>,
-    /// The directory with boot/vmlinuz-* and lib/modules/*
-    #[arg(long, global = true, default_value = "/")]
-    kernel_root: PathBuf,
+    /// The directory with boot/vmlinuz-* and lib/modules/* (default: Debian's kernel)
+    #[arg(long, global = true)]
+    kernel_root: Option<PathBuf>,
+    /// What runs the guests (default: kvm if it boots, otherwise tcg). The scenarios need QEMU
+    #[arg(long, global = true)]
+    hypervisor: Option<Hypervisor>,
     /// The program `ostrakon` to test (default: a debug build of this source)
     #[arg(long, global = true)]
     binary: Option<PathBuf>,
@@ -89,35 +91,40 @@ enum Command {
     Campaign(campaign::Options),
 }
 
-/// How to install what is missing, on Debian.
-const MISSING: &str = "\
-apt-get install --yes qemu-system-x86 qemu-utils tgt open-iscsi busybox-static dmsetup nbd-client sg3-utils gcc \
-e2fsprogs xfsprogs
-and a kernel, without installing it: apt-get download linux-image-VERSION-amd64 (what linux-image-amd64 depends on),
-dpkg-deb --extract THAT.deb DIR, and --kernel-root DIR";
+/// The programs that the scenarios need on this machine, and their packages.
+const PROGRAMS: [(&str, &str); 5] = [
+    ("qemu-system-x86_64", "qemu-system-x86"),
+    ("qemu-nbd", "qemu-utils"),
+    ("tgtd", "tgt"),
+    ("cc", "gcc"),
+    ("mkfs.xfs", "xfsprogs"),
+];
 
 pub(crate) fn run(options: Options) -> Result<()> {
+    ensure_usage(options.hypervisor != Some(Hypervisor::Uml), || {
+        "these scenarios need QEMU's monitor and watchdogs: use --hypervisor kvm or tcg".to_owned()
+    })?;
     let mut chosen = options.scenarios;
     if chosen.is_empty() {
         chosen.extend(scenarios::ALL);
     }
-    let kernel = match missing(&options.kernel_root) {
-        Ok(kernel) => kernel,
-        Err(reason) => {
-            skipped::note("two guests on one iSCSI target", &reason);
-            println!("{MISSING}");
-            return Ok(());
-        }
-    };
+    if let Err(reason) = lab::check_requirements(&PROGRAMS) {
+        skipped::note("two guests on one iSCSI target", &reason.to_string());
+        return Ok(());
+    }
     let ostrakon = options.binary.map_or_else(|| build("ostrakon", false), Ok)?;
+    let scratch = Scratch::create(&target_dir(), "scsi")?;
+    let mut image = Image::build(options.kernel_root.as_deref())?;
+    image.files = hosts::files(scratch.dir(), &ostrakon)?;
+    let setup = Setup::choose(image, options.hypervisor, &[Hypervisor::Kvm], options.verbose)?;
     if let Some(Command::Campaign(campaign)) = options.command {
-        return campaign::run(&campaign, &kernel, &ostrakon, options.verbose);
+        return campaign::run(&campaign, &setup, &ostrakon);
     }
     for (name, play) in chosen {
         let started_at = Instant::now();
         let skipped_before = skipped::count();
         println!("{name}");
-        play(&mut Lab::start(&kernel, &ostrakon, options.verbose)?)?;
+        play(&mut hosts::start(&setup, name)?)?;
         if skipped::count() == skipped_before {
             println!("  ok after {} s", started_at.elapsed().as_secs());
         }
@@ -128,14 +135,4 @@ pub(crate) fn run(options: Options) -> Result<()> {
 fn scenario(name: &str) -> Result<Scenario> {
     let found = scenarios::ALL.into_iter().find(|(known, _)| *known == name);
     found.ok_or_else(|| Failure::usage("there is no such scenario"))
-}
-
-/// Finds the kernel. The error names what is missing.
-fn missing(root: &Path) -> std::result::Result<Kernel, String> {
-    let programs = ["qemu-system-x86_64", "qemu-nbd", "tgtd", "tgtadm", "cc"];
-    let mut programs = programs.iter().chain(&image::PROGRAMS);
-    match programs.find(|program| image::find(program).is_none()) {
-        Some(program) => Err(format!("{program} is not installed")),
-        None => Kernel::find(root),
-    }
 }

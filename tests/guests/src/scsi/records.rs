@@ -2,7 +2,7 @@
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use crate::console::Line;
+use crate::lab::Line;
 
 const RECORD_BYTES: usize = 512;
 

@@ -1,11 +1,12 @@
 //! Shows what `fsync` reports after a disk has refused a commit of the journal. ostrakon does not
 //! run here. The table `docs/filesystems.md#false-success-of-fsync` has these results.
 
+use std::process::Command;
+
 use ostrakon_harness::failure::{Result, ensure};
 use ostrakon_harness::processes::output;
 
-use super::image::tool;
-use super::lab::Lab;
+use super::Lab;
 
 /// Each filesystem, and the options of its `mkfs`. XFS supports no disk as small as this one.
 const FILESYSTEMS: [(&str, &str); 2] = [("ext4", "-F -b4096"), ("xfs", "-f --unsupported")];
@@ -17,14 +18,14 @@ const FSYNC: &str = "dd count=0 conv=fsync status=none 1>&";
 
 pub(super) fn play(lab: &mut Lab) -> Result<()> {
     // A flush would be refused, and would make `fsync` fail.
-    lab.target().set_write_cache(false)?;
+    lab.storage.set_write_cache(false)?;
     lab.guests[0].run_ok("echo 1 >/sys/block/sdb/device/rescan && mkdir /data")?;
     lab.guests[1].run_ok(&format!(
         "sg_persist -n -k /dev/sdb; {PERSIST} --register --param-sark=1"
     ))?;
     for (kind, options) in FILESYSTEMS {
-        let mut mkfs = tool(&format!("mkfs.{kind}"))?;
-        output(mkfs.args(options.split(' ')).arg(lab.disk("data")))?;
+        let mut mkfs = Command::new(format!("mkfs.{kind}"));
+        output(mkfs.args(options.split(' ')).arg(lab.storage.disk("data")))?;
         let [file, directory] = fsync_lost_changes(lab, kind)?;
         println!("  {kind}: fsync reported the loss for a file: {file}; for a directory: {directory}");
         ensure(file || kind != "xfs", || {
@@ -38,9 +39,7 @@ pub(super) fn play(lab: &mut Lab) -> Result<()> {
 fn fsync_lost_changes(lab: &mut Lab, kind: &str) -> Result<[bool; 2]> {
     let [barred, holder] = &mut lab.guests;
     let mount = format!("mount -t {kind} /dev/sdb /data");
-    barred.run_ok(&format!(
-        "for module in /optional/{kind}/*; do insmod $module; done; {mount}"
-    ))?;
+    barred.run_ok(&format!("modprobe {kind}; {mount}"))?;
     barred.run_ok("exec 6>/data/other 7>/data/file 8</data")?;
     barred.run_ok(&format!("{FSYNC}6 && {FSYNC}7 && {FSYNC}8"))?;
 

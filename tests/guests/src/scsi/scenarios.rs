@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::failure::{During, Result, ensure};
 
-use super::guest::Guest;
-use super::lab::Lab;
-use super::{data_disks, failed_write, in_flight, refused_commit, watchdog, witness};
-use crate::console::OFF;
+use super::Lab;
+use super::{data_disks, failed_write, in_flight, records, refused_commit, watchdog, witness};
+use crate::lab::{Guest, Node, OFF};
 
 /// A name, and the function that plays it.
 pub(super) type Scenario = (&'static str, fn(&mut Lab) -> Result<()>);
@@ -165,7 +164,8 @@ pub(super) fn fail_over(lab: &mut Lab, fence: &str, failures: &[Failure]) -> Res
     lab.guests[0].wait("DURABLE")?;
     lab.guests[1].start(&run)?;
     for (index, (what, fail)) in failures.iter().enumerate() {
-        let (leader, other) = (index % 2, 1 - index % 2);
+        let leader = index % 2;
+        let other = 1 - leader;
         lab.guests[other].wait("connected")?;
         lab.guests[leader].wait("DURABLE")?;
         let failed = Instant::now();
@@ -187,7 +187,7 @@ pub(super) fn fail_over(lab: &mut Lab, fence: &str, failures: &[Failure]) -> Res
         );
         report_records(lab, "data")?;
         if index + 1 < failures.len() {
-            lab.boot_again(leader)?;
+            lab.boot(&[Node::HOSTS[leader]])?;
             lab.guests[leader].start(&run)?;
         }
     }
@@ -234,7 +234,10 @@ fn timeouts(lab: &mut Lab) -> Result<()> {
 }
 
 pub(super) fn report_records(lab: &mut Lab, disk: &str) -> Result<()> {
-    let durable = lab.check_records(disk)?;
+    // The programs are still running, so read their output first and the disk afterwards.
+    let printed = lab.output_lines();
+    let bytes = std::fs::read(lab.storage.disk(disk)).during("reading a disk")?;
+    let durable = records::check(&printed, &bytes)?;
     println!("  {durable} durable records are intact, and there was no late write");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `tgtd`, an iSCSI target in userspace, with two disks: the volume, and the data of the program.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,8 @@ use ostrakon_harness::failure::{During, Result};
 use ostrakon_harness::lan::signal;
 use ostrakon_harness::processes::output;
 use rustix::process::{Pid, Signal};
+
+use crate::lab::{Scratch, free_port};
 
 pub(super) const DISK_BYTES: u64 = 16 << 20;
 
@@ -27,7 +29,9 @@ pub(super) struct Target {
 
 impl Target {
     /// Starts the target on the loopback address that guests reach as their gateway.
-    pub(super) fn start(dir: &Path, port: u16, data_bytes: u64, reaper: &Reaper) -> Result<Self> {
+    pub(super) fn start(scratch: &Scratch, data_bytes: u64) -> Result<Self> {
+        let dir = scratch.dir();
+        let port = free_port()?;
         // The path must be short: a socket's path has at most 108 bytes.
         let socket = std::env::temp_dir().join(format!("ostrakon-tgt-{port}"));
         let log = File::create(dir.join("tgtd.log")).during("creating tgtd.log")?;
@@ -39,13 +43,13 @@ impl Target {
             .stderr(log)
             .spawn()
             .during("starting tgtd")?;
-        reaper.watch(child.id())?;
+        scratch.reaper.watch(child.id())?;
         let target = Self {
             children: vec![child],
             port,
             dir: dir.to_owned(),
             socket,
-            reaper: reaper.clone(),
+            reaper: scratch.reaper.clone(),
         };
         let started_at = Instant::now();
         while let Err(error) = target.admin("sys --op show") {
@@ -70,8 +74,9 @@ impl Target {
         Ok(target)
     }
 
-    /// Starts an NBD server for the data disk. It may not listen yet when this returns.
-    pub(super) fn export_by_nbd(&mut self, port: u16) -> Result<()> {
+    /// Starts an NBD server for the data disk, and returns its port. It may not listen yet.
+    pub(super) fn export_by_nbd(&mut self) -> Result<u16> {
+        let port = free_port()?;
         let child = Command::new("qemu-nbd")
             .args([
                 "--format=raw",
@@ -85,11 +90,12 @@ impl Target {
             .during("starting qemu-nbd")?;
         let watched = self.reaper.watch(child.id());
         self.children.push(child);
-        watched
+        watched.map(|()| port)
     }
 
-    /// Offers an empty directory as `/nas`, by NFS 4. The server may not listen yet when this returns.
-    pub(super) fn serve_nfs(&mut self, port: u16) -> Result<()> {
+    /// Offers an empty directory as `/nas`, by NFS 4, and returns the port. The server may not listen yet.
+    pub(super) fn serve_nfs(&mut self) -> Result<u16> {
+        let port = free_port()?;
         let [nas, state, config] = ["nas", "nfs", "nfs.conf"].map(|name| self.dir.join(name));
         let text = format!(
             "NFS_CORE_PARAM {{ Bind_addr = 127.0.0.1; NFS_Port = {port}; Protocols = 4; Enable_RQUOTA = false; }}\n\
@@ -111,12 +117,12 @@ impl Target {
         let child = server.spawn().during("starting the NFS server")?;
         let watched = self.reaper.watch(child.id());
         self.children.push(child);
-        watched
+        watched.map(|()| port)
     }
 
     /// Freezes that server, or thaws it.
     pub(super) fn freeze_nfs(&self, is_frozen: bool) -> Result<()> {
-        let pids = Vec::from_iter(self.children[1..].iter().map(Pid::from_child));
+        let pids: Vec<_> = self.children[1..].iter().map(Pid::from_child).collect();
         signal(&pids, if is_frozen { Signal::STOP } else { Signal::CONT })
     }
 

@@ -2,8 +2,9 @@
 
 use ostrakon_harness::failure::{Result, ensure};
 
-use super::lab::Lab;
+use super::Lab;
 use super::scenarios::{Failure, NO_PINGS, WATCHDOG, fail_over, report_records};
+use crate::lab::Node;
 
 /// Opens the watchdog and stops it, as `wdctl` does.
 const STOP: &str = "echo V >/dev/watchdog0";
@@ -33,8 +34,8 @@ pub(super) fn reboot(lab: &mut Lab) -> Result<()> {
 /// The command that loads the modules of watchdogs again, with this parameter.
 fn load_again(parameter: &str) -> String {
     format!(
-        "rmmod i6300esb; rmmod softdog; rmmod watchdog && insmod /modules/*-watchdog.ko {parameter} && \
-         for module in /modules/*-i6300esb.ko /modules/*-softdog.ko; do insmod $module; done"
+        "rmmod i6300esb; rmmod softdog; rmmod watchdog && modprobe watchdog {parameter} && \
+         modprobe -a i6300esb softdog"
     )
 }
 
@@ -77,11 +78,11 @@ pub(super) fn wdctl(lab: &mut Lab) -> Result<()> {
 
 /// Intel's watchdog counts its timeout twice. ostrakon's exit feeds it just before its reset.
 pub(super) fn slow_reset(lab: &mut Lab) -> Result<()> {
-    lab.replace_machine(0, "-machine q35 -global ICH9-LPC.noreboot=false")?;
+    lab.guests[0].send_command("quit")?;
+    lab.machines[0].chipset = "-machine q35 -global ICH9-LPC.noreboot=false";
+    lab.boot(&[Node::A])?;
     let guest = &mut lab.guests[0];
-    guest.run_ok(
-        "rmmod softdog; for module in /optional/lpc_ich/* /optional/iTCO_wdt/*; do insmod $module; done",
-    )?;
+    guest.run_ok("rmmod softdog; modprobe -a lpc_ich iTCO_wdt")?;
     guest.run_ok("grep iTCO_wdt /sys/class/watchdog/watchdog0/identity")?;
     let fence = "--fence lease --watchdog /dev/watchdog0";
     let late_kill: Failure = ("had ostrakon frozen, and killed later", |guest| {

@@ -1,12 +1,12 @@
 //! Two replicas with a witness file on NFS. Each guest uses its own kernel's NFS client.
 
 use ostrakon_harness::failure::Result;
+use ostrakon_harness::processes::is_installed;
 use ostrakon_harness::skipped;
 
-use super::guest::Guest;
-use super::image::find;
-use super::lab::Lab;
+use super::Lab;
 use super::target::NFS_SERVER;
+use crate::lab::Guest;
 
 const WITNESS: &str = "/nas/witness";
 const IN_SYNC: &str = "both replicas are in sync";
@@ -20,7 +20,7 @@ fn start(guest: &mut Guest, seat: usize) -> Result<()> {
 }
 
 fn mount_nas(guest: &mut Guest, port: u16) -> Result<()> {
-    guest.run_ok("for module in /optional/nfsv4/*; do insmod $module; done; mkdir /nas")?;
+    guest.run_ok("modprobe nfsv4; mkdir /nas")?;
     let options = format!("vers=4.1,addr=10.0.2.2,port={port}");
     guest.run_ok(&format!(
         "until mount -t nfs -o {options} 10.0.2.2:/nas /nas; do sleep 1; done"
@@ -39,16 +39,17 @@ fn await_successor(guest: &mut Guest) -> Result<()> {
 }
 
 pub(super) fn on_nfs(lab: &mut Lab) -> Result<()> {
-    if find(NFS_SERVER).is_none() {
+    if !is_installed(NFS_SERVER) {
         skipped::note(
             "a witness on NFS",
             "the packages nfs-ganesha and nfs-ganesha-vfs are not installed",
         );
         return Ok(());
     }
-    let port = lab.serve_nfs()?;
+    let port = lab.storage.serve_nfs()?;
     let [first, second] = &mut lab.guests;
-    mount_nas(first, port).and_then(|()| mount_nas(second, port))?;
+    mount_nas(first, port)?;
+    mount_nas(second, port)?;
     first.run_ok(&format!(
         "ostrakon mirror create {WITNESS} --copy /dev/sda --force"
     ))?;
@@ -67,13 +68,13 @@ pub(super) fn on_nfs(lab: &mut Lab) -> Result<()> {
     await_successor(first)?;
     println!("  the leader was frozen; the other host claimed the NFS witness, and the first one rejoined");
 
-    lab.target().freeze_nfs(true)?;
+    lab.storage.freeze_nfs(true)?;
     let [first, second] = &mut lab.guests;
     second.wait("the witness /nas/witness")?;
     first.run_ok(&format!("ostrakon kv put {WITNESS} town Sparta"))?;
     first.run_ok(&format!("ostrakon move {WITNESS}"))?;
     has_town(second, "Sparta")?;
-    lab.target().freeze_nfs(false)?;
+    lab.storage.freeze_nfs(false)?;
     let [first, second] = &mut lab.guests;
     await_successor(second)?;
     println!("  the NFS server hung; the store served, and changed its leader");

@@ -10,7 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ostrakon_harness::failure::{During, Result, ensure};
 use serde_json::{Value, json};
 
-use super::machine::Node;
+use crate::lab::Node;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,14 +27,14 @@ impl Endpoint {
     /// Returns the record that [`Self::read_all`] must contain from now on.
     fn write(self, number: u64) -> Result<String> {
         let Self::Gateway(host) = self else {
-            let response: String = self.exchange(&format!("{number}\n"))?;
+            let response = self.exchange(&format!("{number}\n"))?;
             ensure(response == format!("{number}\n"), || {
                 "no acknowledgement".to_owned()
             })?;
             return Ok(number.to_string());
         };
         let key: Value = BASE64_STANDARD.encode(format!("{host}/{number}")).into();
-        let response: Value = self.call("put", &json!({"key": key, "value": key}))?;
+        let response = self.call("put", &json!({"key": key, "value": key}))?;
         Ok(record(&key, &key, &response["header"]["revision"]))
     }
 
@@ -42,8 +42,8 @@ impl Endpoint {
         if let Self::App = self {
             return Ok(self.exchange("\n")?.lines().map(str::to_owned).collect());
         }
-        let everything: String = BASE64_STANDARD.encode([0]);
-        let response: Value = self.call("range", &json!({"key": everything, "range_end": everything}))?;
+        let everything = BASE64_STANDARD.encode([0]);
+        let response = self.call("range", &json!({"key": everything, "range_end": everything}))?;
         let pairs = response["kvs"].as_array().into_iter().flatten();
         Ok(pairs
             .map(|pair| record(&pair["key"], &pair["value"], &pair["mod_revision"]))
@@ -51,13 +51,13 @@ impl Endpoint {
     }
 
     fn call(self, method: &str, body: &Value) -> Result<Value> {
-        let body: String = body.to_string();
+        let body = body.to_string();
         // The host name is that of the gateway's listener, not that of the proxy.
-        let response: String = self.exchange(&format!(
+        let response = self.exchange(&format!(
             "POST /v3/kv/{method} HTTP/1.0\r\nHost: 127.0.0.1:2379\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         ))?;
-        let (head, body): (&str, &str) = response.split_once("\r\n\r\n").unwrap_or_default();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         ensure(head.split(' ').nth(1) == Some("200"), || {
             format!("{method} failed: {response:?}")
         })?;
@@ -69,7 +69,7 @@ impl Endpoint {
             Self::Gateway(host) => (host.ip(), 12379).into(),
             Self::App => ([10, 0, 0, 100], 7000).into(),
         };
-        let mut response: String = String::new();
+        let mut response = String::new();
         TcpStream::connect_timeout(&addr, REQUEST_TIMEOUT)
             .and_then(|mut stream| {
                 stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
@@ -103,10 +103,10 @@ impl Writer {
         let (report, reports) = mpsc::channel();
         let (running, stopped) = mpsc::channel();
         std::thread::spawn(move || {
-            let mut number: u64 = 0;
+            let mut number = 0;
             while stopped.recv_timeout(WRITE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 number += 1;
-                let sent_at: Instant = Instant::now();
+                let sent_at = Instant::now();
                 if let Ok(record) = endpoint.write(number) {
                     let _ = report.send(Acknowledged { sent_at, record });
                 }

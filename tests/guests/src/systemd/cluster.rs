@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::{Failure, Result, ensure};
 
+use super::Lab;
 use super::clients::{Endpoint, Writer};
-use super::lab::{Lab, within};
-use super::machine::Node;
+use crate::lab::{Node, within};
 
 /// Longest wait for a cluster that has all its components. It covers TCP's backoff and NFSv4's grace period.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(240);
@@ -19,28 +19,28 @@ pub(super) const STOP_LIMIT: Duration = Duration::from_secs(45);
 /// Longest time for a command while a device hangs.
 pub(super) const COMMAND_LIMIT: Duration = Duration::from_secs(15);
 
-pub(super) struct Cluster<'a> {
-    pub(super) lab: Lab<'a>,
+pub(super) struct Cluster {
+    pub(super) lab: Lab,
     /// The name of the configuration.
     name: &'static str,
     writers: Vec<Writer>,
 }
 
-impl<'a> Cluster<'a> {
+impl Cluster {
     /// Starts the clients, and waits until the cluster is healthy.
-    pub(super) fn attach(mut lab: Lab<'a>, name: &'static str, endpoints: &[Endpoint]) -> Result<Self> {
+    pub(super) fn attach(mut lab: Lab, name: &'static str, endpoints: &[Endpoint]) -> Result<Self> {
         // The setup must survive a power cut.
         for node in Node::ALL {
             lab.run_ok(node, "sync")?;
         }
         let writers: Vec<Writer> = endpoints.iter().copied().map(Writer::start).collect();
-        let mut cluster: Self = Self { lab, name, writers };
+        let mut cluster = Self { lab, name, writers };
         cluster.wait_until_healthy("the setup")?;
         Ok(cluster)
     }
 
     pub(super) fn leader(&mut self) -> Result<Node> {
-        let status: String = self
+        let status = self
             .lab
             .run(Node::A, &format!("ostrakon status {}", self.name))?
             .text;
@@ -53,9 +53,9 @@ impl<'a> Cluster<'a> {
 
     /// Waits until the cluster serves, and both hosts report that it could fail over.
     pub(super) fn wait_until_healthy(&mut self, event: &str) -> Result<()> {
-        let started_at: Instant = Instant::now();
+        let started_at = Instant::now();
         self.wait_for_writes(RECOVERY_LIMIT, event)?;
-        let command: String = format!("ostrakon status {} --require-successor", self.name);
+        let command = format!("ostrakon status {} --require-successor", self.name);
         within(RECOVERY_LIMIT, &format!("a successor after {event}"), || {
             Node::HOSTS
                 .into_iter()
@@ -66,16 +66,16 @@ impl<'a> Cluster<'a> {
 
     /// Waits until the cluster serves, even if it is degraded.
     pub(super) fn wait_until_serving(&mut self, event: &str) -> Result<()> {
-        let started_at: Instant = Instant::now();
+        let started_at = Instant::now();
         self.wait_for_writes(FAILOVER_LIMIT, event)?;
         self.verify(format!("serving {:.0?} after {event}", started_at.elapsed()))
     }
 
     /// Waits until each endpoint that has power acknowledges a new write.
     fn wait_for_writes(&mut self, limit: Duration, event: &str) -> Result<()> {
-        let started_at: Instant = Instant::now();
+        let started_at = Instant::now();
         within(limit, &format!("acknowledged writes after {event}"), || {
-            let is_served: bool = self.live_writers().all(|writer| {
+            let is_served = self.live_writers().all(|writer| {
                 writer
                     .acknowledged()
                     .last()
@@ -97,7 +97,7 @@ impl<'a> Cluster<'a> {
         let writes = self.writers.iter_mut().flat_map(Writer::acknowledged);
         let expected: BTreeSet<String> = writes.map(|write| write.record.clone()).collect();
         for writer in self.live_writers() {
-            let found: BTreeSet<String> = within(FAILOVER_LIMIT, "a read", || writer.endpoint.read_all())?;
+            let found = within(FAILOVER_LIMIT, "a read", || writer.endpoint.read_all())?;
             let lost: Vec<&String> = expected.difference(&found).collect();
             ensure(lost.is_empty(), || {
                 format!("{state}, but acknowledged writes are lost: {lost:?}")
@@ -112,7 +112,7 @@ impl<'a> Cluster<'a> {
 
     /// Cuts the leader's power, and returns its successor. Unlike a clean stop, this needs the witness.
     pub(super) fn fail_over(&mut self) -> Result<Node> {
-        let leader: Node = self.leader()?;
+        let leader = self.leader()?;
         self.lab.cut_power(&[leader])?;
         self.wait_until_serving("the leader's power cut")?;
         Ok(leader.peer())
@@ -120,7 +120,7 @@ impl<'a> Cluster<'a> {
 
     /// Shuts the leader down, waits for its successor, and returns the host that is off.
     pub(super) fn shut_down_leader(&mut self) -> Result<Node> {
-        let leader: Node = self.leader()?;
+        let leader = self.leader()?;
         self.shut_down(leader)?;
         self.wait_until_serving("the shutdown")?;
         Ok(leader)
@@ -128,19 +128,18 @@ impl<'a> Cluster<'a> {
 
     /// The shutdown must be quick, and stop the unit before its storage.
     pub(super) fn shut_down(&mut self, host: Node) -> Result<()> {
-        let earlier_lines: usize = self.lab.journal(host)?.lines().count();
-        let took: Duration = self.lab.shut_down(host)?;
+        let earlier_lines = self.lab.journal(host)?.lines().count();
+        let took = self.lab.shut_down(host)?;
         self.check_duration(&format!("the shutdown of {host}"), took, STOP_LIMIT)?;
-        let journal: String = self.lab.journal(host)?;
+        let journal = self.lab.journal(host)?;
         let position = |words: &str| {
             journal
                 .lines()
                 .skip(earlier_lines)
                 .position(|line| line.contains(words))
         };
-        let unit: Option<usize> = position("Stopped ostrakon-");
-        let storage: Option<usize> =
-            position("Unmounting mnt-nas").or_else(|| position("Stopping open-iscsi"));
+        let unit = position("Stopped ostrakon-");
+        let storage = position("Unmounting mnt-nas").or_else(|| position("Stopping open-iscsi"));
         ensure(unit.is_some() && unit < storage, || {
             format!("expected {host} to stop the unit, and then release its storage")
         })?;
@@ -148,7 +147,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn check_duration(&self, what: &str, took: Duration, limit: Duration) -> Result<()> {
-        let observation: String = format!("{what} took {took:.1?}");
+        let observation = format!("{what} took {took:.1?}");
         ensure(took <= limit, || {
             format!("{observation}, expected at most {limit:?}")
         })?;

@@ -39,12 +39,12 @@ pub(super) struct Service {
 
 impl Manual {
     pub(super) fn read() -> Result<Self> {
-        let replication: Page = Page::read("docs/two-copies.md")?;
-        let storage: Page = Page::read("docs/storage.md")?;
-        let etcd: Page = Page::read("docs/etcd.md")?;
-        let setups: Page = Page::read("docs/set-ups.md")?;
+        let replication = Page::read("docs/two-copies.md")?;
+        let storage = Page::read("docs/storage.md")?;
+        let etcd = Page::read("docs/etcd.md")?;
+        let setups = Page::read("docs/set-ups.md")?;
         // The page requires this variant for tgt.
-        let fence: String = replace(&setups.block("fence = [\"scsi\"]")?, "scsi", "scsi:volatile")?;
+        let fence = replace(&setups.block("fence = [\"scsi\"]")?, "scsi", "scsi:volatile")?;
         Ok(Self {
             create_share: replication.span("install -d")?,
             exports: replication.line("/srv/nas 10.0.0.")?,
@@ -83,7 +83,7 @@ struct Page {
 
 impl Page {
     fn read(path: &'static str) -> Result<Self> {
-        let text: String = std::fs::read_to_string(workspace().join(path)).during(path)?;
+        let text = std::fs::read_to_string(workspace().join(path)).during(path)?;
         Ok(Self { path, text })
     }
 
@@ -119,14 +119,15 @@ impl Page {
 
     /// The table cell to the right of `label`.
     fn cell(&self, label: &str) -> Result<String> {
-        let row: String = self.only("table row", self.text.lines(), &format!("| {label} |"))?;
+        let row = self.only("table row", self.text.lines(), &format!("| {label} |"))?;
         Ok(row.split('|').nth(2).unwrap_or_default().trim().to_owned())
     }
 
     fn only<'a>(&self, kind: &str, parts: impl Iterator<Item = &'a str>, marker: &str) -> Result<String> {
-        match Vec::from_iter(parts.filter(|part| part.contains(marker)))[..] {
+        let found: Vec<_> = parts.filter(|part| part.contains(marker)).collect();
+        match found[..] {
             [part] => Ok(part.trim().to_owned()),
-            ref found => Err(Failure::new(format!(
+            _ => Err(Failure::new(format!(
                 "{}: expected one {kind} with `{marker}`, found {}. Restore it, or update {}",
                 self.path,
                 found.len(),
@@ -138,13 +139,13 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
-    use super::super::machine::Node;
     use super::super::setups::start_script;
     use super::*;
+    use crate::lab::Node;
 
     #[test]
     fn extracts_settings_from_the_manual() -> Result<()> {
-        let manual: Manual = Manual::read()?;
+        let manual = Manual::read()?;
         assert!(
             manual.target.lines().all(|line| line.starts_with("nop_")),
             "{}",
@@ -152,7 +153,7 @@ mod tests {
         );
         assert!(manual.service.start.ends_with("ostrakon-run@app"));
         for tutorial in [&manual.replicated, &manual.shared_disk] {
-            let script: String = start_script(tutorial, "/dev/lun", Node::B)?;
+            let script = start_script(tutorial, "/dev/lun", Node::B)?;
             for expected in [
                 "/dev/lun",
                 "10.0.0.2:340",
@@ -168,8 +169,8 @@ mod tests {
 
     #[test]
     fn rejects_missing_or_ambiguous_settings() {
-        let text: String = "Run `prose`.\n```sh\nrun one\n```\n```\nrun two\n```\n".to_owned();
-        let page: Page = Page { path: "page", text };
+        let text = "Run `prose`.\n```sh\nrun one\n```\n```\nrun two\n```\n".to_owned();
+        let page = Page { path: "page", text };
         assert_eq!(page.block("two").unwrap(), "run two");
         assert_eq!(page.span("o").unwrap(), "prose");
         assert!(page.block("prose").unwrap_err().to_string().contains("found 0"));

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use ostrakon_harness::failure::{Result, ensure};
 
+use super::Lab;
 use super::cluster::{COMMAND_LIMIT, Cluster, FAILOVER_LIMIT, RECOVERY_LIMIT, STOP_LIMIT};
-use super::lab::{Lab, Outcome, within};
-use super::machine::Node;
 use super::manual::{Manual, replace};
 use super::setups::{self, LUNS};
+use crate::lab::{Node, Outcome, within};
 
 const UNIT: &str = "ostrakon-etcd@etcd";
 const STATUS: &str = "ostrakon status etcd";
@@ -46,7 +46,7 @@ pub(super) enum Scenario {
 }
 
 impl Scenario {
-    pub(super) fn run(self, lab: Lab<'_>, manual: &Manual) -> Result<()> {
+    pub(super) fn run(self, lab: Lab, manual: &Manual) -> Result<()> {
         match self {
             Self::LateNas => late_witness(&mut setups::nfs_witness(lab, manual)?),
             Self::LateWitness => late_witness(&mut setups::iscsi_witness(lab, manual)?),
@@ -62,42 +62,42 @@ impl Scenario {
     }
 }
 
-fn late_witness(cluster: &mut Cluster<'_>) -> Result<()> {
-    let booted_at: Instant = boot_without_storage(cluster)?;
+fn late_witness(cluster: &mut Cluster) -> Result<()> {
+    let booted_at = boot_without_storage(cluster)?;
     cluster.wait_until_serving("a boot without the witness")?;
     boot_storage_late(cluster, booted_at)
 }
 
-fn late_disk(cluster: &mut Cluster<'_>) -> Result<()> {
-    let booted_at: Instant = boot_without_storage(cluster)?;
+fn late_disk(cluster: &mut Cluster) -> Result<()> {
+    let booted_at = boot_without_storage(cluster)?;
     boot_storage_late(cluster, booted_at)
 }
 
-fn boot_without_storage(cluster: &mut Cluster<'_>) -> Result<Instant> {
+fn boot_without_storage(cluster: &mut Cluster) -> Result<Instant> {
     cluster.lab.cut_power(&Node::ALL)?;
     cluster.lab.boot(&Node::HOSTS)?;
     Ok(Instant::now())
 }
 
-fn boot_storage_late(cluster: &mut Cluster<'_>, hosts_booted_at: Instant) -> Result<()> {
+fn boot_storage_late(cluster: &mut Cluster, hosts_booted_at: Instant) -> Result<()> {
     sleep(LONG_OUTAGE.saturating_sub(hosts_booted_at.elapsed()));
     cluster.lab.boot(&[Node::Nas])?;
     cluster.wait_until_healthy("the storage's boot")?;
-    let survivor: Node = cluster.fail_over()?;
+    let survivor = cluster.fail_over()?;
     // Storage that appeared after the voter must also outlive it.
     cluster.shut_down(survivor)
 }
 
-fn hung_witness(cluster: &mut Cluster<'_>) -> Result<()> {
-    let leader: Node = cluster.leader()?;
+fn hung_witness(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.leader()?;
     Node::Nas.disconnect()?;
-    let lost_at: Instant = Instant::now();
+    let lost_at = Instant::now();
     sleep(DETECTION_TIME);
     for (host, command, limit) in [
         (leader, "ostrakon kv put etcd town Delphi", COMMAND_LIMIT),
         (leader.peer(), &format!("systemctl restart {UNIT}"), STOP_LIMIT),
     ] {
-        let started_at: Instant = Instant::now();
+        let started_at = Instant::now();
         cluster.lab.run_ok(host, command)?;
         cluster.check_duration(&format!("`{command}`"), started_at.elapsed(), limit)?;
     }
@@ -109,10 +109,10 @@ fn hung_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     cluster.fail_over().map(drop)
 }
 
-fn hung_disk(cluster: &mut Cluster<'_>) -> Result<()> {
-    let leader: Node = cluster.leader()?;
+fn hung_disk(cluster: &mut Cluster) -> Result<()> {
+    let leader = cluster.leader()?;
     Node::Nas.disconnect()?;
-    let lost_at: Instant = Instant::now();
+    let lost_at = Instant::now();
     restart_with_hung_write(&mut cluster.lab, leader)?;
     diagnose_hung_lun(cluster, leader.peer())?;
     sleep(LONG_OUTAGE.saturating_sub(lost_at.elapsed()));
@@ -121,7 +121,7 @@ fn hung_disk(cluster: &mut Cluster<'_>) -> Result<()> {
 }
 
 /// The old voter's write could still land, so the restart must wait for it, and log why.
-fn restart_with_hung_write(lab: &mut Lab<'_>, leader: Node) -> Result<()> {
+fn restart_with_hung_write(lab: &mut Lab, leader: Node) -> Result<()> {
     sleep(DETECTION_TIME);
     lab.run_ok(leader, &format!("systemctl --no-block restart {UNIT}"))?;
     within(FAILOVER_LIMIT, "the reason for the slow restart", || {
@@ -139,11 +139,11 @@ fn restart_with_hung_write(lab: &mut Lab<'_>, leader: Node) -> Result<()> {
     Ok(())
 }
 
-fn diagnose_hung_lun(cluster: &mut Cluster<'_>, host: Node) -> Result<()> {
+fn diagnose_hung_lun(cluster: &mut Cluster, host: Node) -> Result<()> {
     for command in [&format!("{STATUS} --require-successor"), CHECK] {
         let Outcome { code, text, took } = cluster.lab.run(host, command)?;
         cluster.check_duration(&format!("`{command}`"), took, COMMAND_LIMIT)?;
-        let blames_another_cause: bool = text
+        let blames_another_cause = text
             .lines()
             .any(|line| line.starts_with("refusal") && !line.contains(LUNS[0]));
         ensure(
@@ -158,8 +158,8 @@ fn diagnose_hung_lun(cluster: &mut Cluster<'_>, host: Node) -> Result<()> {
     Ok(())
 }
 
-fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
-    let standby: Node = cluster.leader()?.peer();
+fn returned_witness(cluster: &mut Cluster) -> Result<()> {
+    let standby = cluster.leader()?.peer();
     Node::Nas.disconnect()?;
     sleep(DETECTION_TIME);
     cluster
@@ -169,7 +169,7 @@ fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     within(RECOVERY_LIMIT, "the resync", || {
         expect_output(&mut cluster.lab, standby, STATUS, "replicas in sync")
     })?;
-    let leader: Node = cluster.leader()?;
+    let leader = cluster.leader()?;
     cluster.lab.cut_power(&[leader])?;
     Node::Nas.connect()?;
     // This blocks until the NFS client has reconnected.
@@ -179,9 +179,9 @@ fn returned_witness(cluster: &mut Cluster<'_>) -> Result<()> {
     cluster.wait_until_healthy("the old leader's boot")
 }
 
-fn cut_each_host(cluster: &mut Cluster<'_>) -> Result<()> {
+fn cut_each_host(cluster: &mut Cluster) -> Result<()> {
     // There is no failback, so the second victim leads too.
-    let first: Node = cluster.leader()?;
+    let first = cluster.leader()?;
     for host in [first, first.peer()] {
         cluster.lab.cut_power(&[host])?;
         cluster.wait_until_serving(&format!("the power cut of {host}"))?;
@@ -191,28 +191,28 @@ fn cut_each_host(cluster: &mut Cluster<'_>) -> Result<()> {
     Ok(())
 }
 
-fn service(cluster: &mut Cluster<'_>) -> Result<()> {
+fn service(cluster: &mut Cluster) -> Result<()> {
     cluster.lab.run_ok(Node::A, "ostrakon drill app")?;
     cluster.wait_until_healthy("the drill")?;
     cut_each_host(cluster)?;
     cluster.shut_down_leader().map(drop)
 }
 
-fn shutdown(cluster: &mut Cluster<'_>) -> Result<()> {
+fn shutdown(cluster: &mut Cluster) -> Result<()> {
     // Stands for a share that the cluster itself serves: after the voter, and before remote-fs.target.
-    let own_share: String = format!("none /mnt/own tmpfs _netdev,x-systemd.after={UNIT}.service 0 0");
+    let own_share = format!("none /mnt/own tmpfs _netdev,x-systemd.after={UNIT}.service 0 0");
     for host in Node::HOSTS {
         cluster.lab.append(host, "/etc/fstab", &own_share)?;
     }
-    let host: Node = cluster.shut_down_leader()?;
+    let host = cluster.shut_down_leader()?;
     cluster.lab.boot(&[host])?;
     cluster.wait_until_healthy("the boot")?;
     cluster.check_journal_lacks(host, "ordering cycle")?;
     cluster.lab.run_ok(host, "mountpoint /mnt/own")?;
 
     // A quick voter can beat an unordered unmount. Delay its stop, as a running resync does.
-    let leader: Node = cluster.leader()?;
-    let drop_ins: String = format!("/run/systemd/system/{UNIT}.service.d");
+    let leader = cluster.leader()?;
+    let drop_ins = format!("/run/systemd/system/{UNIT}.service.d");
     cluster.lab.run_ok(leader, &format!("mkdir -p {drop_ins}"))?;
     cluster.lab.append(
         leader,
@@ -223,16 +223,16 @@ fn shutdown(cluster: &mut Cluster<'_>) -> Result<()> {
     cluster.shut_down_leader().map(drop)
 }
 
-fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
-    let witness: &str = manual.replicated.device;
+fn nfs_advice(mut lab: Lab, manual: &Manual) -> Result<()> {
+    let witness = manual.replicated.device;
     setups::share_by_nfs(&mut lab, manual)?;
     lab.run_ok(Node::Nas, "mkdir /srv/nas/root-only")?;
-    let create: String = setups::create_script(&manual.replicated, "/mnt/nas/root-only/witness");
+    let create = setups::create_script(&manual.replicated, "/mnt/nas/root-only/witness");
     expect_output(&mut lab, Node::A, &create, "root_squash")?;
 
-    let mut cluster: Cluster<'_> = setups::start_store(lab, &manual.replicated, witness)?;
-    let lab: &mut Lab<'_> = &mut cluster.lab;
-    let findings: String = lab.run_ok(Node::A, CHECK)?;
+    let mut cluster = setups::start_store(lab, &manual.replicated, witness)?;
+    let lab = &mut cluster.lab;
+    let findings = lab.run_ok(Node::A, CHECK)?;
     ensure(!findings.contains("is not retried"), || {
         format!("check objects to the manual's mount:\n{findings}")
     })?;
@@ -259,8 +259,8 @@ fn nfs_advice(mut lab: Lab<'_>, manual: &Manual) -> Result<()> {
     cluster.wait_until_healthy("the remount")
 }
 
-fn expect_output(lab: &mut Lab<'_>, host: Node, command: &str, expected: &str) -> Result<()> {
-    let text: String = lab.run(host, command)?.text;
+fn expect_output(lab: &mut Lab, host: Node, command: &str, expected: &str) -> Result<()> {
+    let text = lab.run(host, command)?.text;
     ensure(text.contains(expected), || {
         format!("expected `{expected}` from `{command}`, found:\n{text}")
     })

@@ -2,11 +2,11 @@
 
 use ostrakon_harness::failure::Result;
 
+use super::Lab;
 use super::clients::Endpoint;
 use super::cluster::{Cluster, FAILOVER_LIMIT};
-use super::lab::{Lab, within};
-use super::machine::Node;
-use super::manual::{Manual, Service, Tutorial, replace};
+use super::manual::{Manual, Tutorial, replace};
+use crate::lab::{Node, within};
 
 /// tgt derives these names from the numbers of the target and the LUN.
 pub(super) const LUNS: [&str; 2] = [
@@ -20,30 +20,31 @@ const SILENCE: &str = "silence = \"5s\"";
 const IO_TIMEOUT: &str = "io-timeout = \"10s\"";
 
 /// Two replicas, with the witness on NFS.
-pub(super) fn nfs_witness<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+pub(super) fn nfs_witness(mut lab: Lab, manual: &Manual) -> Result<Cluster> {
     share_by_nfs(&mut lab, manual)?;
     start_store(lab, &manual.replicated, manual.replicated.device)
 }
 
 /// Two replicas, with the witness on an iSCSI LUN.
-pub(super) fn iscsi_witness<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+pub(super) fn iscsi_witness(mut lab: Lab, manual: &Manual) -> Result<Cluster> {
     share_by_iscsi(&mut lab, manual, &["64M"])?;
     start_store(lab, &manual.replicated, LUNS[0])
 }
 
 /// The store on an iSCSI LUN.
-pub(super) fn shared_disk<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+pub(super) fn shared_disk(mut lab: Lab, manual: &Manual) -> Result<Cluster> {
     share_by_iscsi(&mut lab, manual, &["64M"])?;
     start_store(lab, &manual.shared_disk, LUNS[0])
 }
 
 /// A program with XFS and a floating IP, fenced by persistent reservations.
-pub(super) fn service<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'a>> {
+pub(super) fn service(mut lab: Lab, manual: &Manual) -> Result<Cluster> {
     for host in Node::HOSTS {
         lab.append(host, "/etc/udev/rules.d/90-tgt.rules", &manual.service.udev_rule)?;
     }
     share_by_iscsi(&mut lab, manual, &["8M", "320M"])?;
-    let (service, [votes, data]): (&Service, [&str; 2]) = (&manual.service, LUNS);
+    let service = &manual.service;
+    let [votes, data] = LUNS;
     let with_luns = |text: &str| {
         text.replace("/dev/disk/by-id/VOTES", votes)
             .replace("/dev/disk/by-id/DATA", data)
@@ -72,7 +73,7 @@ pub(super) fn service<'a>(mut lab: Lab<'a>, manual: &Manual) -> Result<Cluster<'
     Cluster::attach(lab, "app", &[Endpoint::App])
 }
 
-pub(super) fn share_by_nfs(lab: &mut Lab<'_>, manual: &Manual) -> Result<()> {
+pub(super) fn share_by_nfs(lab: &mut Lab, manual: &Manual) -> Result<()> {
     lab.append(Node::Nas, "/etc/exports", &manual.exports)?;
     lab.run_ok(
         Node::Nas,
@@ -85,8 +86,8 @@ pub(super) fn share_by_nfs(lab: &mut Lab<'_>, manual: &Manual) -> Result<()> {
     Ok(())
 }
 
-fn share_by_iscsi(lab: &mut Lab<'_>, manual: &Manual, sizes: &[&str]) -> Result<()> {
-    let mut target: String = format!(
+fn share_by_iscsi(lab: &mut Lab, manual: &Manual, sizes: &[&str]) -> Result<()> {
+    let mut target = format!(
         "<target iqn.2026-01.ostrakon:disks>\nwrite-cache off\n{}\n",
         manual.target
     );
@@ -114,7 +115,7 @@ fn share_by_iscsi(lab: &mut Lab<'_>, manual: &Manual, sizes: &[&str]) -> Result<
     Ok(())
 }
 
-pub(super) fn start_store<'a>(mut lab: Lab<'a>, tutorial: &Tutorial, device: &str) -> Result<Cluster<'a>> {
+pub(super) fn start_store(mut lab: Lab, tutorial: &Tutorial, device: &str) -> Result<Cluster> {
     lab.run_ok(Node::A, &create_script(tutorial, device))?;
     for host in Node::HOSTS {
         lab.run_ok(host, &start_script(tutorial, device, host)?)?;
@@ -130,9 +131,9 @@ pub(super) fn create_script(tutorial: &Tutorial, device: &str) -> String {
 }
 
 pub(super) fn start_script(tutorial: &Tutorial, device: &str, host: Node) -> Result<String> {
-    let script: String = with_address(&tutorial.start, host)?.replace(tutorial.device, device);
-    let script: String = replace(&script, "seat = 1", &format!("seat = {}", host as u8))?;
-    let script: String = replace(
+    let script = with_address(&tutorial.start, host)?.replace(tutorial.device, device);
+    let script = replace(&script, "seat = 1", &format!("seat = {}", host as u8))?;
+    let script = replace(
         &script,
         "\ndevice =",
         &format!("\n{SILENCE}\n{IO_TIMEOUT}\ndevice ="),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ostrakon_harness::failure::Result;
 use ostrakon_harness::rng::Rng;
 
-use super::image::Kernel;
+use crate::lab;
 use plan::{Fence, Setup};
 use round::Round;
 
@@ -49,14 +49,16 @@ impl Counts {
     }
 }
 
-pub(super) fn run(options: &Options, kernel: &Kernel, ostrakon: &Path, verbose: bool) -> Result<()> {
+pub(super) fn run(options: &Options, lab_setup: &lab::Setup, ostrakon: &Path) -> Result<()> {
     let end = Instant::now() + Duration::from_secs(60 * options.minutes);
     let mut seed = options.seed;
     while let Some(left) = end.checked_duration_since(Instant::now()) {
-        let (started_at, mut rng, mut counts) = (Instant::now(), Rng::new(seed), Counts::default());
+        let started_at = Instant::now();
+        let mut rng = Rng::new(seed);
+        let mut counts = Counts::default();
         let setup = Setup::choose(&mut rng, options.fence);
         println!("seed {seed}: {setup:?}");
-        let round = Round::start(kernel, ostrakon, verbose, &setup, &mut counts)?;
+        let round = Round::start(lab_setup, ostrakon, &setup, &mut counts)?;
         let played = round.play(&mut rng, left.min(ROUND));
         println!(
             "  {} s, longest recovery {} s, {:?}",

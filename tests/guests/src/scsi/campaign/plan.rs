@@ -132,7 +132,8 @@ impl Setup {
             (Mounter::Ostrakon, "--disk /dev/data") => "",
             (_, named) => named,
         };
-        let (restart, on_exit) = (self.restart_seconds, self.on_exit);
+        let restart = self.restart_seconds;
+        let on_exit = self.on_exit;
         let number = host + 1;
         format!(
             "RESTART={restart} service keep env PATH=/marking:/bin ostrakon run /dev/volume \

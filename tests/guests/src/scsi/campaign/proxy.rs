@@ -67,9 +67,10 @@ impl Writers {
             }
             _ if host == owner && mark.is_none_or(|mark| mark == term) => {}
             _ => {
-                let (host, owner) = (host + 1, owner + 1);
                 self.violation.get_or_insert(format!(
-                    "host {host} wrote to the data disk after host {owner} had begun term {term}"
+                    "host {} wrote to the data disk after host {} had begun term {term}",
+                    host + 1,
+                    owner + 1
                 ));
             }
         }
@@ -172,7 +173,9 @@ fn forward(
         .connections
         .push(guest.try_clone()?);
 
-    let (responses, mut back, shared) = (target.clone(), guest.try_clone()?, state.clone());
+    let responses = target.clone();
+    let mut back = guest.try_clone()?;
+    let shared = state.clone();
     spawn(move || {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(length @ 1..) = (&*responses).read(&mut buffer) {
@@ -186,7 +189,8 @@ fn forward(
     });
     loop {
         let due = Instant::now() + lock(state).routes[host][disk].delay;
-        let (target, is_last) = (target.clone(), bytes.is_empty());
+        let target = target.clone();
+        let is_last = bytes.is_empty();
         if queues[disk].send(Request { due, target, bytes }).is_err() || is_last {
             return Ok(());
         }

@@ -7,17 +7,17 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ostrakon_harness::cargo::target_dir;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
 use ostrakon_harness::processes::output;
 use ostrakon_harness::rng::Rng;
 
-use super::super::guest::{Guest, World};
-use super::super::image::{Kernel, tool};
-use super::super::lab;
+use super::super::target::Target;
+use super::super::{Lab, hosts};
 use super::Counts;
 use super::plan::{Fault, Setup, pick, time};
 use super::proxy::Proxy;
-use crate::console::OFF;
+use crate::lab::{self, Node, OFF, Scratch};
 
 /// XFS needs 300 MiB. The mark lies after the filesystem.
 const FILESYSTEM_MIB: u64 = 304;
@@ -51,16 +51,20 @@ enum Power {
 }
 
 struct Host {
-    guest: Guest,
     power: Power,
     /// Number of the guest's lines that were read.
     read: usize,
 }
 
+const BOOTING: Host = Host {
+    power: Power::Booting,
+    read: 0,
+};
+
 pub(super) struct Round<'a> {
     hosts: [Host; 2],
+    lab: Lab,
     proxy: Proxy,
-    world: World,
     setup: &'a Setup,
     counts: &'a mut Counts,
     started_at: Instant,
@@ -75,43 +79,35 @@ pub(super) struct Round<'a> {
 
 impl<'a> Round<'a> {
     pub(super) fn start(
-        kernel: &Kernel,
+        lab_setup: &lab::Setup,
         ostrakon: &Path,
-        verbose: bool,
         setup: &'a Setup,
         counts: &'a mut Counts,
     ) -> Result<Self> {
-        let mut world = lab::world(kernel, ostrakon, (FILESYSTEM_MIB + 1) << 20, verbose)?;
-        let proxy = Proxy::start(world.target.port)?;
-        world.portals = proxy.ports;
-        world.variables = if setup.short_timeouts { "HASTY=1" } else { "" }.to_owned();
-
-        let data = world.target.disk("data");
+        let scratch = Scratch::create(&target_dir(), "scsi")?;
+        let target = Target::start(&scratch, (FILESYSTEM_MIB + 1) << 20)?;
+        let proxy = Proxy::start(target.port)?;
+        let data = target.disk("data");
+        let size = format!("{FILESYSTEM_MIB}m");
         match setup.filesystem {
-            "xfs" => output(
-                tool("mkfs.xfs")?
-                    .arg(format!("-dsize={FILESYSTEM_MIB}m"))
-                    .arg(data),
-            )?,
-            _ => output(
-                tool("mkfs.ext4")?
-                    .arg("-b4096")
-                    .arg(data)
-                    .arg(format!("{FILESYSTEM_MIB}m")),
-            )?,
+            "xfs" => output(Command::new("mkfs.xfs").arg(format!("-dsize={size}")).arg(data))?,
+            _ => output(Command::new("mkfs.ext4").arg("-b4096").arg(data).arg(size))?,
         };
+        let volume = target.disk("volume");
         output(
             Command::new(ostrakon)
                 .args(["format", "--quorum-count", "1"])
-                .arg(world.target.disk("volume")),
+                .arg(volume),
         )?;
 
-        let log = File::create(world.sandbox.dir().join("log")).during("creating the log")?;
+        let variables = if setup.short_timeouts { "HASTY=1" } else { "" };
+        let machines = hosts::machines(&scratch, proxy.ports, variables)?;
+        let log = File::create(scratch.dir().join("log")).during("creating the log")?;
         let started_at = Instant::now();
         Ok(Self {
-            hosts: [boot(&world, 0)?, boot(&world, 1)?],
+            hosts: [BOOTING; 2],
+            lab: Lab::power_on(lab_setup, "campaign", scratch, machines, target)?,
             proxy,
-            world,
             setup,
             counts,
             started_at,
@@ -144,18 +140,19 @@ impl<'a> Round<'a> {
         );
         played.map_err(|failure| {
             self.note(Instant::now(), &format!("FAILED: {failure}"));
-            self.world.sandbox.keep();
-            self.world.reaper.keep_dir();
+            self.lab.scratch.sandbox.keep();
+            self.lab.scratch.reaper.keep_dir();
             Failure::new(format!(
                 "{failure}; see {}",
-                self.world.sandbox.dir().join("log").display()
+                self.lab.scratch.dir().join("log").display()
             ))
         })
     }
 
     /// Causes up to four faults that overlap, ends them, and waits for a leader.
     fn episode(&mut self, rng: &mut Rng) -> Result<()> {
-        let (mut faults, steps) = (Vec::new(), self.steps);
+        let mut faults = Vec::new();
+        let steps = self.steps;
         for _ in 0..pick(rng, &[1, 2, 2, 3, 3, 4]) {
             let fault = self.setup.fault(rng);
             let is_leader = (rng.below(4) > 0) != matches!(fault, Fault::AgentMode(_) | Fault::Peek);
@@ -237,7 +234,7 @@ impl<'a> Round<'a> {
         if self.hosts[host].power != Power::Up {
             return;
         }
-        let guest = &mut self.hosts[host].guest;
+        let guest = &mut self.lab.guests[host];
         // This fails if the host has just been switched off.
         let _ = match (fault, begins) {
             (Fault::Terminate(target), true) => guest.send_line(&format!("service signal TERM {target}")),
@@ -331,7 +328,7 @@ impl<'a> Round<'a> {
     /// Reads a host's output, and boots it when it is off.
     fn supervise(&mut self, index: usize) -> Result<()> {
         let host = &mut self.hosts[index];
-        let lines = host.guest.output_lines()[host.read..].to_vec();
+        let lines = self.lab.guests[index].output_lines()[host.read..].to_vec();
         host.read += lines.len();
         for line in lines {
             self.note(line.at, &format!("host {}: {}", index + 1, line.text));
@@ -339,9 +336,9 @@ impl<'a> Round<'a> {
             let host = &mut self.hosts[index];
             match line.text.as_str() {
                 "READY" => {
-                    let (prepare, service) = (self.setup.prepare(), self.setup.service(index));
-                    let _ = host
-                        .guest
+                    let prepare = self.setup.prepare();
+                    let service = self.setup.service(index);
+                    let _ = self.lab.guests[index]
                         .send_line(&format!("{prepare} || reboot -f; {service} echo PREPARED"));
                 }
                 "PREPARED" => host.power = Power::Up,
@@ -353,9 +350,11 @@ impl<'a> Round<'a> {
             self.counts.add("boots", 1);
             // A guest tries each login only once.
             for route in &mut self.proxy.state().routes[index] {
-                (route.delay, route.mute) = (Duration::ZERO, false);
+                route.delay = Duration::ZERO;
+                route.mute = false;
             }
-            self.hosts[index] = boot(&self.world, index)?;
+            self.lab.power_on_again(Node::HOSTS[index])?;
+            self.hosts[index] = BOOTING;
         }
         Ok(())
     }
@@ -388,13 +387,13 @@ impl<'a> Round<'a> {
     /// machine checks the filesystem.
     fn check_filesystem(&mut self) -> Result<()> {
         self.recover(false)?;
-        for host in &self.hosts {
+        for guest in &self.lab.guests {
             // This fails if the host is off already.
-            let _ = host.guest.send_command("quit");
+            let _ = guest.send_command("quit");
         }
         let last = self.durable.keys().max().copied().unwrap_or(1);
-        let mut guest = Guest::boot(&self.world, self.leader.0)?;
-        guest.wait("READY")?;
+        self.lab.boot(&[Node::HOSTS[self.leader.0]])?;
+        let guest = &mut self.lab.guests[self.leader.0];
         let filesystem = self.setup.filesystem;
         guest.run_ok(&format!(
             "prepare {filesystem} && mount -t {filesystem} /dev/data /data"
@@ -402,7 +401,8 @@ impl<'a> Round<'a> {
         guest.send_line(&format!("OSTRAKON_TERM={} scribe write &", last + 1))?;
         guest.wait("DURABLE")?;
         guest.run_ok("kill $!; wait $!; umount /data")?;
-        for line in guest.output_lines() {
+        let lines = guest.output_lines().to_vec();
+        for line in lines {
             self.check_line(self.leader.0, &line.text, line.at)?;
         }
         let (checker, option) = if filesystem == "xfs" {
@@ -410,7 +410,12 @@ impl<'a> Round<'a> {
         } else {
             ("e2fsck", "-fn")
         };
-        output(tool(checker)?.arg(option).arg(self.world.target.disk("data"))).map(drop)
+        output(
+            Command::new(checker)
+                .arg(option)
+                .arg(self.lab.storage.disk("data")),
+        )
+        .map(drop)
     }
 
     fn note(&self, at: Instant, text: &str) {
@@ -423,12 +428,4 @@ impl<'a> Round<'a> {
 /// The line that runs an operator's command in the background.
 fn admin_command(command: &str) -> String {
     format!("ostrakon {command} /dev/volume --wait-ms 8000 >/dev/null &")
-}
-
-fn boot(world: &World, index: usize) -> Result<Host> {
-    Ok(Host {
-        guest: Guest::boot(world, index)?,
-        power: Power::Booting,
-        read: 0,
-    })
 }

@@ -1,21 +1,28 @@
-//! The process of a Linux guest, with a shell on its serial line. Dropping it cuts the guest's power.
+//! One boot of a machine, with a shell on its serial line. Dropping it cuts the power.
 
 use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use ostrakon_harness::cluster::reaper::Reaper;
 use ostrakon_harness::failure::{During, Failure, Result, ensure};
+use ostrakon_harness::monitor;
 
-/// Longest wait for a step. The guest is fully emulated, and the machine may be busy.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(180);
+use super::machine::Machine;
+use super::network::Node;
+
+/// Longest wait for a step. The guest may be fully emulated, and the machine may be busy.
+const TEST_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The last line of a guest, when its machine has ended.
 pub(crate) const OFF: &str = "the machine is off";
 
-pub(crate) struct Console {
+pub(crate) struct Guest {
+    node: Node,
     name: String,
+    monitor: u16,
     child: Child,
     stdin: ChildStdin,
     lines: Receiver<Line>,
@@ -32,9 +39,14 @@ pub(crate) struct Line {
     pub(crate) text: String,
 }
 
-impl Console {
+impl Guest {
     /// Starts a machine whose serial line is its stdin and stdout.
-    pub(crate) fn spawn(name: String, mut command: Command, reaper: &Reaper, verbose: bool) -> Result<Self> {
+    pub(super) fn spawn(
+        machine: &Machine,
+        mut command: Command,
+        reaper: &Reaper,
+        verbose: bool,
+    ) -> Result<Self> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command
             .spawn()
@@ -44,7 +56,7 @@ impl Console {
             return Err(Failure::new("the guest has no serial line"));
         };
         let (send, lines) = mpsc::channel();
-        let label: String = name.clone();
+        let label = machine.name.clone();
         std::thread::spawn(move || {
             let lines = BufReader::new(screen).split(b'\n').map_while(std::io::Result::ok);
             for line in lines.chain([OFF.into()]) {
@@ -59,7 +71,9 @@ impl Console {
             }
         });
         Ok(Self {
-            name,
+            node: machine.node,
+            name: machine.name.clone(),
+            monitor: machine.monitor,
             child,
             stdin,
             lines,
@@ -70,8 +84,28 @@ impl Console {
     }
 
     /// Cuts the power. [`OFF`] follows when all processes of the machine have exited.
-    pub(crate) fn kill(&mut self) -> Result<()> {
+    pub(super) fn kill(&mut self) -> Result<()> {
         self.child.kill().during(format!("killing guest {}", self.name))
+    }
+
+    /// Sends a QEMU monitor command: `stop` freezes the machine, `cont` resumes it, `quit` switches it off,
+    /// and `set_link NAME off` cuts a link.
+    pub(crate) fn send_command(&self, command: &str) -> Result<()> {
+        let sent = TcpStream::connect(("127.0.0.1", self.monitor)).and_then(|stream| {
+            stream.set_read_timeout(Some(TEST_TIMEOUT))?;
+            monitor::send_command(stream, command)
+        });
+        sent.during(format!(
+            "sending to the monitor of guest {}: {command}",
+            self.name
+        ))
+    }
+
+    /// Starts `ostrakon` in the background, as a voter with the guest's address.
+    pub(crate) fn start(&mut self, arguments: &str) -> Result<()> {
+        let (command, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
+        let ip = self.node.ip();
+        self.send_line(&format!("ostrakon {command} --server-addr {ip}:7000 {rest} &"))
     }
 
     /// Types a line into the guest's shell.
@@ -97,6 +131,13 @@ impl Console {
         })
     }
 
+    /// Whether [`OFF`] was waited for. A guest that crashed does not count, so the checks do not skip it.
+    pub(super) fn was_switched_off(&self) -> bool {
+        self.printed[..self.cursor]
+            .last()
+            .is_some_and(|line| line.text == OFF)
+    }
+
     /// Whether the machine had ended before this time.
     pub(crate) fn was_off_before(&mut self, time: Instant) -> bool {
         self.output_lines()
@@ -112,6 +153,10 @@ impl Console {
 
     /// Waits for the next line that contains `pattern`.
     pub(crate) fn wait(&mut self, pattern: &str) -> Result<Line> {
+        self.wait_at_most(TEST_TIMEOUT, pattern)
+    }
+
+    pub(super) fn wait_at_most(&mut self, limit: Duration, pattern: &str) -> Result<Line> {
         let started_at = Instant::now();
         loop {
             let cursor = self.cursor;
@@ -123,7 +168,7 @@ impl Console {
                 return Ok(self.printed[self.cursor - 1].clone());
             }
             let off = self.printed.last().is_some_and(|line| line.text == OFF);
-            if off || started_at.elapsed() > TEST_TIMEOUT {
+            if off || started_at.elapsed() > limit {
                 let last: Vec<_> = self
                     .printed
                     .iter()
@@ -142,7 +187,7 @@ impl Console {
     }
 }
 
-impl Drop for Console {
+impl Drop for Guest {
     fn drop(&mut self) {
         self.reaper.forget(self.child.id());
         let _ = self.child.kill();
