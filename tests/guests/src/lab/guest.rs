@@ -52,9 +52,8 @@ impl Guest {
             .spawn()
             .during(format!("starting {}", command.get_program().display()))?;
         reaper.watch(child.id())?;
-        let (Some(stdin), Some(screen)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(Failure::new("the guest has no serial line"));
-        };
+        let stdin = child.stdin.take().expect("a pipe");
+        let screen = child.stdout.take().expect("a pipe");
         let (send, lines) = mpsc::channel();
         let label = machine.name.clone();
         std::thread::spawn(move || {

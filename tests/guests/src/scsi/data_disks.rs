@@ -257,7 +257,10 @@ fn prepare(lab: &mut Lab, command: &str) -> Result<()> {
             .args(options)
             .arg(lab.storage.disk("data")),
     )?;
-    lab.guests.iter_mut().try_for_each(|guest| guest.run_ok(command))
+    for guest in &mut lab.guests {
+        guest.run_ok(command)?;
+    }
+    Ok(())
 }
 
 /// Makes the second host the target. The WWID of the volume names this company.

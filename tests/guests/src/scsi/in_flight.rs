@@ -1,6 +1,6 @@
 //! A request to the data disk is still in flight when the leader changes. No process waits for it.
 
-use ostrakon_harness::failure::{Result, ensure};
+use ostrakon_harness::failure::{Failure, Result, ensure};
 
 use super::Lab;
 use super::scenarios::{AGENT, NO_PINGS, report_records};
@@ -68,7 +68,7 @@ fn leave(lab: &mut Lab, repair: &str) -> Result<()> {
             "{repair}; dd if=/dev/sdb of=/dev/null iflag=direct count=1; sleep 2"
         ))?;
         report_records(lab, "data")?;
-        return ensure(false, || "host 1 was not fenced".to_owned());
+        return Err(Failure::new("host 1 was not fenced"));
     }
     first.wait("may still have a write")?;
     first.wait(OFF)?;

@@ -103,9 +103,10 @@ impl Target {
              EXPORT {{ Export_Id = 1; Path = {nas:?}; Pseudo = /nas; Access_Type = RW; Squash = None; SecType = sys; \
              FSAL {{ Name = VFS; }} }}\n"
         );
-        let made = [&nas, &state].into_iter().try_for_each(std::fs::create_dir);
-        made.and_then(|()| std::fs::write(&config, text))
-            .during("preparing the NFS server")?;
+        for dir in [&nas, &state] {
+            std::fs::create_dir(dir).during("preparing the NFS server")?;
+        }
+        std::fs::write(&config, text).during("preparing the NFS server")?;
         let mut server = Command::new(NFS_SERVER);
         server
             .args(["-F", "-f"])

@@ -33,7 +33,7 @@ impl Cluster {
         for node in Node::ALL {
             lab.run_ok(node, "sync")?;
         }
-        let writers: Vec<Writer> = endpoints.iter().copied().map(Writer::start).collect();
+        let writers = endpoints.iter().copied().map(Writer::start).collect();
         let mut cluster = Self { lab, name, writers };
         cluster.wait_until_healthy("the setup")?;
         Ok(cluster)
@@ -57,9 +57,10 @@ impl Cluster {
         self.wait_for_writes(RECOVERY_LIMIT, event)?;
         let command = format!("ostrakon status {} --require-successor", self.name);
         within(RECOVERY_LIMIT, &format!("a successor after {event}"), || {
-            Node::HOSTS
-                .into_iter()
-                .try_for_each(|host| self.lab.run_ok(host, &command).map(drop))
+            for host in Node::HOSTS {
+                self.lab.run_ok(host, &command)?;
+            }
+            Ok(())
         })?;
         self.verify(format!("healthy {:.0?} after {event}", started_at.elapsed()))
     }
