@@ -87,6 +87,13 @@ impl Guest {
         self.child.kill().during(format!("killing guest {}", self.name))
     }
 
+    /// Ends the process, and waits until it has released its disk and its ports.
+    pub(super) fn reap(&mut self) {
+        self.reaper.forget(self.child.id());
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
     /// Sends a QEMU monitor command: `stop` freezes the machine, `cont` resumes it, `quit` switches it off,
     /// and `set_link NAME off` cuts a link.
     pub(crate) fn send_command(&self, command: &str) -> Result<()> {
@@ -188,8 +195,6 @@ impl Guest {
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        self.reaper.forget(self.child.id());
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.reap();
     }
 }

@@ -101,6 +101,7 @@ impl<const N: usize, Storage> Lab<N, Storage> {
     pub(crate) fn power_on_again(&mut self, node: Node) -> Result<()> {
         self.log(format!("{node} boots"));
         let guest = &mut self.guests[node.index()];
+        guest.reap();
         self.printed.extend_from_slice(guest.output_lines());
         *guest = spawn(
             &self.setup,
