@@ -2,7 +2,7 @@
 
 use super::bytes::{Input, Output};
 use super::extension::{Extension, split_precondition};
-use super::list::{Element, Limits, List};
+use super::list::{Limits, List};
 use super::request::{Compare, Control, Keys, LeaseId, Op, TXN, WATCH, Watch};
 use crate::format::ids::Rid;
 use crate::store::limits::{Format, KEY_BYTES_MAX, LARGE_KEY_BYTES_MAX, SERVES_LARGE};
