@@ -242,14 +242,11 @@ mod tests {
         for length in [0, 1, PAYLOAD_BYTES_MAX - 9, PAYLOAD_BYTES_MAX, 128 << 12] {
             let sent = [b'a', b'b'].map(|letter| vec![letter; length]);
             for bytes in sent.clone() {
-                let ticket = None;
-                let first = 0;
-                let is_on_witness = false;
                 caller.send(&Message(Body::ShadowWrite(ShadowWrite {
-                    ticket,
-                    first,
+                    ticket: None,
+                    first: 0,
                     bytes,
-                    is_on_witness,
+                    is_on_witness: false,
                 })));
             }
             let wire = deliver(&mut caller, &mut listener).unwrap();

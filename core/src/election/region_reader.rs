@@ -380,10 +380,10 @@ mod tests {
                 .request(Instant(0), id, REGION_BLOCKS)
                 .expect("more is due");
             assert_eq!(collect.completed(id), Some((first, count)));
-            if !(first..first + count).contains(&bad) {
-            } else if count > 1 {
+            let has_failed = (first..first + count).contains(&bad);
+            if has_failed && count > 1 {
                 collect.bisect(first, count);
-            } else {
+            } else if has_failed {
                 collect.suspects = 0;
                 collect.bad.set(bad, true);
             }

@@ -133,8 +133,11 @@ impl Elector {
         if let (None, Some(ballot)) = (self.leading, election.elected()) {
             election.set_server_off(now, false);
             let role = PlatformRole::Idle;
-            let ends = false;
-            self.leading = Some(LeaderState { ballot, role, ends });
+            self.leading = Some(LeaderState {
+                ballot,
+                role,
+                ends: false,
+            });
         }
         let Some(leading) = &mut self.leading else { return };
         if election.elected() == Some(leading.ballot) {

@@ -259,8 +259,11 @@ impl<M: StoreMemory> Store<M> {
             *written += u64::from(issued.count);
             if let Some(error) = outcome.write_error() {
                 let first = BlockNo(growth.site.first.0 + issued.first);
-                let write = true;
-                run.handle_event(DiskEvent::Failed(Fault::Disk { first, write, error }));
+                run.handle_event(DiskEvent::Failed(Fault::Disk {
+                    first,
+                    write: true,
+                    error,
+                }));
             }
         } else if let Some((copy, action)) = growth.label {
             let mut expected: Block = [0; _];

@@ -198,9 +198,12 @@ enum Lifecycle {
 
 /// The fault with which a leader steps down, in case another host can read this block.
 const fn unreadable(first: BlockNo) -> Fault {
-    let write = false;
     let error = DiskError::Medium;
-    Fault::Disk { first, write, error }
+    Fault::Disk {
+        first,
+        write: false,
+        error,
+    }
 }
 
 /// The server side of the store. It runs while its mount leads a volume that has a store.

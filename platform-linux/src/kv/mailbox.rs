@@ -134,10 +134,12 @@ mod tests {
         mailbox.deliver(&mut vec![Part::Through(2)], Some(ResponseEnd::Abandoned));
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
         for part in [Part::Through(1), Part::Through(2)] {
-            let has_caught_up = false;
             assert_eq!(
                 mailbox.take(&reader),
-                Poll::Ready(Delivery::Part { part, has_caught_up })
+                Poll::Ready(Delivery::Part {
+                    part,
+                    has_caught_up: false
+                })
             );
         }
         assert_eq!(

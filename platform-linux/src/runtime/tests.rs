@@ -171,10 +171,9 @@ fn process_identity_includes_start_time() {
         .is_there(),
         "another process with its number"
     );
-    let same_namespace = false;
     assert!(
         !Holder {
-            same_namespace,
+            same_namespace: false,
             ..holder
         }
         .is_there()

@@ -103,8 +103,10 @@ impl Client {
     /// Sends the metadata `hasleader` with each later call.
     #[must_use]
     pub fn needing_leader(self) -> Self {
-        let needs_leader = true;
-        Self { needs_leader, ..self }
+        Self {
+            needs_leader: true,
+            ..self
+        }
     }
 
     /// Lets the connection send what is queued, without waiting for the server.

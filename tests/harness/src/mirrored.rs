@@ -71,8 +71,11 @@ impl Mirrored {
                 Some(lan) => [lan.addr(host), lan.addr(host), (Ipv4Addr::LOCALHOST, 2379).into()],
                 None => [cluster.free_addr()?, cluster.free_addr()?, cluster.free_addr()?],
             };
-            let node = None;
-            Ok(Host { voter, clients, node })
+            Ok(Host {
+                voter,
+                clients,
+                node: None,
+            })
         };
         Ok(Self {
             hosts: (0..=VOTERS).map(host).collect::<Result<_>>()?,

@@ -359,8 +359,10 @@ impl World {
     }
 
     pub(crate) fn replace_replica(&mut self, host: usize, replica: Disk) {
-        let loses_power = true;
-        self.inject(Fault::Crash { host, loses_power });
+        self.inject(Fault::Crash {
+            host,
+            loses_power: true,
+        });
         self.hosts[host].replica = replica;
         self.schedule(50 * MS, SimEvent::Start(host));
     }

@@ -69,10 +69,9 @@ pub(crate) fn first_replica(witness: WitnessId, grows: bool) -> Disk {
     let Ok(()) = store.lay_out(&mut [0; BLOCK_BYTES], |at, bytes| put(&mut disk, at, bytes));
     let codec = tools::Codec::of_layout(&state, CODEC.checksum, layout).expect("it fits");
     for turn in 0..TURNS {
-        let number = 0;
         let host = Some(blocks::holder(SeatNumber::ALL[(turn / SEAT_TURNS) as usize]));
         for at in tools::Codec::seat_marker_blocks(turn) {
-            let (at, block) = codec.seat_marker(at, Marker { number, host });
+            let (at, block) = codec.seat_marker(at, Marker { number: 0, host });
             disk.write(state.geometry.reserved.0 + at, &block, true);
         }
     }

@@ -121,11 +121,9 @@ impl Scenario {
 
     /// Gives the volume a store, and no fence.
     pub const fn seats(mut self) -> Self {
-        let hangs_ppm = 0;
-        let duplicates_ppm = 0;
         self.options.silence = Silence::Seats(super::seats::OverdueProfile {
-            hangs_ppm,
-            duplicates_ppm,
+            hangs_ppm: 0,
+            duplicates_ppm: 0,
         });
         self.store()
     }

@@ -123,10 +123,9 @@ pub(super) fn assign_seats(state: &SuperBlock, bytes: &mut [u8]) {
         bytes[state.geometry.reserved.0 as usize * BLOCK_BYTES..].as_chunks_mut::<BLOCK_BYTES>();
     let (codec, _) = Codec::of_label(state, checksum, &blocks[0], 0).expect("the volume has a store");
     for turn in 0..2 * SEAT_TURNS {
-        let number = 0;
         let host = Some(holder((turn / SEAT_TURNS) as usize));
         for at in Codec::seat_marker_blocks(turn) {
-            (_, blocks[at as usize]) = codec.seat_marker(at, Marker { number, host });
+            (_, blocks[at as usize]) = codec.seat_marker(at, Marker { number: 0, host });
         }
     }
 }

@@ -23,10 +23,9 @@ pub fn codec(state: &SuperBlock, device: &mut Device) -> Codec {
 pub(crate) fn assign_seats(state: &SuperBlock, device: &mut Device) {
     let codec = codec(state, device);
     for block_set in 0..TURNS {
-        let number = 0;
         let host = Some(holder(SeatNumber::ALL[(block_set / SEAT_TURNS) as usize]));
         for at in Codec::seat_marker_blocks(block_set) {
-            *device.block(at) = codec.seat_marker(at, Marker { number, host }).1.to_vec();
+            *device.block(at) = codec.seat_marker(at, Marker { number: 0, host }).1.to_vec();
         }
     }
 }

@@ -97,12 +97,15 @@ impl Jobs {
             relation,
             field,
         });
-        let previous = false;
         job.start_write(&Request::Txn {
             compares: compare.as_slice(),
-            then: &[value.map_or(Op::Delete { keys, previous }, |value| {
-                Op::put(keys.start(), value)
-            })],
+            then: &[value.map_or(
+                Op::Delete {
+                    keys,
+                    previous: false,
+                },
+                |value| Op::put(keys.start(), value),
+            )],
             otherwise: &[],
         });
     }

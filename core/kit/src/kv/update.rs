@@ -121,7 +121,7 @@ impl Update for PutIfChanged<'_> {
     fn begin(&self, jobs: &mut Jobs) {
         let job = &mut jobs.lanes[CALL];
         let is_equal: Option<Compare<'_>> = Step::IfEqual(self.0, self.1).condition();
-        let compare: Request<'_> = Request::Txn {
+        let compare = Request::Txn {
             compares: is_equal.as_slice(),
             then: &[],
             otherwise: &[],

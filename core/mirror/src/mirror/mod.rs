@@ -237,7 +237,7 @@ impl Mirror {
                 }
             }
             (Body::Command(session, Command::End), _) => {
-                _ = self.pending_session.take_if(|(open, _)| *open == session);
+                self.pending_session.take_if(|(open, _)| *open == session);
             }
             // The rest belongs to a session that has ended here.
             (Body::Status(..) | Body::Command(..) | Body::Reply(..), _) => {}

@@ -68,8 +68,10 @@ impl ChangeFilter {
                 .number(row)
                 .is_none_or(|(revision, _)| revision <= up_to)
         };
-        let has_history = data.counters.swept <= above;
-        for _ in (0..LEAVES_MAX).take_while(|_| has_history) {
+        if data.counters.swept > above {
+            return None;
+        }
+        for _ in 0..LEAVES_MAX {
             let scanned = data.scan_while(&mut cursor, is_within, |row, _| {
                 filter.add(Stamp::of_history(row)?.1);
                 Some(Flow::Next)

@@ -320,8 +320,11 @@ fn limit(input: &mut Input<'_>, low: usize, high: usize) -> Option<u16> {
 fn write_layout(out: &mut Output<'_>, layout: Option<&Layout>) {
     out.u8(layout.is_some().into());
     if let Some(&layout) = layout {
-        let is_closed = false;
-        Label { layout, is_closed }.encode(out);
+        Label {
+            layout,
+            is_closed: false,
+        }
+        .encode(out);
     }
 }
 

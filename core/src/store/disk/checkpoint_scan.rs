@@ -164,8 +164,7 @@ impl LossScan {
                 let map = context.headers.read_map(bytes, at).map(|(name, _)| name);
                 if let Some(slot) = self.check_map(context, newest.name, slot, map, bytes.is_empty()) {
                     let [at, _] = context.layout.checkpoint_copies(slot);
-                    let content = None;
-                    return Some(Err(LostRoot { at, content }));
+                    return Some(Err(LostRoot { at, content: None }));
                 }
                 self.stage = match slot + 1 {
                     CHECKPOINT_SLOTS if self.successors == [None; TURNS as usize] => return Some(Ok(())),

@@ -46,9 +46,15 @@ impl Context {
     ) -> Option<Transfer> {
         let at = self.layout.labels().nth(copy)?;
         let layout = self.layout;
-        let is_closed = false;
-        self.headers
-            .write_label(out, at, Label { layout, is_closed }, reserved_blocks);
+        self.headers.write_label(
+            out,
+            at,
+            Label {
+                layout,
+                is_closed: false,
+            },
+            reserved_blocks,
+        );
         Some(transfer(action, at, 1))
     }
 }

@@ -291,13 +291,16 @@ impl Disk<'_> {
         };
         if let Some(error) = outcome.write_error() {
             let first = self.context.headers.block(at);
-            let write = true;
             // With a seat there is no retry: the leader stops, and waits out the failed write (F2).
             if purpose == Tag::EpochRecord && error != DiskError::TimedOut && self.context.seat.is_none() {
                 self.retry_epoch_record(now);
                 return Some(DiskEvent::Unwritable(first));
             }
-            return Some(DiskEvent::Failed(Fault::Disk { first, write, error }));
+            return Some(DiskEvent::Failed(Fault::Disk {
+                first,
+                write: true,
+                error,
+            }));
         }
         match purpose {
             Tag::Log => self.log.wrote(),

@@ -114,8 +114,15 @@ impl NewStore {
         let slot = Rules::ALL.slot(checkpoint.name.seq);
         let map = layout.map(block_set, slot);
         if layout.labels().any(|label| label == at) {
-            let is_closed = false;
-            headers.write_label(block, at, Label { layout, is_closed }, self.reserved_blocks);
+            headers.write_label(
+                block,
+                at,
+                Label {
+                    layout,
+                    is_closed: false,
+                },
+                self.reserved_blocks,
+            );
         } else if (EPOCH_RECORDS..CHECKPOINT_RECORDS).contains(&at) {
             headers.write_epoch_record(block, at, number);
         } else if layout.checkpoint_copies(block_set * SLOTS + slot).contains(&at) {

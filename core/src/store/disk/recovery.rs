@@ -256,9 +256,8 @@ impl Disk<'_> {
                 RecoveryStage::Checkpoints => {
                     if self.recovery.checkpoints.handle_block(context, at, bytes) {
                         return self.adopt_checkpoint(counters);
-                    } else {
-                        true
                     }
+                    true
                 }
                 RecoveryStage::LostCheckpoint(ref mut scan) => {
                     let verdict = scan.handle_block(context, &self.checkpoint.record, (at, bytes));

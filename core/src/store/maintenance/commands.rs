@@ -151,7 +151,7 @@ impl Commands {
 
     pub(super) fn end_stream(&mut self, seat: Seat) {
         for command in &mut self.all {
-            _ = command.seat.take_if(|own| *own == seat);
+            command.seat.take_if(|own| *own == seat);
         }
         self.drop_unreachable();
     }

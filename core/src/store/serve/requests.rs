@@ -50,9 +50,12 @@ impl RequestPool {
 
     /// First-fit allocation.
     pub(super) fn allocate(&mut self, length: usize) -> Option<Extent> {
+        if !self.is_open {
+            return None;
+        }
         let unit_bytes = self.unit_bytes();
         let mut offset = 0;
-        for unit in (0..UNITS_MAX).take_while(|_| self.is_open) {
+        for unit in 0..UNITS_MAX {
             let end = ((unit + 1) * unit_bytes).min(self.bytes);
             if self.used[unit / 8] & 1 << (unit % 8) != 0 {
                 offset = end;

@@ -263,13 +263,12 @@ impl<'a> Cache<'a> {
         }
         let frame = self.evict(true);
         let stage = LoadStage::Due;
-        let follower = None;
         self.enter(frame, link, State::Loading);
         let free = self.state.loads.iter_mut().find(|load| load.is_none());
         *free.expect("reads are counted") = Some(Load {
             frame,
             stage,
-            follower,
+            follower: None,
             failures: (0, 0),
         });
         self.state.loading += 1;

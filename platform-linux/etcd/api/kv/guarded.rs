@@ -52,11 +52,8 @@ pub(super) async fn run(caller: &Caller, txn: &Txn) -> Result<TxnResponse> {
             (Err(error), _) => return Err(error),
         };
         // etcd validates the puts in order, and then the ranges, so a missing lease takes precedence.
-        for id in plan
-            .leases()
-            .filter(|&id| id != LeaseId::NONE)
-            .collect::<Vec<_>>()
-        {
+        let leases: Vec<_> = plan.leases().filter(|&id| id != LeaseId::NONE).collect();
+        for id in leases {
             lease::demand_exists(caller, id).await?;
         }
         return Err(refusal);

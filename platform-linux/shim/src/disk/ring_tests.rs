@@ -56,7 +56,6 @@ fn job(first: u64, writes: bool) -> Job {
     let first = BlockNo(first);
     let count = 1;
     let limit = LIMIT;
-    let durable = true;
     let mut buffer = AlignedBuffer::blocks(1);
     buffer.bytes_mut().fill(u8::from(writes));
     Job {
@@ -67,7 +66,7 @@ fn job(first: u64, writes: bool) -> Job {
                 id,
                 first,
                 count,
-                durable,
+                durable: true,
                 limit,
             }
         } else {

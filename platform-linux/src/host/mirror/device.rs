@@ -59,8 +59,11 @@ impl BlockIo for LockedFile {
     fn plain(&self) -> Option<Plain<'_>> {
         let file = self.0.plain_file()?;
         let lock = self.0.as_fd();
-        let claim = None;
-        Some(Plain { file, lock, claim })
+        Some(Plain {
+            file,
+            lock,
+            claim: None,
+        })
     }
 }
 

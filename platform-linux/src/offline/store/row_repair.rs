@@ -120,7 +120,7 @@ pub(super) fn repair_rows(source: &Source<'_>, flaws: &[Flaw], draft: &mut Draft
         match row_repair.step(&mut rows, &mut candidates)? {
             Mended::More => {}
             Mended::LostValue if Tail::of(row_repair.row()).is_some() => {
-                _ = lost_tails.insert(row_repair.row().to_vec());
+                lost_tails.insert(row_repair.row().to_vec());
             }
             Mended::LostValue => losses.push(Loss::Value(row_repair.key().to_vec())),
             Mended::LostLeaseTime(lease) => losses.push(Loss::LeaseTime(lease)),

@@ -239,8 +239,10 @@ impl Round<'_> {
         if self.compacted == 0 {
             // Some watches begin just before and just after the compacted revision, so it must be known.
             let revision = self.random.now;
-            let physical = true;
-            self.send(&Request::Compact(Compact { revision, physical }))?;
+            self.send(&Request::Compact(Compact {
+                revision,
+                physical: true,
+            }))?;
             self.compacted = revision;
         }
         let watch = self.random.watch(self.compacted);

@@ -79,8 +79,7 @@ impl<const MAX: usize> Hasher for Bytes<MAX> {
 /// Hashes a value of at most `MAX` bytes.
 pub(super) fn hash<const MAX: usize>(value: &impl Hash) -> u64 {
     let bytes = [0; MAX];
-    let length = 0;
-    let mut hasher = Bytes { bytes, length };
+    let mut hasher = Bytes { bytes, length: 0 };
     value.hash(&mut hasher);
     hasher.finish()
 }

@@ -22,9 +22,14 @@ fn begin_deletion(world: &mut World, lease_ms: u64) -> (usize, LeaseId) {
     put_with(world, 0, b"alive", lease).unwrap();
     world.run_for(Duration::from_secs(10));
     let keys = Keys::Prefix(b"key");
-    let previous = false;
     (
-        world.begin(1, &Request::of(&[Op::Delete { keys, previous }])),
+        world.begin(
+            1,
+            &Request::of(&[Op::Delete {
+                keys,
+                previous: false,
+            }]),
+        ),
         lease,
     )
 }

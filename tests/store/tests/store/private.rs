@@ -48,8 +48,13 @@ fn private_value_is_not_listed_and_adds_no_revision() {
     let all = read_all(&mut world, 0, false);
     assert_eq!((all.outcome, all.lines.len()), (Some((revision, true)), 2));
     let keys = Keys::From(&[]);
-    let previous = false;
-    world.execute(0, &Request::of(&[Op::Delete { keys, previous }]));
+    world.execute(
+        0,
+        &Request::of(&[Op::Delete {
+            keys,
+            previous: false,
+        }]),
+    );
     assert_eq!(
         (get(&mut world, 0), get(&mut world, 1)),
         (b"secret".to_vec(), Vec::new())
@@ -128,9 +133,14 @@ fn store_guard_flag_rejects_legacy_clients_and_cancels_their_watches() {
     world.legacy_node = Some(1);
     let old_get = |world: &mut World| world.execute(1, &Request::of(&[Op::get(b"k")])).result.unwrap();
     let keys = Keys::One(b"other");
-    let from = 0;
-    let previous = false;
-    let watch = world.begin(1, &Request::Watch(Watch { keys, from, previous }));
+    let watch = world.begin(
+        1,
+        &Request::Watch(Watch {
+            keys,
+            from: 0,
+            previous: false,
+        }),
+    );
     assert_eq!(old_get(&mut world), Ok(()));
     extension(&mut world, Extension::Guard(true));
     world.run_for(Duration::from_millis(100));

@@ -21,7 +21,7 @@ pub fn now() -> Instant {
 /// Reboots if the strap is open, because two boards with the same slot could both lead.
 pub fn slot(mut strap: Peri<'_, impl Pin>) -> Slot {
     let levels = [Pull::Down, Pull::Up].map(|pull| {
-        let input: Input<'_> = Input::new(strap.reborrow(), pull);
+        let input = Input::new(strap.reborrow(), pull);
         block_for(PULL_SETTLE_TIME);
         input.is_high()
     });

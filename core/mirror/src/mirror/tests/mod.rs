@@ -170,11 +170,10 @@ fn scenario(rule: Rule) -> Option<Scenario> {
             )
         },
         Rule::Consent => |rules| {
-            let witness = None;
             let mut rig = Rig::new(
                 rules,
                 [Head {
-                    witness,
+                    witness: None,
                     ..header(Paired)
                 }; 2],
             );

@@ -114,11 +114,8 @@ pub(super) fn put_all(
     }
     loader.send(group)?;
     loader.drain()?;
-    for some in std::mem::take(&mut loader.leases)
-        .into_iter()
-        .collect::<Vec<_>>()
-        .chunks(GRANTS_AT_ONCE)
-    {
+    let leases: Vec<_> = std::mem::take(&mut loader.leases).into_iter().collect();
+    for some in leases.chunks(GRANTS_AT_ONCE) {
         loader.retry_if_full(|| grant(store, some))?;
     }
     Ok(loader.expired_keys)
@@ -235,14 +232,13 @@ fn grant(store: &Connection, leases: &[(LeaseId, u64)]) -> Result<(), Error> {
 }
 
 fn put(store: &Connection, compares: &[Compare<'_>], pairs: &[Pair], lease: LeaseId) -> Answer {
-    let previous = false;
     let puts: Vec<_> = pairs
         .iter()
         .map(|(key, value)| Op::Put {
             key,
             value,
             lease,
-            previous,
+            previous: false,
         })
         .collect();
     store.send(&Request::Txn {

@@ -112,7 +112,7 @@ impl<'de> Visitor<'de> for Objects<'_> {
             if name == ETCD_KEYS {
                 fields.next_value_seed(self.within(true))?;
             } else {
-                _ = object.insert(name, fields.next_value_seed(Shallow::OF_FIELD)?);
+                object.insert(name, fields.next_value_seed(Shallow::OF_FIELD)?);
             }
             if object.len() > FIELDS_MAX {
                 let why = format_args!(

@@ -73,8 +73,13 @@ impl Change {
             }
             Self::Delete(from, below) => {
                 let keys = Keys::Between(from, below);
-                let previous = false;
-                world.begin(0, &Request::of(&[Op::Delete { keys, previous }]))
+                world.begin(
+                    0,
+                    &Request::of(&[Op::Delete {
+                        keys,
+                        previous: false,
+                    }]),
+                )
             }
             Self::Revoke(lease, _) => world.begin(0, &Request::Control(Control::Revoke(*lease))),
         }
