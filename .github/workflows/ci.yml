@@ -12,6 +12,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # The step `api` reads the released commit.
+          fetch-depth: 0 # The steps `api` and `guides` read the released commit.
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run

@@ -37,7 +37,8 @@ enum Lane {
     Main,
     /// Uses the CPU time that `Main` leaves. These steps share the directory of [`cargo_for_checks`].
     Lints,
-    /// Like `Lints`, with a build directory for each step. One compiler seldom keeps two cores busy.
+    /// Like `Lints`, but each step does its long builds in a directory of its own. One compiler seldom keeps
+    /// two cores busy.
     Builds,
 }
 
@@ -56,7 +57,7 @@ const STEPS: &[Step] = &[
     Step {
         name: "sources",
         lane: Lane::First,
-        about: "imports only from lower layers, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no open to-do",
+        about: "imports only from lower layers, no `unsafe` outside platform crates, no platform-dependent code in core, no file over 600 lines, no unusual idiom, no open to-do",
         run: sources::check,
     },
     Step {

@@ -78,8 +78,11 @@ fn open_task(name: &str, text: &str) -> Option<String> {
 fn unusual_idioms(name: &str, text: &str) -> Vec<String> {
     let mut violations = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        // In two parts, so that this file does not match itself.
-        if line.contains(concat!(".filter(", "|_|")) {
+        let ignores_item = |(_, rest): (&str, &str)| rest.trim_start_matches("move ").starts_with("|_|");
+        if [".filter(", ".take_if("]
+            .iter()
+            .any(|call| line.split_once(call).is_some_and(ignores_item))
+        {
             violations.push(format!(
                 "{name}:{number}: a filter ignores its item; use `if` or `then`"
             ));
