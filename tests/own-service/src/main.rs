@@ -70,7 +70,8 @@ fn run_client(device: &str) -> Result<ExitCode, Box<dyn std::error::Error>> {
 fn main() -> ExitCode {
     // Optional: a second process of this program then reports a leader's crash at once.
     ostrakon_linux::net::reporter::enable();
-    let result = match &std::env::args().collect::<Vec<_>>()[..] {
+    let arguments: Vec<_> = std::env::args().collect();
+    let result = match &arguments[..] {
         [_, role, options @ ..] if role == "voter" => Ok(run_voter(SPEC, Allocator, options)),
         [_, role, device] if role == "client" => run_client(device),
         _ => Err("usage: allocator voter DEVICE OPTIONS | allocator client DEVICE".into()),
