@@ -333,29 +333,6 @@ fn copy(mut shell: Command) -> Child {
 
 #[test]
 #[ignore = "needs root"]
-fn huge_mount_tables_do_not_delay_clean_stop() {
-    let Some(rig) = DiskRig::new("endless mount tables of other users") else {
-        return;
-    };
-    let users = [(); 4].map(|()| copy(Command::new("sh")));
-    let mut host = rig.host(
-        0,
-        AGENT,
-        "trap 'exit 0' TERM; echo runs >>$W; while :; do sleep 0.01; done",
-    );
-    rig.wait_for("runs");
-    host.signal(Signal::TERM);
-    let ended = host.wait("program_ended")["at_ms"].as_u64().unwrap();
-    let gone = host.wait("program_gone")["at_ms"].as_u64().unwrap();
-    for mut user in users {
-        user.kill().unwrap();
-        user.wait().unwrap();
-    }
-    assert!(gone - ended < 1000, "{} ms", gone - ended);
-}
-
-#[test]
-#[ignore = "needs root"]
 fn mount_in_copied_namespace_prevents_clean_stop() {
     let Some(rig) = DiskRig::new("a filesystem in a copied namespace") else {
         return;
@@ -533,4 +510,32 @@ fn filesystem_from_second_term_is_unmounted_after_kill() {
     again.wait("program_started");
     again.signal(Signal::TERM);
     assert_eq!(again.wait_exit().code(), Some(0));
+}
+
+/// This test limits a duration.
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root and an idle machine"]
+    fn huge_mount_tables_do_not_delay_clean_stop() {
+        let Some(rig) = DiskRig::new("endless mount tables of other users") else {
+            return;
+        };
+        let users = [(); 4].map(|()| copy(Command::new("sh")));
+        let mut host = rig.host(
+            0,
+            AGENT,
+            "trap 'exit 0' TERM; echo runs >>$W; while :; do sleep 0.01; done",
+        );
+        rig.wait_for("runs");
+        host.signal(Signal::TERM);
+        let ended = host.wait("program_ended")["at_ms"].as_u64().unwrap();
+        let gone = host.wait("program_gone")["at_ms"].as_u64().unwrap();
+        for mut user in users {
+            user.kill().unwrap();
+            user.wait().unwrap();
+        }
+        assert!(gone - ended < 1000, "{} ms", gone - ended);
+    }
 }
