@@ -52,7 +52,7 @@ use super::roster::{COMMANDS, Message, Role, Roster, Voter};
 use super::self_check::{SelfCheck, truncate_reason};
 use super::successors::SuccessorWatch;
 use super::{Member, MountId, SelfCheckFn, ServiceSnapshot, VoterMount};
-use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steer, Steering};
+use crate::host::{Fill, HostEvent, MirrorHealthChannel, Notice, Orders, Part, Steering};
 
 const NO_STORE_MEMORY: &str = "cannot allocate memory for the store. Raise the memory and locked-memory \
     limits, or lower --store-cache. This node keeps retrying";
