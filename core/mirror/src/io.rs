@@ -87,6 +87,16 @@ pub enum Device {
     Undo,
 }
 
+/// Tells the exports of different abandoned histories apart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ExportName {
+    /// The replica's last revision.
+    pub revision: u64,
+    /// Derived from its branch and its last log record.
+    pub id: u64,
+}
+
 /// A request to the platform.
 #[derive(Debug)]
 pub enum Output {
@@ -94,6 +104,9 @@ pub enum Output {
     Transfer(Device, DiskRequest, Vec<u8>),
     /// Close the replica, and reopen it once no earlier write can still reach the disk.
     Reopen,
+    /// Durably export the replica's keys, and then call [`Mirror::handle_exported`](crate::Mirror). The
+    /// store's blocks do not change meanwhile.
+    Export(ExportName),
     /// Connect to the peer, unless an attempt is in progress.
     Connect(SocketAddr),
     /// Close the link.

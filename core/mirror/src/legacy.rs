@@ -12,7 +12,7 @@ use ostrakon_core::store::SeatNumber;
 
 use crate::blocks::{Card, WitnessView};
 use crate::history::{History, Peer, Relation};
-use crate::rules::{GENERATIONS_PER_LEAP, Head, Rank, Rule, Rules, Standing, WitnessId};
+use crate::rules::{EPOCHS_PER_LEAP, GENERATIONS_PER_LEAP, Head, Rank, Rule, Rules, Standing, WitnessId};
 
 /// The witness id that marks a promoted replica. A standalone replica never uses its witness id.
 pub const PROMOTED: WitnessId = WitnessId::MAX;
@@ -44,6 +44,11 @@ impl Rules {
 /// Whether the peer's generation shows a promotion by release 0.6.0 that its header does not (C16).
 pub(crate) const fn is_leap_ahead(theirs: u64, ours: u64) -> bool {
     theirs.saturating_sub(ours) > GENERATIONS_PER_LEAP / 2
+}
+
+/// Whether the peer's epoch shows a promotion that this replica has missed (C21).
+pub(crate) const fn was_promoted_since(own: &Head, theirs: &Head) -> bool {
+    theirs.epoch.saturating_sub(own.epoch) >= EPOCHS_PER_LEAP
 }
 
 /// Whether a replica without a history is in split brain. `record` is the other seat's.

@@ -3,7 +3,7 @@
 //!
 //! A [`Mirror`] sits between a node's `Mount` and its disks, so that the store sees a single disk. It
 //! does no I/O, so Linux and the simulator run the same code. Numbers such as C3 name the safety rules C1
-//! to C18 of `docs/internals/two-copies.md`.
+//! to C21 of `docs/internals/two-copies.md`.
 //!
 //! This crate is a part of `ostrakon-linux`. Its interface may change in any release.
 //!
@@ -13,6 +13,7 @@
 //! | `leader`, `follower` | the two ends of a replication session |
 //! | `shadow` | a local copy of the election blocks, for use without the witness |
 //! | `replica` | the local disk, with its write-intent bitmap and undo file |
+//! | `export` | saving the writes that a promotion gave up |
 //! | `witness`, `link` | probing and claiming the witness; the connection to the peer |
 //! | [`blocks`], `message`, `tunnel` | disk formats, wire format and encryption |
 //! | `regions`, `version` | the bitmap's granularity; which of two blocks is newer |
@@ -36,6 +37,7 @@
 extern crate alloc;
 
 pub mod blocks;
+mod export;
 mod follower;
 pub mod history;
 mod io;
@@ -56,7 +58,7 @@ mod verdict;
 mod version;
 mod witness;
 
-pub use io::{Device, Output, Settings};
+pub use io::{Device, ExportName, Output, Settings};
 pub use message::Message;
 pub use mirror::Mirror;
 pub use report::{Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, Stall, WitnessTrouble};

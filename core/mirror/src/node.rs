@@ -9,12 +9,13 @@ use core::net::SocketAddr;
 use ostrakon_core::{Duration, Instant};
 
 use crate::blocks::other;
+use crate::export::Export;
 use crate::history::{Peer, Relation};
-use crate::io::Io;
+use crate::io::{ExportName, Io};
 use crate::legacy;
 use crate::link::Link;
 use crate::replica::Replica;
-use crate::report::{Degraded, Fallback, Obstacle, Redundancy, Report, WitnessTrouble};
+use crate::report::{Degraded, Fallback, Obstacle, Redundancy, ReplicaTrouble, Report, WitnessTrouble};
 use crate::rules::{Head, Rank, Rule, Standing};
 use crate::stall::ResyncFailures;
 use crate::verdict::Verdict;
@@ -31,6 +32,11 @@ pub(crate) struct Node {
     pub(crate) witness: Witness,
     pub(crate) link: Link,
     pub(crate) resync_failures: ResyncFailures,
+    pub(crate) export: Export,
+    /// Since when [`is_given_up`](Self::is_given_up) has held. No request completes meanwhile.
+    pub(crate) given_up_at: Option<Instant>,
+    /// This process has served from its replica since that was last out of date.
+    pub(crate) has_served: bool,
     /// This host is shutting down, and no longer waits for a resync.
     pub(crate) is_shutting_down: bool,
     /// The highest replica rank that this host has seen. An unmigrated replica yields to it (C18).
@@ -109,6 +115,39 @@ impl Node {
         }
         self.verdict()
             .is_split_after(was_split_brain && self.peer().is_none())
+    }
+
+    /// C17: whether this standalone replica knows that a promotion has replaced it, even if it has later writes.
+    pub(crate) fn is_given_up(&self) -> bool {
+        let (Some(Standing::Alone), Some(own)) = (self.replica.state(), self.replica.history()) else {
+            return false;
+        };
+        let verdict = self.verdict();
+        let rival = verdict.rival.or(self.replica.diverged_peer.as_ref());
+        verdict.is_superseded
+            || legacy::is_abandoned(own, &self.witness.view, self.io.settings.seat)
+            || self.io.rules().hold(Rule::KeepLeader) && rival.is_some_and(|rival| own.is_given_up_by(rival))
+    }
+
+    /// C19: whether the witness or the peer would have shown by now that this replica was replaced.
+    pub(crate) fn has_evidence(&self, header: &Head) -> bool {
+        let can_confirm = |id| self.witness.view.can_confirm(id, self.io.settings.seat, header);
+        let is_informed = self.witness.id().is_some_and(can_confirm) || self.peer().is_some();
+        is_informed && !self.is_given_up() && !self.is_split_brain() && !self.is_contested(header)
+    }
+
+    /// C21: the export that must precede a resync from the connected peer.
+    pub(crate) fn needed_export(&self) -> Option<ExportName> {
+        let header = self.replica.header()?;
+        let source = self.peer()?;
+        let own = self.replica.history();
+        let is_needed = self.io.rules().hold(Rule::ExportFirst)
+            && header.standing != Standing::Alone
+            && source.head.standing != Standing::Behind
+            && self.replica.fallback() == Fallback::Promotable
+            && source.discards(&header, own)
+            && source.may_overwrite(self.io.rules(), &header, own);
+        is_needed.then(|| self.replica.export_name(&header))
     }
 
     /// C18: this replica was promoted by an older release, and no later promotion is known to have
@@ -223,9 +262,12 @@ impl Node {
         match header.standing {
             _ if self.is_slower_than_peer() => Some(Obstacle::Copy),
             _ if self.needs_operator_choice() => Some(Obstacle::Split),
-            _ if !self.io.rules().may_lead(&header) => Some(Obstacle::Behind),
+            _ if !self.io.rules().may_lead(&header) || self.given_up_at.is_some() => Some(Obstacle::Behind),
             _ if self.is_contested(&header) => Some(Obstacle::Unconfirmed),
-            Standing::Alone => (!self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed),
+            Standing::Alone => {
+                let is_confirmed = self.replica.is_confirmed || !self.io.rules().hold(Rule::ConfirmStart);
+                (!is_confirmed || !self.witness.was_probed(now)).then_some(Obstacle::Unconfirmed)
+            }
             _ if self.could_consent(&header) => None,
             _ if self.witness.peer_claimed_epoch == Some(header.epoch) => Some(Obstacle::Outclaimed),
             _ if header.witness.is_none() => Some(Obstacle::NeedsPeer),
@@ -268,7 +310,7 @@ impl Node {
         Report {
             standing: header.map(|header| header.standing),
             replicas,
-            replica: self.replica.fault(),
+            replica: (self.replica.fault()).or(self.export.has_failed().then_some(ReplicaTrouble::Unsaved)),
             witness: self
                 .witness
                 .fault(now)

@@ -100,6 +100,8 @@ pub enum ReplicaTrouble {
     Slow,
     /// Its file was deleted or replaced.
     Vanished,
+    /// It has writes that a promotion gave up, and their export fails (C21).
+    Unsaved,
 }
 
 /// What is wrong with a witness.

@@ -2,17 +2,20 @@
 //!
 //! These blocks live on the witness. Each host keeps a *shadow* copy in memory and in its replica, and
 //! forwards its writes to the peer. While the witness is slow or failed for either host, both read their
-//! shadows. A switch looks like delayed writes, which an election without fencing tolerates. Safety does
-//! not depend on this module.
+//! shadows. A switch looks like delayed writes, which an election without fencing tolerates. The replicas'
+//! content does not depend on this module, but the leader that clients find does: see [`Sharing`].
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::ops::Range;
 
 use ostrakon_core::bounds::{BLOCK_BYTES, TRANSFER_BLOCKS_MAX};
 use ostrakon_core::format::SUPER_COPIES;
-use ostrakon_core::{BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId, NewVolume};
+use ostrakon_core::{
+    Ballot, BlockNo, DiskError, DiskOutcome, DiskRequest, Duration, Instant, IoId, NewVolume, SuperBlock,
+};
 
 use crate::blocks::{blocks_in, election, nth_block, place};
 use crate::io::{Device, Io, Settings};
@@ -27,6 +30,19 @@ use crate::witness::{SLOW_AFTER, Witness};
 /// area.
 const BLOCK_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const AREA_REFRESH_INTERVAL: Duration = Duration::from_secs(120);
+
+/// How far a host's election mixes with the other's. Hosts with diverged histories hold separate ones, so
+/// that neither deposes the other, or takes over its clients (C20).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Sharing {
+    Open,
+    /// Its standalone replica has served. It checks the other's history before it believes a successor.
+    Guarded,
+    /// It leads in split brain. It publishes its own blocks, and ignores all others.
+    Outbound,
+    /// It exchanges none.
+    Closed,
+}
 
 /// A `Mount` request that is in flight to the witness.
 #[derive(Debug)]
@@ -59,6 +75,11 @@ pub(crate) struct Shadow {
     witness: Option<WitnessId>,
     /// This host serves the store, and has sent its entire shadow to the peer.
     pub(crate) is_sent_to_peer: bool,
+    pub(crate) sharing: Sharing,
+    /// The peer's blocks that `sharing` has kept out so far.
+    withheld: BTreeMap<u64, Vec<u8>>,
+    /// The last successor on the witness for which a probe was started.
+    checked_successor: Option<Ballot>,
 }
 
 fn blocks_of(request: &DiskRequest) -> Range<u64> {
@@ -113,6 +134,9 @@ impl Shadow {
             is_witness_stale: false,
             witness: None,
             is_sent_to_peer: false,
+            sharing: Sharing::Open,
+            withheld: BTreeMap::new(),
+            checked_successor: None,
         }
     }
 
@@ -140,6 +164,58 @@ impl Shadow {
         for at in first..first + u64::from(blocks_in(bytes)) {
             self.changed_at[at as usize] = self.write_count;
             self.dirty_for_replica.insert(at);
+            self.withheld.remove(&at);
+        }
+    }
+
+    /// Whether blocks pass freely on the link. The peer's first status shows its history.
+    fn trusts_peer(&self, link: &Link) -> bool {
+        match self.sharing {
+            Sharing::Open => link.is_up(),
+            Sharing::Guarded => link.peer().is_some(),
+            Sharing::Outbound | Sharing::Closed => false,
+        }
+    }
+
+    /// For a guarded host and a superblock: the leader that it names, and how that compares with the shadow's.
+    fn compare_leader(&self, io: &Io, at: u64, block: &[u8]) -> Option<(Option<Ballot>, Ordering)> {
+        if self.sharing != Sharing::Guarded || !SUPER_COPIES.contains(&BlockNo(at)) {
+            return None;
+        }
+        let leader = |bytes: &[u8]| {
+            let state = SuperBlock::decode(bytes, BlockNo(at), None, io.settings.codec.checksum);
+            Some(state.ok()?.server)
+        };
+        let theirs = leader(block)?;
+        Some((theirs, theirs.cmp(&leader(nth_block(&self.bytes, at as usize))?)))
+    }
+
+    /// Takes a block that differs on the witness, if `sharing` allows that.
+    fn adopt_from_witness(&mut self, now: Instant, io: &Io, witness: &mut Witness, at: u64, block: &[u8]) {
+        match self.compare_leader(io, at, block) {
+            _ if matches!(self.sharing, Sharing::Outbound | Sharing::Closed)
+                || self.awaits_probe(witness) => {}
+            // An abandoned leader's write, which would send clients to it.
+            Some((_, Ordering::Less)) => _ = self.dirty_for_witness.insert(at),
+            Some((successor, Ordering::Greater)) if successor != self.checked_successor => {
+                (self.checked_successor, self.is_on_witness) = (successor, false);
+                witness.doubt(now);
+            }
+            _ => self.set(at, block),
+        }
+    }
+
+    const fn awaits_probe(&self, witness: &Witness) -> bool {
+        matches!(self.sharing, Sharing::Guarded) && witness.is_in_doubt()
+    }
+
+    fn adopt_from_peer(&mut self, io: &Io, at: u64, block: &[u8]) {
+        if matches!(self.compare_leader(io, at, block), Some((_, Ordering::Less))) {
+            // The peer and the witness get this host's superblock again.
+            self.is_sent_to_peer = false;
+            self.dirty_for_witness.insert(at);
+        } else {
+            self.set(at, block);
         }
     }
 
@@ -152,7 +228,7 @@ impl Shadow {
         bytes: &[u8],
     ) {
         let blocks = blocks_of(&request);
-        let is_on_witness = self.is_on_witness;
+        let is_on_witness = self.is_on_witness && self.sharing != Sharing::Closed;
         let transfer = match request {
             DiskRequest::Flush { .. } => is_on_witness.then(|| io.flush(Device::Witness)),
             _ if !Self::is_valid_range(io, &blocks) => {
@@ -181,7 +257,7 @@ impl Shadow {
                 if !is_on_witness {
                     self.dirty_for_witness.extend(blocks);
                 }
-                if link.is_up() {
+                if self.trusts_peer(link) || self.sharing == Sharing::Outbound && self.is_sent_to_peer {
                     let ticket = (!is_on_witness).then(|| io.ticket());
                     io.send(Body::ShadowWrite(ShadowWrite {
                         ticket,
@@ -251,7 +327,7 @@ impl Shadow {
                 let is_new = self.changed_at[at as usize] <= waiting.write_count
                     && nth_block(&self.bytes, at as usize) != block;
                 if is_new && !self.dirty_for_witness.contains(&at) && io.settings.is_intact(at, block) {
-                    self.set(at, block);
+                    self.adopt_from_witness(now, io, witness, at, block);
                 }
             }
         }
@@ -259,12 +335,17 @@ impl Shadow {
     }
 
     /// Applies a write that the peer has forwarded. Returns `None` on a protocol violation.
-    pub(crate) fn handle_peer_write(&mut self, io: &mut Io, write: &ShadowWrite) -> Option<()> {
+    pub(crate) fn handle_peer_write(&mut self, io: &mut Io, link: &Link, write: &ShadowWrite) -> Option<()> {
         let blocks = write.first..write.first.checked_add(blocks_in(&write.bytes).into())?;
         (Self::is_valid_range(io, &blocks) && write.bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(())?;
-        self.set(write.first, &write.bytes);
-        if !write.is_on_witness {
-            self.dirty_for_witness.extend(blocks);
+        for (at, block) in blocks.zip(write.bytes.chunks(BLOCK_BYTES)) {
+            if self.trusts_peer(link) {
+                self.adopt_from_peer(io, at, block);
+                self.dirty_for_witness
+                    .extend((!write.is_on_witness).then_some(at));
+            } else {
+                self.withheld.insert(at, block.to_vec());
+            }
         }
         write.ticket.inspect(|&ticket| io.send(Body::ShadowAck(ticket)));
         Some(())
@@ -278,6 +359,7 @@ impl Shadow {
 
     pub(crate) fn link_ended(&mut self, io: &mut Io) {
         self.is_sent_to_peer = false;
+        self.withheld.clear();
         for id in core::mem::take(&mut self.awaiting_peer).into_values() {
             io.complete(id, Ok(None));
         }
@@ -312,13 +394,13 @@ impl Shadow {
         for waiting in overdue.into_values() {
             self.fall_back(now, io, witness, &waiting);
         }
-        if is_serving && link.is_up() && !self.is_sent_to_peer {
-            self.send_to_peer(io);
-        }
-        self.is_sent_to_peer = is_serving && link.is_up();
+        self.poll_peer(io, link, is_serving);
         self.is_on_witness &= self.witness == witness.id();
         self.catch_up(io, witness, link, is_serving);
-        let is_usable = witness.is_usable(now) && link.peer().is_none_or(|peer| peer.can_use_witness);
+        let is_usable = witness.is_usable(now)
+            && link.peer().is_none_or(|peer| peer.can_use_witness)
+            && self.sharing != Sharing::Closed
+            && !self.awaits_probe(witness);
         // Requests return to the witness only after it has received the writes that it missed.
         let has_caught_up = self.dirty_for_witness.is_empty() && self.catching_up.is_none();
         self.is_on_witness =
@@ -329,6 +411,23 @@ impl Shadow {
         {
             replica.write_in_background(now, io, place(BlockNo(blocks.start)), self.get(&blocks));
         }
+    }
+
+    fn poll_peer(&mut self, io: &mut Io, link: &Link, is_serving: bool) {
+        if self.trusts_peer(link) {
+            for (at, block) in core::mem::take(&mut self.withheld) {
+                self.adopt_from_peer(io, at, &block);
+            }
+        }
+        let may_send = match self.sharing {
+            // A diverged leader of release 0.8.0 would take these blocks, and resign.
+            Sharing::Outbound => self.is_sent_to_peer || link.peer().is_some_and(|peer| !peer.is_serving),
+            _ => self.trusts_peer(link),
+        };
+        if is_serving && may_send && !self.is_sent_to_peer {
+            self.send_to_peer(io);
+        }
+        self.is_sent_to_peer = is_serving && may_send;
     }
 
     /// Sends the entire shadow to the peer.
@@ -354,7 +453,7 @@ impl Shadow {
         let is_isolated = !is_serving && !link.is_up() && !self.dirty_for_witness.is_empty();
         let is_new =
             core::mem::replace(&mut self.witness, witness.id()).is_some_and(|old| Some(old) != witness.id());
-        if witness.id().is_none() || is_new || is_isolated {
+        if witness.id().is_none() || is_new || is_isolated || self.sharing == Sharing::Closed {
             self.is_witness_stale = true;
             return self.dirty_for_witness.clear();
         }
@@ -362,6 +461,7 @@ impl Shadow {
             (self.dirty_for_witness, self.is_witness_stale) = (Self::all(io), false);
         }
         if self.catching_up.is_none()
+            && !self.awaits_probe(witness)
             && let Some(blocks) = take_run(&mut self.dirty_for_witness)
         {
             let first = place(BlockNo(blocks.start));

@@ -4,12 +4,13 @@
 //! Only the source's own history lets a resync begin. The witness can merely keep a replica from leading.
 
 use ostrakon_core::Duration;
+use ostrakon_core::format::ids::Term;
 use ostrakon_core::store::SeatNumber;
 
 use crate::blocks::{WitnessView, other};
 use crate::history::{BRANCH_LEASE, History, Peer, Relation};
 use crate::legacy;
-use crate::rules::{Head, Rule, Rules, Standing};
+use crate::rules::{Head, Rule, Rules, Standing, WitnessId};
 
 /// Allows for different clock rates on the two hosts.
 const WATCH_MARGIN: Duration = Duration::from_millis(500);
@@ -27,9 +28,25 @@ impl Peer<'_> {
     pub fn may_overwrite(&self, rules: Rules, header: &Head, own: Option<&History>) -> bool {
         own.is_none_or(|own| self.seen_from(rules, header, own) == Relation::Superseded)
     }
+
+    /// C21: whether that resync would destroy writes that a promotion gave up.
+    pub(crate) fn discards(&self, header: &Head, own: Option<&History>) -> bool {
+        match self.history.zip(own) {
+            Some((theirs, own)) => theirs.discards(own),
+            None => legacy::was_promoted_since(header, &self.head),
+        }
+    }
 }
 
 impl WitnessView {
+    /// C19: whether the witness `id` can confirm a standalone replica of `seat`. One that neither host has
+    /// used would show no promotion of the other replica.
+    pub fn can_confirm(&self, id: WitnessId, seat: SeatNumber, header: &Head) -> bool {
+        header.witness == Some(id)
+            || self.card(other(seat)).is_some()
+            || self.of(seat).is_some_and(|it| it.served.is_some())
+    }
+
     /// How long a promotion watches for this seat's voter (C17). `None` if its replica cannot serve.
     pub fn watch_time(&self, seat: SeatNumber) -> Option<Duration> {
         let record = self
@@ -77,6 +94,20 @@ impl WitnessView {
             epoch: rank.epoch,
             ..Head::default()
         })
+    }
+
+    /// C20: the term that a promoted leader exceeds, until the other replica is resynced or replaced.
+    pub fn pending_promotion(&self) -> Option<Term> {
+        let header = |epoch| Head {
+            epoch,
+            ..Head::default()
+        };
+        let promoted = header(self.newest()?.epoch);
+        let mut present = SeatNumber::ALL
+            .into_iter()
+            .filter_map(|seat| self.of(seat)?.present.as_ref());
+        (present.any(|it| legacy::was_promoted_since(&header(it.rank.epoch), &promoted)))
+            .then(|| Rules::ALL.term_floor(&promoted))
     }
 
     /// Whether the witness shows split brain that no promotion has resolved.

@@ -158,6 +158,14 @@ impl Election {
         self.voter.inputs.may_use_seat = true;
     }
 
+    /// Makes this voter's next ballot exceed `term`. Does nothing while it has one.
+    #[cfg(all(feature = "store", feature = "voter"))]
+    pub(crate) fn raise_term(&mut self, term: crate::format::ids::Term) {
+        if self.own().is_none() && self.voter.published.term < term {
+            (self.voter.published.term, self.voter.published.voted) = (term, None);
+        }
+    }
+
     /// Declares that leaders write a heartbeat. A candidate gives up when the heartbeat resumes, so it
     /// need not ring the doorbell for its predecessors. A failed ring would block its writes for W.
     pub(crate) const fn rely_on_heartbeat(&mut self) {

@@ -5,6 +5,7 @@
 //! there is no server, so this needs no deadline.
 
 use super::Mount;
+use crate::format::ids::Term;
 use crate::platform::time::Instant;
 use crate::server::Memory;
 use crate::server::service::Service;
@@ -14,6 +15,20 @@ impl<M: Memory, S: Service> Mount<M, S> {
     /// earlier mount with this seat can land, as after its clean end.
     pub fn skip_seat_wait(&mut self) {
         self.seat_quiet_at = self.seat_quiet_at.map(|_| Instant(0));
+    }
+
+    /// For the mirror: makes this voter's next ballot exceed `term`, which a lost replica may have used.
+    #[doc(hidden)]
+    pub fn raise_term(&mut self, term: Term) {
+        if let Some(election) = &mut self.election {
+            election.raise_term(term);
+        }
+    }
+
+    /// For the mirror's clients: when the server last responded.
+    #[doc(hidden)]
+    pub const fn last_response_at(&self) -> Instant {
+        self.client.heard()
     }
 
     pub(super) fn use_seat_when_quiet(&mut self, now: Instant) {

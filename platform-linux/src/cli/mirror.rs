@@ -12,7 +12,7 @@ use super::show::print_line;
 use super::size::parse_size;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
-use crate::offline::mirror::{self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Promotion};
+use crate::offline::mirror::{self, CreateOptions, ERASE_REPLICA, Location, MirrorError, Outcome, Promotion};
 use crate::offline::witness;
 use crate::placement::roster::sends_challenge;
 use crate::setup::recovery::leaderless_advice;
@@ -75,8 +75,10 @@ pub(super) enum Command {
     /// Writes that only the other replica has are permanently lost. The revision jumps by at least a billion,
     /// so that no fencing token is issued twice, and all watches restart. The command first monitors the
     /// witness for a few seconds, and fails if the other voter is running. If the other replica returns, it
-    /// is overwritten. But if it has served since, or the witness had no record of it, the hosts report split
-    /// brain instead.
+    /// is exported and then overwritten. But if it has served since, or the witness had no record of it, the
+    /// hosts report split brain instead.
+    ///
+    /// The command also lets a standalone replica start once without the witness and the other host.
     Promote {
         #[command(flatten)]
         paths: Paths,
@@ -160,8 +162,9 @@ impl Paths {
         )];
         lines.extend(done.abandoned_revision.map(|revision| {
             format!(
-                "The other replica will be overwritten when it reconnects, unless it serves again first. It \
-                 was last seen at revision {revision}, and may have acknowledged later writes"
+                "The other replica will be overwritten when it reconnects, unless it serves again first. A \
+                 host of release 0.9.0 or later first exports its keys. That replica was last seen at \
+                 revision {revision}, and may have acknowledged later writes"
             )
         }));
         lines.extend((!done.had_witness).then(|| format!(
@@ -172,13 +175,14 @@ impl Paths {
         lines.push(if done.was_informed {
             String::from(
                 "Note: revisions may go backwards if the witness was restored from a backup, or has \
-                missed a promotion",
+                missed a promotion or an import",
             )
         } else {
             format!(
                 "Warning: no witness shows whether the other replica has served standalone or was promoted \
-                 earlier. If so, revisions may go backwards, and the hosts report split brain when they \
-                 reconnect. To avoid split brain, erase the other host's replica before its voter starts: on \
+                 earlier. Revisions then keep rising only if this host's clock is right, and \
+                 after such a promotion they and the terms may go backwards. In both cases the hosts report \
+                 split brain when they reconnect. To avoid split brain, erase the other host's replica before its voter starts: on \
                  that host, run {ERASE_REPLICA}. Writes that only that replica has are then lost"
             )
         });
@@ -285,8 +289,17 @@ fn execute(command: &Command) -> Result<String, MirrorError> {
         }
         Command::Promote { paths, accept_loss } => {
             paths.refuse_leader()?;
-            mirror::promote(&paths.witness, &paths.copy, *accept_loss, &mut write_durably)
-                .map(|done| paths.describe(done))
+            let outcome = mirror::promote(&paths.witness, &paths.copy, *accept_loss, &mut write_durably)?;
+            Ok(match outcome {
+                Outcome::Promoted(done) => paths.describe(done),
+                Outcome::Confirmed(revision) => format!(
+                    "{} is already the only up-to-date replica, as far as this host can tell, and stays at \
+                     revision {revision}. Start its voter: its next start needs neither the witness nor the \
+                     other host. If the other replica was promoted and the witness has no record of that, \
+                     revisions can go backwards, and the hosts report split brain when they reconnect",
+                    paths.copy.display()
+                ),
+            })
         }
     }
 }

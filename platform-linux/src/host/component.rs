@@ -120,6 +120,8 @@ pub struct Copies {
     pub obstacle: Option<String>,
     /// Why a replica cannot be promoted while it is being resynced, and the remedy.
     pub resync_risk: Option<String>,
+    /// The files in which this host has saved writes that a promotion gave up, the newest first.
+    pub exports: Vec<String>,
 }
 
 impl Copies {
@@ -130,6 +132,15 @@ impl Copies {
     /// Continues a sentence on the permanent loss of the other host.
     pub(crate) const PROMOTE: &str = "keep that host off, stop the surviving voter, and run `ostrakon mirror \
         promote NAME --accept-loss` on its host. This discards the writes that only the lost replica has";
+
+    /// A sentence for each of the [`exports`](Self::exports).
+    pub(crate) fn describe_exports(&self) -> impl Iterator<Item = String> {
+        (self.exports.iter()).map(|path| {
+            format!(
+                "The keys that a promotion gave up are saved in {path}. Delete it when you no longer need it"
+            )
+        })
+    }
 
     /// A copy with rounded counters, for deciding whether a change is worth a log line.
     pub(crate) fn coarse(&self) -> Self {

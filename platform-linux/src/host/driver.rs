@@ -197,8 +197,10 @@ impl<S: Service> Host<S> {
             claim,
             guard: guard.clone(),
         });
-        let io: Arc<dyn BlockIo> = match device.device.mirrored() {
-            Some(volume) => Arc::new(SuperblockFinder::of(device.device.path(), volume)),
+        let finder =
+            (device.device.mirrored()).map(|id| Arc::new(SuperblockFinder::of(device.device.path(), id)));
+        let io: Arc<dyn BlockIo> = match &finder {
+            Some(finder) => finder.clone(),
             None => device.clone(),
         };
         let mut pool = Pool::start(io, config.transfer_blocks, Arc::clone(&wake)).map_err(StartError)?;
@@ -214,6 +216,7 @@ impl<S: Service> Host<S> {
             net: Net::new(registry),
             pool,
             mirror: None,
+            finder,
             wake: Arc::clone(&wake),
             leaderless_since: None,
             message: vec![0; MESSAGE_BYTES_MAX].into(),
@@ -500,6 +503,8 @@ impl<'a> Driver<'a> {
         let steered_at = self.run_extension(steer, mount);
         if let Some(mirror) = &mut self.system.mirror {
             mirror.turn(mount);
+        } else if let (Some(finder), Some((leader, _))) = (&self.system.finder, mount.connected_to()) {
+            finder.follow(leader, mount.last_response_at());
         }
         if let Some(how) = self.system.ended(mount.has_ended()) {
             self.guard(mount.writes_until(clock::now()).map(|(_, until)| until));

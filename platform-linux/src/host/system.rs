@@ -18,7 +18,7 @@ use ostrakon_core::server::Memory;
 use ostrakon_core::server::service::Service;
 
 use super::leader_tasks::{LeaderTasks, MountRequest};
-use super::mirror::{MirrorDriver, Wake};
+use super::mirror::{MirrorDriver, SuperblockFinder, Wake};
 use super::rejoin::Rejoin;
 use super::waits::WaitReporter;
 use super::{Guard, HostEvent, Notice, Order, Orders};
@@ -97,6 +97,8 @@ pub(super) struct System {
     pub(super) poll: Poll,
     pub(super) net: Net,
     pub(super) pool: Pool,
+    /// What `pool` reads for a client of a replicated volume.
+    pub(super) finder: Option<Arc<SuperblockFinder>>,
     /// Replaces `pool` for a voter with a replica.
     pub(super) mirror: Option<MirrorDriver>,
     /// Since when that voter has been trying to leave while it has no leader and cannot lead itself.

@@ -59,7 +59,7 @@ pub use requests::Outcome;
 
 /// The private value (store metadata outside the key space) that holds the etcd gateway's users. Backups
 /// include only this slot.
-pub const USERS_SLOT: u8 = 0;
+pub const USERS_SLOT: u8 = crate::offline::archive::USERS_SLOT;
 
 /// The private value that holds the etcd gateway's token signing key. Clearing it invalidates all tokens.
 pub const TOKENS_SLOT: u8 = 2;

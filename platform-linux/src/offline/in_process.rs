@@ -49,10 +49,15 @@ fn with_write_limit<T, E: Display>(
 }
 
 /// `ostrakon mirror promote --accept-loss`. Returns the store's revision before and after the promotion,
-/// which skips ahead so that it does not reuse the abandoned replica's revisions.
+/// which skips ahead so that it does not reuse the abandoned replica's revisions. They are equal if the
+/// replica needed no promotion.
 pub fn promote(witness: &Path, replica: &Path, limit: WriteLimit) -> Result<[u64; 2], Failure> {
-    with_write_limit(limit, |write| mirror::promote_stopped(witness, replica, write))
-        .map(|done| done.revisions)
+    with_write_limit(limit, |write| mirror::promote_stopped(witness, replica, write)).map(|outcome| {
+        match outcome {
+            mirror::Outcome::Promoted(done) => done.revisions,
+            mirror::Outcome::Confirmed(revision) => [revision; 2],
+        }
+    })
 }
 
 /// `ostrakon upgrade --copy`, which upgrades a replica's store format. Returns whether there was anything

@@ -2,6 +2,7 @@
 //! cluster. The `ostrakon` commands and a node's startup checks use them.
 //!
 //! - [`Volume`]: an open device and its superblock.
+//! - `archive`: the format of an export.
 //! - [`content`]: checks whether a device is blank.
 //! - [`format`](mod@format): creates a volume.
 //! - [`change`]: changes the quorum count.
@@ -16,6 +17,7 @@
 //!   hang.
 
 pub(crate) mod allocation;
+pub(crate) mod archive;
 pub mod change;
 pub mod content;
 mod damage;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{Card, CopyLabel, Label, WitnessView};
-use ostrakon_mirror::rules::{Head, Standing};
+use ostrakon_mirror::rules::{Standing, WitnessId};
 
 use super::Options;
 use super::split_brain::{self, LocalReplica};
@@ -17,6 +17,7 @@ use crate::runtime::RuntimeDir;
 use crate::untrusted::{printable, shell_line};
 
 const PROMOTE: &str = Copies::PROMOTE;
+const START_STANDALONE: &str = "This host has the only up-to-date replica. Start its voter";
 
 /// A standalone leader writes to the witness every second.
 const HEARTBEAT_TIME: Duration = Duration::from_secs(2);
@@ -102,20 +103,25 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
     let own = (local
         .first()
         .filter(|it| is_current(it) || view.newest().is_none()))
-    .map(|it| it.label.head);
+    .map(|it| it.label);
+    let can_confirm = |id: Option<WitnessId>, own: &CopyLabel| {
+        id.is_some_and(|id| view.can_confirm(id, own.seat.unwrap_or(SeatNumber::One), &own.head))
+    };
     Some(match (label, own) {
         (Label::Copy(label), _) => match volume.unreadable_witness() {
             Some(path) => printable(format!(
                 "The witness {} hangs or cannot be read. {}",
                 path.display(),
-                by_replica(label.head)
+                by_replica(&label)
             )),
-            None => by_replica(label.head),
+            None => by_replica(&label),
         },
-        // Promoting again would be refused, so do not offer it to the host that can lead.
-        (_, Some(head)) if head.standing == Standing::Alone => by_replica(head),
+        // Do not offer a promotion to the host that can lead.
+        (Label::Witness(id), Some(own)) if own.head.standing == Standing::Alone && can_confirm(id, &own) => {
+            START_STANDALONE.to_owned()
+        }
         // A witness that is newer than the last pairing cannot confirm a replica.
-        (Label::Witness(id), Some(head)) if head.witness != id => by_replica(head),
+        (Label::Witness(id), Some(own)) if own.head.witness != id => by_replica(&own),
         (Label::Witness(_), _) if are_both_out_of_date(&view) => format!(
             "The witness shows no up-to-date replica, as after a restore or a disk failure. Start both \
              voters, and read their logs. If the newest data is permanently lost, stop both, and choose one \
@@ -144,10 +150,16 @@ pub fn simulated_advice(witness: &Path, replica: &Path) -> Option<String> {
     leaderless_advice(&witness::open(witness, witness::TIMEOUT).ok()?, Some(replica))
 }
 
-fn by_replica(head: Head) -> String {
-    match head.standing {
-        Standing::Alone => "This host has the only up-to-date replica. Start its voter".to_owned(),
-        Standing::Paired if head.witness.is_none() => format!(
+fn by_replica(label: &CopyLabel) -> String {
+    match label.head.standing {
+        Standing::Alone if label.is_confirmed => START_STANDALONE.to_owned(),
+        Standing::Alone => format!(
+            "This host's replica was standalone when it last served. Start any stopped voter. This host leads \
+             when the previous witness or the other host confirms that no promotion has replaced that \
+             replica. A new witness cannot confirm that. If the previous witness and the other host are both \
+             permanently lost, {PROMOTE}"
+        ),
+        Standing::Paired if label.head.witness.is_none() => format!(
             "Start the voters of both hosts. The last resync ended without a verified witness, so only the other \
              host can confirm that this replica is up to date. If that host is permanently lost, {PROMOTE}"
         ),
@@ -207,14 +219,20 @@ fn by_witness(view: &WitnessView) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ostrakon_mirror::rules::Head;
+
     use super::*;
 
     #[test]
     fn advice_mentions_witness_only_if_it_can_confirm_replica() {
         for witness in [None, Some(std::num::NonZeroU64::MIN)] {
-            let advice = by_replica(Head {
+            let head = Head {
                 witness,
                 ..Head::default().with(Standing::Paired)
+            };
+            let advice = by_replica(&CopyLabel {
+                head,
+                ..CopyLabel::default()
             });
             assert_eq!(advice.contains("previous witness"), witness.is_some(), "{advice}");
         }

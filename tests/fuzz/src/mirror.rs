@@ -297,6 +297,7 @@ impl Devices {
                     }
                     Output::Disconnect => mirror.handle_linked(now),
                     Output::Reopen => panic!("the mirror cannot use a copy that only it has written"),
+                    Output::Export(_) => mirror.handle_exported(now, true),
                     Output::Connect(_) | Output::Send(_) | Output::Answer(..) => {}
                 }
             }

@@ -76,6 +76,7 @@ impl World {
         match fault {
             Fault::Crash { host, loses_power } => {
                 self.note_histories();
+                self.clients.note_crash(host);
                 self.hosts[host].has_power &= !loses_power;
                 self.kill(host);
                 if loses_power {

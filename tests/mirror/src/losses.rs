@@ -1,4 +1,5 @@
-//! The invariant of C10: a resync destroys no acknowledged write, unless a promotion abandoned it.
+//! The invariant of C10: a resync destroys no acknowledged write, unless a promotion abandoned it, and
+//! it was exported (C21).
 //!
 //! It follows log blocks from disk to disk, and never looks at the mirror's own histories.
 
@@ -8,9 +9,12 @@ use std::ops::Range;
 use ostrakon_core::store::Block;
 use ostrakon_core::store::tools::Origin;
 use ostrakon_core::{BlockNo, IoId};
+use ostrakon_mirror::Device;
 use ostrakon_mirror::blocks::LABELS;
 use ostrakon_mirror::rules::{PairId, Standing};
 
+use crate::disk::PathState;
+use crate::process::Input;
 use crate::volume;
 use crate::world::{Time, World};
 
@@ -53,6 +57,10 @@ pub(crate) struct Contents {
     writes: BTreeSet<LogWrite>,
     /// What the promotions in its past were allowed to lose.
     abandoned: BTreeSet<LogWrite>,
+    /// What the last export of this disk has saved.
+    exported: BTreeSet<LogWrite>,
+    /// Whether its last label was a standalone one.
+    is_standalone: bool,
     /// When the operator last chose it. That overrides earlier promotions of the other replica.
     pub(crate) chosen_at: Time,
     /// The invitation of an unfinished resync, and its writes.
@@ -105,6 +113,14 @@ impl World {
             return;
         };
         let contents = &mut self.hosts[host].replica.contents;
+        let was_standalone = std::mem::replace(
+            &mut contents.is_standalone,
+            label.head.standing == Standing::Alone,
+        );
+        if was_standalone && label.head.standing == Standing::Behind {
+            // Its clients may have read given-up writes until now. The resync's check covers later ones.
+            self.clients.forget(host);
+        }
         match (label.head.pair, contents.resync.take()) {
             (Some(pair), resync) if !label.is_consistent => {
                 contents.resync = resync.filter(|it| it.0 == pair).or(Some((pair, BTreeSet::new())));
@@ -112,8 +128,11 @@ impl World {
             (Some(pair), Some((_, incoming))) if label.head.standing == Standing::Paired => {
                 let mut next = self.losses.pairings.get(&pair).cloned().unwrap_or_default();
                 next.writes.extend(incoming);
-                let is_abandoned =
-                    |write: &LogWrite| next.chosen_at >= contents.chosen_at && next.abandoned.contains(write);
+                let is_abandoned = |write: &LogWrite| {
+                    next.chosen_at >= contents.chosen_at
+                        && next.abandoned.contains(write)
+                        && contents.exported.contains(write)
+                };
                 let lost: BTreeSet<(u64, u64)> = (contents.writes.difference(&next.writes))
                     .filter(|write| self.losses.acknowledged.contains(write) && !is_abandoned(write))
                     .map(|write| (write.generation, write.group_commit))
@@ -137,10 +156,32 @@ impl World {
         }
     }
 
-    /// The operator has accepted the loss of all earlier writes that this replica lacks.
+    /// The export goes where the undo file does.
+    pub(crate) fn export(&mut self, host: usize) {
+        let machine = &mut self.hosts[host];
+        let is_written = !matches!(
+            machine.paths[Device::Undo as usize],
+            PathState::Fails | PathState::Hangs
+        );
+        if is_written {
+            machine.replica.contents.exported = machine.replica.contents.writes.clone();
+            self.stats.exports += 1;
+        }
+        if self.stats.promotions == 0 {
+            self.report_violation(format!("host {host} exports its replica without any promotion"));
+        }
+        self.queue_input(host, Input::Exported(is_written));
+    }
+
+    /// The operator has accepted the loss of all writes that began earlier, and that this replica lacks.
     pub(crate) fn note_promotion(&mut self, host: usize) {
         let contents = &mut self.hosts[host].replica.contents;
-        contents.abandoned = &self.losses.acknowledged - &contents.writes;
+        let in_flight = self.losses.in_flight.iter().flat_map(BTreeMap::values).flatten();
+        let begun = self.losses.acknowledged.iter().chain(in_flight);
+        contents.abandoned = begun
+            .filter(|write| !contents.writes.contains(write))
+            .copied()
+            .collect();
         contents.chosen_at = self.now;
         self.stats.promotions += 1;
     }

@@ -1,7 +1,7 @@
 //! A careless operator, who promotes at any time, and restores, swaps or returns any earlier device.
 //!
-//! Clients can get stale responses then, so only `losses` validates these runs. At the end the operator
-//! follows the real advice of `ostrakon status`, which must lead to a healthy pair.
+//! Clients can get stale responses then, so `losses` and `clients` validate these runs. At the end the
+//! operator follows the real advice of `ostrakon status`, which must lead to a healthy pair.
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_linux::offline::in_process::{self, Failure, WriteLimit};
@@ -13,7 +13,7 @@ use crate::disk::{Disk, PathState};
 use crate::faults::Fault;
 use crate::run::{RECOVERY_TIME, is_healthy};
 use crate::volume;
-use crate::world::{MS, SECOND, World, trace};
+use crate::world::{MS, SECOND, SimEvent, Time, World, trace};
 
 /// After this many promotions, the advice counts as circular.
 const ADVISED_PROMOTIONS_MAX: usize = 2;
@@ -36,11 +36,15 @@ enum Action {
     SwapDisks,
     RestoreWitness,
     NewWitness,
+    /// The host reaches its peer and the witness only seconds after its voter has started.
+    BootBeforeNetwork,
+    /// The other replica is promoted while this host is paused with its clock.
+    StopClock,
     FaultBurst,
     EndPartition,
 }
 
-const ACTIONS: [Action; 16] = {
+const ACTIONS: [Action; 20] = {
     use Action::*;
     [
         Stop,
@@ -57,6 +61,10 @@ const ACTIONS: [Action; 16] = {
         SwapDisks,
         RestoreWitness,
         NewWitness,
+        BootBeforeNetwork,
+        BootBeforeNetwork,
+        StopClock,
+        StopClock,
         FaultBurst,
         EndPartition,
     ]
@@ -75,7 +83,15 @@ struct Operator {
 impl World {
     pub(crate) fn operate_carelessly(&mut self) {
         (self.checks_responses, self.has_restored_replica) = (false, true);
+        self.clients.note_promotion(self.now, false);
+        self.clients.is_checking = true;
         let mut operator = Operator::default();
+        if self.dice.one_in(4) {
+            self.return_after_promotion(&mut operator);
+            if let Some(violation) = &mut self.violation {
+                return violation.insert_str(0, "after a late boot, ");
+            }
+        }
         for _ in 0..self.dice.between(2, 7) {
             self.take_snapshots(&mut operator);
             let action = self.dice.pick(&ACTIONS).expect("some");
@@ -122,6 +138,11 @@ impl World {
                     self.inject(fault);
                     operator.partition.push(fault);
                 }
+                // The witness may miss this term.
+                if self.dice.one_in(2) {
+                    self.inject(Fault::Switchover);
+                    self.run_for(3 * SECOND);
+                }
                 self.promote_carelessly(operator, host);
             }
             Action::ChangeMind => {
@@ -133,6 +154,7 @@ impl World {
                 self.power_off(1 - host);
                 self.replace_witness(Some(&witness));
                 operator.has_bypassed_witness = true;
+                self.clients.note_replaced_device();
                 self.promote_carelessly(operator, host);
                 self.enable(1 - host);
             }
@@ -177,7 +199,10 @@ impl World {
                     matches!(action, Action::RestoreWitness).then_some(&operator.witnesses[index]),
                 );
                 operator.has_bypassed_witness = true;
+                self.clients.note_replaced_device();
             }
+            Action::BootBeforeNetwork => self.boot_before_network(host),
+            Action::StopClock => self.promote_during_pause(operator, host),
             Action::FaultBurst => self.fault_burst(false),
             Action::EndPartition => {
                 for fault in operator.partition.drain(..) {
@@ -185,6 +210,83 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Runs for `time` while this host has neither its network nor the witness.
+    fn run_unplugged(&mut self, host: usize, time: Time) {
+        let faults = [
+            Fault::NetworkDown(host),
+            Fault::Path(host, Device::Witness, PathState::Fails),
+        ];
+        for fault in faults {
+            self.inject(fault);
+        }
+        self.run_for(time);
+        for fault in faults {
+            self.clear_fault(fault);
+        }
+    }
+
+    fn boot_before_network(&mut self, host: usize) {
+        self.power_off(host);
+        self.enable(host);
+        let time = self.dice.between(SECOND, 6 * SECOND);
+        self.run_unplugged(host, time);
+        if self.dice.one_in(3) {
+            self.power_off(host);
+            self.enable(host);
+        }
+    }
+
+    /// A healthy pair does all by the manual, so the old host must return without the operator.
+    fn return_after_promotion(&mut self, operator: &mut Operator) {
+        let old = self.dice.below(2) as usize;
+        self.disable(1 - old);
+        self.expect_failover();
+        self.run_for(2 * SECOND);
+        self.power_off(old);
+        self.run_for(SECOND);
+        self.run_promote(operator, 1 - old, true, None);
+        self.enable(1 - old);
+        self.expect_service(RECOVERY_TIME);
+        self.hosts[old].is_idle = self.dice.one_in(2);
+        self.boot_before_network(old);
+        if !self.recovers() {
+            let kind = if self.hosts[old].is_idle {
+                "idle"
+            } else {
+                "abandoned"
+            };
+            self.report_violation(format!("the {kind} host does not return by itself"));
+        }
+        self.hosts[old].is_idle = false;
+    }
+
+    /// The host keeps running until it has seen the witness, as the design assumes.
+    fn promote_during_pause(&mut self, operator: &mut Operator, host: usize) {
+        self.act(operator, Action::EndPartition, host);
+        self.power_off(1 - host);
+        let time = self.dice.between(3 * SECOND, 4 * SECOND);
+        self.run_for(time);
+        let paused_at = self.now;
+        self.inject(Fault::Freeze(host));
+        self.run_for(100 * MS);
+        self.promote_carelessly(operator, 1 - host);
+        let time = self.dice.between(0, 3 * SECOND);
+        self.run_for(time);
+        if self.hosts[host].is_frozen
+            && let Some(process) = &mut self.hosts[host].process
+        {
+            process.clock_lag += self.now - paused_at;
+        }
+        let is_unplugged = !self.dice.one_in(3);
+        self.schedule(0, SimEvent::ClearFault(Fault::Freeze(host)));
+        self.transient_faults += 1;
+        if is_unplugged {
+            let time = self.dice.between(200 * MS, 4 * SECOND);
+            self.run_unplugged(host, time);
+        }
+        self.run_for(3 * SECOND);
     }
 
     /// A blank disk takes the seat of the first voter that opens it.
@@ -207,6 +309,7 @@ impl World {
     fn plug_in(&mut self, host: usize, devices: [Disk; 2]) {
         self.power_off(host);
         [self.hosts[host].replica, self.hosts[host].undo] = devices;
+        self.clients.note_replaced_device();
         self.enable(host);
     }
 
@@ -245,16 +348,21 @@ impl World {
         );
         operator.has_bypassed_witness |= !has_witness;
         match outcome {
+            Ok([old, new]) if old == new => {
+                self.hosts[host].replica.contents.chosen_at = self.now;
+                self.clients.note_promotion(self.now, false);
+            }
             Ok([_, revision])
                 if revision <= self.histories.last_revision && !operator.has_bypassed_witness =>
             {
                 self.report_violation(format!("a promotion goes back to revision {revision}"));
             }
-            Ok(_) => self.note_promotion(host),
-            Err(Failure::Interrupted) => self.stats.interrupted_commands += 1,
-            Err(Failure::Reported(why)) if why.contains("already") => {
-                self.hosts[host].replica.contents.chosen_at = self.now;
+            Ok(_) => {
+                self.note_promotion(host);
+                self.clients
+                    .note_promotion(self.now, !operator.has_bypassed_witness);
             }
+            Err(Failure::Interrupted) => self.stats.interrupted_commands += 1,
             Err(failure) => self.report_violation(format!("the promotion of host {host} fails: {failure:?}")),
         }
     }

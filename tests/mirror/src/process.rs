@@ -13,7 +13,7 @@ use ostrakon_core::{
     ProofOfDeath, Remains, Rid, Service, VoterConfig,
 };
 use ostrakon_mirror::blocks::{holder, place};
-use ostrakon_mirror::rules::Rule;
+use ostrakon_mirror::rules::{Rule, Rules};
 use ostrakon_mirror::{Device, Mirror, Output, Settings};
 use ostrakon_simulator::machine::Slots;
 use ostrakon_simulator::store::StoreProfile;
@@ -23,6 +23,15 @@ use crate::net::{EndpointId, Packet, Port};
 use crate::volume::{CLIENTS, CODEC};
 use crate::world::{MS, SimEvent, Time, World, trace};
 
+/// What release 0.7.0 lacks.
+const NEWER_RULES: [Rule; 5] = [
+    Rule::Ancestry,
+    Rule::TermLeap,
+    Rule::ConfirmStart,
+    Rule::KeepLeader,
+    Rule::ExportFirst,
+];
+
 /// The duration of one event loop iteration.
 const POLL_TIME: Time = 10;
 
@@ -31,6 +40,7 @@ pub(crate) enum Input {
     /// A completion, with the device's open count at submission.
     Transfer(Device, u64, IoId, Result<Option<Vec<u8>>, DiskError>),
     Completion(IoId, Result<Option<Vec<u8>>, DiskError>),
+    Exported(bool),
     Opened(Device),
     Vanished(Device),
     Packets(EndpointId, Vec<Packet>),
@@ -65,6 +75,8 @@ pub(crate) struct Process {
     pub(crate) mirror: Option<Mirror>,
     pub(crate) inputs: Vec<Input>,
     pub(crate) wake_at: Time,
+    /// For how long its clock has stood still.
+    pub(crate) clock_lag: Time,
     pub(crate) is_shutdown_requested: bool,
     is_unmounting: bool,
     has_unmounted: bool,
@@ -127,7 +139,7 @@ impl Process {
             cut_off_delay: Duration::ZERO,
             scrub_period: Duration::from_secs(9),
             rules: if world.hosts[host].runs_old_release {
-                world.rules.without(Rule::Ancestry)
+                NEWER_RULES.into_iter().fold(world.rules, Rules::without)
             } else {
                 world.rules
             },
@@ -145,6 +157,7 @@ impl Process {
             mirror: settings.map(|settings| Mirror::new(now, settings, first_blocks, seeds[1])),
             inputs: Vec::new(),
             wake_at: Time::MAX,
+            clock_lag: 0,
             is_shutdown_requested: false,
             is_unmounting: false,
             has_unmounted: false,
@@ -153,8 +166,13 @@ impl Process {
         }
     }
 
+    /// The time on this process's clock.
+    pub(crate) const fn now(&self, world: &World) -> Instant {
+        Instant(world.now - self.clock_lag)
+    }
+
     fn handle_input(&mut self, world: &mut World, host: usize, input: Input) {
-        let now = Instant(world.now);
+        let now = self.now(world);
         match (input, &mut self.mirror) {
             (Input::Transfer(device, open_count, ..), _)
                 if open_count != world.hosts[host].open_counts[device as usize] => {}
@@ -172,7 +190,8 @@ impl Process {
                 world.hosts[host].open_counts[device as usize] += u64::from(device == Device::Witness);
                 mirror.handle_vanished(now, device);
             }
-            (Input::Opened(_) | Input::Vanished(_), None) => {}
+            (Input::Exported(is_written), Some(mirror)) => mirror.handle_exported(now, is_written),
+            (Input::Opened(_) | Input::Vanished(_) | Input::Exported(_), None) => {}
             (Input::Packets(end, packets), _) => {
                 for packet in packets {
                     self.receive(world, end, packet);
@@ -184,7 +203,7 @@ impl Process {
     }
 
     fn receive(&mut self, world: &mut World, end: EndpointId, packet: Packet) {
-        let now = Instant(world.now);
+        let now = self.now(world);
         let sockets = &mut self.sockets;
         let port = sockets
             .open
@@ -240,7 +259,7 @@ impl Process {
         for input in std::mem::take(&mut self.inputs) {
             self.handle_input(world, host, input);
         }
-        let now = Instant(world.now);
+        let now = self.now(world);
         for (&port, (_, unread)) in self
             .sockets
             .open
@@ -271,6 +290,7 @@ impl Process {
             .turn(&mut SimPlatform {
                 world,
                 host,
+                now,
                 sockets,
                 mirror,
             })
@@ -290,7 +310,9 @@ impl Process {
         world.wake(
             host,
             self,
-            due.map_or(Time::MAX, |due| due.0.max(now.0 + POLL_TIME)),
+            due.map_or(Time::MAX, |due| {
+                due.0.max(now.0 + POLL_TIME).saturating_add(self.clock_lag)
+            }),
         );
         self.has_unmounted
             && !self
@@ -300,14 +322,11 @@ impl Process {
     }
 
     fn poll_mirror(&mut self, world: &mut World, host: usize) {
+        let now = self.now(world);
         let (Some(mirror), sockets) = (&mut self.mirror, &mut self.sockets) else {
             return;
         };
-        mirror.turn(
-            Instant(world.now),
-            &mut self.mount,
-            world.hosts[host].is_network_down,
-        );
+        mirror.turn(now, &mut self.mount, world.hosts[host].is_network_down);
         while let Some(output) = mirror.next_output() {
             if world.count_down_to_crash(host) {
                 return;
@@ -317,11 +336,18 @@ impl Process {
                 Output::Transfer(device, request, bytes) => world.submit(host, device, request, bytes),
                 Output::Reopen => {
                     trace!(world, "host {host} closes its replica");
+                    // Without it, the host cannot tell which history its clients have seen.
+                    world.clients.forget(host);
                     world.hosts[host].open_counts[Device::Copy as usize] += 1;
                     world.schedule(
                         100 * MS,
                         SimEvent::OpenReplica(host, world.hosts[host].incarnation),
                     );
+                }
+                Output::Export(name) => {
+                    trace!(world, "host {host} exports {name:?}");
+                    let time = world.dice.scattered(MS, 500 * MS);
+                    world.schedule(time, SimEvent::Export(host, world.hosts[host].incarnation));
                 }
                 Output::Connect(_) if link.is_some() && world.now < sockets.connected_at + 1_000 * MS => {}
                 Output::Connect(to) => {
@@ -356,6 +382,7 @@ impl Process {
 struct SimPlatform<'a> {
     world: &'a mut World,
     host: usize,
+    now: Instant,
     sockets: &'a mut Sockets,
     mirror: Option<&'a mut Mirror>,
 }
@@ -364,7 +391,7 @@ pub(crate) const BUFFER_BYTES: usize = TRANSFER_BLOCKS_MAX as usize * BLOCK_BYTE
 
 impl Platform for SimPlatform<'_> {
     fn now(&self) -> Instant {
-        Instant(self.world.now)
+        self.now
     }
 
     fn wait<M: Memory, S: Service>(&mut self, _: &mut Mount<M, S>, _: Option<Instant>) {
@@ -428,7 +455,7 @@ impl Platform for SimPlatform<'_> {
                     _ => &[],
                 };
                 self.world.losses.note_request(self.host, request.id(), bytes);
-                mirror.submit(Instant(self.world.now), request, bytes);
+                mirror.submit(self.now, request, bytes);
             }
             (
                 DiskRequest::Read {

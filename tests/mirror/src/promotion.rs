@@ -48,6 +48,12 @@ impl World {
             );
             let [rank, theirs] = [host, 1 - host].map(|host| self.header(host).rank());
             match outcome {
+                Ok([old, new]) if old == new => {
+                    if rank <= theirs {
+                        self.report_violation(format!("host {host} is confirmed instead of promoted"));
+                    }
+                    break;
+                }
                 Ok([_, revision]) => {
                     self.note_promotion(host);
                     self.has_restored_replica = true;
@@ -63,7 +69,6 @@ impl World {
                     self.stats.interrupted_commands += 1;
                     host = if self.dice.one_in(3) { 1 - host } else { host };
                 }
-                Err(Failure::Reported(why)) if why.contains("already") && rank > theirs => break,
                 Err(failure) => {
                     self.report_violation(format!("the promotion of host {host} fails: {failure:?}"));
                 }

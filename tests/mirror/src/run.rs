@@ -3,7 +3,6 @@
 
 use std::ops::AddAssign;
 
-use ostrakon_core::Instant;
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::format::is_whole;
 use ostrakon_mirror::blocks::{LABELS, store};
@@ -65,7 +64,8 @@ pub enum Episode {
     Maintenance,
     /// Hosts are rolled back to a release without histories and upgraded again, between fault bursts.
     MixedReleases,
-    /// An operator promotes, restores and swaps at random, and then follows the advice of `status`.
+    /// An operator promotes, restores and swaps at random, and then follows the advice of `status`. Hosts
+    /// boot before their network, and clocks stop.
     CarelessOperator,
 }
 
@@ -123,6 +123,8 @@ pub struct Stats {
     pub split_brains: u64,
     /// Single group commits that a restored disk has cost.
     pub commits_lost_to_restores: u64,
+    /// Exports of a replica that a promotion gave up.
+    pub exports: u64,
 }
 
 impl AddAssign for Stats {
@@ -142,6 +144,7 @@ impl AddAssign for Stats {
         self.interrupted_commands += other.interrupted_commands;
         self.split_brains += other.split_brains;
         self.commits_lost_to_restores += other.commits_lost_to_restores;
+        self.exports += other.exports;
     }
 }
 
@@ -294,7 +297,7 @@ impl World {
     }
 
     pub(crate) fn leader(&self) -> Option<usize> {
-        let leads = |process: &Process| process.mount.acting_ballot(Instant(self.now)).is_some();
+        let leads = |process: &Process| process.mount.acting_ballot(process.now(self)).is_some();
         (0..2).find(|&host| self.hosts[host].process.as_deref().is_some_and(leads))
     }
 

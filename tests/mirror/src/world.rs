@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ostrakon_core::SuperBlock;
 use ostrakon_core::store::{Block, Failure, Lane, Notice};
-use ostrakon_core::{Instant, SuperBlock};
 use ostrakon_mirror::blocks::{Codec, Label};
 use ostrakon_mirror::rules::{Head, Rules, Standing, WitnessId};
 use ostrakon_mirror::{Device, Report};
@@ -12,6 +12,7 @@ use ostrakon_simulator::store::Operation;
 use ostrakon_simulator::store::ends::ResponsePart;
 use ostrakon_simulator::store::ledger::{KEYS, Ledger};
 
+use crate::clients::Clients;
 use crate::disk::{Disk, PathState, PendingIo};
 use crate::faults::Fault;
 use crate::growth::Growth;
@@ -50,6 +51,7 @@ pub(crate) enum SimEvent {
     Input(usize, u64, Input),
     Wake(usize, u64),
     OpenReplica(usize, u64),
+    Export(usize, u64),
     Start(usize),
     IssueRequests,
     ClearFault(Fault),
@@ -72,6 +74,8 @@ pub(crate) struct Host {
     /// The operator keeps its process stopped.
     pub(crate) is_disabled: bool,
     pub(crate) is_network_down: bool,
+    /// No client uses it.
+    pub(crate) is_idle: bool,
     /// Its next process keeps no history, like release 0.7.0.
     pub(crate) runs_old_release: bool,
     /// The next replica read of at least 64 blocks, as in a resync, returns corrupt data.
@@ -123,6 +127,7 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) histories: Histories,
     pub(crate) losses: Losses,
+    pub(crate) clients: Clients,
     /// The start time of the newest request that has a response.
     pub(crate) last_served_request_at: Time,
     pub(crate) stats: Stats,
@@ -151,6 +156,7 @@ impl World {
             is_frozen: false,
             is_disabled: false,
             is_network_down: false,
+            is_idle: false,
             runs_old_release: false,
             corrupts_next_read: false,
             crash_countdown: None,
@@ -192,6 +198,7 @@ impl World {
             ledger: Ledger::default(),
             histories: Histories::default(),
             losses: Losses::default(),
+            clients: Clients::default(),
             last_served_request_at: 0,
             stats: Stats::default(),
             violation: None,
@@ -276,7 +283,10 @@ impl World {
                     self.deliver_input(host, incarnation, Input::Opened(Device::Copy));
                 }
             }
-            SimEvent::OpenReplica(..) => {}
+            SimEvent::Export(host, incarnation) if self.hosts[host].incarnation == incarnation => {
+                self.export(host)
+            }
+            SimEvent::OpenReplica(..) | SimEvent::Export(..) => {}
             SimEvent::Start(host) => self.start(host),
             SimEvent::IssueRequests if self.is_workload_enabled => self.issue_requests(),
             SimEvent::IssueRequests => {}
@@ -318,7 +328,7 @@ impl World {
         let report = process
             .mirror
             .as_ref()
-            .map(|mirror| mirror.report(Instant(self.now)));
+            .map(|mirror| mirror.report(process.now(self)));
         let before = std::mem::replace(&mut self.hosts[host].report, report);
         if let Some(report) = report
             && Some(report) != before
@@ -375,6 +385,7 @@ impl World {
             return self.schedule(200 * MS, SimEvent::Start(host));
         };
         trace!(self, "host {host} starts");
+        self.restart_clients(host);
         let process = Box::new(Process::new(self, host, &first_blocks));
         let machine = &mut self.hosts[host];
         (machine.incarnation, machine.process, machine.has_power) =
@@ -431,7 +442,7 @@ impl World {
 
     /// Returns whether the request has begun.
     pub(crate) fn begin_request(&mut self, host: usize, ask: Operation) -> bool {
-        if self.hosts[host].is_frozen {
+        if self.hosts[host].is_frozen || self.hosts[host].is_idle {
             return false;
         }
         let Some(process) = &mut self.hosts[host].process else {
@@ -444,6 +455,7 @@ impl World {
             return false;
         };
         ends.begin(lane, self.ledger.begin((rid, lane), ask));
+        self.clients.begin(host, lane, ask);
         process.requested_at[usize::from(lane.0)] = self.now;
         process.is_put[usize::from(lane.0)] = matches!(ask, Operation::Put(_));
         self.poll(host);
@@ -459,6 +471,7 @@ impl World {
     fn check_responses(&mut self, host: usize, process: &mut Process) {
         let rid = process.mount.rid();
         for (lane, heard) in std::mem::take(&mut process.mount.service().0.client.application.heard) {
+            self.check_client(host, process, lane, heard);
             match heard {
                 _ if !self.checks_responses => {}
                 // A late write of the election may make a leader forget a node.

@@ -8,7 +8,7 @@ use ostrakon_mirror_tests::{Episode, RunConfig, Stats, run};
 
 /// Each rule with an episode and a seed that fail without it. The search starts at that seed and
 /// wraps around, so an outdated seed only costs time.
-const RULES: [(Rule, Episode, u64); 17] = [
+const RULES: [(Rule, Episode, u64); 21] = [
     (Rule::NamedWitness, Episode::PermanentLoss, 1),
     (Rule::Consent, Episode::LostWitness, 0),
     (Rule::ConsentDurable, Episode::FaultBurst, 673),
@@ -24,8 +24,12 @@ const RULES: [(Rule, Episode, u64); 17] = [
     (Rule::HaltOnSplit, Episode::SplitBrain, 0),
     (Rule::OwnHistory, Episode::Promotion, 1),
     (Rule::Ancestry, Episode::CarelessOperator, 0),
-    (Rule::ForkPosition, Episode::CarelessOperator, 30),
-    (Rule::BranchLease, Episode::CarelessOperator, 14),
+    (Rule::ForkPosition, Episode::CarelessOperator, 18),
+    (Rule::BranchLease, Episode::CarelessOperator, 5),
+    (Rule::LateWrites, Episode::CarelessOperator, 25),
+    (Rule::TermLeap, Episode::CarelessOperator, 43),
+    (Rule::KeepLeader, Episode::CarelessOperator, 22),
+    (Rule::ExportFirst, Episode::CarelessOperator, 1),
 ];
 
 const SEEDS_MAX: u64 = 400;
@@ -76,6 +80,23 @@ fn simulation_detects_violation_when_a_replication_safety_rule_is_disabled() {
     }
 }
 
+/// An abandoned host boots before its network, with the rules of release 0.8.0.
+#[test]
+fn simulation_detects_deposed_leader_and_needless_split_brain_after_a_late_boot() {
+    let rules = [Rule::ConfirmStart, Rule::KeepLeader, Rule::TermLeap]
+        .into_iter()
+        .fold(Rules::ALL, Rules::without);
+    for (first, violation) in [
+        (11, "after a late boot, the clients"),
+        (35, "after a late boot, the idle host"),
+    ] {
+        let fails = |seed| {
+            run(&config(seed, Episode::CarelessOperator, rules)).is_err_and(|it| it.contains(violation))
+        };
+        assert!((first..first + SEEDS_MAX).any(fails), "{violation}");
+    }
+}
+
 /// The sync point after a resync flushes too, and would hide nearly all of these failures.
 #[test]
 fn simulation_detects_violation_when_final_resync_flush_is_disabled() {
@@ -110,6 +131,7 @@ mod slow {
                 && stats.lost_writes > 0
                 && stats.interrupted_resyncs > 0
                 && stats.promotions > 0
+                && stats.exports > 0
                 && stats.upgrades > 0
                 && stats.repairs > 0
                 && stats.growths > 0

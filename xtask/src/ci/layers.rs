@@ -68,7 +68,7 @@ const HIERARCHIES: [Hierarchy; 5] = [
             &["blocks", "report", "version"],
             &["legacy", "message", "stall"],
             &["io", "verdict"],
-            &["link", "replica", "tunnel", "witness"],
+            &["export", "link", "replica", "tunnel", "witness"],
             &["follower", "node", "shadow"],
             &["leader"],
             &["mirror"],

@@ -244,6 +244,27 @@ impl History {
         })
     }
 
+    /// Whether a promotion in this history gave up writes of `other`, which a resync would destroy (C21).
+    pub(crate) fn discards(&self, other: &Self) -> bool {
+        let contains_all = |it: &Ancestor| {
+            it.id == other.tip && it.kind != BranchKind::Abandoned && it.end >= other.position.logged
+        };
+        self.has_abandoned(other.tip) && !self.ancestors.iter().any(contains_all)
+    }
+
+    fn has_abandoned(&self, branch: BranchId) -> bool {
+        (self.ancestors.iter()).any(|it| it.id == branch && it.kind == BranchKind::Abandoned)
+    }
+
+    /// Whether `other` is from a later promotion, which gave up a branch that this history has begun since
+    /// its last pairing.
+    pub(crate) fn is_given_up_by(&self, other: &Self) -> bool {
+        let since_pairing = (self.ancestors.iter().rev()).take_while(|it| it.kind != BranchKind::Paired);
+        let earlier = since_pairing.filter(|it| it.kind == BranchKind::Standalone);
+        let mut branches = earlier.map(|it| it.id).chain([self.tip]);
+        self.rank.is_alone && other.rank > self.rank && branches.any(|id| other.has_abandoned(id))
+    }
+
     /// Compares this history with another one, whose position may be outdated.
     pub fn relation(&self, rules: Rules, other: &Self) -> Relation {
         if self.covers(rules, other) {
@@ -255,8 +276,13 @@ impl History {
         }
     }
 
-    /// Whether `other` could be an ancestor that is no longer retained.
+    /// Whether `other` could be an ancestor that is no longer retained, or that was dropped in this
+    /// history's only pairing, with an older release (C18).
     pub(crate) fn may_have_forgotten(&self, other: &Self) -> bool {
-        self.depth.saturating_sub(other.depth) > BranchKind::Standalone.retained() as u64
+        let has_just_migrated = self.count(BranchKind::Paired) == 1
+            && self.count(BranchKind::Abandoned) == 0
+            && self.ancestors[0].kind == BranchKind::Paired;
+        has_just_migrated && other.rank.epoch < self.rank.epoch
+            || self.depth.saturating_sub(other.depth) > BranchKind::Standalone.retained() as u64
     }
 }

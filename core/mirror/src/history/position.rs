@@ -10,6 +10,8 @@ use ostrakon_core::store::rules::LogName;
 use ostrakon_core::store::tools::{Codec, Origin, RecordSummary, Root};
 use serde::{Deserialize, Serialize};
 
+use crate::rules::REVISIONS_PER_LEAP;
+
 /// How far a replica has got. The first two fields are indexes of log records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
@@ -17,11 +19,19 @@ pub struct Position {
     pub committed: u64,
     /// The last record that begins on the replica.
     pub logged: u64,
-    /// The store's last revision, for the operator.
+    /// The store's last revision.
     pub revision: u64,
 }
 
 impl Position {
+    /// A promotion exceeds each revision that the witness shows by at least this much (C17).
+    pub const REVISION_MARGIN: u64 = REVISIONS_PER_LEAP / 2;
+
+    /// Changes before the revision outgrows that margin, as in an import.
+    pub(crate) const fn coarse_revision(self) -> u64 {
+        self.revision / Self::REVISION_MARGIN
+    }
+
     /// The later value of each field.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {

@@ -8,40 +8,53 @@ use crate::node::Node;
 use crate::rules::{Occasion, Rule};
 use crate::witness::SLOW_AFTER;
 
-/// Until when requests wait for the witness, after a branch has begun or its lease has expired.
+/// Until when requests wait for the witness, after a branch has begun, its lease has expired, or its
+/// revision has jumped.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WitnessWait {
     branch: BranchId,
     has_expired: bool,
+    coarse_revision: u64,
     until: Instant,
 }
 
 impl Leader {
-    /// Whether tasks may run. If the lease of their branch has expired, this begins a new one.
+    /// Whether tasks may run. If the lease of their branch has expired, a write begins a new one. A leader
+    /// that has only read can still return without split brain.
     pub(super) fn poll_branch(&mut self, now: Instant, node: &mut Node) -> bool {
+        if node.given_up_at.is_some() {
+            return false;
+        }
         let standalone = node.replica.history().filter(|history| history.rank.is_alone);
-        let Some(branch) = standalone.map(|history| history.tip) else {
+        let Some((branch, coarse_revision)) = standalone.map(|it| (it.tip, it.position.coarse_revision()))
+        else {
             return true;
         };
         let has_expired =
             node.witness.has_branch_expired(now, branch) && node.io.rules().hold(Rule::BranchLease);
         // Wait briefly for a working witness. It should receive a new branch, so that a promotion can
         // abandon it. It also shows a leader that was paused whether a promotion has done so.
-        self.witness_wait
-            .take_if(|wait| (wait.branch, wait.has_expired) != (branch, has_expired));
+        self.witness_wait.take_if(|wait| {
+            (wait.branch, wait.has_expired, wait.coarse_revision) != (branch, has_expired, coarse_revision)
+        });
         let wait = self.witness_wait.get_or_insert(WitnessWait {
             branch,
             has_expired,
+            coarse_revision,
             until: now + SLOW_AFTER,
         });
         let has_waited = now >= wait.until || !node.witness.is_usable(now);
-        if has_expired
-            && has_waited
-            && !self.tasks.is_empty()
+        let seat = node.io.settings.seat;
+        if !has_expired {
+            return has_waited || node.witness.shows_open_branch(seat, branch, coarse_revision);
+        }
+        let only_reads = self.tasks.only_read();
+        if has_waited
+            && !only_reads
             && let Some(header) = node.replica.settled_header()
         {
             node.replica.begin_branch(&mut node.io, header, Occasion::Other);
         }
-        !has_expired && (has_waited || node.witness.shows_open_branch(node.io.settings.seat, branch))
+        has_waited && only_reads
     }
 }

@@ -31,8 +31,8 @@ impl Tasks {
             .map(|task| &task.blocks)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(super) fn only_read(&self) -> bool {
+        self.0.values().all(Task::only_reads)
     }
 
     pub(super) fn has_sync_point(&self) -> bool {

@@ -1,18 +1,33 @@
-//! Acts on what the link and the witness show of the other replica: marks this one out of date (C10), or
-//! records split brain (C14).
+//! Acts on what the link and the witness show of the other replica: marks this one out of date (C10),
+//! records split brain (C14), confirms a start (C19), or keeps two elections apart (C20).
 
-use ostrakon_core::Instant;
+use ostrakon_core::{Duration, Instant};
 
 use super::Mirror;
+use crate::blocks::other;
 use crate::history::History;
 use crate::legacy;
 use crate::node::Node;
-use crate::rules::{Head, Occasion, Standing};
+use crate::rules::{Head, Occasion, Rule, Standing};
+use crate::shadow::Sharing;
 use crate::verdict::Verdict;
+
+/// A leader that was given up keeps its clients for at most this long, until the witness shows split brain.
+const RESIGN_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Whether a standalone replica has writes that a promotion has not knowingly given up.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum LateWrites {
+    None,
+    Possible,
+    /// The next probe decides.
+    Unknown,
+}
 
 impl Mirror {
     pub(super) fn demote_stale_replica(&mut self, now: Instant) {
         self.node.update_highest_rank();
+        self.note_given_up(now);
         let Some(header) = self.node.replica.settled_header() else {
             return;
         };
@@ -24,22 +39,90 @@ impl Mirror {
         if header.standing == Standing::Behind || !has_old_proof && !self.node.verdict().is_superseded {
             return;
         }
-        let is_serving = header.standing == Standing::Alone
-            && self.leader().is_some_and(|leader| leader.is_serving)
-            && !self.node.witness.has_branch_expired(now, history.tip);
-        if is_serving {
-            // The branch lease is still valid, so the promotion has missed this leader's heartbeats, as
-            // with a cloned witness or a paused clock. A new branch is not covered by the promotion, so the
-            // hosts report split brain instead of overwriting acknowledged writes (C17).
-            self.node
-                .replica
-                .begin_branch(&mut self.node.io, header, Occasion::Other);
-        } else if has_old_proof {
+        match self.late_writes(now, &header, history) {
+            LateWrites::Unknown => {}
+            // The promotion does not cover a new branch, so the hosts report split brain (C17).
+            LateWrites::Possible => {
+                let Node { io, replica, .. } = &mut self.node;
+                replica.begin_branch(io, header, Occasion::Other);
+            }
+            LateWrites::None if has_old_proof => {
+                self.end_role(now);
+                let Node { io, replica, .. } = &mut self.node;
+                replica.write_header_and_history(io, header.out_of_date(), None, Occasion::Other);
+            }
+            LateWrites::None => self.mark_out_of_date(now, header.out_of_date()),
+        }
+    }
+
+    fn note_given_up(&mut self, now: Instant) {
+        if !self.node.is_given_up() {
+            self.node.given_up_at = None;
+        } else if self.node.given_up_at.is_none() {
+            self.node.given_up_at = Some(now);
+            self.node.witness.doubt(now);
+        }
+    }
+
+    fn late_writes(&self, now: Instant, header: &Head, own: &History) -> LateWrites {
+        let Node { io, witness, .. } = &self.node;
+        if header.standing != Standing::Alone {
+            return LateWrites::None;
+        } else if witness.has_missed_writes(own) && io.rules().hold(Rule::LateWrites) {
+            return LateWrites::Possible;
+        }
+        // Heartbeats prove nothing on a witness that the promotion has not watched, such as a clone.
+        let has_lease = self.leader().is_some_and(|leader| leader.is_serving)
+            && !witness.has_branch_expired(now, own.tip);
+        let on_witness = (witness.view).verdict(io.rules(), io.settings.seat, (header, own), None);
+        match witness.id() {
+            _ if !has_lease || on_witness.is_superseded => LateWrites::None,
+            _ if witness.is_in_doubt() => LateWrites::Unknown,
+            Some(_) => LateWrites::Possible,
+            None => LateWrites::None,
+        }
+    }
+
+    /// C20: ends a leadership that was given up. Its clients then look for a successor, so they must be
+    /// able to see the split brain first.
+    pub(super) fn resign_given_up_leader(&mut self, now: Instant) {
+        if let Some(since) = self.node.given_up_at
+            && self.leader().is_some()
+            && (self.node.witness.view.shows_split_brain() || now.since(since) >= RESIGN_TIME_MAX)
+        {
             self.end_role(now);
-            let Node { io, replica, .. } = &mut self.node;
-            replica.write_header_and_history(io, header.out_of_date(), None, Occasion::Other);
+        }
+    }
+
+    /// C19. A demotion that the same evidence causes leaves the header unsettled.
+    pub(super) fn confirm_start(&mut self) {
+        let node = &mut self.node;
+        if let Some(header) = node.replica.settled_header() {
+            node.replica.is_confirmed = node.replica.is_confirmed || node.has_evidence(&header);
+        }
+    }
+
+    /// C20: how far this host's election may mix with the other's.
+    pub(super) fn sharing(&self) -> Sharing {
+        let node = &self.node;
+        if !node.has_served || !node.io.rules().hold(Rule::KeepLeader) {
+            Sharing::Open
+        } else if node.is_given_up() {
+            Sharing::Closed
+        } else if node.is_split_brain() {
+            let ranks =
+                (node.verdict().rival.zip(node.replica.history())).map(|(rival, own)| (rival.rank, own.rank));
+            let is_outranked = ranks.is_some_and(|(theirs, own)| theirs > own)
+                && node.witness.view.was_leading(other(node.io.settings.seat));
+            if self.leader().is_some() && !is_outranked {
+                Sharing::Outbound
+            } else {
+                Sharing::Closed
+            }
+        } else if node.replica.state() == Some(Standing::Alone) {
+            Sharing::Guarded
         } else {
-            self.mark_out_of_date(now, header.out_of_date());
+            Sharing::Open
         }
     }
 

@@ -20,6 +20,7 @@ use ostrakon_core::{
 };
 
 use self::shutdown::Shutdown;
+use crate::export::Export;
 use crate::follower::Follower;
 use crate::io::{Device, Io, Output, Settings};
 use crate::leader::Leader;
@@ -82,6 +83,9 @@ impl Mirror {
                 io,
                 link: Link::new(now),
                 resync_failures: ResyncFailures::default(),
+                export: Export::default(),
+                given_up_at: None,
+                has_served: false,
                 is_shutting_down: false,
                 highest_rank: Rank::default(),
                 is_network_down: false,
@@ -110,13 +114,12 @@ impl Mirror {
 
     /// Handles the completion of an [`Output::Transfer`].
     pub fn handle_transfer(&mut self, now: Instant, device: Device, id: IoId, outcome: DiskOutcome<'_>) {
-        let Node {
-            io, replica, witness, ..
-        } = &mut self.node;
         match device {
-            Device::Copy | Device::Undo => replica.handle(now, io, id, outcome),
+            Device::Copy | Device::Undo => self.node.replica.handle(now, &mut self.node.io, id, outcome),
             Device::Witness => {
-                witness.handle(now, io, id, outcome);
+                self.node.witness.handle(now, &mut self.node.io, id, outcome);
+                self.shadow.sharing = self.sharing();
+                let Node { io, witness, .. } = &mut self.node;
                 self.shadow.handle(now, io, witness, id, outcome);
                 if let Role::Leader(leader) = &mut self.role
                     && let Some(claim) = &mut leader.claim
@@ -126,6 +129,11 @@ impl Mirror {
             }
         }
         self.dispatch_completions(now);
+    }
+
+    /// Handles the end of an [`Output::Export`]. After a failure, the mirror asks again.
+    pub fn handle_exported(&mut self, now: Instant, is_written: bool) {
+        self.node.export.handle_end(now, is_written);
     }
 
     /// A device has been opened. The platform must not complete earlier transfers for it. It opens the
@@ -205,6 +213,9 @@ impl Mirror {
 
     /// Returns `None` on a protocol violation.
     fn dispatch(&mut self, now: Instant, body: Body) -> Option<()> {
+        if matches!(body, Body::ShadowWrite(_)) {
+            self.shadow.sharing = self.sharing();
+        }
         let Node {
             io,
             replica,
@@ -214,7 +225,7 @@ impl Mirror {
         } = &mut self.node;
         link.note_message(now, Some(&body).filter(|body| body.is_valid())?);
         match (body, &mut self.role) {
-            (Body::ShadowWrite(write), _) => self.shadow.handle_peer_write(io, &write)?,
+            (Body::ShadowWrite(write), _) => self.shadow.handle_peer_write(io, link, &write)?,
             (Body::ShadowAck(ticket), _) => self.shadow.handle_peer_ack(io, ticket),
             (Body::Reply(session, reply), Role::Leader(leader)) => {
                 leader.handle_reply(now, &mut self.node, session, reply)?;
@@ -304,6 +315,9 @@ impl Mirror {
         mount.skip_seat_wait();
         mount.trust_disk();
         let is_eligible = self.node.obstacle(now).is_none();
+        if is_eligible && let Some(header) = self.node.replica.header() {
+            mount.raise_term(self.node.io.rules().term_floor(&header));
+        }
         if core::mem::replace(&mut self.was_eligible, is_eligible) != is_eligible || !is_eligible {
             mount.set_eagerness(if is_eligible {
                 Eagerness::Usual
@@ -335,6 +349,10 @@ impl Mirror {
         self.demote_stale_replica(now);
         self.close_removed_replica();
         self.record_split_brain();
+        self.resign_given_up_leader(now);
+        self.confirm_start();
+        let export = self.node.needed_export();
+        self.node.export.poll(now, &mut self.node.io, export);
         self.dispatch_completions(now);
         self.open_session(now);
         self.dispatch_requests(now, ballot);
@@ -368,6 +386,11 @@ impl Mirror {
         if header.is_none() && self.node.replica.header().is_some() {
             return;
         }
+        // Wait for the export too, unless it fails (C21).
+        let is_unsaved = self.node.export.blocks_resync();
+        if is_unsaved && !self.node.export.has_failed() {
+            return;
+        }
         let Some((session, session_request)) = self.pending_session.take() else {
             return;
         };
@@ -388,7 +411,7 @@ impl Mirror {
             SessionRequest::Invite(invitation) | SessionRequest::InviteIncremental(invitation) => {
                 let is_covered = (self.node.peer())
                     .is_some_and(|source| source.may_overwrite(rules, &header, self.node.replica.history()));
-                if is_covered {
+                if is_covered && !is_unsaved {
                     rules.accept(&header, invitation)
                 } else {
                     None
@@ -466,6 +489,10 @@ impl Mirror {
         if is_in_sync {
             self.node.resync_failures.clear();
         }
+        self.node.has_served |= is_serving;
+        self.node.has_served &= self.node.replica.state() != Some(Standing::Behind);
+        self.shadow.sharing = self.sharing();
+        let is_unsaved = self.node.export.has_failed();
         let Node {
             io,
             replica,
@@ -486,6 +513,7 @@ impl Mirror {
                 peer_record,
                 is_in_sync,
                 tip: replica.history().map(|history| history.tip),
+                coarse_revision: replica.history().map_or(0, |own| own.position.coarse_revision()),
                 activity,
                 has_diverged: replica.has_diverged(),
             },
@@ -495,7 +523,8 @@ impl Mirror {
         let status = Status {
             addr: io.settings.addr,
             header,
-            is_slow: replica.is_slow(),
+            // A leader of any release stops inviting a slow peer.
+            is_slow: replica.is_slow() || is_unsaved,
             highest_rank,
             record: witness.own_record(),
             can_use_witness: witness.is_usable(now),

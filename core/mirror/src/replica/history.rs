@@ -8,7 +8,7 @@ use ostrakon_core::{DiskError, Instant};
 use super::Replica;
 use super::reads::{ReadPolicy, Reader};
 use crate::history::{History, LogTracker};
-use crate::io::Io;
+use crate::io::{ExportName, Io};
 use crate::message::Blocks;
 use crate::report::ReplicaTrouble;
 use crate::rules::{Head, Occasion, Rule, Standing};
@@ -26,6 +26,18 @@ impl Replica {
             return None;
         }
         self.histories.own.as_ref()
+    }
+
+    /// Names an export of the content from before any unfinished resync.
+    pub(crate) fn export_name(&self, header: &Head) -> ExportName {
+        let (branch, position) = match self.history() {
+            Some(own) => (own.tip.get(), own.position),
+            None => (header.epoch << 32, self.log.position),
+        };
+        ExportName {
+            revision: position.revision,
+            id: branch ^ position.logged,
+        }
     }
 
     /// Schedules a standalone header with a new branch.

@@ -109,6 +109,7 @@ impl Replica {
             extent: label.extent.max(self.allocated),
             // `Step::WriteHistories` sets this.
             names_histories: false,
+            is_confirmed: false,
         };
         assert!(
             self.pending_label.replace((next, reason)).is_none(),
@@ -265,6 +266,10 @@ impl Replica {
                     let random = io.random_id();
                     self.histories = io.settings.codec.read_replica_histories(&found, copies, random);
                 }
+                // Any other replica goes standalone only through the witness or its peer.
+                self.is_confirmed = found.head.standing != Standing::Alone
+                    || found.is_confirmed
+                    || (self.histories.own.as_ref()).is_some_and(|own| Some(own.tip) == self.confirmed_tip);
                 (self.diverged_peer, self.scanned) = (self.histories.rival.clone(), Some(Scanned::new()));
                 self.continue_scan(now, io);
             }

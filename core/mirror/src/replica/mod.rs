@@ -32,7 +32,7 @@ use self::reads::Read;
 use self::undo::{Undo, UndoStep};
 use self::writes::QueuedWrite;
 use crate::blocks::{CopyLabel, ReplicaHistories};
-use crate::history::{History, LogTracker};
+use crate::history::{BranchId, History, LogTracker};
 use crate::io::{Device, Io, Output};
 use crate::legacy;
 use crate::message::{Blocks, Ticket};
@@ -80,6 +80,10 @@ pub(crate) struct Replica {
     pending_histories: ReplicaHistories,
     /// In split brain, the other replica's history, for the next label.
     pub(crate) diverged_peer: Option<History>,
+    /// Whether it may lead if it is standalone (C19).
+    pub(crate) is_confirmed: bool,
+    /// The branch of a confirmed standalone replica that was closed. Another disk has another one.
+    confirmed_tip: Option<BranchId>,
     log: LogTracker,
     /// Set while the log's end is searched, between the first read and write of the label.
     scanned: Option<Scanned>,
@@ -217,12 +221,20 @@ impl Replica {
             peer: self.peer,
             slow: self.slow,
             fault: self.fault,
+            confirmed_tip: self.confirmed_tip,
             ..Self::default()
         };
     }
 
     pub(crate) fn fail(&mut self, io: &mut Io, fault: ReplicaTrouble) {
+        let confirmed_tip = match (self.label, &self.histories.own) {
+            (Some(label), Some(own)) if self.is_confirmed && label.head.standing == Standing::Alone => {
+                Some(own.tip)
+            }
+            _ => self.confirmed_tip,
+        };
         *self = Self {
+            confirmed_tip,
             peer: self.peer,
             slow: self.slow,
             ..Self::closed(fault)

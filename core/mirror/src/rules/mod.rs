@@ -7,6 +7,9 @@
 
 mod header;
 
+use ostrakon_core::bounds::TERM_MAX;
+use ostrakon_core::format::ids::Term;
+
 pub(crate) use self::header::checked_counter;
 pub use self::header::{Head, Invitation, PairId, Rank, Standing, SyncPointId, WitnessId};
 
@@ -128,6 +131,17 @@ impl Lineage {
 /// this, called a *leap* (C17).
 pub const GENERATIONS_PER_LEAP: u64 = 1 << 20;
 
+/// The abandoned replica may have held elections that no device shows.
+pub const TERMS_PER_LEAP: u64 = 1 << 20;
+
+/// The abandoned replica may have issued revisions that no device shows. At 10,000 changes per second, it
+/// would need more than a day for this many.
+pub const REVISIONS_PER_LEAP: u64 = 1_000_000_000;
+
+/// The epoch of a promoted replica is at least this many times the leaps in its history. So a later
+/// promotion of the other replica finds a bound for them on the witness, or in its own label.
+pub const EPOCHS_PER_LEAP: u64 = 1_024;
+
 macro_rules! rules {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// One clause of a safety rule. Tests can disable it.
@@ -236,8 +250,18 @@ rules! {
     OwnHistory,
     /// C17: a leader that has missed its heartbeats on the witness continues in a new branch.
     BranchLease,
+    /// C17: so does one that was given up, if it has written since its last heartbeat.
+    LateWrites,
+    /// C17: a promotion advances the election's term.
+    TermLeap,
     /// C18: an unmigrated replica that sees a higher rank marks itself out of date.
     HeedRank,
+    /// C19: a standalone replica that starts waits for the witness, its peer or the operator.
+    ConfirmStart,
+    /// C20: a ballot does not choose between histories.
+    KeepLeader,
+    /// C21: what a promotion gave up is exported before a resync overwrites it.
+    ExportFirst,
 }
 
 /// The set of enabled rules. Only tests disable any.
@@ -481,6 +505,13 @@ impl Rules {
         lineage == Lineage::Shared
             || lineage == Lineage::SamePairing && !is_leap_ahead
             || !self.hold(Rule::OwnHistory)
+    }
+
+    /// C17: the term that a leader with this header must exceed. It follows from the epoch, so it holds
+    /// whichever election blocks the host starts with.
+    pub fn term_floor(self, header: &Head) -> Term {
+        let leaps = header.epoch / EPOCHS_PER_LEAP * u64::from(self.hold(Rule::TermLeap));
+        Term(leaps.saturating_mul(TERMS_PER_LEAP).min(TERM_MAX / 2))
     }
 
     /// C16: overrides C9 and C13 for a block from another history. Even a blank or corrupt block

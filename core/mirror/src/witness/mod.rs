@@ -34,7 +34,7 @@ const SLOW_COOLDOWN: Duration = Duration::from_secs(3);
 /// An election takes about 50 transfers. Above this mean latency, it uses the hosts' shadow copies instead.
 const MEAN_LATENCY_MAX: Duration = Duration::from_millis(20);
 
-/// A standalone replica waits up to this long for the first probe, which could show that it is out of date.
+/// Even a confirmed replica waits up to this long for the first probe, which could show that it is out of date.
 const FIRST_PROBE_TIME: Duration = Duration::from_secs(1);
 
 /// A status record with a stamp that is up to this much higher was written later by the same process.
@@ -59,6 +59,7 @@ struct Probe {
     since: Instant,
     /// The status record that the peer reported having written before the probe began.
     expected: Option<RecordStamp>,
+    began_at: Instant,
 }
 
 /// What a probe does next.
@@ -75,6 +76,7 @@ pub(crate) struct ProbeInput {
     pub(crate) peer_record: Option<RecordStamp>,
     pub(crate) is_in_sync: bool,
     pub(crate) tip: Option<BranchId>,
+    pub(crate) coarse_revision: u64,
     pub(crate) activity: Activity,
     pub(crate) has_diverged: bool,
 }
@@ -118,6 +120,8 @@ pub(crate) struct Witness {
     mean_latency: Duration,
     /// The end of the wait for the first probe. Zero once a probe has finished.
     probed_by: Instant,
+    /// Since when `view` may lack a promotion, until a later probe ends.
+    doubted_at: Option<Instant>,
 }
 
 impl Witness {
@@ -140,6 +144,7 @@ impl Witness {
             slow_until: now,
             mean_latency: Duration::ZERO,
             probed_by: now + FIRST_PROBE_TIME,
+            doubted_at: None,
         }
     }
 
@@ -165,6 +170,17 @@ impl Witness {
     /// Whether the first probe has finished, or the wait for it has timed out.
     pub(crate) fn was_probed(&self, now: Instant) -> bool {
         now >= self.probed_by
+    }
+
+    /// Probes at once, because there are signs of a promotion.
+    pub(crate) const fn doubt(&mut self, now: Instant) {
+        if self.is_open {
+            self.doubted_at = Some(now);
+        }
+    }
+
+    pub(crate) const fn is_in_doubt(&self) -> bool {
+        self.doubted_at.is_some()
     }
 
     pub(crate) fn fault(&self, now: Instant) -> Option<WitnessTrouble> {
@@ -193,7 +209,8 @@ impl Witness {
 
     pub(crate) fn poll(&mut self, now: Instant, io: &mut Io, input: ProbeInput, history: Option<&History>) {
         let has_changed = self.state.is_ok() && input != self.input;
-        if self.is_open && self.probe.is_none() && (now >= self.probe_at || has_changed) {
+        if self.is_open && self.probe.is_none() && (now >= self.probe_at || has_changed || self.is_in_doubt())
+        {
             let count = seat_history_block(SeatNumber::Two).0 + 1 - LABELS[0].0;
             (self.input, self.history) = (input, history.cloned());
             self.probe = Some(Probe {
@@ -201,6 +218,7 @@ impl Witness {
                 transfer: io.read(Device::Witness, LABELS[0], count as u32),
                 since: now,
                 expected: input.peer_record,
+                began_at: now,
             });
         }
     }
@@ -219,7 +237,7 @@ impl Witness {
                 self.check_peer_slot(now, io, bytes, witness, &header)
             }
             (Step::Histories(witness), DiskOutcome::Done) => {
-                self.histories_written(now, probe.since, io.settings.seat);
+                self.histories_written(now, probe.since, io);
                 self.write_status_record(now, io, witness)
             }
             (Step::StatusRecord(witness, record), DiskOutcome::Done) => {
@@ -240,6 +258,7 @@ impl Witness {
                 });
             }
             Next::Done(state) => {
+                self.doubted_at.take_if(|at| *at <= probe.began_at);
                 if state.is_err() {
                     self.written = None;
                 }

@@ -4,7 +4,7 @@ use ostrakon_core::store::SeatNumber;
 use ostrakon_core::{Duration, Instant};
 
 use super::{Next, Step, Witness};
-use crate::blocks::{Card, SeatHistories, card_block, seat_history_block};
+use crate::blocks::{Card, SeatHistories, card_block, other, seat_history_block};
 use crate::history::{BRANCH_LEASE, BranchId, History};
 use crate::io::{Device, Io};
 use crate::legacy;
@@ -28,6 +28,8 @@ pub(crate) enum Activity {
 pub(super) struct BranchLease {
     branch: BranchId,
     until: Instant,
+    /// The branch's last log record at the last heartbeat that is known to precede any promotion.
+    logged: u64,
 }
 
 impl Witness {
@@ -37,11 +39,18 @@ impl Witness {
             .is_some_and(|lease| lease.branch == branch && now >= lease.until)
     }
 
-    /// Whether a promotion of the other replica would find this branch.
-    pub(crate) fn shows_open_branch(&self, seat: SeatNumber, branch: BranchId) -> bool {
-        self.view
-            .latest(seat)
-            .is_some_and(|it| it.tip == branch && it.is_open)
+    /// Whether this process has extended the branch since its last heartbeat that landed. Unlike the lease,
+    /// this holds even if the clock stood still.
+    pub(crate) fn has_missed_writes(&self, own: &History) -> bool {
+        self.lease
+            .is_some_and(|lease| lease.branch == own.tip && own.position.logged > lease.logged)
+    }
+
+    /// Whether a promotion of the other replica would find this branch, and exceed its revision.
+    pub(crate) fn shows_open_branch(&self, seat: SeatNumber, branch: BranchId, coarse_revision: u64) -> bool {
+        (self.view.latest(seat)).is_some_and(|it| {
+            it.tip == branch && it.is_open && it.position.coarse_revision() == coarse_revision
+        })
     }
 
     pub(super) fn publish(&mut self, now: Instant, io: &mut Io, witness: WitnessId) -> Next {
@@ -63,6 +72,7 @@ impl Witness {
             self.lease = Some(BranchLease {
                 branch,
                 until: now + BRANCH_LEASE,
+                logged: self.history.as_ref().map_or(0, |own| own.position.logged),
             });
         }
         let block = io.settings.codec.seat_histories(seat, &histories).to_vec();
@@ -94,7 +104,15 @@ impl Witness {
 
     /// Handles the completion of a write that began at `since`. An expired lease is never renewed: a
     /// promotion may have watched during the gap.
-    pub(super) fn histories_written(&mut self, now: Instant, since: Instant, seat: SeatNumber) {
+    pub(super) fn histories_written(&mut self, now: Instant, since: Instant, io: &Io) {
+        let seat = io.settings.seat;
+        // The probe has read the witness after it took this position.
+        if let Some((lease, own)) = self.lease.as_mut().zip(self.history.as_ref())
+            && lease.branch == own.tip
+            && !(self.view.latest(other(seat))).is_some_and(|theirs| theirs.covers(io.rules(), own))
+        {
+            lease.logged = own.position.logged;
+        }
         self.view.histories[seat.index() as usize] = self.publishing.take();
         if let Some(lease) = self.lease.as_mut().filter(|lease| now < lease.until) {
             lease.until = since + BRANCH_LEASE;

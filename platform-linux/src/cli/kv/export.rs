@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
 
-use super::archive::Writer;
 use super::destination::Destination;
 use super::progress;
 use super::session::{CommandError, Volume};
 use super::users::Users;
 use crate::cli::Exit;
-use crate::kv::{Error, Failure, Keys, Op, Part, Range, Request, USERS_SLOT};
+use crate::kv::{Error, Failure, Keys, Op, Part, Range, Request};
+use crate::offline::archive::Writer;
 use crate::offline::change::ChangeError;
-use crate::offline::store::{Draft, Loss, Scope, Source, StoreError, Survey};
+use crate::offline::store::{Salvage, Source, StoreError};
 use crate::untrusted::printable;
 
 /// Back up the store: write all keys of one revision to standard output.
@@ -118,22 +118,10 @@ fn users_on_device(volume: &Volume) -> Result<(Users, bool), CommandError> {
         return Ok((Users::default(), true));
     }
     let volume = volume.open()?;
-    let mut source = Source::open(&volume)?;
-    let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"))?;
-    users_in(&Draft::build(&mut source, &survey)?, &source)
-}
-
-/// The users in a planned repair, and whether they are intact. Prints what is lost.
-fn users_in(draft: &Draft, source: &Source<'_>) -> Result<(Users, bool), CommandError> {
-    let mut values = draft.private_values(source)?.into_iter();
-    let users = Users {
-        directory: values.find(|&(slot, _)| slot == USERS_SLOT).unwrap_or_default().1,
-        is_enforced: draft.is_guarded(),
-    };
-    let is_of_users = |loss: &&Loss| matches!(loss, Loss::Private(USERS_SLOT) | Loss::PrivateValues);
-    let loss = draft.losses.iter().find(is_of_users);
+    let salvage = Salvage::scan(Source::open(&volume)?, &mut progress::of("pages checked"))?;
+    let loss = salvage.lost_users();
     loss.inspect(|loss| eprintln!("ostrakon: not exported: {loss}"));
-    Ok((users, loss.is_none()))
+    Ok((salvage.users()?, loss.is_none()))
 }
 
 fn failed(error: io::Error) -> CommandError {
@@ -145,39 +133,23 @@ fn failed(error: io::Error) -> CommandError {
 /// and wrote a checkpoint during the scan.
 fn salvage(volume: &Volume, writer: &mut Out) -> Result<Option<usize>, CommandError> {
     let volume = volume.open()?;
-    let mut source = Source::open(&volume)?;
-    let survey = Survey::scan(&source, Scope::Everything, &mut progress::of("pages checked"));
-    let (draft, survey) = match survey.and_then(|survey| Ok((Draft::build(&mut source, &survey)?, survey))) {
+    let salvage = match Salvage::scan(Source::open(&volume)?, &mut progress::of("pages checked")) {
         Err(
             StoreError::Change(ChangeError::Changed) | StoreError::NoFreePages | StoreError::Unrecoverable(_),
         ) => {
             return Ok(None);
         }
-        both => both?,
+        scanned => scanned?,
     };
-    let lost: Vec<_> = survey
-        .flaws
-        .iter()
-        .filter(|flaw| flaw.kind.loses_data())
-        .collect();
-    for flaw in &lost {
+    for flaw in salvage.lost_blocks() {
         eprintln!(
             "ostrakon: block {} is corrupt, and was skipped: {}",
             flaw.block, flaw.kind
         );
     }
-    for loss in draft
-        .losses
-        .iter()
-        .filter(|loss| matches!(loss, Loss::Value(_) | Loss::LongKeys(_) | Loss::ChangesAfter(_)))
-    {
+    for loss in salvage.lost_keys().chain(salvage.lost_users()) {
         eprintln!("ostrakon: not exported: {loss}");
     }
-    writer
-        .begin(draft.revision(), &users_in(&draft, &source)?.0)
-        .map_err(failed)?;
-    draft.each_key(&source, |item, value| {
-        writer.add(item.key, value, item.lease).map_err(failed)
-    })?;
-    Ok(Some(lost.len()))
+    salvage.write(writer, failed)?;
+    Ok(Some(salvage.lost_blocks().count()))
 }

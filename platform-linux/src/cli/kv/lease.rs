@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::archive::set_bytes;
 use super::control;
-use super::print::{Output, Style, lease_name};
+use super::print::{Output, Style};
 use super::session::{CommandError, Target};
 use crate::cli::Exit;
 use crate::cli::show::print_line;
 use crate::kv::{Control, Error, Extension, Failure, LeaseId, Part, Request};
+use crate::offline::archive::{lease_name, set_bytes};
 use crate::untrusted::{printable, printable_json};
 
 /// Ten years. A longer time is a typing error.

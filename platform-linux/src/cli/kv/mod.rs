@@ -5,7 +5,6 @@
 //! - `export`, `import`: backups, built on `archive`, `destination`, `sorted`, `users` and `window`.
 //! - `verify`: finds and repairs corruption.
 
-mod archive;
 mod destination;
 mod export;
 mod holder;

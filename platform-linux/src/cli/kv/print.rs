@@ -5,10 +5,10 @@ use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 
 use serde_json::{Value, json};
 
-use super::archive::set_bytes;
 use super::session::CommandError;
 use crate::cli::Exit;
 use crate::kv::{Entry, LeaseId, Part, Role, Usage};
+use crate::offline::archive::{lease_name, set_bytes};
 use crate::untrusted::{printable, printable_json};
 
 /// Which parts of a response the text output shows. JSON output shows all of them.
@@ -114,10 +114,6 @@ impl Output {
 }
 
 /// A lease ID in hexadecimal. The ID of a mount-bound lease is too large for a JSON number.
-pub(super) fn lease_name(lease: LeaseId) -> String {
-    format!("{:x}", lease.0)
-}
-
 fn text_of(part: &Part, style: Style) -> Option<String> {
     Some(match (style, part) {
         (Style::Value, Part::Entry(_, entry)) => printable(&entry.value),

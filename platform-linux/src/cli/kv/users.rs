@@ -2,16 +2,7 @@
 //! They are kept in one of the store's *private values*: numbered slots outside the key space.
 
 use crate::kv::{Connection, Error, Failure, TOKENS_SLOT, USERS_SLOT};
-
-/// The users and roles of a store. The other private values are specific to a volume, and are not backed up.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
-pub struct Users {
-    /// The encoded users and roles. Only the etcd gateway interprets them.
-    pub directory: Vec<u8>,
-    /// Whether authentication is enabled. The store calls this flag its guard.
-    pub is_enforced: bool,
-}
+pub use crate::offline::archive::Users;
 
 impl Users {
     /// Reads both fields from the leader, and retries if they change meanwhile. A store format without
@@ -34,10 +25,6 @@ impl Users {
                 });
             }
         }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Self::default()
     }
 
     /// Writes the users before the flag, so that root can log in as soon as authentication is enabled.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::archive::set_bytes;
 use super::progress;
 use super::session::CommandError;
 use crate::cli::hung_devices;
@@ -17,6 +16,7 @@ use crate::cli::show::print_line;
 use crate::cli::{Exit, advice};
 use crate::disk::Access;
 use crate::offline::Volume;
+use crate::offline::archive::set_bytes;
 use crate::offline::change::ChangeError;
 use crate::offline::exclusive::write_durably;
 use crate::offline::mirror::ERASE_REPLICA;

@@ -10,6 +10,7 @@ use ostrakon_mirror::{
 };
 
 use super::device::DeviceDriver;
+use super::export::ExportDriver;
 use crate::host::{Copies, Part};
 use crate::offline::mirror::ERASE_REPLICA;
 use crate::untrusted::shell_word;
@@ -54,6 +55,11 @@ impl Diagnostics {
         }
     }
 
+    /// Makes the next update publish, even for an unchanged report.
+    pub(super) const fn invalidate(&mut self) {
+        self.last = None;
+    }
+
     /// Returns the health to publish, or `None` if the report and its debounced flags are unchanged.
     pub(super) fn update(
         &mut self,
@@ -61,6 +67,7 @@ impl Diagnostics {
         report: Report,
         [replica, witness]: [&DeviceDriver; 2],
         undo_error: Option<&str>,
+        export: &ExportDriver,
     ) -> Option<MirrorHealth> {
         self.has_witness_worked |= report.witness.is_none();
         self.is_witness_unverified = match report.witness {
@@ -114,7 +121,7 @@ impl Diagnostics {
                 impaired.insert(Part::Copy, describe_corruption(block, replica));
             }
             if let Some(fault) = report.replica {
-                impaired.insert(Part::Copy, describe_replica(fault, replica));
+                impaired.insert(Part::Copy, describe_replica(fault, replica, export));
             }
         }
         if reportable[1]
@@ -123,7 +130,8 @@ impl Diagnostics {
             impaired.insert(Part::Witness, describe_witness(fault, witness, report.obstacle));
         }
         Some(MirrorHealth {
-            copies: reportable[2].then(|| replication_status(&report, self.is_stopping, undo_error)),
+            copies: reportable[2]
+                .then(|| replication_status(&report, self.is_stopping, undo_error, &export.files)),
             impaired,
         })
     }
@@ -144,9 +152,16 @@ fn describe_mismatch(block: u64) -> String {
     )
 }
 
-fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver) -> String {
+fn describe_replica(fault: ReplicaTrouble, driver: &DeviceDriver, export: &ExportDriver) -> String {
     let path = driver.path.display();
     match (fault, &driver.error) {
+        (ReplicaTrouble::Unsaved, _) => format!(
+            "the resync waits, because the writes that a promotion gave up cannot be saved to {}. Make \
+             sure that the replica is readable, and that this directory is writable and has free space: this \
+             voter keeps retrying. To discard those writes instead, stop it, run {ERASE_REPLICA}, and start \
+             it",
+            export.error.as_deref().unwrap_or("a file")
+        ),
         (ReplicaTrouble::Slow, _) => {
             format!("the replica {path} takes more than a second per request. Check its disk")
         }
@@ -282,7 +297,12 @@ fn describe_fallback(fallback: Fallback, peer: &str, undo_error: Option<&str>) -
     })
 }
 
-fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&str>) -> Copies {
+fn replication_status(
+    report: &Report,
+    is_stopping: bool,
+    undo_error: Option<&str>,
+    exports: &[String],
+) -> Copies {
     let peer = report.peer.map_or("the other host".to_owned(), |addr| {
         format!("the other host ({addr})")
     });
@@ -309,6 +329,7 @@ fn replication_status(report: &Report, is_stopping: bool, undo_error: Option<&st
         swept_percent,
         healed_blocks: report.healed,
         message,
+        exports: exports.to_vec(),
         obstacle: report
             .obstacle
             .map(|obstacle| describe_obstacle(obstacle, report.replicas, &peer)),

@@ -2,20 +2,27 @@
 //! the superblock, to find the leader.
 //!
 //! Any device may be lost, replaced or out of date. So each read reopens the witness and this host's
-//! replicas, each in its own thread, and returns the newest superblock.
+//! replicas, each in its own thread, and returns the newest superblock. But a client keeps its last
+//! one instead of a rival's: see `followed`.
 
+use std::cell::LazyCell;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ostrakon_core::format::ids::{BlockNo, Mark, VolumeId};
+use ostrakon_core::format::ids::{Ballot, BlockNo, Mark, VolumeId};
 use ostrakon_core::format::{SUPER_COPIES, SuperBlock};
+use ostrakon_core::platform::time::Instant;
 use ostrakon_mirror::blocks::place;
 use rustix::io::Errno;
 
+use super::followed::Followed;
+use crate::clock;
 use crate::disk::{Access, BlockIo, DeviceFile, IoError};
+use crate::offline::mirror::Rivalry;
 use crate::offline::{checksum, mirror, witness};
 use crate::runtime::RuntimeDir;
+use crate::stderr_log::log_error;
 
 /// Once one device has responded, how long to wait for the others. Later results serve the next read.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
@@ -23,12 +30,20 @@ const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
 /// How long to wait for the first valid response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A valid copy of the superblock.
+struct Found {
+    state: SuperBlock,
+    bytes: Vec<u8>,
+    /// It names a leader that this client must not move to.
+    is_of_rival: bool,
+}
+
 /// One replica, or the witness.
 #[derive(Default)]
 struct Source {
     is_busy: bool,
     /// The result of the last read of each superblock copy, if it was valid.
-    found: [Option<(SuperBlock, Vec<u8>)>; 2],
+    found: [Option<Found>; 2],
 }
 
 #[derive(Default)]
@@ -50,15 +65,28 @@ pub(in crate::host) struct SuperblockFinder {
     sources: Arc<Sources>,
 }
 
-fn read_both(path: &Path, volume: VolumeId) -> [Option<(SuperBlock, Vec<u8>)>; 2] {
+fn read_both(path: &Path, volume: VolumeId) -> [Option<Found>; 2] {
     witness::prime_name_cache(path);
-    let device = DeviceFile::open(path, Access::Read).ok();
-    SUPER_COPIES.map(|at| {
-        let bytes = mirror::read(device.as_ref()?, place(at), 1).ok()?;
-        Some((
-            SuperBlock::decode(&bytes, at, Some(volume), checksum).ok()?,
+    let Ok(device) = DeviceFile::open(path, Access::Read) else {
+        return [None, None];
+    };
+    let rivalry = LazyCell::new(|| Rivalry::of(&device));
+    let copies = SUPER_COPIES.map(|at| (at, mirror::read(&device, place(at), 1)));
+    if Followed::with(volume, |it| it.needs_witness(clock::now())) && rivalry.is_witness {
+        Followed::with(volume, |it| it.note_witness(clock::now(), rivalry.promotion));
+    }
+    copies.map(|(at, bytes)| {
+        let bytes = bytes.ok()?;
+        let state = SuperBlock::decode(&bytes, at, Some(volume), checksum).ok()?;
+        // The device is read without the lock.
+        let shown = Followed::with(volume, |it| it.is_other(state.server)).then(|| *rivalry);
+        let is_of_rival =
+            shown.is_some_and(|shown| Followed::with(volume, |it| it.is_rival(state.server, shown)));
+        Some(Found {
+            state,
             bytes,
-        ))
+            is_of_rival,
+        })
     })
 }
 
@@ -76,6 +104,11 @@ impl SuperblockFinder {
             paths,
             sources,
         }
+    }
+
+    /// The client is connected to this leader.
+    pub(in crate::host) fn follow(&self, leader: Ballot, responded_at: Instant) {
+        Followed::with(self.volume, |it| it.note_response(leader, responded_at));
     }
 
     fn start_read(&self, index: usize) -> bool {
@@ -125,11 +158,21 @@ impl BlockIo for SuperblockFinder {
         );
         let (sources, _) = waited.unwrap_or_else(PoisonError::into_inner);
         let found = sources.iter().filter_map(|source| source.found[copy].as_ref());
-        let newest = found.max_by_key(|(state, _)| (state.server.map(Mark::at), state.seq));
-        let (_, block) = newest
-            .filter(|(_, block)| block.len() == bytes.len())
+        let newest = found.max_by_key(|it| (it.state.server.map(Mark::at), it.state.seq));
+        let newest = newest
+            .filter(|it| it.bytes.len() == bytes.len())
             .ok_or(IoError::Medium)?;
-        bytes.copy_from_slice(block);
+        Followed::with(self.volume, |it| {
+            if !newest.is_of_rival || it.superblocks[copy].is_empty() {
+                it.superblocks[copy].clone_from(&newest.bytes);
+            } else if !std::mem::replace(&mut it.is_held, true) {
+                log_error(
+                    "not connecting to the other replica's leader, which may lack writes that this process \
+                     has acknowledged: see docs/two-copies.md#split-brain",
+                );
+            }
+            bytes.copy_from_slice(&it.superblocks[copy]);
+        });
         Ok(())
     }
 

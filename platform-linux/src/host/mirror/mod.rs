@@ -4,13 +4,17 @@
 //!
 //! - `device`: the replica or the witness device.
 //! - `undo`: the replica's undo file.
+//! - `export`: saves the writes that a promotion gave up.
 //! - `link`: the TCP connection to the peer.
 //! - `diagnostics`: status messages for the operator.
 //! - `finder`: how a non-voting client reads the superblock.
+//! - `followed`: which leaders it must not move to.
 
 mod device;
 mod diagnostics;
+mod export;
 mod finder;
+mod followed;
 mod link;
 mod undo;
 
@@ -33,6 +37,7 @@ pub(super) use finder::SuperblockFinder;
 
 use self::device::DeviceDriver;
 use self::diagnostics::{Diagnostics, MirrorHealth};
+use self::export::ExportDriver;
 use self::link::Link;
 use self::undo::UndoDriver;
 use crate::disk::{Access, DeviceFile, UndoFile};
@@ -77,6 +82,7 @@ pub(super) struct MirrorDriver {
     replica: DeviceDriver,
     witness: DeviceDriver,
     undo: UndoDriver,
+    export: ExportDriver,
     link: Link,
     diagnostics: Diagnostics,
     health_channel: Arc<MirrorHealthChannel>,
@@ -123,12 +129,11 @@ impl MirrorDriver {
             };
             DeviceDriver::start(device, &path, Box::new(open), time, Arc::clone(wake))
         };
+        let undo_file = || UndoFile::of(&replica, settings.codec, settings.seat);
         Ok(Self {
             link: Link::listen(settings, registry, token)?,
-            undo: UndoDriver::start(
-                UndoFile::of(&replica, settings.codec, settings.seat),
-                Arc::clone(wake),
-            )?,
+            undo: UndoDriver::start(undo_file(), Arc::clone(wake))?,
+            export: ExportDriver::start(replica.clone(), undo_file(), Arc::clone(wake))?,
             replica: driver(Device::Copy, replica)?,
             witness: driver(Device::Witness, witness)?,
             mirror: Mirror::new(now, settings, &first_blocks, entropy::bytes()),
@@ -168,6 +173,9 @@ impl MirrorDriver {
         if self.undo.take_input(now, &mut self.mirror) {
             self.replica.error = Some("its undo file does not respond".to_owned());
         }
+        if self.export.take_input(now, &mut self.mirror) {
+            self.diagnostics.invalidate();
+        }
         self.turn(mount);
         self.has_completions = false;
         let requested = self.health_channel.requested_extent.load(Ordering::Relaxed);
@@ -178,10 +186,13 @@ impl MirrorDriver {
             .store(self.mirror.shared_extent(), Ordering::Relaxed);
         let report = self.mirror.report(now);
         let drivers = [&self.replica, &self.witness];
-        if let Some(health) = self
-            .diagnostics
-            .update(now, report, drivers, self.undo.last_error.as_deref())
-        {
+        if let Some(health) = self.diagnostics.update(
+            now,
+            report,
+            drivers,
+            self.undo.last_error.as_deref(),
+            &self.export,
+        ) {
             *self
                 .health_channel
                 .health
@@ -209,6 +220,7 @@ impl MirrorDriver {
                 }
                 Output::Transfer(Device::Undo, request, bytes) => self.undo.submit(now, request, &bytes),
                 Output::Reopen => self.replica.close(),
+                Output::Export(name) => self.export.submit(name),
                 Output::Connect(to) => self.link.connect(now, to),
                 Output::Disconnect => self.link.disconnect(),
                 Output::Send(message) => self.link.send(&message),

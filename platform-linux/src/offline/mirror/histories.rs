@@ -4,16 +4,17 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::bounds::BLOCK_BYTES;
-use ostrakon_core::format::ids::BlockNo;
+use ostrakon_core::format::ids::{BlockNo, Term};
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{
-    ReplicaHistories, WitnessView, card_block, history_blocks, seat_history_block,
+    LABELS, Label, ReplicaHistories, WitnessView, card_block, history_blocks, identify, seat_history_block,
 };
 use ostrakon_mirror::history::{LogTracker, Position};
 use ostrakon_mirror::rules::Standing;
 
 use super::make::new_id;
 use super::{codec, read};
+use crate::disk::DeviceFile;
 use crate::offline::{Volume, checksum};
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,6 +26,41 @@ pub(crate) enum Heartbeat {
     Absent,
     /// The witness has become unreadable.
     Unknown,
+}
+
+/// What a device shows of a second history.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rivalry {
+    pub(crate) is_witness: bool,
+    pub(crate) is_split: bool,
+    /// See [`WitnessView::pending_promotion`].
+    pub(crate) promotion: Option<Term>,
+}
+
+impl Rivalry {
+    /// It takes a single read, for a client during a failover.
+    pub(crate) fn of(device: &DeviceFile) -> Self {
+        let first = LABELS[0];
+        let Ok(bytes) = read(device, first, seat_history_block(SeatNumber::Two).0 + 1 - first.0) else {
+            return Self::default();
+        };
+        let block = |at: BlockNo| &bytes[(at.0 - first.0) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
+        match identify([block(first), &[]], checksum) {
+            Some((identity, Label::Witness(_))) => {
+                let view = codec(identity).read_witness(block);
+                Self {
+                    is_witness: true,
+                    is_split: view.shows_split_brain(),
+                    promotion: view.pending_promotion(),
+                }
+            }
+            Some((_, Label::Copy(label))) => Self {
+                is_split: label.has_diverged,
+                ..Self::default()
+            },
+            None => Self::default(),
+        }
+    }
 }
 
 impl Volume {

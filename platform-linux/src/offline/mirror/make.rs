@@ -131,11 +131,12 @@ fn label_first_replica(device: DeviceFile, state: SuperBlock) -> Result<(Volume,
     let mirror = entropy::bytes();
     let witness = new_id();
     write_election(&device, state)?;
-    write_labels(
-        &device,
-        Identity { volume, mirror },
-        Label::Copy(CopyLabel::first(witness)),
-    )?;
+    let label = CopyLabel {
+        // There is no other replica yet that could be promoted (C19).
+        is_confirmed: true,
+        ..CopyLabel::first(witness)
+    };
+    write_labels(&device, Identity { volume, mirror }, Label::Copy(label))?;
     Ok((Volume::on(device)?, witness))
 }
 

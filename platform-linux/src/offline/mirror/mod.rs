@@ -4,6 +4,7 @@
 //! A *card* is a host's status record on the witness.
 //!
 //! - `content`: identifies, locks and allocates a device.
+//! - `export`: saves the writes that a promotion gave up.
 //! - `growth`: updates the devices during online growth.
 //! - `histories`: reads what each replica contains.
 //! - `location`: checks the underlying filesystem.
@@ -15,6 +16,7 @@
 //! - `upgrade`: converts the store to the newest format.
 
 mod content;
+mod export;
 mod growth;
 mod histories;
 mod location;
@@ -37,11 +39,12 @@ use ostrakon_mirror::rules::Standing;
 pub(crate) use content::{
     Content, ERASE_REPLICA, open_replica, require_capacity, require_locks, require_storage,
 };
+pub(crate) use export::Exports;
 pub(crate) use growth::{extend_replica, publish_limits};
-pub(crate) use histories::Heartbeat;
+pub(crate) use histories::{Heartbeat, Rivalry};
 pub(crate) use location::Location;
 pub(crate) use make::{CreateOptions, convert, convert_devices, create, renew_witness};
-pub(crate) use promote::{Promotion, promote, promote_stopped};
+pub(crate) use promote::{Outcome, Promotion, promote, promote_stopped};
 pub(crate) use rekey::rekey;
 pub(crate) use rollback::saved_blocks;
 pub(crate) use undo::undo;

@@ -9,9 +9,11 @@ use std::path::Path;
 
 use ostrakon_core::store::SeatNumber;
 use ostrakon_mirror::blocks::{ReplicaHistories, other};
-use ostrakon_mirror::history::History;
+use ostrakon_mirror::history::{History, Position};
 use ostrakon_mirror::legacy::PROMOTED;
-use ostrakon_mirror::rules::{GENERATIONS_PER_LEAP, Head, PairId, Standing};
+use ostrakon_mirror::rules::{
+    EPOCHS_PER_LEAP, GENERATIONS_PER_LEAP, Head, PairId, REVISIONS_PER_LEAP, Standing, TERMS_PER_LEAP,
+};
 
 use super::make::new_id;
 use super::rollback::saved_blocks;
@@ -19,16 +21,9 @@ use super::undo::LockedReplica;
 use super::{Heartbeat, MirrorError, Result};
 use crate::clock;
 use crate::offline::exclusive::Write;
+use crate::offline::store::revisions::{REVISION_MAX, by_clock};
 use crate::offline::store::rewrite::{self, Skip, StorePosition};
 use crate::offline::witness;
-
-/// The abandoned replica may have issued revisions that this one has never seen. At 10,000 changes per
-/// second, it would need more than a day for this many.
-const REVISIONS_PER_LEAP: u64 = 1_000_000_000;
-
-/// The epoch of a promoted replica is at least this many times the leaps in its history. So a later
-/// promotion of the other replica finds a bound for them on the witness, or in its own label.
-const EPOCHS_PER_LEAP: u64 = 1_024;
 
 /// Each promotion reserves one leap per seat, so that two independent promotions issue different revisions.
 const LEAPS_RESERVED: u64 = 2;
@@ -78,6 +73,25 @@ impl KnownEpochs {
     }
 }
 
+/// The revisions that a promotion must exceed. An import takes a history far beyond its leaps.
+#[derive(Clone, Copy, Debug)]
+struct KnownRevisions {
+    /// The highest one in any history on the replica or the witness.
+    highest: u64,
+    /// The wall clock's, if no witness shows the other history. It exceeds each earlier import.
+    by_clock: Option<u64>,
+}
+
+impl KnownRevisions {
+    /// The revision at which to continue, instead of the `planned` one.
+    fn raise(self, planned: u64) -> u64 {
+        let by_clock = self.by_clock.filter(|&revision| revision <= REVISION_MAX);
+        let lowest = (self.highest.min(REVISION_MAX) + Position::REVISION_MARGIN).max(by_clock.unwrap_or(0));
+        // Whole pairs of leaps keep the two seats apart.
+        planned + (lowest.saturating_sub(planned)).next_multiple_of(LEAPS_RESERVED * REVISIONS_PER_LEAP)
+    }
+}
+
 /// A standalone replica may be promoted if the witness could have missed a promotion of the other one.
 /// But a second leap before it has served would only break the tie with such a promotion.
 fn needs_no_promotion(locked: &LockedReplica) -> bool {
@@ -88,11 +102,10 @@ fn needs_no_promotion(locked: &LockedReplica) -> bool {
 fn refusal(locked: &LockedReplica, accepts_loss: bool) -> Option<String> {
     let path = locked.volume.device().path().display();
     if needs_no_promotion(locked) {
-        Some(format!(
+        (!accepts_loss).then(|| format!(
             "{path} is already the only up-to-date replica, as far as this host can tell. Start its voter. \
-             If the other replica was promoted earlier and the witness has no record of that, revisions can \
-             go backwards, and the hosts report split brain when they reconnect. With --accept-loss, this \
-             command records that this replica is kept"
+             If that waits because the witness and the other host are both permanently lost, repeat this \
+             command with --accept-loss"
         ))
     } else if let Some(why) = locked.volume.inconsistency() {
         Some(why)
@@ -138,6 +151,14 @@ fn require_silent_peer(witness: &Path, locked: &LockedReplica) -> Result<()> {
     }
 }
 
+/// What the command has done. Either way, the replica's next start is confirmed (C19).
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Outcome {
+    Promoted(Promotion),
+    /// It was the only up-to-date replica already, and stays at this revision.
+    Confirmed(u64),
+}
+
 /// A completed promotion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Promotion {
@@ -156,31 +177,64 @@ pub(crate) fn promote(
     replica: &Path,
     accepts_loss: bool,
     write: &mut Write<'_>,
-) -> Result<Promotion> {
+) -> Result<Outcome> {
     let locked = open_promotable(witness, replica, accepts_loss)?;
+    if needs_no_promotion(&locked) {
+        return confirm(witness, locked);
+    }
     require_silent_peer(witness, &locked)?;
-    promote_locked(witness, locked, write)
+    promote_locked(witness, locked, Some(clock::unix_ms()), write).map(Outcome::Promoted)
 }
 
-/// [`promote`], for a caller that has watched the witness itself.
-pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<Promotion> {
-    promote_locked(witness, open_promotable(witness, replica, true)?, write)
+/// [`promote`], for a caller that has watched the witness itself, and has no wall clock.
+pub(crate) fn promote_stopped(witness: &Path, replica: &Path, write: &mut Write<'_>) -> Result<Outcome> {
+    let locked = open_promotable(witness, replica, true)?;
+    if needs_no_promotion(&locked) {
+        return confirm(witness, locked);
+    }
+    promote_locked(witness, locked, None, write).map(Outcome::Promoted)
 }
 
 fn open_promotable(witness: &Path, replica: &Path, accepts_loss: bool) -> Result<LockedReplica> {
-    let mut locked = LockedReplica::open(witness, replica)?;
-    if accepts_loss && needs_no_promotion(&locked) && locked.label.seat.is_some() {
+    let locked = LockedReplica::open(witness, replica)?;
+    refusal(&locked, accepts_loss).map_or(Ok(locked), |why| Err(MirrorError::Refused(why)))
+}
+
+fn confirm(witness: &Path, mut locked: LockedReplica) -> Result<Outcome> {
+    if locked.label.seat.is_some() {
         // The operator has chosen this replica, which an unknown earlier promotion may have given up.
         locked.begin_branch();
-        locked.write_label()?;
-        locked.write_card(witness)?;
     }
-    refusal(&locked, accepts_loss).map_or(Ok(locked), |why| Err(MirrorError::Refused(why)))
+    locked.label.is_confirmed = true;
+    locked.write_label()?;
+    locked.write_card(witness)?;
+    Ok(Outcome::Confirmed(locked.position().revision))
+}
+
+/// The other replica's revisions, and those of this one before a restore.
+fn known_revisions(locked: &LockedReplica, unix_ms: Option<u64>) -> KnownRevisions {
+    let published = SeatNumber::ALL
+        .into_iter()
+        .filter_map(|seat| locked.view.of(seat));
+    let histories = published.flat_map(|it| it.present.iter().chain(&it.served));
+    let revisions = histories
+        .chain(&locked.histories.rival)
+        .map(|it| it.position.revision);
+    let knows_peer = locked.is_informed && locked.view.latest(other(locked.seat())).is_some();
+    KnownRevisions {
+        highest: revisions.max().unwrap_or(0),
+        by_clock: if knows_peer { None } else { unix_ms.map(by_clock) },
+    }
 }
 
 /// Marks the replica out of date, rolls back an unfinished resync, advances the store, and only then
 /// marks it standalone. The new history goes to the witness last, for the other replica to find.
-fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'_>) -> Result<Promotion> {
+fn promote_locked(
+    witness: &Path,
+    mut locked: LockedReplica,
+    unix_ms: Option<u64>,
+    write: &mut Write<'_>,
+) -> Result<Promotion> {
     let old = locked.label.head;
     let fork = locked.position();
     let abandoned: Vec<History> = (locked
@@ -194,12 +248,19 @@ fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
         .iter()
         .map(|history| history.rank)
         .chain(locked.view.newest());
+    // The next term follows from the new epoch. A converted volume has terms that its epoch does not show.
+    let term = locked.volume.state().server.map_or(0, |server| server.term.0);
+    let epoch_of_term = term / TERMS_PER_LEAP * EPOCHS_PER_LEAP;
+    let known = known_revisions(&locked, unix_ms);
     let epochs = KnownEpochs {
         seat: locked.seat(),
         own_epoch: old.epoch,
-        newest_epoch: ranks.map(|rank| rank.epoch).fold(old.epoch, u64::max),
+        newest_epoch: ranks
+            .map(|rank| rank.epoch)
+            .fold(old.epoch.max(epoch_of_term), u64::max),
     };
     // If this is interrupted, the replica can neither lead nor let its peer go standalone.
+    locked.label.is_confirmed = false;
     locked.write_head(Head {
         pair: Some(UNDER_PROMOTION),
         ..old.with(Standing::Behind)
@@ -211,7 +272,10 @@ fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
     let plan = |store: StorePosition| {
         let skip: Skip;
         (skip, epoch) = epochs.plan(store);
-        skip
+        Skip {
+            revisions: known.raise(store.revision + skip.revisions) - store.revision,
+            ..skip
+        }
     };
     let revisions: [u64; 2];
     (locked.volume, revisions) = rewrite::advance_counters(locked.volume, plan, write)?;
@@ -229,6 +293,7 @@ fn promote_locked(witness: &Path, mut locked: LockedReplica, write: &mut Write<'
         own: Some(own),
         rival: None,
     };
+    locked.label.is_confirmed = true;
     locked.write_head(Head {
         standing: Standing::Alone,
         epoch,
@@ -373,6 +438,29 @@ mod tests {
             let two = promoted(theirs, SeatNumber::Two, 0, 1);
             assert_eq!(one.epoch, two.epoch);
             assert_eq!(one.revision.abs_diff(two.revision), REVISIONS_PER_LEAP);
+        }
+    }
+
+    #[test]
+    fn promotion_exceeds_imported_revision_once_and_keeps_seats_apart() {
+        let known = KnownRevisions {
+            highest: 15_812_544_492_505,
+            by_clock: None,
+        };
+        let [one, two] = SeatNumber::ALL.map(|seat| known.raise(promoted(in_sync(5), seat, 0, 1).revision));
+        assert!(one.min(two) >= known.highest + Position::REVISION_MARGIN);
+        assert_eq!((one.abs_diff(two), known.raise(one)), (REVISIONS_PER_LEAP, one));
+    }
+
+    #[test]
+    fn promotion_without_witness_follows_a_plausible_clock() {
+        let planned = 2 * REVISIONS_PER_LEAP;
+        for (clock, expected) in [(8 * planned - 5, 8 * planned), (0, planned), (u64::MAX, planned)] {
+            let known = KnownRevisions {
+                highest: 7,
+                by_clock: Some(clock),
+            };
+            assert_eq!(known.raise(planned), expected);
         }
     }
 

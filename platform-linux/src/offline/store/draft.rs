@@ -205,6 +205,10 @@ impl Draft {
     /// those that the other replica may have used, and discards the MVCC history.
     pub(super) fn advance_counters(&mut self, source: &Source<'_>, skip: Skip) -> Result<()> {
         let Root { counters, name, .. } = &mut self.checkpoint;
+        // `skip_to` takes 0 for format 1. But the other replica may have granted the store's first lease.
+        counters.last_lease = counters
+            .last_lease
+            .max((source.codec.layout().version() > 1).into());
         counters.skip_to(
             counters.revision + skip.revisions,
             counters.applied + skip.revisions,

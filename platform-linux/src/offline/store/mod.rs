@@ -20,6 +20,8 @@
 //! - `quota`: checks that the keys fit after an upgrade.
 //! - `locked_volume`: commits a draft to an idle volume.
 //! - `rewrite`: the commands that write a draft.
+//! - `salvage`: exports a draft.
+//! - `revisions`: a revision from the wall clock.
 
 mod creation;
 mod disk_replay;
@@ -38,8 +40,10 @@ mod packing;
 pub(crate) mod quota;
 mod replay;
 mod rescue;
+pub(crate) mod revisions;
 pub(crate) mod rewrite;
 mod row_repair;
+mod salvage;
 #[cfg(test)]
 mod search;
 mod source;
@@ -54,6 +58,7 @@ pub(crate) use draft::{Draft, Loss};
 pub(crate) use flaw::{Flaw, FlawKind};
 pub use head::StoreHead;
 use ostrakon_core::format::ids::BlockNo;
+pub(crate) use salvage::Salvage;
 pub(crate) use source::Source;
 pub(crate) use survey::{Scope, Survey};
 

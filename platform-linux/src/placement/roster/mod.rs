@@ -195,6 +195,7 @@ impl Voter {
                     it.obstacle
                         .iter_mut()
                         .chain(&mut it.resync_risk)
+                        .chain(&mut it.exports)
                         .chain([&mut it.message])
                 }))
                 .max_by_key(|text| text.len());

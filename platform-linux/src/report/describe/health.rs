@@ -57,14 +57,18 @@ pub(super) fn copies(copies: &Copies) -> Description {
         )
     });
     let text = format!(
-        "{copies}{}{}{}",
+        "{copies}{}{}{}{}",
         copies
             .resync_risk
             .iter()
             .map(|risk| format!(". Warning: {risk}"))
             .collect::<String>(),
         obstacle.into_iter().collect::<String>(),
-        healed.unwrap_or_default()
+        healed.unwrap_or_default(),
+        copies
+            .describe_exports()
+            .map(|text| format!(". {text}"))
+            .collect::<String>()
     );
     new_description("copies", json!(copies), text)
 }

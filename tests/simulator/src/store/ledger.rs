@@ -65,6 +65,11 @@ impl Version {
         }
     }
 
+    /// How often the key was put, and by which request last.
+    pub const fn last_put(self) -> (u64, Option<u64>) {
+        (self.version, self.put)
+    }
+
     pub fn with_value(self, bytes: &[u8]) -> Self {
         let put = bytes.first_chunk().map(|put| u64::from_le_bytes(*put));
         let put = put.filter(|&put| value(put) == bytes);

@@ -14,17 +14,17 @@ use crate::{Device, Message, Obstacle, legacy};
 
 const RELEASE_0_7_0: Rules = Rules::ALL.without(Rule::Ancestry);
 
-const PROMOTED: Head = Head {
+pub(super) const PROMOTED: Head = Head {
     epoch: 2_048,
     pair: None,
     ..header(Alone)
 };
 
-fn history(rig: &Rig, host: usize) -> Option<History> {
+pub(super) fn history(rig: &Rig, host: usize) -> Option<History> {
     rig.hosts[host].mirror.node.replica.history().cloned()
 }
 
-fn put_replica(rig: &mut Rig, host: usize, header: Head, own: Option<History>) {
+pub(super) fn put_replica(rig: &mut Rig, host: usize, header: Head, own: Option<History>) {
     let label = CopyLabel {
         head: header,
         names_histories: own.is_some(),
@@ -183,4 +183,19 @@ fn old_release_promotion_never_overwrites_newer_writes() {
             [if has_served { Alone } else { Behind }, Alone]
         );
     }
+}
+
+#[test]
+fn history_that_was_dropped_during_a_witness_outage_is_no_rival() {
+    let mut rig = before_resync(Rules::ALL);
+    rig.hosts[0].holds_io = |device, _| device == Device::Witness;
+    rig.hosts[0].mirror.handle_vanished(rig.now, Device::Witness);
+    restart_with(&mut rig, 1, RELEASE_0_7_0);
+    rig = resync(rig);
+    rig.elect(0, 2);
+    rig.settle();
+    rig.hosts[0].holds_io = |_, _| false;
+    rig.hosts[0].mirror.handle_opened(rig.now, Device::Witness);
+    rig.settle();
+    assert_eq!((rig.header(0).standing, rig.report(0).obstacle), (Alone, None));
 }

@@ -42,6 +42,15 @@ fn format_version_4_matches_documented_bytes() {
         ..CopyLabel::default()
     };
     assert_eq!(CODEC.label(LABELS[0], &Label::Copy(label))[144..146], [3, 2]);
+    let confirmed = Label::Copy(CopyLabel {
+        is_confirmed: true,
+        ..label
+    });
+    let block = CODEC.label(LABELS[0], &confirmed);
+    assert_eq!(
+        (&block[144..146], CODEC.read_label(LABELS[0], &block)),
+        (&[3, 6][..], Some(confirmed))
+    );
     assert_eq!(
         [4, 5].map(history_blocks),
         [[21, 37], [22, 38]].map(|both| both.map(BlockNo))

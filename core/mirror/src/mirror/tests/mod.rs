@@ -5,6 +5,7 @@ mod histories;
 mod history_format;
 mod lineage;
 mod outages;
+mod promotion;
 mod resync;
 mod rig;
 
@@ -108,6 +109,8 @@ type Scenario = fn(Rules) -> bool;
 fn scenario(rule: Rule) -> Option<Scenario> {
     Some(match rule {
         Rule::OneRole | Rule::ForgetClaim | Rule::AlwaysResync | Rule::LeaderFirst => return None,
+        // It takes an election, so the simulator tests it.
+        Rule::TermLeap => return None,
         Rule::OwnWritesEnd => |rules| {
             let mut rig = paired(rules);
             rig.hosts[1].holds_io = writes_store;
@@ -287,6 +290,10 @@ fn scenario(rule: Rule) -> Option<Scenario> {
         Rule::Ancestry => histories::returned_disk_does_not_stop_the_leader,
         Rule::ForkPosition => histories::newer_replica_refuses_a_restored_leader,
         Rule::BranchLease => histories::leader_changes_its_branch_after_missed_heartbeats,
+        Rule::LateWrites => promotion::only_writes_after_the_last_heartbeat_begin_a_branch,
+        Rule::ConfirmStart => promotion::standalone_replica_waits_for_evidence,
+        Rule::KeepLeader => promotion::diverged_host_does_not_depose_the_leader,
+        Rule::ExportFirst => promotion::abandoned_replica_waits_for_its_export,
         Rule::MarkFirst => resync::a_write_waits_for_its_mark,
         Rule::BothBitmaps => resync::an_unacknowledged_write_of_the_peer_is_reverted,
         Rule::SharedPoint => resync::a_restored_replica_is_compared_in_full,

@@ -16,7 +16,7 @@ use ostrakon_core::{
 
 use crate::blocks::{Codec, CopyLabel, Identity, LABELS, Label, SLOTS, UNDO_HEADER, identify, slot_block};
 use crate::rules::{Head, Rules, Slot, Standing, WitnessId};
-use crate::{Device, Message, Mirror, Output, Report, Settings};
+use crate::{Device, ExportName, Message, Mirror, Output, Report, Settings};
 
 pub(super) const WITNESS: WitnessId = WitnessId::MIN;
 
@@ -47,6 +47,17 @@ pub(super) fn test_block() -> BlockNo {
 pub(super) fn version(seq: u64) -> Block {
     let mut block = [0; BLOCK_BYTES];
     SuperBlock { seq, ..state() }.encode(test_block(), portable, &mut block);
+    block
+}
+
+/// The first superblock, as the leader of this term writes it.
+pub(super) fn superblock(term: u64) -> Block {
+    let server = Rid::new(1).map(|rid| Ballot {
+        term: Term(term),
+        rid,
+    });
+    let mut block = [0; BLOCK_BYTES];
+    SuperBlock { server, ..state() }.encode(LABELS[0], portable, &mut block);
     block
 }
 
@@ -157,6 +168,9 @@ pub(super) struct Host {
     pub(super) holds_io: fn(Device, &DiskRequest) -> bool,
     /// This host's messages are held back.
     pub(super) holds_messages: bool,
+    pub(super) can_export: bool,
+    /// Each export, with the test block at that time.
+    pub(super) exports: Vec<(ExportName, Block)>,
     transfers: Vec<(Device, DiskRequest, Vec<u8>)>,
     outbox: Vec<Message>,
     /// Whether each completed request has succeeded.
@@ -204,6 +218,8 @@ impl Rig {
                 ballot: None,
                 holds_io: |_, _| false,
                 holds_messages: false,
+                can_export: true,
+                exports: Vec::new(),
                 transfers: Vec::new(),
                 outbox: Vec::new(),
                 completions: BTreeMap::new(),
@@ -240,6 +256,11 @@ impl Rig {
                     Output::Transfer(device, request, bytes) => host.transfers.push((device, request, bytes)),
                     Output::Send(message) => host.outbox.push(message),
                     Output::Answer(id, outcome) => _ = host.completions.insert(id, outcome.is_ok()),
+                    Output::Export(name) => {
+                        host.exports
+                            .extend(host.can_export.then(|| (name, host.replica.block(test_block()))));
+                        host.mirror.handle_exported(now, host.can_export);
+                    }
                     Output::Connect(_) => {}
                     Output::Reopen if !host.undo.timeouts.is_empty() => {}
                     Output::Disconnect | Output::Reopen => panic!("host {index}: {output:?}"),
@@ -289,8 +310,8 @@ impl Rig {
         }
     }
 
-    /// A host loses its cache and its open transfers, restarts, and finds its peer again.
-    pub(super) fn power_cycle(&mut self, index: usize) {
+    /// A host loses its cache and its open transfers, and restarts without its peer.
+    pub(super) fn restart(&mut self, index: usize) {
         let now = self.now;
         let host = &mut self.hosts[index];
         let io = &mut host.mirror.node.io;
@@ -299,6 +320,11 @@ impl Rig {
         host.mirror.handle_opened(now, Device::Witness);
         (host.replica.cache, host.transfers, host.ballot) = Default::default();
         self.hosts[1 - index].mirror.handle_unlinked(now);
+    }
+
+    /// The same, and it finds its peer again.
+    pub(super) fn power_cycle(&mut self, index: usize) {
+        self.restart(index);
         self.link();
         // A leader pauses before it invites again.
         self.run_for(Duration::from_millis(100));

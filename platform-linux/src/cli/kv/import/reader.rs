@@ -8,10 +8,10 @@ use serde_json::Value;
 use serde_json::error::Category;
 
 use super::objects::each_object;
-use crate::cli::kv::archive::{VERSION_WITH_USERS, VERSION_WITHOUT_USERS, Writer, bytes_of, users_of};
 use crate::cli::kv::lease::parse_lease;
 use crate::cli::kv::users::Users;
 use crate::kv::LeaseId;
+use crate::offline::archive::{VERSION_WITH_USERS, VERSION_WITHOUT_USERS, Writer, bytes_of, users_of};
 
 const KINDS: &str = "expected an export, an etcd snapshot, lines such as \
     {\"key\":\"a\",\"value\":\"b\"}, or the output of `etcdctl get -w json`";

@@ -6,24 +6,15 @@
 
 use super::refused;
 use crate::cli::kv::session::CommandError;
+use crate::offline::store::revisions::{REVISION_MAX, by_clock};
 use crate::stderr_log::log_error;
-
-/// The start of 2025, in UTC.
-const EPOCH_MS: u64 = 1_735_689_600_000;
-
-/// Three times the rate of the fastest store in `docs/benchmarks.md`. A higher rate would sooner
-/// need more than the 14 digits that Lua prints.
-const REVISIONS_PER_MS: u64 = 250;
 
 /// The margin for the source's revisions since the backup, if the clock is implausible.
 const GAP: u64 = 1_000_000_000;
 
-/// The highest revision to which a store can be advanced.
-const REVISION_MAX: u64 = 1 << 52;
-
 /// The revision at which to continue, for a backup that was taken at revision `original`.
 pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
-    let clock = unix_ms.saturating_sub(EPOCH_MS).saturating_mul(REVISIONS_PER_MS);
+    let clock = by_clock(unix_ms);
     if original < clock && clock <= REVISION_MAX {
         return Ok(clock);
     } else if original > REVISION_MAX - GAP {
@@ -47,6 +38,7 @@ pub(super) fn after(original: u64, unix_ms: u64) -> Result<u64, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::offline::store::revisions::EPOCH_MS;
 
     const NOW_MS: u64 = EPOCH_MS + 60_000_000_000;
 

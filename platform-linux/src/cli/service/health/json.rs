@@ -28,6 +28,7 @@ impl Health<'_> {
                 "risks": host.risks(),
                 "release": view.release_of(host),
                 "copy": voter.copies.as_ref().and_then(|copies| copies.standing),
+                "exports": voter.copies.as_ref().map(|copies| &copies.exports),
                 "unfit": if host.leads { None } else { view.host_blocker(host).map(|it| it.to_string()) },
             }))
         });

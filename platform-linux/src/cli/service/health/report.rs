@@ -66,6 +66,7 @@ impl Health<'_> {
         let advice = self.advice();
         sections.extend((!table.is_empty()).then(|| table.join("\n")));
         sections.extend((!table.is_empty()).then(|| self.versions()));
+        sections.extend(self.exports());
         sections.extend((!advice.is_empty()).then(|| format!("What to do:\n- {}", advice.join("\n- "))));
         sections.join("\n\n")
     }
@@ -99,6 +100,18 @@ impl Health<'_> {
         );
         text.extend(view.unchecked().map(|what| format!("\nNot checked: {what}")));
         text
+    }
+
+    /// The files with writes that a promotion gave up. They do not affect the verdict.
+    fn exports(&self) -> Vec<String> {
+        let view = self.view();
+        let mut lines = Vec::new();
+        for &host in &view.hosts {
+            let copies = host.voter.and_then(|voter| voter.copies.as_ref());
+            let texts = copies.into_iter().flat_map(Copies::describe_exports);
+            lines.extend(texts.map(|text| printable(format!("{}: {text}", view.name_of(host)))));
+        }
+        lines
     }
 
     /// The JSON field `details`: one line per host, then the findings.

@@ -150,7 +150,7 @@ fn refuses_commands_that_modify_only_one_mirror_device() -> Result<()> {
         ),
         (
             3,
-            "mirror promote WITNESS --copy COPY --accept-loss",
+            "mirror promote WITNESS --copy COPY",
             "already the only up-to-date replica",
         ),
         (1, "kv export WITNESS --output COPY", "choose another file"),

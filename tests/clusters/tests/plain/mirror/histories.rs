@@ -69,7 +69,14 @@ mod slow {
         let (mut hosts, _) = paired()?;
         hosts.stop(1)?;
         hosts.stop(0)?;
-        hosts.run(1, PROMOTE_WITHOUT_WITNESS)?;
+        let promoted = hosts.run(1, PROMOTE_WITHOUT_WITNESS)?;
+        let revision = promoted
+            .split("continues at ")
+            .nth(1)
+            .unwrap()
+            .split('.')
+            .next()
+            .unwrap();
         let replica = hosts.path(1, Device::Copy);
         fs::rename(&replica, replica.with_extension("removed")).unwrap();
         (0..2).try_for_each(|host| hosts.boot(host))?;
@@ -83,7 +90,7 @@ mod slow {
             0,
             0,
             "status WITNESS",
-            "To keep replica 2, at revision 2000",
+            &format!("To keep replica 2, at revision {revision},"),
         )?;
         has_town(&hosts, 1, "Delphi")?;
         hosts.stop(1)?;

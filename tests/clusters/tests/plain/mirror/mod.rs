@@ -1,5 +1,6 @@
 //! Command-line tests of two replicas and a witness.
 //!
+//! - `abandoned`: the return of a replica that a promotion gave up.
 //! - `commands`: setup, conversion, and what is refused.
 //! - `growth`: both replicas grow online.
 //! - `histories`: returned and restored disks.
@@ -10,6 +11,7 @@
 //! - `resync`: the undo file, restarts and split brain.
 //! - `signals`: what `status`, `check`, `drill` and the metrics say.
 
+mod abandoned;
 mod commands;
 mod growth;
 mod histories;

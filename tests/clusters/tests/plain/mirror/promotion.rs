@@ -43,7 +43,7 @@ mod slow {
         fs::remove_file(witness).unwrap();
         hosts.run(0, "mirror witness WITNESS --copy COPY")?;
         expect_output(&hosts, 0, 0, PROMOTE, "was promoted earlier")?;
-        expect_output(&hosts, 0, 3, PROMOTE, "already the only up-to-date replica")?;
+        expect_output(&hosts, 0, 0, PROMOTE, "already the only up-to-date replica")?;
         serve(&mut hosts, 0, "Thebes")?;
         (0..2).try_for_each(|host| hosts.start(host))?;
         wait_for_split_brain(&hosts)?;

@@ -65,8 +65,9 @@ const fn resyncs(fault: resync::Fault) -> Resync {
     }
 }
 
-/// A world that needs this rule, and the violation expected without it.
-fn without(rule: Rule) -> (World, Violation) {
+/// A world that needs this rule, and the violation expected without it. `None` for a rule about the
+/// election, clocks or files, which only the simulator has.
+fn without(rule: Rule) -> Option<(World, Violation)> {
     use Violation::{
         FalseCorruption, LeadsAfterSplit, Lost, NoProgress, NotPromotable, ReplicasDiffer, SplitBrain, Stale,
     };
@@ -83,16 +84,19 @@ fn without(rule: Rule) -> (World, Violation) {
         | Rule::BothBitmaps
         | Rule::FlushSyncPoint
         | Rule::KeepOpenWrites
-        | Rule::KeepUncompared => return (of_resync(resync::Fault::None), ReplicasDiffer),
-        Rule::SharedPoint => return (of_resync(Restore), ReplicasDiffer),
-        Rule::NamedBitmap => return (of_resync(OldRelease), ReplicasDiffer),
+        | Rule::KeepUncompared => return Some((of_resync(resync::Fault::None), ReplicasDiffer)),
+        Rule::SharedPoint => return Some((of_resync(Restore), ReplicasDiffer)),
+        Rule::NamedBitmap => return Some((of_resync(OldRelease), ReplicasDiffer)),
         Rule::SaveFirst | Rule::SaveOnce | Rule::KeepUndo => {
-            return (of_resync(resync::Fault::None), NotPromotable);
+            return Some((of_resync(resync::Fault::None), NotPromotable));
         }
-        Rule::NewerWins | Rule::OnlyAcknowledged => return (of_resync(LostWrite), Lost),
-        Rule::SameHistory | Rule::OwnHistory => return (of_resync(Fork), Lost),
+        Rule::NewerWins | Rule::OnlyAcknowledged => return Some((of_resync(LostWrite), Lost)),
+        Rule::SameHistory | Rule::OwnHistory => return Some((of_resync(Fork), Lost)),
         Rule::Ancestry | Rule::ForkPosition | Rule::BranchLease => {
-            return (World::Operator(Operator { rules, steps: 6 }), Lost);
+            return Some((World::Operator(Operator { rules, steps: 6 }), Lost));
+        }
+        Rule::LateWrites | Rule::TermLeap | Rule::ConfirmStart | Rule::KeepLeader | Rule::ExportFirst => {
+            return None;
         }
         Rule::HaltOnSplit => (HEADS.witness(Witness::Restored), LeadsAfterSplit),
         Rule::OneRole | Rule::ForgetClaim | Rule::BehindNeverLeads | Rule::ReadAfter | Rule::OwnSlot => {
@@ -112,14 +116,14 @@ fn without(rule: Rule) -> (World, Violation) {
         Rule::ReadAgain => (REQUESTS.fault(Fault::Misread), Lost),
     };
     let checks_progress = violation == NoProgress;
-    (
+    Some((
         World::Copies(Copies {
             rules,
             checks_progress,
             ..world
         }),
         violation,
-    )
+    ))
 }
 
 /// Worlds that break an assumption. In each, both replicas go standalone.
@@ -172,13 +176,13 @@ pub(in crate::store) fn cases() -> impl Iterator<Item = Case> {
         world: World::Copies(world),
         expected,
     };
-    let without = Rule::ALL.iter().map(move |&rule| {
-        let (world, violation) = without(rule);
-        Case {
+    let without = Rule::ALL.iter().filter_map(move |&rule| {
+        let (world, violation) = without(rule)?;
+        Some(Case {
             name: format!("copies without {rule:?}"),
             world,
             expected: Some(violation),
-        }
+        })
     });
     let beyond = (BROKEN_ASSUMPTIONS.iter()).map(move |&(name, world)| {
         case(

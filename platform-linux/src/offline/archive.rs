@@ -16,16 +16,37 @@
 
 use std::io::{self, Write};
 
+use ostrakon_core::store::LeaseId;
 use serde_json::{Value, json};
 
-use super::print::lease_name;
-use super::users::Users;
-use crate::kv::LeaseId;
 use crate::untrusted::printable_json;
 
 /// An export without users keeps version 1, so that every release can import it.
-pub(super) const VERSION_WITHOUT_USERS: u64 = 1;
-pub(super) const VERSION_WITH_USERS: u64 = 2;
+pub(crate) const VERSION_WITHOUT_USERS: u64 = 1;
+pub(crate) const VERSION_WITH_USERS: u64 = 2;
+
+/// The private value that holds the users.
+pub(crate) const USERS_SLOT: u8 = 0;
+
+/// The users and roles of a store. The other private values are specific to a volume, and are not backed up.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Users {
+    /// The encoded users and roles. Only the etcd gateway interprets them.
+    pub directory: Vec<u8>,
+    /// Whether authentication is enabled. The store calls this flag its guard.
+    pub is_enforced: bool,
+}
+
+impl Users {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+pub(crate) fn lease_name(lease: LeaseId) -> String {
+    format!("{:x}", lease.0)
+}
 
 fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
@@ -34,7 +55,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Sets the field `name` if the bytes are UTF-8, and `name_hex` if they are not.
-pub(super) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
+pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
         Err(_) => object[format!("{name}_hex")] = hex(bytes).into(),
@@ -42,7 +63,7 @@ pub(super) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
 }
 
 /// The reverse of [`set_bytes`].
-pub(super) fn bytes_of(object: &Value, name: &str) -> Option<Vec<u8>> {
+pub(crate) fn bytes_of(object: &Value, name: &str) -> Option<Vec<u8>> {
     if let Some(text) = object[name].as_str() {
         return Some(text.into());
     }
@@ -57,7 +78,7 @@ pub(super) fn bytes_of(object: &Value, name: &str) -> Option<Vec<u8>> {
 }
 
 /// Reads the second line of an export with users.
-pub(super) fn users_of(object: &Value) -> Option<Users> {
+pub(crate) fn users_of(object: &Value) -> Option<Users> {
     Some(Users {
         directory: bytes_of(object, "users")?,
         is_enforced: object["authentication"].as_bool()?,
@@ -65,14 +86,14 @@ pub(super) fn users_of(object: &Value) -> Option<Users> {
 }
 
 /// Writes an export.
-pub(super) struct Writer<W> {
+pub(crate) struct Writer<W> {
     out: W,
     keys: u64,
     checksum: u32,
 }
 
 impl<W: Write> Writer<W> {
-    pub(super) const fn new(out: W) -> Self {
+    pub(crate) const fn new(out: W) -> Self {
         Self {
             out,
             keys: 0,
@@ -80,7 +101,7 @@ impl<W: Write> Writer<W> {
         }
     }
 
-    pub(super) fn begin(&mut self, revision: u64, users: &Users) -> io::Result<()> {
+    pub(crate) fn begin(&mut self, revision: u64, users: &Users) -> io::Result<()> {
         if users.is_empty() {
             return self.line(&json!({ "ostrakon_export": VERSION_WITHOUT_USERS, "revision": revision }));
         }
@@ -88,7 +109,7 @@ impl<W: Write> Writer<W> {
         self.line(&json!({ "users_hex": hex(&users.directory), "authentication": users.is_enforced }))
     }
 
-    pub(super) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> io::Result<()> {
+    pub(crate) fn add(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> io::Result<()> {
         let mut object = json!({});
         set_bytes(&mut object, "key", key);
         set_bytes(&mut object, "value", value);
@@ -99,11 +120,11 @@ impl<W: Write> Writer<W> {
         self.line(&object)
     }
 
-    pub(super) const fn checksum(&self) -> u32 {
+    pub(crate) const fn checksum(&self) -> u32 {
         self.checksum
     }
 
-    pub(super) fn finish(mut self, lost_blocks: usize) -> io::Result<W> {
+    pub(crate) fn finish(mut self, lost_blocks: usize) -> io::Result<W> {
         self.line(&json!({ "keys": self.keys, "lost_blocks": lost_blocks, "crc32c": self.checksum }))?;
         Ok(self.out)
     }

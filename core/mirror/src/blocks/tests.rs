@@ -1,0 +1,94 @@
+//! The bytes of the label, the bitmap and the undo file.
+
+use ostrakon_core::platform::checksum::portable;
+
+use super::*;
+
+const CODEC: Codec = Codec {
+    identity: Identity {
+        volume: VolumeId([1; 16]),
+        mirror: [2; 16],
+    },
+    checksum: portable,
+};
+
+fn replica_label(seq: u64, peer: &str) -> Label {
+    Label::Copy(CopyLabel {
+        seq,
+        seat: Some(SeatNumber::Two),
+        head: Head {
+            standing: Standing::Paired,
+            epoch: 7,
+            pair: PairId::new(8),
+            witness: WitnessId::new(9),
+        },
+        is_consistent: true,
+        peer: peer.parse().ok(),
+        bitmap: BitmapId::new(10),
+        undo: Some(undo_id(NonZeroU64::MAX)),
+        has_diverged: true,
+        extent: 11,
+        names_histories: false,
+        is_confirmed: false,
+    })
+}
+
+#[test]
+fn newest_valid_label_wins() {
+    let old = replica_label(4, "10.0.0.1:341");
+    let new = replica_label(5, "[fd00::1]:341");
+    let [first, second] = [CODEC.label(LABELS[0], &old), CODEC.label(LABELS[1], &new)];
+    let found = |labels| identify(labels, portable).map(|(_, label)| label);
+    assert_eq!(identify([&first, &second], portable), Some((CODEC.identity, new)));
+    assert_eq!(found([&first, &[]]), Some(old));
+    assert_eq!(found([&second, &first]), None);
+}
+
+#[test]
+fn each_changed_byte_makes_a_block_invalid() {
+    let block = CODEC.label(LABELS[0], &replica_label(1, ""));
+    for index in (0..200).chain([BLOCK_BYTES - 1]) {
+        let mut changed = block;
+        changed[index] ^= 1;
+        assert_eq!(identify([&changed, &[]], portable), None, "{index}");
+    }
+}
+
+#[test]
+fn format_version_3_matches_documented_bytes() {
+    let label = CODEC.label(LABELS[0], &replica_label(1, ""));
+    assert_eq!(label[8..12], [2, 0, 1, 0]);
+    assert_eq!(label[144..153], [3, 1, 255, 255, 255, 255, 255, 255, 10]);
+    assert_eq!(label[160], 11);
+
+    let id = NonZeroU64::new(10).unwrap();
+    let bitmap = Bitmap {
+        points: [NonZeroU64::new(11), NonZeroU64::new(12)],
+        shared_checkpoint: Some(12),
+        marks: [0, 9, 30_719].into(),
+    };
+    let mut block = CODEC.bitmap(id, &bitmap);
+    assert_eq!(
+        [8, 10, 32, 64, 72, 80, 88, 256, 257, 4095].map(|at| block[at]),
+        [3, 5, 20, 10, 11, 12, 13, 1, 2, 128]
+    );
+    assert_eq!(CODEC.read_bitmap(&block), Some((id, bitmap)));
+    block[257] = 0;
+    assert_eq!(CODEC.read_bitmap(&block), None);
+
+    let [saved, empty] = [label, block].map(|old| CODEC.undo_entry(id, LABELS[0], old));
+    assert_eq!((saved[16], &saved[17..]), (label[16] ^ 10, &label[17..]));
+    assert_eq!(
+        [CODEC.undo_header(id), empty].map(|block| [block[8], block[10], block[64]]),
+        [[3, 6, 10], [3, 7, 10]]
+    );
+    let read = |id: UndoId| [saved, empty].map(|entry| CODEC.read_undo_entry(id, LABELS[0], &entry));
+    assert_eq!(read(id), [Some(label), Some([0; BLOCK_BYTES])]);
+    assert_eq!(read(UndoId::MIN), [None; 2]);
+}
+
+#[test]
+fn largest_layout_fits_4_mib_witness() {
+    let geometry = Geometry::plan(1 << 20, CLIENTS_MAX).unwrap().with_seats();
+    assert!(witness_blocks(&geometry) * BLOCK_BYTES as u64 <= 4 << 20);
+}

@@ -1,0 +1,97 @@
+//! Executes the mirror's request to save an abandoned replica's keys (C21).
+//!
+//! That reads the whole store, so it has its own thread. The thread also lists the saved files for as
+//! long as the operator keeps any.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use ostrakon_core::platform::time::Instant;
+use ostrakon_mirror::{ExportName, Mirror};
+
+use super::Wake;
+use crate::disk::UndoFile;
+use crate::offline::mirror::Exports;
+
+const LIST_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The list must fit into a voter's report to the leader.
+const LISTED_MAX: usize = 4;
+
+enum ExportEvent {
+    Listed(Vec<String>),
+    /// An error names the file.
+    Ended(Result<(), String>),
+}
+
+pub(super) struct ExportDriver {
+    requests: Sender<ExportName>,
+    events: Receiver<ExportEvent>,
+    pub(super) files: Vec<String>,
+    pub(super) error: Option<String>,
+}
+
+/// The thread. It runs until the driver is dropped.
+fn serve(exports: &Exports, requests: &Receiver<ExportName>, emit: &dyn Fn(ExportEvent)) {
+    let mut listed = Vec::new();
+    loop {
+        let paths = exports.list().into_iter().take(LISTED_MAX);
+        let files: Vec<String> = paths.map(|path| path.display().to_string()).collect();
+        if files != listed {
+            listed.clone_from(&files);
+            emit(ExportEvent::Listed(files));
+        }
+        match requests.recv_timeout(if listed.is_empty() {
+            Duration::MAX
+        } else {
+            LIST_INTERVAL
+        }) {
+            Ok(name) => {
+                let explain = |error| format!("{}: {error}", exports.path(name).display());
+                emit(ExportEvent::Ended(exports.write(name).map_err(explain)));
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+impl ExportDriver {
+    pub(super) fn start(replica: PathBuf, undo: UndoFile, wake: Wake) -> io::Result<Self> {
+        let (requests, queue) = mpsc::channel();
+        let (sender, events) = mpsc::channel();
+        let emit = move |event| sender.send(event).map_or((), |()| wake());
+        std::thread::Builder::new()
+            .name("ostrakon-export".to_owned())
+            .spawn(move || serve(&Exports::of(&replica, &undo), &queue, &emit))?;
+        Ok(Self {
+            requests,
+            events,
+            files: Vec::new(),
+            error: None,
+        })
+    }
+
+    pub(super) fn submit(&self, name: ExportName) {
+        // The thread lives as long as this value.
+        let _ = self.requests.send(name);
+    }
+
+    /// Returns whether `files` or `error` may have changed.
+    pub(super) fn take_input(&mut self, now: Instant, mirror: &mut Mirror) -> bool {
+        let mut has_changed = false;
+        while let Ok(event) = self.events.try_recv() {
+            has_changed = true;
+            match event {
+                ExportEvent::Listed(files) => self.files = files,
+                ExportEvent::Ended(result) => {
+                    mirror.handle_exported(now, result.is_ok());
+                    self.error = result.err();
+                }
+            }
+        }
+        has_changed
+    }
+}

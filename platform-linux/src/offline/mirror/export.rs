@@ -1,0 +1,113 @@
+//! The files in which a replica saves the writes that a promotion gave up (C21).
+//!
+//! They lie beside its undo file. Each is complete once it has its name, and nothing here deletes one.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, BufWriter};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use ostrakon_mirror::ExportName;
+
+use super::{MirrorError, Result};
+use crate::disk::{Access, UndoFile};
+use crate::offline::Volume;
+use crate::offline::archive::{Users, Writer};
+use crate::offline::store::{Salvage, Source, StoreError};
+use crate::stderr_log::log_error;
+use crate::sys::durable::sync_with_name;
+
+const COMPLETE: &str = ".jsonl";
+const UNFINISHED: &str = ".part";
+
+/// The exports of one replica.
+pub(crate) struct Exports {
+    replica: PathBuf,
+    directory: PathBuf,
+    prefix: String,
+}
+
+impl Exports {
+    /// Blocks if the replica's filesystem hangs.
+    pub(crate) fn of(replica: &Path, undo: &UndoFile) -> Self {
+        let path = undo.path();
+        let path = std::path::absolute(&path).unwrap_or(path);
+        Self {
+            replica: replica.to_owned(),
+            directory: path.parent().unwrap_or(&path).to_owned(),
+            prefix: format!("{}.abandoned-", path.file_stem().unwrap_or_default().display()),
+        }
+    }
+
+    fn ending_in(&self, suffix: &str) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        let is_wanted = |entry: &fs::DirEntry| {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            name.starts_with(&self.prefix) && name.ends_with(suffix) && entry.path().is_file()
+        };
+        entries.filter(is_wanted).map(|entry| entry.path()).collect()
+    }
+
+    /// The complete exports, the newest first.
+    pub(crate) fn list(&self) -> Vec<PathBuf> {
+        let mut paths = self.ending_in(COMPLETE);
+        paths.sort_by_cached_key(|path| std::cmp::Reverse(path.metadata().and_then(|it| it.modified()).ok()));
+        paths
+    }
+
+    pub(crate) fn path(&self, name: ExportName) -> PathBuf {
+        let ExportName { revision, id, .. } = name;
+        self.directory
+            .join(format!("{}{revision}-{id:016x}{COMPLETE}", self.prefix))
+    }
+
+    /// Durably writes what `kv export --salvage` would, with mode 600.
+    pub(crate) fn write(&self, name: ExportName) -> Result<()> {
+        let failed = |error: io::Error| MirrorError::Refused(error.to_string());
+        let path = self.path(name);
+        if path.is_file() {
+            // An earlier process may have died before the name was durable.
+            return (fs::File::open(&path).and_then(|file| sync_with_name(&file, &path))).map_err(failed);
+        }
+        for unfinished in self.ending_in(UNFINISHED) {
+            // It only wastes space.
+            let _ = fs::remove_file(unfinished);
+        }
+        (DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.directory))
+        .map_err(failed)?;
+        let mut builder = tempfile::Builder::new();
+        let file = builder
+            .prefix(&self.prefix)
+            .suffix(UNFINISHED)
+            .tempfile_in(&self.directory)
+            .map_err(failed)?;
+        let volume = Volume::open(&self.replica, Access::Read)?;
+        let mut writer = Writer::new(BufWriter::new(file.as_file()));
+        let lost_blocks = match Source::open(&volume).and_then(|source| Salvage::scan(source, &mut |_, _| {}))
+        {
+            Ok(salvage) => {
+                salvage.write(&mut writer, failed)?;
+                salvage.lost_blocks().count()
+            }
+            // No tool can read a key from it, so waiting would only keep the store degraded.
+            Err(StoreError::NoStore | StoreError::NoLabel | StoreError::Unrecoverable(_)) => {
+                log_error(format_args!(
+                    "{} is too corrupt to be salvaged, so its export has no keys",
+                    self.replica.display()
+                ));
+                writer.begin(name.revision, &Users::default()).map_err(failed)?;
+                1
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let written = writer.finish(lost_blocks);
+        written
+            .and_then(|out| out.into_inner()?.sync_all())
+            .map_err(failed)?;
+        let file = file.persist(&path).map_err(|error| failed(error.error))?;
+        sync_with_name(&file, &path).map_err(failed)
+    }
+}
