@@ -288,6 +288,21 @@ impl<M: StoreMemory> Store<M> {
         run.usage_and_quota()
     }
 
+    /// The failure that every write gets, if the store is stuck or the root of its tree is corrupt. A full
+    /// store has none.
+    pub fn write_failure(&mut self) -> Option<Failure> {
+        let Lifecycle::Running(run) = &mut self.lifecycle else {
+            return None;
+        };
+        if let Some(failure) = run.stuck_failure() {
+            return Some(failure);
+        }
+        let root = run.corrupt_root()?;
+        // The cached page may be intact, and the next write then replaces the corrupt block.
+        let engine = run.engine(self.memory.areas(), &mut self.notices)?;
+        (!engine.has_cached_root()).then_some(Failure::Damaged(root))
+    }
+
     /// The number of requests rejected as [`Failure::Full`] since the store started.
     pub const fn refusals(&self) -> u64 {
         let Lifecycle::Running(run) = &self.lifecycle else {

@@ -4,10 +4,10 @@
 //! The fault may be transient, so the scheduler retries with backoff. If the device returns read errors,
 //! the leader eventually steps down, because another host may be able to read the block.
 
-use super::{Engine, Mode};
+use super::{Engine, Mode, RunState};
 use crate::format::ids::BlockNo;
 use crate::platform::time::{Duration, Instant};
-use crate::store::Notice;
+use crate::store::{Failure, Notice};
 
 /// Bounds of the exponential backoff. Each retry can stall the disk.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -36,7 +36,26 @@ impl Stuck {
     }
 }
 
+impl RunState {
+    /// Why the store is stuck. That lasts through the retries, until one succeeds.
+    pub(in crate::store) fn stuck_failure(&self) -> Option<Failure> {
+        let block = self.work.stuck?.block;
+        let revision = self.counters.revision;
+        Some(Failure::Stuck { block, revision })
+    }
+
+    /// The block of the tree's root, if it is known to be corrupt.
+    pub(in crate::store) fn corrupt_root(&self) -> Option<BlockNo> {
+        let page = self.checkpoint.corrupt_page;
+        (page != 0 && page == self.tree.root.place).then(|| self.context.page_block(page))
+    }
+}
+
 impl Engine<'_> {
+    pub(in crate::store) fn has_cached_root(&self) -> bool {
+        self.disk.tree.cache.holds(*self.disk.tree.root)
+    }
+
     /// Halts the store at this block, and schedules a retry or decides to step down.
     pub(super) fn mark_stuck(&mut self, block: BlockNo) {
         let now = self.work.times.now;

@@ -228,6 +228,18 @@ impl<'a> Cache<'a> {
         self.frames[frame as usize].state == State::Frozen
     }
 
+    /// Whether this page can be used without a read.
+    pub(in crate::store) fn holds(&self, link: Link) -> bool {
+        let mut index = self.frames[self.bucket(link.place)].bucket;
+        while let Some(frame) = self.frames.get(index as usize) {
+            if frame.link == link {
+                return matches!(frame.state, State::Clean | State::Dirty | State::Frozen);
+            }
+            index = frame.chain;
+        }
+        false
+    }
+
     /// Looks up a page. On a miss, queues a read if a frame and a read slot are available.
     pub(super) fn get(&mut self, link: Link) -> Result<u32, Stall> {
         let mut index = self.frames[self.bucket(link.place)].bucket;
