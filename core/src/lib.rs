@@ -237,7 +237,7 @@ pub use platform::config::{Config, ConfigError, VoterConfig};
 pub use platform::detection::PeerSignal;
 pub use platform::disk::{DiskError, DiskOutcome, DiskRequest, IoId};
 pub use platform::event::{DiskTrouble, Event, Spares, Unmounted};
-pub use platform::fence::{FenceOutcome, FenceRequest};
+pub use platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 pub use platform::leadership::{Leadership, Remains};
 pub use platform::time::{Duration, Instant};
 #[doc(inline)]

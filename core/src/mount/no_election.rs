@@ -5,7 +5,7 @@ use crate::election::{Eagerness, LeaderFacts, Lost};
 use crate::format::ids::{Ballot, Rid};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::event::{DiskTrouble, Event};
-use crate::platform::fence::{FenceOutcome, FenceRequest};
+use crate::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 use crate::platform::time::{Duration, Instant};
 use crate::superblock::{SuperError, SuperStore};
 
@@ -53,6 +53,7 @@ impl Election {
         watch_disk(&mut self, Instant) -> bool;
         handle_disk(&mut self, Instant, &mut SuperStore, IoId, DiskOutcome<'_>);
         handle_fence(&mut self, Instant, Ballot, FenceOutcome);
+        await_fence_attempts(&mut self, Instant) -> bool;
         poll(&mut self, Instant);
         poll_disk(&mut self, Instant, &mut SuperStore, &mut [u8]) -> Option<DiskRequest>;
         poll_fence(&mut self, Instant) -> Option<FenceRequest>;
@@ -61,6 +62,7 @@ impl Election {
     never! {
         elected(&self) -> Option<Ballot>;
         fenced_predecessors(&self) -> core::iter::Empty<Rid>;
+        fence_status(&self, Ballot, Instant) -> FenceStatus;
         own(&self) -> Option<Ballot>;
         wrote_since(&self, Rid, Instant) -> bool;
         is_replaced(&self, Ballot) -> bool;

@@ -3,9 +3,10 @@
 
 use super::{Leadership, Lifecycle, Mount, Remains};
 use crate::bounds::MESSAGES_PER_TURN;
+use crate::format::ids::Ballot;
 use crate::platform::disk::DiskRequest;
 use crate::platform::event::{Event, Unmounted};
-use crate::platform::fence::{FenceOutcome, FenceRequest};
+use crate::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
 use crate::platform::leadership::ContractBreach;
 use crate::platform::net::{Closed, ConnId, NetRequest, NetSink, ProofOfDeath};
 use crate::platform::request_ids::Owner;
@@ -79,6 +80,16 @@ pub trait Platform {
     /// `handle_fence` takes it later.
     fn fence(&mut self, request: &FenceRequest) -> Option<FenceOutcome>;
 
+    /// Whether a fence may leave its victim off, and may act after its node has died. A new leader then waits,
+    /// for at most `fence_time_max`, until no attempt of an earlier candidate can be running. Otherwise the
+    /// two could power each other off.
+    ///
+    /// Such a platform must end each attempt within `fence_time_max` of its request, and follow
+    /// [`Mount::fence_status`].
+    fn has_power_fence(&self) -> bool {
+        false
+    }
+
     /// Precedes each [`disk_buffer`](Self::disk_buffer). `is_write_due` estimates whether core is about to
     /// authorize a write. A platform that must check its disk first can then withhold the buffer, so that
     /// the check does not count towards the write's limit.
@@ -139,7 +150,8 @@ impl<M: Memory, S: Service> Mount<M, S> {
         {
             platform.entrust(conn, &proof);
         }
-        while let Some(request) = &self.poll_fence(platform.now()) {
+        let may_fence = !platform.has_power_fence() || self.await_fence_attempts(platform.now());
+        while may_fence && let Some(request) = &self.poll_fence(platform.now()) {
             if let Some(outcome) = platform.fence(request) {
                 self.handle_fence(platform.now(), request.victim.ballot, outcome);
             }
@@ -165,6 +177,29 @@ impl<M: Memory, S: Service> Mount<M, S> {
             Lifecycle::Ended(how) => Some(how),
             Lifecycle::Mounted | Lifecycle::ShuttingDown { .. } => None,
         }
+    }
+
+    /// Whether the requested fence of `victim` is still needed. A platform with a
+    /// [power fence](Platform::has_power_fence) asks after each turn, until it has reported the outcome.
+    ///
+    /// `start` is when the attempt became ready: at its request, or after the platform's own delay.
+    /// [`FenceStatus::Needed`] rests on reads of the device that began at most 250 ms before that.
+    ///
+    /// A leaving node without [`unmount_time_max`](crate::Config::unmount_time_max) keeps fencing, because it
+    /// cannot end without a leader.
+    pub fn fence_status(&self, victim: Ballot, start: Instant) -> FenceStatus {
+        let is_leaving = self.lifecycle != Lifecycle::Mounted
+            || self.is_leaving() && self.client.config().unmount_time_max.is_some();
+        match &self.election {
+            Some(election) if !is_leaving => election.fence_status(victim, start),
+            _ => FenceStatus::Leaving,
+        }
+    }
+
+    fn await_fence_attempts(&mut self, now: Instant) -> bool {
+        self.election
+            .as_mut()
+            .is_some_and(|election| election.await_fence_attempts(now))
     }
 
     /// Whether `poll_disk` is likely to return a write. Safety does not depend on this.

@@ -28,3 +28,22 @@ pub enum FenceOutcome {
     /// The fence was refused or not confirmed, so the victim may still write.
     Failed,
 }
+
+/// Whether a requested fence is still needed. See [`Mount::fence_status`](crate::Mount::fence_status).
+#[cfg_attr(feature = "defmt", derive(defmt::Format))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum FenceStatus {
+    /// The attempt may start.
+    Needed,
+    /// This node must read the device again first. Ask again after the next turn.
+    Unchecked,
+    /// The victim has stopped by itself. Start nothing, and report [`FenceOutcome::Failed`]. An attempt that
+    /// has started may finish.
+    VictimSilent,
+    /// This node gives up its ballot. Cancel the attempt, and report [`FenceOutcome::Failed`] when it cannot
+    /// act any more, or at its timeout. The next leader waits for that report.
+    Withdrawn,
+    /// This node is leaving. Cancel the attempt, and report [`FenceOutcome::Failed`] at once.
+    Leaving,
+}

@@ -24,9 +24,9 @@ pub(in crate::election) struct Silence {
     pub(super) ballot: Ballot,
     pub(super) sealed: bool,
     /// When this stage began. The wait for a predecessor's lease counts from here.
-    since: Instant,
+    pub(super) since: Instant,
     /// When the candidate gives up, if a predecessor without a lease is still not silent.
-    until: Instant,
+    pub(super) until: Instant,
     /// When the bell was last rung for a predecessor that is asked to stop.
     rang: Option<Instant>,
 }
@@ -48,7 +48,7 @@ pub(in crate::election) struct Victim {
     quiet_ms: u32,
     state: VictimState,
     /// Earliest time of the next fence attempt.
-    due: Instant,
+    pub(super) due: Instant,
 }
 
 /// The predecessors of this node's ballot. They are kept until the next `Silence` begins.
@@ -72,8 +72,13 @@ enum VictimState {
 }
 
 impl Victim {
-    const fn is_silent(&self) -> bool {
+    pub(super) const fn is_silent(&self) -> bool {
         matches!(self.state, VictimState::Fenced | VictimState::Silent)
+    }
+
+    /// Whether a fence request is in flight.
+    pub(super) const fn is_being_fenced(&self) -> bool {
+        matches!(self.state, VictimState::Fencing { .. })
     }
 
     /// Whether its fence failed so often that another voter should try.
@@ -225,8 +230,7 @@ impl Silence {
 impl Withdraw {
     /// Gives up once all requested fences are answered.
     pub(super) fn advance(&self, now: Instant, voter: &mut Voter) -> Option<VoterStage> {
-        let fencing = |victim: &Victim| matches!(victim.state, VictimState::Fencing { .. });
-        if voter.victims.iter().any(fencing) {
+        if voter.victims.iter().any(Victim::is_being_fenced) {
             return None;
         }
         Some(voter.give_up(now, self.ballot, self.in_log, self.why))

@@ -1,0 +1,74 @@
+//! Keeps the fences of one volume from powering every host off. Safety does not depend on these rules.
+//!
+//! A power fence takes time, and a request that its device has accepted cannot be recalled. So an attempt
+//! starts only if a recent collect shows no successor, and counts as running until it is answered, for at most
+//! `fence_time_max`. A successor starts no fence while such an attempt may be running. The host of the
+//! highest ballot that fences therefore stays on.
+//!
+//! Only a platform with a power fence calls this code, so other firmware does not link it.
+
+use super::VoterStage;
+use super::fence_predecessors::Victim;
+use crate::bounds::FENCE_RETRY_PAUSE;
+use crate::election::Election;
+use crate::election::rules::succession;
+use crate::format::ids::Ballot;
+use crate::platform::fence::FenceStatus;
+use crate::platform::time::{Duration, Instant};
+
+/// An attempt may rely on a cycle that began this much earlier. So the cycle that ends the seal usually
+/// suffices, and a failover needs no further read.
+const CHECK_AGE_MAX: Duration = Duration::from_millis(250);
+
+impl Election {
+    /// Postpones this winner's timeout while an attempt is running, whether its own or a predecessor's.
+    /// Returns whether it may request fences.
+    pub(crate) fn await_fence_attempts(&mut self, now: Instant) -> bool {
+        let VoterStage::Silence(silence) = &mut self.stage else {
+            return true;
+        };
+        let voter = &self.voter;
+        let timeout = voter.settings.fence_time_max;
+        // The named leader had all its answers before its claim. Any other predecessor may have requested a
+        // fence until this ballot was sealed, and that request outlives a crash.
+        let may_fence = |victim: &Victim| !victim.is_silent() && voter.seen.server() != Some(victim.ballot);
+        let waits = now < silence.since + timeout + CHECK_AGE_MAX && voter.victims.iter().any(may_fence);
+        // A platform that never answers must not keep the other voters from trying.
+        let is_running = |victim: &Victim| victim.is_being_fenced() && now < victim.due + timeout.times(2);
+        if waits {
+            silence.until = silence.until.max(now + voter.victims_write_time + timeout);
+        } else if voter.victims.iter().any(is_running) {
+            // This expires before the next attempt is due, so an overdue candidate withdraws between two.
+            silence.until = silence.until.max(now + FENCE_RETRY_PAUSE);
+        }
+        !waits
+    }
+
+    /// See [`Mount::fence_status`](crate::Mount::fence_status).
+    pub(crate) fn fence_status(&self, victim: Ballot, start: Instant) -> FenceStatus {
+        if !matches!(self.stage, VoterStage::Silence(_)) {
+            return FenceStatus::Withdrawn;
+        }
+        let seen = &self.voter.seen;
+        // An expired lease does not count, because the fence also covers a victim that is frozen.
+        let silent = succession::is_silent(
+            victim,
+            0,
+            seen.log.fence_confirmed(victim),
+            seen.peers.void_term(victim.rid),
+            seen.silent_up_to(),
+            Duration::ZERO,
+            0,
+        );
+        let is_checked = seen.seal.has_completed()
+            && start.back(CHECK_AGE_MAX) <= self.cycle_began
+            && self.cycle_began <= seen.collect_began;
+        if silent.is_some() {
+            FenceStatus::VictimSilent
+        } else if is_checked && self.voter.inputs.wanted {
+            FenceStatus::Needed
+        } else {
+            FenceStatus::Unchecked
+        }
+    }
+}
