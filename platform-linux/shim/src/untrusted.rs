@@ -25,6 +25,24 @@ pub fn printable(bytes: impl AsRef<[u8]>) -> String {
     text
 }
 
+/// What [`shorten`] puts in place of the text that it omits.
+#[doc(hidden)]
+pub const OMISSION: &str = " [...] ";
+
+/// Shortens a message to `chars_max` characters. It omits the middle, because the start names the subject, and
+/// the end has a program's own error or the remedy.
+#[doc(hidden)]
+pub fn shorten(text: &str, chars_max: usize) -> String {
+    let count = text.chars().count();
+    if count <= chars_max || chars_max <= OMISSION.len() {
+        return text.chars().take(chars_max).collect();
+    }
+    let kept = chars_max - OMISSION.len();
+    let head = text.chars().take(kept * 2 / 5);
+    let tail = text.chars().skip(count - (kept - kept * 2 / 5));
+    head.chain(OMISSION.chars()).chain(tail).collect()
+}
+
 /// Quotes and joins arguments into a shell command line.
 #[doc(hidden)]
 pub fn shell_line(arguments: &[impl AsRef<str>]) -> String {
@@ -81,6 +99,19 @@ mod tests {
             (b"", ""),
         ] {
             assert_eq!(printable(bytes), text);
+        }
+    }
+
+    #[test]
+    fn shortened_message_keeps_its_start_and_its_end() {
+        let text = format!("agent: {}: bad certificate", "ä".repeat(300));
+        let short = shorten(&text, 60);
+        assert!(
+            short.starts_with("agent: ") && short.ends_with(": bad certificate"),
+            "{short}"
+        );
+        for chars_max in 0..400 {
+            assert_eq!(shorten(&text, chars_max).chars().count(), chars_max.min(324));
         }
     }
 

@@ -7,12 +7,14 @@
 //! - [`FenceMap`]: the operator's agent parameters for each victim.
 //! - `Chain`: the ordered list of agents, each with its section of the map.
 //! - [`Fencer`]: executes fence requests in threads.
+//! - `attempt`: lets the event loop skip or cancel a request's agents.
 //! - [`coverage`]: which failures each fencing method covers.
 //! - [`Reservation`]: persistent reservations. The disks accept writes from registrants only.
-//! - [`Trial`]: a startup self-test that queries this host's power status.
+//! - [`Trial`]: a periodic self-test that queries this host's power status.
 //! - [`kill`]: the built-in agent, which kills a local process.
 
 mod agent;
+mod attempt;
 mod chain;
 pub mod coverage;
 mod fencer;
@@ -34,4 +36,5 @@ pub use map::FenceMap;
 pub use params::{fence_param, published};
 pub(crate) use reservation::stall::check as check_stall;
 pub use reservation::{Covered, Reservation, Victims, Volatile};
+pub(crate) use trial::Fenceability;
 pub use trial::Trial;

@@ -1,26 +1,74 @@
-//! Startup self-test of the fence agents: each is asked for the power status of this host.
+//! Periodic self-test of the fence agents: each is asked for the power status of this host.
 //!
 //! Other hosts use the same map. If an agent fails here, they cannot fence this host. If it says
 //! that this host is off, they would switch off the wrong host.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
-use super::{HostStatus, Means, Power};
+use super::{FenceAgent, HostStatus, Means, Power};
+use crate::entropy;
 use crate::stderr_log::log_error;
 
-/// A fence agent self-test that runs in its own thread.
+/// The mean pause between two tests. Each logs in to the fence device, which allows few connections.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Whether other hosts could fence this host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Fenceability {
+    /// The earlier problems are gone.
+    Restored,
+    /// The map lacks this line.
+    NotInMap(String),
+    /// An agent fails for this reason.
+    Failing(String),
+}
+
+/// A fence agent self-test that repeats in its own thread, until it is dropped.
 #[doc(alias = "self-test")]
-pub struct Trial(mpsc::Receiver<String>);
+pub struct Trial {
+    changes: mpsc::Receiver<Fenceability>,
+    /// Its disconnection ends the thread.
+    _alive: mpsc::Sender<()>,
+}
 
 impl Trial {
-    /// Starts the test. Calls `wake` if it finds a problem.
+    /// Starts the test, which repeats about once a minute. Calls `wake` when its result changes.
     pub fn start(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
-        let (send, trial) = mpsc::channel();
+        Self::with_interval(means, wake, INTERVAL)
+    }
+
+    pub(super) fn with_interval(means: Means, wake: Arc<dyn Fn() + Send + Sync>, interval: Duration) -> Self {
+        let (send, changes) = mpsc::channel();
+        let (alive, dropped) = mpsc::channel();
+        // The reservation and its open disks must not outlive the mount.
+        let means = Means {
+            reservation: None,
+            ..means
+        };
+        let can_change = means.map.is_some() || !means.agents.iter().all(FenceAgent::is_kill);
         let body = move || {
-            if let Some(why) = find_problem(&means)
-                && send.send(why).is_ok()
-            {
-                wake();
+            let mut before = Vec::new();
+            loop {
+                let missing_line = means.missing_line().map(Fenceability::NotInMap);
+                let failing = find_problem(&means).map(Fenceability::Failing);
+                let found: Vec<_> = missing_line.into_iter().chain(failing).collect();
+                if found != before {
+                    let restored = found.is_empty().then_some(Fenceability::Restored);
+                    if found
+                        .iter()
+                        .cloned()
+                        .chain(restored)
+                        .all(|change| send.send(change).is_ok())
+                    {
+                        wake();
+                    }
+                    before = found;
+                }
+                if !can_change || dropped.recv_timeout(jittered(interval)) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
             }
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
@@ -29,18 +77,39 @@ impl Trial {
                 "the fence agents were not tested: cannot create a thread: {error}"
             ));
         }
-        Self(trial)
+        Self {
+            changes,
+            _alive: alive,
+        }
     }
 
-    /// Why other hosts could not fence this host. Returned once.
+    /// Why other hosts could not fence this host. Each problem is returned once, and again if it recurs.
     pub fn trouble(&self) -> Option<String> {
-        self.0.try_recv().ok()
+        self.changes.try_iter().find_map(|change| match change {
+            Fenceability::Failing(why) => Some(why),
+            Fenceability::Restored | Fenceability::NotInMap(_) => None,
+        })
+    }
+
+    pub(crate) fn next_change(&self) -> Option<Fenceability> {
+        self.changes.try_recv().ok()
     }
 }
 
+/// Varies a pause by up to an eighth. Hosts that have booted together would otherwise always log in at once.
+fn jittered(pause: Duration) -> Duration {
+    let [random] = entropy::bytes();
+    pause * 7 / 8 + pause * u32::from(random) / 1024
+}
+
 pub(super) fn find_problem(means: &Means) -> Option<String> {
-    let problem_of = |HostStatus { agent, power, .. }| match power {
-        Power::On | Power::NoStatus => None,
+    let problem_of = |HostStatus {
+                          agent,
+                          power,
+                          too_slow,
+                          ..
+                      }| match power {
+        Power::On | Power::NoStatus => too_slow,
         Power::Off => Some(format!(
             "{agent} reports that this host is off, so its parameters belong to another host"
         )),

@@ -220,7 +220,7 @@ impl<S: Service> Host<S> {
             buffer: None,
             device,
             fence_self_test: means.clone().map(|means| Trial::start(means, Arc::clone(&wake))),
-            fencer: means.map(|means| Fencer::new(means, wake)),
+            fencer: means.map(|means| Fencer::of_node(means, wake)),
             tasks: LeaderTasks::new(hooks, runner),
             write_time_max,
             longest_write_time: write_time_max,
@@ -457,6 +457,10 @@ impl Platform for Driver<'_> {
         None
     }
 
+    fn has_power_fence(&self) -> bool {
+        self.system.fencer.as_ref().is_some_and(Fencer::has_power_fence)
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         let System { buffer, pool, .. } = &mut *self.system;
         Some(buffer.get_or_insert_with(|| pool.buffer()).bytes_mut())
@@ -491,6 +495,9 @@ impl<'a> Driver<'a> {
         mut on_event: impl FnMut(HostEvent),
     ) -> ControlFlow<Unmounted, Option<Instant>> {
         mount.turn(self);
+        if let Some(fencer) = &self.system.fencer {
+            fencer.supervise(|victim, ready_at| mount.fence_status(victim, ready_at));
+        }
         self.report_waiting(mount);
         for event in self.emitted.drain(..) {
             if !steer.hear(&event) {

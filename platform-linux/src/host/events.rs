@@ -45,9 +45,11 @@ pub enum Notice {
     SetUp(String),
     /// The fence map does not say how to fence this host. The text names the line to add.
     NotInMap(String),
-    /// A fence agent fails for this host or says that it is off, or the leader reserves other
+    /// A fence agent fails for this host, is too slow or says that it is off, or the leader reserves other
     /// disks. The text says why.
     NotFenceable(String),
+    /// The fence map and the agents work for this host again.
+    Fenceable,
     /// A path to a disk has lost its reservation key, so the node remounts and registers again. The text
     /// says why.
     Unregistered(String),

@@ -24,7 +24,7 @@ use super::waits::WaitReporter;
 use super::{Guard, HostEvent, Notice, Order, Orders};
 use crate::clock;
 use crate::disk::{AlignedBuffer, BlockIo, DeviceFile, IoError, Outcome, Plain, Pool, Writing};
-use crate::fence::{Fencer, How, Trial};
+use crate::fence::{Fenceability, Fencer, How, Trial};
 use crate::net::{NET_TOKENS, Net};
 use crate::runtime::MountLock;
 
@@ -40,8 +40,8 @@ pub(super) const EVENTS_MAX: usize = 1024;
 /// connection. Without this limit, a flood could keep the mount from checking the time.
 const BATCHES_MAX: usize = 8;
 
-/// How long a forced unmount waits for the killed program to exit. After that, the supervisor process
-/// continues alone.
+/// How long a forced unmount waits for the killed program and fence agent to exit. After that, the supervisor
+/// process continues alone.
 const KILLED_TIME: Duration = Duration::from_secs(1);
 
 /// How long a voter whose replica cannot lead waits for a leader to accept its leave request.
@@ -108,7 +108,7 @@ pub(super) struct System {
     pub(super) buffer: Option<AlignedBuffer>,
     pub(super) device: Arc<LockedDevice>,
     pub(super) fencer: Option<Fencer>,
-    /// The startup self-test of the fence agents.
+    /// The periodic self-test of the fence agents.
     pub(super) fence_self_test: Option<Trial>,
     pub(super) tasks: LeaderTasks,
     pub(super) write_time_max: Duration,
@@ -258,9 +258,13 @@ impl System {
     }
 
     fn take_fences<M: Memory, S: Service>(&mut self, mount: &mut Mount<M, S>) {
-        let trouble = self.fence_self_test.as_ref().and_then(Trial::trouble);
-        self.pending_events
-            .extend(trouble.map(Notice::NotFenceable).map(HostEvent::Notice));
+        while let Some(change) = self.fence_self_test.as_ref().and_then(Trial::next_change) {
+            self.pending_events.push(HostEvent::Notice(match change {
+                Fenceability::Restored => Notice::Fenceable,
+                Fenceability::NotInMap(line) => Notice::NotInMap(line),
+                Fenceability::Failing(why) => Notice::NotFenceable(why),
+            }));
+        }
         while let Some(what) = self.fencer.as_ref().and_then(Fencer::next_forgotten) {
             self.pending_events
                 .push(HostEvent::Notice(Notice::FenceForgotten(what)));
@@ -314,7 +318,13 @@ impl System {
         let how = self.ended?;
         // A forced unmount waits briefly for the killed program, but not for a hung device. The lock is
         // released after the last I/O.
-        if !self.tasks.is_program_gone() && clock::now() < self.kill_deadline {
+        let may_run_agent = self.fencer.as_ref().is_some_and(Fencer::may_run_agent);
+        if (!self.tasks.is_program_gone() || may_run_agent) && clock::now() < self.kill_deadline {
+            return None;
+        }
+        // A service manager kills what this process leaves behind, and the fenced host would then stay off.
+        if self.applied_command == Order::Unmount && self.fencer.as_ref().is_some_and(Fencer::is_powering_on)
+        {
             return None;
         }
         if self.applied_command == Order::Unmount

@@ -98,6 +98,16 @@ pub(super) fn uncounted(node: &Path) -> Option<String> {
     })
 }
 
+/// Describes the state of a physical disk in which a service that has it cannot stop cleanly. Reads only sysfs.
+pub(crate) fn stop_obstacle(disk: BlockDevice) -> Option<String> {
+    let disk = Requests(disk);
+    disk.lost_connection().or_else(|| {
+        let name = disk.0.name();
+        disk.is_uncounted()
+            .then(|| format!("{name} has I/O statistics disabled, so in-flight writes cannot be detected"))
+    })
+}
+
 fn wait_while(condition: impl Fn(Duration) -> bool) {
     let begun = Instant::now();
     while condition(begun.elapsed()) {

@@ -45,6 +45,7 @@ pub(crate) use disk_errors::DiskErrors;
 pub(crate) use footprint::{Footprint, MountTracking, OpenDevice, Units};
 pub use hook::unmount;
 pub(crate) use hook::{DueHook, HookOwner};
+pub(crate) use in_flight::stop_obstacle;
 pub(crate) use leftover::Leftover;
 pub use names::restore_link;
 pub(crate) use proof::{Occasion, prove, user_of_units};

@@ -17,9 +17,8 @@ use super::seat::HeldSeat;
 use super::stall::{BEAT_INTERVAL, StallWatch};
 use super::{Node, failed};
 use crate::disk::{Access, Stack};
-use crate::fence::Means;
 use crate::host::{
-    ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order, Steer,
+    ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order,
     StoreNews, with_store,
 };
 use crate::offline::Volume;
@@ -97,10 +96,8 @@ impl Node {
             return Ok(Unmounted::Forced);
         }
         self.carried.has_mounted = true;
-        let means = host.means.as_ref();
-        notices.extend(means.and_then(Means::missing_line).map(Notice::NotInMap));
         let param = host.config.voter.map(|voter| voter.fence_param);
-        self.start_monitors(id, replicated, param.unwrap_or_default(), &notices)?;
+        self.start_monitors(id, replicated, param.unwrap_or_default())?;
         if let Some(health) = &mut self.carried.health {
             health.application.required = label.map(|label| label.to_string());
         }
@@ -190,7 +187,6 @@ impl Node {
         volume: VolumeId,
         replicated: Option<ReplicatedVolume>,
         param: FenceParam,
-        notices: &[Notice],
     ) -> Result<(), Failure> {
         let options = &self.setup.options;
         if let (Some(addr), None) = (options.server_addr, &self.carried.write_times) {
@@ -229,11 +225,6 @@ impl Node {
             let member =
                 Member::with_network(policy, &service.parts, state, orders, network, profile(options));
             self.carried.member = Some(member.map_err(failed("cannot monitor the service"))?);
-        }
-        if let Some(member) = &mut self.carried.member {
-            for notice in notices {
-                member.hear(&HostEvent::Notice(notice.clone()));
-            }
         }
         Ok(())
     }

@@ -118,6 +118,7 @@ pub(super) fn self_check(
             CheckScope::Risks => return texts(&setup.risks(replicated)),
             CheckScope::ToolRisks => return texts(&setup.tool_risks()),
             CheckScope::DiskRisks => return texts(&setup.disk_risks()),
+            CheckScope::Stop => return setup.stop_obstacle().into_iter().map(Reason::from).collect(),
             CheckScope::Vote => setup.vote_obstacles(),
             CheckScope::Host | CheckScope::HostAndFence => setup.obstacles(leader.as_ref()),
         };

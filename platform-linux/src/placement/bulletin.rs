@@ -82,7 +82,7 @@ pub struct HostReport {
     /// Whether the host has mounted a filesystem of the service outside the service.
     #[serde(default)]
     pub mounted_by_hand: bool,
-    /// Whether the host found at its start that others could not fence it.
+    /// Whether the host's last self-test found that others could not fence it.
     #[serde(default)]
     pub is_unfenceable: bool,
     /// A hash of the service file with which the host started.

@@ -29,6 +29,7 @@ use crate::clock;
 use crate::host::{Course, HeapMemory, HostEvent, Notice, Orders, Steer, Steering, WithStore};
 use crate::program::service::Service;
 use crate::program::{Condition, RunnerEvent};
+use crate::untrusted::shorten;
 
 /// How often the bulletin is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -372,7 +373,7 @@ impl Member {
 }
 
 fn truncate_reason(why: &str) -> String {
-    why.chars().take(REASON_CHARS_MAX).collect()
+    shorten(why, REASON_CHARS_MAX)
 }
 
 impl Steer<WithStore<Board>> for Member {
@@ -381,6 +382,8 @@ impl Steer<WithStore<Board>> for Member {
             HostEvent::Mount(Event::Started) => {
                 self.exchange = Exchange::new(POLL_INTERVAL);
                 (self.program, self.own.pid, self.agent_starts) = (Activity::Idle, None, false);
+                // Each mount has its own self-test.
+                self.own.is_unfenceable = false;
             }
             HostEvent::Mount(Event::Connected { .. }) => self.posted = None,
             HostEvent::Mount(Event::StoppedServing { .. }) => self.program = Activity::Idle,
@@ -390,6 +393,7 @@ impl Steer<WithStore<Board>> for Member {
             HostEvent::Notice(Notice::NotFenceable(_) | Notice::NotInMap(_)) => {
                 self.own.is_unfenceable = true;
             }
+            HostEvent::Notice(Notice::Fenceable) => self.own.is_unfenceable = false,
             HostEvent::Notice(Notice::ServiceFailed(why)) => {
                 (self.failed_at, self.own.last_failure) = (clock::now(), Some(truncate_reason(why)));
                 self.own.failures = self.own.failures.saturating_add(1);

@@ -12,6 +12,7 @@ use ostrakon_core::platform::time::{Duration, Instant};
 use super::MountId;
 use super::background::Background;
 use crate::host::Orders;
+use crate::untrusted::shorten;
 
 /// A host check that takes longer is assumed to hang on a disk or a filesystem.
 const HANGS_AFTER: Duration = Duration::from_secs(30);
@@ -23,7 +24,7 @@ const RISKS_UNKNOWN: &str = "a filesystem or a system tool does not respond, so 
 const REASON_CHARS_MAX: usize = 240;
 
 pub(super) fn truncate_reason(why: &str) -> String {
-    why.chars().take(REASON_CHARS_MAX).collect()
+    shorten(why, REASON_CHARS_MAX)
 }
 
 /// Why this host could not take over.
@@ -58,11 +59,14 @@ pub(crate) enum CheckScope {
     ToolRisks,
     /// Those on the data disks. Only a standby reads them, because a read would disturb a clean stop.
     DiskRisks,
+    /// What would keep the running service from stopping cleanly.
+    Stop,
 }
 
 impl CheckScope {
     const fn interval(self, has_findings: bool) -> Duration {
         Duration::from_secs(match self {
+            Self::Stop => 2,
             Self::Vote | Self::Host => 10,
             Self::HostAndFence => 60,
             Self::Risks => 20,
@@ -119,6 +123,7 @@ pub(super) struct SelfCheck {
     leader: Option<MountId>,
     host: PeriodicCheck,
     fence: PeriodicCheck,
+    stop: PeriodicCheck,
     risks: [PeriodicCheck; 3],
     reported_risks: Vec<String>,
     /// The last time at which no host check was in progress.
@@ -138,6 +143,7 @@ impl SelfCheck {
             leader: None,
             host: periodic(CheckScope::Host),
             fence: periodic(CheckScope::HostAndFence),
+            stop: periodic(CheckScope::Stop),
             risks: [CheckScope::Risks, CheckScope::ToolRisks, CheckScope::DiskRisks].map(periodic),
             reported_risks: Vec::new(),
             idle_at: Instant(0),
@@ -177,6 +183,16 @@ impl SelfCheck {
         }
         self.reported_risks = texts.into_iter().map(str::to_owned).collect();
         Some(self.reported_risks.clone())
+    }
+
+    /// Why the service or the hooks could not stop cleanly, while they are active on this host.
+    pub(super) fn poll_stop(&mut self, now: Instant, is_active: bool) -> Option<String> {
+        if !is_active {
+            (self.stop.began, self.stop.found) = (None, None);
+            return None;
+        }
+        self.stop.poll(now, MountId::default(), &self.check);
+        Some(truncate_reason(&self.stop.found.as_ref()?.first()?.text))
     }
 
     /// Makes the next `poll` discard all results and check again.
@@ -256,6 +272,25 @@ mod tests {
         reasons.lock().unwrap().clear();
         assert_eq!(reasons_at(&mut fitness, 20), 0);
         assert_eq!(fitness.poll(Instant(20_000_000), 2, true), None);
+    }
+
+    #[test]
+    fn stop_obstacle_appears_and_clears_while_service_is_active() {
+        let reasons = Arc::default();
+        let mut check = finding(&reasons);
+        let mut is_found_at = |seconds: u64, is_active| {
+            let now = Instant(seconds * 1_000_000);
+            until("the result", || {
+                check.poll_stop(now, is_active);
+                !check.stop.running.is_busy()
+            });
+            check.poll_stop(now, is_active).is_some()
+        };
+        assert!(!is_found_at(0, true));
+        reasons.lock().unwrap().push("a path is down".to_owned().into());
+        assert!(is_found_at(2, true) && !is_found_at(2, false) && is_found_at(2, true));
+        reasons.lock().unwrap().clear();
+        assert!(!is_found_at(4, true));
     }
 
     #[test]

@@ -43,9 +43,10 @@ const WARNINGS: [&str; 20] = [
 ];
 
 /// The leader changes, or a fault has ended.
-const NOTICES: [&str; 9] = [
+const NOTICES: [&str; 10] = [
     "disconnected",
     "eligible",
+    "fenceable",
     "fit",
     "handing_over",
     "maintenance",

@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | options, service, fences, device | yes | yes | those that a takeover needs |
 //! | port, watchdog, files | acquires them | dry run | already held |
-//! | power status from fence agents | this host, later | all hosts | the leader |
+//! | power status from fence agents | this host, repeatedly | all hosts | the leader |
 //! | advice | from settings only | all | missing tools |
 //!
 //! Every running voter also repeats the checks in `risks`.

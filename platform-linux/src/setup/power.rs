@@ -12,6 +12,15 @@ use crate::fence::{HostStatus, Means, Power};
 const CORRECT_MAP: &str =
     "Set the correct address, password and plug in a fence map (--fence-map), on all hosts";
 
+const CHECK_DEVICE: &str = "Check that the fence device responds, and its address, password and plug in the fence \
+    map (--fence-map), on all hosts";
+
+const TRUST_CERTIFICATE: &str = "Make this host trust the fence device's certificate, or add ssl_insecure=1 to the \
+    fence map: see docs/fences.md#ipmi-and-redfish";
+
+const RAISE_TIMEOUT: &str = "Set fence-timeout (--fence-timeout-ms) on all hosts, or make the device respond \
+    faster. With IPMI, cipher= in the fence map often does that: see docs/fences.md#ipmi-and-redfish";
+
 /// Queries the status of this host, and of each host in the fence map.
 pub(super) fn query_all(options: &Options, config: &Means, findings: &mut Findings) {
     // An agent that is missing has its own finding.
@@ -105,8 +114,14 @@ enum Known {
 fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known, needs_agent: bool) {
     let all_fail = statuses
         .iter()
-        .all(|status| matches!(status.power, Power::Failed(_)));
-    for HostStatus { host, agent, power } in statuses {
+        .all(|status| matches!(status.power, Power::Failed(_)) || status.too_slow.is_some());
+    for HostStatus {
+        host,
+        agent,
+        power,
+        too_slow,
+    } in statuses
+    {
         match power {
             Power::On => about.good(format!("{agent} reports that {host} is on")),
             Power::NoStatus => about.good(format!(
@@ -127,8 +142,15 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
                 about,
                 needs_agent && all_fail,
                 &format!("cannot get the power status of {host}: {why}"),
-                CORRECT_MAP,
+                if why.contains("CERTIFICATE_VERIFY_FAILED") {
+                    TRUST_CERTIFICATE
+                } else {
+                    CHECK_DEVICE
+                },
             ),
+        }
+        if let Some(text) = too_slow {
+            add_problem(about, needs_agent && all_fail, text, RAISE_TIMEOUT);
         }
     }
 }

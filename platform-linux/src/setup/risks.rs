@@ -69,6 +69,11 @@ impl Setup {
         beyond_advice(&findings)
     }
 
+    /// Why this host would be fenced if its service stopped now. Reads only sysfs.
+    pub(crate) fn stop_obstacle(&self) -> Option<String> {
+        advice::stop_obstacle(&self.options)
+    }
+
     /// Asks systemd and iscsid, if the options involve them.
     pub(crate) fn tool_risks(&self) -> Vec<Finding> {
         let mut findings = Findings::default();

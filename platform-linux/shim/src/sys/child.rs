@@ -44,15 +44,18 @@ impl Output {
         self.status.is_some_and(|status| status.success())
     }
 
-    /// The last lines of stderr, joined and escaped. Lines are never truncated, because redaction would
-    /// miss half a password.
-    pub fn message(&self) -> String {
+    /// The lines of stderr that are complete and not blank, escaped, the last one first.
+    pub fn last_lines(&self) -> impl Iterator<Item = String> {
         let lines = self.stderr.split(|&byte| byte == b'\n').rev();
         let whole = lines.skip(usize::from(self.stderr.len() == OUTPUT_BYTES_MAX));
+        whole.filter(|line| !line.trim_ascii().is_empty()).map(printable)
+    }
+
+    /// The last lines of stderr, joined and escaped.
+    pub fn message(&self) -> String {
         let mut bytes = 0;
-        let filled = whole.filter(|line| !line.trim_ascii().is_empty());
-        let mut shown: Vec<_> = filled
-            .map(printable)
+        let mut shown: Vec<_> = self
+            .last_lines()
             .take_while(|line| {
                 bytes += line.len() + " / ".len();
                 bytes <= MESSAGE_BYTES_MAX
@@ -67,7 +70,23 @@ impl Output {
 ///
 /// # Errors
 /// If the program cannot be started.
-pub fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Output> {
+pub fn run(command: Command, input: &str, limit: Duration) -> io::Result<Output> {
+    run_cancellable(command, input, limit, || false)
+}
+
+/// Like [`run`], but times out as soon as `is_cancelled` returns true.
+///
+/// # Errors
+/// If the program cannot be started.
+pub fn run_cancellable(
+    mut command: Command,
+    input: &str,
+    limit: Duration,
+    is_cancelled: impl Fn() -> bool,
+) -> io::Result<Output> {
+    if is_cancelled() {
+        return Ok(Output::default());
+    }
     // Spawn the threads first, so that a failure leaves no child running without its input.
     let (stdin, mut to_stdin) = io::pipe()?;
     let (stdout, to_stdout) = Capture::start()?;
@@ -80,8 +99,16 @@ pub fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Out
         thread::Builder::new().spawn(move || to_stdin.write_all(input.as_bytes()))?;
     }
     command.stdin(stdin).stdout(to_stdout).stderr(to_stderr);
+    let mut running = Running::start(command)?;
+    let begun = Instant::now();
+    while begun.elapsed() < limit && !is_cancelled() {
+        let pause = limit.saturating_sub(begun.elapsed()).min(POLL_INTERVAL);
+        if running.wait(pause, || false)?.is_some() {
+            break;
+        }
+    }
     Ok(Output {
-        status: status(command, limit, || false)?,
+        status: running.finish(Duration::ZERO, || false)?,
         stdout: stdout.finish(),
         stderr: stderr.finish(),
     })
@@ -93,16 +120,11 @@ pub fn run(mut command: Command, input: &str, limit: Duration) -> io::Result<Out
 /// # Errors
 /// If the program cannot be started.
 pub fn status(
-    mut command: Command,
+    command: Command,
     limit: Duration,
     is_interrupted: impl FnMut() -> bool,
 ) -> io::Result<Option<ExitStatus>> {
-    let child = command.process_group(0).spawn()?;
-    // The command keeps the child's ends of pipes open.
-    drop(command);
-    // The child has not been reaped, so its pid cannot have been reused.
-    let pidfd = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).ok();
-    Running { child, pidfd }.finish(limit, is_interrupted)
+    Running::start(command)?.finish(limit, is_interrupted)
 }
 
 struct Running {
@@ -112,6 +134,14 @@ struct Running {
 }
 
 impl Running {
+    /// Consumes the command, which would keep the child's ends of pipes open.
+    fn start(mut command: Command) -> io::Result<Self> {
+        let child = command.process_group(0).spawn()?;
+        // The child has not been reaped, so its pid cannot have been reused.
+        let pidfd = rustix::process::pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).ok();
+        Ok(Self { child, pidfd })
+    }
+
     fn finish(
         mut self,
         limit: Duration,

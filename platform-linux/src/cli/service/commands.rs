@@ -12,7 +12,7 @@ use super::args::parse_node;
 use super::cluster::Cluster;
 use super::{replicas, standby};
 use crate::cli::{Exit, show};
-use crate::placement::roster::{ARRIVAL_TIME, MoveError};
+use crate::placement::roster::{ARRIVAL_TIME, MoveError, UncleanStop};
 use crate::placement::{
     Activity, Bulletin, Directives, HostReport, Message, MountId, Obstacle, Progress, Saving,
 };
@@ -35,6 +35,9 @@ pub(in crate::cli) enum Command {
         common: Common,
         /// Target host [default: the best other host]
         host: Option<String>,
+        /// Move even if the leader cannot stop cleanly, as with a dead storage path. It is then fenced
+        #[arg(long)]
+        force: bool,
     },
     /// Keep a service off a host, even across reboots.
     ///
@@ -109,10 +112,17 @@ pub(in crate::cli) fn run(command: &Command) -> Result<Exit, Exit> {
         finish(&cluster, result.unwrap_or(Err((timeout.0, timeout.1.to_owned()))))
     };
     match command {
-        Command::Move { host, .. } => finish(
-            &cluster,
-            switch_over(&cluster, host.as_deref(), wait_limit, is_replicated),
-        ),
+        Command::Move { host, force, .. } => {
+            let unclean_stop = if *force {
+                UncleanStop::Accepted
+            } else {
+                UncleanStop::Refused
+            };
+            finish(
+                &cluster,
+                switch_over(&cluster, host.as_deref(), wait_limit, is_replicated, unclean_stop),
+            )
+        }
         Command::Standby { off, node, .. } => {
             let (node, was_connected) = standby::set(&cluster, node.as_deref(), !off, wait_limit)?;
             follow(&mut |bulletin| await_standby(bulletin, &node, !off, was_connected))
@@ -143,14 +153,20 @@ fn finish(cluster: &Cluster, outcome: Outcome) -> Result<Exit, Exit> {
 }
 
 /// On a replicated volume, success means that both replicas are in sync under the chosen leader.
-fn switch_over(cluster: &Cluster, host: Option<&str>, timeout: Duration, is_replicated: bool) -> Outcome {
+fn switch_over(
+    cluster: &Cluster,
+    host: Option<&str>,
+    timeout: Duration,
+    is_replicated: bool,
+    unclean_stop: UncleanStop,
+) -> Outcome {
     let resynced = is_replicated.then(|| replicas::await_running_resync(cluster, timeout));
     // A rejected target is a more specific error than a failed resync, so it takes precedence.
     match (
         cluster
             .client()
             .with_long_timeout()
-            .switch_over(host, ARRIVAL_TIME, timeout),
+            .switch_over(host, ARRIVAL_TIME, timeout, unclean_stop),
         resynced,
     ) {
         (Err(MoveError::Refused(why)), _) => return Err((Exit::Refused, why)),

@@ -1,13 +1,16 @@
 //! The fence agent actions that ostrakon uses: power off, power on and status. The agent `Chain` builds
 //! an `AgentCall` for each agent and host; this file handles the quirks of individual agents.
 
+use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
 use super::kind::AgentKind;
+use super::parameters::delay_of;
 use super::{AgentError, FenceAgent, Input};
+use crate::fence::attempt::Attempt;
 use crate::fence::keys;
 use crate::fence::params::{Pairs, add_plug, agent_input, pair_of, script_environment};
 use crate::sys::child::Output;
@@ -35,11 +38,19 @@ pub(in crate::fence) struct AgentCall {
 }
 
 impl AgentCall {
-    /// Switches the host off. `Ok` means that the agent confirmed it.
-    pub(in crate::fence) fn fence(&self, limit: Duration) -> Result<(), String> {
+    /// Waits for the delay, and switches the host off if that is still needed. `Ok` means that the agent
+    /// confirmed it.
+    pub(in crate::fence) fn fence(&self, limit: Duration, attempt: &Attempt) -> Result<(), String> {
         let agent = &self.agent;
         let begun = Instant::now();
-        let result = self.switch_off(limit);
+        let _keeps_queries_away = agent.cache.device.try_read();
+        let delay = agent.delay(&self.pairs);
+        attempt
+            .await_start(delay, limit)
+            .map_err(|why| format!("{agent} was not run, because {why}"))?;
+        // An agent without metadata reboots in one call, and might be cancelled before it powers the host on.
+        let cancellable = (!self.reboots() || agent.metadata().is_some()).then_some(attempt);
+        let result = self.switch_off(limit.saturating_sub(begun.elapsed()), cancellable);
         let victim = self.host.addr.ip();
         let need = agent.time_needed(&self.pairs);
         if let Some(left) = agent.cache.interrupted.record(victim, begun, need, &result) {
@@ -50,28 +61,37 @@ impl AgentCall {
                 left.as_secs() + 1
             ));
         }
+        if let (Err(AgentError::TimedOut { .. }), Some(why)) =
+            (&result, cancellable.and_then(Attempt::cancellation))
+        {
+            attempt.await_timeout();
+            return Err(format!(
+                "{agent} was cancelled, because {why}. If the fence device had accepted the request, the host \
+                 still loses power"
+            ));
+        }
         result.map(drop).map_err(|error| error.to_string())
     }
 
-    fn switch_off(&self, limit: Duration) -> Result<Output, AgentError> {
+    fn switch_off(&self, limit: Duration, attempt: Option<&Attempt>) -> Result<Output, AgentError> {
         let agent = &self.agent;
         if agent.input == Input::Environment {
             let mut command = agent.command();
             command.envs(script_environment(self.volume, &self.host, &self.pairs));
-            return agent.run_command(command, "", limit);
+            return agent.run_command(command, "", limit, attempt);
         }
         match (agent.kind(), agent.metadata()) {
-            (AgentKind::Sbd, _) => self.fence_by_sbd(limit),
-            (_, Some(_)) => self.run(&[("action", "off")], limit),
+            (AgentKind::Sbd, _) => self.fence_by_sbd(limit, attempt),
+            (_, Some(_)) => self.run(&[("action", "off")], limit, attempt),
             // Without metadata, the operator's action may be the only one that the agent supports.
-            (_, None) => self.run(&[], limit),
+            (_, None) => self.run(&[], limit, attempt),
         }
     }
 
     /// `fence_sbd` reports a host as off whenever its slot holds a message, even one from an interrupted
     /// or failed attempt. Only a message from this attempt proves a fence, so fall back to a power cycle,
     /// which always sends one.
-    fn fence_by_sbd(&self, limit: Duration) -> Result<Output, AgentError> {
+    fn fence_by_sbd(&self, limit: Duration, attempt: Option<&Attempt>) -> Result<Output, AgentError> {
         let begun = Instant::now();
         // With its default, the agent would interrupt itself after 30 s.
         let seconds = (limit.as_secs() + 1).to_string();
@@ -80,14 +100,14 @@ impl AgentCall {
             keys::value(&self.pairs, "power_timeout").unwrap_or(&seconds),
         );
         if !self.reboots() && keys::value(&self.pairs, "quiet").is_none() {
-            let output = self.run(&[power_timeout], limit)?;
+            let output = self.run(&[power_timeout], limit, attempt)?;
             let says = |bytes, needle| String::from_utf8_lossy(bytes).contains(needle);
             if says(&output.stdout, "Powered OFF") && !says(&output.stderr, "ERROR") {
                 return Ok(output);
             }
         }
         let cycle = [("action", "reboot"), ("method", "cycle"), power_timeout];
-        self.run(&cycle, limit.saturating_sub(begun.elapsed()))
+        self.run(&cycle, limit.saturating_sub(begun.elapsed()), attempt)
     }
 
     fn reboots(&self) -> bool {
@@ -105,35 +125,50 @@ impl AgentCall {
                 .is_some_and(|it| it.supports("on") || it.supports("reboot"))
     }
 
-    /// Starts a host that is off.
+    /// Starts a host that is off. Nothing cancels that.
     pub(in crate::fence) fn switch_on(&self, limit: Duration) -> Result<(), AgentError> {
         let can = self
             .agent
             .metadata()
             .is_some_and(|metadata| metadata.supports("on"));
-        self.run(&[("action", if can { "on" } else { "reboot" })], limit)
+        self.run(&[("action", if can { "on" } else { "reboot" })], limit, None)
             .map(drop)
     }
 
-    pub(in crate::fence) fn status(&self, limit: Duration) -> Power {
+    /// The power status, and how long the agent took.
+    pub(in crate::fence) fn status(&self, limit: Duration) -> (Power, Duration) {
         let lacks_it = self
             .agent
             .metadata()
             .is_some_and(|metadata| !metadata.supports("status"));
         if lacks_it || !self.agent.is_standard() {
-            return Power::NoStatus;
+            return (Power::NoStatus, Duration::ZERO);
         }
-        match self.run(&[("action", "status")], limit) {
+        let _alone = self
+            .agent
+            .cache
+            .device
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let begun = Instant::now();
+        let power = match self.run(&[("action", "status")], limit, None) {
             Ok(_) => Power::On,
             Err(AgentError::Refused { status, .. }) if status.code() == Some(OFF) => Power::Off,
             Err(error) => Power::Failed(error.to_string()),
-        }
+        };
+        (power, begun.elapsed())
     }
 
     /// Runs the agent. `overrides` replaces the operator's parameters of the same name.
-    fn run(&self, overrides: &[(&str, &str)], limit: Duration) -> Result<Output, AgentError> {
+    fn run(
+        &self,
+        overrides: &[(&str, &str)],
+        limit: Duration,
+        attempt: Option<&Attempt>,
+    ) -> Result<Output, AgentError> {
         let mut pairs = self.pairs.clone();
         pairs.retain(|pair| overrides.iter().all(|(key, _)| *key != keys::canonical(&pair.0)));
+        pairs.retain(|pair| delay_of(pair).is_none());
         pairs.splice(..0, overrides.iter().map(|(key, value)| pair_of(key, value)));
         // fence_kdump needs the address that will send the crash message. The plug is for another agent.
         let has_plug = keys::value(&pairs, "plug").is_some();
@@ -151,6 +186,7 @@ impl AgentCall {
             pairs.retain(|(key, _)| key != "port");
         }
         let input = agent_input(self.volume, &self.host, &pairs);
-        self.agent.run_command(self.agent.command(), &input, limit)
+        self.agent
+            .run_command(self.agent.command(), &input, limit, attempt)
     }
 }

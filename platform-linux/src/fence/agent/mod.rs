@@ -5,6 +5,7 @@
 mod actions;
 mod interrupted;
 mod kind;
+mod message;
 mod metadata;
 mod parameters;
 #[cfg(test)]
@@ -14,16 +15,17 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 use std::{fmt, fs};
 
 use rustix::fs::Access;
 
+use super::attempt::Attempt;
 use super::keys::is_secret;
 use super::params::{Pairs, pair_for_all};
 use crate::sys::child::{self, Output};
-use crate::untrusted::printable;
+use crate::sys::kernel;
 use interrupted::InterruptedAttempts;
 use kind::AgentKind;
 use metadata::Metadata;
@@ -72,6 +74,9 @@ enum Input {
 struct AgentCache {
     metadata: OnceLock<Option<Metadata>>,
     interrupted: InterruptedAttempts,
+    /// Many devices allow only one login. A status query locks this exclusively. A fence shares it if it can,
+    /// but never waits for it.
+    device: RwLock<()>,
 }
 
 impl PartialEq for AgentCache {
@@ -342,17 +347,28 @@ impl FenceAgent {
 
     /// Runs the agent with these lines, for `limit` at most. `Ok` means that the agent confirmed.
     pub fn run(&self, input: &str, limit: Duration) -> Result<(), AgentError> {
-        self.run_command(self.command(), input, limit).map(drop)
+        self.run_command(self.command(), input, limit, None).map(drop)
     }
 
-    fn run_command(&self, command: Command, input: &str, limit: Duration) -> Result<Output, AgentError> {
+    /// With an `attempt`, the agent is killed as on a timeout if that is cancelled, and dies with this process.
+    fn run_command(
+        &self,
+        mut command: Command,
+        input: &str,
+        limit: Duration,
+        attempt: Option<&Attempt>,
+    ) -> Result<Output, AgentError> {
         let agent = self.to_string();
-        let output = match child::run(command, input, limit) {
+        if attempt.is_some() {
+            kernel::kill_with_parent(&mut command);
+        }
+        let is_cancelled = || attempt.and_then(Attempt::cancellation).is_some();
+        let output = match child::run_cancellable(command, input, limit, is_cancelled) {
             Ok(output) if output.is_success() => return Ok(output),
             Ok(output) => output,
             Err(error) => return Err(AgentError::Start { agent, error }),
         };
-        let stderr = redact_values(output.message(), input);
+        let stderr = message::of(&output, input);
         Err(match output.status {
             Some(status) => AgentError::Refused {
                 agent,
@@ -362,21 +378,6 @@ impl FenceAgent {
             None => AgentError::TimedOut { agent, limit, stderr },
         })
     }
-}
-
-/// Redacts parameter values from an agent's message. Agents echo unknown parameters, which may include
-/// another agent's password.
-fn redact_values(mut said: String, input: &str) -> String {
-    for line in input.lines() {
-        if let Some((key, _)) = line.split_once('=') {
-            said = said.replace(&printable(line.as_bytes()), &format!("{key}=..."));
-        }
-    }
-    // ClusterLabs agents warn about every parameter that ostrakon adds.
-    let lines = said
-        .split(" / ")
-        .filter(|line| !line.contains("unknown option 'ostrakon_"));
-    lines.into_iter().collect::<Vec<_>>().join(" / ")
 }
 
 fn find_executable(program: &str) -> Option<PathBuf> {

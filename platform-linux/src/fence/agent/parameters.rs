@@ -21,6 +21,15 @@ const SECONDS_MAX: u64 = 3600;
 /// An agent treats a flag as set with any of these values, even the negative ones.
 const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "false"];
 
+/// An agent reads the power status, sends the command, and reads the status again.
+const CALLS_PER_FENCE: u32 = 3;
+
+/// The time in a `delay` parameter. A value that is no number of seconds is left to the agent, which rejects it.
+pub(super) fn delay_of((key, value): &(String, String)) -> Option<Duration> {
+    let seconds = value.trim().parse().ok()?;
+    (keys::canonical(key) == "delay").then_some(Duration::from_secs(seconds))
+}
+
 impl FenceAgent {
     /// Merges the operator's parameters, resolving aliases. The victim's map line overrides the `*` line,
     /// which overrides the command line.
@@ -133,6 +142,23 @@ impl FenceAgent {
             return None;
         }
         Some(Target::of(pairs.iter().filter(|(key, _)| counts(key))))
+    }
+
+    /// How long to wait before the agent starts. A script gives `delay` its own meaning.
+    pub(super) fn delay(&self, pairs: &Pairs) -> Duration {
+        match pairs.iter().find_map(delay_of) {
+            Some(delay) if self.input == Input::Lines && self.reads("delay") => delay,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// How long a fence takes at least, if one call to the device takes this long.
+    pub(in crate::fence) fn fence_time(&self, pairs: &Pairs, call: Duration) -> Duration {
+        let default = || self.metadata()?.default_of("power_wait");
+        let power_wait = keys::value(pairs, "power_wait").or_else(default);
+        let seconds = power_wait.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let pauses = self.delay(pairs).saturating_add(Duration::from_secs(seconds));
+        call * CALLS_PER_FENCE + pauses.min(Duration::from_secs(SECONDS_MAX))
     }
 
     /// How long the agent may take to power off a victim, if its metadata allows an estimate.

@@ -85,6 +85,20 @@ fn echoed_agent_parameters_are_redacted() {
 }
 
 #[test]
+fn agent_error_survives_noise_and_shortening() {
+    let script = Script::new(
+        "printf '2024-01-31 23:59:59,999 ERROR: %02000d self-signed certificate\\n' 0 >&2
+         echo \"2024-01-31 23:59:59,999 ERROR: Please use '-h' for usage\" >&2; exit 1",
+    );
+    let text = script.agent().run("", LIMIT).unwrap_err().to_string();
+    assert!(text.contains("its output: ERROR: 0"), "{text}");
+    assert!(
+        crate::untrusted::shorten(&text, 120).ends_with("0 self-signed certificate"),
+        "{text}"
+    );
+}
+
+#[test]
 fn missing_agent_fails_check_and_run() {
     for line in ["/nonexistent/fence_x", "program_that_nobody_has --arg"] {
         let agent = FenceAgent::parse(line).unwrap();

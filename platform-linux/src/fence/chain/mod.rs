@@ -7,12 +7,13 @@ mod status;
 mod tests;
 mod validate;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::VolumeId;
 
 use super::agent::AgentCall;
+use super::attempt::Attempt;
 use super::local_victim::is_local_address;
 use super::map::{HostParams, Sections, line_to_add};
 use super::params::{Pairs, PublishedPlug, published};
@@ -84,13 +85,13 @@ impl<'a> Chain<'a> {
     }
 
     /// Runs the agents in order, and returns the first call that succeeds. Each gets a share of what
-    /// remains of `time_max` in proportion to its estimated duration, so a hung agent cannot starve the
+    /// remains of the attempt's time in proportion to its estimated duration, so a hung agent cannot starve the
     /// later ones.
     pub(super) fn fence(
         &self,
         volume: VolumeId,
         parties: Parties<'_>,
-        time_max: Duration,
+        attempt: &Attempt,
         failures: &mut Vec<String>,
     ) -> Option<AgentCall> {
         let sections = self.sections().map_err(|why| failures.push(why)).ok()?;
@@ -113,15 +114,17 @@ impl<'a> Chain<'a> {
             }
         }
         failures.dedup();
-        let begun = Instant::now();
         let need = |call: &AgentCall| Self::estimated_time(&call.agent, &call.pairs);
         let mut needs: Duration = calls.iter().map(need).sum();
         let mut remedy = None;
         for call in calls {
-            let left = time_max.saturating_sub(begun.elapsed());
-            match call.fence(left.mul_f64(need(&call).div_duration_f64(needs))) {
+            let limit = attempt.time_left().mul_f64(need(&call).div_duration_f64(needs));
+            match call.fence(limit, attempt) {
                 Ok(()) => return Some(call),
                 Err(why) => failures.push(why),
+            }
+            if attempt.is_obsolete() {
+                return None;
             }
             needs -= need(&call);
             let section = sections.of(&call.agent);

@@ -1,5 +1,5 @@
-//! Queries hosts' power status through the fence agents. Preflight checks and the startup self-test use
-//! this to verify addresses, passwords and plugs without fencing anything.
+//! Queries hosts' power status through the fence agents. Preflight checks and the self-tests use
+//! this to verify addresses, passwords, plugs and timeouts without fencing anything.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use ostrakon_core::format::{FenceParam, LogEntry};
 use super::Chain;
 use crate::fence::agent::AgentCall;
 use crate::fence::map::{HostParams, HostSelector, Line, Sections};
+use crate::fence::params::Pairs;
 use crate::fence::{FenceAgent, Power, fence_param};
 
 /// After this many timeouts, an agent is skipped for the remaining hosts.
@@ -22,6 +23,19 @@ pub(crate) struct HostStatus {
     pub(crate) host: String,
     pub(crate) agent: String,
     pub(crate) power: Power,
+    /// If the agent responded too slowly for a fence to finish in time: the times, and the timeout to set.
+    pub(crate) too_slow: Option<String>,
+}
+
+impl HostStatus {
+    fn failed(host: String, agent: &FenceAgent, why: String) -> Self {
+        Self {
+            host,
+            agent: agent.to_string(),
+            power: Power::Failed(why),
+            too_slow: None,
+        }
+    }
 }
 
 /// A placeholder log entry for a host of which only the address and published plug are known.
@@ -41,18 +55,15 @@ pub(crate) fn host_at(addr: SocketAddr, fence_param: FenceParam) -> LogEntry {
 }
 
 impl Chain<'_> {
-    /// Queries each agent that has parameters for `host`. `limit` is the timeout per call.
+    /// Queries each agent that has parameters for `host`. `limit` is the fence timeout, which also limits each call.
     pub(crate) fn status_of(&self, volume: VolumeId, host: &LogEntry, limit: Duration) -> Vec<HostStatus> {
         let Ok(sections) = self.sections() else {
             return Vec::new();
         };
         let ask = |agent: &FenceAgent| {
             let params = sections.of(agent).find(host)?;
-            Some(HostStatus {
-                host: host.addr.ip().to_string(),
-                agent: agent.to_string(),
-                power: self.power(&sections, agent, &params, (volume, *host), limit),
-            })
+            let name = host.addr.ip().to_string();
+            Some(self.query(&sections, agent, &params, (volume, *host, name), limit))
         };
         self.agents.iter().filter_map(ask).collect()
     }
@@ -86,40 +97,71 @@ impl Chain<'_> {
             let mut timeouts = 0;
             for (line, params) in lines {
                 let begun = Instant::now();
-                let power = match params {
+                let name = line.selector.to_string();
+                all.push(match params {
                     Ok(_) if timeouts == TIMEOUTS_MAX => {
-                        Power::Failed(format!("{agent}: skipped, because it timed out for other hosts"))
+                        let why = format!("{agent}: skipped, because it timed out for other hosts");
+                        HostStatus::failed(name, agent, why)
                     }
-                    Ok(params) => self.power(&sections, agent, &params, (volume, host_of(line)), limit),
-                    Err(why) => Power::Failed(why),
-                };
+                    Ok(params) => self.query(&sections, agent, &params, (volume, host_of(line), name), limit),
+                    Err(why) => HostStatus::failed(name, agent, why),
+                });
                 timeouts += usize::from(begun.elapsed() >= limit);
-                let host = line.selector.to_string();
-                let agent = agent.to_string();
-                all.push(HostStatus { host, agent, power });
             }
         }
         Ok(all)
     }
 
-    fn power(
+    fn query(
         &self,
         sections: &Sections,
         agent: &FenceAgent,
         params: &HostParams,
-        (volume, host): (VolumeId, LogEntry),
+        (volume, host, name): (VolumeId, LogEntry, String),
         limit: Duration,
-    ) -> Power {
-        let call = |pairs| AgentCall {
-            agent: agent.clone(),
-            volume,
-            host,
-            pairs,
-        };
-        let pairs = agent
+    ) -> HostStatus {
+        let call = match agent
             .check_kind()
-            .and_then(|()| self.pairs(sections, agent, params));
-        pairs.map_or_else(Power::Failed, |pairs| call(pairs).status(limit))
+            .and_then(|()| self.pairs(sections, agent, params))
+        {
+            Ok(pairs) => AgentCall {
+                agent: agent.clone(),
+                volume,
+                host,
+                pairs,
+            },
+            Err(why) => return HostStatus::failed(name, agent, why),
+        };
+        let (power, took) = call.status(limit);
+        let share = self.share_of_timeout(sections, agent, &call.pairs);
+        let has_responded = matches!(power, Power::On | Power::Off);
+        let too_slow = (has_responded && agent.fence_time(&call.pairs, took) > limit.mul_f64(share)).then(|| {
+            // Whole seconds, so that the text rarely changes from one query to the next.
+            let took = Duration::from_secs(took.as_secs() + 1);
+            let needed = agent.fence_time(&call.pairs, took);
+            format!(
+                "{agent} took up to {} s for one call, so a fence of {name} needs {} s, but is killed after {} ms: \
+                 raise fence-timeout to {} s",
+                took.as_secs(),
+                needed.as_secs(),
+                limit.mul_f64(share).as_millis(),
+                (needed + took).div_f64(share).as_secs()
+            )
+        });
+        HostStatus {
+            host: name,
+            agent: agent.to_string(),
+            power,
+            too_slow,
+        }
+    }
+
+    /// The fraction of the fence timeout that an agent gets at least, if all others use up theirs.
+    fn share_of_timeout(&self, sections: &Sections, agent: &FenceAgent, pairs: &Pairs) -> f64 {
+        let own = Self::estimated_time(agent, pairs);
+        let others = self.agents.iter().filter(|other| *other != agent);
+        let rest: Duration = others.map(|other| Self::longest_time(sections, other)).sum();
+        own.div_duration_f64(own + rest)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests with fence agents that record their invocations.
 
+mod attempts;
+
 use std::fs;
 use std::process::Command;
 use std::sync::{Arc, mpsc};

@@ -77,15 +77,22 @@ impl Chain<'_> {
     /// The time that all agents together may need for the slowest host.
     pub(crate) fn time_needed(&self) -> Duration {
         let sections = self.sections().unwrap_or_else(|_| Sections::without_map());
-        let longest = |agent: &FenceAgent| {
-            let pairs = sections
-                .of(agent)
-                .all_params()
-                .flat_map(|(_, params)| agent.pairs(&params));
-            pairs.map(|pairs| Self::estimated_time(agent, &pairs)).max()
-        };
-        let sum: Duration = self.agents.iter().filter_map(longest).sum();
+        let sum: Duration = self
+            .agents
+            .iter()
+            .map(|agent| Self::longest_time(&sections, agent))
+            .sum();
         TIME_DEFAULT.max(Duration::from_secs(sum.as_secs()))
+    }
+
+    /// The time that one agent may need for the slowest host.
+    pub(super) fn longest_time(sections: &Sections, agent: &FenceAgent) -> Duration {
+        let pairs = sections
+            .of(agent)
+            .all_params()
+            .flat_map(|(_, params)| agent.pairs(&params));
+        let longest = pairs.map(|pairs| Self::estimated_time(agent, &pairs)).max();
+        longest.unwrap_or_default()
     }
 
     /// The addresses or names of the fence devices.
@@ -174,7 +181,7 @@ impl Chain<'_> {
         sections.of(agent).all_params().find_map(|(line, params)| {
             let seconds: u64 = keys::value(&agent.pairs(&params).ok()?, "delay")?.parse().ok()?;
             let why = format!(
-                "{agent} cannot fence: it waits for delay={seconds}, but is killed after {} ms",
+                "{agent} cannot fence: it starts after delay={seconds}, but the fence times out after {} ms",
                 time_max.as_millis()
             );
             (Duration::from_secs(seconds) >= time_max && agent.reads("delay")).then(|| FenceWarning {

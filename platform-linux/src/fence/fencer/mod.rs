@@ -12,11 +12,13 @@ use std::time::{Duration, Instant};
 
 use ostrakon_core::format::LogEntry;
 use ostrakon_core::format::ids::{Ballot, VolumeId};
-use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest};
+use ostrakon_core::platform::fence::{FenceOutcome, FenceRequest, FenceStatus};
+use ostrakon_core::platform::time;
 use rustix::io::Errno;
 
 use super::FenceAgent;
 use super::agent::AgentCall;
+use super::attempt::{Attempt, Supervisor};
 use super::chain::{Chain, Parties};
 use super::local_victim::{self, VictimState};
 use super::map::FenceMap;
@@ -64,7 +66,7 @@ pub struct Means {
 impl Means {
     /// Asks the agents to fence a host, and leaves that host off.
     pub(crate) fn fence_for_drill(&self, victim: &LogEntry, failures: &mut Vec<String>) -> Option<How> {
-        let tried = run_agents(self, victim);
+        let tried = run_agents(self, victim, &Attempt::begin(Supervisor::None, self.time_max));
         failures.extend(tried.failures);
         tried.how
     }
@@ -133,7 +135,7 @@ impl FenceReport {
 }
 
 /// Fences a victim, or verifies that it no longer writes. Blocks.
-type FenceMethod = fn(&Means, &LogEntry) -> MethodResult;
+type FenceMethod = fn(&Means, &LogEntry, &Attempt) -> MethodResult;
 
 /// The result of one fence method.
 struct MethodResult {
@@ -172,6 +174,7 @@ struct Completion {
 /// A request for which no method has succeeded yet.
 struct PendingFence {
     serial: u64,
+    attempt: Arc<Attempt>,
     methods_left: usize,
     failures: Vec<String>,
 }
@@ -185,6 +188,9 @@ pub struct Fencer {
     completion_sender: mpsc::Sender<Completion>,
     running: BTreeMap<Ballot, PendingFence>,
     serial: u64,
+    supervisor: Supervisor,
+    /// A thread holds a clone while it powers its victim on again.
+    power_ons: Arc<()>,
 }
 
 impl Fencer {
@@ -198,7 +204,46 @@ impl Fencer {
             completion_sender,
             running: BTreeMap::new(),
             serial: 0,
+            supervisor: Supervisor::None,
+            power_ons: Arc::default(),
         }
+    }
+
+    /// A node's fencer. If it [has a power fence](Self::has_power_fence), an agent starts only through
+    /// [`supervise`](Self::supervise).
+    pub(crate) fn of_node(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+        let supervisor = if means.agents.iter().all(FenceAgent::is_kill) {
+            Supervisor::None
+        } else {
+            Supervisor::Node
+        };
+        Self {
+            supervisor,
+            ..Self::new(means, wake)
+        }
+    }
+
+    pub(crate) fn has_power_fence(&self) -> bool {
+        self.supervisor == Supervisor::Node
+    }
+
+    /// Starts, skips or cancels the agents of each pending request, as `Mount::fence_status` says.
+    pub(crate) fn supervise(&self, status: impl Fn(Ballot, time::Instant) -> FenceStatus) {
+        if self.has_power_fence() {
+            for (&victim, pending) in &self.running {
+                pending.attempt.update(|ready_at| status(victim, ready_at));
+            }
+        }
+    }
+
+    /// Whether an agent may be running for a pending request.
+    pub(crate) fn may_run_agent(&self) -> bool {
+        self.has_power_fence() && !self.running.is_empty()
+    }
+
+    /// Whether a fenced host is being powered on again. `wake` is called when that ends.
+    pub(crate) fn is_powering_on(&self) -> bool {
+        Arc::strong_count(&self.power_ons) > 1
     }
 
     /// Starts a fence. If one is already in progress for this victim, both requests share one report.
@@ -209,8 +254,10 @@ impl Fencer {
         }
         self.serial += 1;
         let methods = self.methods(&victim);
+        let attempt = Arc::new(Attempt::begin(self.supervisor, self.means.time_max));
         let running = PendingFence {
             serial: self.serial,
+            attempt: Arc::clone(&attempt),
             methods_left: methods.len().max(1),
             failures: Vec::new(),
         };
@@ -223,7 +270,7 @@ impl Fencer {
             return self.report(victim.ballot, MethodResult::failed(why));
         }
         for method in methods {
-            self.spawn(victim, method);
+            self.spawn(victim, method, Arc::clone(&attempt));
         }
     }
 
@@ -276,17 +323,18 @@ impl Fencer {
         (self.wake)();
     }
 
-    fn spawn(&self, victim: LogEntry, method: FenceMethod) {
+    fn spawn(&self, victim: LogEntry, method: FenceMethod, attempt: Arc<Attempt>) {
         let send = self.completion_sender.clone();
         let wake = Arc::clone(&self.wake);
         let serial = self.serial;
         let means = Arc::clone(&self.means);
+        let power_ons = Arc::downgrade(&self.power_ons);
         let body = move || {
             // Core waits for every result, so report one even after a panic: a program that links this
             // crate may unwind.
-            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&means, &victim)));
+            let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&means, &victim, &attempt)));
             let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fencing thread panicked"));
-            let restart = tried.restart.take();
+            let restart = tried.restart.take().map(|call| (call, power_ons.upgrade()));
             let answer = Completion {
                 victim: victim.ballot,
                 serial,
@@ -296,11 +344,16 @@ impl Fencer {
             if send.send(answer).is_ok() {
                 wake();
             }
-            if let Some(Err(error)) = restart.map(|call| call.switch_on(means.time_max + SWITCH_ON_TIME)) {
+            let Some((call, power_on)) = restart else { return };
+            if let Err(error) = call.switch_on(means.time_max + SWITCH_ON_TIME) {
                 log_error(format_args!(
                     "the host at {} is fenced, but may stay powered off: {error}",
                     victim.addr
                 ));
+            }
+            if power_on.is_some() {
+                drop(power_on);
+                wake();
             }
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
@@ -354,8 +407,9 @@ impl Fencer {
                 continue;
             }
             let failures = std::mem::take(&mut running.failures);
+            let blocks_failover = tried.how.is_none() && !running.attempt.is_obsolete();
             self.running.remove(&victim);
-            let why = tried.how.is_none().then(|| failures.join("; "));
+            let why = blocks_failover.then(|| failures.join("; "));
             self.means.runtime.note_unfenced(self.means.volume, victim, why);
             return Some(FenceReport {
                 victim,
@@ -368,7 +422,7 @@ impl Fencer {
 }
 
 /// Waits until the victim, a local process, has exited and its writes have drained (at least W).
-fn await_exit(means: &Means, victim: &LogEntry) -> MethodResult {
+fn await_exit(means: &Means, victim: &LogEntry, _: &Attempt) -> MethodResult {
     let deadline = Instant::now() + means.time_max;
     while local_victim::classify(means, victim) != VictimState::Dead {
         if Instant::now() >= deadline {
@@ -387,7 +441,7 @@ fn await_exit(means: &Means, victim: &LogEntry) -> MethodResult {
 }
 
 /// Waits until an earlier boot of this host is known not to write.
-fn await_earlier_boot(means: &Means, victim: &LogEntry) -> MethodResult {
+fn await_earlier_boot(means: &Means, victim: &LogEntry, _: &Attempt) -> MethodResult {
     match local_victim::await_quiesced(means, victim) {
         Ok(()) => MethodResult::done(How::EarlierBoot),
         Err(why) => MethodResult::failed(why),
@@ -395,7 +449,7 @@ fn await_earlier_boot(means: &Means, victim: &LogEntry) -> MethodResult {
 }
 
 /// Removes the victim's registrations. If a disk did not abort its commands, waits W for them.
-fn preempt(means: &Means, victim: &LogEntry) -> MethodResult {
+fn preempt(means: &Means, victim: &LogEntry, attempt: &Attempt) -> MethodResult {
     let reservation = means.reservation.as_ref().expect("asked only where there is one");
     let barred = match reservation.bar(victim) {
         Ok(barred) => barred,
@@ -403,7 +457,7 @@ fn preempt(means: &Means, victim: &LogEntry) -> MethodResult {
     };
     if barred == PreemptOutcome::OwnHost {
         if local_victim::classify(means, victim) == VictimState::EarlierBoot {
-            return await_earlier_boot(means, victim);
+            return await_earlier_boot(means, victim, attempt);
         }
         return MethodResult::failed(
             "the former leader ran on this host, which cannot fence itself: start another host, or reboot \
@@ -416,7 +470,7 @@ fn preempt(means: &Means, victim: &LogEntry) -> MethodResult {
     MethodResult::done(How::Barred)
 }
 
-fn run_agents(means: &Means, victim: &LogEntry) -> MethodResult {
+fn run_agents(means: &Means, victim: &LogEntry, attempt: &Attempt) -> MethodResult {
     let parties = Parties {
         own: &means.own,
         victim,
@@ -426,9 +480,7 @@ fn run_agents(means: &Means, victim: &LogEntry) -> MethodResult {
         ),
     };
     let mut failures = Vec::new();
-    let confirmed = means
-        .chain()
-        .fence(means.volume, parties, means.time_max, &mut failures);
+    let confirmed = means.chain().fence(means.volume, parties, attempt, &mut failures);
     let how = if only_kills(means) {
         How::Killed
     } else {

@@ -29,13 +29,19 @@ fn panicking_fence_thread_reports_failure() {
     let folder = tempfile::tempdir().unwrap();
     let mut fencer = Fencer::new(means(&[], folder.path()), Arc::new(|| {}));
     let victim = request().victim;
+    let attempt = Arc::new(Attempt::begin(Supervisor::None, Duration::ZERO));
     let running = PendingFence {
         serial: 0,
+        attempt: Arc::clone(&attempt),
         methods_left: 1,
         failures: Vec::new(),
     };
     fencer.running.insert(victim.ballot, running);
-    fencer.spawn(victim, |_, _| panic!("no thread for the agent's output"));
+    fencer.spawn(
+        victim,
+        |_, _, _| panic!("no thread for the agent's output"),
+        attempt,
+    );
     assert_eq!(answer(&mut fencer).outcome(), FenceOutcome::Failed);
 }
 

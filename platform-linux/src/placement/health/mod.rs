@@ -229,6 +229,7 @@ impl HealthMonitor {
         let fill = store.room().map(|(used, most)| Fill::new(used, most));
         self.space.update(now, fill, store.refusals());
         let dropped = self.history_drops.report(now, store.young_revisions_dropped());
+        self.own.write_failure = store.write_failure().map(|failure| failure.to_string());
         let store_fault = if store.is_unfit() {
             Some(NO_STORE_MEMORY)
         } else {
@@ -507,6 +508,7 @@ impl HealthMonitor {
         let fitness = self.run_self_check(now, mount, leader, is_standby);
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);
+        self.own.stop_obstacle = self.self_check.poll_stop(now, is_active);
         notices.extend(self.poll_risks(now, is_standby && leader.is_some()));
         // While the store reopens, this voter reconnects and has no roster.
         if let Some(roster) = &self.roster

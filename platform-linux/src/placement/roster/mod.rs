@@ -29,11 +29,12 @@ pub(crate) use port::Port;
 pub(crate) use rival::{is_listening, rival, search_rival, sends_challenge, serves_other_volume};
 pub(super) use server::{COMMANDS, RosterServer};
 pub use switchover::hand_over;
-pub(crate) use switchover::{HANDBACK_TIME, MoveError, Switchover};
+pub(crate) use switchover::{HANDBACK_TIME, MoveError, Switchover, UncleanStop};
 
 use super::chunks::MESSAGE_BYTES_MAX;
 use super::{Blocker, MountId};
 use crate::host::{Copies, Fill, Part};
+use crate::untrusted::shorten;
 
 /// Settings that should agree on all hosts, by their keys.
 pub(crate) type Settings = BTreeMap<String, String>;
@@ -120,6 +121,15 @@ pub(crate) struct Voter {
     /// Which clients this voter's etcd gateway admits. Relayed since 0.8.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<ClientAccess>,
+    /// Whether this voter reports the next two fields when it leads. `false` before release 0.9.0.
+    #[serde(default)]
+    pub(crate) checks_as_leader: bool,
+    /// Why the store on this leader fails every write, and the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) write_failure: Option<String>,
+    /// Why this leader's service could not stop cleanly, so that a switchover would end in a fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop_obstacle: Option<String>,
 }
 
 /// A message to the leader.
@@ -168,6 +178,9 @@ impl Voter {
             application: None,
             is_application_down: false,
             access: None,
+            checks_as_leader: true,
+            write_failure: None,
+            stop_obstacle: None,
         }
     }
 
@@ -190,6 +203,8 @@ impl Voter {
             let longest = (voter.impaired.values_mut())
                 .chain(&mut voter.risks)
                 .chain(&mut voter.unfit)
+                .chain(&mut voter.write_failure)
+                .chain(&mut voter.stop_obstacle)
                 .chain(voter.settings.values_mut())
                 .chain(voter.copies.iter_mut().flat_map(|it| {
                     it.obstacle
@@ -199,7 +214,7 @@ impl Voter {
                 }))
                 .max_by_key(|text| text.len());
             match longest.filter(|text| !text.is_empty()) {
-                Some(text) => *text = text.chars().take(text.chars().count() * 3 / 4).collect(),
+                Some(text) => *text = shorten(text, text.chars().count() * 3 / 4),
                 None if voter.access.is_some() => {
                     return Self {
                         access: None,

@@ -26,6 +26,13 @@ pub(crate) struct Switchover {
     pub(crate) ready: Instant,
 }
 
+/// Whether to move although the leader is known to be unable to stop cleanly, and will be fenced.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UncleanStop {
+    Refused,
+    Accepted,
+}
+
 #[derive(Debug)]
 pub(crate) enum MoveError {
     /// Nothing was changed.
@@ -109,10 +116,14 @@ impl AdminClient<'_> {
         name: Option<&str>,
         arrival: Duration,
         timeout: Duration,
+        unclean_stop: UncleanStop,
     ) -> Result<Option<Switchover>, MoveError> {
         let reply = self.await_target(name, arrival)?;
         let view: ClusterView<'_> = reply.view();
         let target: HostView<'_> = view.move_target(name).map_err(MoveError::Refused)?;
+        if unclean_stop == UncleanStop::Refused && !target.leads {
+            view.require_clean_stop().map_err(MoveError::Refused)?;
+        }
         let target_name = view.name_of(target);
         let port = remote_port(&view, target);
         if let Some(port) = port {
@@ -200,6 +211,7 @@ pub fn hand_over(device: &Path, to: SocketAddr) -> Result<(), String> {
         Some(&to.to_string()),
         ARRIVAL_TIME,
         HAND_OVER_TIME,
+        UncleanStop::Refused,
     );
     moved.map(drop).map_err(String::from)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ClusterView, HostView};
-use crate::placement::roster::{Settings, TlsAccess};
+use crate::placement::roster::{Role, Settings, TlsAccess};
 
 /// For each key, the name and the value of each host.
 pub(crate) type Disagreements<'a> = BTreeMap<&'a str, BTreeSet<(String, &'a str)>>;
@@ -68,6 +68,17 @@ impl<'a> ClusterView<'a> {
             Some("the gateways and settings of hosts that run a release before 0.7.0")
         } else {
             self.unchecked_tls()
+        }
+    }
+
+    /// What a leader before 0.9.0 does not check about itself.
+    pub(crate) fn unchecked_on_leader(&self) -> Option<&'static str> {
+        let leader = self.leader()?.voter.filter(|voter| !voter.checks_as_leader)?;
+        if leader.store.is_some() {
+            Some("whether the store accepts writes, until the leader runs 0.9.0")
+        } else {
+            (leader.role == Role::Service)
+                .then_some("whether the service can stop cleanly, until the leader runs 0.9.0")
         }
     }
 

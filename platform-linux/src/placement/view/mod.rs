@@ -262,6 +262,21 @@ impl<'a> ClusterView<'a> {
         }
     }
 
+    /// Fails if the leader has reported that a switchover would end in its fence.
+    pub(crate) fn require_clean_stop(&self) -> Result<(), String> {
+        let obstacle = self
+            .leader()
+            .and_then(|host| Some((host, host.voter?.stop_obstacle.as_ref()?)));
+        let Some((leader, why)) = obstacle else {
+            return Ok(());
+        };
+        Err(format!(
+            "{} cannot stop cleanly, so it would be fenced: {why}. Repair that first, or accept the fence with \
+             `move --force`",
+            self.name_of(leader)
+        ))
+    }
+
     fn find(&self, name: &str) -> Result<HostView<'a>, String> {
         let mut named: Vec<_> = self.hosts.iter().filter(|host| host.is_called(name)).collect();
         // A service's host may also run a plain voter.

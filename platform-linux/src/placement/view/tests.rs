@@ -272,6 +272,21 @@ fn lists_checks_unavailable_on_older_releases() {
 }
 
 #[test]
+fn silence_of_older_leader_about_its_stop_is_not_a_check() {
+    let mut reports = Reports::of([(Role::Service, Fault::None); 2]);
+    assert_eq!(reports.view(1).unchecked_on_leader(), None);
+    let older = r#"{"node":"h0","addr":"10.0.0.0:340","role":"service"}"#;
+    *reports.voter(0) = serde_json::from_str(older).unwrap();
+    assert!(
+        reports
+            .view(1)
+            .unchecked_on_leader()
+            .unwrap()
+            .contains("stop cleanly")
+    );
+}
+
+#[test]
 fn failed_move_message_names_fault_of_target_or_refers_to_its_log() {
     for (fault, words) in [
         (Fault::Setup, "back leadership: unfit"),

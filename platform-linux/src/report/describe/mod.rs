@@ -450,6 +450,7 @@ fn describe_notice(notice: &Notice) -> Description {
             json!({ "message": why }),
             format!("other hosts would be unable to fence this host: {why}"),
         ),
+        Notice::Fenceable => new_description("fenceable", json!({}), "other hosts can fence this host again"),
         Notice::FenceForgotten(what) => {
             new_description("fence_forgotten", json!({ "message": what }), what.clone())
         }

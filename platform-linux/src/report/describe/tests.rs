@@ -259,6 +259,7 @@ fn platform_notices_have_event_names() {
         (Notice::CannotListen("taken".to_owned()), "listen_failed"),
         (Notice::NotInMap("add the line".to_owned()), "not_in_map"),
         (Notice::NotFenceable("it is off".to_owned()), "not_fenceable"),
+        (Notice::Fenceable, "fenceable"),
         (Notice::Unregistered("a new path".to_owned()), "unregistered"),
         (Notice::FenceForgotten("a key".to_owned()), "fence_forgotten"),
         (Notice::Fence(report), "fence_report"),

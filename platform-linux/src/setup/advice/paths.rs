@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::clock;
 use crate::disk::Stack;
 use crate::fence::check_stall;
+use crate::leftovers::{self, Disks};
 use crate::setup::finding::TopicFindings;
 use crate::setup::{Findings, Options, Topic};
 use crate::sys::block_device::BlockDevice;
@@ -48,6 +49,18 @@ pub(in crate::setup) fn has_iscsi(options: &Options) -> bool {
     bottom_disks(options)
         .iter()
         .any(|disk| disk.iscsi_session().is_some())
+}
+
+/// Why a stop of the service would be unclean, as far as that is known in advance.
+pub(in crate::setup) fn stop_obstacle(options: &Options) -> Option<String> {
+    let written = match options.disks() {
+        Disks::Named(named) => named,
+        // Every unmounted disk counts then, but only the volume's is certain to be one.
+        Disks::All => vec![options.device.clone()],
+    };
+    below(options, written)
+        .into_iter()
+        .find_map(leftovers::stop_obstacle)
 }
 
 /// The I/O timeout, rounded up to seconds.

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 /// A voter that has another runtime directory than its neighbour. So it sees no locks of the other,
 /// and must ask an agent.
-fn voter(fixture: &Fixture, runtime: &str, options: &[&str]) -> Node {
+pub(crate) fn voter(fixture: &Fixture, runtime: &str, options: &[&str]) -> Node {
     let addr = free_addr();
     let own = ["mount", "IMAGE", "--json", "--server-addr", &addr];
     let mut command = fixture.command(&[&own, options].concat());
@@ -28,7 +28,7 @@ fn voter(fixture: &Fixture, runtime: &str, options: &[&str]) -> Node {
 }
 
 /// Kills a first leader. The second voter, which has these options, must fence it.
-fn second_after_crash(fixture: &Fixture, options: &[&str]) -> (Node, Value) {
+pub(crate) fn second_after_crash(fixture: &Fixture, options: &[&str]) -> (Node, Value) {
     let mut first = voter(
         fixture,
         "one",
@@ -43,14 +43,14 @@ fn second_after_crash(fixture: &Fixture, options: &[&str]) -> (Node, Value) {
 }
 
 /// A map that only this user can read.
-fn write_map(fixture: &Fixture, text: &str) -> PathBuf {
+pub(crate) fn write_map(fixture: &Fixture, text: &str) -> PathBuf {
     let path = fixture.image().with_file_name("map");
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     path
 }
 
-fn script(fixture: &Fixture, body: &str) -> (PathBuf, String) {
+pub(crate) fn script(fixture: &Fixture, body: &str) -> (PathBuf, String) {
     let path = fixture.image().with_file_name("agent");
     fs::write(
         &path,

@@ -26,6 +26,7 @@ mod names;
 mod offline;
 mod package;
 mod pair;
+mod power;
 mod run;
 mod store;
 mod store_blocks;

@@ -5,7 +5,9 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ostrakon_core::format::Kind;
 use ostrakon_harness::fixture::{Fixture, Node};
+use ostrakon_harness::wait::find;
 use ostrakon_linux::kv::Connection;
 use ostrakon_linux::offline::checksum;
 use rustix::process::Signal;
@@ -121,6 +123,37 @@ fn stuck_store_reports_block_and_serves_old_revisions() {
     let printed = fixture.expect(1, &["kv", "put", "IMAGE", "k", "v"]).1;
     assert!(printed.contains(&format!("block {block} ")), "{printed}");
     fixture.expect(0, &["kv", "export", "IMAGE", "--revision", "1"]);
+    expect_down(&fixture, block);
+}
+
+fn expect_down(fixture: &Fixture, block: u64) {
+    let status = find("the leader's report", || {
+        let status = fixture.json(&["status", "IMAGE", "--json"]);
+        let advice = status["leader"]["advice"].to_string();
+        advice.contains(&format!("block {block} ")).then_some(status)
+    });
+    assert_eq!(
+        (&status["verdict"], &status["leader"]["works"]),
+        (&json!("down"), &json!(false)),
+        "{status}"
+    );
+}
+
+#[test]
+fn store_with_corrupt_root_is_down() {
+    let fixture = formatted();
+    let mut leader = fixture.voter(&[]);
+    fixture.expect(0, &["kv", "put", "IMAGE", "only-key", "v"]);
+    leader.expect_clean_stop();
+    let mut image = fs::read(fixture.image()).unwrap();
+    let is_leaf =
+        |block: &[u8]| block[10] == Kind::StorePage as u8 && block.windows(8).any(|it| it == b"only-key");
+    let block = image.chunks(4096).position(is_leaf).unwrap();
+    image[block * 4096 + 2000] ^= 1;
+    fs::write(fixture.image(), image).unwrap();
+    let _leader = fixture.voter(&[]);
+    fixture.expect(1, &["kv", "put", "IMAGE", "k", "v"]);
+    expect_down(&fixture, block as u64);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use ostrakon_harness::fixture::disk_rig::{AGENT, DiskRig, command};
 use ostrakon_harness::fixture::namespace::within;
 use ostrakon_harness::fixture::{Node, free_addr};
 use ostrakon_harness::processes::Wrapper;
+use ostrakon_harness::wait::until;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -224,6 +225,41 @@ fn disabled_iostats_prevents_start_and_clean_stop() {
     rig.wait_for("runs");
     fs::write(&file, "0\n").unwrap();
     assert_left(host, "has I/O statistics disabled");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn move_that_would_fence_needs_force() {
+    let Some(rig) = DiskRig::new("a move that would fence") else {
+        return;
+    };
+    let setting = rig.disks[1].replace("/dev", "/sys/block") + "/queue/iostats";
+    let file = rig.path("iostats");
+    fs::write(&file, "1\n").unwrap();
+    let options = |node, disk| [AGENT, &["--node", node, "--disk", disk]].concat();
+    let mut first = start_with_fake(
+        &file,
+        &setting,
+        &rig.command(1, &options("a", &rig.disks[1]), RUNS),
+    );
+    rig.wait_for("runs");
+    fs::write(&file, "0\n").unwrap();
+    let mut second = rig.host(0, &options("b", "none"), RUNS);
+    second.wait("connected");
+    until("the leader's report", || {
+        rig.fixture
+            .json(&["status", "IMAGE", "--json"])
+            .to_string()
+            .contains("a stop would end in a fence")
+    });
+    let (_, refusal) = rig.fixture.expect(3, &["move", "IMAGE", "b"]);
+    assert!(
+        refusal.contains("I/O statistics disabled") && refusal.contains("--force"),
+        "{refusal}"
+    );
+    rig.fixture.expect(0, &["move", "IMAGE", "b", "--force"]);
+    assert_eq!(first.wait("program_gone")["in_time"], json!(false));
+    second.wait("program_started");
 }
 
 #[test]

@@ -88,6 +88,29 @@ fn standby_detects_takeover_blockers() {
 }
 
 #[test]
+fn slow_or_untrusted_fence_device_gets_its_own_remedy() {
+    let host = Host::new();
+    host.sh(r#"map "$OWN plug=0a\n192.0.2.2 plug=0b power_wait=30"; agent fence_mock"#);
+    let finding = "blocks fence_status: raise fence-timeout";
+    host.differs(finding, &format!("{MAPPED} --fence-timeout-ms [30000|90000]"));
+    let (setup, _) = Setup::examine(host.options(MAPPED));
+    let obstacles = setup.obstacles(Some(&host_at(
+        "192.0.2.2:340".parse().unwrap(),
+        FenceParam::default(),
+    )));
+    assert!(
+        obstacles.iter().any(|it| it.text.contains("raise fence-timeout")),
+        "{obstacles:?}"
+    );
+    host.changes(
+        "blocks fence_status: ssl_insecure=1",
+        MAPPED,
+        "program fence_mock 'echo CERTIFICATE_VERIFY_FAILED >&2; exit 1'",
+        "program fence_mock 'exit 1'",
+    );
+}
+
+#[test]
 fn reports_unsuitable_fence_agents() {
     let host = Host::new();
     host.sh("agent fence_ipmilan; agent fence_brocade; agent fence_dummy");

@@ -78,6 +78,25 @@ fn warns_about_io_scheduler_and_suspend() {
 }
 
 #[test]
+fn dead_path_of_data_disk_predicts_unclean_stop() {
+    let host = Host::new();
+    host.sh("session state LOGGED_IN; multipath; fact sdb/stat '9 9 9 9 1'");
+    let obstacle = |disk: &str| {
+        Setup::examine(host.options(&format!("--disk {disk} -- true")))
+            .0
+            .stop_obstacle()
+    };
+    assert_eq!(obstacle("@/dev/dm-0"), None);
+    host.sh("session state FAILED");
+    assert!(
+        obstacle("@/dev/dm-0")
+            .unwrap()
+            .contains("iSCSI session1 of sdb is down")
+    );
+    assert_eq!(obstacle("none"), None);
+}
+
+#[test]
 fn checks_storage_paths_and_timeouts() {
     let host = Host::new();
     host.sh("session targetname iqn.a; multipath");

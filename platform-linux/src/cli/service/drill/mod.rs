@@ -17,7 +17,7 @@ use self::trial_key::TrialKey;
 use super::cluster::Cluster;
 use super::replicas::await_in_sync;
 use crate::cli::{Exit, show};
-use crate::placement::roster::{ARRIVAL_TIME, Switchover};
+use crate::placement::roster::{ARRIVAL_TIME, Switchover, UncleanStop};
 use crate::placement::{Activity, ClusterView};
 use crate::untrusted::printable;
 
@@ -109,6 +109,7 @@ impl Drill {
         view.move_target(None)
             .and(view.move_target(Some(&home)))
             .map_err(refused)?;
+        view.require_clean_stop().map_err(refused)?;
         require_client_access(&view).map_err(refused)?;
         let key = tests_store
             .then(|| TrialKey::open(&cluster.device, self.timeout))
@@ -169,7 +170,7 @@ impl Drill {
     fn move_to(&self, name: &str, key: Option<&TrialKey>) -> Result<Option<Activity>, String> {
         let client = self.cluster.client().with_long_timeout();
         let value = key.map(TrialKey::write).transpose()?;
-        let moved = client.switch_over(Some(name), RETURN_TIME, self.timeout)?;
+        let moved = client.switch_over(Some(name), RETURN_TIME, self.timeout, UncleanStop::Refused)?;
         if let Some((key, value)) = key.zip(value) {
             key.read_back(&value)?;
         }

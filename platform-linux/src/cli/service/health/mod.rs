@@ -191,6 +191,7 @@ impl<'a> Health<'a> {
         // A leader before 0.8.0 does not know that it lacks the application.
         let lacks_application = self.has_application && leader.application.is_none();
         match leader.store {
+            _ if leader.write_failure.is_some() => Some("its store fails every write"),
             None if leader.is_application_down || lacks_application => Some("its application is not serving"),
             None if self.has_store => Some("its store is not serving: see its log"),
             Some(fill) if fill.is_full => Some("its store is full"),

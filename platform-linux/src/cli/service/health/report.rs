@@ -3,13 +3,14 @@
 
 use std::fmt;
 
+use super::summary::PendingFailover;
 use super::{Health, LeaderStatus};
 use crate::cli::advice::complete_for;
 use crate::cli::etcd::gateway::format_date;
 use crate::clock;
 use crate::host::{Copies, CopyStanding, Part};
 use crate::placement::{Activity, Blocker, ClusterView, HostView, Obstacle};
-use crate::untrusted::{printable, shell_word};
+use crate::untrusted::{OMISSION, printable, shell_word};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::cli) enum Verdict {
@@ -97,7 +98,8 @@ impl Health<'_> {
         text.extend(
             (!expiries.is_empty()).then(|| format!("\nCertificates valid until: {}", expiries.join(", "))),
         );
-        text.extend(view.unchecked().map(|what| format!("\nNot checked: {what}")));
+        let unchecked = view.unchecked().into_iter().chain(view.unchecked_on_leader());
+        text.extend(unchecked.map(|what| format!("\nNot checked: {what}")));
         text
     }
 
@@ -212,6 +214,7 @@ impl Health<'_> {
         let is_clone = self.reply().is_some_and(|reply| reply.shares_disk == Some(false));
         let is_reported = advice.iter().any(|line| line.ends_with(Part::COPIED_DISK));
         advice.extend((is_clone && !is_reported).then(|| Part::COPIED_DISK.to_owned()));
+        advice.extend(self.pending_failover().map(failover_advice));
         advice
             .iter()
             .map(printable)
@@ -244,14 +247,19 @@ impl Health<'_> {
                 })
                 .filter(|why| !lines.contains(why)),
         );
+        lines.extend(host.voter.and_then(|voter| voter.write_failure.clone()));
         if host.leads && lines.is_empty() {
             lines.extend(self.store_fault().map(str::to_owned));
         }
+        let stop_obstacle = host.voter.and_then(|voter| voter.stop_obstacle.as_ref());
+        lines.extend(
+            stop_obstacle.map(|why| format!("a stop would end in a fence, so `move` is refused: {why}")),
+        );
         for risk in host.risks() {
             // A standby may report the same finding, cut short, as its blocker.
             if !lines
                 .iter()
-                .any(|line| risk.starts_with(line) || line.starts_with(risk))
+                .any(|line| risk.starts_with(intact_start(line)) || line.starts_with(intact_start(risk)))
             {
                 lines.push(risk.clone());
             }
@@ -278,7 +286,7 @@ impl Health<'_> {
             ),
             (
                 report.is_unfenceable,
-                "its startup check found that it cannot be fenced. See its log",
+                "its self-test found that it cannot be fenced. See its log, or run `ostrakon check NAME` there",
             ),
             (
                 differs,
@@ -305,6 +313,27 @@ impl Health<'_> {
         lines.extend(warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()));
         lines
     }
+}
+
+fn failover_advice(failover: PendingFailover) -> String {
+    match failover {
+        PendingFailover::FenceFails(victim, _) => format!(
+            "repair the cause of the fence failure above; this host keeps retrying. Or make sure that the host \
+             at {} is powered off, and run `ostrakon fence NAME {} --confirmed` on this host. A false \
+             confirmation can cause split brain",
+            victim.addr, victim.ballot
+        ),
+        PendingFailover::Elected(candidate) => format!(
+            "the host at {} was elected, and must fence its predecessors before it serves. See its log, and run \
+             `ostrakon status NAME` there. If its voter has ended, start enough voters for a new election",
+            candidate.addr
+        ),
+    }
+}
+
+/// The part of a message before the text that was omitted to shorten it.
+fn intact_start(message: &str) -> &str {
+    message.split_once(OMISSION).map_or(message, |(start, _)| start)
 }
 
 fn row(view: &ClusterView<'_>, host: HostView<'_>) -> [String; 5] {

@@ -3,13 +3,23 @@
 
 use std::time::Duration;
 
+use ostrakon_core::format::LogEntry;
+
 use super::{Health, LeaderStatus};
-use crate::clock;
 use crate::offline::Region;
 use crate::placement::roster::NoReplyReason;
 use crate::placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
 use crate::runtime::RuntimeDir;
-use crate::untrusted::{printable, shell_word};
+use crate::untrusted::printable;
+use crate::{clock, entropy};
+
+/// A failover that waits for a fence.
+pub(super) enum PendingFailover {
+    /// This host's voter has failed to fence this former leader, for this reason.
+    FenceFails(LogEntry, String),
+    /// This candidate has been elected after the leader that the superblock names.
+    Elected(LogEntry),
+}
 
 fn successors(view: &ClusterView<'_>) -> String {
     match &view.successors()[..] {
@@ -59,32 +69,45 @@ impl Health<'_> {
         })
     }
 
-    /// Explains an unresponsive or missing leader from the election log and this host's recorded fence
-    /// failures.
-    fn why_no_answer(&self) -> String {
-        let state = self.volume.state();
+    /// What the election log and this host's recorded fence failures show, if no leader is alive.
+    pub(super) fn pending_failover(&self) -> Option<PendingFailover> {
+        if !matches!(self.leader, LeaderStatus::None | LeaderStatus::Unresponsive(_)) {
+            return None;
+        }
+        let volume = self.volume.state().volume;
+        let runtime = RuntimeDir::default_dir();
         let live_entries = Region::read(&self.volume).live_entries(self.volume.view().silent_up_to());
         let mut victims = live_entries.values().filter(|entry| !entry.fence_confirmed);
-        let failure =
-            victims.find_map(|it| Some((it, RuntimeDir::default_dir().unfenced(state.volume, it.ballot)?)));
-        match (failure, &self.leader) {
-            (Some((victim, why)), _) => format!(
-                "blocked, because this host cannot fence the leader at {}: {why}. Fix the fencing \
-                 configuration. Or make sure that the leader's host is powered off, and run \
-                 `ostrakon fence {} {} --confirmed` on this host. A false confirmation can cause split \
-                 brain",
-                victim.addr,
-                shell_word(self.name),
-                victim.ballot
-            ),
-            (None, LeaderStatus::Unresponsive(addr)) if live_entries.len() > 1 => {
+        match victims.find_map(|it| Some((it, runtime.unfenced(volume, it.ballot)?))) {
+            // The record of a voter that has ended blocks nothing.
+            Some((&victim, why)) if runtime.neighbour(volume, entropy::rid()).is_some() => {
+                Some(PendingFailover::FenceFails(victim, why))
+            }
+            _ if live_entries.len() > 1 => live_entries
+                .into_values()
+                .next_back()
+                .map(PendingFailover::Elected),
+            _ => None,
+        }
+    }
+
+    /// Explains an unresponsive or missing leader.
+    fn why_no_answer(&self) -> String {
+        match (self.pending_failover(), &self.leader) {
+            (Some(PendingFailover::FenceFails(victim, why)), _) => {
+                format!(
+                    "blocked, because this host cannot fence the leader at {}: {why}",
+                    victim.addr
+                )
+            }
+            (Some(PendingFailover::Elected(_)), LeaderStatus::Unresponsive(addr)) => {
                 format!("the leader at {addr} does not respond, and a failover has begun but not finished")
             }
             (None, LeaderStatus::Unresponsive(addr)) => format!(
                 "the leader at {addr} does not respond. It is down or unreachable, and no other host has \
                  taken over. See each host's log"
             ),
-            (None, LeaderStatus::Unreachable(addr)) => {
+            (_, LeaderStatus::Unreachable(addr)) => {
                 format!(
                     "the leader at {addr} is alive, but does not respond to this host. Retry, and check the \
                      network"

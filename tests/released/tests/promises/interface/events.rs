@@ -163,6 +163,7 @@ fn of_host() -> Vec<Notice> {
         Notice::VolatileCache(words()),
         Notice::NotInMap(words()),
         Notice::NotFenceable(words()),
+        Notice::Fenceable,
         Notice::Unregistered(words()),
         Notice::FenceForgotten(words()),
         Notice::CannotListen(words()),

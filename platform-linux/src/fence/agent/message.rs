@@ -1,0 +1,46 @@
+//! Turns a fence agent's error output into one line for the log and for `status`.
+
+use crate::sys::child::Output;
+use crate::untrusted::{printable, shorten};
+
+/// How much of the end of the output is shown.
+const LINES_MAX: usize = 16;
+const CHARS_MAX: usize = 1024;
+
+/// ClusterLabs agents warn about every parameter that ostrakon adds, and follow many errors with a usage hint.
+const NOISE: [&str; 2] = ["unknown option 'ostrakon_", "Please use '-h' for usage"];
+
+/// The length of the time that begins their lines, as in `2024-01-31 23:59:59,999 `.
+const TIMESTAMP_BYTES: usize = 24;
+
+/// The message of an agent that has read `input`. It is shortened last, because redaction would miss half a
+/// password.
+pub(super) fn of(output: &Output, input: &str) -> String {
+    let mut lines: Vec<_> = output
+        .last_lines()
+        .filter(|line| !NOISE.iter().any(|noise| line.contains(noise)))
+        .take(LINES_MAX)
+        .map(|line| redact_values(without_timestamp(&line), input))
+        .collect();
+    lines.reverse();
+    shorten(&lines.join(" / "), CHARS_MAX)
+}
+
+fn without_timestamp(line: &str) -> &str {
+    let is_time = |start: &str| start.bytes().all(|byte| b"0123456789-:, ".contains(&byte));
+    match line.split_at_checked(TIMESTAMP_BYTES) {
+        Some((start, rest)) if is_time(start) => rest,
+        _ => line,
+    }
+}
+
+/// Agents echo unknown parameters, which may include another agent's password.
+fn redact_values(line: &str, input: &str) -> String {
+    let mut line = line.to_owned();
+    for pair in input.lines() {
+        if let Some((key, _)) = pair.split_once('=') {
+            line = line.replace(&printable(pair), &format!("{key}=..."));
+        }
+    }
+    line
+}

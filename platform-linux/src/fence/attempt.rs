@@ -1,0 +1,144 @@
+//! One fence attempt, shared by the event loop and the attempt's threads. The loop passes on whether core
+//! still needs the fence. The threads wait for that before they start an agent, and cancel the agent when the
+//! node withdraws or leaves.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use ostrakon_core::platform::fence::FenceStatus;
+use ostrakon_core::platform::time;
+
+use crate::clock;
+
+/// Who decides whether an attempt goes on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Supervisor {
+    /// The event loop, through [`Attempt::update`].
+    Node,
+    /// Nobody: an operator or an application has asked for this fence, or it only kills a process.
+    None,
+}
+
+#[derive(Debug)]
+pub(super) struct Attempt {
+    supervisor: Supervisor,
+    begun: Instant,
+    timeout: Duration,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Debug)]
+struct State {
+    /// When the next agent became ready to start.
+    ready_at: time::Instant,
+    status: FenceStatus,
+    has_started_agent: bool,
+}
+
+impl State {
+    /// Why no agent may start.
+    const fn obstacle(&self) -> Option<&'static str> {
+        match self.status {
+            FenceStatus::VictimSilent => Some("the former leader has stopped by itself"),
+            _ => self.cancellation(),
+        }
+    }
+
+    /// Why a running agent must end.
+    const fn cancellation(&self) -> Option<&'static str> {
+        match self.status {
+            FenceStatus::Withdrawn => Some("this node has withdrawn from the election"),
+            FenceStatus::Leaving => Some("this node is leaving"),
+            _ => None,
+        }
+    }
+}
+
+impl Attempt {
+    pub(super) fn begin(supervisor: Supervisor, timeout: Duration) -> Self {
+        Self {
+            supervisor,
+            begun: Instant::now(),
+            timeout,
+            state: Mutex::new(State {
+                ready_at: clock::now(),
+                status: FenceStatus::Unchecked,
+                has_started_agent: false,
+            }),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// The timeout counts from the request, because that is how long a successor waits.
+    pub(super) fn time_left(&self) -> Duration {
+        self.timeout.saturating_sub(self.begun.elapsed())
+    }
+
+    /// Records core's status for an agent that became ready at the given time.
+    pub(super) fn update(&self, status_at: impl FnOnce(time::Instant) -> FenceStatus) {
+        let mut state = self.state();
+        let status = status_at(state.ready_at);
+        // Core's `Needed` lasts only until its next read begins, which the thread could miss.
+        if status != FenceStatus::Unchecked && status != state.status {
+            state.status = status;
+            self.changed.notify_all();
+        }
+    }
+
+    /// Waits for `delay`, and then until the node has checked that the fence is still needed.
+    ///
+    /// # Errors
+    /// Why the agent must not start. That includes the end of `limit`.
+    pub(super) fn await_start(&self, delay: Duration, limit: Duration) -> Result<(), &'static str> {
+        let begun = Instant::now();
+        let mut state = self.wait_while(self.state(), delay.min(limit), |state| state.obstacle().is_none());
+        let is_outdated = std::mem::replace(&mut state.has_started_agent, true) || !delay.is_zero();
+        if is_outdated && state.obstacle().is_none() {
+            state.ready_at = clock::now();
+            state.status = FenceStatus::Unchecked;
+        }
+        if self.supervisor == Supervisor::Node {
+            let left = limit.saturating_sub(begun.elapsed());
+            state = self.wait_while(state, left, |state| state.status == FenceStatus::Unchecked);
+        }
+        match state.obstacle() {
+            Some(why) => Err(why),
+            None if begun.elapsed() < limit => Ok(()),
+            None if delay >= limit => Err("its delay exceeds its share of the fence timeout"),
+            None => Err("this node could not reread the volume within the fence timeout"),
+        }
+    }
+
+    /// Whether core does not want this attempt any more, so that its failure blocks nothing.
+    pub(super) fn is_obsolete(&self) -> bool {
+        self.state().obstacle().is_some()
+    }
+
+    /// Why a running agent must end.
+    pub(super) fn cancellation(&self) -> Option<&'static str> {
+        self.state().cancellation()
+    }
+
+    /// Waits until the timeout after an agent was cancelled, because its device may still act. The node keeps its
+    /// ballot meanwhile, so its successor waits too. A node that leaves must void its ballot instead.
+    pub(super) fn await_timeout(&self) {
+        drop(self.wait_while(self.state(), self.time_left(), |state| {
+            state.status != FenceStatus::Leaving
+        }));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait_while<'a>(
+        &self,
+        state: MutexGuard<'a, State>,
+        limit: Duration,
+        condition: impl FnMut(&mut State) -> bool,
+    ) -> MutexGuard<'a, State> {
+        let result = self.changed.wait_timeout_while(state, limit, condition);
+        result.unwrap_or_else(PoisonError::into_inner).0
+    }
+}

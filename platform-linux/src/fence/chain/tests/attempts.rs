@@ -1,0 +1,202 @@
+//! Tests of attempts that are delayed, skipped or cancelled, and of repeated status queries.
+
+use std::time::Instant;
+
+use ostrakon_core::platform::fence::{FenceOutcome, FenceStatus};
+use ostrakon_harness::wait::{find, until};
+
+use super::*;
+use crate::clock;
+use crate::fence::{Fenceability, Trial};
+
+/// An agent that has a child, and hangs in its first call.
+const HANGS_ONCE: &str =
+    "[ -e child ] && exec echo Success: Already OFF; sleep 600 & echo $! >new; mv new child; wait";
+
+/// Waits while the file `hold` exists.
+const HELD: &str = "while [ -e hold ]; do sleep 0.02; done";
+
+impl Rack {
+    fn request(&self) -> Fencer {
+        let mut fencer = Fencer::of_node(self.means.clone(), Arc::new(|| {}));
+        let victim = victim("10.0.0.2:7", "");
+        fencer.start(&FenceRequest { victim, attempt: 1 });
+        fencer
+    }
+
+    /// Requests a fence, and lets its agent start.
+    fn run_agent(&self) -> Fencer {
+        let fencer = self.request();
+        until("the agent", || {
+            fencer.supervise(|_, _| FenceStatus::Needed);
+            !self.log().is_empty()
+        });
+        fencer
+    }
+
+    fn read(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.folder.path().join(name)).ok()
+    }
+
+    fn remove(&self, name: &str) {
+        fs::remove_file(self.folder.path().join(name)).unwrap();
+    }
+}
+
+fn report_under(fencer: &mut Fencer, status: FenceStatus) -> FenceReport {
+    find("the report", || {
+        fencer.supervise(|_, _| status);
+        fencer.next_report()
+    })
+}
+
+#[test]
+fn ostrakon_waits_for_delay_and_agent_does_not_get_it() {
+    let rack = Rack::new("10.0.0.2 plug=2 Delay=1").agent("fence_x", &with_parameters(&["delay"]), "");
+    let begun = Instant::now();
+    assert!(rack.fences() && begun.elapsed() >= Duration::from_secs(1));
+    assert_eq!(rack.log(), ["action=off plug=2"]);
+}
+
+#[test]
+fn delay_keeps_its_meaning_where_it_was_no_wait() {
+    let rack = Rack::new("10.0.0.2 plug=2 delay=600").agent("fence_x", &with_parameters(&["plug"]), "");
+    assert!(rack.fences(), "this agent has always ignored it");
+    let mut rack = Rack::new("10.0.0.2 plug=2 delay=600").agent("x", "", "[ $OSTRAKON_MAP_DELAY = 600 ]");
+    rack.means.agents[0] = FenceAgent::parse_script(&rack.means.agents[0].to_string()).unwrap();
+    assert!(rack.fences());
+    let rack = Rack::new("10.0.0.2 plug=2 delay=10s").agent("fence_x", POWER, "");
+    assert!(rack.fences());
+    assert_eq!(
+        rack.log(),
+        ["action=off plug=2 delay=10s"],
+        "the agent must judge it"
+    );
+}
+
+#[test]
+fn obsolete_fence_starts_no_agent_and_fails() {
+    for status in [
+        FenceStatus::VictimSilent,
+        FenceStatus::Withdrawn,
+        FenceStatus::Leaving,
+    ] {
+        for map in ["10.0.0.2 plug=2", "10.0.0.2 plug=2 delay=25"] {
+            let rack = Rack::new(map).agent("bmc", "", "").agent("pdu", "", "");
+            let report = report_under(&mut rack.request(), status);
+            assert_eq!(report.outcome(), FenceOutcome::Failed);
+            assert!(
+                matches!(&report.failures[..], [why] if why.contains("was not run")),
+                "{report:?}"
+            );
+            assert!(rack.log().is_empty(), "{status:?}");
+        }
+    }
+}
+
+#[test]
+fn check_during_delay_does_not_start_agent() {
+    let mut rack = Rack::new("10.0.0.2 plug=2 delay=1").agent("x", "", "");
+    rack.means.time_max = Duration::from_millis(1_500);
+    let mut fencer = rack.request();
+    let checked_at = clock::now();
+    let report = find("the report", || {
+        fencer.supervise(|_, ready_at| {
+            if ready_at <= checked_at {
+                FenceStatus::Needed
+            } else {
+                FenceStatus::Unchecked
+            }
+        });
+        fencer.next_report()
+    });
+    assert!(report.how.is_none() && rack.log().is_empty(), "{report:?}");
+}
+
+#[test]
+fn cancelled_agent_is_killed_and_counts_as_running_and_interrupted() {
+    let rack = Rack::new("10.0.0.2 plug=2").agent("fence_x", POWER, HANGS_ONCE);
+    let mut fencer = rack.run_agent();
+    let child = find("the agent's child", || rack.read("child"));
+    fencer.supervise(|_, _| FenceStatus::Withdrawn);
+    until("the end of that child", || {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", child.trim())).unwrap_or_default();
+        stat.is_empty() || stat.contains(") Z ")
+    });
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(fencer.next_report(), None, "the device may act until the timeout");
+    let report = report_under(&mut fencer, FenceStatus::Leaving);
+    assert!(
+        report.how.is_none() && report.failures[0].contains("was cancelled"),
+        "{report:?}"
+    );
+    let (_, retry) = rack.start_fence();
+    assert!(
+        retry.how.is_none() && retry.failures[0].contains("interrupted"),
+        "{retry:?}"
+    );
+}
+
+#[test]
+fn power_on_is_never_cancelled() {
+    let map = "10.0.0.2 plug=2 action=reboot";
+    let slow_reboot = format!("case $asked in *=off*) ;; *) {HELD}; touch on ;; esac");
+    for name in ["fence_x", "home_made"] {
+        let rack = Rack::new(map).agent(name, POWER, &slow_reboot);
+        rack.write("hold", "");
+        let mut fencer = rack.run_agent();
+        until("the power-on", || {
+            rack.log().iter().any(|asked| !asked.contains("=off"))
+        });
+        fencer.supervise(|_, _| FenceStatus::Leaving);
+        std::thread::sleep(Duration::from_millis(200));
+        rack.remove("hold");
+        assert!(
+            report_under(&mut fencer, FenceStatus::Leaving).how.is_some(),
+            "{name}"
+        );
+        until("its end", || !fencer.is_powering_on());
+        assert!(rack.read("on").is_some(), "{name}");
+    }
+}
+
+#[test]
+fn self_test_clears_and_returns() {
+    let rack = Rack::new("10.0.0.1 plug=1").agent("fence_x", POWER, "[ ! -e away ]");
+    rack.write("away", "");
+    let trial = Trial::with_interval(rack.means.clone(), Arc::new(|| {}), Duration::from_millis(20));
+    let next = || find("a change", || trial.next_change());
+    assert!(matches!(next(), Fenceability::Failing(_)));
+    rack.remove("away");
+    assert_eq!(next(), Fenceability::Restored);
+    rack.write("away", "");
+    assert!(matches!(next(), Fenceability::Failing(_)));
+    rack.write("map", "10.0.0.2 plug=2");
+    assert!(matches!(next(), Fenceability::NotInMap(_)));
+}
+
+#[test]
+fn status_queries_of_one_agent_never_overlap() {
+    let rack = Rack::new("*").agent("fence_x", POWER, "mkdir login && sleep 0.1 && rmdir login");
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| assert_eq!(find_problem(&rack.means), None));
+        }
+    });
+}
+
+#[test]
+fn slow_call_is_compared_with_share_of_timeout() {
+    let metadata = with_parameters(&["delay", "power_wait"]);
+    let problem = |rack: &Rack| find_problem(&rack.means).unwrap_or_default();
+    // Three calls need more than the second that the pauses leave, but one call does not.
+    let rack = Rack::new("* delay=50 power_wait=9").agent("fence_x", &metadata, "sleep 0.4");
+    assert!(
+        problem(&rack).contains("raise fence-timeout to"),
+        "{}",
+        problem(&rack)
+    );
+    let rack = Rack::new("* delay=31").agent("fence_x", &metadata, "");
+    assert_eq!(problem(&rack), "");
+    assert!(problem(&rack.agent("script", "", "")).contains("killed after 30000 ms"));
+}

@@ -1,0 +1,171 @@
+//! Tests of power fencing: the real `fence_ipmilan` on a simulated BMC, and agents whose node ends.
+
+use std::fs;
+use std::net::UdpSocket;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use ostrakon_harness::fixture::{Fixture, Node, free_addr};
+use ostrakon_harness::skipped;
+use ostrakon_harness::wait::{find, until};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::agents::{script, second_after_crash, voter, write_map};
+
+fn find_program(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    directories
+        .map(|directory| directory.join(name))
+        .find(|file| file.is_file())
+}
+
+/// Starts OpenIPMI's BMC simulator for the host that is this node. Returns it, and its line in a fence map.
+fn start_bmc(fixture: &Fixture, host: &Node, simulator: PathBuf) -> (Node, String) {
+    let file = |name| fixture.image().with_file_name(name);
+    let (_, control) = script(
+        fixture,
+        &format!(
+            "case $* in 'get power') echo power:$(cat power) ;; 'set power 0') kill -9 {}; echo 0 >power ;; esac",
+            host.pid().as_raw_nonzero()
+        ),
+    );
+    fs::write(file("power"), "1").unwrap();
+    let addr = UdpSocket::bind(free_addr()).unwrap().local_addr().unwrap();
+    let lan = format!(
+        "name \"bmc\"\nset_working_mc 0x20\nstartlan 1\naddr {} {}\npriv_limit admin\nallowed_auths_admin md5\n\
+         guid {:032}\nendlan\nchassis_control \"{control}\"\nuser 2 true \"fence\" \"SECRET\" admin 10 md5\n",
+        addr.ip(),
+        addr.port(),
+        1
+    );
+    fs::write(file("lan.conf"), lan).unwrap();
+    let controller =
+        "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nmc_enable 0x20\n";
+    fs::write(file("bmc.emu"), controller).unwrap();
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", "exec \"$0\" -n -c lan.conf -f bmc.emu -s . >&2"])
+        .arg(simulator)
+        .current_dir(file(""))
+        .stdin(Stdio::null());
+    let line = format!("ip={} ipport={}", addr.ip(), addr.port());
+    (Node::start(command), line)
+}
+
+#[test]
+fn failover_through_fence_ipmilan() {
+    let [Some(agent), Some(tool), Some(simulator)] =
+        ["fence_ipmilan", "ipmitool", "ipmi_sim"].map(find_program)
+    else {
+        return skipped::note(
+            "a failover through IPMI",
+            "it needs the packages fence-agents, ipmitool and openipmi",
+        );
+    };
+    let fixture = Fixture::formatted("1");
+    let mut first = voter(
+        &fixture,
+        "one",
+        &["--fence", "agent:false", "--fence-param", "node-1"],
+    );
+    first.wait("serving");
+    let (_bmc, line) = start_bmc(&fixture, &first, simulator);
+    let login = "username=fence password=SECRET lanplus=1 cipher=3 power_wait=0";
+    let map = write_map(
+        &fixture,
+        &format!("param:node-1 {line} {login} ipmitool_path={}\n", tool.display()),
+    );
+    let agent = format!("agent:{}", agent.display());
+    let mut second = voter(
+        &fixture,
+        "two",
+        &["--fence", &agent, "--fence-map", map.to_str().unwrap()],
+    );
+    second.wait("connected");
+    first.freeze();
+    second.wait("fenced");
+    assert_eq!(fs::read_to_string(map.with_file_name("power")).unwrap(), "0\n");
+    first.wait_exit();
+    second.wait("serving");
+}
+
+#[test]
+fn leaving_node_does_not_start_delayed_agent() {
+    let fixture = Fixture::formatted("1");
+    let (path, line) = script(&fixture, "touch asked");
+    let agent = format!("agent:{line},delay=25");
+    let (mut second, _) = second_after_crash(&fixture, &["--fence", &agent, "--unmount-timeout-ms", "1000"]);
+    second.wait("fencing");
+    second.signal(Signal::TERM);
+    let report = second.wait("fence_report");
+    assert!(
+        report["failures"][0]
+            .as_str()
+            .unwrap()
+            .contains("this node is leaving"),
+        "{report}"
+    );
+    assert_eq!(second.wait_exit().code(), Some(5));
+    assert!(!path.with_file_name("asked").exists());
+}
+
+#[test]
+fn agent_dies_with_its_node_and_status_names_the_pending_fence() {
+    let fixture = Fixture::formatted("1");
+    let (path, line) = script(&fixture, "echo $$ >new; mv new pid; exec sleep 600");
+    let options = [
+        "--fence",
+        &format!("agent:{line}"),
+        "--fence-timeout-ms",
+        "600000",
+    ];
+    let (second, _) = second_after_crash(&fixture, &options);
+    let pid = find("the agent", || {
+        fs::read_to_string(path.with_file_name("pid")).ok()
+    });
+    let (status, _) = fixture.expect(0, &["status", "IMAGE"]);
+    assert!(
+        status.contains("must fence its predecessors") && !status.contains("enough voters are"),
+        "{status}"
+    );
+    second.signal(Signal::KILL);
+    until("the end of the agent", || {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
+        stat.is_empty() || stat.contains(") Z ")
+    });
+}
+
+#[test]
+fn leaving_node_waits_until_its_victim_is_powered_on() {
+    let fixture = Fixture::formatted("1");
+    let (path, _) = script(
+        &fixture,
+        r#"case $(cat) in
+            *=metadata*) echo '<resource-agent><action name="on"/><action name="off"/></resource-agent>' ;;
+            *action=on*) while [ -e hold ]; do sleep 0.02; done; sleep 0.5; touch on ;;
+        esac"#,
+    );
+    let agent = path.with_file_name("fence_test");
+    fs::rename(&path, &agent).unwrap();
+    fs::write(path.with_file_name("hold"), "").unwrap();
+    let agent = format!("agent:{},action=reboot", agent.display());
+    let (mut second, _) = second_after_crash(
+        &fixture,
+        &[
+            "--fence",
+            &agent,
+            "--io-timeout-ms",
+            "1000",
+            "--recovery-ms",
+            "1000",
+        ],
+    );
+    assert_eq!(second.wait("fence_report")["done"], json!(true));
+    second.signal(Signal::TERM);
+    second.wait("unmounted");
+    fs::remove_file(path.with_file_name("hold")).unwrap();
+    second.wait_exit();
+    assert!(path.with_file_name("on").exists());
+}
