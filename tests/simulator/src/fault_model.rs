@@ -295,6 +295,12 @@ pub const OTHER: &[Row] = &[
         Limit::Unlimited,
         "A4",
     ),
+    row(
+        "a power switch hangs, or acts after its attempt was cancelled, has timed out or has lost its node",
+        "fence",
+        Limit::Unlimited,
+        "A4",
+    ),
     row("fence reported as done that was not", "fence", Limit::Never, "A4"),
     row("more than P voters alive at once", "world", Limit::Never, "A5"),
 ];

@@ -376,6 +376,7 @@ impl World {
         if may {
             note!(self, &self.hosts[host].name, "clock jumps by {by} us");
             self.hosts[host].clock.jump(self.now, by);
+            self.note_clock_jump();
             self.disturb(host);
             self.disturb_all();
             self.touch(host);

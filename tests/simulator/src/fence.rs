@@ -58,6 +58,9 @@ impl World {
             }
             return;
         }
+        if let Some(profile) = self.options.agents {
+            return self.begin_attempt(by, victim, profile);
+        }
         let profile = self.options.fence;
         let limit = self.options.fence_time_max_ms * 1_000;
         let delay = profile.delay.draw(&mut self.dice);

@@ -475,6 +475,7 @@ impl World {
             held,
             crashes,
         } = port.end;
+        self.supervise_attempts(&process, now);
         self.observe_elector(&process);
         self.check_process(&mut process, &answers);
         self.check_store(&mut process, had_right);

@@ -6,6 +6,7 @@
 //!   event.
 //! - [`disk`], [`net`], [`fence`], [`clock`]: the services of a platform, with all faults that
 //!   [`fault_model`] allows.
+//! - [`agent`]: fence agents on a power switch, which take time, hang and act late.
 //! - [`checksum`]: the checksum routines of all hosts, which compute nothing twice.
 //! - [`host`]: a machine and its process. It may crash, pause and restart.
 //! - `port`: the platform of a process, as the node's own loop sees it.
@@ -35,6 +36,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod agent;
 pub mod appliance;
 pub mod check;
 pub mod checksum;

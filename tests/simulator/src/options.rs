@@ -7,6 +7,7 @@ mod show;
 use ostrakon_core::bounds::ROUND_TRIP_MAX;
 use ostrakon_core::format::Kind;
 
+use super::agent::AgentProfile;
 use super::clock::Time;
 use super::dice::Dice;
 use super::durable::DurableProfile;
@@ -287,6 +288,8 @@ pub struct Options {
     pub net: NetProfile,
     /// The fence service.
     pub fence: FenceProfile,
+    /// The agents, if the hosts fence as on Linux. Otherwise a request acts whatever its node does.
+    pub agents: Option<AgentProfile>,
     /// Largest error of the clocks' rates.
     pub drift_ppm_max: u64,
     /// A host whose address nobody can reach.
@@ -377,6 +380,7 @@ impl Options {
             disk,
             net: draw_net(dice),
             fence: draw_fence(dice),
+            agents: None,
             drift_ppm_max: dice.pick(&[0, 50, 450]).unwrap_or(0),
             unreachable: (voters > 1 && dice.one_in(20)).then(|| dice.below(voters as u64) as usize),
             start_within_ms: dice.scattered(1, 3_000),
@@ -415,9 +419,10 @@ impl Options {
     pub(super) const BAD_BLOCK: &'static str = "a block takes no write";
 
     /// The other conditions, by name.
-    const CONDITIONS: [(&'static str, Applies); 12] = [
+    const CONDITIONS: [(&'static str, Applies); 13] = [
         ("all", |_| true),
         ("writes outlive fences", |run| run.fence.late_ppm > 0),
+        ("fence agents", |run| run.agents.is_some()),
         ("the region is lost", |run| run.faults(FaultKind::LoseRegion)),
         (Self::BAD_BLOCK, |run| run.faults(FaultKind::RefuseWrites)),
         ("a block wears out", |run| run.disk.wears_out.is_some()),

@@ -140,6 +140,13 @@ impl Platform for Port<'_> {
         None
     }
 
+    fn has_power_fence(&self) -> bool {
+        self.world
+            .options
+            .agents
+            .is_some_and(|profile| profile.awaits_attempts)
+    }
+
     fn disk_buffer(&mut self) -> Option<&mut [u8]> {
         let stands_still = self.end.crashes || self.end.held.is_some() || self.world.supply.is_out();
         let holds_it = |pending: &PendingIo| pending.proc == self.proc && !pending.answered;

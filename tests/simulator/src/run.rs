@@ -137,6 +137,7 @@ fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
         ..Options::draw(&mut dice)
     };
     options.draw_extras(seed);
+    options.draw_agents(seed);
     if rules == Rules::Electors {
         options.draw_for_electors(seed, &mut dice);
     }
@@ -278,6 +279,7 @@ impl World {
         self.chaos = false;
         self.land_all_overdue();
         self.repair_worn_block();
+        self.repair_switch();
         self.end_work();
         self.stats.healed_at = self.now;
         self.options.disk = DiskProfile {

@@ -70,6 +70,7 @@ pub fn voters(voters: usize) -> Scenario {
                 unproven_ppm: 0,
             },
             fence: FenceProfile::reliable(FenceKind::KillProcess, Span(1_000, 20_000)),
+            agents: None,
             drift_ppm_max: 100,
             unreachable: None,
             start_within_ms: 20,

@@ -42,7 +42,11 @@ impl Options {
     /// request, or fences that take as long as W.
     pub fn time_to_leader(&self) -> Time {
         let waits = 4 * self.write_time_max_ms + 3 * self.silence_max_ms + self.fence_time_max_ms;
-        GRACE + (waits + 2 * self.lease_ms()) * 1_000 + 25 * self.cycle() + 6 * self.fence.delay.1
+        GRACE
+            + (waits + 2 * self.lease_ms()) * 1_000
+            + 25 * self.cycle()
+            + 6 * self.fence.delay.1
+            + self.agent_time()
     }
 
     /// Time within which a process must end after it was told to leave. `None` if it may wait forever. It
@@ -72,6 +76,7 @@ impl World {
             + 400 * options.cycle()
             + 40 * options.slowest_cycle()
             + 10 * options.fence.delay.1
+            + 2 * options.agent_time()
             + 5 * options.hosts() as u64 * options.net.delay.1
     }
 

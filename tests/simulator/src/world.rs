@@ -8,6 +8,7 @@ use ostrakon_core::bounds::{BLOCK_BYTES, MESSAGE_BYTES_MAX};
 use ostrakon_core::format::ids::{Ballot, Rid, VolumeId};
 use ostrakon_core::platform::event::Event;
 
+use super::agent::{AgentStep, Agents};
 use super::check::Check;
 use super::clock::{Time, Turn};
 use super::dice::Dice;
@@ -39,6 +40,8 @@ pub enum SimEvent {
     Net(NetStep),
     /// A fence service event.
     Fence(FenceStep),
+    /// An event of a fence agent.
+    Agent(AgentStep),
     /// A random fault.
     Chaos,
     /// A host gets a process, if it has none.
@@ -157,6 +160,7 @@ pub struct World {
     pub(crate) by_rid: BTreeMap<Rid, ProcId>,
     /// Processes that wait for a dead process of their own host, with its ballot.
     pub(crate) local_waits: BTreeSet<(ProcId, Ballot)>,
+    pub(crate) agents: Agents,
     /// Buffers for written blocks and sent messages. All nodes share them.
     pub(crate) scratch: Vec<u8>,
     pub(crate) message: Vec<u8>,
@@ -231,6 +235,7 @@ impl World {
             in_flight: PendingIos::default(),
             by_rid: BTreeMap::new(),
             local_waits: BTreeSet::new(),
+            agents: Agents::default(),
             scratch: vec![0; options.transfer_blocks as usize * BLOCK_BYTES],
             message: vec![0; MESSAGE_BYTES_MAX],
             recording: None,
@@ -334,6 +339,7 @@ impl World {
             SimEvent::Disk(step) => self.disk_step(step),
             SimEvent::Net(step) => self.net_step(step),
             SimEvent::Fence(step) => self.fence_step(step),
+            SimEvent::Agent(step) => self.agent_step(step),
             SimEvent::Chaos => self.inject_random(),
             SimEvent::Start(host) => {
                 self.start_if_free(host);

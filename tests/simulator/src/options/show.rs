@@ -215,6 +215,21 @@ impl Display for Options {
         if let Some(store) = self.store {
             writeln!(f, "the volume has a store: {store:?}")?;
         }
+        if let Some(agents) = self.agents {
+            writeln!(
+                f,
+                "agents wait {} before they fence v0; the switch takes {}{}",
+                time(agents.delay),
+                agents.switch,
+                rates(
+                    "of a million",
+                    &[
+                        (agents.slow_ppm, "take longer"),
+                        (agents.crash_ppm, "lose their node")
+                    ]
+                )
+            )?;
+        }
         if self.one_buffer {
             writeln!(f, "each host has one disk buffer")?;
         }

@@ -19,6 +19,7 @@ mod noisy_bus;
 mod of2019;
 mod overdue;
 mod pace;
+mod power_fence;
 mod power_on;
 mod progress;
 mod promises;
