@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use ostrakon_core::platform::fence::FenceStatus;
 use ostrakon_core::platform::time;
 
+use super::FenceAgent;
 use crate::clock;
+use crate::stderr_log::log_error;
 
 /// Who decides whether an attempt goes on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +36,8 @@ struct State {
     ready_at: time::Instant,
     status: FenceStatus,
     has_started_agent: bool,
+    /// The running agent reboots its victim, which would stay off if the agent were cancelled.
+    is_rebooting: bool,
 }
 
 impl State {
@@ -65,6 +69,7 @@ impl Attempt {
                 ready_at: clock::now(),
                 status: FenceStatus::Unchecked,
                 has_started_agent: false,
+                is_rebooting: false,
             }),
             changed: Condvar::new(),
         }
@@ -117,12 +122,28 @@ impl Attempt {
 
     /// Why a running agent must end.
     pub(super) fn cancellation(&self) -> Option<&'static str> {
-        self.state().cancellation()
+        let state = self.state();
+        if state.is_rebooting {
+            None
+        } else {
+            state.cancellation()
+        }
+    }
+
+    /// Sets whether the next agent reboots its victim. Such an agent is never cancelled.
+    pub(super) fn set_rebooting(&self, is_rebooting: bool) {
+        self.state().is_rebooting = is_rebooting;
     }
 
     /// Waits until the timeout after an agent was cancelled, because its device may still act. The node keeps its
     /// ballot meanwhile, so its successor waits too. A node that leaves must void its ballot instead.
-    pub(super) fn await_timeout(&self) {
+    pub(super) fn await_timeout(&self, agent: &FenceAgent) {
+        if self.state().status != FenceStatus::Leaving {
+            log_error(format_args!(
+                "{agent} was cancelled, but its fence device may still act. So the next leader waits {} s more",
+                self.time_left().as_secs()
+            ));
+        }
         drop(self.wait_while(self.state(), self.time_left(), |state| {
             state.status != FenceStatus::Leaving
         }));

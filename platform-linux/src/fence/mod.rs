@@ -30,7 +30,7 @@ mod trial;
 
 pub use agent::{AgentError, FenceAgent};
 pub(crate) use agent::{FenceEffect, Power};
-pub(crate) use chain::{Chain, HostStatus, TIME_DEFAULT, host_at};
+pub(crate) use chain::{Chain, HostStatus, Slowness, TIME_DEFAULT, host_at};
 pub use fencer::{FenceReport, Fencer, How, Means};
 pub use map::FenceMap;
 pub use params::{fence_param, published};

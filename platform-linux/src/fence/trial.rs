@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use super::{FenceAgent, HostStatus, Means, Power};
+use super::{FenceAgent, HostStatus, Means, Power, Slowness};
 use crate::entropy;
 use crate::stderr_log::log_error;
 
@@ -50,11 +50,15 @@ impl Trial {
         let can_change = means.map.is_some() || !means.agents.iter().all(FenceAgent::is_kill);
         let body = move || {
             let mut before = Vec::new();
+            let mut has_passed = false;
             loop {
                 let missing_line = means.missing_line().map(Fenceability::NotInMap);
                 let failing = find_problem(&means).map(Fenceability::Failing);
                 let found: Vec<_> = missing_line.into_iter().chain(failing).collect();
-                if found != before {
+                // One failure after a success may be a collision with another host's login.
+                let is_in_doubt = std::mem::replace(&mut has_passed, found.is_empty()) && !found.is_empty();
+                let pause = if is_in_doubt { interval / 16 } else { interval };
+                if found != before && !is_in_doubt {
                     let restored = found.is_empty().then_some(Fenceability::Restored);
                     if found
                         .iter()
@@ -66,7 +70,7 @@ impl Trial {
                     }
                     before = found;
                 }
-                if !can_change || dropped.recv_timeout(jittered(interval)) != Err(RecvTimeoutError::Timeout) {
+                if !can_change || dropped.recv_timeout(jittered(pause)) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }
             }
@@ -103,15 +107,14 @@ fn jittered(pause: Duration) -> Duration {
 }
 
 pub(super) fn find_problem(means: &Means) -> Option<String> {
-    let problem_of = |HostStatus {
-                          agent,
-                          power,
-                          too_slow,
-                          ..
-                      }| match power {
-        Power::On | Power::NoStatus => too_slow,
+    let problem_of = |status: HostStatus| match status.power {
+        Power::On | Power::NoStatus => match status.slowness {
+            Some(Slowness::Certain(why)) => Some(why),
+            Some(Slowness::Possible(_)) | None => None,
+        },
         Power::Off => Some(format!(
-            "{agent} reports that this host is off, so its parameters belong to another host"
+            "{} reports that this host is off, so its parameters belong to another host",
+            status.agent
         )),
         Power::Failed(why) => Some(why),
     };

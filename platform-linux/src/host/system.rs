@@ -323,8 +323,7 @@ impl System {
             return None;
         }
         // A service manager kills what this process leaves behind, and the fenced host would then stay off.
-        if self.applied_command == Order::Unmount && self.fencer.as_ref().is_some_and(Fencer::is_powering_on)
-        {
+        if self.applied_command == Order::Unmount && self.fencer.as_ref().is_some_and(Fencer::is_rebooting) {
             return None;
         }
         if self.applied_command == Order::Unmount

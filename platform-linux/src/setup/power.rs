@@ -7,7 +7,7 @@ use ostrakon_core::format::LogEntry;
 
 use super::finding::TopicFindings;
 use super::{Findings, Options, Topic};
-use crate::fence::{HostStatus, Means, Power};
+use crate::fence::{HostStatus, Means, Power, Slowness};
 
 const CORRECT_MAP: &str =
     "Set the correct address, password and plug in a fence map (--fence-map), on all hosts";
@@ -112,14 +112,14 @@ enum Known {
 
 /// Evaluates all agents' responses for one host. One working agent is enough for a failover.
 fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known, needs_agent: bool) {
-    let all_fail = statuses
-        .iter()
-        .all(|status| matches!(status.power, Power::Failed(_)) || status.too_slow.is_some());
+    let all_fail = statuses.iter().all(|status| {
+        matches!(status.power, Power::Failed(_)) || matches!(status.slowness, Some(Slowness::Certain(_)))
+    });
     for HostStatus {
         host,
         agent,
         power,
-        too_slow,
+        slowness,
     } in statuses
     {
         match power {
@@ -149,7 +149,7 @@ fn evaluate(about: &mut TopicFindings<'_>, statuses: &[HostStatus], known: Known
                 },
             ),
         }
-        if let Some(text) = too_slow {
+        if let Some(Slowness::Certain(text) | Slowness::Possible(text)) = slowness {
             add_problem(about, needs_agent && all_fail, text, RAISE_TIMEOUT);
         }
     }

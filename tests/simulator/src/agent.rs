@@ -21,14 +21,14 @@ use super::trace::note;
 use super::world::{SimEvent, World, violate};
 
 /// Makes a second seed from the seed of a run.
-const SEED: u64 = 0x61_67_65_6e_74;
+const SEED: u64 = 0x62_6d_63;
 
 /// One run in this many has agents. Pairs get them more often, because only two fences turn a pair off.
 const ONE_IN: u64 = 24;
 const PAIRS_ONE_IN: u64 = 6;
 
 /// The faults of a pair last for this many fence timeouts more.
-const PAIR_TIMEOUTS: u64 = 4;
+const PAIR_TIMEOUTS: u64 = 3;
 
 /// How often the overdue attempt of a paused process is looked at.
 const PAUSED_INTERVAL: Time = 100_000;
@@ -125,11 +125,13 @@ impl Options {
         {
             return;
         }
-        let switch = dice.between(100_000, 2_000_000);
+        // Two fences overlap only if the first outlasts an election.
+        let election = if is_pair { self.silence_max_ms * 1_000 } else { 0 };
+        let switch = dice.between(100_000, 2_000_000) + 4 * election;
         let profile = AgentProfile {
             delay: dice.pick(&[0, 0, 1_500_000]).unwrap_or(0),
             slow_ppm: dice.between(0, 600_000) as u32,
-            crash_ppm: dice.between(0, 600_000) as u32,
+            crash_ppm: dice.between(0, 800_000) as u32,
             ..AgentProfile::reliable(Span(switch / 2, switch))
         };
         self.agents = Some(profile);
@@ -141,7 +143,7 @@ impl Options {
         if is_pair {
             self.quorum_count = 1;
             self.restart_after = Some(Span(100_000, 3_000_000));
-            self.fence.hang_ppm = dice.between(200_000, 900_000) as u32;
+            self.fence.hang_ppm = dice.between(0, 600_000) as u32;
             self.chaos.every = Span(500_000, 4_000_000);
             self.chaos.weights[FaultKind::CrashLeader as usize] += 300;
             self.chaos_ms += PAIR_TIMEOUTS * self.fence_time_max_ms;

@@ -27,6 +27,8 @@ pub(in crate::election) struct Silence {
     pub(super) since: Instant,
     /// When the candidate gives up, if a predecessor without a lease is still not silent.
     pub(super) until: Instant,
+    /// A power fence of this sealed ballot is running, so a leader that responds again does not end the ballot.
+    pub(super) is_committed: bool,
     /// When the bell was last rung for a predecessor that is asked to stop.
     rang: Option<Instant>,
 }
@@ -137,6 +139,7 @@ impl Silence {
             since: now,
             // A leader that steps down gets up to W more before it is fenced.
             until: now + longest + voter.victims_write_time + voter.settings.fence_time_max,
+            is_committed: false,
             rang: None,
         }
     }

@@ -187,6 +187,7 @@ impl VoterStage {
             None if is_partial => Some(GaveUp::Overtaken),
             None if voter.inputs.wanted => None,
             None if voter.inputs.is_leaving => Some(GaveUp::Unmounting),
+            None if matches!(self, Self::Silence(silence) if silence.is_committed) => None,
             None => Some(GaveUp::ServerReached),
         };
         if let Some(why) = why {

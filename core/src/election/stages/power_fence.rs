@@ -35,9 +35,12 @@ impl Election {
         let waits = now < silence.since + timeout + CHECK_AGE_MAX && voter.victims.iter().any(may_fence);
         // A platform that never answers must not keep the other voters from trying.
         let is_running = |victim: &Victim| victim.is_being_fenced() && now < victim.due + timeout.times(2);
+        let has_attempt = voter.victims.iter().any(is_running);
+        // That leader must stop for this ballot anyway, and a withdrawal would make its successor wait.
+        silence.is_committed = silence.sealed && has_attempt;
         if waits {
             silence.until = silence.until.max(now + voter.victims_write_time + timeout);
-        } else if voter.victims.iter().any(is_running) {
+        } else if has_attempt {
             // This expires before the next attempt is due, so an overdue candidate withdraws between two.
             silence.until = silence.until.max(now + FENCE_RETRY_PAUSE);
         }

@@ -1,7 +1,8 @@
 //! The fence agent actions that ostrakon uses: power off, power on and status. The agent `Chain` builds
 //! an `AgentCall` for each agent and host; this file handles the quirks of individual agents.
 
-use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use ostrakon_core::format::LogEntry;
@@ -35,12 +36,36 @@ pub(in crate::fence) struct AgentCall {
     pub(in crate::fence) volume: VolumeId,
     pub(in crate::fence) host: LogEntry,
     pub(in crate::fence) pairs: Pairs,
+    /// Marks the agent as rebooting, until this call is dropped.
+    reboot: Option<Arc<()>>,
+}
+
+impl FenceAgent {
+    /// Whether a reboot has begun, and has neither failed nor powered its victim on.
+    pub(in crate::fence) fn is_rebooting(&self) -> bool {
+        Arc::strong_count(&self.cache.reboots) > 1
+    }
 }
 
 impl AgentCall {
+    pub(in crate::fence) const fn new(
+        agent: FenceAgent,
+        volume: VolumeId,
+        host: LogEntry,
+        pairs: Pairs,
+    ) -> Self {
+        Self {
+            agent,
+            volume,
+            host,
+            pairs,
+            reboot: None,
+        }
+    }
+
     /// Waits for the delay, and switches the host off if that is still needed. `Ok` means that the agent
     /// confirmed it.
-    pub(in crate::fence) fn fence(&self, limit: Duration, attempt: &Attempt) -> Result<(), String> {
+    pub(in crate::fence) fn fence(&mut self, limit: Duration, attempt: &Attempt) -> Result<(), String> {
         let agent = &self.agent;
         let begun = Instant::now();
         let _keeps_queries_away = agent.cache.device.try_read();
@@ -48,9 +73,14 @@ impl AgentCall {
         attempt
             .await_start(delay, limit)
             .map_err(|why| format!("{agent} was not run, because {why}"))?;
-        // An agent without metadata reboots in one call, and might be cancelled before it powers the host on.
-        let cancellable = (!self.reboots() || agent.metadata().is_some()).then_some(attempt);
-        let result = self.switch_off(limit.saturating_sub(begun.elapsed()), cancellable);
+        attempt.set_rebooting(self.reboots());
+        self.reboot = self.reboots().then(|| Arc::clone(&agent.cache.reboots));
+        // An agent without metadata reboots in one call, which must outlive even a crash of this node.
+        let is_independent = self.reboots() && agent.metadata().is_none();
+        let result = self.switch_off(
+            limit.saturating_sub(begun.elapsed()),
+            (!is_independent).then_some(attempt),
+        );
         let victim = self.host.addr.ip();
         let need = agent.time_needed(&self.pairs);
         if let Some(left) = agent.cache.interrupted.record(victim, begun, need, &result) {
@@ -61,10 +91,8 @@ impl AgentCall {
                 left.as_secs() + 1
             ));
         }
-        if let (Err(AgentError::TimedOut { .. }), Some(why)) =
-            (&result, cancellable.and_then(Attempt::cancellation))
-        {
-            attempt.await_timeout();
+        if let (Err(AgentError::TimedOut { .. }), Some(why)) = (&result, attempt.cancellation()) {
+            attempt.await_timeout(agent);
             return Err(format!(
                 "{agent} was cancelled, because {why}. If the fence device had accepted the request, the host \
                  still loses power"
@@ -135,8 +163,13 @@ impl AgentCall {
             .map(drop)
     }
 
-    /// The power status, and how long the agent took.
-    pub(in crate::fence) fn status(&self, limit: Duration) -> (Power, Duration) {
+    /// The power status, and how long the agent took. The first response that is too slow may be an accident,
+    /// so that query is repeated.
+    pub(in crate::fence) fn status(
+        &self,
+        limit: Duration,
+        is_too_slow: impl Fn(Duration) -> bool,
+    ) -> (Power, Duration) {
         let lacks_it = self
             .agent
             .metadata()
@@ -150,6 +183,18 @@ impl AgentCall {
             .device
             .write()
             .unwrap_or_else(PoisonError::into_inner);
+        let is_slow =
+            |(power, took): &(Power, Duration)| matches!(power, Power::On | Power::Off) && is_too_slow(*took);
+        let was_slow = &self.agent.cache.was_slow;
+        let mut response = self.query(limit);
+        if is_slow(&response) && !was_slow.load(Ordering::Relaxed) {
+            response = self.query(limit);
+        }
+        was_slow.store(is_slow(&response), Ordering::Relaxed);
+        response
+    }
+
+    fn query(&self, limit: Duration) -> (Power, Duration) {
         let begun = Instant::now();
         let power = match self.run(&[("action", "status")], limit, None) {
             Ok(_) => Power::On,

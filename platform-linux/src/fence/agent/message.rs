@@ -7,8 +7,13 @@ use crate::untrusted::{printable, shorten};
 const LINES_MAX: usize = 16;
 const CHARS_MAX: usize = 1024;
 
-/// ClusterLabs agents warn about every parameter that ostrakon adds, and follow many errors with a usage hint.
-const NOISE: [&str; 2] = ["unknown option 'ostrakon_", "Please use '-h' for usage"];
+/// ClusterLabs agents warn about every parameter that ostrakon adds, and about their own Python modules. They
+/// follow many errors with a usage hint.
+const NOISE: [&str; 3] = [
+    "DeprecationWarning",
+    "unknown option 'ostrakon_",
+    "Please use '-h' for usage",
+];
 
 /// The length of the time that begins their lines, as in `2024-01-31 23:59:59,999 `.
 const TIMESTAMP_BYTES: usize = 24;

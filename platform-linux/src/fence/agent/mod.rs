@@ -77,6 +77,10 @@ struct AgentCache {
     /// Many devices allow only one login. A status query locks this exclusively. A fence shares it if it can,
     /// but never waits for it.
     device: RwLock<()>,
+    /// Whether the last status query was too slow.
+    was_slow: AtomicBool,
+    /// Each reboot holds a clone until its victim is on again.
+    reboots: Arc<()>,
 }
 
 impl PartialEq for AgentCache {

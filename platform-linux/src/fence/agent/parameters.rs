@@ -21,9 +21,6 @@ const SECONDS_MAX: u64 = 3600;
 /// An agent treats a flag as set with any of these values, even the negative ones.
 const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "false"];
 
-/// An agent reads the power status, sends the command, and reads the status again.
-const CALLS_PER_FENCE: u32 = 3;
-
 /// The time in a `delay` parameter. A value that is no number of seconds is left to the agent, which rejects it.
 pub(super) fn delay_of((key, value): &(String, String)) -> Option<Duration> {
     let seconds = value.trim().parse().ok()?;
@@ -152,13 +149,19 @@ impl FenceAgent {
         }
     }
 
-    /// How long a fence takes at least, if one call to the device takes this long.
-    pub(in crate::fence) fn fence_time(&self, pairs: &Pairs, call: Duration) -> Duration {
+    /// Whether each call to the device repeats the login, so that it takes as long as a whole status query.
+    pub(in crate::fence) fn logs_in_per_call(&self) -> bool {
+        self.metadata()
+            .is_some_and(|metadata| !metadata.lacks("ipmitool_path"))
+    }
+
+    /// How long a fence takes, if its calls to the device take this long together.
+    pub(in crate::fence) fn fence_time(&self, pairs: &Pairs, calls: Duration) -> Duration {
         let default = || self.metadata()?.default_of("power_wait");
         let power_wait = keys::value(pairs, "power_wait").or_else(default);
         let seconds = power_wait.and_then(|text| text.parse().ok()).unwrap_or(0);
         let pauses = self.delay(pairs).saturating_add(Duration::from_secs(seconds));
-        call * CALLS_PER_FENCE + pauses.min(Duration::from_secs(SECONDS_MAX))
+        calls + pauses.min(Duration::from_secs(SECONDS_MAX))
     }
 
     /// How long the agent may take to power off a victim, if its metadata allows an estimate.

@@ -19,7 +19,7 @@ use super::map::{HostParams, Sections, line_to_add};
 use super::params::{Pairs, PublishedPlug, published};
 use super::{FenceAgent, FenceMap};
 
-pub(crate) use status::{HostStatus, host_at};
+pub(crate) use status::{HostStatus, Slowness, host_at};
 
 /// Default total fence timeout, and the minimum estimate for one agent.
 pub(crate) const TIME_DEFAULT: Duration = Duration::from_secs(30);
@@ -104,12 +104,7 @@ impl<'a> Chain<'a> {
         let mut calls = Vec::new();
         for agent in self.agents.iter().cloned() {
             match self.resolve_params(&sections, &agent, parties) {
-                Ok(pairs) => calls.push(AgentCall {
-                    agent,
-                    volume,
-                    host,
-                    pairs,
-                }),
+                Ok(pairs) => calls.push(AgentCall::new(agent, volume, host, pairs)),
                 Err(why) => failures.push(why),
             }
         }
@@ -117,7 +112,7 @@ impl<'a> Chain<'a> {
         let need = |call: &AgentCall| Self::estimated_time(&call.agent, &call.pairs);
         let mut needs: Duration = calls.iter().map(need).sum();
         let mut remedy = None;
-        for call in calls {
+        for mut call in calls {
             let limit = attempt.time_left().mul_f64(need(&call).div_duration_f64(needs));
             match call.fence(limit, attempt) {
                 Ok(()) => return Some(call),

@@ -13,6 +13,9 @@ use crate::fence::map::{HostParams, HostSelector, Line, Sections};
 use crate::fence::params::Pairs;
 use crate::fence::{FenceAgent, Power, fence_param};
 
+/// An agent reads the power status, sends the command, and reads the status again.
+const CALLS_PER_FENCE: u32 = 3;
+
 /// After this many timeouts, an agent is skipped for the remaining hosts.
 const TIMEOUTS_MAX: usize = 2;
 
@@ -23,8 +26,16 @@ pub(crate) struct HostStatus {
     pub(crate) host: String,
     pub(crate) agent: String,
     pub(crate) power: Power,
-    /// If the agent responded too slowly for a fence to finish in time: the times, and the timeout to set.
-    pub(crate) too_slow: Option<String>,
+    pub(crate) slowness: Option<Slowness>,
+}
+
+/// An agent responded so slowly that a fence is in danger. The text has the times, and the timeout to set.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Slowness {
+    /// A fence cannot finish in time.
+    Certain(String),
+    /// A fence finishes in time only if most of the query was a login that the agent does not repeat.
+    Possible(String),
 }
 
 impl HostStatus {
@@ -33,7 +44,7 @@ impl HostStatus {
             host,
             agent: agent.to_string(),
             power: Power::Failed(why),
-            too_slow: None,
+            slowness: None,
         }
     }
 }
@@ -124,35 +135,37 @@ impl Chain<'_> {
             .check_kind()
             .and_then(|()| self.pairs(sections, agent, params))
         {
-            Ok(pairs) => AgentCall {
-                agent: agent.clone(),
-                volume,
-                host,
-                pairs,
-            },
+            Ok(pairs) => AgentCall::new(agent.clone(), volume, host, pairs),
             Err(why) => return HostStatus::failed(name, agent, why),
         };
-        let (power, took) = call.status(limit);
         let share = self.share_of_timeout(sections, agent, &call.pairs);
+        let time_max = limit.mul_f64(share);
+        let is_too_slow = |took| agent.fence_time(&call.pairs, took * CALLS_PER_FENCE) > time_max;
+        let (power, took) = call.status(limit, is_too_slow);
         let has_responded = matches!(power, Power::On | Power::Off);
-        let too_slow = (has_responded && agent.fence_time(&call.pairs, took) > limit.mul_f64(share)).then(|| {
+        let slowness = (has_responded && is_too_slow(took)).then(|| {
             // Whole seconds, so that the text rarely changes from one query to the next.
-            let took = Duration::from_secs(took.as_secs() + 1);
-            let needed = agent.fence_time(&call.pairs, took);
-            format!(
-                "{agent} took up to {} s for one call, so a fence of {name} needs {} s, but is killed after {} ms: \
-                 raise fence-timeout to {} s",
-                took.as_secs(),
+            let rounded = Duration::from_secs(took.as_secs() + 1);
+            let needed = agent.fence_time(&call.pairs, rounded * CALLS_PER_FENCE);
+            let text = format!(
+                "{agent} took up to {} s for one call, so a fence of {name} may need {} s, but is killed after \
+                 {} ms: raise fence-timeout to {} s",
+                rounded.as_secs(),
                 needed.as_secs(),
-                limit.mul_f64(share).as_millis(),
-                (needed + took).div_f64(share).as_secs()
-            )
+                time_max.as_millis(),
+                (needed + rounded).div_f64(share).as_secs()
+            );
+            if agent.logs_in_per_call() || agent.fence_time(&call.pairs, took) > time_max {
+                Slowness::Certain(text)
+            } else {
+                Slowness::Possible(text)
+            }
         });
         HostStatus {
             host: name,
             agent: agent.to_string(),
             power,
-            too_slow,
+            slowness,
         }
     }
 

@@ -189,8 +189,6 @@ pub struct Fencer {
     running: BTreeMap<Ballot, PendingFence>,
     serial: u64,
     supervisor: Supervisor,
-    /// A thread holds a clone while it powers its victim on again.
-    power_ons: Arc<()>,
 }
 
 impl Fencer {
@@ -205,7 +203,6 @@ impl Fencer {
             running: BTreeMap::new(),
             serial: 0,
             supervisor: Supervisor::None,
-            power_ons: Arc::default(),
         }
     }
 
@@ -241,9 +238,9 @@ impl Fencer {
         self.has_power_fence() && !self.running.is_empty()
     }
 
-    /// Whether a fenced host is being powered on again. `wake` is called when that ends.
-    pub(crate) fn is_powering_on(&self) -> bool {
-        Arc::strong_count(&self.power_ons) > 1
+    /// Whether a host is being rebooted. `wake` is called when that ends.
+    pub(crate) fn is_rebooting(&self) -> bool {
+        self.means.agents.iter().any(FenceAgent::is_rebooting)
     }
 
     /// Starts a fence. If one is already in progress for this victim, both requests share one report.
@@ -328,13 +325,12 @@ impl Fencer {
         let wake = Arc::clone(&self.wake);
         let serial = self.serial;
         let means = Arc::clone(&self.means);
-        let power_ons = Arc::downgrade(&self.power_ons);
         let body = move || {
             // Core waits for every result, so report one even after a panic: a program that links this
             // crate may unwind.
             let tried = std::panic::catch_unwind(AssertUnwindSafe(|| method(&means, &victim, &attempt)));
             let mut tried = tried.unwrap_or_else(|_| MethodResult::failed("the fencing thread panicked"));
-            let restart = tried.restart.take().map(|call| (call, power_ons.upgrade()));
+            let restart = tried.restart.take();
             let answer = Completion {
                 victim: victim.ballot,
                 serial,
@@ -344,17 +340,15 @@ impl Fencer {
             if send.send(answer).is_ok() {
                 wake();
             }
-            let Some((call, power_on)) = restart else { return };
+            let Some(call) = restart else { return };
             if let Err(error) = call.switch_on(means.time_max + SWITCH_ON_TIME) {
                 log_error(format_args!(
                     "the host at {} is fenced, but may stay powered off: {error}",
                     victim.addr
                 ));
             }
-            if power_on.is_some() {
-                drop(power_on);
-                wake();
-            }
+            drop(call);
+            wake();
         };
         let thread = std::thread::Builder::new().name("ostrakon-fence".to_owned());
         if let Err(error) = thread.spawn(body) {

@@ -32,9 +32,10 @@ pub(super) fn describe(waiting: &Waiting) -> Description {
                      with the fence agent that the other hosts use"
                 ),
                 _ => format!(
-                    "leader {victim} is not fenced yet (attempt {attempts}); if this persists, fix the error \
-                     in the fence_report event, or make sure that its host is off and run `ostrakon fence \
-                     DEVICE {} --confirmed`. Confirming a host that is still running can corrupt data",
+                    "leader {victim} is not fenced yet (attempt {attempts}). An attempt lasts for up to one \
+                     fence timeout. If it fails, fix the error in the fence_report event, or make sure that \
+                     its host is off and run `ostrakon fence DEVICE {} --confirmed`. Confirming a host that \
+                     is still running can corrupt data",
                     victim.rid
                 ),
             },

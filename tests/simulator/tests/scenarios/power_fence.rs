@@ -181,6 +181,30 @@ fn leader_that_stops_during_delay_is_not_fenced() {
 }
 
 #[test]
+fn leader_that_resumes_while_agent_runs_costs_no_fence_timeout() {
+    let script = |world: &mut World| {
+        stall_leader(world);
+        world.run_for(200);
+        world.resume(0);
+    };
+    pair(PROMPT).run(|world| {
+        script(world);
+        world.expect_within(TIMEOUT_MS / 2, "the standby as leader", |world| {
+            world.server() == Some(1)
+        });
+        assert_eq!(
+            world.count_events(1, |event| matches!(event, Event::GaveUp { .. })),
+            0
+        );
+    });
+    pair(without_wait(PROMPT)).run(|world| {
+        script(world);
+        world.run_for(TIMEOUT_MS / 2);
+        assert_ne!(world.server(), Some(1), "without the rule, the standby withdraws");
+    });
+}
+
+#[test]
 fn leaving_node_starts_no_fence() {
     let script = |world: &mut World| {
         stall_leader(world);
@@ -235,7 +259,7 @@ fn single_failure_takes_no_longer_with_power_fence_rules() {
 /// Other tests, and `cargo xtask sim`, run such seeds with the rules.
 #[test]
 fn random_search_finds_all_hosts_off_without_power_fence_rules() {
-    let seeds = ostrakon_seeds::seeds(0..200).filter(|&seed| has_condition(seed, "fence agents"));
+    let seeds = ostrakon_seeds::seeds(0..1_000).filter(|&seed| has_condition(seed, "fence agents"));
     let fails = |&seed: &u64| {
         let mut world = random_world(Rules::Ours, seed, TraceMode::Off);
         world.options.agents = world.options.agents.map(without_wait).map(without_status);
@@ -243,5 +267,5 @@ fn random_search_finds_all_hosts_off_without_power_fence_rules() {
     };
     let failed: Vec<_> = seeds.filter(fails).collect();
     println!("every host is off in {} runs: {failed:?}", failed.len());
-    assert!(!failed.is_empty() || !ostrakon_seeds::covers(0..200));
+    assert!(!failed.is_empty() || !ostrakon_seeds::covers(0..1_000));
 }

@@ -324,8 +324,9 @@ fn failover_advice(failover: PendingFailover) -> String {
             victim.addr, victim.ballot
         ),
         PendingFailover::Elected(candidate) => format!(
-            "the host at {} was elected, and must fence its predecessors before it serves. See its log, and run \
-             `ostrakon status NAME` there. If its voter has ended, start enough voters for a new election",
+            "the host at {} was elected, and must fence its predecessors before it serves. First it may wait \
+             for up to one fence-timeout, until an earlier candidate's fence has ended. If this persists, see \
+             that host's log. If its voter has ended, start enough voters for a new election",
             candidate.addr
         ),
     }

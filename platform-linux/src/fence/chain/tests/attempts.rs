@@ -7,7 +7,7 @@ use ostrakon_harness::wait::{find, until};
 
 use super::*;
 use crate::clock;
-use crate::fence::{Fenceability, Trial};
+use crate::fence::{Fenceability, Slowness, Trial};
 
 /// An agent that has a child, and hangs in its first call.
 const HANGS_ONCE: &str =
@@ -138,16 +138,14 @@ fn cancelled_agent_is_killed_and_counts_as_running_and_interrupted() {
 }
 
 #[test]
-fn power_on_is_never_cancelled() {
+fn reboot_is_never_cancelled() {
     let map = "10.0.0.2 plug=2 action=reboot";
-    let slow_reboot = format!("case $asked in *=off*) ;; *) {HELD}; touch on ;; esac");
+    let slow_reboot = format!("{HELD}; case $asked in *=off*) ;; *) touch on ;; esac");
     for name in ["fence_x", "home_made"] {
         let rack = Rack::new(map).agent(name, POWER, &slow_reboot);
         rack.write("hold", "");
         let mut fencer = rack.run_agent();
-        until("the power-on", || {
-            rack.log().iter().any(|asked| !asked.contains("=off"))
-        });
+        assert!(fencer.is_rebooting(), "{name}");
         fencer.supervise(|_, _| FenceStatus::Leaving);
         std::thread::sleep(Duration::from_millis(200));
         rack.remove("hold");
@@ -155,7 +153,7 @@ fn power_on_is_never_cancelled() {
             report_under(&mut fencer, FenceStatus::Leaving).how.is_some(),
             "{name}"
         );
-        until("its end", || !fencer.is_powering_on());
+        until("its end", || !fencer.is_rebooting());
         assert!(rack.read("on").is_some(), "{name}");
     }
 }
@@ -186,8 +184,37 @@ fn status_queries_of_one_agent_never_overlap() {
 }
 
 #[test]
-fn slow_call_is_compared_with_share_of_timeout() {
+fn single_slow_query_or_slow_login_is_no_problem() {
+    let map = "* delay=45 power_wait=12";
+    let metadata = with_parameters(&["delay", "power_wait", "ipmitool_path"]);
+    let once = Rack::new(map).agent("fence_x", &metadata, "[ -e seen ] || sleep 1.1; touch seen");
+    // A busy machine may slow down the second query too.
+    find_problem(&once.means);
+    assert_eq!(once.log().len(), 2, "the slow query is repeated");
     let metadata = with_parameters(&["delay", "power_wait"]);
+    let login = Rack::new(map).agent("fence_x", &metadata, "sleep 1.1");
+    let statuses = login
+        .means
+        .chain()
+        .status_of(login.means.volume, &login.means.own, login.means.time_max);
+    assert!(
+        matches!(statuses[0].slowness, Some(Slowness::Possible(_))),
+        "{statuses:?}"
+    );
+}
+
+#[test]
+fn self_test_ignores_single_failure_after_success() {
+    let second_fails = "echo >>count; [ $(wc -l <count) != 2 ]";
+    let rack = Rack::new("*").agent("fence_x", POWER, second_fails);
+    let trial = Trial::with_interval(rack.means.clone(), Arc::new(|| {}), Duration::from_millis(20));
+    until("four queries", || rack.log().len() >= 4);
+    assert_eq!(trial.next_change(), None);
+}
+
+#[test]
+fn slow_call_is_compared_with_share_of_timeout() {
+    let metadata = with_parameters(&["delay", "power_wait", "ipmitool_path"]);
     let problem = |rack: &Rack| find_problem(&rack.means).unwrap_or_default();
     // Three calls need more than the second that the pauses leave, but one call does not.
     let rack = Rack::new("* delay=50 power_wait=9").agent("fence_x", &metadata, "sleep 0.4");
