@@ -1,6 +1,10 @@
 //! The B+tree's page cache, hashed by page number (`place`), with CLOCK eviction. A miss queues a read
 //! for `disk` to issue. Dirty pages stay pinned until a checkpoint has *frozen* and written them.
 
+mod frame;
+
+pub use self::frame::Frame;
+use self::frame::State;
 use super::hints::{Hints, tree_pages};
 use super::page::{Link, Page};
 use super::{Stall, ZoneEnd};
@@ -14,52 +18,6 @@ const INNER_PASSES_MAX: usize = 16;
 
 /// Writes alone fill no more frames than this, so that a larger cache takes memory only when reads miss.
 const FRAMES_FOR_WRITES: usize = 7_424;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
-    Empty,
-    Loading,
-    Clean,
-    /// The device has no valid page for this link.
-    Corrupt,
-    /// The page has changed since the last checkpoint began.
-    Dirty,
-    /// The page was dirty, and has left the tree.
-    Dropped,
-    /// The current checkpoint is writing this page, so changes go to a copy.
-    Frozen,
-    /// The page is frozen, and has left the tree.
-    Replaced,
-}
-
-/// The descriptor of one page in the store's cache.
-#[derive(Clone, Copy, Debug)]
-pub struct Frame {
-    link: Link,
-    state: State,
-    /// How many more passes of the CLOCK hand the page survives. Each access renews this.
-    passes: u8,
-    /// The last search result in this page. A request looks up the same keys several times.
-    guess: u16,
-    /// The first frame whose page number hashes to this frame, and the next frame with the same hash.
-    bucket: u32,
-    chain: u32,
-    /// The next frame in the list of empty, dirty or frozen frames.
-    next: u32,
-}
-
-impl Frame {
-    /// A value to fill memory with.
-    pub const EMPTY: Self = Self {
-        link: Link { place: 0, birth: 0 },
-        state: State::Empty,
-        passes: 0,
-        guess: 0,
-        bucket: 0,
-        chain: 0,
-        next: 0,
-    };
-}
 
 /// Dirty or frozen frames: those from the allocation zone's high end, then the rest, each in zone order.
 #[derive(Clone, Copy, Debug)]
