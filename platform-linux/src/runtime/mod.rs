@@ -19,6 +19,7 @@
 mod mirror;
 mod note;
 mod seat;
+mod unfenced;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -218,26 +219,6 @@ impl RuntimeDir {
                 .ok()
         };
         check_trusted(&dir).is_ok() && term().is_some_and(|term: u64| leader.term.0 <= term)
-    }
-
-    /// Notes for `ostrakon status` why a leader could not be fenced. `None` removes the note.
-    pub(crate) fn note_unfenced(&self, volume: VolumeId, leader: Ballot, why: Option<String>) {
-        let path = self.unfenced_note(volume, leader);
-        // The log has the reason too.
-        let _ = match why {
-            Some(why) => fs::write(path, why),
-            None => fs::remove_file(path),
-        };
-    }
-
-    /// Why this host could not fence a leader in its last try.
-    pub(crate) fn unfenced(&self, volume: VolumeId, leader: Ballot) -> Option<String> {
-        check_trusted(&self.volume_dir(volume)).ok()?;
-        inspect::read_to_string(self.unfenced_note(volume, leader)).ok()
-    }
-
-    fn unfenced_note(&self, volume: VolumeId, leader: Ballot) -> PathBuf {
-        self.volume_dir(volume).join(format!("{leader}.unfenced"))
     }
 
     /// Whether [`confirm`](Self::confirm) was called for any leader less than `time` ago.

@@ -209,6 +209,8 @@ impl Fencer {
     /// A node's fencer. If it [has a power fence](Self::has_power_fence), an agent starts only through
     /// [`supervise`](Self::supervise).
     pub(crate) fn of_node(means: Means, wake: Arc<dyn Fn() + Send + Sync>) -> Self {
+        // `status` would otherwise blame this mount for the failures of the one before.
+        means.runtime.forget_unfenced(means.volume);
         let supervisor = if means.agents.iter().all(FenceAgent::is_kill) {
             Supervisor::None
         } else {

@@ -135,6 +135,12 @@ fn agent_dies_with_its_node_and_status_names_the_pending_fence() {
         let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
         stat.is_empty() || stat.contains(") Z ")
     });
+    until("the advice for an ended candidate", || {
+        fixture
+            .expect(0, &["status", "IMAGE"])
+            .0
+            .contains("enough voters are")
+    });
 }
 
 #[test]

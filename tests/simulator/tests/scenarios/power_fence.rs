@@ -184,8 +184,11 @@ fn leader_that_stops_during_delay_is_not_fenced() {
 fn leader_that_resumes_while_agent_runs_costs_no_fence_timeout() {
     let script = |world: &mut World| {
         stall_leader(world);
-        world.run_for(200);
+        // The leader responds on the network before it can read the higher ballot.
+        world.lose_disk(0, true);
         world.resume(0);
+        world.run_for(800);
+        world.restore_disk(0);
     };
     pair(PROMPT).run(|world| {
         script(world);

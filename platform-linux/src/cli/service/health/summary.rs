@@ -9,7 +9,7 @@ use super::{Health, LeaderStatus};
 use crate::offline::Region;
 use crate::placement::roster::NoReplyReason;
 use crate::placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
-use crate::runtime::RuntimeDir;
+use crate::runtime::{Found, RuntimeDir};
 use crate::untrusted::printable;
 use crate::{clock, entropy};
 
@@ -86,6 +86,7 @@ impl Health<'_> {
             _ if live_entries.len() > 1 => live_entries
                 .into_values()
                 .next_back()
+                .filter(|candidate| !matches!(runtime.look(volume, candidate.ballot.rid), Found::Dead))
                 .map(PendingFailover::Elected),
             _ => None,
         }

@@ -95,6 +95,19 @@ fn obsolete_fence_starts_no_agent_and_fails() {
 }
 
 #[test]
+fn new_mount_forgets_noted_failure() {
+    let rack = Rack::new("10.0.0.2 plug=2").agent("x", "", "exit 1");
+    let Means {
+        runtime, volume, own, ..
+    } = &rack.means;
+    let _lock = runtime.lock(*volume, own.ballot.rid).unwrap();
+    let report = report_under(&mut rack.request(), FenceStatus::Needed);
+    assert!(runtime.unfenced(*volume, report.victim).is_some());
+    Fencer::of_node(rack.means.clone(), Arc::new(|| {}));
+    assert_eq!(runtime.unfenced(*volume, report.victim), None);
+}
+
+#[test]
 fn check_during_delay_does_not_start_agent() {
     let mut rack = Rack::new("10.0.0.2 plug=2 delay=1").agent("x", "", "");
     rack.means.time_max = Duration::from_millis(1_500);
