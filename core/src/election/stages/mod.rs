@@ -10,6 +10,8 @@ pub(super) mod clean_stop;
 pub(super) mod fence_predecessors;
 pub(super) mod follow;
 pub(super) mod lead;
+#[cfg(feature = "voter")]
+mod power_fence;
 pub(super) mod prevote;
 
 use candidate::Candidate;
@@ -185,6 +187,7 @@ impl VoterStage {
             None if is_partial => Some(GaveUp::Overtaken),
             None if voter.inputs.wanted => None,
             None if voter.inputs.is_leaving => Some(GaveUp::Unmounting),
+            None if matches!(self, Self::Silence(silence) if silence.is_committed) => None,
             None => Some(GaveUp::ServerReached),
         };
         if let Some(why) = why {

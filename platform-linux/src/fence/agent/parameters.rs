@@ -21,6 +21,12 @@ const SECONDS_MAX: u64 = 3600;
 /// An agent treats a flag as set with any of these values, even the negative ones.
 const FLAG_VALUES: [&str; 8] = ["1", "yes", "on", "true", "0", "no", "off", "false"];
 
+/// The time in a `delay` parameter. A value that is no number of seconds is left to the agent, which rejects it.
+pub(super) fn delay_of((key, value): &(String, String)) -> Option<Duration> {
+    let seconds = value.trim().parse().ok()?;
+    (keys::canonical(key) == "delay").then_some(Duration::from_secs(seconds))
+}
+
 impl FenceAgent {
     /// Merges the operator's parameters, resolving aliases. The victim's map line overrides the `*` line,
     /// which overrides the command line.
@@ -133,6 +139,29 @@ impl FenceAgent {
             return None;
         }
         Some(Target::of(pairs.iter().filter(|(key, _)| counts(key))))
+    }
+
+    /// How long to wait before the agent starts. A script gives `delay` its own meaning.
+    pub(super) fn delay(&self, pairs: &Pairs) -> Duration {
+        match pairs.iter().find_map(delay_of) {
+            Some(delay) if self.input == Input::Lines && self.reads("delay") => delay,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// Whether each call to the device repeats the login, so that it takes as long as a whole status query.
+    pub(in crate::fence) fn logs_in_per_call(&self) -> bool {
+        self.metadata()
+            .is_some_and(|metadata| !metadata.lacks("ipmitool_path"))
+    }
+
+    /// How long a fence takes, if its calls to the device take this long together.
+    pub(in crate::fence) fn fence_time(&self, pairs: &Pairs, calls: Duration) -> Duration {
+        let default = || self.metadata()?.default_of("power_wait");
+        let power_wait = keys::value(pairs, "power_wait").or_else(default);
+        let seconds = power_wait.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let pauses = self.delay(pairs).saturating_add(Duration::from_secs(seconds));
+        calls + pauses.min(Duration::from_secs(SECONDS_MAX))
     }
 
     /// How long the agent may take to power off a victim, if its metadata allows an estimate.
