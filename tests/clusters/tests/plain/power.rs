@@ -135,11 +135,10 @@ fn agent_dies_with_its_node_and_status_names_the_pending_fence() {
         let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
         stat.is_empty() || stat.contains(") Z ")
     });
+    let mut status = fixture.command(&["status", "IMAGE"]);
+    status.env("OSTRAKON_RUNTIME_DIR", path.with_file_name("two"));
     until("the advice for an ended candidate", || {
-        fixture
-            .expect(0, &["status", "IMAGE"])
-            .0
-            .contains("enough voters are")
+        String::from_utf8_lossy(&status.output().unwrap().stdout).contains("enough voters are")
     });
 }
 

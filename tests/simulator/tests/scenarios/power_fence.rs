@@ -196,7 +196,7 @@ fn leader_that_resumes_while_agent_runs_costs_no_fence_timeout() {
             world.server() == Some(1)
         });
         assert_eq!(
-            world.count_events(1, |event| matches!(event, Event::GaveUp { .. })),
+            world.count_events(1, |event| matches!(event, Event::FenceFailed { .. })),
             0
         );
     });

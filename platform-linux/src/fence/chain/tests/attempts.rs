@@ -101,10 +101,10 @@ fn new_mount_forgets_noted_failure() {
         runtime, volume, own, ..
     } = &rack.means;
     let _lock = runtime.lock(*volume, own.ballot.rid).unwrap();
-    let report = report_under(&mut rack.request(), FenceStatus::Needed);
-    assert!(runtime.unfenced(*volume, report.victim).is_some());
+    runtime.note_unfenced(*volume, own.ballot, Some("no route".to_owned()));
+    assert!(runtime.unfenced(*volume, own.ballot).is_some());
     Fencer::of_node(rack.means.clone(), Arc::new(|| {}));
-    assert_eq!(runtime.unfenced(*volume, report.victim), None);
+    assert_eq!(runtime.unfenced(*volume, own.ballot), None);
 }
 
 #[test]
