@@ -331,10 +331,9 @@ impl Health<'_> {
 fn failover_advice(failover: PendingFailover) -> String {
     match failover {
         PendingFailover::FenceFails(victim, _) => format!(
-            "repair the cause of the fence failure above; this host keeps retrying. Or make sure that the host \
-             at {} is powered off, and run `ostrakon fence NAME {} --confirmed` on this host. A false \
-             confirmation can cause split brain",
-            victim.addr, victim.ballot
+            "repair the cause of the fence failure above; this host keeps retrying. Or power off the host at \
+             {}, and confirm that with the command above",
+            victim.addr
         ),
         PendingFailover::Elected(candidate) => format!(
             "the host at {} was elected, and must fence its predecessors before it serves. First it may wait \

@@ -10,7 +10,7 @@ use crate::offline::Region;
 use crate::placement::roster::NoReplyReason;
 use crate::placement::{Activity, Blocker, ClusterView, LeaderReply, Subject};
 use crate::runtime::{Found, RuntimeDir};
-use crate::untrusted::printable;
+use crate::untrusted::{printable, shell_word};
 use crate::{clock, entropy};
 
 /// A failover that waits for a fence.
@@ -95,12 +95,16 @@ impl Health<'_> {
     /// Explains an unresponsive or missing leader.
     fn why_no_answer(&self) -> String {
         match (self.pending_failover(), &self.leader) {
-            (Some(PendingFailover::FenceFails(victim, why)), _) => {
-                format!(
-                    "blocked, because this host cannot fence the leader at {}: {why}",
-                    victim.addr
-                )
-            }
+            // A monitor may show only the summary, so it has the command.
+            (Some(PendingFailover::FenceFails(victim, why)), _) => format!(
+                "blocked, because this host cannot fence the leader at {}: {why}. Fix the fencing \
+                 configuration. Or make sure that the leader's host is powered off, and run \
+                 `ostrakon fence {} {} --confirmed` on this host. A false confirmation can cause split \
+                 brain",
+                victim.addr,
+                shell_word(self.name),
+                victim.ballot
+            ),
             (Some(PendingFailover::Elected(_)), LeaderStatus::Unresponsive(addr)) => {
                 format!("the leader at {addr} does not respond, and a failover has begun but not finished")
             }
