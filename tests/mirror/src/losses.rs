@@ -127,7 +127,9 @@ impl World {
             }
             (Some(pair), Some((_, incoming))) if label.head.standing == Standing::Paired => {
                 let mut next = self.losses.pairings.get(&pair).cloned().unwrap_or_default();
-                next.writes.extend(incoming);
+                // A write that a crash aborted can remain on the source's disk, although it does not count
+                // among its writes. If the source's promotion gave it up, its copy needs no export either.
+                next.writes.extend(incoming.difference(&next.abandoned));
                 let is_abandoned = |write: &LogWrite| {
                     next.chosen_at >= contents.chosen_at
                         && next.abandoned.contains(write)
