@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ostrakon_core::store::SeatNumber;
-use ostrakon_mirror::blocks::{Card, CopyLabel, Label, WitnessView};
+use ostrakon_mirror::blocks::{CopyLabel, Label, WitnessView};
 use ostrakon_mirror::rules::{Standing, WitnessId};
 
 use super::Options;
@@ -129,6 +129,10 @@ pub(crate) fn leaderless_advice(volume: &Volume, replica: Option<&Path>) -> Opti
             split_brain::choices(volume.device().path(), &view, &local)
         ),
         (Label::Witness(_), _) => match local[..] {
+            // The pair is not new, although its witness is.
+            [LocalReplica { label, .. }] if label.head.epoch > 0 && shows_no_rank(&view) => {
+                by_replica(&label)
+            }
             // The witness has the last address of each seat, which is wrong if the disks were swapped.
             [
                 LocalReplica {
@@ -188,8 +192,12 @@ fn seat_with(wanted: Standing, view: &WitnessView) -> Option<(SeatNumber, IpAddr
     Some((seat, view.card(seat)?.addr.ip()))
 }
 
+fn shows_no_rank(view: &WitnessView) -> bool {
+    let mut cards = view.cards.iter().flatten();
+    cards.all(|card| card.newest == Default::default())
+}
+
 fn by_witness(view: &WitnessView) -> String {
-    let cards: &[Option<Card>; 2] = &view.cards;
     if let Some((seat, ip)) = seat_with(Standing::Alone, view) {
         // A promotion on a new witness leaves no address.
         let at = if ip.is_unspecified() {
@@ -203,11 +211,7 @@ fn by_witness(view: &WitnessView) -> String {
         )
     } else if seat_with(Standing::Paired, view).is_some() {
         "Start the voters of both hosts, and read their logs".to_owned()
-    } else if cards
-        .iter()
-        .flatten()
-        .all(|card| card.newest == Default::default())
-    {
+    } else if shows_no_rank(view) {
         "Start the voter on the host where the first replica was created".to_owned()
     } else {
         format!(
