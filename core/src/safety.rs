@@ -97,6 +97,8 @@ rules! {
     StopWithinRight = "lease-stop-within-right",
     /// R12: elections continue when the region lists more ballots than the merged log can hold.
     OverflowRecovery = "r12-overflow-recovery" if feature = "rules-off",
+    /// A durable application's fenced client keeps what it holds until it can no longer write.
+    ClientQuarantine = "client-quarantine" if feature = "rules-off",
 }
 
 /// Whether R12 holds. Only test builds name that rule, because the released [`Rule`] cannot grow.
@@ -104,6 +106,16 @@ rules! {
 pub(crate) fn recovers_from_overflow() -> bool {
     #[cfg(feature = "rules-off")]
     return holds(Rule::OverflowRecovery);
+    #[cfg(not(feature = "rules-off"))]
+    true
+}
+
+/// Whether lost clients are quarantined. As for R12, only test builds name that rule.
+#[cfg(feature = "store")]
+#[inline(always)]
+pub(crate) fn quarantines_clients() -> bool {
+    #[cfg(feature = "rules-off")]
+    return holds(Rule::ClientQuarantine);
     #[cfg(not(feature = "rules-off"))]
     true
 }

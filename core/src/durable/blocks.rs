@@ -39,7 +39,7 @@ pub(super) struct Commit {
     /// The bytes of the whole image.
     pub(super) length: U32,
     pub(super) sequence: U64,
-    /// Tells a commit from an interrupted one with the same sequence number.
+    /// Tells a commit from an interrupted one with the same sequence number. 0 marks an import.
     pub(super) term: U64,
 }
 
@@ -58,8 +58,10 @@ struct Header {
 
 pub(super) enum Content<'a> {
     Intact(RawLabel, Commit, &'a [u8]),
-    /// Erased, or left by an earlier volume on this device.
+    /// Erased, or left by an earlier volume's store on this device.
     Blank,
+    /// An application's block from another volume.
+    OtherVolume,
     /// A block of this volume's store.
     Store,
     NewerFormat,
@@ -70,6 +72,11 @@ pub(super) enum Content<'a> {
 
 pub(super) const fn position(copy: usize, index: usize) -> u64 {
     ((index / STRIPE_BLOCKS * 2 + copy) * STRIPE_BLOCKS + index % STRIPE_BLOCKS) as u64
+}
+
+/// The blocks up to the end of the second copy of such an image.
+pub(super) const fn area_blocks(image_bytes: usize) -> u64 {
+    position(1, image_bytes.div_ceil(PAYLOAD_BYTES)) + 1
 }
 
 pub(super) fn encode(
@@ -110,7 +117,7 @@ pub(super) fn decode(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Chec
     } else if header.crc.get() != checksum(&block[size_of::<U32>()..]) || header.block.get() != at.0 {
         Content::Corrupt
     } else if header.volume != volume.0 {
-        Content::Blank
+        Content::OtherVolume
     } else if header.format.get() != FORMAT || header.reserved != [0; 6] {
         Content::NewerFormat
     } else {
@@ -126,10 +133,15 @@ pub fn read_label(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Checksu
     }
 }
 
+/// Whether this is an intact block of an application on another volume.
+pub fn is_of_other_volume(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Checksum) -> bool {
+    matches!(decode(block, at, volume, checksum), Content::OtherVolume)
+}
+
 /// Whether a block may hold data that is neither a store's nor left by an earlier volume.
 pub fn holds_data(block: &[u8], at: BlockNo, volume: VolumeId, checksum: Checksum) -> bool {
     !matches!(
         decode(block, at, volume, checksum),
-        Content::Blank | Content::Store
+        Content::Blank | Content::OtherVolume | Content::Store
     )
 }

@@ -1,12 +1,15 @@
 //! The client's end: keeps one request, and resends it on each new connection until it has the response.
 
 use core::cell::RefCell;
+use core::net::IpAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::error::decode_result;
-use super::wire::{self, MARKER, RequestHead, ResponseHead};
+use super::fenced::Entry;
+use super::wire::{self, MARKER, RequestHead, ResponseHead, TABLE_MARKER};
 use super::{Error, MESSAGE_BYTES_MAX, Problem, Spec};
+use crate::format::ids::{BootId, HostId, Rid};
 use crate::server::stream::{BadFrame, Caller, FrameBuffer};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +29,7 @@ pub struct Client {
     state: CallState,
     sequence: u64,
     has_session: bool,
+    marker: [u8; 2],
     problem: Option<Problem>,
     /// The request, and later its response.
     message: heapless::Vec<u8, MESSAGE_BYTES_MAX>,
@@ -39,6 +43,7 @@ impl Client {
             state: CallState::Idle,
             sequence: 0,
             has_session: false,
+            marker: MARKER,
             problem: None,
             message: heapless::Vec::new(),
         }
@@ -50,11 +55,46 @@ impl Client {
     /// # Errors
     /// [`Error::RequestTooLarge`], or [`Error::Busy`] until the previous response was taken.
     pub fn send(&mut self, request: &[u8]) -> Result<(), Error> {
+        self.queue(MARKER, request)
+    }
+
+    /// Queues the first request of a [fenced client](Spec::with_fenced_clients). `address` tells the leader
+    /// which host to fence. With a `host` and `boot` that are not zero, the clients of this host's earlier
+    /// boots need no fence. The response is empty.
+    ///
+    /// # Errors
+    /// [`Error::Busy`], or [`Error::WrongApplication`] if the `Spec` has no fenced clients.
+    pub fn register(&mut self, address: IpAddr, host: HostId, boot: BootId) -> Result<(), Error> {
+        self.queue(TABLE_MARKER, Entry::registration(address, host, boot).as_bytes())
+    }
+
+    /// Queues a fenced client's promise that its writes have ended. The leader then frees what it holds. An
+    /// evicted client makes the promise from a new mount, and passes its `former` ID.
+    ///
+    /// # Errors
+    /// As for [`register`](Self::register).
+    pub fn release(&mut self, former: Option<Rid>) -> Result<(), Error> {
+        self.queue(TABLE_MARKER, Entry::release(former).as_bytes())
+    }
+
+    /// Queues the confirmation that another client issues no more writes. The leader waits for its last one,
+    /// and then frees what it holds.
+    ///
+    /// # Errors
+    /// As for [`register`](Self::register).
+    pub fn confirm_fence(&mut self, client: Rid) -> Result<(), Error> {
+        self.queue(TABLE_MARKER, Entry::confirmation(client).as_bytes())
+    }
+
+    fn queue(&mut self, marker: [u8; 2], request: &[u8]) -> Result<(), Error> {
         if self.state != CallState::Idle {
             return Err(Error::Busy);
-        } else if request.len() > self.spec.message_bytes {
+        } else if marker == MARKER && request.len() > self.spec.message_bytes {
             return Err(Error::RequestTooLarge);
+        } else if marker == TABLE_MARKER && !self.spec.label.is_fenced() {
+            return Err(Error::WrongApplication);
         }
+        self.marker = marker;
         self.keep(request);
         (self.state, self.sequence) = (CallState::Unsent, self.sequence + 1);
         Ok(())
@@ -98,7 +138,7 @@ impl Caller for Client {
         (self.state == CallState::Unsent).then(|| {
             self.state = CallState::Sent;
             let head = RequestHead {
-                marker: MARKER,
+                marker: self.marker,
                 has_session: self.has_session.into(),
                 sequence: self.sequence.into(),
                 label: self.spec.label,

@@ -23,6 +23,12 @@ pub enum Error {
     Evicted,
     /// The leader cannot serve. A former leader may have applied the request.
     Unavailable(Problem),
+    /// The application has fenced clients, and this one has not registered.
+    NotRegistered,
+    /// The leader has refused the registration, because it could not fence this client's host.
+    NotFenceable,
+    /// The leader has refused the registration, because its table of fenced clients is full.
+    TooManyFencedClients,
 }
 
 /// Why a leader cannot serve. It then writes nothing to the application's area.
@@ -32,7 +38,7 @@ pub enum Error {
 pub enum Problem {
     /// Neither copy of the state is intact.
     Corrupt,
-    /// The area holds a store or unknown data.
+    /// The area holds a store, another volume's state, or unknown data.
     Occupied,
     /// The volume has fewer than [`Spec::disk_blocks`](super::Spec::disk_blocks) reserved blocks.
     VolumeTooSmall,
@@ -42,6 +48,8 @@ pub enum Problem {
     LimitsTooSmall,
     /// This leader has less than [`Spec::memory_bytes`](super::Spec::memory_bytes).
     MemoryTooSmall,
+    /// The leader has not admitted this client, because the volume's client table is full.
+    ClientTableFull,
 }
 
 impl Problem {
@@ -60,7 +68,7 @@ impl Problem {
 }
 
 /// Each result's number is its index.
-const RESULTS: [Result<(), Error>; 13] = [
+const RESULTS: [Result<(), Error>; 17] = [
     Ok(()),
     Err(Error::RequestTooLarge),
     Err(Error::ResponseTooLarge),
@@ -74,6 +82,10 @@ const RESULTS: [Result<(), Error>; 13] = [
     Err(Error::Unavailable(Problem::OtherApplication)),
     Err(Error::Unavailable(Problem::LimitsTooSmall)),
     Err(Error::Unavailable(Problem::MemoryTooSmall)),
+    Err(Error::NotRegistered),
+    Err(Error::NotFenceable),
+    Err(Error::TooManyFencedClients),
+    Err(Error::Unavailable(Problem::ClientTableFull)),
 ];
 
 /// Added to an application's own code.
@@ -84,9 +96,7 @@ impl Error {
     pub(super) const fn restricted_to_application(self) -> Self {
         match self {
             Self::Rejected(_) | Self::RequestTooLarge | Self::ResponseTooLarge | Self::StateTooLarge => self,
-            Self::Busy | Self::WrongApplication | Self::Evicted | Self::Unavailable(_) => {
-                Self::Rejected(u16::MAX)
-            }
+            _ => Self::Rejected(u16::MAX),
         }
     }
 
@@ -126,6 +136,13 @@ impl fmt::Display for Error {
                 "the volume belongs to another application or version: check the device"
             }
             Self::Evicted => "this client was evicted and lost its resources",
+            Self::NotRegistered => "the application has fenced clients: register before the first request",
+            Self::NotFenceable => {
+                "the leader could not fence this host: list its address as a client in each voter's fence map"
+            }
+            Self::TooManyFencedClients => {
+                "the table of fenced clients is full: confirm the fences of lost clients, or raise that limit"
+            }
         })
     }
 }
@@ -137,7 +154,7 @@ impl fmt::Display for Problem {
                 "both copies of the application's state are corrupt: repair the disk, or restore the volume"
             }
             Self::Occupied => {
-                "the application's area holds a store or unknown data: use a volume on a blank device"
+                "the application's area holds a store, another volume's state or unknown data: use a blank device"
             }
             Self::VolumeTooSmall => {
                 "the volume is too small for the application: grow it, or use a new one for fewer clients"
@@ -150,6 +167,9 @@ impl fmt::Display for Problem {
             }
             Self::MemoryTooSmall => {
                 "the leader has too little memory: give it memory_bytes for the volume's clients"
+            }
+            Self::ClientTableFull => {
+                "the client table is full: stop a client, or use a new volume for more clients"
             }
         })
     }

@@ -28,26 +28,37 @@
 //! service.caller.send(b"hello").unwrap();
 //! ```
 
+mod batch;
 mod blocks;
 mod buffer;
 mod client;
+mod deadlines;
 mod error;
+mod fenced;
 mod image;
 mod server;
+mod shared;
 mod slots;
 mod spec;
 mod storage;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 #[doc(hidden)]
-pub use blocks::{FIRST_WRITE, LABEL_BLOCKS, holds_data, read_label};
+pub use blocks::{FIRST_WRITE, LABEL_BLOCKS, holds_data, is_of_other_volume, read_label};
 pub use buffer::Buffer;
 pub use client::Client;
 pub use error::{Error, Problem};
-pub use server::Server;
-pub use spec::{Label, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, STATE_BYTES_MAX, Spec};
+pub use fenced::{FenceStage, FencedClient};
+pub use server::{Server, Usage};
+pub use spec::{
+    FENCED_CLIENTS_MAX, FENCED_NAME_BYTES_MAX, Label, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, STATE_BYTES_MAX,
+    Spec,
+};
+#[doc(hidden)]
+pub use stored::Stored;
 
 use crate::format::ids::Rid;
 
@@ -85,7 +96,8 @@ pub trait Application {
     ) -> Result<(), Error>;
 
     /// Frees what a client held. Called for each client that has made a request, after it has left or was
-    /// evicted. Eviction does not fence: the client may still run, and believe that it holds a lock.
+    /// evicted. Eviction does not fence: the client may still run, and believe that it holds a lock. With
+    /// [`Spec::with_fenced_clients`], this is called only once the client can no longer write.
     ///
     /// If the state overflows, nothing changes, and the leader stops serving with
     /// [`Problem::LimitsTooSmall`]. So let `apply` reserve the space that this needs.
@@ -93,6 +105,25 @@ pub trait Application {
 
     /// Reports that this leader cannot serve.
     fn unavailable(&self, _problem: Problem) {}
+
+    /// Converts the state of an earlier version of this application. One commit stores the result under
+    /// this build's version. A standby also tries this on a copy, to learn whether it could serve.
+    ///
+    /// # Errors
+    /// If this build cannot convert that version, as by default. The state is then unchanged, and this
+    /// voter hands over.
+    fn upgrade(&self, _state: &mut Buffer<'_>, _from_version: u32) -> Result<(), Error> {
+        Err(Error::WrongApplication)
+    }
+
+    /// The state was imported from a backup, so it lacks everything that was acknowledged later. Advance
+    /// IDs and tokens here. This follows any [`upgrade`](Self::upgrade), and precedes the first request.
+    fn restored(&self, _state: &mut Buffer<'_>) {}
+
+    /// Whether this client may register as a fenced client. Return false if its host could not be fenced.
+    fn admits(&self, _client: &FencedClient) -> bool {
+        true
+    }
 }
 
 impl<A: Application + ?Sized> Application for &A {
@@ -109,5 +140,14 @@ impl<A: Application + ?Sized> Application for &A {
     }
     fn unavailable(&self, problem: Problem) {
         A::unavailable(self, problem);
+    }
+    fn upgrade(&self, state: &mut Buffer<'_>, from_version: u32) -> Result<(), Error> {
+        A::upgrade(self, state, from_version)
+    }
+    fn restored(&self, state: &mut Buffer<'_>) {
+        A::restored(self, state);
+    }
+    fn admits(&self, client: &FencedClient) -> bool {
+        A::admits(self, client)
     }
 }

@@ -1,179 +1,206 @@
-//! The leader's end. Whenever no commit is running, it reclaims departed clients, applies the queued
-//! requests to the image, and commits that batch.
+//! The leader's end. Whenever no commit is running, it handles departed clients, applies the queued
+//! requests to the image, and commits that batch. Each poll calls the application at most once, so that the
+//! event loop sends its heartbeats in between.
 
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::image::{Image, Session, SessionHead};
-use super::slots::{HEAD_BYTES, Slot, SlotState, Slots};
-use super::storage::Storage;
-use super::wire::{self, MARKER, RequestHead, ResponseHead};
-use super::{Application, Buffer, Error, Problem, Request, Spec};
+use super::batch::Batch;
+use super::deadlines::Deadlines;
+use super::fenced::{DRAINED, Entry};
+use super::image::{Image, View};
+use super::slots::{Slot, SlotState, Slots};
+use super::storage::{Origin, Storage};
+use super::wire::{self, MARKER, RequestHead, ResponseHead, TABLE_MARKER};
+use super::{Application, Error, FenceStage, FencedClient, Problem, Spec, Stored};
 use crate::format::ids::Rid;
 use crate::platform::disk::DiskOutcome;
+use crate::platform::fence::FenceOutcome;
 use crate::platform::time::{Duration, Instant};
-use crate::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use crate::server::stream::{
+    Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
+};
 
-/// The most requests and reclaims in one commit. It bounds the time of an event loop iteration.
-const BATCH_MAX: usize = 128;
+/// The most requests and reclaims in one commit. It bounds the time for which a response waits.
+const BATCH_MAX: u8 = 128;
 
 /// The pause before a corrupt or occupied area is read again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs an [`Application`] while its node leads. The volume needs fencing, and must have no store.
+///
+/// `&RefCell<Server>` is a [`Backend`] too, for a loop that borrows the whole mount while it runs.
 #[derive(Clone, Debug)]
 pub struct Server<A, M> {
     spec: Spec,
     application: A,
     problem: Option<Problem>,
+    /// Why this standby could not serve the stored state.
+    standby_problem: Option<Problem>,
     /// `None` unless this node leads.
     storage: Option<Storage>,
     image_length: usize,
     slots_used: usize,
+    changes: u8,
     cursors: Cursors,
+    deadlines: Deadlines,
     memory: M,
+}
+
+/// How full the state is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Usage {
+    /// Its size.
+    pub used_bytes: usize,
+    /// Its limit in this leader's [`Spec`].
+    pub used_bytes_max: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Cursors {
     /// Every session belongs to a mounted client.
     is_reclaimed: bool,
+    /// There may be a task, so the next poll is due at once.
+    has_work: bool,
+    /// The leader stops, and only commits the departures that it has seen.
+    is_finishing: bool,
+    /// The platform has fenced this client, and knows whether its last write has landed.
+    confirmed: Option<Rid>,
+    is_drained: bool,
     /// The slot with which the next batch begins, so that no client starves.
     next_request: usize,
     next_response: usize,
 }
 
+/// One change of the image, in the order of priority. Departures precede requests, because they free sessions.
+enum Task {
+    /// This slot remembers a departure.
+    Departure(usize),
+    /// This client has a session, and is not mounted.
+    Missing(Rid),
+    Confirmation(Rid),
+    /// This fenced client's last write has landed.
+    Drained(Rid),
+    Request(usize),
+}
+
 /// Separate borrows of a leading server's fields and memory.
 struct Parts<'a> {
-    spec: &'a Spec,
     storage: &'a mut Storage,
     cursors: &'a mut Cursors,
     slots: Slots<'a>,
     batch: Batch<'a>,
 }
 
-/// Changes the image. The application works on a copy of the state, so that a failure changes nothing.
-struct Batch<'a> {
-    application: &'a dyn Application,
-    image: Image<'a>,
-    state: &'a mut [u8],
-    response: &'a mut [u8],
-    changes: usize,
-}
-
-fn copy_state<'a>(image: &Image<'_>, memory: &'a mut [u8]) -> Buffer<'a> {
-    let mut state = Buffer::new(memory, Error::StateTooLarge);
-    // A validated image fits.
-    let _ = state.extend(image.state());
-    state
-}
-
-impl Batch<'_> {
-    /// A departed client, if there is any. The sessions are compared with the client table,
-    /// which also finds those that left under an earlier leader.
-    fn find_departed(&self, is_mounted: IsMounted<'_>) -> Option<(Rid, Session)> {
-        self.image.sessions().find_map(|session| {
-            Some((
-                Rid::new(session.head.client.get()).filter(|&client| !is_mounted(client))?,
-                session,
-            ))
-        })
-    }
-
-    fn reclaim(&mut self, client: Rid, session: Session) -> Result<(), Problem> {
-        let mut state: Buffer<'_> = copy_state(&self.image, self.state);
-        self.application.reclaim(&mut state, client);
-        state.result.map_err(|_| Problem::LimitsTooSmall)?;
-        self.image.remove_session(session);
-        self.image.set_state(&state);
-        self.changes += 1;
-        Ok(())
-    }
-
-    fn execute(&mut self, client: Rid, slot: &mut Slot) {
-        let session = self
-            .image
-            .sessions()
-            .find(|session| session.head.client == slot.client);
-        match &session {
-            Some(last) if last.head.sequence > slot.sequence => slot.state = SlotState::IDLE,
-            Some(last) if last.head.sequence == slot.sequence => {
-                slot.set(
-                    SlotState::READY,
-                    last.head.result.get(),
-                    self.image.response(last),
-                );
-            }
-            // A damaged client table readmits even a client that was reclaimed.
-            None if slot.has_session != 0 => slot.set(SlotState::READY, Error::Evicted.number(), &[]),
-            _ if slot.result.get() != 0 => slot.state = SlotState::READY,
-            _ => self.apply(client, slot, session),
-        }
-    }
-
-    fn apply(&mut self, client: Rid, slot: &mut Slot, session: Option<Session>) {
-        let mut state: Buffer<'_> = copy_state(&self.image, self.state);
-        let mut response: Buffer<'_> = Buffer::new(self.response, Error::ResponseTooLarge);
-        let result = self
-            .application
-            .apply(&mut state, &Request::new(client, slot.message()), &mut response);
-        let result = state
-            .result
-            .and(response.result)
-            .and(result)
-            .map_err(Error::restricted_to_application);
-        match result {
-            Ok(()) => slot.set(SlotState::COMMITTING, 0, &response),
-            Err(error) => slot.set(SlotState::COMMITTING, error.number(), &[]),
-        }
-        // Reads and errors are committed too. That proves that this leader is not fenced, so they are current.
-        let head = SessionHead {
-            client: slot.client,
-            sequence: slot.sequence,
-            result: slot.result,
-            length: (slot.message().len() as u16).into(),
-        };
-        self.image.set_session(session, head, slot.message());
-        if result.is_ok() {
-            self.image.set_state(&state);
-        }
-        self.changes += 1;
-    }
-}
-
 impl Parts<'_> {
-    /// Reclaims come first, so that there are never more sessions than clients.
-    fn run_batch(&mut self, is_mounted: IsMounted<'_>) -> Result<(), Problem> {
-        while !self.cursors.is_reclaimed && self.batch.changes < BATCH_MAX {
-            match self.batch.find_departed(is_mounted) {
-                Some((client, session)) => self.batch.reclaim(client, session)?,
+    fn next_task(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Option<Task> {
+        for state in [SlotState::LEFT, SlotState::EVICTED] {
+            if let Some((index, _)) = self.slots.in_state(state).next() {
+                return Some(Task::Departure(index));
+            }
+        }
+        let view = self.batch.image.view();
+        let deadlines = &mut *self.batch.deadlines;
+        if deadlines.end_hold(now) {
+            self.cursors.is_reclaimed = false;
+        }
+        // This also finds the clients that left under an earlier leader.
+        if let (Some(is_mounted), false) = (is_mounted, self.cursors.is_reclaimed || deadlines.is_holding()) {
+            let mut clients = view.sessions().filter_map(|it| Rid::new(it.head.client.get()));
+            match clients.find(|&client| !is_mounted(client)) {
+                Some(client) => return Some(Task::Missing(client)),
                 None => self.cursors.is_reclaimed = true,
             }
         }
-        for from in [self.cursors.next_request, 0] {
-            for (index, slot) in self
-                .slots
-                .in_state(SlotState::QUEUED)
-                .filter(|&(index, _)| index >= from)
-            {
-                if self.batch.changes == BATCH_MAX {
-                    break;
-                }
-                match Rid::new(slot.client.get()).filter(|&client| is_mounted(client)) {
-                    Some(client) => self.batch.execute(client, slot),
-                    None => slot.state = SlotState::IDLE,
-                }
-                self.cursors.next_request = index + 1;
+        if let Some(client) = self.cursors.confirmed {
+            return Some(Task::Confirmation(client));
+        }
+        if now >= deadlines.drained_at {
+            match view.fenced_clients().find(|it| it.stage == FenceStage::Confirmed) {
+                Some(client) => return Some(Task::Drained(client.rid)),
+                None => deadlines.drained_at = Instant::NEVER,
             }
         }
-        if self.batch.changes > 0 {
+        is_mounted?;
+        // Missing clients keep their sessions during a hold, so a new client may have to wait for its end.
+        let is_full = deadlines.is_holding() && view.sessions().count() >= self.storage.site.clients as usize;
+        [self.cursors.next_request, 0].into_iter().find_map(|from| {
+            let (index, _) = self.slots.in_state(SlotState::QUEUED).find(|(index, slot)| {
+                *index >= from && (!is_full || view.session(slot.client.get()).is_some())
+            })?;
+            Some(Task::Request(index))
+        })
+    }
+
+    fn run_task(
+        &mut self,
+        now: Instant,
+        task: Task,
+        is_mounted: Option<IsMounted<'_>>,
+    ) -> Result<(), Problem> {
+        let index = match task {
+            Task::Missing(client) => return self.batch.depart(now, client),
+            Task::Drained(client) => return self.batch.reclaim(client),
+            Task::Confirmation(client) => {
+                self.cursors.confirmed = None;
+                return self.batch.confirm(now, client, self.cursors.is_drained);
+            }
+            Task::Departure(index) | Task::Request(index) => index,
+        };
+        let Some(slot) = self.slots.get(index) else {
+            return Ok(());
+        };
+        let state = core::mem::replace(&mut slot.state, SlotState::IDLE);
+        let Some(client) = Rid::new(slot.client.get()) else {
+            return Ok(());
+        };
+        let view = self.batch.image.view();
+        if state == SlotState::QUEUED {
+            self.cursors.next_request = index + 1;
+            if is_mounted.is_some_and(|is_mounted| is_mounted(client)) {
+                slot.state = state;
+                self.batch.execute(now, client, slot)?;
+            }
+        } else if view.session(client.value()).is_some() {
+            if state == SlotState::LEFT && view.entry(client).is_some() {
+                // It has made no promise. As after a crash, its host has the recovery time to restart it.
+                self.batch.deadlines.hold(now);
+            } else {
+                self.batch.depart(now, client)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one task, and commits the batch if it was the last. No commit may be running.
+    fn advance(&mut self, now: Instant, is_mounted: Option<IsMounted<'_>>) -> Result<(), Problem> {
+        self.release_responses();
+        self.cursors.has_work = false;
+        if let Some(task) = self.next_task(now, is_mounted) {
+            self.run_task(now, task, is_mounted)?;
+            self.cursors.has_work = self.next_task(now, is_mounted).is_some();
+            self.release_responses();
+        }
+        if *self.batch.changes >= BATCH_MAX || *self.batch.changes > 0 && !self.cursors.has_work {
+            *self.batch.changes = 0;
             self.storage.begin_commit(&self.batch.image);
         }
         Ok(())
     }
 
-    fn refuse_queued(&mut self, problem: Problem) {
-        for (_, slot) in self.slots.in_state(SlotState::QUEUED) {
-            slot.set(SlotState::READY, Error::Unavailable(problem).number(), &[]);
+    fn release_responses(&mut self) {
+        if *self.batch.changes == 0 {
+            for (_, slot) in self.slots.in_state(SlotState::COMMITTING) {
+                slot.state = SlotState::READY;
+            }
+        }
+    }
+
+    fn refuse_requests(&mut self, problem: Problem) {
+        for state in [SlotState::QUEUED, SlotState::COMMITTING] {
+            for (_, slot) in self.slots.in_state(state) {
+                slot.set(SlotState::READY, Error::Unavailable(problem).number(), &[]);
+            }
         }
     }
 }
@@ -185,10 +212,13 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
             spec,
             application,
             problem: None,
+            standby_problem: None,
             storage: None,
             image_length: 0,
             slots_used: 0,
+            changes: 0,
             cursors: Cursors::default(),
+            deadlines: Deadlines::UNKNOWN,
             memory,
         }
     }
@@ -203,35 +233,114 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
         self.storage.as_ref().is_some_and(Storage::is_loaded)
     }
 
+    /// How full the state is. `None` unless this node [serves](Self::is_serving).
+    pub fn usage(&mut self) -> Option<Usage> {
+        let parts = self.parts().filter(|parts| parts.storage.is_loaded())?;
+        Some(Usage {
+            used_bytes: parts.batch.image.view().state().len(),
+            used_bytes_max: parts.batch.spec.state_bytes,
+        })
+    }
+
+    /// The lost clients that keep their resources until they are fenced. Fence those whose fence
+    /// [is due](FencedClient::is_fence_due), one at a time, and call [`confirm_fence`](Self::confirm_fence).
+    /// The list is empty unless this node serves. The next leader lists each unconfirmed client again.
+    pub fn quarantined(&mut self, now: Instant) -> impl Iterator<Item = FencedClient> {
+        let is_fence_due = self.deadlines.may_fence(now);
+        let confirmed = self.cursors.confirmed;
+        let length = if self.is_serving() { self.image_length } else { 0 };
+        let view = View {
+            bytes: &self.memory.as_mut()[..length],
+            has_table: self.spec.label.is_fenced(),
+        };
+        view.fenced_clients()
+            .filter(move |it| it.stage == FenceStage::Quarantined && Some(it.rid) != confirmed)
+            .map(move |it| FencedClient { is_fence_due, ..it })
+    }
+
+    /// Reports the outcome of a quarantined client's fence. Run a turn right afterwards. Unless the outcome is
+    /// `Drained`, the leader waits for the client's last write. `Failed`, or any other client, changes nothing.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] until a turn has applied the previous confirmation.
+    pub fn confirm_fence(&mut self, client: Rid, outcome: FenceOutcome) -> Result<(), Error> {
+        if outcome == FenceOutcome::Failed || !self.quarantined(Instant(0)).any(|it| it.rid == client) {
+            return Ok(());
+        } else if self.cursors.confirmed.is_some() {
+            return Err(Error::Busy);
+        }
+        self.cursors.confirmed = Some(client);
+        self.cursors.is_drained = outcome == FenceOutcome::Drained;
+        self.cursors.has_work = true;
+        Ok(())
+    }
+
+    /// Tries whether this standby could serve a state that its platform has read. If not, it is
+    /// [unfit](Backend::is_unfit) until the next call. A leader knows without this.
+    ///
+    /// # Errors
+    /// The problem that it would have as leader.
+    #[doc(hidden)]
+    pub fn try_state(&mut self, stored: &Stored<impl AsRef<[u8]>>, clients: u32) -> Result<(), Problem> {
+        if self.storage.is_some() {
+            return Ok(());
+        }
+        let origin = Origin::Copy {
+            label: stored.label().0,
+            is_imported: false,
+        };
+        let is_newer = self.spec.label().precedes(&stored.label());
+        let result = match self.split(clients) {
+            None => Err(Problem::MemoryTooSmall),
+            Some(_) if is_newer => Err(Problem::OtherApplication),
+            Some((mut batch, ..)) => match batch.image.memory.get_mut(..stored.image().len()) {
+                None => Err(Problem::LimitsTooSmall),
+                Some(memory) => {
+                    memory.copy_from_slice(stored.image());
+                    *batch.image.length = memory.len();
+                    batch.adopt(origin, clients)
+                }
+            },
+        };
+        self.standby_problem = result.err();
+        result
+    }
+
     fn report(&mut self, problem: Problem) {
         if self.problem.replace(problem) != Some(problem) {
             self.application.unavailable(problem);
         }
     }
 
-    fn parts(&mut self) -> Option<Parts<'_>> {
-        let storage = self.storage.as_mut()?;
+    fn split(&mut self, clients: u32) -> Option<(Batch<'_>, Slots<'_>, &mut Cursors, Option<&mut Storage>)> {
         let spec = &self.spec;
         let mut memory = self.memory.as_mut();
-        let batch: Batch<'_> = Batch {
+        let batch = Batch {
+            spec,
             application: &self.application,
             image: Image {
-                memory: memory.split_off_mut(..spec.image_bytes(storage.site.clients))?,
+                memory: memory.split_off_mut(..spec.image_bytes(clients))?,
                 length: &mut self.image_length,
+                has_table: spec.label.is_fenced(),
             },
             state: memory.split_off_mut(..spec.state_bytes)?,
             response: memory.split_off_mut(..spec.message_bytes)?,
-            changes: 0,
+            deadlines: &mut self.deadlines,
+            changes: &mut self.changes,
         };
-        let slots: Slots<'_> = Slots {
+        let slots = Slots {
             memory,
-            slot_bytes: HEAD_BYTES + spec.message_bytes,
+            slot_bytes: spec.slot_bytes(),
             used: &mut self.slots_used,
         };
+        Some((batch, slots, &mut self.cursors, self.storage.as_mut()))
+    }
+
+    fn parts(&mut self) -> Option<Parts<'_>> {
+        let (batch, slots, cursors, storage) = self.split(self.storage.as_ref()?.site.clients)?;
         Some(Parts {
-            spec,
-            storage,
-            cursors: &mut self.cursors,
+            storage: storage?,
+            cursors,
             slots,
             batch,
         })
@@ -241,6 +350,9 @@ impl<A: Application, M: AsMut<[u8]>> Server<A, M> {
 impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
     fn start(&mut self, site: &Site) {
         (self.problem, self.slots_used, self.cursors) = (None, 0, Cursors::default());
+        self.standby_problem = None;
+        self.changes = 0;
+        self.deadlines = Deadlines::UNKNOWN;
         if self.memory.as_mut().len() < self.spec.memory_bytes(site.clients) {
             return self.report(Problem::MemoryTooSmall);
         }
@@ -257,15 +369,23 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
     }
 
     fn accepts(&self, frame: &[u8]) -> bool {
-        frame.starts_with(&MARKER)
+        frame.starts_with(&MARKER) || frame.starts_with(&TABLE_MARKER)
     }
 
     fn is_unfit(&self) -> bool {
-        self.problem.is_some_and(Problem::makes_unfit)
+        self.problem
+            .or(self.standby_problem)
+            .is_some_and(Problem::makes_unfit)
     }
 
     fn is_required(&self) -> bool {
         true
+    }
+
+    /// The next leader would not know that a client has left cleanly, and would hold its resources.
+    fn finish(&mut self) -> bool {
+        self.cursors.is_finishing = true;
+        self.is_serving() && (self.cursors.has_work || !self.storage.as_ref().is_some_and(Storage::is_idle))
     }
 
     fn stop(&mut self) {
@@ -284,42 +404,59 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
         if parts.storage.fault.is_some() {
             return Phase::Failed(parts.storage.fault.clone());
         } else if let Some(problem) = problem {
-            parts.refuse_queued(problem);
+            parts.refuse_requests(problem);
         } else if parts.storage.is_idle() {
-            for (_, slot) in parts.slots.in_state(SlotState::COMMITTING) {
-                slot.state = SlotState::READY;
-            }
-            if let Some(is_mounted) = is_mounted
-                && let Err(problem) = parts.run_batch(is_mounted)
-            {
+            if let Err(problem) = parts.advance(now, is_mounted) {
                 *parts.storage = Storage::new(parts.storage.site, Instant::NEVER);
-                parts.refuse_queued(problem);
+                parts.refuse_requests(problem);
                 self.report(problem);
+            } else if parts.cursors.is_finishing && !parts.cursors.has_work && parts.storage.is_idle() {
+                return Phase::Off;
             }
         }
         Phase::Running
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        self.storage.as_ref()?.starts_at?.if_ever()
+        let storage = self.storage.as_ref()?;
+        if !storage.is_idle() {
+            storage.starts_at?.if_ever()
+        } else if self.cursors.has_work {
+            Some(Instant(0))
+        } else {
+            self.deadlines.hold_until.min(self.deadlines.drained_at).if_ever()
+        }
     }
 
     fn take(&mut self, seat: Seat, client: Rid, frame: &[u8]) -> Result<(), BadFrame> {
         let (head, body) = RequestHead::ref_from_prefix(frame).map_err(|_| BadFrame)?;
-        if head.has_session > 1 {
+        let spec = self.spec;
+        let mut flags = head.has_session;
+        let mut refusal = (head.label != spec.label).then_some(Error::WrongApplication);
+        if head.marker == TABLE_MARKER {
+            flags |= Slot::FOR_TABLE;
+            let stage = Entry::ref_from_bytes(body).map_err(|_| BadFrame)?.stage;
+            if !spec.label.is_fenced() {
+                refusal = Some(Error::WrongApplication);
+            } else if stage == FenceStage::Confirmed as u8 || stage == DRAINED {
+                // After an upgrade, the clients of the earlier version must still be able to leave.
+                refusal = (!head.label.has_same_name(&spec.label)).then_some(Error::WrongApplication);
+            } else if stage != FenceStage::Registered as u8 {
+                return Err(BadFrame);
+            }
+        } else if body.len() > spec.message_bytes {
+            refusal.get_or_insert(Error::RequestTooLarge);
+        }
+        if head.has_session > Slot::HAS_SESSION {
             return Err(BadFrame);
         }
         let mut parts = self.parts().ok_or(BadFrame)?;
-        let slot = parts.slots.get(seat.0 as usize).ok_or(BadFrame)?;
-        (slot.client, slot.sequence, slot.has_session) =
-            (client.value().into(), head.sequence, head.has_session);
+        let slot = parts.slots.claim(seat.0 as usize).ok_or(BadFrame)?;
+        (slot.client, slot.sequence, slot.flags) = (client.value().into(), head.sequence, flags);
         // A refusal is queued too: this leader may be the one at fault, or the request a duplicate.
-        if head.label != parts.spec.label {
-            slot.set(SlotState::QUEUED, Error::WrongApplication.number(), &[]);
-        } else if body.len() > parts.spec.message_bytes {
-            slot.set(SlotState::QUEUED, Error::RequestTooLarge.number(), &[]);
-        } else {
-            slot.set(SlotState::QUEUED, 0, body);
+        match refusal {
+            Some(error) => slot.set(SlotState::QUEUED, error.number(), &[]),
+            None => slot.set(SlotState::QUEUED, 0, body),
         }
         Ok(())
     }
@@ -327,6 +464,7 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
     fn end_stream(&mut self, seat: Seat) {
         if let Some(mut parts) = self.parts()
             && let Some(slot) = parts.slots.get(seat.0 as usize)
+            && !slot.state.is_departure()
         {
             slot.state = SlotState::IDLE;
         }
@@ -334,6 +472,27 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
 
     fn client_gone(&mut self) {
         self.cursors.is_reclaimed = false;
+    }
+
+    fn handle_membership(&mut self, change: Membership) {
+        let (state, client) = match change {
+            Membership::Started(now, timeouts) => {
+                self.deadlines = Deadlines::new(now, timeouts);
+                return;
+            }
+            Membership::VoterHeard(now) => return self.deadlines.note_voter(now),
+            Membership::EvictingEarly(now) => {
+                self.deadlines.evicts_early = true;
+                return self.deadlines.hold(now);
+            }
+            Membership::Evicted(_) if self.deadlines.evicts_early => return,
+            Membership::Evicted(client) => (SlotState::EVICTED, client),
+            Membership::Left(client) => (SlotState::LEFT, client),
+        };
+        if let Some(mut parts) = self.parts() {
+            parts.slots.remember_departure(state, client.value());
+            parts.cursors.has_work = true;
+        }
     }
 
     fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat> {
@@ -363,22 +522,32 @@ impl<A: Application, M: AsMut<[u8]>> Backend for Server<A, M> {
 
     fn poll_disk(&mut self, _: Instant, buffer: &mut [u8]) -> Option<Transfer> {
         let parts: Parts<'_> = self.parts()?;
-        parts.storage.poll_disk(parts.spec, &parts.batch.image, buffer)
+        parts
+            .storage
+            .poll_disk(parts.batch.spec, &parts.batch.image, buffer)
     }
 
     fn handle_disk(&mut self, now: Instant, _: u8, outcome: DiskOutcome<'_>) {
-        let Some(mut parts) = self.parts() else { return };
-        if let Err(problem) = parts
-            .storage
-            .handle_disk(parts.spec, &mut parts.batch.image, outcome)
-        {
-            let retry_at = if problem.is_local() {
-                Instant::NEVER
-            } else {
-                now + RETRY_INTERVAL
-            };
-            *parts.storage = Storage::new(parts.storage.site, retry_at);
-            self.report(problem);
-        }
+        let Some(Parts {
+            storage, mut batch, ..
+        }) = self.parts()
+        else {
+            return;
+        };
+        let result = match storage.handle_disk(batch.spec, &mut batch.image, outcome) {
+            Ok(None) => return,
+            Ok(Some(origin)) => batch.adopt(origin, storage.site.clients),
+            Err(problem) => Err(problem),
+        };
+        let Err(problem) = result else {
+            return storage.begin_commit(&batch.image);
+        };
+        let retry_at = if problem.is_local() {
+            Instant::NEVER
+        } else {
+            now + RETRY_INTERVAL
+        };
+        *storage = Storage::new(storage.site, retry_at);
+        self.report(problem);
     }
 }

@@ -1,4 +1,5 @@
-//! The server's volatile memory for each client: its current request, and later the response.
+//! The server's volatile memory for each client: its current request, and later the response. An unused
+//! slot may remember a departed client until the image can be changed.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -18,13 +19,21 @@ impl SlotState {
     pub(super) const COMMITTING: Self = Self(2);
     /// The response may be sent.
     pub(super) const READY: Self = Self(3);
+    /// `client` has unmounted. It need not have had this slot.
+    pub(super) const LEFT: Self = Self(4);
+    /// `client` was absent for its whole recovery time, or was fenced as a leader.
+    pub(super) const EVICTED: Self = Self(5);
+
+    pub(super) fn is_departure(self) -> bool {
+        self == Self::LEFT || self == Self::EVICTED
+    }
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct Slot {
     pub(super) state: SlotState,
-    pub(super) has_session: u8,
+    pub(super) flags: u8,
     length: U16,
     /// While queued: why the request must be refused, or 0.
     pub(super) result: U32,
@@ -34,6 +43,11 @@ pub(super) struct Slot {
 }
 
 impl Slot {
+    /// An earlier request of the client has succeeded.
+    pub(super) const HAS_SESSION: u8 = 1;
+    /// The request is an entry for the table of fenced clients.
+    pub(super) const FOR_TABLE: u8 = 2;
+
     pub(super) fn message(&self) -> &[u8] {
         &self.memory[..self.length.get().into()]
     }
@@ -60,6 +74,26 @@ impl Slots<'_> {
             *self.used = index + 1;
         }
         Slot::mut_from_bytes(&mut self.memory[end - self.slot_bytes..end]).ok()
+    }
+
+    /// Returns the slot for a new request, and moves a departure out of it.
+    pub(super) fn claim(&mut self, index: usize) -> Option<&mut Slot> {
+        let slot = self.get(index)?;
+        let state = core::mem::replace(&mut slot.state, SlotState::QUEUED);
+        if state.is_departure() {
+            let client = slot.client.get();
+            self.remember_departure(state, client);
+        }
+        self.get(index)
+    }
+
+    /// Does nothing if all slots are in use. The client is then reclaimed like one of an earlier leader.
+    pub(super) fn remember_departure(&mut self, state: SlotState, client: u64) {
+        let idle = self.in_state(SlotState::IDLE).next().map(|(index, _)| index);
+        if let Some(slot) = self.get(idle.unwrap_or(*self.used)) {
+            slot.state = state;
+            slot.client = client.into();
+        }
     }
 
     /// The slots in this state, with their indices.

@@ -4,10 +4,12 @@
 //!   losing either later loses nothing that was acknowledged.
 //! - A load ends with a commit, because it may have found an image that only one copy has.
 //! - The labels are written after the first commit. From then on, the area never counts as blank.
+//! - The newest intact copy decides the state's version, because an upgrade rewrites the labels last.
 
 use super::blocks::{self, Commit, Content, FIRST_WRITE, LABELS, PAYLOAD_BYTES, position};
 use super::image::Image;
-use super::{Problem, Spec};
+use super::spec::RawLabel;
+use super::{Label, Problem, Spec};
 use crate::bounds::BLOCK_BYTES;
 use crate::platform::disk::{DiskError, DiskOutcome};
 use crate::platform::event::Fault;
@@ -26,6 +28,8 @@ enum Step {
     Load {
         index: usize,
     },
+    /// The image awaits its first commit.
+    Loaded,
     /// There is no intact copy. Checks that the area is blank.
     Scan(u64),
     Write {
@@ -37,6 +41,17 @@ enum Step {
     },
     /// The image is durable.
     Idle,
+}
+
+/// Where a loaded image comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    BlankArea,
+    Copy {
+        label: RawLabel,
+        /// An import wrote it, and no leader has committed since.
+        is_imported: bool,
+    },
 }
 
 /// The disk state of one attempt to serve.
@@ -52,11 +67,15 @@ pub(super) struct Storage {
     has_label: [bool; LABELS.len()],
     /// Some block of this application was found.
     was_used: bool,
+    /// The owner block is another volume's, so this one was formatted over it, and may discard its state.
+    was_reformatted: bool,
+    /// The copies that have a later version than the loading application.
+    is_newer: [bool; 2],
     /// The copies that have not been tried yet.
     candidates: [Option<Commit>; 2],
     /// The copy that is loaded, and therefore written last.
-    source: usize,
-    commit: Commit,
+    pub(super) source: usize,
+    pub(super) commit: Commit,
 }
 
 impl Storage {
@@ -69,6 +88,8 @@ impl Storage {
             is_outstanding: false,
             has_label: [false; _],
             was_used: false,
+            was_reformatted: false,
+            is_newer: [false; 2],
             candidates: [None; 2],
             source: 0,
             commit: Commit::default(),
@@ -99,7 +120,7 @@ impl Storage {
         };
     }
 
-    const fn transfer(&self) -> Option<Transfer> {
+    pub(super) const fn transfer(&self) -> Option<Transfer> {
         let (action, first) = match self.step {
             Step::ReadLabel { copy } => (Action::Read, LABELS[copy]),
             Step::Probe { copy } => (Action::Read, position(copy, 1)),
@@ -107,7 +128,7 @@ impl Storage {
             Step::Scan(at) => (Action::Read, at),
             Step::Write { copy, index } => (Action::WriteDurably, position(copy, index)),
             Step::WriteLabel { copy } => (Action::WriteDurably, LABELS[copy]),
-            Step::Idle => return None,
+            Step::Loaded | Step::Idle => return None,
         };
         Some(Transfer {
             tag: 0,
@@ -134,7 +155,7 @@ impl Storage {
         let transfer = self.transfer()?;
         self.is_outstanding = true;
         let (commit, payload): (Commit, &[u8]) = match self.step {
-            Step::Write { index, .. } => (self.commit, &image.bytes()[self.span(index)]),
+            Step::Write { index, .. } => (self.commit, &image.view().bytes[self.span(index)]),
             Step::WriteLabel { .. } => (Commit::default(), &[]),
             _ => return Some(transfer),
         };
@@ -149,15 +170,16 @@ impl Storage {
         Some(transfer)
     }
 
-    /// An error ends this attempt.
+    /// Returns the image's origin when it is loaded. The caller must then begin a commit. An error ends this
+    /// attempt.
     pub(super) fn handle_disk(
         &mut self,
         spec: &Spec,
         image: &mut Image<'_>,
         outcome: DiskOutcome<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<Option<Origin>, Problem> {
         let (Some(transfer), true) = (self.transfer(), core::mem::take(&mut self.is_outstanding)) else {
-            return Ok(());
+            return Ok(None);
         };
         let first = Transfer::locate(self.site.first, transfer.first);
         let write = transfer.action != Action::Read;
@@ -165,10 +187,10 @@ impl Storage {
             (DiskOutcome::Done, true) => self.handle_write(image),
             (DiskOutcome::Read(block), false) => {
                 let content: Content<'_> = blocks::decode(block, first, self.site.volume, self.site.checksum);
-                self.handle_read(spec, image, &content)?;
+                return self.handle_read(Some(spec), image, &content);
             }
             (DiskOutcome::Failed(DiskError::Medium), false) => {
-                self.handle_read(spec, image, &Content::Corrupt)?;
+                return self.handle_read(Some(spec), image, &Content::Corrupt);
             }
             (DiskOutcome::Failed(error), _) => self.fault = Some(Fault::Disk { first, write, error }),
             _ => {
@@ -179,7 +201,7 @@ impl Storage {
                 });
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn handle_write(&mut self, image: &Image<'_>) {
@@ -201,22 +223,32 @@ impl Storage {
         };
     }
 
-    fn handle_read(
+    /// Without a `spec`, this loads any application's image, and does not scan an area that has none.
+    pub(super) fn handle_read(
         &mut self,
-        spec: &Spec,
+        spec: Option<&Spec>,
         image: &mut Image<'_>,
         content: &Content<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<Option<Origin>, Problem> {
         let intact = match *content {
-            Content::Intact(label, commit, payload) if label == spec.label => Some((commit, payload)),
+            Content::Intact(label, commit, payload)
+                if spec.is_none_or(|it| it.label.has_same_name(&label)) =>
+            {
+                Some((label, commit, payload))
+            }
             Content::Intact(..) | Content::NewerFormat => return Err(Problem::OtherApplication),
             Content::Store => return Err(Problem::Occupied),
-            Content::Blank | Content::Corrupt | Content::Unknown => None,
+            Content::Blank | Content::OtherVolume | Content::Corrupt | Content::Unknown => None,
         };
         self.was_used |= intact.is_some();
+        let labels = spec
+            .zip(intact)
+            .map(|(spec, (found, ..))| (spec.label(), Label(found)));
         match (self.step, intact) {
             (Step::ReadLabel { copy }, _) => {
-                self.has_label[copy] = intact.is_some();
+                self.has_label[copy] = labels.is_some_and(|(own, found)| own == found);
+                self.was_reformatted |=
+                    LABELS[copy] == Transfer::OWNER && matches!(content, Content::OtherVolume);
                 self.step = if copy + 1 < LABELS.len() {
                     Step::ReadLabel { copy: copy + 1 }
                 } else {
@@ -224,25 +256,27 @@ impl Storage {
                 };
             }
             (Step::Probe { copy }, _) => {
-                self.candidates[copy] = intact.map(|(commit, _)| commit);
+                self.candidates[copy] = intact.map(|(_, commit, _)| commit);
+                self.is_newer[copy] = labels.is_some_and(|(own, found)| own.precedes(&found));
                 match copy {
                     0 => self.step = Step::Probe { copy: 1 },
                     _ => self.load_newest(image)?,
                 }
             }
-            (Step::Load { index }, Some((commit, payload))) if commit == self.commit => {
+            (Step::Load { index }, Some((label, commit, payload))) if commit == self.commit => {
                 let part = &mut image.memory[self.span(index)];
                 part.copy_from_slice(&payload[..part.len()]);
                 self.step = Step::Load { index: index + 1 };
                 if self.span(index).end == *image.length {
-                    image.validate(spec, self.site.clients)?;
-                    self.begin_commit(image);
+                    self.step = Step::Loaded;
+                    let is_imported = commit.term.get() == 0;
+                    return Ok(Some(Origin::Copy { label, is_imported }));
                 }
             }
-            (Step::Scan(at), _) => self.scan(spec, image, at, content)?,
+            (Step::Scan(at), _) => return self.scan(spec, at, content),
             _ => self.load_newest(image)?,
         }
-        Ok(())
+        Ok(None)
     }
 
     fn load_newest(&mut self, image: &mut Image<'_>) -> Result<(), Problem> {
@@ -250,7 +284,11 @@ impl Storage {
         self.source = usize::from(second > first);
         self.step = match self.candidates[self.source].take() {
             Some(commit) if commit.length.get() as usize > image.memory.len() => {
-                return Err(Problem::LimitsTooSmall);
+                return Err(if self.is_newer[self.source] {
+                    Problem::OtherApplication
+                } else {
+                    Problem::LimitsTooSmall
+                });
             }
             Some(commit) => {
                 (self.commit, *image.length) = (commit, commit.length.get() as usize);
@@ -264,22 +302,23 @@ impl Storage {
 
     fn scan(
         &mut self,
-        spec: &Spec,
-        image: &mut Image<'_>,
+        spec: Option<&Spec>,
         at: u64,
         content: &Content<'_>,
-    ) -> Result<(), Problem> {
+    ) -> Result<Option<Origin>, Problem> {
         match content {
+            _ if spec.is_none() => {}
             Content::Blank => {}
+            Content::OtherVolume if self.was_reformatted => {}
             Content::Corrupt | Content::Unknown if at == FIRST_WRITE => {}
-            Content::Unknown => return Err(Problem::Occupied),
+            Content::Unknown | Content::OtherVolume => return Err(Problem::Occupied),
             _ => return Err(Problem::Corrupt),
         }
-        self.step = Step::Scan(at + 1);
-        if at + 1 == spec.disk_blocks(self.site.clients) {
-            image.clear();
-            self.begin_commit(image);
+        if spec.is_some_and(|spec| at + 1 < spec.disk_blocks(self.site.clients)) {
+            self.step = Step::Scan(at + 1);
+            return Ok(None);
         }
-        Ok(())
+        self.step = Step::Loaded;
+        Ok(Some(Origin::BlankArea))
     }
 }

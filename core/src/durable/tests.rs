@@ -2,6 +2,8 @@
 
 extern crate std;
 
+mod lifecycle;
+
 use std::string::String;
 use std::vec::Vec;
 use std::{format, vec};
@@ -47,6 +49,23 @@ impl Application for Log {
 
     fn reclaim(&self, state: &mut Buffer<'_>, _: Rid) {
         let _ = state.extend(b"R");
+    }
+
+    fn upgrade(&self, state: &mut Buffer<'_>, from_version: u32) -> Result<(), Error> {
+        state.extend(b"U")?;
+        if from_version == 3 {
+            Ok(())
+        } else {
+            Err(Error::Rejected(1))
+        }
+    }
+
+    fn restored(&self, state: &mut Buffer<'_>) {
+        let _ = state.extend(b"I");
+    }
+
+    fn admits(&self, client: &FencedClient) -> bool {
+        !client.address.is_unspecified()
     }
 }
 
@@ -114,6 +133,9 @@ impl Rig {
             while let Some(seat) = self.server.choose_seat(&mut |_| true) {
                 let length = self.server.give(&mut frame).unwrap();
                 self.clients[seat.0 as usize].take(&frame[..length]).unwrap();
+            }
+            if self.server.next_deadline().is_some_and(|at| at <= self.now) {
+                continue;
             }
             let transfer = self.server.poll_disk(self.now, &mut block)?;
             let at = if transfer.first == Transfer::OWNER {

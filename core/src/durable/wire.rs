@@ -10,6 +10,9 @@ use crate::server::stream::FrameBuffer;
 /// A byte with which no frame of the store begins, and the protocol version.
 pub(super) const MARKER: [u8; 2] = [0xff, 1];
 
+/// Begins a request to the table of fenced clients. Its body is an entry, and its response has [`MARKER`].
+pub(super) const TABLE_MARKER: [u8; 2] = [0xff, 2];
+
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct RequestHead {

@@ -7,12 +7,14 @@ use super::connections::{slots, transmit};
 use super::members::index;
 use super::memory::{ClientSlot, MemberState, NONE, Role};
 use super::service::Service;
-use super::stream::{Action, Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use super::stream::{
+    Action, Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Timeouts, Transfer,
+};
 use super::timers::Timer;
 use super::{Memory, Parts, Server, State};
 use crate::bounds::BLOCK_BYTES;
 use crate::format::SuperBlock;
-use crate::format::ids::{Ballot, BlockNo};
+use crate::format::ids::{Ballot, BlockNo, Rid};
 use crate::format::wire::{Command, RequestId, Status};
 use crate::platform::disk::{DiskOutcome, DiskRequest, IoId};
 use crate::platform::net::ConnId;
@@ -92,7 +94,7 @@ impl BackendRun {
 }
 
 impl<M: Memory, S: Service> Server<M, S> {
-    pub(super) fn start_backend(&mut self, state: &SuperBlock, ballot: Ballot) {
+    pub(super) fn start_backend(&mut self, now: Instant, state: &SuperBlock, ballot: Ballot) {
         let Some(parts) = self.parts() else { return };
         let Some(backend) = parts.service.backend() else {
             return;
@@ -107,6 +109,12 @@ impl<M: Memory, S: Service> Server<M, S> {
             clients: state.geometry.clients_max,
             checksum: parts.config.checksum,
         });
+        let timeouts = Timeouts {
+            recovery_time: parts.config.recovery_time,
+            silence_max: parts.config.silence_max,
+            write_time_max: parts.config.write_time_max,
+        };
+        backend.handle_membership(Membership::Started(now, timeouts));
         let run = &mut parts.run.backend;
         (run.state, run.first, run.blocks) = (BackendState::Starting, first.0, blocks);
     }
@@ -318,10 +326,20 @@ impl<S: Service> Parts<'_, S> {
     }
 
     /// Notifies the backend that this client has left or was evicted.
-    pub(super) fn leave_backend(&mut self, client: u32) {
+    pub(super) fn leave_backend(&mut self, client: u32, rid: Rid, farewell: RequestId) {
         if let Some(backend) = self.run.backend.active(self.service) {
             backend.end_stream(Seat(client));
+            backend.handle_membership(match farewell {
+                RequestId(0) => Membership::Evicted(rid),
+                _ => Membership::Left(rid),
+            });
             backend.client_gone();
+        }
+    }
+
+    pub(super) fn notify_backend(&mut self, change: Membership) {
+        if let Some(backend) = self.run.backend.active(self.service) {
+            backend.handle_membership(change);
         }
     }
 }

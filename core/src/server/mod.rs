@@ -158,7 +158,7 @@ impl<M: Memory, S: Service> Server<M, S> {
         let volume = self.run.insert(run).layout.clients();
         self.state = State::Starting;
         #[cfg(feature = "store")]
-        self.start_backend(state, ballot);
+        self.start_backend(now, state, ballot);
         let memory = u32::try_from(self.memory.slots().0.len()).unwrap_or(u32::MAX);
         if memory < volume {
             self.too_small = !self.memory.is_allocation_pending();

@@ -11,7 +11,7 @@ use crate::format::wire::BODY_BYTES_MAX;
 use crate::platform::checksum::Checksum;
 use crate::platform::disk::DiskOutcome;
 use crate::platform::event::Fault;
-use crate::platform::time::Instant;
+use crate::platform::time::{Duration, Instant};
 
 /// The buffer of one frame.
 pub type FrameBuffer = [u8; BODY_BYTES_MAX];
@@ -103,6 +103,34 @@ pub struct BadFrame;
 /// Says whether a client is still mounted. A client that is not will never be mounted again.
 pub type IsMounted<'a> = &'a dyn Fn(Rid) -> bool;
 
+/// What the server knows about its clients, for a backend that frees their resources.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Membership {
+    /// Follows each [`Backend::start`].
+    Started(Instant, Timeouts),
+    /// This client has unmounted cleanly.
+    Left(Rid),
+    /// This client was evicted or fenced, and its record is deleted.
+    Evicted(Rid),
+    /// A client is evicted before its recovery time has passed, because all others are leaving.
+    EvictingEarly(Instant),
+    /// Another voter has pinged this leader, so the network works.
+    VoterHeard(Instant),
+}
+
+/// The leader's timeouts, as in its [`Config`](crate::Config).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Timeouts {
+    /// How long a client may be absent.
+    pub recovery_time: Duration,
+    /// How long a peer may be silent.
+    pub silence_max: Duration,
+    /// How long a write may stay in flight.
+    pub write_time_max: Duration,
+}
+
 /// The server's end of all streams.
 ///
 /// The server polls the backend, and fetches its frames and transfers, only while the election lets the
@@ -173,6 +201,8 @@ pub trait Backend {
     fn end_stream(&mut self, seat: Seat);
     /// A client left or was evicted.
     fn client_gone(&mut self);
+    /// Reports a change of the membership. A backend that wraps another must forward this.
+    fn handle_membership(&mut self, _change: Membership) {}
     /// Chooses the client for the next frame, among those whose connection can send (`has_room`).
     fn choose_seat(&mut self, has_room: &mut dyn FnMut(Seat) -> bool) -> Option<Seat>;
     /// Writes a frame for the client that was just chosen, and returns its length.

@@ -272,6 +272,10 @@ impl<S: Service> Parts<'_, S> {
                     conn.readiness = Readiness::decode(if stays { message.body } else { &[0] });
                     self.run.has_backend_offer |= conn.readiness == Readiness::Serves;
                     self.conns.mark(self.slots, slot, |due| due.pong = true);
+                    #[cfg(feature = "store")]
+                    if stays && slots::conn_id(slot, self.slots.len()) != ConnId::LOCAL {
+                        self.notify_backend(crate::server::stream::Membership::VoterHeard(now));
+                    }
                 }
                 return Ok(());
             }

@@ -174,7 +174,7 @@ impl<S: Service> Parts<'_, S> {
         if let (true, Some(record)) = (core::mem::take(&mut client.in_service), client.record) {
             self.service.client_gone(record.rid);
             #[cfg(feature = "store")]
-            self.leave_backend(slot);
+            self.leave_backend(slot, record.rid, self.clients[slot as usize].farewell);
         }
     }
 
@@ -228,7 +228,7 @@ impl<S: Service> Parts<'_, S> {
         if let Some(rid) = deferred {
             self.clients[slot as usize].defer_departure(rid);
             #[cfg(feature = "store")]
-            self.leave_backend(slot);
+            self.leave_backend(slot, rid, farewell);
         }
         self.run.free_from = self.run.free_from.min(slot as usize);
         self.run.voter_slots.retain(|&voter| voter != slot);

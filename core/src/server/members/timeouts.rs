@@ -173,6 +173,10 @@ impl<S: Service> Parts<'_, S> {
             if self.events.len() + EVENTS_RESERVED >= EVENTS_MAX {
                 return false;
             }
+            #[cfg(feature = "store")]
+            if now.since(since) < reconnect_timeout {
+                self.notify_backend(crate::server::stream::Membership::EvictingEarly(now));
+            }
             self.evict(slot as u32);
         }
         true

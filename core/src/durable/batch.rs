@@ -1,0 +1,219 @@
+//! Changes the image. The application works on a copy of the state, so that a failure changes nothing.
+
+use zerocopy::FromBytes;
+
+use super::deadlines::Deadlines;
+use super::fenced::{DRAINED, Entry};
+use super::image::{Image, SessionHead};
+use super::slots::{Slot, SlotState};
+use super::storage::Origin;
+use super::{Application, Buffer, Error, FenceStage, FencedClient, Label, Problem, Request, Spec};
+use crate::format::ids::Rid;
+use crate::platform::time::Instant;
+use crate::safety;
+
+pub(super) struct Batch<'a> {
+    pub(super) spec: &'a Spec,
+    pub(super) application: &'a dyn Application,
+    pub(super) image: Image<'a>,
+    pub(super) state: &'a mut [u8],
+    pub(super) response: &'a mut [u8],
+    pub(super) deadlines: &'a mut Deadlines,
+    /// The changes since the last commit began.
+    pub(super) changes: &'a mut u8,
+}
+
+fn copy_state<'a>(image: &Image<'_>, memory: &'a mut [u8]) -> Buffer<'a> {
+    let mut state = Buffer::new(memory, Error::StateTooLarge);
+    // A validated image fits.
+    let _ = state.extend(image.view().state());
+    state
+}
+
+impl Batch<'_> {
+    /// Makes a loaded image this build's own.
+    pub(super) fn adopt(&mut self, origin: Origin, clients: u32) -> Result<(), Problem> {
+        let own = self.spec.label();
+        let Origin::Copy { label, is_imported } = origin else {
+            self.image.clear();
+            self.image.set_table(own.has_fenced_clients());
+            return Ok(());
+        };
+        let found = Label(label);
+        if found != own && !found.precedes(&own) {
+            return Err(Problem::OtherApplication);
+        }
+        self.image.has_table = found.has_fenced_clients();
+        // A build without fenced clients would free what those in the table hold.
+        if !own.has_fenced_clients() && self.image.view().entry_count() > 0 {
+            return Err(Problem::OtherApplication);
+        }
+        self.image.view().validate(self.spec, clients)?;
+        self.image.set_table(own.has_fenced_clients());
+        let mut state = copy_state(&self.image, self.state);
+        if found != own
+            && self.application.upgrade(&mut state, found.version()).is_err()
+            && state.result.is_ok()
+        {
+            return Err(Problem::OtherApplication);
+        }
+        if is_imported && state.result.is_ok() {
+            self.application.restored(&mut state);
+        }
+        state.result.map_err(|_| Problem::LimitsTooSmall)?;
+        self.image.set_state(&state);
+        Ok(())
+    }
+
+    /// Quarantines a fenced client that is gone, and reclaims any other.
+    pub(super) fn depart(&mut self, now: Instant, client: Rid) -> Result<(), Problem> {
+        match self.image.view().entry(client) {
+            Some((index, _)) if safety::quarantines_clients() => {
+                self.deadlines.note_quarantine(now);
+                self.set_stage(index, client, FenceStage::Quarantined);
+                Ok(())
+            }
+            _ => self.reclaim(client),
+        }
+    }
+
+    pub(super) fn reclaim(&mut self, client: Rid) -> Result<(), Problem> {
+        let mut state = copy_state(&self.image, self.state);
+        self.application.reclaim(&mut state, client);
+        state.result.map_err(|_| Problem::LimitsTooSmall)?;
+        self.image.remove_session(client);
+        if let Some((index, _)) = self.image.view().entry(client) {
+            self.image.remove_entry(index);
+        }
+        self.image.set_state(&state);
+        self.note_change();
+        Ok(())
+    }
+
+    /// Records that a client issues no more writes. One without an entry was reclaimed before.
+    pub(super) fn confirm(&mut self, now: Instant, client: Rid, is_drained: bool) -> Result<(), Problem> {
+        match self.image.view().entry(client) {
+            Some(_) if is_drained => return self.reclaim(client),
+            None | Some((_, FenceStage::Confirmed)) => {}
+            Some((index, _)) => {
+                self.deadlines.note_confirmation(now);
+                self.set_stage(index, client, FenceStage::Confirmed);
+            }
+        }
+        Ok(())
+    }
+
+    /// Only a registered client has a session.
+    fn set_stage(&mut self, index: u16, client: Rid, stage: FenceStage) {
+        self.image.set_stage(index, stage);
+        self.image.remove_session(client);
+        self.note_change();
+    }
+
+    const fn note_change(&mut self) {
+        *self.changes = self.changes.saturating_add(1);
+    }
+
+    /// Leaves the response in the slot. It waits for the batch's commit, on which it may depend.
+    pub(super) fn execute(&mut self, now: Instant, client: Rid, slot: &mut Slot) -> Result<(), Problem> {
+        let view = self.image.view();
+        let is_for_table = slot.flags & Slot::FOR_TABLE != 0;
+        match view.session(client.value()) {
+            Some(last) if last.head.sequence > slot.sequence => slot.state = SlotState::IDLE,
+            Some(last) if last.head.sequence == slot.sequence => {
+                slot.set(
+                    SlotState::COMMITTING,
+                    last.head.result.get(),
+                    view.response(&last),
+                );
+            }
+            // A damaged client table readmits even a client that was reclaimed.
+            None if slot.flags == Slot::HAS_SESSION => refuse(slot, Error::Evicted),
+            _ if slot.result.get() != 0 => slot.state = SlotState::COMMITTING,
+            _ if is_for_table => return self.change_table(now, client, slot),
+            _ if view.has_table && !matches!(view.entry(client), Some((_, FenceStage::Registered))) => {
+                refuse(slot, Error::NotRegistered);
+            }
+            _ => self.apply(client, slot),
+        }
+        Ok(())
+    }
+
+    fn change_table(&mut self, now: Instant, sender: Rid, slot: &mut Slot) -> Result<(), Problem> {
+        let Ok(mut entry) = Entry::read_from_bytes(slot.message()) else {
+            refuse(slot, Error::RequestTooLarge);
+            return Ok(());
+        };
+        slot.set(SlotState::COMMITTING, 0, &[]);
+        if entry.stage != FenceStage::Registered as u8 {
+            // Even without a change, the commit proves that this leader's table is current.
+            self.note_change();
+            return self.confirm(
+                now,
+                Rid::new(entry.client.get()).unwrap_or(sender),
+                entry.stage == DRAINED,
+            );
+        }
+        entry.client = sender.value().into();
+        let Some(client) = entry.decode().filter(|it| self.application.admits(it)) else {
+            refuse(slot, Error::NotFenceable);
+            return Ok(());
+        };
+        // This precedes the check for space, which it frees.
+        while let Some(earlier) = self.of_earlier_boot(&client) {
+            self.confirm(now, earlier, false)?;
+        }
+        match self.image.view().entry(sender) {
+            Some((_, FenceStage::Registered)) => self.store_response(slot),
+            Some(_) => refuse(slot, Error::Evicted),
+            None if self.image.view().entry_count() == self.spec.fenced_clients => {
+                refuse(slot, Error::TooManyFencedClients);
+            }
+            None => {
+                self.image.add_entry(&entry);
+                self.store_response(slot);
+            }
+        }
+        Ok(())
+    }
+
+    fn of_earlier_boot(&self, client: &FencedClient) -> Option<Rid> {
+        let mut all = self.image.view().fenced_clients();
+        Some(
+            all.find(|it| it.stage != FenceStage::Confirmed && it.is_of_other_boot(client))?
+                .rid,
+        )
+    }
+
+    fn apply(&mut self, client: Rid, slot: &mut Slot) {
+        let mut state = copy_state(&self.image, self.state);
+        let mut response = Buffer::new(self.response, Error::ResponseTooLarge);
+        let result = self
+            .application
+            .apply(&mut state, &Request::new(client, slot.message()), &mut response);
+        match state.result.and(response.result).and(result) {
+            Ok(()) => {
+                slot.set(SlotState::COMMITTING, 0, &response);
+                self.image.set_state(&state);
+            }
+            Err(error) => refuse(slot, error.restricted_to_application()),
+        }
+        // Reads and errors are committed too. That proves that this leader is not fenced, so they are current.
+        self.store_response(slot);
+    }
+
+    fn store_response(&mut self, slot: &Slot) {
+        let head = SessionHead {
+            client: slot.client,
+            sequence: slot.sequence,
+            result: slot.result,
+            length: (slot.message().len() as u16).into(),
+        };
+        self.image.set_session(head, slot.message());
+        self.note_change();
+    }
+}
+
+fn refuse(slot: &mut Slot, error: Error) {
+    slot.set(SlotState::COMMITTING, error.number(), &[]);
+}

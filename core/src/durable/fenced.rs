@@ -1,0 +1,116 @@
+//! Clients that write to the shared disk themselves, and their entries in the image.
+//!
+//! An entry is *registered* before its client's first request, *quarantined* when the client is lost, and
+//! *confirmed* after its fence. Only when its last write has landed are its resources reclaimed.
+
+use core::net::{IpAddr, Ipv6Addr};
+
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::format::ids::{BootId, HostId, Rid};
+
+pub(super) const ENTRY_BYTES: usize = size_of::<Entry>();
+
+/// Only in a request: none of the client's writes is in flight, so its entry can go.
+pub(super) const DRAINED: u8 = 3;
+
+/// How far a fenced client is from losing its resources.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum FenceStage {
+    /// The client may make requests.
+    Registered = 0,
+    /// The client is lost, and may still write.
+    Quarantined = 1,
+    /// The client is fenced. The leader waits for its last write.
+    Confirmed = 2,
+}
+
+/// A client that is fenced before its resources are reclaimed. It has reported its own identity.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FencedClient {
+    /// Its node ID.
+    pub rid: Rid,
+    /// The address of its host.
+    pub address: IpAddr,
+    /// Its machine, or 0.
+    pub host: HostId,
+    /// The boot of that machine, or all 0.
+    pub boot: BootId,
+    /// Its stage.
+    pub stage: FenceStage,
+    /// Whether to fence it now. This is false unless the leader hears another voter, so that a leader which
+    /// has lost its own network does not power off its clients.
+    pub is_fence_due: bool,
+}
+
+/// An entry of the table, or a request to change one.
+#[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(super) struct Entry {
+    /// In a request, 0 stands for its sender.
+    pub(super) client: U64,
+    host: U64,
+    boot: [u8; 16],
+    address: [u8; 16],
+    pub(super) stage: u8,
+}
+
+impl Entry {
+    pub(super) fn registration(address: IpAddr, host: HostId, boot: BootId) -> Self {
+        let address = match address {
+            IpAddr::V4(address) => address.to_ipv6_mapped(),
+            IpAddr::V6(address) => address,
+        };
+        Self {
+            host: host.0.into(),
+            boot: boot.0,
+            address: address.octets(),
+            ..Self::new_zeroed()
+        }
+    }
+
+    pub(super) fn confirmation(client: Rid) -> Self {
+        Self {
+            stage: FenceStage::Confirmed as u8,
+            ..Self::release(Some(client))
+        }
+    }
+
+    pub(super) fn release(client: Option<Rid>) -> Self {
+        Self {
+            client: client.map_or(0, Rid::value).into(),
+            stage: DRAINED,
+            ..Self::new_zeroed()
+        }
+    }
+
+    /// `None` if this is no valid entry of the table.
+    pub(super) fn decode(&self) -> Option<FencedClient> {
+        const STAGES: [FenceStage; 3] = [
+            FenceStage::Registered,
+            FenceStage::Quarantined,
+            FenceStage::Confirmed,
+        ];
+        Some(FencedClient {
+            rid: Rid::new(self.client.get())?,
+            address: Ipv6Addr::from(self.address).to_canonical(),
+            host: HostId(self.host.get()),
+            boot: BootId(self.boot),
+            stage: *STAGES.get(usize::from(self.stage))?,
+            is_fence_due: false,
+        })
+    }
+}
+
+impl FencedClient {
+    /// No process survives a reboot. Cloned machines may share a host ID, but not an address.
+    pub(super) fn is_of_other_boot(&self, other: &Self) -> bool {
+        self.host.0 != 0
+            && self.host == other.host
+            && self.address == other.address
+            && self.boot.differs_from(&other.boot)
+    }
+}
