@@ -27,6 +27,7 @@
 // Denied and not forbidden, because sys/kernel.rs and fence/reservation/passthrough.rs need it.
 #![deny(unsafe_code)]
 
+mod application;
 pub mod cli;
 pub mod durable;
 pub mod fence;

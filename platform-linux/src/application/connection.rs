@@ -1,24 +1,27 @@
-//! Runs your own server on the leader, with a small state that survives failovers. Implement
-//! [`Application`], pass it to [`run_voter`] on each voter, and send requests through a [`Connection`].
-//! The guide is docs/own-service.md.
+//! A program's handle to a durable application. It queues calls for the `Dispatcher`.
 
+use std::net::IpAddr;
 use std::path::Path;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
 use std::{fmt, io};
 
-pub use ostrakon_core::Rid;
-use ostrakon_core::durable::Client;
-pub use ostrakon_core::durable::{Application, Buffer, Error, Problem, Request, Spec};
+use ostrakon_core::durable::{Client, Error, FenceStage, Problem, Spec};
 use ostrakon_core::server::stream::WithStreams;
-use ostrakon_core::{Duration, Instant, Mount, NoService};
+use ostrakon_core::{Duration, NoService, Rid};
 
-pub use crate::cli::application::run_voter;
+use super::dispatcher::{Call, Dispatcher, Operation, Shared};
+use super::shutdown;
 use crate::clock;
 use crate::disk::Access;
-use crate::host::{HeapMemory, Host, HostEvent, HostOptions, Order, Orders, Steer, Steering};
+use crate::fence::{is_address_of_this_host, kill};
+use crate::host::{Host, HostOptions, Order};
 use crate::offline::Volume;
 use crate::offline::reserved::check_owner;
+use crate::offline::state::read_state;
+use crate::runtime::{Found, MountLock, Note, RuntimeDir};
 
 /// How long a closing connection tries to unmount cleanly. Failing that, the leader evicts it later.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,9 +37,12 @@ pub enum CallError {
     Request(Error),
     /// No response came in time, perhaps for this reason. The request may still be applied.
     TimedOut(Option<Problem>),
-    /// The client was evicted, or has lost its device. What it held is reclaimed, and the request may have
-    /// been applied. Open a new connection.
+    /// The client was evicted or has lost its device, or this process's voter has stopped. What it held is
+    /// reclaimed, and the request may have been applied. Open a new connection.
     Ended,
+    /// A fenced client was evicted, and the request may have been applied. Stop writing, and
+    /// [`close`](Connection::close) the connection before this host is fenced.
+    Evicted,
 }
 
 impl fmt::Display for CallError {
@@ -46,7 +52,12 @@ impl fmt::Display for CallError {
             Self::TimedOut(Some(problem)) => write!(f, "timed out, because {problem}"),
             Self::TimedOut(None) => f.write_str("no leader has responded in time: see `ostrakon status`"),
             Self::Ended => f.write_str(
-                "this client was evicted or has lost its device, so it no longer holds any resources",
+                "this client was evicted or has lost its device, or its voter has stopped, so it no longer \
+                 holds any resources",
+            ),
+            Self::Evicted => f.write_str(
+                "this client was evicted, because the leader could not reach it for its recovery time: stop \
+                 writing and close the connection, or this host is fenced",
             ),
         }
     }
@@ -55,14 +66,18 @@ impl fmt::Display for CallError {
 impl std::error::Error for CallError {}
 
 /// A client of the application, whichever host leads. Its own thread keeps it in the cluster. Dropping it
-/// leaves the cluster, and the leader then reclaims what it held.
+/// leaves the cluster, and the leader then reclaims what it held. A fenced client must [`close`](Self::close)
+/// instead.
 #[derive(Debug)]
 pub struct Connection {
     rid: Rid,
+    spec: Spec,
     timeout: Duration,
-    orders: Orders,
+    shared: Arc<Shared>,
     calls: Sender<Call>,
     thread: Option<JoinHandle<()>>,
+    /// A fenced client's lock file, which shows other processes of this host that it may still write.
+    lock: Option<MountLock>,
 }
 
 impl Connection {
@@ -72,13 +87,85 @@ impl Connection {
     /// # Errors
     /// If the volume cannot be opened, or belongs to a store or another application.
     pub fn open(device: impl AsRef<Path>, spec: Spec, timeout: std::time::Duration) -> io::Result<Self> {
-        let volume = Volume::open(device.as_ref(), Access::Read).map_err(io::Error::other)?;
-        check_owner(&volume, spec.label()).map_err(io::Error::other)?;
-        let orders = Orders::default();
+        if spec.label().has_fenced_clients() {
+            return Err(invalid(
+                "the Spec has fenced clients: use Connection::open_fenced",
+            ));
+        }
+        let connection = Self::start(open_owned(device.as_ref(), spec)?, spec, limited(timeout))?;
+        shutdown::register(&connection.shared);
+        Ok(connection)
+    }
+
+    /// Joins as a [fenced client](Spec::with_fenced_clients), and waits until the leader has registered it.
+    /// `address` is this host's, as the voters' fence maps list it. This also confirms that earlier clients
+    /// whose processes have ended on this host need no fence.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open), or if this host lacks the address. A failed registration has a
+    /// [`CallError`] as its inner error.
+    pub fn open_fenced(
+        device: impl AsRef<Path>,
+        spec: Spec,
+        address: IpAddr,
+        timeout: std::time::Duration,
+    ) -> io::Result<Self> {
+        let address = address.to_canonical();
+        if !spec.label().has_fenced_clients() {
+            return Err(invalid(
+                "the Spec has no fenced clients: add Spec::with_fenced_clients",
+            ));
+        } else if !is_address_of_this_host(address) {
+            return Err(invalid(format!(
+                "this host does not have the address {address}, so another host would be fenced in its place"
+            )));
+        }
+        let volume = open_owned(device.as_ref(), spec)?;
+        let dead = dead_clients(&volume);
+        let mut connection = Self::start(volume, spec, limited(timeout))?;
+        for client in dead {
+            connection
+                .run(Operation::ConfirmFence(client))
+                .map_err(io::Error::other)?;
+        }
+        let lock = RuntimeDir::default_dir().lock(connection.shared.volume, connection.rid())?;
+        lock.set_note(Note::Client, true);
+        if let Err(error) = connection.run(Operation::Register(address)) {
+            if matches!(error, CallError::Request(_)) {
+                lock.remove();
+            } else {
+                // It may be registered, and must not cost its host a fence. It has written nothing.
+                connection.timeout = UNMOUNT_TIMEOUT;
+                let _ = connection.run(Operation::Release(None));
+            }
+            return Err(io::Error::other(error));
+        }
+        connection.lock = Some(lock);
+        shutdown::register(&connection.shared);
+        Ok(connection)
+    }
+
+    /// Tells the leader that a lost client of this application is fenced.
+    pub(crate) fn confirm_fence(
+        volume: Volume,
+        spec: Spec,
+        client: Rid,
+        timeout: std::time::Duration,
+    ) -> io::Result<()> {
+        let connection = Self::start(volume, spec, limited(timeout))?;
+        connection
+            .run(Operation::ConfirmFence(client))
+            .map(drop)
+            .map_err(io::Error::other)
+    }
+
+    fn start(volume: Volume, spec: Spec, timeout: Duration) -> io::Result<Self> {
+        let shared = Arc::new(Shared::new(&volume, spec));
         let (calls, queue) = mpsc::channel();
-        let mut options = HostOptions::client(volume, orders.clone())?;
+        let mut options = HostOptions::client(volume, shared.orders.clone())?;
         options.config.unmount_time_max = Some(UNMOUNT_TIMEOUT);
         let rid = options.config.rid;
+        let mut dispatcher = Dispatcher::new(queue, Arc::clone(&shared), &options.config);
         let service = WithStreams {
             service: NoService,
             backend: (),
@@ -90,19 +177,19 @@ impl Connection {
         let thread = std::thread::Builder::new()
             .name("ostrakon-client".to_owned())
             .spawn(move || {
-                let mut dispatcher = Dispatcher { queue, current: None };
                 while event_loop
                     .turn(&mut dispatcher)
                     .is_some_and(|wait| event_loop.take_events(wait).is_ok())
                 {}
             })?;
-        let timeout = Duration(timeout.as_micros().min(TIMEOUT_MAX_MICROS) as u64);
         Ok(Self {
             rid,
+            spec,
             timeout,
-            orders,
+            shared,
             calls,
             thread: Some(thread),
+            lock: None,
         })
     }
 
@@ -112,73 +199,94 @@ impl Connection {
     /// # Errors
     /// See [`CallError`].
     pub fn call(&self, request: &[u8]) -> Result<Vec<u8>, CallError> {
+        self.run(Operation::Request(request.to_vec()))
+    }
+
+    fn run(&self, operation: Operation) -> Result<Vec<u8>, CallError> {
         let (reply, response) = mpsc::channel();
         let call = Call {
-            request: request.to_vec(),
+            operation,
             deadline: clock::now() + self.timeout,
             reply,
         };
-        self.calls.send(call).map_err(|_| CallError::Ended)?;
-        self.orders.wake_up();
-        response.recv().unwrap_or(Err(CallError::Ended))
+        self.calls.send(call).map_err(|_| self.shared.end_reason())?;
+        self.shared.orders.wake_up();
+        response.recv().unwrap_or_else(|_| Err(self.shared.end_reason()))
     }
 
-    /// The node ID, which the application sees as [`Request::client`].
+    /// The node ID, which the application sees as [`Request::client`](ostrakon_core::durable::Request::client).
     pub const fn rid(&self) -> Rid {
         self.rid
+    }
+
+    /// Whether the connection has ended or was evicted, or this process's voter is stopping. A fenced client
+    /// should then stop writing, and [`close`](Self::close). This does not block, and replaces no fence: a
+    /// process may freeze right after it.
+    pub fn must_close(&self) -> bool {
+        self.shared.is_evicted.load(Ordering::SeqCst)
+            || self.shared.has_ended.load(Ordering::SeqCst)
+            || shutdown::deadline(self.shared.volume).is_some()
+    }
+
+    /// Leaves the cluster. A fenced client thereby promises that all its writes have completed, so what it
+    /// holds is reclaimed at once. That also works after an eviction.
+    ///
+    /// # Errors
+    /// If no leader has recorded that promise. This host is then fenced, unless this process ends and another
+    /// client starts here in time.
+    pub fn close(mut self) -> Result<(), CallError> {
+        if self.lock.is_none() {
+            return Ok(());
+        }
+        match self.run(Operation::Release(None)) {
+            // A node ID can join only once.
+            Err(CallError::Ended | CallError::Evicted) => {
+                let volume = Volume::open(&self.shared.device, Access::Read).map_err(|_| CallError::Ended)?;
+                let second = Self::start(volume, self.spec, self.timeout).map_err(|_| CallError::Ended)?;
+                second.run(Operation::Release(Some(self.rid)))?
+            }
+            result => result?,
+        };
+        if let Some(lock) = self.lock.take() {
+            lock.remove();
+        }
+        Ok(())
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.orders.give(Order::Unmount);
+        // The process may go on writing, so only its end may free the lock.
+        std::mem::forget(self.lock.take());
+        self.shared.orders.give(Order::Unmount);
         // If the thread panicked, that has already been printed.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-type ClientService = WithStreams<NoService, (), Client>;
-
-struct Call {
-    request: Vec<u8>,
-    deadline: Instant,
-    reply: Sender<Result<Vec<u8>, CallError>>,
+fn invalid(why: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, why.into())
 }
 
-/// Passes the queued calls to core's client.
-struct Dispatcher {
-    queue: Receiver<Call>,
-    current: Option<Call>,
+fn limited(timeout: std::time::Duration) -> Duration {
+    Duration(timeout.as_micros().min(TIMEOUT_MAX_MICROS) as u64)
 }
 
-impl Dispatcher {
-    /// Returns when the next turn is due.
-    fn poll(&mut self, now: Instant, client: &mut Client) -> Option<Instant> {
-        let result = match (&self.current, client.take_response()) {
-            (Some(_), Some(response)) => response.map(<[u8]>::to_vec).map_err(CallError::Request),
-            (Some(call), None) if now < call.deadline => return Some(call.deadline),
-            (Some(_), None) => Err(CallError::TimedOut(client.problem())),
-            (None, _) => match client.send(&self.current.insert(self.queue.try_recv().ok()?).request) {
-                Ok(()) => return Some(now),
-                Err(error) => Err(CallError::Request(error)),
-            },
-        };
-        client.cancel();
-        // The caller blocks until it has this result.
-        let _ = self.current.take()?.reply.send(result);
-        Some(now)
-    }
+fn open_owned(device: &Path, spec: Spec) -> io::Result<Volume> {
+    let volume = Volume::open(device, Access::Read).map_err(io::Error::other)?;
+    check_owner(&volume, spec.label()).map_err(io::Error::other)?;
+    Ok(volume)
 }
 
-impl Steer<ClientService> for Dispatcher {
-    fn hear(&mut self, _: &HostEvent) -> bool {
-        false
-    }
-
-    fn turn(&mut self, now: Instant, mount: &mut Mount<HeapMemory, ClientService>, _: bool) -> Steering {
-        Steering {
-            next_turn: self.poll(now, &mut mount.service().caller),
-            ..Steering::default()
-        }
-    }
+/// The fenced clients whose lock files show that their processes have ended on this host.
+fn dead_clients(volume: &Volume) -> Vec<Rid> {
+    let Ok(Some(state)) = read_state(volume) else {
+        return Vec::new();
+    };
+    let dirs = RuntimeDir::candidates();
+    (state.fenced_clients())
+        .filter(|client| client.stage != FenceStage::Confirmed)
+        .map(|client| client.rid)
+        .filter(|&rid| matches!(kill::look(&dirs, Some(volume.state().volume), rid), Found::Dead))
+        .collect()
 }

@@ -6,23 +6,28 @@ use std::process::ExitCode;
 use ostrakon_core::durable::{Application, Spec};
 
 use super::{Command, Exit, check, expand, forbid_core_dumps, mount, panic, parse};
+use crate::application::shutdown;
 use crate::node::OwnApplication;
 use crate::sys::kernel;
 
 /// Runs a voter that serves `application` while it leads, until a signal stops it.
 ///
 /// It has the arguments, preflight checks, fences, events, signals and exit codes of `ostrakon mount`. Like
-/// that command, it locks the process's memory, disables core dumps, and aborts if any thread panics. Call
-/// it once, and exit with its result.
+/// that command, it locks the process's memory, disables core dumps, and aborts if any thread panics. Only a
+/// panic in [`Application::apply`] is logged instead, and fails its request with `Rejected(u16::MAX)`.
+///
+/// If its stop takes more than 2 s, it ends this process's connections to the volume, for which it may be
+/// waiting. Call it once, and exit with its result.
 pub fn run_voter(
     spec: Spec,
     application: impl Application + 'static,
     arguments: impl IntoIterator<Item: Into<OsString>>,
 ) -> ExitCode {
-    let logic: &'static dyn Application = Box::leak(Box::new(application));
     let mut line: Vec<OsString> = vec!["ostrakon".into(), "mount".into()];
     line.extend(arguments.into_iter().map(Into::into));
-    run(OwnApplication { spec, logic }, line).unwrap_or_else(ExitCode::from)
+    let result = run(OwnApplication::new(spec, application), line);
+    shutdown::finish();
+    result.unwrap_or_else(ExitCode::from)
 }
 
 fn run(application: OwnApplication, line: Vec<OsString>) -> Result<ExitCode, Exit> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use ostrakon_core::durable::{FencedClient, Label, Spec};
 use ostrakon_core::format::ids::Rid;
 use ostrakon_core::format::{FenceParam, LogEntry};
 use ostrakon_core::platform::fence::FenceRequest;
@@ -15,14 +16,19 @@ use ostrakon_core::platform::fence::FenceRequest;
 use super::show::print_line;
 use super::target::Configured;
 use super::{Exit, fence_kill, mount_args};
+use crate::application::Connection;
 use crate::disk::Access;
-use crate::fence::{Chain, FenceAgent, FenceMap, Fencer, How, Means, host_at};
+use crate::fence::{Chain, FenceAgent, FenceMap, Fencer, How, Means, client_as_victim, host_at};
 use crate::machine;
-use crate::offline::{Region, Volume};
+use crate::offline::state::read_state;
+use crate::offline::{Region, Table, Volume};
 use crate::runtime::RuntimeDir;
 use crate::stderr_log::log_error;
 
-/// Fence a former leader manually, or confirm that it is off.
+/// How long the confirmation of a client's fence waits for a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Fence a former leader or a lost client manually, or confirm that it is off.
 ///
 /// Use this when a new leader cannot fence its predecessor (event fence_failed), and run it on the new
 /// leader's host. The confirmation stays in that host's runtime directory until reboot. Once a node
@@ -31,6 +37,8 @@ use crate::stderr_log::log_error;
 /// With --fence, the command runs the given agents as a node would. With --confirmed, you assert that
 /// the former leader's host (the victim) is off or permanently cut off from the device. Verify that
 /// first: a false confirmation can cause split brain.
+///
+/// For an application's quarantined client, run it on any host. The leader then frees what that client holds.
 #[derive(clap::Args, Debug)]
 pub(super) struct Args {
     /// Block device, image file, or the name or file of a service
@@ -72,9 +80,13 @@ pub(super) fn run(args: &Args) -> Exit {
     };
     let (term, rid) = args.victim;
     let Some(victim) = find_leader(&volume, rid) else {
+        if let (None, Some((label, client))) = (term, find_client(&volume, rid)) {
+            return fence_client(args, volume, label, &client);
+        }
         return Exit::Refused.because(format_args!(
             "node {} is not in the election log of {}. Either it was never the leader, or it stopped \
-             cleanly, or it was fenced. `ostrakon status --offline` shows the log",
+             cleanly, or it was fenced. Nor is it an application's fenced client. `ostrakon status --offline` \
+             shows the log",
             rid,
             args.device.display()
         ));
@@ -123,6 +135,44 @@ pub(super) fn run(args: &Args) -> Exit {
         "node {} at {}: {how}; nodes on this host now treat it as fenced",
         rid, victim.addr
     ))
+}
+
+fn find_client(volume: &Volume, rid: Rid) -> Option<(Label, FencedClient)> {
+    let state = read_state(volume).ok()??;
+    let client = state.fenced_clients().find(|client| client.rid == rid)?;
+    Some((state.label(), client))
+}
+
+fn fence_client(args: &Args, volume: Volume, label: Label, client: &FencedClient) -> Exit {
+    let name = format!("client {} at {}", client.rid, client.address);
+    let table = Table::read(&volume);
+    let mut records = table.records(volume.state().unmount_barrier);
+    if records.any(|record| record.rid == client.rid && !record.evicted) {
+        return Exit::Refused.because(format_args!(
+            "{name} is still mounted, so it may be alive; expected a lost client. Check the ID in \
+             `ostrakon status`, or wait until the leader has evicted it"
+        ));
+    }
+    drop(records);
+    let how = if args.confirmed {
+        How::Operator
+    } else {
+        match run_agents(
+            args,
+            &volume,
+            &RuntimeDir::default_dir(),
+            client_as_victim(client),
+        ) {
+            Ok(how) => how,
+            Err(why) => return Exit::Failed.because(format_args!("{name} is not fenced: {why}")),
+        }
+    };
+    match Connection::confirm_fence(volume, Spec::of_label(label), client.rid, LEADER_TIMEOUT) {
+        Ok(()) => print_line(&format!(
+            "{name}: {how}; the leader frees what it holds after its io-timeout"
+        )),
+        Err(error) => Exit::Failed.because(format_args!("the fence of {name} is not recorded: {error}")),
+    }
 }
 
 /// Makes one fencing attempt with the given agents, and returns how the victim was fenced.

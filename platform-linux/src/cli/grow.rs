@@ -20,6 +20,7 @@ use super::target::Target;
 use crate::disk::Access;
 use crate::offline::exclusive::write_durably;
 use crate::offline::format::Leaders;
+use crate::offline::reserved::application_label;
 use crate::offline::store::growth::{check_format, online_obstacle, remarks};
 use crate::offline::store::rewrite::{GrowOptions, Voters, grow};
 use crate::offline::{StoreHead, Volume};
@@ -30,7 +31,7 @@ const UNCHANGED: &str = "no additional space to use, so the size and limits are 
 /// Enough for the largest store: 32 GiB of pages, plus its logs.
 pub(super) const VOLUME_GIB_MAX: u64 = 33;
 
-/// Expand the store, online or offline.
+/// Expand the store or an application's volume.
 ///
 /// Enlarge the block device first, or use --size for files. With replicas, run this once, on either
 /// host. Clients of a running store see a short pause. If a running host cannot use the new size,
@@ -157,9 +158,21 @@ fn grow_online(device: &Path, growth: &GrowOptions, step_timeout: Duration) -> R
 
 fn grow_offline(device: &Path, growth: GrowOptions) -> Result<String, Exit> {
     match grow(device, growth, &mut write_durably) {
-        Ok([_, None]) => Ok("the volume has no store; --store adds one".to_owned()),
+        Ok([_, None]) => Ok(describe_without_store(device)),
         Ok([old, Some(new)]) if old == Some(new) => Ok(format!("{UNCHANGED}: {}", describe(&new))),
         Ok([_, Some(new)]) => Ok(describe(&new)),
         Err(error) => Err(store_refusal(device, error)),
+    }
+}
+
+fn describe_without_store(device: &Path) -> String {
+    const NO_STORE: &str = "the volume has no store; --store adds one";
+    let Ok(volume) = Volume::open(device, Access::Read) else {
+        return NO_STORE.to_owned();
+    };
+    let kib = volume.state().geometry.total_blocks() * BLOCK_BYTES as u64 / 1024;
+    match application_label(&volume) {
+        Some(label) => format!("the volume now has {kib} KiB for the application {label}"),
+        None => format!("{NO_STORE}. Its size is now {kib} KiB"),
     }
 }

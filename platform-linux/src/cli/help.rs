@@ -23,7 +23,7 @@ const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
     ("Store", &["kv", "lock"]),
     (
         "Volume",
-        &["grow", "upgrade", "seat", "rekey", "set-quorum-count"],
+        &["grow", "upgrade", "seat", "rekey", "set-quorum-count", "state"],
     ),
     (
         "Recovery",

@@ -33,6 +33,7 @@ mod service;
 mod set_quorum_count;
 mod show;
 mod size;
+mod state;
 mod status;
 mod target;
 mod time;
@@ -110,6 +111,8 @@ enum Command {
     Etcd(Box<etcd::Args>),
     #[command(subcommand)]
     Mirror(mirror::Command),
+    #[command(subcommand)]
+    State(state::Command),
     Seat(seat::Args),
     Dump(dump::Args),
     SetQuorumCount(set_quorum_count::Args),
@@ -207,6 +210,7 @@ fn dispatch(arguments: Vec<OsString>) -> Result<ExitCode, Exit> {
         Command::Etcd(_) => return Ok(etcd::run(&arguments[2..], &file).unwrap_or_else(|code| code)),
         Command::Mirror(command) => mirror::run(&command),
         Command::Seat(args) => seat::run(&args).unwrap_or_else(|exit| exit),
+        Command::State(command) => state::run(&command)?,
         Command::Dump(args) => dump::run(&args),
         Command::SetQuorumCount(args) => set_quorum_count::run(&args),
         Command::ClearLog(args) => clear_log::run(&args),

@@ -1,14 +1,23 @@
 //! Ends the whole process when one of its threads panics.
 //!
 //! Otherwise a leader could continue without the thread that runs its service or checks its reservation
-//! keys. A dead process, in contrast, triggers a failover.
+//! keys. A dead process, in contrast, triggers a failover. The exception is an application's `apply`: its
+//! client would send the same request to each successor.
 
-use crate::stderr_log::abort;
+use crate::node::applying_for;
+use crate::stderr_log::{abort, log_error};
+use crate::untrusted::printable;
 
 pub(super) fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         // The default hook would block if stderr is a full pipe.
-        abort(format_args!("{panic}\nExiting. Please report this bug"))
+        match applying_for() {
+            Some(client) if cfg!(panic = "unwind") => log_error(format_args!(
+                "a request of client {client} has failed and changed nothing, because the application {}",
+                printable(panic.to_string().replace('\n', " "))
+            )),
+            _ => abort(format_args!("{panic}\nExiting. Please report this bug")),
+        }
     }));
 }
 

@@ -8,6 +8,7 @@
 //! - `Chain`: the ordered list of agents, each with its section of the map.
 //! - [`Fencer`]: executes fence requests in threads.
 //! - `attempt`: lets the event loop skip or cancel a request's agents.
+//! - `clients`: the hosts that may be fenced as an application's clients.
 //! - [`coverage`]: which failures each fencing method covers.
 //! - [`Reservation`]: persistent reservations. The disks accept writes from registrants only.
 //! - [`Trial`]: a periodic self-test that queries this host's power status.
@@ -16,6 +17,7 @@
 mod agent;
 mod attempt;
 mod chain;
+mod clients;
 pub mod coverage;
 mod fencer;
 #[cfg(test)]
@@ -31,6 +33,7 @@ mod trial;
 pub use agent::{AgentError, FenceAgent};
 pub(crate) use agent::{FenceEffect, Power};
 pub(crate) use chain::{Chain, HostStatus, Slowness, TIME_DEFAULT, host_at};
+pub(crate) use clients::{ClientHosts, client_as_victim, is_address_of_this_host};
 pub use fencer::{FenceReport, Fencer, How, Means};
 pub use map::FenceMap;
 pub use params::{fence_param, published};

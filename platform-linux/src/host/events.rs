@@ -1,6 +1,7 @@
 //! The events that a node's event loop reports: core's, and those of the Linux platform. The `report`
 //! module turns them into log lines and metrics.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ostrakon_core::format::ids::Rid;
@@ -111,4 +112,8 @@ pub enum Notice {
     HistoryDropped(u64),
     /// The replication status, in replicated mode.
     Copies(Copies),
+    /// An application's fenced client at this address is lost, and keeps its resources until it is fenced.
+    ClientQuarantined(Rid, IpAddr),
+    /// A fence of that client has completed. The report's victim has its ID, and term 0.
+    ClientFence(IpAddr, FenceReport),
 }

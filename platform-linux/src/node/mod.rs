@@ -23,7 +23,7 @@ use ostrakon_core::platform::event::Unmounted;
 use ostrakon_core::platform::time;
 use rustix::process::Resource;
 
-pub(crate) use application::OwnApplication;
+pub(crate) use application::{OwnApplication, applying_for};
 pub(crate) use gateway::{GatewayProcess, GatewayStartError, PAUSE_VARIABLE};
 pub(crate) use signals::{NOT_CLEAN, explain_blocked_exit, handle_signals, ignores_hangups};
 

@@ -16,6 +16,7 @@ use super::reserve::{self, other_local_mount};
 use super::seat::HeldSeat;
 use super::stall::{BEAT_INTERVAL, StallWatch};
 use super::{Node, failed};
+use crate::application::shutdown;
 use crate::disk::{Access, Stack};
 use crate::host::{
     ExtensionPair, HeapMemory, Heartbeat, Host, HostEvent, HostOptions, MirrorOptions, Notice, Order,
@@ -49,7 +50,10 @@ impl Node {
         let options = &self.setup.options;
         let mut notices = self.setup.examine_device(&volume, &stack).accept()?;
         notices.append(&mut self.warnings);
-        let application = self.application.map(|own| own.server_for(&volume)).transpose()?;
+        let application = self
+            .application
+            .map(|own| own.server_for(&self.setup, &volume))
+            .transpose()?;
         let label = options.server_addr.and_then(|_| application_label(&volume));
         if let (Some(label), Some(_)) = (label, &self.setup.program) {
             return Err(Cause::Unusable.because(format_args!(
@@ -100,6 +104,11 @@ impl Node {
         self.start_monitors(id, replicated, param.unwrap_or_default())?;
         if let Some(health) = &mut self.carried.health {
             health.application.required = label.map(|label| label.to_string());
+            if let (Some(own), Some(means)) = (self.application, &host.means) {
+                health
+                    .application
+                    .start(own.spec.label(), means, own.client_hosts, &self.orders);
+            }
         }
         self.run_event_loop(host, application, (seat.as_ref(), mirror), &notices, barrier)
     }
@@ -253,6 +262,10 @@ impl Node {
         if let Some((number, holder)) = seat.map(|seat| (seat.number, seat.holder)).or(replica_seat) {
             service.backend = service.backend.with_seat(number, holder);
         }
+        let own_volume = application
+            .as_ref()
+            .and(host.means.as_ref())
+            .map(|means| means.volume);
         let service = NodeService {
             built_in: service,
             application,
@@ -272,6 +285,11 @@ impl Node {
         }
         let on_event = |event| {
             self.reporter.emit(&event);
+            if let (Some(volume), HostEvent::Mount(Event::Unmounting)) = (own_volume, &event)
+                && self.orders.standing() != Order::Stay
+            {
+                shutdown::begin(volume);
+            }
             if event == HostEvent::Mount(Event::Started) {
                 let silencing = self.setup.options.fence_methods().map(Notice::Silencing);
                 for notice in silencing.into_iter().chain(notices.iter().cloned()) {

@@ -11,6 +11,7 @@
 //! - `upgrade`, `first_layout`: convert a volume of an earlier format.
 //! - `mirror`: manages the replicas and the witness of a replicated volume.
 //! - `seats`: assigns the two hosts that may lead a volume without fencing.
+//! - `state`: reads, exports and imports a durable application's state.
 //! - `store`: verifies, repairs, upgrades and grows the store.
 //! - [`Region`], [`Table`]: the voters' election blocks, and the table of admitted nodes.
 //! - `allocation`, `exclusive`, `witness`: helpers for preallocation, ordered writes, and paths that may
@@ -32,6 +33,7 @@ pub(crate) mod mirror;
 mod region;
 pub(crate) mod reserved;
 pub(crate) mod seats;
+pub(crate) mod state;
 pub(crate) mod store;
 mod table;
 pub(crate) mod upgrade;

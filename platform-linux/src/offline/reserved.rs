@@ -2,7 +2,8 @@
 
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::durable::{
-    FIRST_WRITE, LABEL_BLOCKS, Label, MESSAGE_BYTES_MAX, STATE_BYTES_MAX, Spec, holds_data, read_label,
+    FENCED_CLIENTS_MAX, FIRST_WRITE, LABEL_BLOCKS, Label, MESSAGE_BYTES_MAX, STATE_BYTES_MAX, Spec,
+    holds_data, is_of_other_volume, read_label,
 };
 use ostrakon_core::format::Geometry;
 use ostrakon_core::format::ids::BlockNo;
@@ -10,6 +11,10 @@ use ostrakon_core::server::stream::Transfer;
 
 use super::{OfflineError, StoreHead, Volume, checksum};
 use crate::disk::{AlignedBuffer, DeviceFile, IoError};
+
+/// The application with the highest limits.
+pub(super) const LARGEST: Spec =
+    Spec::new("any", 0, STATE_BYTES_MAX, MESSAGE_BYTES_MAX).with_fenced_clients(FENCED_CLIENTS_MAX);
 
 /// Blocks per read: 1 MiB.
 const STEP_BLOCKS: u64 = 256;
@@ -63,6 +68,18 @@ pub(crate) fn application_label(volume: &Volume) -> Option<Label> {
 pub(crate) fn check_owner(volume: &Volume, own: Label) -> Result<(), String> {
     let path = volume.device().path().display();
     match application_label(volume) {
+        Some(found) if found.precedes(&own) => Err(format!(
+            "{path} belongs to the application {found}; expected {own}. To upgrade it, implement \
+             Application::upgrade for that version, and let a voter of the new build lead: see \
+             docs/direct-writers.md#upgrade"
+        )),
+        Some(found) if own.precedes(&found) => Err(format!(
+            "{path} belongs to the application {found}; expected {own}. Install the newer build"
+        )),
+        Some(found) if found != own && found.name() == own.name() => Err(format!(
+            "{path} belongs to the application {found}; expected {own}. Adding or removing fenced clients \
+             needs a new version: see docs/direct-writers.md#upgrade"
+        )),
         Some(found) if found != own => Err(format!(
             "{path} belongs to the application {found}; expected {own}. Check the device"
         )),
@@ -74,10 +91,32 @@ pub(crate) fn check_owner(volume: &Volume, own: Label) -> Result<(), String> {
     }
 }
 
+/// A block that was copied from another volume's application. `format --force` leaves none.
+pub(super) fn state_of_other_volume(volume: &Volume) -> Option<BlockNo> {
+    let geometry = volume.state().geometry;
+    let mut buffer = AlignedBuffer::blocks(1);
+    (LABEL_BLOCKS.into_iter())
+        .filter(|&at| at < geometry.reserved_blocks)
+        .map(|at| Transfer::locate(geometry.reserved, at))
+        .find(|&at| {
+            volume.device().read_at(at, buffer.bytes_mut()).is_ok()
+                && is_of_other_volume(buffer.bytes(), at, volume.state().volume, checksum)
+        })
+}
+
 /// Fails if the application has no state yet, and its area holds other data.
 pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
     if application_label(volume).is_some() {
         return Ok(());
+    }
+    if let Some(block) = state_of_other_volume(volume) {
+        return Err(format!(
+            "block {block} of {} holds an application's state from another volume; expected free space for {}. \
+             Move a state with `ostrakon state export` and `ostrakon state import --force`. To discard it, \
+             use `format --force`",
+            volume.device().path().display(),
+            spec.label()
+        ));
     }
     let geometry = volume.state().geometry;
     let torn = BlockNo(geometry.reserved.0 + FIRST_WRITE);
@@ -96,7 +135,6 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
 
 /// Erases the blocks that the largest durable application would use. A sparse image keeps its holes.
 pub(super) fn erase_application_area(device: &DeviceFile, geometry: &Geometry) -> Result<(), IoError> {
-    const LARGEST: Spec = Spec::new("any", 0, STATE_BYTES_MAX, MESSAGE_BYTES_MAX);
     let end = geometry.reserved.0
         + LARGEST
             .disk_blocks(geometry.clients_max)

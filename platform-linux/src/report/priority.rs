@@ -7,7 +7,8 @@ use super::Description;
 use crate::stderr_log::Priority;
 
 /// The service has stopped, or data is in danger.
-const ERRORS: [&str; 8] = [
+const ERRORS: [&str; 9] = [
+    "client_fence_failed",
     "disk_error",
     "error",
     "fence_failed",
@@ -19,9 +20,11 @@ const ERRORS: [&str; 8] = [
 ];
 
 /// The operator should investigate.
-const WARNINGS: [&str; 20] = [
+const WARNINGS: [&str; 22] = [
     "check_failed",
     "client_evicted",
+    "client_fenced",
+    "client_quarantined",
     "device_in_use",
     "evicted",
     "fenced",

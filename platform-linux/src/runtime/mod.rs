@@ -298,7 +298,7 @@ impl RuntimeDir {
     pub fn neighbour(&self, volume: VolumeId, own: Rid) -> Option<String> {
         let own = format!("{own}.lock");
         self.files(volume, "lock")
-            .filter(|path| !path.ends_with(&own))
+            .filter(|path| !path.ends_with(&own) && !is_client(path))
             .find(|path| matches!(probe_lock(path), Found::Alive(_)))
             .and_then(|path| path.file_stem().map(|stem| stem.to_string_lossy().into_owned()))
     }
@@ -307,7 +307,7 @@ impl RuntimeDir {
     pub(crate) fn has_live_mount(&self) -> bool {
         entries(&self.0.join("ostrakon")).any(|volume| {
             entries(&volume)
-                .filter(|path| path.extension().is_some_and(|end| end == "lock"))
+                .filter(|path| path.extension().is_some_and(|end| end == "lock") && !is_client(path))
                 .any(|path| matches!(probe_lock(&path), Found::Alive(_)))
         })
     }
@@ -383,6 +383,10 @@ impl MountLock {
             self.remove();
         }
     }
+}
+
+fn is_client(lock: &Path) -> bool {
+    inspect::exists(&lock.with_extension(Note::Client.extension()))
 }
 
 /// The note's file name. It has the boot id, because a runtime directory may survive a reboot.

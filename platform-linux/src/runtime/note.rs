@@ -28,18 +28,21 @@ pub(crate) enum Note {
     Unmounted,
     /// The note has the path of the node's device, by which other volumes' voters identify its leader.
     Device,
+    /// The lock belongs to an application's fenced client, which never writes to the volume's own blocks.
+    Client,
 }
 
 impl Note {
     /// The notes that are removed with the lock file. [`Self::Agent`] stays, to explain to the next node
     /// why the resource is running.
-    pub(super) const OF_LOCK: [Self; 6] = [
+    pub(super) const OF_LOCK: [Self; 7] = [
         Self::HasService,
         Self::Writes,
         Self::Addresses,
         Self::Mounted,
         Self::Unmounted,
         Self::Device,
+        Self::Client,
     ];
 
     pub(crate) const fn extension(self) -> &'static str {
@@ -51,6 +54,7 @@ impl Note {
             Self::Mounted => "mounted",
             Self::Unmounted => "unmounted",
             Self::Device => "device",
+            Self::Client => "client",
         }
     }
 }

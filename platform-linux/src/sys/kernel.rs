@@ -431,3 +431,9 @@ pub(crate) fn hide_arguments() -> io::Result<()> {
         _ => Err(io::Error::last_os_error()),
     }
 }
+
+/// Runs `handler` when the process exits normally, while its other threads still run.
+pub(crate) fn call_at_exit(handler: extern "C" fn()) {
+    // SAFETY: a function pointer stays valid until the process ends. A failure only omits the call.
+    unsafe { libc::atexit(handler) };
+}

@@ -37,7 +37,7 @@ const HIERARCHIES: [Hierarchy; 5] = [
             &["offline", "leftovers"],
             &["fence", "program"],
             &["host"],
-            &["kv", "placement", "report"],
+            &["application", "kv", "placement", "report"],
             &["setup"],
             &["node"],
             &["cli"],

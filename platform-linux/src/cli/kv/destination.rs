@@ -1,4 +1,4 @@
-//! The output of `kv export`: stdout, or a file that is replaced atomically.
+//! The output of `kv export` and `state export`: stdout, or a file that is replaced atomically.
 //! A file is synced before the command reports success.
 
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ fn resolve(device: &Path) -> io::Result<PathBuf> {
     witness::call(device, Duration::from_secs(1), Path::canonicalize)?
 }
 
-pub(super) enum Destination {
+pub(in crate::cli) enum Destination {
     Stdout(File),
     /// A temporary file, readable only by its owner, that is renamed to the path when it is complete.
     Replacing(NamedTempFile, PathBuf),
@@ -28,7 +28,7 @@ pub(super) enum Destination {
 
 impl Destination {
     /// `device` is the volume, which an export must not replace.
-    pub(super) fn open(path: Option<&Path>, device: &Path) -> io::Result<Self> {
+    pub(in crate::cli) fn open(path: Option<&Path>, device: &Path) -> io::Result<Self> {
         let Some(path) = path.filter(|path| path.as_os_str() != "-") else {
             return Ok(Self::Stdout(io::stdout().as_fd().try_clone_to_owned()?.into()));
         };
@@ -55,7 +55,7 @@ impl Destination {
     }
 
     /// Makes the export durable. For a pipe or a socket, that is up to the reader.
-    pub(super) fn commit(self) -> io::Result<()> {
+    pub(in crate::cli) fn commit(self) -> io::Result<()> {
         match self {
             Self::Stdout(file) => match file.metadata()?.file_type() {
                 kind if kind.is_file() => {

@@ -5,7 +5,7 @@
 //! - `export`, `import`: backups, built on `archive`, `destination`, `sorted`, `users` and `window`.
 //! - `verify`: finds and repairs corruption.
 
-mod destination;
+pub(super) mod destination;
 mod export;
 mod holder;
 pub(super) mod hyphens;

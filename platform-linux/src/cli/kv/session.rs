@@ -246,7 +246,8 @@ impl CommandError {
                 std::thread::park();
             },
             Self::Request(error @ Error::Store(Failure::NoStore)) => Exit::NoVolume.because(format_args!(
-                "{error}. `ostrakon status --offline` shows whether the volume has a store. If the volume \
+                "{error}. `ostrakon status --offline` shows whether the volume has a store, or an application, \
+                 which `ostrakon state export` backs up. If the volume \
                  holds no application's data, you can add a store: stop all nodes, and run \
                  `ostrakon grow --store`"
             )),

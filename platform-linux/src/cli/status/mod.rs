@@ -2,6 +2,7 @@
 //! prints the cluster's health, followed by the on-disk state: superblock, clients, election log and
 //! store.
 
+mod application;
 pub(super) mod corruption;
 mod replicas;
 
@@ -180,6 +181,7 @@ fn gather(volume: &Volume, begun: Instant) -> Value {
             "label": store.layout().as_ref().map(show::store_label),
             "root": store.newest_root().as_ref().map(show::store_root),
         })),
+        "application": application::document(volume),
         "seats": Seats::owners(volume).ok().flatten().map(|owners| SeatNumber::ALL.map(|seat| show::seat(seat, owners))),
         "mirror": replicas::document(volume),
         "fenced": show::mark(state.silent_up_to),
@@ -253,6 +255,7 @@ fn text(status: &Value) -> String {
     if has_store && let Some(line) = store_line(&status["store"]) {
         lines.push(format!("store         {line}"));
     }
+    lines.extend(application::lines(&status["application"]));
     lines.extend(usage_warning(&status["store"]));
     lines.push(format!(
         "disk          on-disk state read in {:.1} ms",

@@ -23,7 +23,7 @@ impl Operand {
     fn of(command: &str) -> Option<Self> {
         Some(match (command, command.split(' ').next()?) {
             ("kv verify" | "kv repair" | "dump" | "set-quorum-count" | "clear-log", _) => Self::Data,
-            (_, "kv" | "lock" | "seat" | "format" | "trust-disk") => Self::Device,
+            (_, "kv" | "lock" | "seat" | "format" | "trust-disk" | "state") => Self::Device,
             (_, "mirror") => Self::Mirror,
             (
                 "mount" | "run" | "etcd" | "check" | "status" | "move" | "standby" | "maintenance"

@@ -7,6 +7,8 @@
 //! `--fence-param`. The addresses of one host are separated by commas. A rid line takes precedence;
 //! otherwise the first match wins. Two hosts cannot have the same plug.
 //!
+//! The word `client` before a host's addresses lets that host be fenced as an application's client.
+//!
 //! A line such as `[fence_apc]` begins a *section*. That agent reads only its section. Agents
 //! without a section read the lines before the first one.
 //!
@@ -23,6 +25,7 @@ mod tests;
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -65,6 +68,8 @@ pub(super) struct Section {
     /// The number of the first `*` line.
     common_line: Option<usize>,
     pub(super) lines: Vec<Line>,
+    /// The addresses in its `client` lines.
+    clients: Vec<IpAddr>,
 }
 
 /// The line of one victim.
@@ -88,6 +93,16 @@ impl FenceMap {
 
     pub(super) fn read(&self) -> Result<Sections, String> {
         self.parse(0o022)
+    }
+
+    /// The addresses of the hosts that may be fenced as clients.
+    pub(crate) fn clients(&self) -> Result<Vec<IpAddr>, String> {
+        Ok(self
+            .read()?
+            .0
+            .into_iter()
+            .flat_map(|section| section.clients)
+            .collect())
     }
 
     /// Prefixes a message with the file name.
@@ -172,6 +187,16 @@ impl Sections {
                 selector: who,
                 pairs,
             }),
+            Parsed::Client(selector, pairs) => {
+                if let HostSelector::Addresses(addresses) = &selector {
+                    section.clients.extend(addresses.iter().map(|(ip, _)| ip));
+                }
+                section.add_line(Line {
+                    number,
+                    selector,
+                    pairs,
+                })
+            }
             Parsed::Section(name) if self.named(&name).is_some() => Err(format!(
                 "duplicate section {name:?}. For a second device with the same agent, choose another name, \
                  and add ,section=NAME to that agent"

@@ -21,6 +21,8 @@ pub(super) enum Parsed {
     Section(String),
     AllHosts(Pairs),
     Host(HostSelector, Pairs),
+    /// A host that may also be fenced as an application's client.
+    Client(HostSelector, Pairs),
 }
 
 /// The victim that a line is for.
@@ -41,7 +43,7 @@ pub(super) fn parse(line: &str) -> Result<Parsed, String> {
     if is_end_of_line(line) {
         return Ok(Parsed::Nothing);
     }
-    let (first, mut rest) = word(line);
+    let (first, rest) = word(line);
     let name = first.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
     if let Some(name) = name
         && addresses(first).is_none()
@@ -49,16 +51,29 @@ pub(super) fn parse(line: &str) -> Result<Parsed, String> {
     {
         return Ok(Parsed::Section(name.to_owned()));
     }
+    if first == "client" {
+        return match parse_host(rest)? {
+            (HostSelector::Addresses(all), pairs) if all.iter().all(|(_, port)| port.is_none()) => {
+                Ok(Parsed::Client(HostSelector::Addresses(all), pairs))
+            }
+            _ => Err("expected a host's IP addresses after client, without a port".to_owned()),
+        };
+    }
     if first == "*" {
         return pairs(rest, pair_for_all).map(Parsed::AllHosts);
     }
+    parse_host(line).map(|(who, pairs)| Parsed::Host(who, pairs))
+}
+
+fn parse_host(line: &str) -> Result<(HostSelector, Pairs), String> {
+    let (first, mut rest) = word(line);
     let mut who = first.to_owned();
     while !is_end_of_line(rest) && (who.ends_with(',') || rest.trim_start().starts_with(',')) {
         let (more, after) = word(rest);
         who += more;
         rest = after;
     }
-    Ok(Parsed::Host(HostSelector::parse(&who)?, pairs(rest, pair)?))
+    Ok((HostSelector::parse(&who)?, pairs(rest, pair)?))
 }
 
 /// Whether only blanks or a comment follow.

@@ -1,21 +1,110 @@
-//! Keeps the leadership with the voters that run the volume's durable application.
+//! Keeps the leadership with the voters that can serve the volume's durable application.
 
+use std::path::PathBuf;
+
+use ostrakon_core::durable::{Label, Problem};
 use ostrakon_core::platform::time::{Duration, Instant};
 
-use crate::placement::VoterMount;
+use super::client_fences::ClientFences;
+use crate::disk::Access;
+use crate::fence::{ClientHosts, Means};
+use crate::host::{Fill, Notice, Orders};
+use crate::offline::Volume;
+use crate::offline::state::{State, read_state};
+use crate::placement::background::Background;
 use crate::placement::roster::{Message, Role, Roster, Voter};
+use crate::placement::{ApplicationServer, VoterMount};
 
 /// The pause between two requests for the leadership.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often a standby reads the state.
+const STATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A standby's check that it could serve the stored state.
+#[derive(Debug)]
+struct StateCheck {
+    own: Label,
+    device: PathBuf,
+    /// The state, and the volume's number of clients. An unreadable state is no fault of this build.
+    read: Background<Option<(State, u32)>>,
+    read_at: Instant,
+    servable: Option<String>,
+    fault: Option<String>,
+}
+
+impl StateCheck {
+    fn poll(&mut self, now: Instant, server: &mut ApplicationServer, leads: bool) {
+        let read = self.read.take().flatten();
+        if leads {
+            self.fault = None;
+            return;
+        }
+        if let Some((state, clients)) = read {
+            let found = state.label();
+            let result = server.try_state(&state, clients);
+            self.servable = result.is_ok().then(|| found.to_string());
+            self.fault = result.err().map(|problem| match problem {
+                Problem::OtherApplication => format!(
+                    "this voter runs {}, and cannot serve or convert the state of {found}. Install a build that can",
+                    self.own
+                ),
+                problem => problem.to_string(),
+            });
+        }
+        if now >= self.read_at {
+            self.read_at = now + STATE_CHECK_INTERVAL;
+            let device = self.device.clone();
+            self.read.begin(move || {
+                let volume = Volume::open(&device, Access::Read).ok()?;
+                Some((read_state(&volume).ok()??, volume.state().geometry.clients_max))
+            });
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ApplicationWatch {
     /// The volume's application, from its label or from another voter's report.
     pub(crate) required: Option<String>,
     next_request_at: Instant,
+    state_check: Option<StateCheck>,
+    fences: Option<ClientFences>,
 }
 
 impl ApplicationWatch {
+    /// For a voter that runs the application `own`, and has passed its preflight check.
+    pub(crate) fn start(&mut self, own: Label, means: &Means, hosts: &'static ClientHosts, orders: &Orders) {
+        self.state_check = Some(StateCheck {
+            own,
+            device: means.device.clone(),
+            read: Background::new(orders.clone()),
+            read_at: Instant(0),
+            servable: self.required.clone(),
+            fault: None,
+        });
+        // An earlier mount's agent may still be running.
+        if own.has_fenced_clients() && self.fences.is_none() {
+            self.fences = Some(ClientFences::new(means, hosts, orders));
+        }
+    }
+
+    /// Fences lost clients, and reports those that it cannot fence.
+    pub(super) fn fence_clients(
+        &mut self,
+        now: Instant,
+        mount: &mut VoterMount,
+        own: &mut Voter,
+    ) -> Vec<Notice> {
+        let leads = mount.writes_until(now).is_some();
+        let (Some(fences), Some(server)) = (&mut self.fences, &mut mount.service().application) else {
+            return Vec::new();
+        };
+        let notices = fences.poll(now, server, leads);
+        own.fence_obstacles.clone_from(&fences.obstacles);
+        notices
+    }
+
     /// Whether this voter should lead only if no other can. A voter with a service has its own placement.
     pub(super) fn is_missing(&self, own: &Voter) -> bool {
         self.required.is_some() && own.application.is_none() && own.role == Role::Server
@@ -24,6 +113,7 @@ impl ApplicationWatch {
     /// Updates the voter's report, and returns why it cannot serve the application.
     pub(super) fn poll(
         &mut self,
+        now: Instant,
         mount: &mut VoterMount,
         own: &mut Voter,
         roster: Option<&Roster>,
@@ -33,9 +123,14 @@ impl ApplicationWatch {
         }
         mount.set_other_job(own.role == Role::Service);
         let leads = matches!(mount.connected_to(), Some((_, None)));
-        if let Some(server) = &mount.service().application {
+        let is_elected = leads || mount.writes_until(now).is_some();
+        if let (Some(server), Some(check)) = (&mut mount.service().application, &mut self.state_check) {
+            check.poll(now, server, is_elected);
+            own.servable_state.clone_from(&check.servable);
+            own.application_usage =
+                (server.usage()).map(|it| Fill::new(it.used_bytes as u64, it.used_bytes_max as u64));
             own.is_application_down = leads && !server.is_serving();
-            return server.problem().map(|problem| problem.to_string());
+            return (check.fault.clone()).or_else(|| Some(server.problem()?.to_string()));
         }
         own.is_application_down = leads && self.required.is_some();
         if !own.is_application_down {

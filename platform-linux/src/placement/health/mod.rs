@@ -17,6 +17,7 @@
 //! | `self_check` | setup |
 
 mod application;
+mod client_fences;
 mod cloned_disk;
 mod extension;
 mod gateway;
@@ -235,7 +236,9 @@ impl HealthMonitor {
         } else {
             store.is_retrying().then_some(STORE_UNREADABLE)
         };
-        let application_fault = self.application.poll(mount, &mut self.own, self.roster.as_ref());
+        let application_fault = self
+            .application
+            .poll(now, mount, &mut self.own, self.roster.as_ref());
         let clone_record = self.cloned_disk.poll(now, mount);
         let gateway = self.gateway.report();
         if self.own.access.as_ref() != gateway.as_ref().map(|it| &it.access) {
@@ -508,6 +511,7 @@ impl HealthMonitor {
         let fitness = self.run_self_check(now, mount, leader, is_standby);
         let mut notices = self.poll_components(now, mount, network);
         notices.extend(fitness);
+        notices.extend(self.application.fence_clients(now, mount, &mut self.own));
         self.own.stop_obstacle = self.self_check.poll_stop(now, is_active);
         notices.extend(self.poll_risks(now, is_standby && leader.is_some()));
         // While the store reopens, this voter reconnects and has no roster.

@@ -118,6 +118,16 @@ pub(crate) struct Voter {
     /// This voter leads a volume with such an application, and does not serve it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_application_down: bool,
+    /// How full that application's state is, while this voter serves it. This field and the next two are
+    /// relayed since 0.9.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) application_usage: Option<Fill>,
+    /// The name and version of the stored state, if this standby has found that it could serve that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) servable_state: Option<String>,
+    /// Why the first few quarantined clients are not fenced yet, by their IDs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) fence_obstacles: BTreeMap<String, String>,
     /// Which clients this voter's etcd gateway admits. Relayed since 0.8.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) access: Option<ClientAccess>,
@@ -177,6 +187,9 @@ impl Voter {
             client_ports: BTreeMap::new(),
             application: None,
             is_application_down: false,
+            application_usage: None,
+            servable_state: None,
+            fence_obstacles: BTreeMap::new(),
             access: None,
             checks_as_leader: true,
             write_failure: None,
@@ -201,6 +214,7 @@ impl Voter {
                 return message;
             }
             let longest = (voter.impaired.values_mut())
+                .chain(voter.fence_obstacles.values_mut())
                 .chain(&mut voter.risks)
                 .chain(&mut voter.unfit)
                 .chain(&mut voter.write_failure)

@@ -154,6 +154,17 @@ impl<'a> ClusterView<'a> {
         }
     }
 
+    /// A standby's own check of the state lags behind an upgrade, and one of release 0.8.0 makes none.
+    fn version_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
+        let leader = self.leader()?.voter.filter(|it| it.application_usage.is_some())?;
+        let standby = host.voter?;
+        (standby.application != leader.application && standby.servable_state != leader.application).then_some(
+            Blocker::Faulty(
+                "its build cannot serve the leader's version of the application: install that version there",
+            ),
+        )
+    }
+
     /// What keeps this particular follower from taking over.
     pub(crate) fn host_blocker(&self, host: HostView<'a>) -> Option<Blocker<'a>> {
         let is_unreported = self.snapshot.is_some() && host.report.is_none();
@@ -168,6 +179,7 @@ impl<'a> ClusterView<'a> {
         self.role_blocker(host)
             .or(unreported)
             .or(too_old)
+            .or_else(|| self.version_blocker(host))
             .or_else(|| match self.roster {
                 Some(roster) if !host.leads => roster.blocked_port(host.voter?),
                 _ => None,

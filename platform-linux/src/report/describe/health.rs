@@ -1,10 +1,14 @@
 //! Log events about a host's health: a component ([`Part`]) that fails or recovers, store usage, the
 //! state of the replicas, and the number of ready standbys.
 
+use std::net::IpAddr;
+
+use ostrakon_core::Rid;
 use ostrakon_core::platform::event::Event;
 use serde_json::json;
 
 use super::{Description, new_description};
+use crate::fence::FenceReport;
 use crate::host::{Copies, Fill, Part};
 
 pub(super) fn impaired(part: Part, why: Option<&str>) -> Description {
@@ -43,6 +47,31 @@ pub(super) fn history_dropped(revisions: u64) -> Description {
          --store-history if it is set: see docs/store.md#history"
     );
     new_description("history_dropped", json!({ "revisions": revisions }), text)
+}
+
+pub(super) fn client_quarantined(client: Rid, address: IpAddr) -> Description {
+    new_description(
+        "client_quarantined",
+        json!({ "client": client.to_string(), "address": address }),
+        format!("client {client} at {address} is lost, and keeps its resources until it is fenced"),
+    )
+}
+
+pub(super) fn client_fence(address: IpAddr, report: &FenceReport) -> Description {
+    let client = report.victim.rid;
+    let (event, message) = match &report.how {
+        Some(how) => ("client_fenced", how.to_string()),
+        None => (
+            "client_fence_failed",
+            report.failures.join("; ").replace('\n', " / "),
+        ),
+    };
+    let text = format!("client {client} at {address}: {message}");
+    new_description(
+        event,
+        json!({ "client": client.to_string(), "address": address, "message": message }),
+        text,
+    )
 }
 
 pub(super) fn copies(copies: &Copies) -> Description {

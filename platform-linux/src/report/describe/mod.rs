@@ -502,6 +502,8 @@ fn describe_notice(notice: &Notice) -> Description {
         | Notice::Successors(_) => placement::describe(notice),
         Notice::Impaired(part, why) => health::impaired(*part, why.as_deref()),
         Notice::HistoryDropped(revisions) => health::history_dropped(*revisions),
+        Notice::ClientQuarantined(client, address) => health::client_quarantined(*client, *address),
+        Notice::ClientFence(address, report) => health::client_fence(*address, report),
         Notice::StoreFill(fill) => health::fill(*fill),
         Notice::Copies(copies) => health::copies(copies),
         Notice::Waiting(waiting) => waiting::describe(waiting),

@@ -46,6 +46,7 @@ impl Health<'_> {
             "shares_disk": self.reply().and_then(|reply| reply.shares_disk),
             "store": view.leader().and_then(|leader| leader.voter?.store),
             "store_format": self.store_format,
+            "application": self.application_document(),
             "differing_settings": view.disagreements().into_keys().collect::<Vec<_>>(),
         })
     }

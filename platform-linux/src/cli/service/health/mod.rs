@@ -2,8 +2,10 @@
 //!
 //! - `summary`: one sentence on the service or the leader.
 //! - `report`: the verdict, the host table and the recommended actions.
+//! - `application`: what both say about a durable application.
 //! - `json`: the same as JSON.
 
+mod application;
 mod json;
 mod report;
 mod summary;
@@ -14,9 +16,9 @@ use std::net::SocketAddr;
 pub(super) use json::service_document;
 pub(in crate::cli) use report::Verdict;
 
+use self::application::StoredApplication;
 use super::file::ServiceFile;
 use crate::cli::status::corruption;
-use crate::offline::reserved::application_label;
 use crate::offline::seats::{SeatOwner, Seats};
 use crate::offline::{Region, StoreHead, Table, Volume};
 use crate::placement::roster::{
@@ -45,8 +47,7 @@ pub(in crate::cli) struct Health<'a> {
     volume: Volume,
     leader: LeaderStatus,
     pub(super) has_store: bool,
-    /// The volume has the label of a durable application.
-    has_application: bool,
+    application: Option<StoredApplication>,
     store_format: Option<u32>,
     /// The voters that are recorded on the volume, but not connected to the leader.
     absent: BTreeSet<SocketAddr>,
@@ -152,7 +153,7 @@ impl<'a> Health<'a> {
                 .copied()
                 .filter(|&addr| sends_challenge(addr) && !serves_other_volume(volume.state().volume, addr))
                 .collect(),
-            has_application: application_label(&volume).is_some(),
+            application: StoredApplication::read(&volume),
             subject: client.subject,
             name,
             file,
@@ -189,7 +190,7 @@ impl<'a> Health<'a> {
     fn store_fault(&self) -> Option<&'static str> {
         let leader = self.view().leader()?.voter?;
         // A leader before 0.8.0 does not know that it lacks the application.
-        let lacks_application = self.has_application && leader.application.is_none();
+        let lacks_application = self.application.is_some() && leader.application.is_none();
         match leader.store {
             _ if leader.write_failure.is_some() => Some("its store fails every write"),
             None if leader.is_application_down || lacks_application => Some("its application is not serving"),

@@ -63,6 +63,7 @@ impl Health<'_> {
             format!("Cluster: {}", self.leader_summary())
         };
         let mut sections = vec![format!("{}: {}\n{summary}", printable(self.name), self.verdict())];
+        sections[0].extend(self.application_summary().map(|line| format!("\n{line}")));
         let table = self.table();
         let advice = self.advice();
         sections.extend((!table.is_empty()).then(|| table.join("\n")));
@@ -184,6 +185,7 @@ impl Health<'_> {
                 "the leader responds, but the service is not healthy. See the log of each host".to_owned(),
             );
         }
+        advice.extend(self.quarantine_advice());
         let missing = self.missing_hosts(&view);
         advice.extend(missing.iter().flatten().filter(|cell| *cell != NO_VALUE).map(|host| {
             format!("{host}: not connected to the leader. Check its power, network and disk, and that an up-to-date ostrakon runs there")
