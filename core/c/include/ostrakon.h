@@ -107,6 +107,9 @@
 #define OSTRAKON_DURABLE_BYTES(state_bytes, message_bytes, clients) \
     ((size_t)OSTRAKON_DURABLE_BASE_BYTES + 2 * (size_t)(state_bytes) + (message_bytes) + \
      (size_t)(clients) * (OSTRAKON_DURABLE_CLIENT_BYTES + 2 * (message_bytes)))
+/* Additional bytes for an application with fenced clients. */
+#define OSTRAKON_DURABLE_FENCED_BYTES(fenced_clients, clients) \
+    (2 + OSTRAKON_DURABLE_ENTRY_BYTES * ((size_t)(fenced_clients) + (clients)))
 #endif
 #define OSTRAKON_MOUNT_BYTES_8 OSTRAKON_MOUNT_BYTES(8)
 #define OSTRAKON_MOUNT_BYTES_64 OSTRAKON_MOUNT_BYTES(64)
@@ -168,6 +171,11 @@ uint32_t ostrakon_platform_crc32c(const uint8_t *bytes, size_t length);
 #if defined(OSTRAKON_DURABLE)
 // The fixed part for each client in `OSTRAKON_DURABLE_BYTES`.
 #define OSTRAKON_DURABLE_CLIENT_BYTES 46
+#endif
+
+#if defined(OSTRAKON_DURABLE)
+// The part for each entry and each client in `OSTRAKON_DURABLE_FENCED_BYTES`.
+#define OSTRAKON_DURABLE_ENTRY_BYTES 49
 #endif
 
 // Bytes of memory for an elector, aligned to `OSTRAKON_MOUNT_ALIGN`.
@@ -919,6 +927,12 @@ enum ostrakon_durable_result
     OSTRAKON_DURABLE_RESULT_LIMITS_TOO_SMALL = 11,
     // Only for `unavailable`: the memory is too small for the volume's clients, so this voter hands over.
     OSTRAKON_DURABLE_RESULT_MEMORY_TOO_SMALL = 12,
+    // The application has fenced clients, and this one has not called `ostrakon_durable_register`.
+    OSTRAKON_DURABLE_RESULT_NOT_REGISTERED = 13,
+    // The leader's `admits` has refused the registration.
+    OSTRAKON_DURABLE_RESULT_NOT_FENCEABLE = 14,
+    // The leader has refused the registration, because its table of fenced clients is full.
+    OSTRAKON_DURABLE_RESULT_TOO_MANY_FENCED_CLIENTS = 15,
     // `apply` has rejected the request. Its code is added to this value.
     OSTRAKON_DURABLE_RESULT_REJECTED = 65536,
 };
@@ -1538,7 +1552,8 @@ typedef struct ostrakon_application {
                       const uint8_t *request,
                       size_t length,
                       struct ostrakon_buffer *response);
-    // Frees what a client held, after it has left or was evicted. An evicted client may still run.
+    // Frees what a client held, after it has left or was evicted. An evicted client may still run, unless
+    // the application has `fenced_clients`.
     void (*reclaim)(void *context, struct ostrakon_buffer *state, uint64_t client);
     // Reports why this leader cannot serve, as an `ostrakon_durable_result`. May be null.
     void (*unavailable)(void *context, uint32_t result);
@@ -1558,6 +1573,42 @@ typedef struct ostrakon_address {
     // 0.
     uint8_t reserved;
 } ostrakon_address;
+
+#if defined(OSTRAKON_DURABLE)
+// A client that writes to the shared disk itself, and is fenced before its resources are reclaimed.
+typedef struct ostrakon_fenced_client {
+    // Its node ID.
+    uint64_t client;
+    // The ID of its machine, or 0.
+    uint64_t host;
+    // The ID of that machine's boot, or all 0. A client of a later boot confirms the fence of this one.
+    uint8_t boot[16];
+    // The address of its host. The port is not used.
+    struct ostrakon_address address;
+    // 1 if it is to be fenced now. 0 while the leader hears no other voter, and so may be the one at fault.
+    uint32_t is_fence_due;
+    // 0.
+    uint32_t reserved;
+} ostrakon_fenced_client;
+#endif
+
+#if defined(OSTRAKON_DURABLE)
+// The optional parts of an application. Each callback may be null, and gets the application's `context`.
+typedef struct ostrakon_application_options {
+    // Converts the state of an earlier version, and returns 0. Any other value leaves the state unchanged,
+    // and this voter hands over.
+    uint32_t (*upgrade)(void *context, struct ostrakon_buffer *state, uint32_t from_version);
+    // The state was imported from a backup. Advance IDs and tokens here.
+    void (*restored)(void *context, struct ostrakon_buffer *state);
+    // Returns 0 to refuse the registration of a client whose host could not be fenced.
+    uint32_t (*admits)(void *context, const struct ostrakon_fenced_client *client);
+    // The most fenced clients, up to 1024, or 0 for none. The name then has at most 23 bytes, and a voter
+    // needs `OSTRAKON_DURABLE_FENCED_BYTES` of additional memory.
+    uint32_t fenced_clients;
+    // 0.
+    uint32_t reserved;
+} ostrakon_application_options;
+#endif
 
 // Identifies one candidacy or leadership. Ordered by term, then rid. All 0 means none. The term is the
 // fencing token.
@@ -2333,6 +2384,17 @@ ostrakon_error ostrakon_durable_attach(struct ostrakon_mount *mount,
 #endif
 
 #if defined(OSTRAKON_DURABLE)
+// Like `ostrakon_durable_attach`, for an application with upgrades, restores or fenced clients.
+//
+// As for `ostrakon_durable_attach`. `options` is null or valid, and is copied.
+ostrakon_error ostrakon_durable_attach_with_options(struct ostrakon_mount *mount,
+                                                    const struct ostrakon_application *application,
+                                                    const struct ostrakon_application_options *options,
+                                                    void *memory,
+                                                    size_t bytes);
+#endif
+
+#if defined(OSTRAKON_DURABLE)
 // Sends a copy of the request. It is applied once, even across failovers. Run a turn right afterwards.
 // Returns NOT_NOW until the previous response was received, BODY_TOO_LONG above `message_bytes`, and
 // SERVICE_CALLBACK before `ostrakon_durable_attach`.
@@ -2359,6 +2421,46 @@ ostrakon_error ostrakon_durable_receive(struct ostrakon_mount *mount,
 //
 // `mount` is null or comes from `ostrakon_start`.
 ostrakon_error ostrakon_durable_cancel(struct ostrakon_mount *mount);
+#endif
+
+#if defined(OSTRAKON_DURABLE)
+// Sends a fenced client's first request, with the `address`, `host` and `boot` of `identity`. Receive its
+// empty response like any other. Returns CONFIG_ADDRESS without an address, and UNKNOWN_VALUE without
+// `fenced_clients`.
+//
+// `mount` is null or comes from `ostrakon_start`; `identity` is null or valid.
+ostrakon_error ostrakon_durable_register(struct ostrakon_mount *mount,
+                                         const struct ostrakon_fenced_client *identity);
+#endif
+
+#if defined(OSTRAKON_DURABLE)
+// Sends a fenced client's promise that its writes have ended, so that the leader frees what it holds. Receive
+// the response before you unmount. `former` is 0, or the node ID that this client had before its eviction.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_durable_release(struct ostrakon_mount *mount,
+                                        uint64_t former);
+#endif
+
+#if defined(OSTRAKON_DURABLE)
+// Gets the lost client with this index, which keeps its resources until `ostrakon_durable_confirm_fence`.
+// Returns NOTHING beyond the last one, and unless this node serves. Fence one at a time, if `is_fence_due`.
+//
+// `mount` is null or comes from `ostrakon_start`; `client` is null or valid.
+ostrakon_error ostrakon_durable_quarantined(struct ostrakon_mount *mount,
+                                            uint64_t now_us,
+                                            size_t index,
+                                            struct ostrakon_fenced_client *client);
+#endif
+
+#if defined(OSTRAKON_DURABLE)
+// Reports the `ostrakon_fence_outcome` of a quarantined client's fence. Run a turn right afterwards. Returns
+// NOT_NOW until a turn has applied the previous confirmation.
+//
+// `mount` is null or comes from `ostrakon_start`.
+ostrakon_error ostrakon_durable_confirm_fence(struct ostrakon_mount *mount,
+                                              uint64_t client,
+                                              uint32_t outcome);
 #endif
 
 // Fills `config` with the defaults for an elector that can fence. The rid and the seed are left unset.

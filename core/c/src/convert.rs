@@ -150,7 +150,7 @@ impl From<SocketAddr> for ostrakon_address {
 }
 
 impl ostrakon_address {
-    fn read(&self) -> Outcome<SocketAddr> {
+    pub(crate) fn read(&self) -> Outcome<SocketAddr> {
         let [a, b, c, d, ..] = self.ip;
         match (self.family, self.port) {
             (_, 0) => Err(ostrakon_error::ConfigAddress),

@@ -2,13 +2,18 @@
 
 use core::ffi::{CStr, c_char, c_void};
 use core::mem::offset_of;
+use core::net::SocketAddr;
 
-use ostrakon_core::Rid;
-use ostrakon_core::durable::{Application, Buffer, Client, Error, Problem, Request, Server, Spec};
+use ostrakon_core::durable::{
+    Application, Buffer, Client, Error, FencedClient, Problem, Request, Server, Spec,
+};
+use ostrakon_core::format::ids::{BootId, HostId};
+use ostrakon_core::{Instant, Rid};
 
 use crate::convert::{self, Outcome, check_pointer, read_callbacks, write_out};
+use crate::input::fence_outcome;
 use crate::memory::enter;
-use crate::{OSTRAKON_MOUNT_ALIGN, ostrakon_error, ostrakon_mount};
+use crate::{OSTRAKON_MOUNT_ALIGN, ostrakon_address, ostrakon_error, ostrakon_mount};
 
 /// The fixed part of `OSTRAKON_DURABLE_BYTES`. A plain client needs only this.
 pub const OSTRAKON_DURABLE_BASE_BYTES: usize = 1536;
@@ -16,7 +21,13 @@ pub const OSTRAKON_DURABLE_BASE_BYTES: usize = 1536;
 /// The fixed part for each client in `OSTRAKON_DURABLE_BYTES`.
 pub const OSTRAKON_DURABLE_CLIENT_BYTES: usize = 46;
 
+/// The part for each entry and each client in `OSTRAKON_DURABLE_FENCED_BYTES`.
+pub const OSTRAKON_DURABLE_ENTRY_BYTES: usize = 49;
+
 const _: () = {
+    let plain = Spec::new("any", 0, 0, 0);
+    let more = plain.with_fenced_clients(3).memory_bytes(8) - plain.memory_bytes(8);
+    assert!(more == 2 + (3 + 8) * OSTRAKON_DURABLE_ENTRY_BYTES);
     let variable = 2 * 100 + 10 + 8 * (OSTRAKON_DURABLE_CLIENT_BYTES + 2 * 10);
     let fixed = Spec::new("any", 0, 0, 0).memory_bytes(0);
     assert!(Spec::new("any", 0, 100, 10).memory_bytes(8) == fixed + variable);
@@ -54,6 +65,12 @@ pub enum ostrakon_durable_result {
     LimitsTooSmall = 11,
     /// Only for `unavailable`: the memory is too small for the volume's clients, so this voter hands over.
     MemoryTooSmall = 12,
+    /// The application has fenced clients, and this one has not called `ostrakon_durable_register`.
+    NotRegistered = 13,
+    /// The leader's `admits` has refused the registration.
+    NotFenceable = 14,
+    /// The leader has refused the registration, because its table of fenced clients is full.
+    TooManyFencedClients = 15,
     /// `apply` has rejected the request. Its code is added to this value.
     Rejected = 65536,
 }
@@ -97,10 +114,63 @@ pub struct ostrakon_application {
         length: usize,
         response: *mut ostrakon_buffer,
     ) -> u16,
-    /// Frees what a client held, after it has left or was evicted. An evicted client may still run.
+    /// Frees what a client held, after it has left or was evicted. An evicted client may still run, unless
+    /// the application has `fenced_clients`.
     pub reclaim: unsafe extern "C" fn(context: *mut c_void, state: *mut ostrakon_buffer, client: u64),
     /// Reports why this leader cannot serve, as an `ostrakon_durable_result`. May be null.
     pub unavailable: Option<unsafe extern "C" fn(context: *mut c_void, result: u32)>,
+}
+
+/// A client that writes to the shared disk itself, and is fenced before its resources are reclaimed.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct ostrakon_fenced_client {
+    /// Its node ID.
+    pub client: u64,
+    /// The ID of its machine, or 0.
+    pub host: u64,
+    /// The ID of that machine's boot, or all 0. A client of a later boot confirms the fence of this one.
+    pub boot: [u8; 16],
+    /// The address of its host. The port is not used.
+    pub address: ostrakon_address,
+    /// 1 if it is to be fenced now. 0 while the leader hears no other voter, and so may be the one at fault.
+    pub is_fence_due: u32,
+    /// 0.
+    pub reserved: u32,
+}
+
+impl From<&FencedClient> for ostrakon_fenced_client {
+    fn from(client: &FencedClient) -> Self {
+        Self {
+            client: client.rid.value(),
+            host: client.host.0,
+            boot: client.boot.0,
+            address: SocketAddr::new(client.address, 0).into(),
+            is_fence_due: client.is_fence_due.into(),
+            reserved: 0,
+        }
+    }
+}
+
+/// The optional parts of an application. Each callback may be null, and gets the application's `context`.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ostrakon_application_options {
+    /// Converts the state of an earlier version, and returns 0. Any other value leaves the state unchanged,
+    /// and this voter hands over.
+    pub upgrade: Option<
+        unsafe extern "C" fn(context: *mut c_void, state: *mut ostrakon_buffer, from_version: u32) -> u32,
+    >,
+    /// The state was imported from a backup. Advance IDs and tokens here.
+    pub restored: Option<unsafe extern "C" fn(context: *mut c_void, state: *mut ostrakon_buffer)>,
+    /// Returns 0 to refuse the registration of a client whose host could not be fenced.
+    pub admits:
+        Option<unsafe extern "C" fn(context: *mut c_void, client: *const ostrakon_fenced_client) -> u32>,
+    /// The most fenced clients, up to 1024, or 0 for none. The name then has at most 23 bytes, and a voter
+    /// needs `OSTRAKON_DURABLE_FENCED_BYTES` of additional memory.
+    pub fenced_clients: u32,
+    /// 0.
+    pub reserved: u32,
 }
 
 /// Lies at the start of the caller's memory. The server has the rest.
@@ -109,7 +179,7 @@ pub(crate) struct Endpoints {
     pub(crate) client: Client,
 }
 
-pub(crate) struct Callbacks(ostrakon_application);
+pub(crate) struct Callbacks(ostrakon_application, ostrakon_application_options);
 
 /// Lends a buffer's whole memory to C, and then applies the new length.
 fn lend<R>(buffer: &mut Buffer<'_>, callback: impl FnOnce(&mut ostrakon_buffer) -> R) -> R {
@@ -160,6 +230,29 @@ impl Application for Callbacks {
             unsafe { unavailable(self.0.context, Error::Unavailable(problem).number()) }
         }
     }
+
+    fn upgrade(&self, state: &mut Buffer<'_>, from_version: u32) -> Result<(), Error> {
+        let upgrade = self.1.upgrade.ok_or(Error::WrongApplication)?;
+        // SAFETY: as in `apply`.
+        match lend(state, |state| unsafe {
+            upgrade(self.0.context, state, from_version)
+        }) {
+            0 => Ok(()),
+            _ => Err(Error::WrongApplication),
+        }
+    }
+
+    fn restored(&self, state: &mut Buffer<'_>) {
+        if let Some(restored) = self.1.restored {
+            // SAFETY: as in `apply`.
+            lend(state, |state| unsafe { restored(self.0.context, state) });
+        }
+    }
+
+    fn admits(&self, client: &FencedClient) -> bool {
+        // SAFETY: as in `apply`.
+        (self.1.admits).is_none_or(|admits| unsafe { admits(self.0.context, &client.into()) } != 0)
+    }
 }
 
 /// Lets the mount call this application, and serve it while it leads. Call it after each start, before the
@@ -178,6 +271,23 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
     memory: *mut c_void,
     bytes: usize,
 ) -> ostrakon_error {
+    let options = ostrakon_application_options::default();
+    // SAFETY: the caller guarantees the other pointers.
+    unsafe { ostrakon_durable_attach_with_options(mount, application, &options, memory, bytes) }
+}
+
+/// Like `ostrakon_durable_attach`, for an application with upgrades, restores or fenced clients.
+///
+/// # Safety
+/// As for `ostrakon_durable_attach`. `options` is null or valid, and is copied.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_durable_attach_with_options(
+    mount: *mut ostrakon_mount,
+    application: *const ostrakon_application,
+    options: *const ostrakon_application_options,
+    memory: *mut c_void,
+    bytes: usize,
+) -> ostrakon_error {
     const REQUIRED: [usize; 2] = [
         offset_of!(ostrakon_application, apply),
         offset_of!(ostrakon_application, reclaim),
@@ -186,6 +296,7 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
     unsafe {
         enter(mount, |mount| {
             let application = read_callbacks(application, &REQUIRED)?;
+            let options = read_callbacks(options, &[])?;
             let endpoints: *mut Endpoints = memory.cast();
             check_pointer(application.name).and(check_pointer(endpoints))?;
             let name = CStr::from_ptr(application.name).to_str().unwrap_or_default();
@@ -195,8 +306,12 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
                 application.state_bytes as usize,
                 application.message_bytes as usize,
             )
+            .and_then(|spec| match options.fenced_clients {
+                0 => Some(spec),
+                count => spec.try_with_fenced_clients(count.try_into().ok()?),
+            })
             .ok_or(ostrakon_error::UnknownValue)?;
-            if application.reserved != 0 {
+            if application.reserved != 0 || options.reserved != 0 {
                 return Err(ostrakon_error::UnknownValue);
             }
             let has_caller =
@@ -210,11 +325,29 @@ pub unsafe extern "C" fn ostrakon_durable_attach(
             memory.cast::<u8>().write_bytes(0, bytes);
             let rest = convert::bytes_mut(endpoints.add(1).cast(), bytes - size_of::<Endpoints>())?;
             endpoints.write(Endpoints {
-                server: Server::new(spec, Callbacks(application), rest),
+                server: Server::new(spec, Callbacks(application, options), rest),
                 client: Client::new(spec),
             });
             mount.service().durable = Some(&mut *endpoints);
             Ok(())
+        })
+    }
+}
+
+/// # Safety
+/// As for [`enter`].
+unsafe fn with_endpoints(
+    mount: *mut ostrakon_mount,
+    act: impl FnOnce(&mut Endpoints) -> Outcome,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointer.
+    unsafe {
+        enter(mount, |mount| {
+            act(mount
+                .service()
+                .durable
+                .as_mut()
+                .ok_or(ostrakon_error::ServiceCallback)?)
         })
     }
 }
@@ -226,15 +359,14 @@ unsafe fn with_client(
     act: impl FnOnce(&mut Client) -> Outcome,
 ) -> ostrakon_error {
     // SAFETY: the caller guarantees the pointer.
-    unsafe {
-        enter(mount, |mount| {
-            act(&mut mount
-                .service()
-                .durable
-                .as_mut()
-                .ok_or(ostrakon_error::ServiceCallback)?
-                .client)
-        })
+    unsafe { with_endpoints(mount, |endpoints| act(&mut endpoints.client)) }
+}
+
+const fn call_error(error: Error) -> ostrakon_error {
+    match error {
+        Error::Busy => ostrakon_error::NotNow,
+        Error::RequestTooLarge => ostrakon_error::BodyTooLong,
+        _ => ostrakon_error::UnknownValue,
     }
 }
 
@@ -253,12 +385,7 @@ pub unsafe extern "C" fn ostrakon_durable_send(
     // SAFETY: the caller guarantees the pointers.
     unsafe {
         with_client(mount, |client| {
-            client
-                .send(convert::bytes(request, length)?)
-                .map_err(|error| match error {
-                    Error::Busy => ostrakon_error::NotNow,
-                    _ => ostrakon_error::BodyTooLong,
-                })
+            client.send(convert::bytes(request, length)?).map_err(call_error)
         })
     }
 }
@@ -301,6 +428,89 @@ pub unsafe extern "C" fn ostrakon_durable_cancel(mount: *mut ostrakon_mount) -> 
         with_client(mount, |client| {
             client.cancel();
             Ok(())
+        })
+    }
+}
+
+/// Sends a fenced client's first request, with the `address`, `host` and `boot` of `identity`. Receive its
+/// empty response like any other. Returns CONFIG_ADDRESS without an address, and UNKNOWN_VALUE without
+/// `fenced_clients`.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`; `identity` is null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_durable_register(
+    mount: *mut ostrakon_mount,
+    identity: *const ostrakon_fenced_client,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        with_client(mount, |client| {
+            check_pointer(identity)?;
+            let identity = &*identity;
+            let address = ostrakon_address {
+                port: 1,
+                ..identity.address
+            }
+            .read()?;
+            (client.register(address.ip(), HostId(identity.host), BootId(identity.boot))).map_err(call_error)
+        })
+    }
+}
+
+/// Sends a fenced client's promise that its writes have ended, so that the leader frees what it holds. Receive
+/// the response before you unmount. `former` is 0, or the node ID that this client had before its eviction.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_durable_release(mount: *mut ostrakon_mount, former: u64) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointer.
+    unsafe {
+        with_client(mount, |client| {
+            client.release(Rid::new(former)).map_err(call_error)
+        })
+    }
+}
+
+/// Gets the lost client with this index, which keeps its resources until `ostrakon_durable_confirm_fence`.
+/// Returns NOTHING beyond the last one, and unless this node serves. Fence one at a time, if `is_fence_due`.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`; `client` is null or valid.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_durable_quarantined(
+    mount: *mut ostrakon_mount,
+    now_us: u64,
+    index: usize,
+    client: *mut ostrakon_fenced_client,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointers.
+    unsafe {
+        with_endpoints(mount, |endpoints| {
+            check_pointer(client)?;
+            let found = endpoints.server.quarantined(Instant(now_us)).nth(index);
+            write_out(client, (&found.ok_or(ostrakon_error::Nothing)?).into())
+        })
+    }
+}
+
+/// Reports the `ostrakon_fence_outcome` of a quarantined client's fence. Run a turn right afterwards. Returns
+/// NOT_NOW until a turn has applied the previous confirmation.
+///
+/// # Safety
+/// `mount` is null or comes from `ostrakon_start`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn ostrakon_durable_confirm_fence(
+    mount: *mut ostrakon_mount,
+    client: u64,
+    outcome: u32,
+) -> ostrakon_error {
+    // SAFETY: the caller guarantees the pointer.
+    unsafe {
+        with_endpoints(mount, |endpoints| {
+            let client = Rid::new(client).ok_or(ostrakon_error::UnknownValue)?;
+            (endpoints.server.confirm_fence(client, fence_outcome(outcome)?)).map_err(call_error)
         })
     }
 }

@@ -240,3 +240,68 @@ fn voter_without_application_hands_over_if_marked_unreachable() {
     );
     assert_eq!(receive(&mut pair), (Outcome::Ok as u32, vec![1, 0]));
 }
+
+#[test]
+fn lost_fenced_client_is_reclaimed_only_after_its_confirmation() {
+    let options = ostrakon_application_options {
+        fenced_clients: 2,
+        ..Default::default()
+    };
+    let mut pair = Pair::new(Kind::Mount);
+    for (controller, last_byte) in [(&mut pair.a, 1), (&mut pair.b, 2)] {
+        controller.switch_on();
+        let memory = vec![u64::MAX; 1_024].leak().as_mut_ptr().cast();
+        // SAFETY: the mount is alive, the memory stays, and zeros are a valid identity.
+        unsafe {
+            let mount = mount_of(controller);
+            assert_eq!(
+                ostrakon_durable_attach_with_options(mount, &COUNTER, &options, memory, 8_192),
+                E::None
+            );
+            let mut identity: ostrakon_fenced_client = std::mem::zeroed();
+            assert_eq!(ostrakon_durable_register(mount, &identity), E::ConfigAddress);
+            identity.address.family = 4;
+            identity.address.ip[3] = last_byte;
+            assert_eq!(ostrakon_durable_register(mount, &identity), E::None);
+        }
+        controller.turn();
+    }
+    assert_eq!(receive(&mut pair), (Outcome::Ok as u32, vec![]));
+    pair.run_for(10 * SECOND);
+    if pair.b.leads() {
+        std::mem::swap(&mut pair.a, &mut pair.b);
+        assert_eq!(receive(&mut pair), (Outcome::Ok as u32, vec![]));
+    }
+    fence_a(&mut pair);
+    assert_eq!(send(&mut pair.b, &COUNT), E::None);
+    assert_eq!(receive(&mut pair), (Outcome::Ok as u32, vec![1, 0]));
+    let mount = mount_of(&pair.b);
+    let now_us = pair.world.now_us.get();
+    // SAFETY: as above.
+    unsafe {
+        let mut lost: ostrakon_fenced_client = std::mem::zeroed();
+        assert_eq!(
+            ostrakon_durable_quarantined(mount, now_us, 1, &mut lost),
+            E::Nothing
+        );
+        assert_eq!(ostrakon_durable_quarantined(mount, now_us, 0, &mut lost), E::None);
+        assert_eq!(
+            (lost.address.family, lost.is_fence_due),
+            (4, 0),
+            "no other voter is left"
+        );
+        let drained = ostrakon_fence_outcome::Drained as u32;
+        assert_eq!(
+            ostrakon_durable_confirm_fence(mount, lost.client, drained),
+            E::None
+        );
+    }
+    assert_eq!(send(&mut pair.b, &COUNT), E::None);
+    assert_eq!(receive(&mut pair), (Outcome::Ok as u32, vec![2, 1]));
+    // SAFETY: the mount is alive.
+    assert_eq!(unsafe { ostrakon_durable_release(mount, 0) }, E::None);
+    pair.b.turn();
+    assert_eq!(receive(&mut pair), (Outcome::Ok as u32, vec![]));
+    assert_eq!(send(&mut pair.b, &COUNT), E::None);
+    assert_eq!(receive(&mut pair), (Outcome::Evicted as u32, vec![]));
+}

@@ -5,8 +5,9 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use ostrakon_core::durable::{Application, Buffer, Client, Error, Request, Server, Spec};
+use ostrakon_core::format::ids::{BootId, HostId};
 use ostrakon_core::server::stream::WithStreams;
-use ostrakon_core::{Config, Duration, FixedMemory, Instant, Mount, NoService, Rid, platform};
+use ostrakon_core::{Config, Duration, FenceOutcome, FixedMemory, Instant, Mount, NoService, Rid, platform};
 use ostrakon_fakes::{AsyncRamDisk, MockBoard, RamDisk, VirtualClock, WakeFlag, until};
 use ostrakon_kit::asynch::AsyncDisk;
 use ostrakon_kit::link::{Link, LinkMemory};
@@ -110,4 +111,98 @@ fn counter_continues_after_a_failover() {
         }
     }
     assert_eq!(ids.take(), (1..=20).collect::<Vec<_>>());
+}
+
+/// The state is the number of reclaims.
+struct Reclaims;
+
+impl Application for Reclaims {
+    fn apply(&self, state: &mut Buffer<'_>, _: &Request<'_>, response: &mut Buffer<'_>) -> Result<(), Error> {
+        response.extend(&[state.len() as u8])
+    }
+    fn reclaim(&self, state: &mut Buffer<'_>, _: Rid) {
+        state.extend(&[0]).unwrap();
+    }
+}
+
+#[test]
+fn async_leader_reclaims_a_lost_client_only_after_its_fence() {
+    const FENCED: Spec = SPEC.with_fenced_clients(2);
+    type Shared<'a> = WithStreams<NoService, &'a RefCell<Server<Reclaims, Vec<u8>>>, &'a RefCell<Client>>;
+    let time = VirtualClock::default();
+    let medium = RamDisk::formatted(&time, 8);
+    let [near, far] = line(&time, 115_200, None, 1);
+    let [mut near_memory, mut far_memory] = [LinkMemory::EMPTY; 2];
+    let [first_server, server] =
+        [(); 2].map(|()| RefCell::new(Server::new(FENCED, Reclaims, vec![0; FENCED.memory_bytes(8)])));
+    let [first_client, client] = [1, 2].map(|host| {
+        let mut client = Client::new(FENCED);
+        client
+            .register([10, 0, 0, host].into(), HostId(0), BootId([0; 16]))
+            .unwrap();
+        RefCell::new(client)
+    });
+    let service = |config: &mut Config, backend, caller| {
+        config.checksum = platform::checksum::portable;
+        Shared {
+            service: NoService,
+            backend,
+            caller,
+        }
+    };
+    let link = Link::new(near, 115_200, &mut near_memory).unwrap();
+    let mut kit = Kit::new(time.clone(), medium.disk(1), MockBoard::new(1, 1), link);
+    let mut place = Box::<Mount<FixedMemory<8, 12>, Shared<'_>>>::new_uninit();
+    let first = kit
+        .start_mount(&mut place, Some(([10, 0, 0, 1], 7000).into()), |config| {
+            service(config, &first_server, &first_client)
+        })
+        .unwrap();
+    let responses = RefCell::new(Vec::<Vec<u8>>::new());
+    let mut second = pin!(async {
+        let mut buffer = vec![0; 64 * 4096];
+        far.incoming.borrow_mut().bytes.clear();
+        far.outgoing.borrow_mut().unflushed = Some(Vec::new());
+        let mut kit = Kit::new(
+            time.clone(),
+            AsyncDisk::new(AsyncRamDisk::new(&medium), &mut buffer)?,
+            MockBoard::new(2, 2),
+            Link::new(async_port(far, Rc::default()), 115_200, &mut far_memory)?,
+        );
+        let mut place = Box::<Mount<FixedMemory<8, 12>, Shared<'_>>>::new_uninit();
+        let mount = kit.start_mount(&mut place, Some(([10, 0, 0, 2], 7000).into()), |config| {
+            service(config, &server, &client)
+        })?;
+        let sleep = async |span: Duration| {
+            let response = client.borrow_mut().take_response().map(|it| it.unwrap().to_vec());
+            responses.borrow_mut().extend(response);
+            let lost = server.borrow_mut().quarantined(time.now()).next();
+            if let (Some(lost), 2) = (lost, responses.borrow().len()) {
+                assert_eq!(lost.address, std::net::IpAddr::from([10, 0, 0, 1]));
+                server
+                    .borrow_mut()
+                    .confirm_fence(lost.rid, FenceOutcome::Drained)
+                    .unwrap();
+            }
+            let has_sent = lost.is_some() && client.borrow_mut().send(b"").is_ok();
+            let end = time.now() + span;
+            until(|| has_sent || time.now() >= end).await;
+        };
+        kit.run_mount_async(mount, sleep).await
+    });
+    let woken = WakeFlag::new(false);
+    let mut is_registered = false;
+    while responses.borrow().len() < 3 {
+        time.advance(Duration::from_millis(1));
+        assert!(time.now() < Instant(60_000_000), "{responses:?}");
+        if responses.borrow().is_empty() {
+            assert!(kit.poll_mount(first).is_continue());
+            is_registered |= first_client.borrow_mut().take_response().is_some();
+        }
+        woken.replace(is_registered);
+        while woken.replace(false) {
+            assert!(woken.poll(second.as_mut()).is_pending());
+        }
+    }
+    assert_eq!(responses.take(), [vec![], vec![0], vec![1]]);
 }
