@@ -157,7 +157,7 @@ impl<'a> ClusterView<'a> {
     /// A standby's own check of the state lags behind an upgrade, and one of release 0.8.0 makes none.
     fn version_blocker(&self, host: HostView<'_>) -> Option<Blocker<'a>> {
         let leader = self.leader()?.voter.filter(|it| it.application_usage.is_some())?;
-        let standby = host.voter?;
+        let standby = host.voter.filter(|it| !it.impaired.contains_key(&Part::Store))?;
         (standby.application != leader.application && standby.servable_state != leader.application).then_some(
             Blocker::Faulty(
                 "its build cannot serve the leader's version of the application: install that version there",
