@@ -3,7 +3,8 @@
 use arbitrary::{Result, Unstructured};
 use ostrakon_core::bounds::BLOCK_BYTES;
 use ostrakon_core::durable::{
-    Application, Buffer, Client, Error, Request, Server, Spec, holds_data, read_label,
+    Application, Buffer, Client, Error, Request, Server, Spec, Stored, holds_data, is_of_other_volume,
+    read_label,
 };
 use ostrakon_core::format::ids::Term;
 use ostrakon_core::server::stream::{Action, Backend, Caller, FrameBuffer, Seat, Site, Transfer};
@@ -81,6 +82,9 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
         loop {
             server.poll(NOW, Some(&|client| client == sender));
             let Some(transfer) = server.poll_disk(NOW, &mut block) else {
+                if server.next_deadline() == Some(NOW) {
+                    continue;
+                }
                 break;
             };
             let stored = &mut disk[Transfer::locate(SITE.first, transfer.first).0 as usize];
@@ -107,6 +111,17 @@ pub fn run(u: &mut Unstructured<'_>) -> Result<()> {
         if let Some(label) = read_label(forged, at, SITE.volume, SITE.checksum) {
             assert!(holds_data(forged, at, SITE.volume, SITE.checksum));
             assert!(!label.to_string().contains(char::is_control));
+            assert!(!is_of_other_volume(forged, at, SITE.volume, SITE.checksum));
+        }
+        let read = |at: BlockNo, block: &mut [u8; BLOCK_BYTES]| {
+            disk.get(at.0 as usize).map(|it| *block = *it).is_some()
+        };
+        if let Ok(Some(stored)) = Stored::load(&SITE, vec![0; 16_000], read) {
+            assert!(stored.state_bytes() < stored.image().len());
+            // The same bytes as an export of an application with fenced clients.
+            if let Some(fenced) = Stored::new(SPEC.with_fenced_clients(1).label(), stored.image()) {
+                assert!(fenced.fenced_clients().count() <= stored.state_bytes() - fenced.state_bytes());
+            }
         }
     }
     Ok(())

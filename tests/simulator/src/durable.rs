@@ -5,10 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ostrakon_core::durable::{Application, Buffer, Client, Error, Request, Server, Spec};
-use ostrakon_core::server::stream::{Backend, BadFrame, FrameBuffer, IsMounted, Phase, Seat, Site, Transfer};
+use ostrakon_core::server::stream::{
+    Backend, BadFrame, FrameBuffer, IsMounted, Membership, Phase, Seat, Site, Transfer,
+};
 use ostrakon_core::{DiskOutcome, Instant, Rid};
 
 use super::dice::Dice;
+use super::direct_writers::{TableCall, Writers};
 use super::disk::{Area, WriteFault};
 use super::host::Process;
 use super::machine::Machine;
@@ -19,7 +22,7 @@ use super::world::{SimEvent, World, violate};
 
 const LOCKS: u8 = 2;
 const SEED: u64 = 0x64_75_72_61_62_6c_65;
-pub(super) const SPEC: Spec = Spec::new("allocator", 1, 9_000, 24);
+const SPEC: Spec = Spec::new("allocator", 1, 9_000, 24);
 
 /// How the allocator is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,15 +35,28 @@ pub struct DurableProfile {
     pub waits: bool,
     /// Only so many hosts, from the first on, have the application's server.
     pub servers: usize,
+    /// Whether the clients are fenced clients, and write under their locks.
+    pub has_writers: bool,
+}
+
+impl DurableProfile {
+    pub(super) const fn spec(self) -> Spec {
+        if self.has_writers {
+            SPEC.with_fenced_clients(12)
+        } else {
+            SPEC
+        }
+    }
 }
 
 impl Options {
-    pub(super) fn draw_durable(&mut self, seed: u64) {
+    pub(super) fn draw_durable(&mut self, seed: u64, has_writers: bool) {
         let mut dice = Dice::new(seed ^ SEED);
         self.durable = Some(DurableProfile {
             every: Span(0, dice.scattered(50_000, 1_000_000)),
             state_bytes: dice.pick(&[64, 64, 3_952, 9_000]).unwrap_or(64),
             waits: true,
+            has_writers,
             // No leader stays if the only voters with the application remain broken or unreachable.
             servers: if self.partitioned.is_empty()
                 && self.unreachable.is_none()
@@ -65,12 +81,13 @@ enum Call {
     Next,
     Lock(u8),
     Unlock(u8),
+    Table(TableCall),
 }
 
 /// Each request takes an ID. The state's words are each lock's holder, and then copies of the last ID,
 /// which reveal a mixture of two commits.
 #[derive(Clone, Debug)]
-struct Allocator {
+pub(super) struct Allocator {
     state_bytes: usize,
 }
 
@@ -108,7 +125,7 @@ impl Application for Allocator {
 /// The server and the client of one node.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoints {
-    server: Server<Allocator, Vec<u8>>,
+    pub(super) server: Server<Allocator, Vec<u8>>,
     waits: bool,
     pub(super) has_server: bool,
     pub(super) client: Client,
@@ -116,7 +133,7 @@ pub(super) struct Endpoints {
 
 impl Endpoints {
     pub(super) fn new(
-        DurableProfile {
+        profile @ DurableProfile {
             state_bytes,
             waits,
             servers,
@@ -126,15 +143,15 @@ impl Endpoints {
         clients: u32,
     ) -> Box<Self> {
         let server = Server::new(
-            SPEC,
+            profile.spec(),
             Allocator { state_bytes },
-            vec![0xa5; SPEC.memory_bytes(clients)],
+            vec![0xa5; profile.spec().memory_bytes(clients)],
         );
         Box::new(Self {
             server,
             waits,
             has_server: host < servers,
-            client: Client::new(SPEC),
+            client: Client::new(profile.spec()),
         })
     }
 }
@@ -155,6 +172,12 @@ impl Backend for Endpoints {
     }
     fn is_required(&self) -> bool {
         self.server.is_required()
+    }
+    fn finish(&mut self) -> bool {
+        self.server.finish()
+    }
+    fn handle_membership(&mut self, change: Membership) {
+        self.server.handle_membership(change);
     }
     fn stop(&mut self) {
         self.server.stop();
@@ -188,11 +211,15 @@ impl Backend for Endpoints {
     }
 }
 
-fn client_of(process: &mut Process) -> Option<&mut Client> {
+pub(super) fn endpoints_of(process: &mut Process) -> Option<&mut Endpoints> {
     match &mut process.mount {
-        Machine::Ours(mount) => Some(&mut mount.service().durable.as_mut()?.client),
+        Machine::Ours(mount) => mount.service().durable.as_deref_mut(),
         Machine::Elector(_) | Machine::Of2019(_) => None,
     }
+}
+
+fn client_of(process: &mut Process) -> Option<&mut Client> {
+    Some(&mut endpoints_of(process)?.client)
 }
 
 /// What the clients have sent and received.
@@ -206,6 +233,7 @@ pub(crate) struct Calls {
     holders: BTreeSet<(u8, Rid)>,
     /// The holder that the last response has named.
     last_holder: Option<Rid>,
+    pub(super) writers: Writers,
 }
 
 impl World {
@@ -257,6 +285,8 @@ impl World {
                 fails: false,
             });
         }
+        self.write_directly();
+        self.lose_a_writer();
         for _ in 0..self.dice.scattered(1, 6) {
             let host = self.dice.below(self.hosts.len() as u64);
             let lock = self.dice.below(u64::from(LOCKS) + 1);
@@ -277,10 +307,21 @@ impl World {
     fn call(&mut self, host: usize, call: Call) -> Option<()> {
         let proc = self.process_on(host).filter(|&proc| self.is_running(proc))?;
         let rid = Some(self.procs[proc].rid).filter(|rid| !self.calls.open.contains_key(rid))?;
+        if let Some(call) = self.call_table(proc) {
+            if call == TableCall::Release(None) {
+                self.calls.holders.retain(|&(_, holder)| holder != rid);
+            }
+            self.calls.open.insert(rid, (Call::Table(call), 0));
+            return None;
+        }
         let (call, request) = match call {
+            Call::Table(_) => return None,
             Call::Next => (call, [b'n', 0]),
             Call::Lock(lock) if !self.calls.holders.remove(&(lock, rid)) => (call, [b'l', lock]),
-            Call::Lock(lock) | Call::Unlock(lock) => (Call::Unlock(lock), [b'u', lock]),
+            Call::Lock(lock) | Call::Unlock(lock) => {
+                self.calls.writers.finish(self.now, rid, Some(lock));
+                (Call::Unlock(lock), [b'u', lock])
+            }
         };
         client_of(self.hosts[host].process.as_mut()?)?
             .send(&request)
@@ -305,12 +346,16 @@ impl World {
                 self.procs[proc].name
             );
         }
+        self.fence_quarantined(process);
         let Some(response) = client_of(process).and_then(Client::take_response) else {
             return;
         };
         let name = self.procs[proc].name.clone();
         let rid = self.procs[proc].rid;
         let (call, floor) = self.calls.open.remove(&rid).expect("a call is open");
+        if let Call::Table(call) = call {
+            return self.check_table_response(proc, call, response);
+        }
         let Ok(&[id, holder]) = response.map(|bytes| bytes.as_chunks().0) else {
             return violate!(self, "{name} receives {response:?}");
         };
@@ -334,6 +379,7 @@ impl World {
             violate!(self, "{name} has lost its lock to {holder:?}");
         } else if let (Call::Lock(lock), None) = (call, holder) {
             self.calls.holders.insert((lock, rid));
+            self.begin_writing(proc, lock, id);
             let holds = |&&(held, by): &&(u8, Rid)| {
                 held == lock
                     && self.check.record(by).is_some()

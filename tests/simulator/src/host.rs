@@ -268,6 +268,7 @@ impl World {
             | Rules::WithStore
             | Rules::WithSeats
             | Rules::Durable
+            | Rules::DirectWriters
             | Rules::HalfDead
             | Rules::Storm => {
                 let clients = if !voter {

@@ -42,6 +42,7 @@ pub mod check;
 pub mod checksum;
 pub mod clock;
 pub mod dice;
+mod direct_writers;
 pub mod disk;
 pub mod draw;
 pub mod durable;

@@ -26,6 +26,8 @@ pub enum Rules {
     WithSeats,
     /// Our rules, with a durable application. The options of such a run say `Ours`.
     Durable,
+    /// The same, with fenced clients that write to a data disk under the application's locks.
+    DirectWriters,
     /// Our rules, for hosts without a network.
     Electors,
     /// Our rules, with a half-dead host. The options of such a run say `Ours` or `Electors`.

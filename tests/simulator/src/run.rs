@@ -118,9 +118,9 @@ pub fn has_condition(seed: u64, name: &str) -> bool {
 }
 
 fn random_options(rules: Rules, seed: u64) -> (Options, Dice) {
-    if rules == Rules::Durable {
+    if matches!(rules, Rules::Durable | Rules::DirectWriters) {
         let (mut options, dice) = random_options(Rules::Ours, seed);
-        options.draw_durable(seed);
+        options.draw_durable(seed, rules == Rules::DirectWriters);
         return (options, dice);
     }
     if matches!(rules, Rules::WithStore | Rules::WithSeats) {

@@ -194,6 +194,7 @@ pub fn replay_line(rules: Rules, rules_off: Option<&str>, seed: u64) -> String {
         Rules::WithStore => " --store",
         Rules::WithSeats => " --no-fence",
         Rules::Durable => " --rules durable",
+        Rules::DirectWriters => " --rules direct-writers",
         Rules::Electors => " --rules electors",
         Rules::HalfDead => " --half-dead",
         Rules::Storm => " --storm",

@@ -205,7 +205,7 @@ impl World {
         });
         let own_blocks = options
             .durable
-            .map_or(0, |_| durable::SPEC.disk_blocks(options.clients_max));
+            .map_or(0, |profile| profile.spec().disk_blocks(options.clients_max));
         let volume = format::format(
             &mut dice,
             options.quorum_count,

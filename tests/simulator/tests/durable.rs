@@ -26,6 +26,18 @@ fn no_id_repeats_and_no_lock_is_shared_or_leaked() {
 }
 
 #[test]
+fn no_client_writes_after_its_successor_has_begun() {
+    let mut late_writes = 0;
+    for seed in 0..100 {
+        let outcome = random_run_under(Rules::DirectWriters, seed, TraceMode::Off);
+        let replay = replay_line(Rules::DirectWriters, None, seed);
+        assert_eq!(outcome.verdict.failure(), None, "{replay}");
+        late_writes += outcome.counts.late_client_writes;
+    }
+    assert!(late_writes >= 10, "{late_writes}");
+}
+
+#[test]
 fn simulation_detects_violation_when_wait_for_late_writes_is_disabled() {
     let failure = |seed: u64| -> Option<(u64, String)> {
         let mut world = random_world(Rules::Durable, seed, TraceMode::Off);

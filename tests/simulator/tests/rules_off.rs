@@ -73,6 +73,20 @@ fn election_stalls_when_log_overflow_recovery_is_disabled() {
     assert_eq!(noticed, [true; 2]);
 }
 
+#[test]
+fn client_writes_after_its_successor_without_the_quarantine() {
+    let _turn = TURN.lock();
+    switch_off(Rule::ClientQuarantine);
+    let failure = (0..200).find_map(|seed| {
+        random_run_under(Rules::DirectWriters, seed, TraceMode::Off)
+            .verdict
+            .failure()
+    });
+    switch_on_all();
+    let failure = failure.expect("a run fails");
+    assert!(failure.contains("after its successor has begun"), "{failure}");
+}
+
 macro_rules! rules_off {
     ($($test:ident $rule:ident)*) => {
         $(#[test]
@@ -85,7 +99,7 @@ macro_rules! rules_off {
 
         #[test]
         fn every_safety_rule_has_a_negative_control() {
-            let left_out = [$(Rule::$rule,)* Rule::OverflowRecovery];
+            let left_out = [$(Rule::$rule,)* Rule::OverflowRecovery, Rule::ClientQuarantine];
             let kept: Vec<_> = Rule::ALL.iter().copied().filter(|rule| !left_out.contains(rule)).collect();
             assert_eq!(kept, BY_EXHAUSTIVE_SEARCH);
         }

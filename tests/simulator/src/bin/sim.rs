@@ -97,6 +97,8 @@ enum RuleSet {
     Electors,
     /// The same rules, with an ID allocator and locks on the leader
     Durable,
+    /// The same, with clients that write to a disk under those locks, and are fenced
+    DirectWriters,
     /// The 2019 design under the same faults. It is known to fail
     #[value(name = "2019")]
     Of2019,
@@ -108,6 +110,7 @@ impl RuleSet {
             Self::Ours => Rules::Ours,
             Self::Electors => Rules::Electors,
             Self::Durable => Rules::Durable,
+            Self::DirectWriters => Rules::DirectWriters,
             Self::Of2019 => Rules::Of2019,
         }
     }
@@ -419,8 +422,14 @@ fn run_all(plan: Plan, replay: &Replay<'_>) -> Summary {
         eprintln!("the store completed {answered} requests, and recovery replayed {replayed} records");
         eprintln!("{} online growths began", counts.growths);
     }
-    if plan.rules == Rules::Durable {
+    if matches!(plan.rules, Rules::Durable | Rules::DirectWriters) {
         eprintln!("the allocator issued {} IDs", counts.answered);
+    }
+    if plan.rules == Rules::DirectWriters {
+        eprintln!(
+            "{} fenced clients had a write in flight",
+            counts.late_client_writes
+        );
     }
     if summary.gave_up {
         let failures = count_with_noun(summary.violations(), "failure");
@@ -516,85 +525,5 @@ fn report(seed: u64, outcome: &Outcome, replay: &Replay<'_>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(args: &[&str]) -> Result<Arguments, String> {
-        let args = ["sim"].iter().chain(args);
-        let arguments = Arguments::try_parse_from(args).map_err(|error| error.to_string())?;
-        arguments.check_conflicts()?;
-        Ok(arguments)
-    }
-
-    #[test]
-    fn rejects_invalid_or_conflicting_options() {
-        for args in [
-            &["--rules", "2019", "--rules-off", "r4-seal"][..],
-            &["--store", "--rules", "electors"],
-            &["--kit", "--store"],
-            &["--verbose"],
-            &["--verbose", "--runs", "3"],
-            &["--verbose", "--seed", "1", "--minutes", "1"],
-            &["--verbose", "--rules-off", "r4-seal", "--runs", "3"],
-            &["--verbose", "--rules-off", "r4-seal", "--failures", "3"],
-            &["--seed", "1", "--jobs", "3"],
-            &["--seed", "1", "--failures", "2"],
-            &["--seed", "1", "--rules-off", "r4-seal", "--failures", "2"],
-            &["--draw", "run.svg"],
-            &["--draw", "run.svg", "--seed", "1", "--runs", "2"],
-            &["--runs", "0"],
-            &["--jobs", "0"],
-            &["--failures", "0"],
-            &["--minutes", "0"],
-            &["--minutes", "-1"],
-            &["--minutes", "1e300"],
-        ] {
-            assert!(parse(args).is_err(), "{args:?}");
-        }
-        let refused = parse(&["--runs", "0"]).expect_err("no runs at all");
-        assert!(refused.contains("1 or more"), "{refused}");
-    }
-
-    #[test]
-    fn accepts_compatible_options() {
-        for args in [
-            &[][..],
-            &["--seed", "1", "--verbose", "--draw", "run.svg"],
-            &["--rules-off", "r4-seal", "--verbose"],
-            &["--rules-off", "r4-seal", "--seed", "3", "--verbose"],
-            &["--rules", "2019", "--runs", "3", "--failures", "1", "--jobs", "1"],
-            &["--seed", "1", "--runs", "3", "--failures", "1", "--jobs", "1"],
-            &["--minutes", "0.5"],
-        ] {
-            assert!(parse(args).is_ok(), "{args:?}: {:?}", parse(args).err());
-        }
-    }
-
-    #[test]
-    fn rules_off_option_runs_scripted_scenario_unless_random_runs_are_requested() {
-        let runs = |args: &[&str]| {
-            let args = ["--rules-off", "r4-seal"].iter().chain(args).copied();
-            parse(&args.collect::<Vec<_>>()).map(|arguments| arguments.asks_for_runs())
-        };
-        assert_eq!(runs(&[]), Ok(false));
-        assert_eq!(runs(&["--verbose"]), Ok(false));
-        for args in [
-            &["--seed", "1"][..],
-            &["--seed", "1", "--verbose"],
-            &["--runs", "50"],
-            &["--minutes", "1"],
-            &["--failures", "3"],
-            &["--jobs", "1"],
-        ] {
-            assert_eq!(runs(args), Ok(true), "{args:?}");
-        }
-    }
-
-    #[test]
-    fn rules_off_option_stops_at_first_failure_by_default() {
-        let failures = |args: &[&str]| parse(args).map(|arguments| arguments.plan().failures_max);
-        assert_eq!(failures(&[]), Ok(10));
-        assert_eq!(failures(&["--rules-off", "r4-seal"]), Ok(1));
-        assert_eq!(failures(&["--rules-off", "r4-seal", "--failures", "3"]), Ok(3));
-    }
-}
+#[path = "sim/tests.rs"]
+mod tests;

@@ -100,6 +100,8 @@ pub struct Counts {
     pub left: u64,
     /// Requests that the store has answered.
     pub answered: u64,
+    /// Writes of an application's clients that were in flight when their client was fenced.
+    pub late_client_writes: u64,
     /// Records that recoveries of the store have applied.
     pub replayed: u64,
     /// Online growths that have begun.
@@ -150,6 +152,7 @@ impl Counts {
         self.evicted += other.evicted;
         self.left += other.left;
         self.answered += other.answered;
+        self.late_client_writes += other.late_client_writes;
         self.replayed += other.replayed;
         self.growths += other.growths;
         self.overdue += other.overdue;

@@ -1,0 +1,252 @@
+//! The allocator's clients as fenced clients, which write to a data disk under its locks.
+//!
+//! A writer never checks that it still has its lock. It outlives its mount, goes on after a freeze, and its
+//! writes land up to W late. No write may land after the lock's next holder has begun.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ostrakon_core::durable::Error;
+use ostrakon_core::{FenceOutcome, Rid};
+
+use super::clock::Time;
+use super::durable::endpoints_of;
+use super::host::{ProcId, Process, host_id};
+use super::trace::note;
+use super::world::{SimEvent, World, violate};
+
+/// How long an operator takes to fence a client that the leader may not.
+const OPERATOR_TIME: Time = 3_000_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TableCall {
+    Register,
+    /// For this client, or an earlier one of its host.
+    Release(Option<Rid>),
+}
+
+/// One grant of a lock.
+struct Tenure {
+    proc: ProcId,
+    rid: Rid,
+    lock: u8,
+    token: u64,
+    is_writing: bool,
+    /// When its last write lands.
+    lands_at: Time,
+}
+
+#[derive(Default)]
+pub(super) struct Writers {
+    registered: BTreeSet<Rid>,
+    fenced: BTreeSet<Rid>,
+    tenures: Vec<Tenure>,
+    /// For each lock, the highest token whose holder has written.
+    newest: BTreeMap<u8, u64>,
+    /// Each leader's running fence, and when it acts.
+    fences: BTreeMap<ProcId, (Rid, Time)>,
+}
+
+impl Writers {
+    /// The client stops writing under this lock, or under all, and its writes have completed.
+    pub(super) fn finish(&mut self, now: Time, client: Rid, lock: Option<u8>) {
+        for tenure in &mut self.tenures {
+            if tenure.rid == client && lock.is_none_or(|lock| lock == tenure.lock) {
+                tenure.is_writing = false;
+                tenure.lands_at = tenure.lands_at.min(now);
+            }
+        }
+    }
+}
+
+impl World {
+    fn has_writers(&self) -> bool {
+        self.options.durable.is_some_and(|profile| profile.has_writers)
+    }
+
+    /// Sends a registration if the client needs one, and sometimes a release.
+    pub(super) fn call_table(&mut self, proc: ProcId) -> Option<TableCall> {
+        if !self.has_writers() {
+            return None;
+        }
+        let host = self.procs[proc].host;
+        let rid = self.procs[proc].rid;
+        let mut tenures = self.calls.writers.tenures.iter();
+        let former = tenures.find(|it| it.is_writing && it.proc != proc && self.procs[it.proc].host == host);
+        let call = match former.map(|it| it.rid) {
+            former @ Some(_) if self.dice.one_in(20) => TableCall::Release(former),
+            _ if !self.calls.writers.registered.contains(&rid) => TableCall::Register,
+            _ if self.chaos && self.dice.one_in(30) => TableCall::Release(None),
+            _ => return None,
+        };
+        let address = self.hosts[host].addr.ip();
+        let client = &mut endpoints_of(self.hosts[host].process.as_mut()?)?.client;
+        let sent = match call {
+            TableCall::Register => client.register(address, host_id(host), self.procs[proc].boot),
+            TableCall::Release(former) => {
+                self.calls.writers.finish(self.now, former.unwrap_or(rid), None);
+                self.calls.writers.registered.remove(&former.unwrap_or(rid));
+                client.release(former)
+            }
+        };
+        sent.expect("the client is idle");
+        note!(self, &self.procs[proc].name, "calls {call:?}");
+        self.touch(host);
+        Some(call)
+    }
+
+    pub(super) fn check_table_response(
+        &mut self,
+        proc: ProcId,
+        call: TableCall,
+        response: Result<&[u8], Error>,
+    ) {
+        match (call, response) {
+            (TableCall::Register, Ok([])) => _ = self.calls.writers.registered.insert(self.procs[proc].rid),
+            (TableCall::Register, Err(Error::TooManyFencedClients)) | (TableCall::Release(_), Ok([])) => {}
+            _ => violate!(
+                self,
+                "{} receives {response:?} for {call:?}",
+                self.procs[proc].name
+            ),
+        }
+    }
+
+    pub(super) fn begin_writing(&mut self, proc: ProcId, lock: u8, token: u64) {
+        if self.has_writers() {
+            let rid = self.procs[proc].rid;
+            self.calls.writers.tenures.push(Tenure {
+                proc,
+                rid,
+                lock,
+                token,
+                is_writing: !self.calls.writers.fenced.contains(&rid),
+                lands_at: 0,
+            });
+            self.write_as(self.calls.writers.tenures.len() - 1);
+            self.write_directly();
+        }
+    }
+
+    /// Most random faults would miss the few writers, so this sometimes takes one out of the cluster.
+    pub(super) fn lose_a_writer(&mut self) {
+        let mut tenures = self.calls.writers.tenures.iter();
+        let Some(tenure) = tenures.find(|it| it.is_writing && self.is_running(it.proc)) else {
+            return;
+        };
+        let proc = tenure.proc;
+        let host = self.procs[proc].host;
+        match self.dice.below(12) {
+            0 | 1 => {
+                self.force(host);
+                self.after(500_000, SimEvent::Start(host));
+            }
+            2 => {
+                self.pause(host);
+                let time = self.dice.between(1_000_000, 30_000_000);
+                self.after(time, SimEvent::Resume(proc));
+            }
+            _ => {}
+        }
+    }
+
+    /// Each writer that is not frozen issues a write.
+    pub(super) fn write_directly(&mut self) {
+        let now = self.now;
+        self.calls
+            .writers
+            .tenures
+            .retain(|it| it.is_writing || it.lands_at > now);
+        for index in 0..self.calls.writers.tenures.len() {
+            let proc = self.calls.writers.tenures[index].proc;
+            if self.procs[proc].dead || self.is_running(proc) {
+                self.write_as(index);
+            }
+        }
+    }
+
+    fn write_as(&mut self, index: usize) {
+        let latency = self.dice.between(0, self.write_time());
+        let writers = &mut self.calls.writers;
+        let tenure = &mut writers.tenures[index];
+        let proc = &self.procs[tenure.proc];
+        let host = &self.hosts[proc.host];
+        let has_crashed = proc.dead && proc.ended.is_none();
+        tenure.is_writing &= !has_crashed && host.power && host.boot == proc.boot;
+        if !tenure.is_writing {
+            return;
+        }
+        tenure.lands_at = tenure.lands_at.max(self.now + latency);
+        let Tenure { lock, token, .. } = *tenure;
+        let newest = writers.newest.entry(lock).or_default();
+        *newest = token.max(*newest);
+        let is_late = |it: &&Tenure| it.lock == lock && it.token < *newest && it.lands_at > self.now;
+        if let Some(late) = writers.tenures.iter().find(is_late) {
+            let name = &self.procs[late.proc].name;
+            violate!(
+                self,
+                "{name} writes under lock {lock} after its successor has begun"
+            );
+        }
+    }
+
+    /// The leader's platform: fences one quarantined client at a time. That may fail, or take long.
+    pub(super) fn fence_quarantined(&mut self, process: &mut Process) {
+        let leader = process.id;
+        let host = self.procs[leader].host;
+        let (true, Some(endpoints)) = (self.has_writers(), endpoints_of(process)) else {
+            return;
+        };
+        let Some(&(victim, acts_at)) = self.calls.writers.fences.get(&leader) else {
+            if let Some(client) = endpoints
+                .server
+                .quarantined(self.hosts[host].clock.local(self.now))
+                .next()
+            {
+                let delay = if client.is_fence_due {
+                    self.dice.scattered(1_000, 1_000_000)
+                } else {
+                    OPERATOR_TIME
+                };
+                self.calls
+                    .writers
+                    .fences
+                    .insert(leader, (client.rid, self.now + delay));
+            }
+            return;
+        };
+        if self.now < acts_at {
+            return;
+        }
+        self.calls.writers.fences.remove(&leader);
+        let outcome = match self.dice.below(4) {
+            0 if self.chaos => FenceOutcome::Failed,
+            1 => FenceOutcome::Drained,
+            _ => FenceOutcome::Done,
+        };
+        note!(
+            self,
+            &self.procs[leader].name,
+            "fences client {victim}: {outcome:?}"
+        );
+        if outcome != FenceOutcome::Failed {
+            self.fence_writer(victim, outcome);
+        }
+        // If the server is busy, it lists the client again.
+        let _ = endpoints.server.confirm_fence(victim, outcome);
+    }
+
+    fn fence_writer(&mut self, victim: Rid, outcome: FenceOutcome) {
+        self.calls.writers.fenced.insert(victim);
+        for index in 0..self.calls.writers.tenures.len() {
+            if self.calls.writers.tenures[index].rid == victim {
+                self.write_as(index);
+                let tenure = &mut self.calls.writers.tenures[index];
+                tenure.is_writing = false;
+                self.check.counts.late_client_writes += u64::from(tenure.lands_at > self.now);
+            }
+        }
+        if outcome == FenceOutcome::Drained {
+            self.calls.writers.finish(self.now, victim, None);
+        }
+    }
+}
