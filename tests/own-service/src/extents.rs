@@ -1,0 +1,93 @@
+//! An extent allocator whose clients write directly to a shared data disk.
+
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use ostrakon_linux::durable::{Application, Buffer, Connection, Error, Request, Rid, Spec, run_voter};
+
+/// The state is an array of 64-bit words: a header with the last generation, and each extent's owner.
+const HEADER_WORDS: usize = 1;
+const STATE_BYTES: usize = 8 * (HEADER_WORDS + 16);
+const SPEC: Spec = Spec::new("extents", 1, STATE_BYTES, 16).with_fenced_clients(32);
+const FREE: [u8; 8] = [0; 8];
+const NO_SPACE: Error = Error::Rejected(1);
+
+struct Extents;
+
+impl Application for Extents {
+    /// Each request allocates an extent. The response has its index, and a generation that never repeats.
+    fn apply(&self, state: &mut Buffer<'_>, call: &Request<'_>, out: &mut Buffer<'_>) -> Result<(), Error> {
+        state.resize(STATE_BYTES)?;
+        let (header, owners) = state.as_chunks_mut().0.split_at_mut(HEADER_WORDS);
+        let index = owners.iter().position(|owner| *owner == FREE).ok_or(NO_SPACE)?;
+        owners[index] = call.client.value().to_le_bytes();
+        header[0] = (u64::from_le_bytes(header[0]) + 1).to_le_bytes();
+        out.extend(&(index as u64).to_le_bytes())?;
+        out.extend(&header[0])
+    }
+
+    /// Runs only once the client can no longer write.
+    fn reclaim(&self, state: &mut Buffer<'_>, client: Rid) {
+        for owner in state.as_chunks_mut().0.iter_mut().skip(HEADER_WORDS) {
+            if *owner == client.value().to_le_bytes() {
+                *owner = FREE;
+            }
+        }
+    }
+
+    /// Generations grow by less than one per microsecond, so the time exceeds all that were issued.
+    fn restored(&self, state: &mut Buffer<'_>) {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        if state.resize(STATE_BYTES).is_ok() {
+            let last = &mut state.as_chunks_mut().0[0];
+            *last = now.max(u64::from_le_bytes(*last)).to_le_bytes();
+        }
+    }
+}
+
+#[repr(align(4096))]
+struct Extent([u8; 4096]);
+
+/// Allocates an extent, and writes each line of stdin to it.
+fn run_client(volume: &str, disk: &str, address: &str) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    // The page cache could write after this process has been killed.
+    let flags = libc::O_DIRECT | libc::O_DSYNC;
+    let disk = std::fs::File::options()
+        .write(true)
+        .custom_flags(flags)
+        .open(disk)?;
+    let connection = Connection::open_fenced(volume, SPEC, address.parse()?, Duration::from_secs(60))?;
+    let write_lines = || -> Result<ExitCode, Box<dyn std::error::Error>> {
+        let response = connection.call(b"")?;
+        let [index, generation] = [0, 1].map(|at| u64::from_le_bytes(response.as_chunks().0[at]));
+        println!("extent {index}, generation {generation}");
+        for line in std::io::stdin().lines() {
+            if connection.must_close() {
+                return Err("the connection has ended".into());
+            }
+            let mut extent = Extent([0; 4096]);
+            std::io::Write::write_all(&mut &mut extent.0[..], line?.as_bytes())?;
+            disk.write_all_at(&extent.0, index * 4096)?;
+        }
+        Ok(ExitCode::SUCCESS)
+    };
+    let result = write_lines();
+    // Also after an error: without this promise that the writes have ended, this host is fenced.
+    connection.close()?;
+    result
+}
+
+fn main() -> ExitCode {
+    ostrakon_linux::net::reporter::enable();
+    let arguments: Vec<_> = std::env::args().collect();
+    let result = match &arguments[..] {
+        [_, role, options @ ..] if role == "voter" => Ok(run_voter(SPEC, Extents, options)),
+        [_, role, volume, disk, address] if role == "client" => run_client(volume, disk, address),
+        _ => Err("usage: extents voter VOLUME OPTIONS | extents client VOLUME DISK ADDRESS".into()),
+    };
+    result.unwrap_or_else(|error| {
+        eprintln!("{error}");
+        ExitCode::FAILURE
+    })
+}
