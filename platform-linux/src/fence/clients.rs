@@ -48,6 +48,11 @@ pub(crate) fn client_as_victim(client: &FencedClient) -> LogEntry {
     victim
 }
 
+/// Whether [`client_as_victim`] has made this entry. A voter has a port, and `host_at` names no real node.
+pub(super) fn is_client(victim: &LogEntry) -> bool {
+    victim.ballot.term.0 == 0 && victim.addr.port() == 0 && victim.ballot.rid.value() != u64::MAX
+}
+
 /// With `ip_nonlocal_bind`, only the route tells. A loopback address always has the source 127.0.0.1.
 pub(crate) fn is_address_of_this_host(address: IpAddr) -> bool {
     let unspecified = IpAddr::from([0; 4]);

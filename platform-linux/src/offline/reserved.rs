@@ -112,7 +112,7 @@ pub(crate) fn check_blank(volume: &Volume, spec: &Spec) -> Result<(), String> {
     if let Some(block) = state_of_other_volume(volume) {
         return Err(format!(
             "block {block} of {} holds an application's state from another volume; expected free space for {}. \
-             Move a state with `ostrakon state export` and `ostrakon state import --force`. To discard it, \
+             Export it from that volume, and run `ostrakon state import --force`. To discard it, \
              use `format --force`",
             volume.device().path().display(),
             spec.label()

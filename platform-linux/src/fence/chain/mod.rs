@@ -14,6 +14,7 @@ use ostrakon_core::format::ids::VolumeId;
 
 use super::agent::AgentCall;
 use super::attempt::Attempt;
+use super::clients::is_client;
 use super::local_victim::is_local_address;
 use super::map::{HostParams, Sections, line_to_add};
 use super::params::{Pairs, PublishedPlug, published};
@@ -173,7 +174,8 @@ impl<'a> Chain<'a> {
     ) -> Result<HostParams, String> {
         let section = sections.of(agent);
         section.find(host).ok_or_else(|| {
-            let remedy = line_to_add(self.map, section.name(), host.addr.ip());
+            let role = if is_client(host) { "client " } else { "" };
+            let remedy = line_to_add(self.map, section.name(), format_args!("{role}{}", host.addr.ip()));
             format!(
                 "the fence map has no line for the host at {}: {remedy}",
                 host.addr

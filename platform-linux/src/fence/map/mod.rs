@@ -254,6 +254,10 @@ impl Section {
 
     /// The parameters for this victim. `None` if it needs a line.
     pub(super) fn find(&self, victim: &LogEntry) -> Option<HostParams> {
+        // With only the `*` parameters, an agent could power off another host, and confirm the client's fence.
+        if super::clients::is_client(victim) && !self.clients.contains(&victim.addr.ip()) {
+            return None;
+        }
         let matching = self.lines.iter().filter(|line| line.selector.matches(victim));
         if let Some(own) = matching.min_by_key(|line| !matches!(line.selector, HostSelector::Rid(_))) {
             return Some(self.params(own));

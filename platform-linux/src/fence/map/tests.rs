@@ -226,3 +226,33 @@ fn node_id_line_takes_precedence_regardless_of_order() {
         "2"
     );
 }
+
+#[test]
+fn agent_fences_a_client_only_if_its_own_section_lists_it() {
+    let (_file, listed) = map("* ip=10.1.0.2\n[apc]\nclient 10.0.0.7, fd00::7 plug=9\n10.0.0.8 plug=8\n");
+    let listed = listed.unwrap();
+    let addresses: [IpAddr; 2] = ["10.0.0.7", "fd00::7"].map(|it| it.parse().unwrap());
+    assert_eq!(listed.clients().unwrap(), addresses);
+    let sections = listed.read().unwrap();
+    let found = |addr: &str| -> Vec<bool> {
+        let mut client = victim(addr, "");
+        client.ballot.term.0 = 0;
+        sections.iter().map(|it| it.find(&client).is_some()).collect()
+    };
+    assert_eq!(found("10.0.0.7:0"), [false, true]);
+    assert_eq!(found("10.0.0.8:0"), [false, false]);
+    assert_eq!(
+        found("10.0.0.7:7000"),
+        [true, true],
+        "the host may also be a voter"
+    );
+    for line in [
+        "client",
+        "client *",
+        "client 10.0.0.7:1",
+        "client param:x",
+        "client client 10.0.0.7",
+    ] {
+        assert!(map(line).1.unwrap_err().contains("expected"), "{line}");
+    }
+}

@@ -39,7 +39,7 @@ pub(crate) fn decode(input: impl Read) -> Result<State, String> {
         .map_err(|error| error.to_string())?;
     if !MAGIC.starts_with(&bytes[..bytes.len().min(MAGIC.len())]) {
         return Err(
-            "this is not an export of an application's state; expected a file of `ostrakon state export`. \
+            "this is not an export of an application's state; expected a file that `state export` has written. \
                     For a store's export, use `ostrakon kv import`"
                 .to_owned(),
         );
