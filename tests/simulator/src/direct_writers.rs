@@ -14,6 +14,9 @@ use super::host::{ProcId, Process, host_id};
 use super::trace::note;
 use super::world::{SimEvent, World, violate};
 
+/// Fewer than the hosts of some runs.
+pub(super) const TABLE_ENTRIES: u16 = 12;
+
 /// How long an operator takes to fence a client that the leader may not.
 const OPERATOR_TIME: Time = 3_000_000;
 
@@ -61,6 +64,16 @@ impl Writers {
 impl World {
     fn has_writers(&self) -> bool {
         self.options.durable.is_some_and(|profile| profile.has_writers)
+    }
+
+    /// A connected host whose client has registered, or can.
+    pub(super) fn admissible_client(&self) -> Option<usize> {
+        let is_registered = |&host: &usize| {
+            let proc = self.process_on(host);
+            proc.is_some_and(|proc| self.calls.writers.registered.contains(&self.procs[proc].rid))
+        };
+        let is_full = (0..self.hosts.len()).filter(is_registered).count() >= TABLE_ENTRIES.into();
+        self.store_clients().find(|host| !is_full || is_registered(host))
     }
 
     /// Sends a registration if the client needs one, and sometimes a release.

@@ -11,7 +11,7 @@ use ostrakon_core::server::stream::{
 use ostrakon_core::{DiskOutcome, Instant, Rid};
 
 use super::dice::Dice;
-use super::direct_writers::{TableCall, Writers};
+use super::direct_writers::{TABLE_ENTRIES, TableCall, Writers};
 use super::disk::{Area, WriteFault};
 use super::host::Process;
 use super::machine::Machine;
@@ -42,7 +42,7 @@ pub struct DurableProfile {
 impl DurableProfile {
     pub(super) const fn spec(self) -> Spec {
         if self.has_writers {
-            SPEC.with_fenced_clients(12)
+            SPEC.with_fenced_clients(TABLE_ENTRIES)
         } else {
             SPEC
         }
@@ -456,7 +456,7 @@ impl World {
         for lock in 0..LOCKS {
             let mut has_called = false;
             self.run_until_holds_mut("a lock without a departed holder", |world| {
-                let (true, Some(host)) = (is_idle(world), world.store_clients().next()) else {
+                let (true, Some(host)) = (is_idle(world), world.admissible_client()) else {
                     return is_idle(world);
                 };
                 let is_sound = world
